@@ -30,3 +30,7 @@ pub use project::client::{ProjectEvent, order_project};
 pub use project::local::LocalProject;
 pub use project::manager::ProjectClient;
 pub use scope::{ProjectScope, wire_path};
+
+/// On the dry run of a stack's deploy: registries, separated by commas. If one of them denies
+/// access to a tag that is resolved, the plan fails instead of keeping the previous digest.
+pub const ANNOTATION_REQUIRED_REGISTRIES: &str = "pontoon.io/required-registries";

@@ -286,7 +286,9 @@ impl Run<'_> {
         let known = &KnownImages::new(origin, self.earlier);
         let purpose = if is_way_back { Purpose::Recovery } else { Purpose::Deployment };
 
-        let pinning = Pinning { request, known, purpose };
+        let has_compose_file = self.deployment.spec.version.app.is_none();
+        let pinning =
+            Pinning { request, known, purpose, required_registries: "", has_compose_file };
         let pinned = images::pin(&self.keeper.host, desired, pinning, report).await?;
         if !is_way_back {
             self.status.send_modify(|status| status.pins = pinned.pins);

@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack, PullPolicy, StackEvent, StackReporter};
 use pontoon_docker_types::app::AppService;
-use pontoon_image::ImageConfig;
+use pontoon_image::{DefaultRegistry, ImageConfig, ImageReference};
 use pontoon_model::settings::INGRESS_TRAEFIK_LABELS;
 use pontoon_model::stack::{ImageRequest, PinnedImage, StackName};
 use pontoon_services::named;
@@ -49,6 +49,10 @@ pub(crate) struct Pinning<'p> {
     pub request: &'p ImageRequest,
     pub known: &'p KnownImages,
     pub purpose: Purpose,
+    /// The value of [`pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES`]. Only a plan has one.
+    pub required_registries: &'p str,
+    /// Without one, the location of an error means nothing to the user.
+    pub has_compose_file: bool,
 }
 
 pub(crate) struct Pinned {
@@ -66,7 +70,7 @@ pub(crate) async fn pin(
     pinning: Pinning<'_>,
     report: &StackReporter<'_>,
 ) -> Result<Pinned, String> {
-    let Pinning { request, known, purpose } = pinning;
+    let Pinning { request, known, purpose, .. } = pinning;
     let now = Timestamp::now();
     let registries = Registries::new(host, desired);
     let wanted = Wanted::all(desired, known, request, &host.view.read());
@@ -76,10 +80,10 @@ pub(crate) async fn pin(
     for wanted in &wanted {
         let lookup = lookups.get(&wanted.image).filter(|_| wanted.needs_lookup(request, now));
         if let Some(why) = pinning.refusal(wanted, lookup, desired.is_rollback) {
-            return Err(format!("{}: {why}", wanted.place));
+            return Err(why);
         }
         let pin = wanted.settle(lookup, now);
-        if let Some(Lookup::Refused(why) | Lookup::Unknown(why)) = lookup
+        if let Some(Lookup::Refused(why) | Lookup::Denied(why) | Lookup::Unknown(why)) = lookup
             && pin.image != wanted.image
         {
             report(StackEvent::Notice(format!(
@@ -161,19 +165,24 @@ impl Pinning<'_> {
     }
 
     /// Why a failed lookup ends the deployment. An update must not succeed without its image.
-    fn refusal<'l>(
-        &self,
-        wanted: &Wanted,
-        lookup: Option<&'l Lookup>,
-        has_run: bool,
-    ) -> Option<&'l String> {
-        match lookup? {
-            Lookup::Refused(why) if wanted.is_named || (wanted.kept.is_none() && !has_run) => {
-                Some(why)
-            }
-            Lookup::Unknown(why) if wanted.is_named && self.purpose != Purpose::Plan => Some(why),
-            _ => None,
-        }
+    fn refusal(&self, wanted: &Wanted, lookup: Option<&Lookup>, has_run: bool) -> Option<String> {
+        let needs_image = wanted.is_named || (wanted.kept.is_none() && !has_run);
+        let why = match lookup? {
+            Lookup::Refused(why) | Lookup::Denied(why) if needs_image => why.clone(),
+            Lookup::Denied(why) if self.requires_access_to(&wanted.image) => format!(
+                "{why}, or `docker login` on this computer. To keep the current image instead, \
+                 deploy with --no-registry-auth and without --image"
+            ),
+            Lookup::Unknown(why) if wanted.is_named && self.purpose != Purpose::Plan => why.clone(),
+            _ => return None,
+        };
+        Some(if self.has_compose_file { format!("{}: {why}", wanted.place) } else { why })
+    }
+
+    fn requires_access_to(&self, image: &str) -> bool {
+        let Ok(image) = image.parse::<ImageReference>() else { return false };
+        let image = image.fully_qualified(&DefaultRegistry::default());
+        self.required_registries.split(',').any(|registry| image.registry() == Some(registry))
     }
 }
 
@@ -273,6 +282,52 @@ pub(crate) fn present_spec(namespace: &str, name: &str, cache: &Cache) -> Option
 mod tests {
     use super::*;
 
+    fn wanted(image: &str, is_kept: bool, is_named: bool) -> Wanted {
+        Wanted {
+            service: "web".to_owned(),
+            image: image.to_owned(),
+            policy: PullPolicy::Always,
+            kept: is_kept.then(PinnedImage::default),
+            is_named,
+            place: "compose.yaml:2".to_owned(),
+        }
+    }
+
+    fn plan<'p>(request: &'p ImageRequest, known: &'p KnownImages) -> Pinning<'p> {
+        let purpose = Purpose::Plan;
+        Pinning { request, known, purpose, required_registries: "", has_compose_file: true }
+    }
+
+    #[test]
+    fn a_denied_tag_fails_if_the_client_requires_its_registry() {
+        let (request, known) = (ImageRequest::resolve_all(""), KnownImages::default());
+        let denied = Lookup::Denied("denied".to_owned());
+        for (image, required_registries, lookup, fails) in [
+            ("r.test/app", "docker.io,r.test", &denied, true),
+            ("team/app", "docker.io,r.test", &denied, true),
+            ("r.test/app", "docker.io", &denied, false),
+            ("r.test/app", "", &denied, false),
+            ("r.test/app", "r.test", &Lookup::Unknown("down".to_owned()), false),
+            ("r.test/app", "r.test", &Lookup::Refused("no such tag".to_owned()), false),
+        ] {
+            let pinning = Pinning { required_registries, ..plan(&request, &known) };
+            let why = pinning.refusal(&wanted(image, true, false), Some(lookup), false);
+            assert_eq!(why.is_some(), fails, "{image} with {required_registries:?}");
+            assert!(why.is_none_or(|why| why.contains("--no-registry-auth")));
+        }
+    }
+
+    #[test]
+    fn an_error_has_a_location_only_in_a_compose_file() {
+        let (request, known) = (ImageRequest::default(), KnownImages::default());
+        let denied = Lookup::Denied("denied".to_owned());
+        for (has_compose_file, expected) in [(true, "compose.yaml:2: denied"), (false, "denied")] {
+            let pinning = Pinning { has_compose_file, ..plan(&request, &known) };
+            let why = pinning.refusal(&wanted("web", false, false), Some(&denied), false);
+            assert_eq!(why.as_deref(), Some(expected));
+        }
+    }
+
     #[test]
     fn only_a_new_image_or_an_update_fails_with_its_registry() {
         let refused = Lookup::Refused("no".to_owned());
@@ -287,16 +342,9 @@ mod tests {
             (&down, [true, true, false], Purpose::Plan, false),
             (&down, [true, true, false], Purpose::Deployment, true),
         ] {
-            let wanted = Wanted {
-                service: "web".to_owned(),
-                image: "web".to_owned(),
-                policy: PullPolicy::Always,
-                kept: is_kept.then(PinnedImage::default),
-                is_named,
-                place: String::new(),
-            };
-            let request = &ImageRequest::default();
-            let pinning = Pinning { request, known: &KnownImages::default(), purpose };
+            let wanted = wanted("web", is_kept, is_named);
+            let (request, known) = (ImageRequest::default(), KnownImages::default());
+            let pinning = Pinning { purpose, ..plan(&request, &known) };
             assert_eq!(pinning.refusal(&wanted, Some(lookup), has_run).is_some(), fails);
         }
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use pontoon_apiserver::Objects;
+use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_compose::{DeploymentInputs, DesiredStack, StackEvent};
 use pontoon_model::stack::{
     ImageRequest, STACK_SECRETS_PROTOCOL, Stack, StackDeployment, StackName, StackVersion,
@@ -70,7 +71,15 @@ impl Planner<'_> {
                 }
             };
             let known = &KnownImages::new(origin, history);
-            let pinning = Pinning { request, known, purpose: Purpose::Plan };
+            let annotations = stack.metadata.annotations.as_ref();
+            let required = annotations.and_then(|all| all.get(ANNOTATION_REQUIRED_REGISTRIES));
+            let pinning = Pinning {
+                request,
+                known,
+                purpose: Purpose::Plan,
+                required_registries: required.map_or("", String::as_str),
+                has_compose_file: version.app.is_none(),
+            };
             digests = images::pin(host, &mut desired, pinning, &report).await?.digests;
         }
         if origin.is_some() {

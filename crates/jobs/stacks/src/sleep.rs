@@ -246,7 +246,13 @@ impl<'v> IdleWatcher<'v> {
 
         let history = read_history(&host.objects, stack).await.map_err(|status| status.message)?;
         let known = &KnownImages::new(None, &history);
-        let pinning = Pinning { request: &ImageRequest::default(), known, purpose: Purpose::Sleep };
+        let pinning = Pinning {
+            request: &ImageRequest::default(),
+            known,
+            purpose: Purpose::Sleep,
+            required_registries: "",
+            has_compose_file: true,
+        };
         images::pin(host, &mut desired, pinning, &|_| {}).await?;
         Ok(desired)
     }

@@ -60,7 +60,9 @@ pub async fn check_updates(
                 digest_of(pinned).unwrap_or_default().clone_into(&mut image.latest);
                 image.is_outdated = image.latest != image.current;
             }
-            Some(Lookup::Refused(why) | Lookup::Unknown(why)) => image.error.clone_from(why),
+            Some(Lookup::Refused(why) | Lookup::Denied(why) | Lookup::Unknown(why)) => {
+                image.error.clone_from(why)
+            }
             Some(Lookup::Loaded) | None => continue,
         }
         if image.is_base {

@@ -5,9 +5,11 @@ mod files;
 pub(super) mod git;
 mod settings;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{ProjectOrigin, Semantics, Stack, StackName, StackSpec, StackVersion};
@@ -195,7 +197,9 @@ async fn send(
         output::note(&format!("the preview is empty; remove it with `pontoon stack rm {stack}`"));
     }
 
-    let version = version?;
+    let NewVersion { version, supplied_logins } = version?;
+    let required =
+        required_registries(supplied_logins, options.app.image.as_deref(), options.plan.dry_run);
     let request = new_request();
     let replace = |stack: &mut Stack| {
         // A preview that has ended would come back as an ordinary stack, without its isolation.
@@ -205,6 +209,9 @@ async fn send(
             "the preview {} was removed while this command was running; nothing was deployed",
             client.name
         );
+
+        let annotations = stack.metadata.annotations.get_or_insert_default();
+        annotations.insert(ANNOTATION_REQUIRED_REGISTRIES.to_owned(), required.clone());
 
         let spec = &mut stack.spec;
         // Others may have changed them during the build.
@@ -216,13 +223,30 @@ async fn send(
     deployer.submit_version(&version, replace).await
 }
 
+/// The registries that fail the deploy if they deny access to a tag that the stack already runs.
+/// A dry run has none, because it doesn't save the credentials that the real deploy would use.
+fn required_registries(
+    mut supplied_logins: BTreeSet<String>,
+    image: Option<&str>,
+    is_dry_run: bool,
+) -> String {
+    supplied_logins.extend(image.filter(|_| !is_dry_run).and_then(registry::of_image));
+    Vec::from_iter(supplied_logins).join(",")
+}
+
+struct NewVersion {
+    version: Whole<StackVersion>,
+    /// The registries for which this deploy has supplied the credentials.
+    supplied_logins: BTreeSet<String>,
+}
+
 /// Has the manager read the project with the settings of the present version, and build its images.
 async fn make_version(
     client: StackClient<'_>,
     files: &mut SharedFiles<'_>,
     stack: &Whole<Stack>,
     options: &DeployOptions,
-) -> anyhow::Result<Whole<StackVersion>> {
+) -> anyhow::Result<NewVersion> {
     let present = stack.version();
     let mut project = project_of(options)?;
     let mut earlier = present.known.clone();
@@ -259,17 +283,19 @@ async fn make_version(
     let mut version = Whole::<StackVersion>::new(built.version)?;
     check_version(client.name, &version.known, options)?;
 
+    let mut supplied_logins = BTreeSet::new();
     // A preview must not replace the logins with which its parent pulls.
     if !options.no_registry_auth && !options.plan.dry_run && earlier.preview.is_none() {
         let (cluster, images) = (client.cluster, &built.pulled_images);
-        registry::store_own_logins(cluster, client.namespace, images, &files.local).await;
+        supplied_logins =
+            registry::store_own_logins(cluster, client.namespace, images, &files.local).await;
     }
 
     let remote = head.origin.map(|(url, directory)| project_name(&url, &directory));
     let place = image.map(str::to_owned).or(remote).unwrap_or(order.project.directory);
     version.known.origin = Some(ProjectOrigin { project: place, branch: head.branch });
     version.known.message = head.subject;
-    Ok(version)
+    Ok(NewVersion { version, supplied_logins })
 }
 
 /// Refuses options that had no effect, and names the variables that an earlier shell has left.
@@ -297,4 +323,17 @@ fn check_version(
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deploy_requires_the_registries_of_its_logins_and_its_image() {
+        let logins = BTreeSet::from(["r.test".to_owned()]);
+        assert_eq!(required_registries(logins.clone(), None, false), "r.test");
+        assert_eq!(required_registries(logins, Some("team/app:1"), false), "docker.io,r.test");
+        assert_eq!(required_registries(BTreeSet::new(), Some("team/app:1"), true), "");
+    }
 }

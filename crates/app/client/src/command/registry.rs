@@ -93,20 +93,32 @@ fn is_ci_job() -> bool {
     std::env::var_os("CI").is_some_and(|value| !value.is_empty() && value != "false")
 }
 
+pub(super) fn of_image(image: &str) -> Option<String> {
+    let image = image.parse::<ImageReference>().ok()?.fully_qualified(&DefaultRegistry::default());
+    image.registry().map(str::to_owned)
+}
+
+/// Whether the namespace uses credentials from `pontoon registry login`, which a deploy doesn't
+/// replace.
+async fn has_manual_login(cluster: &DaemonClient, namespace: &str, registry: &str) -> bool {
+    let list = cluster.get(&path(namespace, "")).await.ok();
+    let list = list.and_then(|list| serde_json::from_value::<LoginList>(list).ok());
+    list.is_some_and(|list| {
+        list.logins.iter().any(|login| login.registry == registry && !login.is_automatic)
+    })
+}
+
 /// Stores this computer's `docker login` for the registries of these images, if the project names
-/// them. A failure is only a warning: the images may be public.
+/// them. A failure is only a warning: the images may be public. Returns the registries for which
+/// it has offered credentials, unless the namespace has kept its own.
 pub(super) async fn store_own_logins(
     cluster: &DaemonClient,
     namespace: &str,
     images: &[String],
     project: &LocalProject,
-) {
-    let images = images.iter().filter_map(|image| image.parse::<ImageReference>().ok());
-    let images = images.map(|image| image.fully_qualified(&DefaultRegistry::default()));
-    let registries =
-        BTreeSet::from_iter(images.filter_map(|image| image.registry().map(str::to_owned)));
-
-    for registry in registries {
+) -> BTreeSet<String> {
+    let mut supplied = BTreeSet::new();
+    for registry in BTreeSet::from_iter(images.iter().filter_map(|image| of_image(image))) {
         let Some(UserLogin { credentials, is_temporary }) = project.login(&registry) else {
             continue;
         };
@@ -118,10 +130,13 @@ pub(super) async fn store_own_logins(
                 "saved your registry credentials for {registry} in the namespace {namespace}; \
                  use --no-registry-auth to skip this"
             )),
+            Ok(_) if has_manual_login(cluster, namespace, &registry).await => continue,
             Ok(_) => {}
             Err(error) => output::note(&format!(
                 "warning: could not save your registry credentials for {registry}: {error:#}"
             )),
         }
+        supplied.insert(registry);
     }
+    supplied
 }

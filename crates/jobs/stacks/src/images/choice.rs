@@ -151,7 +151,7 @@ impl Wanted {
                 PinnedImage { image: image.clone(), resolved_at: Some(now), details: None }
             }
             Some(Lookup::Loaded) => unpinned,
-            Some(Lookup::Refused(_) | Lookup::Unknown(_)) | None => {
+            Some(Lookup::Refused(_) | Lookup::Denied(_) | Lookup::Unknown(_)) | None => {
                 self.kept.clone().unwrap_or(unpinned)
             }
         }
@@ -249,6 +249,7 @@ mod tests {
         for (lookup, kept, expected) in [
             (Lookup::Found { image: "new".to_owned(), platforms: None }, Some(old), "new"),
             (Lookup::Refused(String::new()), Some(old), old),
+            (Lookup::Denied(String::new()), Some(old), old),
             (Lookup::Unknown(String::new()), Some(old), old),
             (Lookup::Unknown(String::new()), None, "web"),
             (Lookup::Loaded, Some(old), "web"),

@@ -132,7 +132,7 @@ impl FactReader<'_> {
         let repository =
             |name: &str| name.parse::<pontoon_image::ImageReference>().ok().map(|it| it.name());
         self.lookups.iter().any(|(name, lookup)| {
-            matches!(lookup, Lookup::Refused(_) | Lookup::Unknown(_))
+            matches!(lookup, Lookup::Refused(_) | Lookup::Denied(_) | Lookup::Unknown(_))
                 && repository(name) == repository(image)
         })
     }

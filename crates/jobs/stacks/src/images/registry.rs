@@ -33,8 +33,10 @@ pub(crate) enum Lookup {
     },
     /// It is in the cluster, where its name is the same image on all nodes.
     Loaded,
-    /// The registry does not have it, or does not show it to the namespace. The text says what to do.
+    /// The image doesn't exist, or its name is invalid. The text says what to do.
     Refused(String),
+    /// The registry rejects the stack's credentials, and a request without any.
+    Denied(String),
     /// The registry is busy or down. The nodes keep trying.
     Unknown(String),
 }
@@ -43,9 +45,9 @@ impl From<ImageError> for Lookup {
     fn from(error: ImageError) -> Self {
         match error {
             ImageError::NotInRegistry { .. } => Self::Refused(error.to_string()),
-            ImageError::Denied { .. } => Self::Refused(format!(
-                "{error}; check the image name, or add registry credentials with `pontoon \
-                 registry login`"
+            ImageError::Denied { .. } => Self::Denied(format!(
+                "{error}; check the image name. If your registry credentials are missing or have \
+                 expired, run `pontoon registry login`"
             )),
             _ => Self::Unknown(error.to_string()),
         }

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Context, bail, ensure};
+use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_model::stack::{ImageRequest, Stack, StackVersion};
 use pontoon_model::stack_plan::{
     ANNOTATION_ACCEPT, DeploymentPlan, PlannedAction, PlannedChange, PlannedKind, refusal,
@@ -85,7 +86,14 @@ impl<'d> Deployer<'d> {
 
         let change = |stack: &mut Stack| {
             accept(stack, &accepted);
-            change(stack)
+            change(stack)?;
+            // If it were stored, it would apply to the plans of later commands.
+            stack
+                .metadata
+                .annotations
+                .get_or_insert_default()
+                .remove(ANNOTATION_REQUIRED_REGISTRIES);
+            Ok(())
         };
         self.client.change_version(version, change).await.map(Some)
     }
