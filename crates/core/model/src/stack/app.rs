@@ -1,0 +1,51 @@
+//! The settings of a project that has no Compose file.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::is_default;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AppSettings {
+    #[serde(skip_serializing_if = "is_default")]
+    pub hosts: Vec<String>,
+    /// The program's port; by default the one that its image exposes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub port: Option<u16>,
+    /// The port on all nodes. Without it and without hosts, the cluster chooses one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub published_port: Option<u16>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub replicas: Option<u32>,
+    /// A command for the shell, which runs before the rollout.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pre_deploy: String,
+    /// The image to run in place of a build.
+    #[serde(skip_serializing_if = "is_default")]
+    pub image: String,
+    /// Its path in the project's directory. With it, a Compose file there is not read.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dockerfile: String,
+    /// The stage to build.
+    #[serde(skip_serializing_if = "is_default")]
+    pub target: String,
+    /// The names of the stack's volumes, by their paths in the containers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub volumes: BTreeMap<String, String>,
+}
+
+impl AppSettings {
+    /// Whether they say what to run, whichever files the project has.
+    #[must_use]
+    pub fn names_source(&self) -> bool {
+        !(self.image.is_empty() && self.dockerfile.is_empty())
+    }
+
+    /// See [`super::StackVersion::has_new_features`].
+    #[must_use]
+    pub fn has_new_features(&self) -> bool {
+        self.names_source() || !self.target.is_empty() || !self.volumes.is_empty()
+    }
+}

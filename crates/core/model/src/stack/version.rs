@@ -1,0 +1,187 @@
+//! A version of a stack: the files, settings and images that a deployment runs.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::ByteString;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    AppSettings, FileAccess, ProjectVolume, Semantics, StackControls, Takeover, is_default,
+};
+use crate::stack_previews::Preview;
+
+/// All that a deployment needs. Paths are relative to a root that has all files.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StackVersion {
+    /// The Compose files, and the files that they read.
+    #[serde(skip_serializing_if = "is_default")]
+    pub files: BTreeMap<String, String>,
+    /// Those that are not UTF-8.
+    #[serde(skip_serializing_if = "is_default")]
+    pub binary_files: BTreeMap<String, ByteString>,
+    /// The permissions of those that are in directories which services bind.
+    #[serde(skip_serializing_if = "is_default")]
+    pub file_modes: BTreeMap<String, u32>,
+    /// Later versions inherit it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub semantics: Semantics,
+    /// With Compose semantics, the files that services get read-only copies of.
+    #[serde(skip_serializing_if = "is_default")]
+    pub copied_files: BTreeMap<String, FileAccess>,
+    /// With Compose semantics, the paths that are volumes, from the first Compose file.
+    #[serde(skip_serializing_if = "is_default")]
+    pub project_volumes: BTreeMap<String, ProjectVolume>,
+    /// It has no effect once a deployment has succeeded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub takeover: Option<Takeover>,
+    /// The working directory.
+    #[serde(skip_serializing_if = "is_default")]
+    pub directory: String,
+    /// Compose's options `--file` and `--env-file`, relative to the working directory.
+    #[serde(skip_serializing_if = "is_default")]
+    pub compose_files: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub env_files: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub profiles: Vec<String>,
+    /// The arguments of all builds, besides those in the files.
+    #[serde(skip_serializing_if = "is_default")]
+    pub build_args: BTreeMap<String, String>,
+    /// The variables of the client's shell that the files use.
+    #[serde(skip_serializing_if = "is_default")]
+    pub environment: BTreeMap<String, String>,
+    /// The stack's own variables. They take precedence, and later versions inherit them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub variables: BTreeMap<String, String>,
+    /// The stack's own sites by their host names, besides those in its files. Later versions
+    /// inherit them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub domains: BTreeMap<String, DomainTarget>,
+    /// What stands for the Compose file of a project that has only a Dockerfile.
+    #[serde(skip_serializing_if = "is_default")]
+    pub app: Option<AppSettings>,
+    /// The images that were built, by service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub builds: BTreeMap<String, ServiceImage>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub commit: String,
+    /// The first line of the commit's message.
+    #[serde(skip_serializing_if = "is_default")]
+    pub message: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub origin: Option<ProjectOrigin>,
+    /// Whether no task is to run.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stopped: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub controls: StackControls,
+    /// Set if the stack is a preview. Later versions inherit it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub preview: Option<Preview>,
+}
+
+/// Where a version comes from, which tells two projects of one name apart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ProjectOrigin {
+    /// A directory, a repository with the directory in it, or an image without its tag.
+    pub project: String,
+    /// Empty if it is unknown, and `HEAD` for a repository's default.
+    #[serde(skip_serializing_if = "is_default")]
+    pub branch: String,
+}
+
+impl StackVersion {
+    /// Whether there is something to run. A stack that follows a branch begins without.
+    #[must_use]
+    pub fn has_source(&self) -> bool {
+        !(self.files.is_empty() && self.binary_files.is_empty() && self.builds.is_empty())
+            || self.app.as_ref().is_some_and(|app| !app.image.is_empty())
+    }
+
+    /// Whether a manager before [`super::STACK_SECRETS_PROTOCOL`] would deploy something else.
+    #[must_use]
+    pub fn has_new_features(&self) -> bool {
+        self.stopped
+            || self.preview.is_some()
+            || !self.build_args.is_empty()
+            || !self.file_modes.is_empty()
+            || self.builds.values().any(|built| !built.recipe.is_empty())
+            || self.app.as_ref().is_some_and(AppSettings::has_new_features)
+    }
+
+    /// This version with the variables, domains and controls of the one that it replaces.
+    #[must_use]
+    pub fn inheriting(&self, earlier: &Self) -> Self {
+        let (variables, domains) = (earlier.variables.clone(), earlier.domains.clone());
+        Self {
+            variables,
+            domains,
+            preview: earlier.preview.clone(),
+            controls: earlier.controls.clone(),
+            ..self.clone()
+        }
+    }
+
+    /// Removes the records that managers before [`super::STACK_APPS_PROTOCOL`] would drop.
+    pub fn forget_embedded_values(&mut self) {
+        self.builds.values_mut().for_each(|build| build.embedded = None);
+    }
+
+    /// Removes the records of base images, which managers of 0.6.0 drop.
+    pub fn forget_base_images(&mut self) {
+        self.builds.values_mut().for_each(|build| build.base_images.clear());
+    }
+
+    /// Whether two versions are equal, even if an older manager has stored one of them.
+    #[must_use]
+    pub fn is_equivalent(&self, other: &Self) -> bool {
+        let stripped = |version: &Self| {
+            let mut version = version.clone();
+            version.forget_base_images();
+            version
+        };
+        self == other || (self.builds != other.builds && stripped(self) == stripped(other))
+    }
+
+    /// See [`super::VERSION_BYTES_MAX`].
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        serde_json::to_vec(self).map_or(usize::MAX, |json| json.len())
+    }
+}
+
+/// Where the requests for a host name go.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DomainTarget {
+    /// The name in the Compose file.
+    pub service: String,
+    /// The port of its containers.
+    pub port: u16,
+}
+
+/// The result of a service's build.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ServiceImage {
+    pub image: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub architecture: String,
+    /// The TCP ports that the image exposes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ports: Vec<u16>,
+    /// The commit that has last changed the image.
+    #[serde(skip_serializing_if = "is_default")]
+    pub commit: String,
+    /// What its Dockerfile was generated for, such as `node 24`. Later builds keep to that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub recipe: String,
+    /// The build arguments and other values that are fixed in the image. Older builds have `None`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub embedded: Option<BTreeMap<String, String>>,
+    /// The digest of each registry image that the build used, by its name with the tag.
+    #[serde(skip_serializing_if = "is_default")]
+    pub base_images: BTreeMap<String, String>,
+}
