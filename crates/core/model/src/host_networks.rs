@@ -20,7 +20,7 @@ const PRIVATE_BLOCKS: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 12),
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16),
 ];
-/// Shorter prefixes stand in for the default route, such as a VPN's 0.0.0.0/1.
+/// A route with a shorter prefix, such as a VPN's 0.0.0.0/1, counts as a default route.
 const PREFIX_MIN: u8 = 8;
 
 /// The IPv4 addresses and routes of a host, without those that Pontoon has created.
