@@ -8,6 +8,7 @@ mod git;
 mod images;
 mod log_tail;
 mod name;
+mod procfile;
 mod project;
 mod version;
 
@@ -29,6 +30,7 @@ pub use images::{
 };
 pub use log_tail::LogTail;
 pub use name::{StackName, build_namespace, build_prefix};
+pub use procfile::{AppProcess, AppProcesses};
 pub use project::{
     ContainerEngine, FileAccess, OriginalContainer, OriginalMount, ProjectVolume, Semantics,
     Takeover,

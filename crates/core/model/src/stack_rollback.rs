@@ -25,6 +25,8 @@ pub fn copy_build_options(version: &mut StackVersion, from: &StackVersion) {
         app.dockerfile.clone_from(&from.dockerfile);
         app.target.clone_from(&from.target);
         app.pre_deploy.clone_from(&from.pre_deploy);
+        app.procfile = from.procfile;
+        app.stop_grace_seconds = from.stop_grace_seconds;
     }
 }
 

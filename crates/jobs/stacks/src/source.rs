@@ -250,7 +250,16 @@ impl Source<'_> {
             let commit = same.map_or(self.commit, |same| &same.commit).to_owned();
             images.insert(
                 service.clone(),
-                ServiceImage { image, architecture, ports, commit, recipe, embedded, base_images },
+                ServiceImage {
+                    image,
+                    architecture,
+                    ports,
+                    commit,
+                    recipe,
+                    embedded,
+                    base_images,
+                    processes: None,
+                },
             );
         }
         Ok(images)

@@ -34,6 +34,13 @@ pub struct AppSettings {
     /// The names of the stack's volumes, by their paths in the containers.
     #[serde(skip_serializing_if = "is_default")]
     pub volumes: BTreeMap<String, String>,
+    /// Whether the Procfile's lines other than `web` run. By default they run in a new stack
+    /// without its own Dockerfile, and later builds do what the last one did.
+    #[serde(skip_serializing_if = "is_default")]
+    pub procfile: Option<bool>,
+    /// The time between SIGTERM and SIGKILL, for all services.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stop_grace_seconds: Option<u32>,
 }
 
 impl AppSettings {
@@ -47,5 +54,11 @@ impl AppSettings {
     #[must_use]
     pub fn has_new_features(&self) -> bool {
         self.names_source() || !self.target.is_empty() || !self.volumes.is_empty()
+    }
+
+    /// Whether a manager before [`super::STACK_APPS_PROTOCOL`] would ignore some of them.
+    #[must_use]
+    pub fn has_process_options(&self) -> bool {
+        self.procfile.is_some() || self.stop_grace_seconds.is_some()
     }
 }

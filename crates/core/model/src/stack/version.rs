@@ -6,7 +6,8 @@ use k8s_openapi::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AppSettings, FileAccess, ProjectVolume, Semantics, StackControls, Takeover, is_default,
+    AppProcesses, AppSettings, FileAccess, ProjectVolume, Semantics, StackControls, Takeover,
+    is_default,
 };
 use crate::stack_previews::Preview;
 
@@ -124,6 +125,21 @@ impl StackVersion {
         }
     }
 
+    /// The Procfile's processes, if the stack runs them.
+    #[must_use]
+    pub fn processes(&self) -> Option<&AppProcesses> {
+        self.builds.values().find_map(|build| build.processes.as_ref())
+    }
+
+    /// The build whose image a service runs, and the service that it is stored under. A Procfile's
+    /// services share one build.
+    #[must_use]
+    pub fn build_of(&self, service: &str) -> Option<(&String, &ServiceImage)> {
+        let runs = |processes: &AppProcesses| processes.services.contains_key(service);
+        let shared = || self.builds.iter().find(|(_, build)| build.processes.iter().any(runs));
+        self.builds.get_key_value(service).or_else(shared)
+    }
+
     /// Removes the records that managers before [`super::STACK_APPS_PROTOCOL`] would drop.
     pub fn forget_embedded_values(&mut self) {
         self.builds.values_mut().for_each(|build| build.embedded = None);
@@ -184,4 +200,7 @@ pub struct ServiceImage {
     /// The digest of each registry image that the build used, by its name with the tag.
     #[serde(skip_serializing_if = "is_default")]
     pub base_images: BTreeMap<String, String>,
+    /// What else runs in the image. `None` if the stack doesn't use a Procfile for that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub processes: Option<AppProcesses>,
 }
