@@ -8,6 +8,7 @@ pub mod ingress;
 pub mod progress;
 pub mod projects;
 pub mod registries;
+pub mod traffic;
 pub mod users;
 
 /// Checks that a type reads and writes exactly this JSON.
