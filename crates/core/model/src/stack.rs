@@ -22,6 +22,7 @@ pub use app::AppSettings;
 pub use controls::{ANNOTATION_ADJUST, Adjustment, ServiceScale, StackControls};
 pub use deployment::{
     DataCopy, DataRestore, DeploymentPhase, DeploymentSpec, DeploymentStatus, ServiceRecord,
+    SiteStatuses,
 };
 pub use git::{GitSource, GitStatus, HostKey};
 pub use images::{

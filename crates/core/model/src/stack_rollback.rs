@@ -27,6 +27,7 @@ pub fn copy_build_options(version: &mut StackVersion, from: &StackVersion) {
         app.pre_deploy.clone_from(&from.pre_deploy);
         app.procfile = from.procfile;
         app.stop_grace_seconds = from.stop_grace_seconds;
+        app.health_path.clone_from(&from.health_path);
     }
 }
 

@@ -86,6 +86,7 @@ fn inherit(old: &StackVersion, new: &mut StackVersion) -> Result<(), String> {
 
     if let Some((old, new)) = old.app.as_ref().zip(new.app.as_mut()) {
         new.volumes.clone_from(&old.volumes);
+        new.health_path.clone_from(&old.health_path);
     }
     Ok(())
 }

@@ -22,6 +22,9 @@ pub struct AppSettings {
     /// A command for the shell, which runs before the rollout.
     #[serde(skip_serializing_if = "is_default")]
     pub pre_deploy: String,
+    /// The path that a deployment requests to decide whether the app works.
+    #[serde(skip_serializing_if = "is_default")]
+    pub health_path: String,
     /// The image to run in place of a build.
     #[serde(skip_serializing_if = "is_default")]
     pub image: String,

@@ -90,7 +90,16 @@ pub struct DeploymentStatus {
     /// or has failed before it had them.
     #[serde(skip_serializing_if = "is_default")]
     pub copies: Option<Vec<DataCopy>>,
+    /// How the sites responded before it changed anything. `None` until it has found that out.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sites_before: Option<SiteStatuses>,
+    /// How the sites responded after its rollout.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sites_after: SiteStatuses,
 }
+
+/// HTTP status codes by site, such as `shop.example.com/api`.
+pub type SiteStatuses = BTreeMap<String, u16>;
 
 /// A copy of volumes that were paused together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
