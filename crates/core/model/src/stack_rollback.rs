@@ -23,6 +23,7 @@ pub fn copy_build_options(version: &mut StackVersion, from: &StackVersion) {
     version.build_args.clone_from(&from.build_args);
     if let Some((app, from)) = version.app.as_mut().zip(from.app.as_ref()) {
         app.dockerfile.clone_from(&from.dockerfile);
+        app.ignores_compose_file = from.ignores_compose_file;
         app.target.clone_from(&from.target);
         app.pre_deploy.clone_from(&from.pre_deploy);
         app.procfile = from.procfile;

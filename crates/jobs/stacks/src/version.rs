@@ -52,6 +52,7 @@ pub fn complete_rollback(old: &StackSpec, new: &mut StackSpec, history: &[StackD
 pub fn drop_descriptions(version: &mut StackVersion, protocol: u32) {
     if protocol < STACK_APPS_PROTOCOL {
         version.forget_embedded_values();
+        version.origin.iter_mut().for_each(|origin| origin.commit = None);
     }
     if protocol < STACK_SECRETS_PROTOCOL {
         (version.message, version.origin) = (String::new(), None);

@@ -293,7 +293,8 @@ async fn make_version(
 
     let remote = head.origin.map(|(url, directory)| project_name(&url, &directory));
     let place = image.map(str::to_owned).or(remote).unwrap_or(order.project.directory);
-    version.known.origin = Some(ProjectOrigin { project: place, branch: head.branch });
+    version.known.origin =
+        Some(ProjectOrigin { project: place, branch: head.branch, ..ProjectOrigin::default() });
     version.known.message = head.subject;
     Ok(NewVersion { version, supplied_logins })
 }

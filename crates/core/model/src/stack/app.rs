@@ -31,6 +31,10 @@ pub struct AppSettings {
     /// Its path in the project's directory. With it, a Compose file there is not read.
     #[serde(skip_serializing_if = "is_default")]
     pub dockerfile: String,
+    /// Whether the project's Compose file is only for development. It is then only read if
+    /// `--file` names it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ignores_compose_file: bool,
     /// The stage to build.
     #[serde(skip_serializing_if = "is_default")]
     pub target: String,

@@ -6,8 +6,8 @@ use k8s_openapi::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AppProcesses, AppSettings, FileAccess, ProjectVolume, Semantics, StackControls, Takeover,
-    is_default,
+    AppProcesses, AppSettings, CommitDetails, FileAccess, ProjectVolume, Semantics, StackControls,
+    Takeover, is_default,
 };
 use crate::stack_previews::Preview;
 
@@ -91,6 +91,8 @@ pub struct ProjectOrigin {
     /// Empty if it is unknown, and `HEAD` for a repository's default.
     #[serde(skip_serializing_if = "is_default")]
     pub branch: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub commit: Option<CommitDetails>,
 }
 
 impl StackVersion {

@@ -84,7 +84,11 @@ fn it_has_the_names_of_variables_without_their_values() {
 #[test]
 fn a_takeover_needs_another_origin_and_a_lost_site() {
     let from = |project: &str, branch: &str, host: &str| StackVersion {
-        origin: Some(ProjectOrigin { project: project.to_owned(), branch: branch.to_owned() }),
+        origin: Some(ProjectOrigin {
+            project: project.to_owned(),
+            branch: branch.to_owned(),
+            ..ProjectOrigin::default()
+        }),
         ..version(&format!("web: {{image: a, x-ports: ['{host}:80']}}"))
     };
     for (new, expected) in [
