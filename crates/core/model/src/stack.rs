@@ -2,6 +2,7 @@
 //! keeps, and each attempt to run a version of it.
 
 mod app;
+mod checkout;
 mod commit;
 mod controls;
 mod deployment;
@@ -20,6 +21,7 @@ use crate::grant::{self, Grants};
 use crate::pontoon_object::{ObjectWithStatus, PontoonSpec};
 use crate::stack_previews::{Preview, PreviewSettings, PreviewsStatus};
 pub use app::AppSettings;
+pub use checkout::Checkout;
 pub use commit::CommitDetails;
 pub use controls::{ANNOTATION_ADJUST, Adjustment, ServiceScale, StackControls};
 pub use deployment::{

@@ -70,6 +70,8 @@ pub struct BuiltVersion {
     pub version: Value,
     /// The images that come from registries.
     pub pulled_images: Vec<String>,
+    /// The env files that were read, relative to the working directory.
+    pub env_files: Vec<String>,
 }
 
 impl ProjectOrder for VersionOrder {

@@ -19,6 +19,10 @@ pub struct DeploymentPlan {
     pub files: Vec<String>,
     pub changes: Vec<PlannedChange>,
     pub harms: Vec<Harm>,
+    /// Changes that may be mistakes, but may as well be intended. On a terminal, the CLI asks
+    /// before it goes on. They stop nobody else, and are repeated as warnings.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub questions: Vec<String>,
     /// Only in a dry run. A deployment has them in its log.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,

@@ -10,6 +10,7 @@ fn source(version: &StackVersion) -> StackVersion {
     let mut source = version.inheriting(&StackVersion::default());
     (source.stopped, source.origin) = (false, None);
     source.takeover = None;
+    source.extends_env_file = false;
     source.forget_embedded_values();
     source.forget_base_images();
     source.app.iter_mut().for_each(|app| app.hosts.clear());
@@ -87,7 +88,7 @@ pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&S
 
     let differs_exactly = |version: &StackVersion| {
         let controls = current.spec.version.controls.clone();
-        current.spec.version != StackVersion { controls, ..version.clone() }
+        !current.spec.version.is_equivalent(&StackVersion { controls, ..version.clone() })
     };
     let follow = |origin, deployment: &StackDeployment| {
         deployment.spec.rollback_to.filter(|_| deployment.spec.number == origin).unwrap_or(origin)

@@ -350,10 +350,12 @@ impl Run<'_> {
     async fn check_plan(&self, desired: &Arc<DesiredStack>, survey: &Survey) -> Result<(), String> {
         if self.status.borrow().plan.is_none() {
             let (reader, version) = (&self.keeper.host.reader, &self.deployment.spec.version);
-            let mut plan = reader.plan(self.earlier, version, Arc::clone(desired)).await?;
+            let is_rollback = history::reused(self.deployment, self.earlier).is_some();
+            let mut plan =
+                reader.plan(self.earlier, version, is_rollback, Arc::clone(desired)).await?;
             let deleted =
                 undelete_warnings(&self.keeper.host, &desired.name.namespace, &plan).await;
-            for text in [deleted, survey.add_to(&mut plan)].concat() {
+            for text in [plan.questions.clone(), deleted, survey.add_to(&mut plan)].concat() {
                 self.report(StackEvent::Notice(text));
             }
             self.status.send_modify(|status| status.plan = Some(plan));

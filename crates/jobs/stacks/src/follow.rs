@@ -362,6 +362,7 @@ pub async fn build_commit(
     let origin = ProjectOrigin {
         project: project_name(&git.url, Path::new(&git.directory)),
         branch: if git.branch.is_empty() { "HEAD".to_owned() } else { git.branch.clone() },
+        is_followed: true,
         ..ProjectOrigin::default()
     };
     Ok(StackVersion { message: commit.subject.clone(), origin: Some(origin), ..version })

@@ -17,7 +17,7 @@ use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
 use pontoon_docker_types::app::AppService;
 use pontoon_model::ingress_label::LabelRoute;
-use pontoon_model::stack::StackVersion;
+use pontoon_model::stack::{StackDeployment, StackVersion};
 use pontoon_model::stack_plan::{
     ACCEPT_ALL, DeploymentPlan, Harm, PlannedAction, PlannedChange, PlannedKind,
 };
@@ -39,6 +39,25 @@ pub(crate) struct Transition<'t> {
     pub new: &'t StackVersion,
     /// The objects of the new version.
     pub desired: &'t DesiredStack,
+    /// The earlier deployments, the oldest first.
+    pub history: &'t [StackDeployment],
+    /// Whether it goes back to one of those. Scaling and restarting do, too.
+    pub is_rollback: bool,
+}
+
+/// What the checks of a plan have found, besides its changes.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    pub harms: Vec<Harm>,
+    /// See [`DeploymentPlan::questions`].
+    pub questions: Vec<String>,
+}
+
+impl Findings {
+    fn extend(&mut self, other: Self) {
+        self.harms.extend(other.harms);
+        self.questions.extend(other.questions);
+    }
 }
 
 impl Transition<'_> {
@@ -70,6 +89,9 @@ impl Transition<'_> {
             harms.extend(own);
         }
 
+        let mut findings = Findings::default();
+        findings.extend(Findings { harms, questions: Vec::new() });
+
         let mut changes = Vec::from_iter(source::change(self));
         changes.extend(source::semantics(self));
         changes.extend(services::changes(desired, &before, cache));
@@ -81,7 +103,8 @@ impl Transition<'_> {
         DeploymentPlan {
             files: source::files(self.new),
             changes: shorten(changes),
-            harms,
+            harms: findings.harms,
+            questions: findings.questions,
             warnings: Vec::new(),
         }
     }

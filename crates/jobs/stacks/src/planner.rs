@@ -91,7 +91,8 @@ impl Planner<'_> {
         if desired.is_preview {
             self.reader.needs_of(Arc::clone(&desired)).await?;
         }
-        let mut plan = self.reader.plan(history, version, Arc::clone(&desired)).await?;
+        let mut plan =
+            self.reader.plan(history, version, origin.is_some(), Arc::clone(&desired)).await?;
         if let Some(host) = host {
             let scope = SnapshotScope::new(&desired, version, history, &host.view.read());
             Copies::forecast(host, &scope, history, PLAN_TIMEOUT).await?.add_to(&mut plan);
@@ -102,8 +103,8 @@ impl Planner<'_> {
         }
 
         let warnings = warnings.into_inner().into_iter().take(WARNINGS_MAX);
-        let warnings =
-            warnings.map(|text| text.chars().take(WARNING_CHARS_MAX).collect()).collect();
+        let warnings = warnings.map(|text| text.chars().take(WARNING_CHARS_MAX).collect());
+        let warnings = plan.questions.iter().cloned().chain(warnings).collect();
         Ok(Forecast { plan: DeploymentPlan { warnings, ..plan }, digests })
     }
 }
@@ -114,12 +115,17 @@ impl StackReader {
         &self,
         history: &[StackDeployment],
         version: &StackVersion,
+        is_rollback: bool,
         desired: Arc<DesiredStack>,
     ) -> Result<DeploymentPlan, String> {
-        let old = history::current(history).map(|current| current.spec.version.clone());
-        let (view, new) = (Arc::clone(&self.view), version.clone());
+        let view = Arc::clone(&self.view);
+        let history = history.to_vec();
+        let new = version.clone();
         off_runtime(move || {
-            Ok(Transition { old: old.as_ref(), new: &new, desired: &desired }.plan(&view.read()))
+            let old = history::current(&history).map(|current| &current.spec.version);
+            let transition =
+                Transition { old, new: &new, desired: &desired, history: &history, is_rollback };
+            Ok(transition.plan(&view.read()))
         })
         .await
     }

@@ -15,6 +15,8 @@ pub(crate) fn has_same_content(old: &StackVersion, new: &StackVersion) -> bool {
             StackVersion { commit: String::new(), message: String::new(), ..version.clone() };
         content.forget_embedded_values();
         content.forget_base_images();
+        content.forget_checkout();
+        content.extends_env_file = false;
         content
     };
     content(old) == content(new)
@@ -52,7 +54,8 @@ pub fn complete_rollback(old: &StackSpec, new: &mut StackSpec, history: &[StackD
 pub fn drop_descriptions(version: &mut StackVersion, protocol: u32) {
     if protocol < STACK_APPS_PROTOCOL {
         version.forget_embedded_values();
-        version.origin.iter_mut().for_each(|origin| origin.commit = None);
+        version.forget_checkout();
+        version.extends_env_file = false;
     }
     if protocol < STACK_SECRETS_PROTOCOL {
         (version.message, version.origin) = (String::new(), None);

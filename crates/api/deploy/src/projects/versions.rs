@@ -64,7 +64,8 @@ pub(super) async fn of_project(
     let version = source.build(&mut builder).await?;
     off_runtime(move || {
         let loaded = load_kept(&stack, &version).map_err(|why| why.to_string())?;
-        Ok(BuiltVersion { version: json!(version), pulled_images: loaded.pulled_images() })
+        let pulled_images = loaded.pulled_images();
+        Ok(BuiltVersion { version: json!(version), pulled_images, env_files: Vec::new() })
     })
     .await
 }

@@ -6,8 +6,8 @@ use k8s_openapi::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AppProcesses, AppSettings, CommitDetails, FileAccess, ProjectVolume, Semantics, StackControls,
-    Takeover, is_default,
+    AppProcesses, AppSettings, Checkout, CommitDetails, FileAccess, ProjectVolume, Semantics,
+    StackControls, Takeover, is_default,
 };
 use crate::stack_previews::Preview;
 
@@ -55,6 +55,10 @@ pub struct StackVersion {
     /// The stack's own variables. They take precedence, and later versions inherit them.
     #[serde(skip_serializing_if = "is_default")]
     pub variables: BTreeMap<String, String>,
+    /// Whether `env_file: .env` gives a service all of those. Older versions only get the ones that
+    /// the file names, so that an upgrade of the cluster changes no service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub extends_env_file: bool,
     /// The stack's own sites by their host names, besides those in its files. Later versions
     /// inherit them.
     #[serde(skip_serializing_if = "is_default")]
@@ -93,6 +97,11 @@ pub struct ProjectOrigin {
     pub branch: String,
     #[serde(skip_serializing_if = "is_default")]
     pub commit: Option<CommitDetails>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub checkout: Option<Checkout>,
+    /// Whether the cluster has fetched it from the branch that the stack follows.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_followed: bool,
 }
 
 impl StackVersion {
@@ -158,9 +167,11 @@ impl StackVersion {
         let stripped = |version: &Self| {
             let mut version = version.clone();
             version.forget_base_images();
+            version.forget_checkout();
+            version.extends_env_file = false;
             version
         };
-        self == other || (self.builds != other.builds && stripped(self) == stripped(other))
+        self == other || stripped(self) == stripped(other)
     }
 
     /// See [`super::VERSION_BYTES_MAX`].

@@ -21,7 +21,7 @@ fn objects(version: &StackVersion) -> DesiredStack {
 }
 
 fn plan_in(cache: &Cache, old: Option<&StackVersion>, new: &StackVersion) -> DeploymentPlan {
-    Transition { old, new, desired: &objects(new) }.plan(cache)
+    Transition { old, new, desired: &objects(new), history: &[], is_rollback: false }.plan(cache)
 }
 
 fn plan(old: &StackVersion, new: &StackVersion) -> DeploymentPlan {
