@@ -63,6 +63,7 @@ pub mod settings;
 pub mod signal;
 pub mod sleep;
 pub mod stack;
+pub mod stack_catalog;
 pub mod stack_entry;
 pub mod stack_git;
 pub mod stack_order;

@@ -226,7 +226,7 @@ impl ProjectOrder for TemplateOrder {
 }
 
 /// Asks the manager to read a source's templates. The result has their texts by their names.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum TemplateSourceOrder {
     Directory(String),

@@ -59,5 +59,5 @@ pub(super) async fn templates(caller: &Caller) -> Result<Value, RpcError> {
 
     let templates = off_runtime(move || Ok(pontoon_compose::templates(&sources))).await;
     let templates = templates.map_err(Status::internal)?;
-    Ok(json!(TemplateList { templates, is_complete: Some(is_complete) }))
+    Ok(json!(TemplateList { templates, is_complete: Some(is_complete), catalog: Vec::new() }))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use pontoon_model::stack_catalog::CatalogEntry;
 use serde::{Deserialize, Serialize};
 
 /// Problem descriptions, by namespace and stack.
@@ -14,6 +15,9 @@ pub struct TemplateList<T> {
     pub templates: Vec<T>,
     /// False if the user may only see the built-in templates.
     pub is_complete: Option<bool>,
+    /// The apps of catalogs. They are listed separately because older clients can't deploy them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub catalog: Vec<CatalogEntry>,
 }
 
 #[cfg(test)]
