@@ -74,6 +74,9 @@ pub struct ImageDetails {
     /// The value of the label [`crate::names::LABEL_EPHEMERAL_VOLUMES`].
     #[serde(skip_serializing_if = "is_default")]
     pub ephemeral_volumes: Option<String>,
+    /// Whether its Dockerfile has a `HEALTHCHECK`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_health_check: bool,
 }
 
 /// When the leader applies newer images.

@@ -26,6 +26,8 @@ const RECORDED_BYTES_MAX: usize = 48 << 10;
 pub(super) struct ImageFacts {
     pub platforms: BTreeMap<String, Vec<DockerPlatform>>,
     pub configs: ImageConfigs,
+    /// The images whose recorded details say that they have a health check.
+    health_checked: BTreeSet<String>,
 }
 
 impl ImageFacts {
@@ -39,12 +41,16 @@ impl ImageFacts {
         };
         self.platforms.insert(image.to_owned(), details.platforms.clone());
         self.configs.insert(image.to_owned(), config);
+        self.health_checked.extend(details.has_health_check.then(|| image.to_owned()));
     }
 
     fn details(&self, image: &str) -> Option<ImageDetails> {
         let config = self.configs.get(image)?;
         let label = config.labels.as_ref().and_then(|all| all.get(LABEL_EPHEMERAL_VOLUMES));
+        let check = config.healthcheck.as_ref().and_then(|check| check.test.first());
         Some(ImageDetails {
+            has_health_check: check.is_some_and(|kind| kind != "NONE")
+                || self.health_checked.contains(image),
             platforms: self.platforms.get(image)?.clone(),
             volumes: config.volumes.clone(),
             exposed_ports: config.exposed_ports.clone(),
@@ -149,6 +155,7 @@ mod tests {
             volumes: vec!["/data".to_owned()],
             exposed_ports: vec!["80/tcp".to_owned()],
             ephemeral_volumes: Some("/cache".to_owned()),
+            has_health_check: true,
         };
         let huge = ImageDetails { volumes: vec!["x".repeat(RECORDED_BYTES_MAX)], ..small.clone() };
         let mut facts = ImageFacts::default();
