@@ -13,12 +13,9 @@ pub struct CommitDetails {
     /// Whether the project's directory had uncommitted changes.
     #[serde(skip_serializing_if = "is_default")]
     pub has_uncommitted_changes: bool,
-    /// The ID of the checkout that deployed it. Empty if it was promoted from another stack.
+    /// Whether the commit came from another stack, and not from the version's checkout.
     #[serde(skip_serializing_if = "is_default")]
-    pub checkout: String,
-    /// Whether a CI job deployed it.
-    #[serde(skip_serializing_if = "is_default")]
-    pub is_from_ci: bool,
+    pub is_promoted: bool,
     /// The ID of its tree.
     #[serde(skip_serializing_if = "is_default")]
     pub tree: String,
