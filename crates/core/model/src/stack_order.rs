@@ -16,9 +16,9 @@ use crate::stack::HostKey;
 /// An order is a `POST` to its kind below this path, with `?namespace=` and `&stack=`.
 pub const PROJECTS_PATH: &str = "/pontoon/v1/projects/";
 pub const ONLY_FOR_APPS: &str = "--host, --port, --publish, --replicas, --pre-deploy, \
-    --health-path, --target, --volume, --stop-grace-period and --procfile are for a project without \
-    a Compose file; write `x-ports`, `ports`, `deploy.replicas`, `x-pre_deploy`, `healthcheck`, \
-    `build.target`, `volumes`, `stop_grace_period` or more services there";
+    --health-path, --target, --volume, --network, --stop-grace-period and --procfile are for a \
+    project without a Compose file; write `x-ports`, `ports`, `deploy.replicas`, `x-pre_deploy`, \
+    `healthcheck`, `build.target`, `volumes`, `networks`, `stop_grace_period` or more services there";
 
 pub trait ProjectOrder: Serialize + DeserializeOwned {
     const KIND: &'static str;

@@ -48,6 +48,9 @@ pub struct AppSettings {
     /// The time between SIGTERM and SIGKILL, for all services.
     #[serde(skip_serializing_if = "is_default")]
     pub stop_grace_seconds: Option<u32>,
+    /// Existing networks that all services join, such as that of a database's stack.
+    #[serde(skip_serializing_if = "is_default")]
+    pub networks: Vec<String>,
 }
 
 impl AppSettings {
@@ -66,6 +69,6 @@ impl AppSettings {
     /// Whether a manager before [`super::STACK_APPS_PROTOCOL`] would ignore some of them.
     #[must_use]
     pub fn has_process_options(&self) -> bool {
-        self.procfile.is_some() || self.stop_grace_seconds.is_some()
+        self.procfile.is_some() || self.stop_grace_seconds.is_some() || !self.networks.is_empty()
     }
 }
