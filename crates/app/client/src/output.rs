@@ -12,6 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use indicatif::ProgressBar;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::cli::OutputFormat;
@@ -236,9 +237,20 @@ pub fn print_warning(response: &Value) {
 
 /// Prints a message on standard error.
 pub fn note(message: &str) {
-    if !summary::hold(message) {
+    let is_repeated = SHOWN_ONCE.lock().iter().any(|shown| shown == message);
+    if !is_repeated && !summary::hold(message) {
         write_note(message);
     }
+}
+
+/// The warnings of a plan, which the deployment's log repeats.
+static SHOWN_ONCE: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+/// Prints a warning, and keeps [`note`] from printing it again.
+pub fn warn_once(text: &str) {
+    let message = format!("warning: {text}");
+    note(&message);
+    SHOWN_ONCE.lock().push(message);
 }
 
 fn write_note(message: &str) {

@@ -21,6 +21,7 @@ mod settings;
 mod ssh;
 #[cfg(test)]
 mod tests;
+mod tracked;
 mod transport;
 mod web;
 
@@ -32,6 +33,7 @@ use serde::{Deserialize, Serialize};
 pub use error::GitError;
 pub use local::{LocalCommit, head};
 pub use process::{run, run_if_git};
+pub use tracked::is_committed;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct GitRequest {

@@ -22,7 +22,7 @@ use super::project::SharedFiles;
 use super::stack::client::{StackClient, new_request};
 use super::stack::plan::Deployer;
 use super::stack::{grants, previews, wait};
-use super::{git_head, registry, resolver};
+use super::{checkout, git_head, registry, resolver};
 use crate::cli::{AppOptions, DeployOptions, Global};
 use crate::client::Whole;
 use crate::client::pin::pinned_context;
@@ -293,8 +293,15 @@ async fn make_version(
 
     let remote = head.origin.map(|(url, directory)| project_name(&url, &directory));
     let place = image.map(str::to_owned).or(remote).unwrap_or(order.project.directory);
-    version.known.origin =
-        Some(ProjectOrigin { project: place, branch: head.branch, ..ProjectOrigin::default() });
+    // An image only comes from a checkout if it uses an env file there.
+    let checkout = (image.is_none() || !built.env_files.is_empty())
+        .then(|| checkout::describe(options.project_directory(), &built.env_files));
+    version.known.origin = Some(ProjectOrigin {
+        project: place,
+        branch: head.branch,
+        checkout,
+        ..ProjectOrigin::default()
+    });
     version.known.message = head.subject;
     Ok(NewVersion { version, supplied_logins })
 }

@@ -13,6 +13,7 @@ use serde_json::json;
 use super::client::StackClient;
 use crate::cli::{OutputFormat, PlanOptions};
 use crate::client::Whole;
+use crate::command::checkout;
 use crate::output::{self, one_line};
 
 /// Details begin in one column, unless a name is longer than this.
@@ -111,26 +112,29 @@ impl<'d> Deployer<'d> {
             "can't show a plan: either the stack has never been deployed, or the manager is \
                  too old to create plans",
         )?;
-        plan.warnings.iter().for_each(|text| output::note(&format!("warning: {text}")));
+        plan.warnings.iter().for_each(|text| output::warn_once(text));
         let result = json!({"namespace": namespace, "stack": name, "plan": plan});
         output::print_result(self.output, &result, &describe(name, plan))
     }
 
-    /// Fails unless the user accepts the harms. Returns their IDs.
+    /// Fails unless the user accepts the harms and, on a terminal, the questions. Returns the IDs of
+    /// the harms.
     pub(in crate::command) fn consent(&self, plan: &DeploymentPlan) -> anyhow::Result<String> {
         let (harms, PlanOptions { dry_run, yes, .. }) = (&plan.harms, self.options);
-        if harms.is_empty() {
-            return Ok(String::new());
-        }
-
         let may_ask = !dry_run && io::stdin().is_terminal() && io::stderr().is_terminal();
-        if harms.iter().any(|harm| harm.is_conflict) || !(yes || may_ask) {
+        let is_refused = !(harms.is_empty() || yes || may_ask);
+        if is_refused || harms.iter().any(|harm| harm.is_conflict) {
             bail!("{}\nNothing has changed.", refusal(harms, "To deploy anyway, add --yes."));
         }
         harms
             .iter()
             .for_each(|harm| output::note(&format!("warning: {}", one_line(&harm.message))));
-        ensure!(yes || confirm()?, "canceled; nothing has changed");
+        plan.questions.iter().for_each(|question| output::warn_once(&one_line(question)));
+
+        // Some CI services give their jobs a terminal.
+        let has_questions = may_ask && !plan.questions.is_empty() && !checkout::is_ci();
+        let needs_answer = !yes && (has_questions || !harms.is_empty());
+        ensure!(!needs_answer || confirm()?, "canceled; nothing has changed");
 
         Ok(Vec::from_iter(harms.iter().map(|harm| harm.id.as_str())).join(","))
     }

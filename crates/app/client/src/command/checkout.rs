@@ -1,0 +1,104 @@
+//! Identifies the working copy that a deploy comes from, so that a plan can tell your own changes
+//! from somebody else's.
+
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::OnceLock;
+
+use pontoon_model::stack::Checkout;
+use sha2::{Digest, Sha256};
+
+use crate::client::contexts::Contexts;
+
+/// Like [`super::git_head::BUILT_IN_GIT`], for whether a file is committed.
+pub static BUILT_IN_IS_COMMITTED: OnceLock<fn(&Path) -> bool> = OnceLock::new();
+
+const ID_BYTES: usize = 12;
+/// Most CI services set `CI`. Jenkins, Azure Pipelines, TeamCity and CodeBuild set the others.
+const CI_VARIABLES: [&str; 5] =
+    ["CI", "JENKINS_URL", "TF_BUILD", "TEAMCITY_VERSION", "CODEBUILD_BUILD_ID"];
+
+/// Whether this command runs in a CI job.
+pub(super) fn is_ci() -> bool {
+    let is_on = |value: std::ffi::OsString| !["", "false", "0"].iter().any(|off| value == *off);
+    CI_VARIABLES.iter().filter_map(std::env::var_os).any(is_on)
+}
+
+/// The checkout in a directory, whose version has read these env files.
+pub(super) fn describe(directory: &Path, env_files: &[String]) -> Checkout {
+    let tracked = env_files.iter().filter(|file| is_committed(&directory.join(file)));
+    Checkout {
+        id: id(directory),
+        is_ci: is_ci(),
+        user: String::new(),
+        tracked_env_files: tracked.cloned().collect(),
+    }
+}
+
+/// The same for each deploy from this directory of this computer.
+pub(super) fn id(directory: &Path) -> String {
+    let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
+    hash(&computer_id().unwrap_or_default(), &directory)
+}
+
+fn hash(computer: &str, directory: &Path) -> String {
+    let digest = Sha256::new()
+        .chain_update(format!("pontoon checkout\0{computer}\0"))
+        .chain_update(directory.as_os_str().as_encoded_bytes())
+        .finalize();
+    digest.iter().take(ID_BYTES).map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
+}
+
+/// A laptop's host name can change with the network. So without a machine ID, as on macOS and
+/// Windows, this stores a random one next to the contexts.
+fn computer_id() -> Option<String> {
+    let read = |path: &Path| {
+        let text = fs::read_to_string(path).ok()?;
+        Some(text.trim().to_owned()).filter(|id| !id.is_empty())
+    };
+    read(Path::new("/etc/machine-id")).or_else(|| {
+        let path = Contexts::path().ok()?.with_file_name("computer-id");
+        read(&path).or_else(|| {
+            fs::create_dir_all(path.parent()?).ok()?;
+            let mut file = tempfile::NamedTempFile::new_in(path.parent()?).ok()?;
+            writeln!(file, "{}", uuid::Uuid::new_v4()).ok()?;
+            // If another command was faster, its ID counts.
+            drop(file.persist_noclobber(&path));
+            read(&path)
+        })
+    })
+}
+
+/// Whether the commit that is checked out has this file. For a symlink, the target counts.
+fn is_committed(file: &Path) -> bool {
+    let Ok(file) = file.canonicalize() else { return false };
+    if let Some(built_in) = BUILT_IN_IS_COMMITTED.get() {
+        return built_in(&file);
+    }
+    let Some((directory, name)) = file.parent().zip(file.file_name()) else { return false };
+    // Without its developer tools, macOS answers `git` with a dialog.
+    if !directory.ancestors().any(|parent| parent.join(".git").exists()) {
+        return false;
+    }
+
+    let mut git = Command::new("git");
+    git.arg("-C").arg(directory).args(["cat-file", "-e", &format!("HEAD:./{}", name.display())]);
+    // In a hook, these name the hook's repository.
+    git.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").stdin(Stdio::null());
+    git.output().is_ok_and(|output| output.status.success())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_depends_on_the_computer_and_the_directory() {
+        let id = |computer, directory| hash(computer, Path::new(directory));
+        assert_ne!(id("a", "/shop"), id("b", "/shop"));
+        assert_ne!(id("a", "/shop"), id("a", "/copy/shop"));
+        assert!(id("a", "/shop").chars().all(|digit| digit.is_ascii_hexdigit()));
+    }
+}
