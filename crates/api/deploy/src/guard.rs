@@ -4,6 +4,7 @@
 
 mod controls;
 mod entry;
+mod environment;
 mod images;
 mod older;
 mod plan;
@@ -81,6 +82,8 @@ impl StackGuard {
         self.check_protocol(&name, &new)?;
         semantics::keep_pins(old.as_ref(), &mut new);
         controls::keep(old.as_ref(), &mut new);
+        environment::record_user(&mut new, &request.user.user);
+        environment::extend_env_file(old.as_ref(), &mut new);
         if !request.user.is_master() {
             semantics::refuse_takeover(old.as_ref(), &mut new)
                 .map_err(|why| Status::forbidden(STACKS, &name.name, why))?;

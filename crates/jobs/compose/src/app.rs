@@ -15,6 +15,7 @@ use crate::contents::{AppContent, read_content};
 use crate::error::{ComposeError, ComposeResult, collect_all, plain_message};
 use crate::fields::{ComposeField, EXTENSION};
 use crate::files::FileLoader;
+use crate::kept::EnvFileUse;
 use crate::names::dns_name;
 use crate::networks::{AppNetwork, read_network};
 use crate::objects::{DeclaredObject, ProjectScope, read_section, read_volume};
@@ -61,9 +62,18 @@ pub struct App {
     pub(crate) replaced_files: BTreeSet<PathBuf>,
     /// The files from which a kept stack has variables or secrets.
     pub(crate) private_files: BTreeSet<PathBuf>,
+    /// The env files that a kept stack has read, relative to its working directory.
+    #[serde(skip)]
+    pub(crate) env_files: BTreeMap<PathBuf, EnvFileUse>,
 }
 
 impl App {
+    /// The paths of the env files that were read, relative to the working directory.
+    #[must_use]
+    pub fn env_files(&self) -> Vec<String> {
+        self.env_files.keys().map(|path| path.display().to_string()).collect()
+    }
+
     /// The name of a service in the cluster.
     pub(crate) fn full_name(&self, service: &str) -> String {
         dns_name(&format!("{}_{service}", self.name))

@@ -10,6 +10,7 @@ use pontoon_model::stack::{ProjectVolume, Semantics, StackName};
 use crate::budget::Budget;
 use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
+use crate::kept::{EnvFileRule, EnvFileUse};
 use crate::listing::{DetailedListing, FileListing};
 use crate::variables::{ComposeVariables, Expander, VariableLookups};
 use crate::yaml::{self, YamlNode};
@@ -128,10 +129,11 @@ pub(crate) struct KeptProject {
     pub directory: PathBuf,
     /// The stack's own variables.
     pub variables: BTreeMap<String, String>,
-    /// Whether those take precedence over the project's `.env` in `env_file`.
-    pub overrides_env_file: bool,
+    pub env_rule: EnvFileRule,
     /// The missing env files for which those have stood in.
     pub replaced_files: RefCell<BTreeSet<PathBuf>>,
+    /// The env files that were read, relative to the working directory.
+    pub env_files: RefCell<BTreeMap<PathBuf, EnvFileUse>>,
 }
 
 impl<'l> FileLoader<'l> {
@@ -246,6 +248,9 @@ impl<'l> FileLoader<'l> {
         let mut read = VariableFile::default();
         for path in paths {
             self.variable_file(path, VariableFormat::Usual, &BTreeMap::new(), &mut read)?;
+            if let Some(kept) = &self.kept {
+                kept.record_interpolated(path);
+            }
         }
         self.unset.append(&mut read.unset);
         self.variables.extend(read.variables);

@@ -6,6 +6,7 @@ mod defaults;
 mod desired;
 mod directories;
 mod domains;
+mod env_changes;
 mod env_files;
 mod notices;
 mod outline;
@@ -25,6 +26,9 @@ use serde_json::json;
 
 pub use self::controls::AdjustmentError;
 pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, DesiredStack};
+pub(crate) use self::env_changes::EnvFileUse;
+pub use self::env_changes::{EnvFileChange, env_file_changes, stored_file};
+pub(crate) use self::env_files::EnvFileRule;
 pub use self::env_files::read_env_file;
 use self::preview_files::PreviewFiles;
 pub use self::preview_files::{hidden_from_preview, preview_filter};
@@ -110,6 +114,7 @@ pub fn snapshot(
         profiles: options.profiles.clone(),
         build_args: earlier.build_args.clone(),
         variables: earlier.variables.clone(),
+        extends_env_file: true,
         domains: earlier.domains.clone(),
         preview: earlier.preview.clone(),
         semantics: earlier.semantics,
@@ -401,8 +406,12 @@ fn load_files(
     version: &StackVersion,
     hides_variables: bool,
 ) -> ComposeResult<App> {
+    load_with(name, options_of(version), version, version, hides_variables).map(|(stack, _)| stack)
+}
+
+fn options_of(version: &StackVersion) -> ProjectOptions {
     let paths = |all: &[String]| all.iter().map(PathBuf::from).collect();
-    let options = ProjectOptions {
+    ProjectOptions {
         files: paths(&version.compose_files),
         directory: Path::new("/").join(&version.directory),
         name: None,
@@ -410,8 +419,7 @@ fn load_files(
         env_files: paths(&version.env_files),
         environment: version.environment.clone(),
         fills_unset_variables: false,
-    };
-    load_with(name, options, version, version, hides_variables).map(|(stack, _)| stack)
+    }
 }
 
 fn load_with(
@@ -437,13 +445,16 @@ fn load_with(
         volumes: version.project_volumes.clone(),
         directory: options.directory.clone(),
         variables: version.variables.clone(),
-        // A version from before that rule has no origin, and keeps its meaning.
-        overrides_env_file: version.origin.is_some(),
+        env_rule: EnvFileRule::of(version),
         replaced_files: RefCell::default(),
+        env_files: RefCell::default(),
     });
     let mut stack = project::load_by(&options, &mut loader)?;
     stack.private_files = loader.private_files.take();
-    stack.replaced_files = loader.kept.map(|kept| kept.replaced_files.take()).unwrap_or_default();
+    if let Some(kept) = loader.kept {
+        stack.replaced_files = kept.replaced_files.take();
+        stack.env_files = kept.env_files.take();
+    }
 
     Ok((stack, loader.variables))
 }

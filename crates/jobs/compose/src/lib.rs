@@ -53,8 +53,9 @@ pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use kept::{
     APP_SERVICE, AdjustmentError, DeploymentInputs, DesiredObject, DesiredService, DesiredStack,
-    has_compose_file, hidden_from_preview, kept_builds, kept_name, load_kept, pinned_context,
-    preview_filter, private_files, read_env_file, scan, snapshot,
+    EnvFileChange, env_file_changes, has_compose_file, hidden_from_preview, kept_builds, kept_name,
+    load_kept, pinned_context, preview_filter, private_files, read_env_file, scan, snapshot,
+    stored_file,
 };
 pub use lifetime::Lifetime;
 pub use listing::{DetailedListing, FileListing};

@@ -21,8 +21,8 @@ pub type VariableLookups = Arc<Mutex<BTreeSet<String>>>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ComposeVariables {
     values: BTreeMap<String, String>,
-    /// The names that were looked up, also in clones.
-    read: Rc<RefCell<BTreeSet<String>>>,
+    /// The names that were looked up, also in clones, and whether each had a value.
+    read: Rc<RefCell<BTreeMap<String, bool>>>,
     pub lookups: Option<VariableLookups>,
 }
 
@@ -38,13 +38,18 @@ impl ComposeVariables {
             lookups.lock().insert(name.to_owned());
         }
 
-        let value = self.values.get(name)?;
-        self.read.borrow_mut().insert(name.to_owned());
-        Some(value)
+        let value = self.values.get(name).map(String::as_str);
+        *self.read.borrow_mut().entry(name.to_owned()).or_default() |= value.is_some();
+        value
     }
 
     pub(crate) fn was_read(&self, name: &str) -> bool {
-        self.read.borrow().contains(name)
+        self.read.borrow().get(name) == Some(&true)
+    }
+
+    /// Like [`Self::was_read`], but also for a variable that isn't set.
+    pub(crate) fn was_looked_up(&self, name: &str) -> bool {
+        self.read.borrow().contains_key(name)
     }
 
     /// Sets a variable, whatever it was.

@@ -70,6 +70,7 @@ pub(crate) fn reused<'h>(
 pub(crate) fn stored_app<'d>(deployment: &'d StackDeployment, version: &StackVersion) -> &'d str {
     let then = &deployment.spec.version;
     let is_current = then.variables == version.variables
+        && then.extends_env_file == version.extends_env_file
         && then.app == version.app
         && then.preview == version.preview;
     if is_current { &deployment.spec.resolved_app } else { "" }

@@ -38,6 +38,7 @@ pub fn complete_rollback(old: &StackSpec, new: &mut StackSpec, history: &[StackD
         && origin.status.images == current.status.images;
     if !undoes_variables {
         version.variables.extend(old.version.variables.clone());
+        version.extends_env_file |= old.version.extends_env_file;
     }
 
     copy_build_options(version, served);

@@ -65,7 +65,7 @@ pub(super) async fn of_project(
     off_runtime(move || {
         let loaded = load_kept(&stack, &version).map_err(|why| why.to_string())?;
         let pulled_images = loaded.pulled_images();
-        Ok(BuiltVersion { version: json!(version), pulled_images, env_files: Vec::new() })
+        Ok(BuiltVersion { version: json!(version), pulled_images, env_files: loaded.env_files() })
     })
     .await
 }

@@ -1,7 +1,7 @@
-//! The variables of a stack in place of an `env_file` that is missing, as most are from Git.
+//! How the variables of a stack reach the services that have an `env_file`.
 //!
-//! The project's `.env` has the variables of all services, so all of the stack's stand in for it.
-//! Any other file is meant for some services, and gets only the variables that its sample names.
+//! They act as the last lines of the project's `.env`, whether or not that file exists. Any other
+//! file is meant for some services. If it is missing, they get the variables that its sample names.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,27 @@ use crate::files::{ENV_FILE, FileLoader, KeptProject, decoded, normal, relative}
 use crate::variables::ComposeVariables;
 
 pub(super) const SAMPLE_ENDINGS: [&str; 4] = [".example", ".sample", "-example", "-sample"];
+
+/// What the stack's variables do to an existing `.env` in `env_file`. A version keeps the rule that
+/// it was made with, so that upgrading the cluster changes no service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EnvFileRule {
+    FileOnly,
+    /// They replace the values of the variables that the file sets.
+    Override,
+    /// They are all added to the file.
+    Extend,
+}
+
+impl EnvFileRule {
+    pub(super) fn of(version: &StackVersion) -> Self {
+        match (version.extends_env_file, &version.origin) {
+            (true, _) => Self::Extend,
+            (false, Some(_)) => Self::Override,
+            (false, None) => Self::FileOnly,
+        }
+    }
+}
 
 fn names_in(path: &Path, loader: &FileLoader<'_>) -> ComposeResult<Vec<String>> {
     let mut file = VariableFile::default();
@@ -50,8 +71,31 @@ impl KeptProject {
         path == normal(&self.directory.join(ENV_FILE))
     }
 
+    /// Adds the project's `.env` to the variables that are `read`, with those of the stack.
+    pub(crate) fn read_shared(
+        &self,
+        read: &mut VariableFile,
+        loader: &FileLoader<'_>,
+        parse: impl FnOnce(&mut VariableFile) -> ComposeResult<()>,
+    ) -> ComposeResult<()> {
+        match self.env_rule {
+            EnvFileRule::FileOnly => parse(read),
+            EnvFileRule::Override => self.override_file(read, loader, parse),
+            EnvFileRule::Extend => {
+                parse(read)?;
+                loader.budget.spend(self.variable_bytes()).map_err(ComposeError::new)?;
+                read.variables.extend(self.variables.clone());
+                Ok(())
+            }
+        }
+    }
+
+    fn variable_bytes(&self) -> usize {
+        self.variables.iter().map(|(name, value)| name.len() + value.len()).sum()
+    }
+
     /// Gives the stack's values to the variables that `parse` adds to those which are `read`.
-    pub(crate) fn override_file(
+    fn override_file(
         &self,
         read: &mut VariableFile,
         loader: &FileLoader<'_>,
@@ -84,8 +128,7 @@ impl KeptProject {
     ) -> ComposeResult<BTreeMap<String, String>> {
         let path = PathBuf::from(loader.host_path(entry.node.place.directory(), shown));
         let mut variables = self.variables.clone();
-        let bytes = variables.iter().map(|(name, value)| name.len() + value.len()).sum();
-        loader.budget.spend(bytes).map_err(|why| entry.error(why))?;
+        loader.budget.spend(self.variable_bytes()).map_err(|why| entry.error(why))?;
 
         if !self.is_shared(&path) {
             let samples =
@@ -158,14 +201,19 @@ mod tests {
     fn a_service_gets_only_the_variables_that_it_asks_for() {
         for (entry, files, expected) in [
             (".env", &[][..], "A=stack B=stack"),
-            (".env", &[(".env", "A=file\nC=file")], "A=stack C=file"),
+            (".env", &[(".env", "A=file\nC=file")], "A=stack B=stack C=file"),
             ("web.env", &[("web.env-sample", "B=sample\nC=sample")], "B=stack"),
-            ("web.env, .env", &[("web.env", "A=web\nB=web"), (".env", "B=file")], "A=web B=stack"),
-            (".env, web.env", &[("web.env", "A=web"), (".env", "A=file")], "A=web"),
-            ("{path: .env, required: false}", &[], ""),
+            (
+                "web.env, .env",
+                &[("web.env", "A=web\nB=web"), (".env", "B=file")],
+                "A=stack B=stack",
+            ),
+            (".env, web.env", &[("web.env", "A=web"), (".env", "A=file")], "A=web B=stack"),
+            ("web.env", &[("web.env", "A=web"), (".env", "B=file")], "A=web"),
+            ("{path: .env, required: false}", &[], "A=stack B=stack"),
+            ("{path: web.env, required: false}", &[], ""),
         ] {
-            let mut version = project(&file(entry), files, &with_variables()).unwrap();
-            version.origin = Some(Default::default());
+            let version = project(&file(entry), files, &with_variables()).unwrap();
             let services = load_ready(&shop(), &version, true).unwrap().services;
 
             let hidden =
@@ -178,9 +226,20 @@ mod tests {
 
     #[test]
     fn the_file_of_an_older_version_keeps_its_precedence() {
-        let version = project(&file(".env"), &[(".env", "A=file")], &with_variables()).unwrap();
-        let stack = load_ready(&shop(), &StackVersion { origin: None, ..version }, true).unwrap();
-        assert_eq!(stack.services[1].variables["A"], "file");
+        let optional = file("{path: .env, required: false}");
+        for (files, has_origin, expected) in [
+            (&[(".env", "A=file")][..], false, "A=file"),
+            (&[(".env", "A=file")], true, "A=stack"),
+            (&[], true, ""),
+        ] {
+            let mut version = project(&optional, files, &with_variables()).unwrap();
+            version.extends_env_file = false;
+            version.origin = has_origin.then(Default::default);
+
+            let services = load_ready(&shop(), &version, true).unwrap().services;
+            let lines = services[1].variables.iter().map(|(name, value)| format!("{name}={value}"));
+            assert_eq!(Vec::from_iter(lines).join(" "), expected);
+        }
     }
 
     #[test]

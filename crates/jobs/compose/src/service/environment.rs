@@ -35,7 +35,7 @@ pub(super) fn read_environment(
         templates.insert(name.clone(), "");
     }
 
-    let kept = loader.kept.as_ref().filter(|kept| !kept.is_app);
+    let kept = loader.kept.as_ref();
     for (name, value) in read_files(fields.take("env_file"), &all, kept, context)? {
         if let Entry::Vacant(entry) = all.entry(name) {
             templates.insert(entry.key().clone(), "");
@@ -92,7 +92,7 @@ pub(super) fn read_labels(
 }
 
 /// Reads one file or a list of them. Their values can use the service's `own` variables. Those of
-/// a `kept` stack stand in for a required file that is missing.
+/// a `kept` stack are added to its `.env`, and stand in for a required file that is missing.
 fn read_files(
     field: Option<ComposeField<'_>>,
     own: &BTreeMap<String, Option<String>>,
@@ -104,17 +104,26 @@ fn read_files(
     for file in if field.node.text().is_some() { vec![field] } else { field.items()? } {
         let (written, is_required, format) = read_entry(&file)?;
         let path = loader.host_path(file.node.place.directory(), &written);
-        let is_missing = || !loader.exists(Path::new(&path));
-        if let Some(kept) = kept.filter(|_| is_required && is_missing()) {
-            read.variables.extend(kept.stand_in(&file, &written, loader, context.notices)?);
-        } else if is_required || !is_missing() {
-            let path = Path::new(&path);
-            let parse = |read: &mut VariableFile| loader.variable_file(path, format, own, read);
-            let result = match kept.filter(|kept| kept.overrides_env_file && kept.is_shared(path)) {
-                Some(kept) => kept.override_file(&mut read, loader, parse),
-                None => parse(&mut read),
-            };
-            result.map_err(|error| file.error(error))?;
+        let path = Path::new(&path);
+        let is_missing = !loader.exists(path);
+        if let Some(kept) = kept.filter(|_| !is_missing || !is_required) {
+            kept.record_listed(path, format, own);
+        }
+
+        // An app without a Compose file has the stack's variables in `environment`.
+        let kept = kept.filter(|kept| !kept.is_app);
+        let parse = |read: &mut VariableFile| match is_missing && !is_required {
+            true => Ok(()),
+            false => loader.variable_file(path, format, own, read),
+        };
+        match kept {
+            Some(kept) if is_missing && is_required => {
+                read.variables.extend(kept.stand_in(&file, &written, loader, context.notices)?);
+            }
+            Some(kept) if kept.is_shared(path) => {
+                kept.read_shared(&mut read, loader, parse).map_err(|error| file.error(error))?;
+            }
+            _ => parse(&mut read).map_err(|error| file.error(error))?,
         }
         let unset = std::mem::take(&mut read.unset);
         context.notices.extend(unset.iter().map(|name| file.message(unset_notice(name))));
