@@ -5,6 +5,8 @@
 
 mod conflicts;
 mod controls;
+mod databases;
+mod env_files;
 mod services;
 mod source;
 #[cfg(test)]
@@ -89,8 +91,9 @@ impl Transition<'_> {
             harms.extend(own);
         }
 
-        let mut findings = Findings::default();
-        findings.extend(Findings { harms, questions: Vec::new() });
+        harms.extend(databases::newly_published(desired, &before, cache));
+        let mut findings = Findings { harms, questions: Vec::new() };
+        findings.extend(env_files::check(self));
 
         let mut changes = Vec::from_iter(source::change(self));
         changes.extend(source::semantics(self));

@@ -70,7 +70,7 @@ pub(super) fn written(spec: &AppService) -> impl Iterator<Item = (String, String
     })
 }
 
-fn in_secret(
+pub(super) fn in_secret(
     name: &str,
     desired: &DesiredStack,
     cache: &Cache,
