@@ -164,6 +164,11 @@ impl Cluster {
 
     /// Runs `pontoon` as a user, on a computer without a daemon.
     fn pontoon_as(&self, user: &str, directory: &Path, line: &str) -> CommandOutput {
+        run(self.command_as(user, directory, line))
+    }
+
+    /// It doesn't count as a CI job, even if the tests do.
+    fn command_as(&self, user: &str, directory: &Path, line: &str) -> Command {
         let mut command = Command::new(binary());
         command.arg("--run-dir").arg(self.path("none")).args(split_words(line));
         command
@@ -173,8 +178,8 @@ impl Cluster {
             .env("FROM_SHELL", "shell")
             .env("UNUSED", "x");
         let mut command = with_deadline(&command, 3 * DEADLINE);
-        command.current_dir(directory);
-        run(command)
+        command.current_dir(directory).env_remove("CI");
+        command
     }
 
     fn dev_json(&self, line: &str) -> Value {

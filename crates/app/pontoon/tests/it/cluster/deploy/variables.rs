@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::{Cluster, NODES, QUICK};
+use super::{Cluster, NODES, QUICK, assert_refused};
 use crate::world::{run, text, wait_until};
 
 /// What all values begin with.
@@ -99,6 +99,32 @@ pub(super) fn values_arrive_unchanged_and_only_in_secrets(cluster: &Cluster) {
     assert_eq!(read(&cluster.task("default", "diary_web"), "/note"), "key=hush-set");
     assert_eq!(cluster.task("default", "diary_other"), other);
     assert_hidden(cluster);
+    only_its_owner_and_ci_replace_an_env_file(cluster);
+}
+
+/// The stack `memo` has no replicas, so its deployments are quick.
+fn only_its_owner_and_ci_replace_an_env_file(cluster: &Cluster) {
+    let checkout = |name: &str, variables: &str| {
+        let file = "name: memo\nservices: {web: {image: 'box:1', scale: 0, env_file: .env}}";
+        cluster.write(name, &[("compose.yaml", file), (".env", variables)])
+    };
+    cluster.add_user("colleague", "--role pontoon:deployer --namespace default");
+    cluster.dev(&checkout("memo", "KEY=first"), "deploy").expect_ok();
+    let edited = cluster.dev(&checkout("memo", "KEY=second"), "deploy").expect_ok().err;
+    assert!(edited.contains("change variable KEY") && !edited.contains("your .env"), "{edited}");
+
+    // `.env` doesn't name this variable.
+    let plan = cluster.dev(Path::new("/"), "stack set memo EXTRA=1").expect_ok().err;
+    assert!(plan.contains("change service"), "{plan}");
+
+    let refused = cluster.pontoon_as("colleague", &checkout("memo-copy", "KEY=third"), "deploy");
+    assert_refused(refused, &["your .env changes KEY", "that dev deployed", "--yes"]);
+
+    let mut job = cluster.command_as("colleague", &checkout("memo-runner", "KEY=third"), "deploy");
+    job.env("CI", "true");
+    let log = run(job).expect_ok().err;
+    assert_eq!(log.matches("warning: your .env changes KEY").count(), 1, "{log}");
+    cluster.remove("memo");
 }
 
 pub(super) fn the_audit_log_names_the_person_and_the_stack(cluster: &Cluster) {
