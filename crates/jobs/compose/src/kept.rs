@@ -4,6 +4,7 @@
 mod controls;
 mod defaults;
 mod desired;
+mod development;
 mod directories;
 mod domains;
 mod env_changes;
@@ -26,6 +27,7 @@ use serde_json::json;
 
 pub use self::controls::AdjustmentError;
 pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, DesiredStack};
+pub use self::development::ignored_compose_file;
 pub(crate) use self::env_changes::EnvFileUse;
 pub use self::env_changes::{EnvFileChange, env_file_changes, stored_file};
 pub(crate) use self::env_files::EnvFileRule;
@@ -56,8 +58,7 @@ pub fn has_compose_file(
 ) -> Result<bool, ComposeError> {
     let loader = FileLoader::new(files, ComposeVariables::default());
     let has_any = |names: &[&str]| names.iter().any(|n| loader.exists(&options.directory.join(n)));
-    let is_named = !options.files.is_empty() || options.environment.contains_key(VARIABLE_FILES);
-    if is_named || has_any(&DEFAULT_FILES) {
+    if names_compose_file(options) || has_any(&DEFAULT_FILES) {
         return Ok(true);
     }
 
@@ -221,7 +222,10 @@ fn is_app(
     files: &dyn ProjectFiles,
     earlier: &StackVersion,
 ) -> ComposeResult<bool> {
-    if earlier.app.as_ref().is_some_and(AppSettings::names_source) {
+    let skips_file = |app: &AppSettings| {
+        app.names_source() || (app.ignores_compose_file && !names_compose_file(options))
+    };
+    if earlier.app.as_ref().is_some_and(skips_file) {
         return Ok(true);
     }
     if has_compose_file(options, files)? {
@@ -229,10 +233,8 @@ fn is_app(
     }
 
     // A file that was moved must not cost the stack its other services.
-    let is_default =
-        |path: &String| DEFAULT_FILES.iter().any(|name| Path::new(path).ends_with(name));
-    let had_file = !earlier.compose_files.is_empty() || earlier.files.keys().any(is_default);
-    if had_file && DOCKERFILES.iter().all(|name| files.read(&options.directory.join(name)).is_err())
+    if had_compose_file(earlier)
+        && DOCKERFILES.iter().all(|name| files.read(&options.directory.join(name)).is_err())
     {
         return Err(ComposeError::new(
             "the Compose file from the last deployment is missing; pass it with --file. To deploy \
@@ -240,6 +242,16 @@ fn is_app(
         ));
     }
     Ok(true)
+}
+
+fn names_compose_file(options: &ProjectOptions) -> bool {
+    !options.files.is_empty() || options.environment.contains_key(VARIABLE_FILES)
+}
+
+fn had_compose_file(version: &StackVersion) -> bool {
+    let is_default =
+        |path: &String| DEFAULT_FILES.iter().any(|name| Path::new(path).ends_with(name));
+    !version.compose_files.is_empty() || version.files.keys().any(is_default)
 }
 
 fn with_earlier_shell(

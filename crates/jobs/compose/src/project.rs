@@ -93,13 +93,21 @@ pub fn project_name(
     Ok(open(options, &mut loader)?.name)
 }
 
+/// The project's Compose files, before they are merged and interpolated.
+pub(crate) fn parsed_files(
+    options: &ProjectOptions,
+    files: &dyn ProjectFiles,
+) -> ComposeResult<Vec<YamlNode>> {
+    let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
+    Ok(open(options, &mut loader)?.roots)
+}
+
 /// The top-level `x-context` of the last Compose file that has one.
 pub(crate) fn pinned_context(
     options: &ProjectOptions,
     files: &dyn ProjectFiles,
 ) -> ComposeResult<Option<String>> {
-    let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
-    let roots = open(options, &mut loader)?.roots;
+    let roots = parsed_files(options, files)?;
     Ok(roots.iter().rev().find_map(|root| match &root.map()?.get("x-context")?.value {
         YamlValue::Text(name) => Some(name.clone()),
         // Some projects keep an anchor under this name.

@@ -35,7 +35,7 @@ use self::setback::Setback;
 use crate::history;
 use crate::keeper::{Keeper, read_history};
 use crate::log::save_changes;
-use crate::source::{Source, SourceBuilder, SourceTree};
+use crate::source::{Source, SourceBuilder, SourceTree, ignore_development_file};
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(2), Duration::from_secs(300));
 /// How often a rehearsal checks whether Git is allowed by now.
@@ -345,11 +345,19 @@ pub async fn build_commit(
         ..ProjectOptions::default()
     };
     let mut app = git.app.clone().or_else(|| earlier.app.clone());
-    app.iter_mut().for_each(|app| app.image.clear());
+    if let Some(app) = &mut app {
+        app.image.clear();
+        app.ignores_compose_file = earlier.app.as_ref().is_some_and(|app| app.ignores_compose_file);
+    }
+    // A new preview has no files yet to show that its parent uses a Compose file.
+    let is_compose_preview = earlier.preview.is_some() && earlier.app.is_none();
     let semantics = if git.compose_semantics { Semantics::Compose } else { earlier.semantics };
     let earlier =
-        &StackVersion { app, semantics, build_args: git.build_args.clone(), ..earlier.clone() };
+        &mut StackVersion { app, semantics, build_args: git.build_args.clone(), ..earlier.clone() };
     let tree = &SourceTree::Confined(files.to_owned());
+    if !is_compose_preview {
+        ignore_development_file(tree, options, earlier, builder).await?;
+    }
     let version =
         Source { stack, tree, options, earlier, commit: &commit.id }.build(builder).await?;
 

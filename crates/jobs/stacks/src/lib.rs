@@ -62,7 +62,7 @@ pub use previews::{NewPreview, labels_in_use, new_password, read_previews};
 pub use promotion::{Promotion, PromotionError};
 pub use reader::{NeedsSwarm, StackReader, off_runtime};
 pub use retention::{check_rollback_builds, read_image_needs};
-pub use source::{Generated, Source, SourceBuilder, build_of};
+pub use source::{Generated, Source, SourceBuilder, build_of, ignore_development_file};
 pub use source_tree::{ClientTree, SourceTree};
 pub use updates::check_updates;
 pub use uploads::DataOptions;

@@ -1,6 +1,7 @@
 //! Makes a version of a stack from its source. A manager does that for a client's directory, and
 //! the leader for a commit.
 
+mod development;
 mod embedded;
 mod generated;
 mod shared;
@@ -19,6 +20,7 @@ use pontoon_model::stack::{
 };
 use pontoon_recipe::{ARGUMENT_PORT, private_patterns};
 
+pub use self::development::ignore_development_file;
 pub(crate) use self::embedded::{embedded_values, is_public};
 pub use self::generated::Generated;
 pub(crate) use self::generated::is_generated;

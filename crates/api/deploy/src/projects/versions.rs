@@ -11,7 +11,9 @@ use pontoon_model::stack_order::{
     BuiltVersion, CommitOrder, DockerfileOrder, GeneratedDockerfile, NameOrder, ONLY_FOR_APPS,
     ProjectScan, ScanOrder, UnusedVariablesOrder, VersionOrder,
 };
-use pontoon_stacks::{Generated, Source, build_commit, git_request, off_runtime};
+use pontoon_stacks::{
+    Generated, Source, build_commit, git_request, ignore_development_file, off_runtime,
+};
 use serde_json::{Value, json};
 
 use super::session::{CheckoutBuilder, ClientBuilder, Session, parse};
@@ -44,6 +46,14 @@ pub(super) async fn of_project(
     }
 
     let (tree, options) = session.open_project(order.project, &earlier).await?;
+    let mut builder = ClientBuilder {
+        session: &session,
+        ignores_cache: order.ignores_cache,
+        pulls: order.pulls,
+        overwrite: order.overwrite,
+    };
+    let ignores_file = ignore_development_file(&tree, &options, &mut earlier, &mut builder).await?;
+
     let source = Source {
         stack: &stack,
         tree: &tree,
@@ -51,16 +61,10 @@ pub(super) async fn of_project(
         earlier: &earlier,
         commit: &order.commit,
     };
-    if !source.earlier.app.as_ref().is_some_and(AppSettings::names_source) {
+    if !ignores_file && !source.earlier.app.as_ref().is_some_and(AppSettings::names_source) {
         check_kind(&source, order.has_app_options).await?;
     }
 
-    let mut builder = ClientBuilder {
-        session: &session,
-        ignores_cache: order.ignores_cache,
-        pulls: order.pulls,
-        overwrite: order.overwrite,
-    };
     let version = source.build(&mut builder).await?;
     off_runtime(move || {
         let loaded = load_kept(&stack, &version).map_err(|why| why.to_string())?;
