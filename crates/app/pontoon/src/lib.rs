@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use pontoon_client::command::checkout::BUILT_IN_IS_COMMITTED;
-use pontoon_client::command::git_head::{BUILT_IN_GIT, GitHead};
+use pontoon_client::command::git_head::{BUILT_IN_GIT, BuiltInGit, GitHead, LOG_COMMITS_MAX};
 use pontoon_client::{client, output};
 use pontoon_container::collect_free_memory;
 
@@ -35,8 +35,8 @@ pub fn main() -> ExitCode {
     pontoon_agent::self_test::run_if_self_test();
     pontoon_git::run_if_git();
     pontoon_machine::run_if_machine(hide_tokens);
-    BUILT_IN_GIT.get_or_init(|| git_head);
     BUILT_IN_IS_COMMITTED.get_or_init(|| pontoon_git::is_committed);
+    BUILT_IN_GIT.get_or_init(|| BuiltInGit { head: git_head, log: git_log });
     // A daemon with invalid options is restarted again and again, and never sets up its log.
     logging::file::rotate_if_full();
     let cli = cli::Cli::read();
@@ -70,6 +70,18 @@ fn hide_tokens() {
 }
 
 fn git_head(directory: &Path) -> Option<GitHead> {
-    let pontoon_git::LocalCommit { id, subject, branch, origin } = pontoon_git::head(directory)?;
-    Some(GitHead { id, subject, branch, origin })
+    let head = pontoon_git::head(directory)?;
+    Some(GitHead {
+        id: head.id,
+        subject: head.subject,
+        branch: head.branch,
+        origin: head.origin,
+        is_tagged: head.is_tagged,
+        is_shallow: head.is_shallow,
+        has_uncommitted_changes: head.has_uncommitted_changes,
+    })
+}
+
+fn git_log(directory: &Path, id: &str) -> Vec<String> {
+    pontoon_git::log(directory, id, LOG_COMMITS_MAX).unwrap_or_default()
 }

@@ -31,7 +31,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 pub use error::GitError;
-pub use local::{LocalCommit, head};
+pub use local::{LocalCommit, head, log};
 pub use process::{run, run_if_git};
 pub use tracked::is_committed;
 

@@ -3,6 +3,7 @@
 mod branches;
 mod forge;
 mod large_files;
+mod local;
 mod secure_shell;
 mod submodules;
 

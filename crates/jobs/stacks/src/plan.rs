@@ -96,6 +96,7 @@ impl Transition<'_> {
         findings.extend(env_files::check(self));
 
         let mut changes = Vec::from_iter(source::change(self));
+        changes.extend(source::uncommitted(self));
         changes.extend(source::semantics(self));
         changes.extend(services::changes(desired, &before, cache));
         controls::explain(self, &mut changes);

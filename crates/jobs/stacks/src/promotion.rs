@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use pontoon_compose::{APP_SERVICE, kept_builds, private_files};
-use pontoon_model::stack::{StackDeployment, StackName, StackVersion, build_prefix};
+use pontoon_model::stack::{CommitDetails, StackDeployment, StackName, StackVersion, build_prefix};
 
 use crate::StackHost;
 use crate::source::{embedded_values, is_public, repository, retag};
@@ -96,6 +96,10 @@ impl Promotion {
         version.builds.clone_from(&from.builds);
         version.commit.clone_from(&from.commit);
         version.message.clone_from(&from.message);
+        if let Some(origin) = &mut version.origin {
+            let details = from.commit_details().cloned().unwrap_or_default();
+            origin.commit = Some(CommitDetails { is_promoted: true, ..details });
+        }
         version.stopped = false;
         Ok(Self { target, version, different_files })
     }
@@ -199,6 +203,19 @@ mod tests {
 
         assert_eq!(version.builds, staging.spec.version.builds);
         assert_eq!(version.variables["DATABASE_URL"], "live");
+    }
+
+    #[test]
+    fn uncommitted_changes_stay_marked() {
+        let details = CommitDetails { has_uncommitted_changes: true, ..CommitDetails::default() };
+        let mut staging = deployed("staging", &[]);
+        staging.spec.version.origin.get_or_insert_default().commit = Some(details.clone());
+        let mut shop = deployed("shop", &[]).spec.version;
+        shop.origin.get_or_insert_default();
+
+        let promotion = Promotion::plan(&staging, StackName::new("default", "shop"), shop).unwrap();
+        let expected = CommitDetails { is_promoted: true, ..details };
+        assert_eq!(promotion.version.commit_details(), Some(&expected));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! `pontoon deploy`: makes a version of a stack from a directory or an image, or has the stack follow
 //! a branch.
 
+mod commits;
 mod files;
 pub(super) mod git;
 mod settings;
@@ -12,17 +13,18 @@ use anyhow::{Context, anyhow, bail, ensure};
 use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{ProjectOrigin, Semantics, Stack, StackName, StackSpec, StackVersion};
-use pontoon_model::stack_git::project_name;
+use pontoon_model::stack::{Semantics, Stack, StackName, StackSpec, StackVersion};
 use pontoon_model::stack_order::VersionOrder;
+use pontoon_model::stack_plan::DeploymentPlan;
 use serde_json::json;
 
+use self::commits::{Candidate, CommitReview};
 use self::files::{confine_root, project_of, scan, share};
 use super::project::SharedFiles;
 use super::stack::client::{StackClient, new_request};
 use super::stack::plan::Deployer;
 use super::stack::{grants, previews, wait};
-use super::{checkout, git_head, registry, resolver};
+use super::{checkout, registry, resolver};
 use crate::cli::{AppOptions, DeployOptions, Global};
 use crate::client::Whole;
 use crate::client::pin::pinned_context;
@@ -191,13 +193,13 @@ async fn send(
         ));
     }
 
-    let version = make_version(client, files, &present, options).await;
+    let version = make_version(deployer, files, &present, options).await;
     if version.is_err() && options.preview.is_some() && !present.known.spec.version.has_source() {
         let stack = client.id().argument();
         output::note(&format!("the preview is empty; remove it with `pontoon stack rm {stack}`"));
     }
 
-    let NewVersion { version, supplied_logins } = version?;
+    let NewVersion { version, supplied_logins, found } = version?;
     let required =
         required_registries(supplied_logins, options.app.image.as_deref(), options.plan.dry_run);
     let request = new_request();
@@ -220,7 +222,7 @@ async fn send(
         apply_options(spec, options);
         Ok(())
     };
-    deployer.submit_version(&version, replace).await
+    deployer.submit_reviewed(&version, replace, found).await
 }
 
 /// The registries that fail the deploy if they deny access to a tag that the stack already runs.
@@ -238,15 +240,18 @@ struct NewVersion {
     version: Whole<StackVersion>,
     /// The registries for which this deploy has supplied the credentials.
     supplied_logins: BTreeSet<String>,
+    /// What the checks of its commit add to the plan.
+    found: DeploymentPlan,
 }
 
 /// Has the manager read the project with the settings of the present version, and build its images.
 async fn make_version(
-    client: StackClient<'_>,
+    deployer: Deployer<'_>,
     files: &mut SharedFiles<'_>,
     stack: &Whole<Stack>,
     options: &DeployOptions,
 ) -> anyhow::Result<NewVersion> {
+    let client = deployer.client;
     let present = stack.version();
     let mut project = project_of(options)?;
     let mut earlier = present.known.clone();
@@ -256,9 +261,6 @@ async fn make_version(
 
     let image =
         earlier.app.as_ref().map(|app| repository(&app.image)).filter(|name| !name.is_empty());
-    let head = image.is_none().then(|| git_head::read(options.project_directory()));
-    let head = head.flatten().unwrap_or_default();
-
     if image.is_some() && options.app.image.is_none() {
         ensure!(
             resolver::directory_stack(client.cluster, client.namespace).await?.is_none(),
@@ -269,10 +271,18 @@ async fn make_version(
     }
     let keeps_env_files = options.env_file.is_empty() && !project.env_files.is_empty();
     share(files, options, image.is_none() || keeps_env_files)?;
+
+    let candidate = match image {
+        Some(image) => Candidate::of_image(image),
+        None => Candidate::read(options.project_directory(), &project.directory),
+    };
+    let mut review = CommitReview::new(deployer, options);
+    review.check_directory(&stack.known, &candidate).await?;
+
     let order = VersionOrder {
         project,
         earlier: present.edited(&earlier),
-        commit: head.id,
+        commit: candidate.commit(),
         has_app_options: options.app != AppOptions::default(),
         ignores_cache: options.no_cache,
         pulls: options.pull,
@@ -282,6 +292,8 @@ async fn make_version(
     let built = files.order(&client.id(), &order).await?;
     let mut version = Whole::<StackVersion>::new(built.version)?;
     check_version(client.name, &version.known, options)?;
+    // Someone else may have deployed during the build.
+    let found = review.check_directory(&stack.known, &candidate).await?;
 
     let mut supplied_logins = BTreeSet::new();
     // A preview must not replace the logins with which its parent pulls.
@@ -291,19 +303,11 @@ async fn make_version(
             registry::store_own_logins(cluster, client.namespace, images, &files.local).await;
     }
 
-    let remote = head.origin.map(|(url, directory)| project_name(&url, &directory));
-    let place = image.map(str::to_owned).or(remote).unwrap_or(order.project.directory);
     // An image only comes from a checkout if it uses an env file there.
     let checkout = (image.is_none() || !built.env_files.is_empty())
         .then(|| checkout::describe(options.project_directory(), &built.env_files));
-    version.known.origin = Some(ProjectOrigin {
-        project: place,
-        branch: head.branch,
-        checkout,
-        ..ProjectOrigin::default()
-    });
-    version.known.message = head.subject;
-    Ok(NewVersion { version, supplied_logins })
+    candidate.record(&mut version.known, checkout);
+    Ok(NewVersion { version, supplied_logins, found })
 }
 
 /// Refuses options that had no effect, and names the variables that an earlier shell has left.

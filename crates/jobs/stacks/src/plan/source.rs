@@ -5,6 +5,7 @@ use std::path::Path;
 
 use pontoon_model::stack::{ProjectOrigin, Semantics, StackVersion};
 use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_model::stack_rollback::has_same_source;
 
 use super::{LINES_MAX, Transition, cut};
 use crate::source::is_generated;
@@ -68,6 +69,18 @@ pub(super) fn change(transition: &Transition<'_>) -> Option<PlannedChange> {
     let (old, new) = origins(transition)?;
     let detail = format!("instead of {old}");
     Some(PlannedChange::new(PlannedAction::Change, PlannedKind::Source, &new, &detail))
+}
+
+/// Marks a new build whose files differ from its commit.
+pub(super) fn uncommitted(transition: &Transition<'_>) -> Option<PlannedChange> {
+    let new = transition.new;
+    let is_running = transition
+        .old
+        .is_some_and(|old| old.has_uncommitted_changes() && has_same_source(old, new));
+    let name = format!("commit {:.12}", new.commit);
+    let detail = "with uncommitted changes";
+    (new.has_uncommitted_changes() && !is_running)
+        .then(|| PlannedChange::new(PlannedAction::Change, PlannedKind::Source, &name, detail))
 }
 
 pub(super) fn semantics(transition: &Transition<'_>) -> Option<PlannedChange> {

@@ -16,6 +16,7 @@ use pontoon_model::stack_order::{CommitOrder, ONLY_FOR_APPS};
 use pontoon_model::stack_plan::{ACCEPT_ALL, DeploymentPlan};
 use serde_json::{Value, json};
 
+use super::commits::CommitReview;
 use super::{NAMESPACES, apply_options, settings};
 use crate::cli::{AppOptions, DeployOptions, GitOptions, KeptOption};
 use crate::client::Whole;
@@ -40,6 +41,7 @@ pub(super) async fn follow(
     let mut git = source(&present.known.spec, options, url)?;
     git.compose_semantics |= options.compose_semantics;
     let credentials = credentials(given)?;
+    CommitReview::new(deployer, options).check_repository(&git).await?;
     let semantics = super::semantics(&present.known.spec, options);
     let edit = |spec: &mut StackSpec| {
         if !spec.version.has_source() {

@@ -57,6 +57,21 @@ impl<'d> Deployer<'d> {
         version: &Whole<StackVersion>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Option<Stack>> {
+        self.submit_reviewed(version, change, DeploymentPlan::default()).await
+    }
+
+    /// Like [`Self::submit_version`], and adds what the client's own checks have found to the plan.
+    pub(in crate::command) async fn submit_reviewed(
+        &self,
+        version: &Whole<StackVersion>,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+        found: DeploymentPlan,
+    ) -> anyhow::Result<Option<Stack>> {
+        let amend = |plan: &mut DeploymentPlan| {
+            plan.harms.extend(found.harms);
+            plan.questions.extend(found.questions);
+            plan.warnings.extend(found.warnings);
+        };
         let deploy = |stack: &mut Stack| {
             change(stack)?;
             if stack.spec.image_request().is_none() {
@@ -64,7 +79,7 @@ impl<'d> Deployer<'d> {
             }
             Ok(())
         };
-        self.submit_amended(Some(version), deploy, |_| {}).await
+        self.submit_amended(Some(version), deploy, amend).await
     }
 
     /// Like [`Self::submit`], for a command that does more than the manager's plan says.

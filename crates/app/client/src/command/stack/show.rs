@@ -180,7 +180,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         ("Repository", summary.repository.unwrap_or_default().to_owned()),
         ("Branch", summary.branch.unwrap_or_default().to_owned()),
         ("Directory", stack.spec.git.as_ref().map(|git| git.directory.clone()).unwrap_or_default()),
-        ("Commit", format!("{} {}", version.commit, version.message).trim().to_owned()),
+        ("Commit", commit_line(version)),
         ("Options", options(version)),
         ("Builds", joined(images)),
         ("Files", joined(files)),
@@ -197,6 +197,12 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
     Ok(())
 }
 
+fn commit_line(version: &StackVersion) -> String {
+    let changes =
+        if version.has_uncommitted_changes() { " (with uncommitted changes)" } else { "" };
+    format!("{} {}{changes}", version.commit, version.message).trim().to_owned()
+}
+
 /// A deployment in `pontoon stack history`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -208,6 +214,7 @@ struct HistoryEntry<'d> {
     created: Option<&'d Time>,
     finished: Option<Timestamp>,
     commit: &'d str,
+    has_uncommitted_changes: bool,
     rollback_to: Option<u32>,
     images: &'d BTreeMap<String, String>,
     cause: &'d str,
@@ -228,6 +235,7 @@ impl<'d> HistoryEntry<'d> {
             created: metadata.creation_timestamp.as_ref(),
             finished: status.finished_at,
             commit: &spec.version.commit,
+            has_uncommitted_changes: spec.version.has_uncommitted_changes(),
             rollback_to: spec.rollback_to.filter(|_| !deployment.is_adjustment()),
             images: &status.images,
             cause: &status.cause,
@@ -244,9 +252,10 @@ impl<'d> HistoryEntry<'d> {
         let rollback = self.rollback_to.map(|number| format!("back to {number}"));
         let message = (!self.message.is_empty()).then(|| format!("{:.50}", self.message));
         let what = stopped.or(self.adjustment.clone()).or(rollback).or(message);
+        let changes = self.has_uncommitted_changes.then(|| "uncommitted changes".to_owned());
         let cause = self.cause.lines().next();
         let cause = cause.map(|line| line.trim_end_matches(", after printing:").to_owned());
-        joined([current, what, cause].iter().flatten())
+        joined([current, changes, what, cause].iter().flatten())
     }
 }
 

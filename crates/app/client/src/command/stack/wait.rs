@@ -390,6 +390,7 @@ async fn report_with(
         "namespace": client.namespace,
         "stack": name, "deployment": number, "phase": status.phase, "cause": status.cause,
         "urls": urls, "images": status.images, "commit": deployment.spec.version.commit,
+        "hasUncommittedChanges": deployment.spec.version.has_uncommitted_changes(),
         "plan": status.plan,
     });
     if let Some(checks) = site_checks {

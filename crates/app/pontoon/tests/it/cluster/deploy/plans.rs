@@ -79,5 +79,32 @@ pub(super) fn only_the_newest_commit_that_changes_something_is_deployed(cluster:
     assert_refused(deploy("--branch main --host staging.test"), &["take down gazette.test"]);
     assert_eq!(cluster.stack("gazette")["spec"]["git"]["branch"], json!(null));
     assert_eq!(cluster.history("gazette"), ["Succeeded git"]);
+    a_checkout_needs_the_running_commit(cluster, &repository);
     cluster.remove("gazette");
+}
+
+fn a_checkout_needs_the_running_commit(cluster: &Cluster, repository: &Repository) {
+    repository.git("tag v1");
+    repository.git("clone . ../old");
+    repository.push(&[("compose.yaml", "services: {db: {image: postgres}}"), ("news", "")]);
+    let dev = |checkout: &str, options: &str| {
+        cluster.dev(&repository.forge.join(checkout), &format!("deploy --name gazette {options}"))
+    };
+    cluster.root("stack unfollow gazette");
+
+    std::fs::write(repository.forge.join("work/draft"), "").unwrap();
+    let shown = dev("work", "").expect_ok().err;
+    assert!(shown.contains("ignoring compose.yaml"), "{shown}");
+    let history = cluster.dev_json("stack history gazette");
+    assert_eq!(history["deployments"][1]["hasUncommittedChanges"], true);
+
+    let refusal = dev("old", "").expect_error();
+    assert!(refusal.contains("(\"change\"), which dev deployed to gazette"), "{refusal}");
+    assert!(!refusal.contains("building"), "{refusal}");
+
+    repository.git("clone --no-local --depth 1 --branch v1 . ../shallow");
+    assert!(dev("shallow", "--dry-run").expect_ok().err.contains("too little history"));
+    repository.git("-C ../old fetch");
+    repository.git("-C ../old checkout v1");
+    assert!(dev("old", "--dry-run").expect_ok().err.contains("this tag is older than commit"));
 }
