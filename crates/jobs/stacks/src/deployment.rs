@@ -30,7 +30,7 @@ use crate::needs::{Scope, advice};
 use crate::plan::obstacles;
 use crate::previews::Provision;
 use crate::reader::StackReader;
-use crate::rollout::{self, Rollout};
+use crate::rollout::{self, Rollout, StopWatch};
 use crate::site::{self, RunningService};
 use crate::takeover::{self, Handoff};
 use crate::volumes::{Copies, SnapshotScope, present_specs, undelete_warnings};
@@ -67,6 +67,10 @@ pub(crate) async fn carry_out(
 ) -> Result<(), Status> {
     keeper.host.view.wait_until_synced().await;
     let seconds = stack.spec.timeout_seconds.unwrap_or(TIMEOUT_SECONDS_DEFAULT);
+    // An app's new workers only start once the old ones have used their grace period.
+    let versions = history::current(earlier).into_iter().chain([deployment]);
+    let grace = versions.filter_map(|one| one.spec.version.app.as_ref()?.stop_grace_seconds).max();
+    let seconds = seconds.saturating_add(grace.unwrap_or(0));
     let follows_success =
         earlier.last().is_some_and(|last| last.status.phase == DeploymentPhase::Succeeded);
     let run = Run {
@@ -105,13 +109,12 @@ impl Run<'_> {
                     .prepare(&report)
                     .await
                     .map_or_else(|why| self.fail(why), |()| DeploymentPhase::RollingOut),
-                DeploymentPhase::RollingOut => {
-                    match self.unless_replaced(self.roll_out(&report)).await {
-                        Some(result) => result
-                            .map_or_else(|why| self.fail(why), |()| DeploymentPhase::Succeeded),
-                        None => DeploymentPhase::Superseded,
+                DeploymentPhase::RollingOut => match self.roll_out_and_wait(&report).await {
+                    Some(result) => {
+                        result.map_or_else(|why| self.fail(why), |()| DeploymentPhase::Succeeded)
                     }
-                }
+                    None => DeploymentPhase::Superseded,
+                },
                 DeploymentPhase::RollingBack => self
                     .unless_replaced(self.roll_back(&report))
                     .await
@@ -129,6 +132,25 @@ impl Run<'_> {
             if phase == DeploymentPhase::Preparing {
                 rollout::remove_steps(&self.account(), &report).await;
             }
+        }
+    }
+
+    /// Rolls out, and sees how the old replicas end. `None` if a newer deployment interrupts the
+    /// rollout itself.
+    async fn roll_out_and_wait(&self, report: &StackReporter<'_>) -> Option<Result<(), String>> {
+        let version = &self.deployment.spec.version;
+        let stops = StopWatch::new(&self.keeper.host.view, &self.keeper.name, version, report);
+        let work = async {
+            let result = self.unless_replaced(self.roll_out(report)).await;
+            if result == Some(Ok(())) {
+                self.unless_replaced(stops.wait_for_workers()).await;
+            }
+            result
+        };
+        tokio::select! {
+            biased;
+            never = stops.report_kills() => match never {},
+            result = work => result,
         }
     }
 

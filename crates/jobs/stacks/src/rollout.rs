@@ -7,6 +7,7 @@ mod objects;
 mod probation;
 mod progress;
 mod runs;
+mod stops;
 mod watch;
 
 use std::collections::BTreeSet;
@@ -30,6 +31,7 @@ pub(crate) use self::displaced::displaced_by;
 use self::failure::LINES_OF_STEP;
 pub(crate) use self::objects::check_external;
 pub(crate) use self::runs::{leave_out_ended, needs_restart};
+pub(crate) use self::stops::StopWatch;
 use self::watch::Watch;
 use crate::account::Account;
 
