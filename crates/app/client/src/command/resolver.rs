@@ -195,7 +195,8 @@ impl Application {
         client.get(&format!("/api/v1/namespaces/{namespace}/pods?labelSelector={selector}")).await
     }
 
-    /// A stack stands for its only service. Jobs, such as its migration, do not count.
+    /// A stack stands for its only service. Jobs, such as its migration, do not count. If all
+    /// services run one image, as those of a Procfile do, it stands for `web`.
     pub fn into_service(mut self) -> anyhow::Result<Self> {
         if !self.is_stack {
             return Ok(self);
@@ -203,6 +204,13 @@ impl Application {
 
         let names = Vec::from_iter(self.workloads.iter().map(Workload::title)).join(", ");
         self.workloads.retain(|workload| workload.resource.kind != JOBS.kind);
+        let is_web =
+            |workload: &Workload| workload.stack_service().is_some_and(|(_, name)| name == "web");
+        let image =
+            self.workloads.iter().find(|workload| is_web(workload)).and_then(Workload::image);
+        if image.is_some() && self.workloads.iter().all(|workload| workload.image() == image) {
+            self.workloads.retain(is_web);
+        }
         let only = self.workloads.pop().filter(|_| self.workloads.is_empty());
         only.and_then(|workload| Self::of_workload(&self.namespace, workload))
             .with_context(|| format!("choose a service in {}: {names}", self.name))

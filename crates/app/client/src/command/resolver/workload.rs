@@ -88,6 +88,11 @@ impl Workload {
         })
     }
 
+    /// The image of its first container.
+    pub(super) fn image(&self) -> Option<&str> {
+        self.object.pointer("/spec/template/spec/containers/0/image")?.as_str()
+    }
+
     pub fn name(&self) -> &str {
         self.object["metadata"]["name"].as_str().unwrap_or_default()
     }
