@@ -22,8 +22,8 @@ use pontoon_model::grant::{self, Grant, Grants, RESOURCE_GRANTS};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{PODS, Resource, SECRETS, STACKS};
 use pontoon_model::stack::{
-    AppSettings, GitSource, RESOURCE_BUILDS, STACK_SECRETS_PROTOCOL, STACKS_PROTOCOL, Stack,
-    StackName,
+    AppSettings, GitSource, RESOURCE_BUILDS, STACK_APPS_PROTOCOL, STACK_SECRETS_PROTOCOL,
+    STACKS_PROTOCOL, Stack, StackName,
 };
 use pontoon_model::status::Status;
 use pontoon_rbac::AccessRequest;
@@ -182,7 +182,13 @@ impl StackGuard {
         let is_new = stack.spec.previews.is_some()
             || stack.spec.version.has_new_features()
             || stack.spec.git.iter().any(has_new_options);
+        let git_app = stack.spec.git.as_ref().and_then(|git| git.app.as_ref());
+        let has_process_options =
+            stack.spec.version.app.iter().chain(git_app).any(AppSettings::has_process_options);
         let (protocol, what) = match name.namespace.as_str() {
+            _ if has_process_options && stack.preview().is_none() => {
+                (STACK_APPS_PROTOCOL, "--procfile and --stop-grace-period")
+            }
             _ if stack.spec.sleep_after_seconds.is_some() => {
                 (STACK_SECRETS_PROTOCOL, "stacks that sleep")
             }

@@ -1,7 +1,7 @@
 //! The shell command with which a project says how it starts.
 
 use crate::draft::Draft;
-use crate::project::{Project, RecipeResult};
+use crate::project::RecipeResult;
 
 /// The package of the init process. As process 1, a program without a handler ignores SIGTERM.
 pub(crate) const INIT: &str = "tini";
@@ -42,47 +42,6 @@ const DEVELOPMENT_SERVERS: [&str; 31] = [
 ];
 /// Programs that are development servers unless they are told to build or start.
 const DEVELOPMENT_BY_DEFAULT: [&str; 3] = ["next", "parcel", "vite"];
-
-/// A line of a Procfile that the image doesn't start.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OtherProcess {
-    pub name: String,
-    pub command: String,
-}
-
-impl OtherProcess {
-    /// The warning for a stack that doesn't run this process in another way.
-    #[must_use]
-    pub fn warning(&self) -> String {
-        match self.name.as_str() {
-            "release" => "the Procfile's `release` is not used; --pre-deploy does that".to_owned(),
-            name => {
-                format!("the Procfile's `{name}` is not used; it needs a service in a Compose file")
-            }
-        }
-    }
-}
-
-/// The command of the process `web`, and the other processes.
-pub(crate) fn read_procfile(
-    project: &Project<'_>,
-) -> RecipeResult<(Option<String>, Vec<OtherProcess>)> {
-    let text = project.text("Procfile")?;
-    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-
-    let mut web = None;
-    let mut others = Vec::new();
-    for (name, command) in lines.filter_map(|line| line.split_once(':')) {
-        match (name.trim(), command.trim()) {
-            (_, "") => {}
-            ("web", command) => web = Some(command.to_owned()),
-            (name, command) => {
-                others.push(OtherProcess { name: name.to_owned(), command: command.to_owned() })
-            }
-        }
-    }
-    Ok((web, others))
-}
 
 fn words(command: &str) -> Vec<&str> {
     let words = command.split(|c: char| c.is_whitespace() || "\"';=".contains(c));
@@ -136,7 +95,7 @@ pub(crate) fn start(draft: &mut Draft, command: &str) {
 }
 
 /// The command with `exec` before its last program, if it is simple enough to find that.
-fn replacing_shell(command: &str) -> Option<String> {
+pub(crate) fn replacing_shell(command: &str) -> Option<String> {
     let last = command.rsplit("&&").next()?.trim_start();
     let before = &command[..command.len() - last.len()];
     let program = last.split_whitespace().next()?;

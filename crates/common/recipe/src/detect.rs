@@ -1,7 +1,7 @@
 //! Decides what kind of project a directory has.
 
 use crate::project::{self, Project, ProjectDirectory, RecipeResult};
-use crate::{command, go, ignore, node, python, site};
+use crate::{go, ignore, node, procfile, python, site};
 
 /// Such projects often have a `package.json` or an `index.html` too, so they are looked for first.
 const OTHER_LANGUAGES: [(&str, &[&str]); 7] = [
@@ -63,7 +63,6 @@ pub struct Recipe {
     pub warnings: Vec<String>,
     /// The files with variables that the program will not find in its image.
     pub env_files: Vec<String>,
-    pub other_processes: Vec<command::OtherProcess>,
 }
 
 /// Whether a directory with these names has a project, even one that [`generate`] refuses.
@@ -88,7 +87,7 @@ pub fn generate(
     let kind = kind_of(project, earlier_kind)?;
     let remembered = if kind.name() == earlier_kind { earlier_version } else { "" };
 
-    let (web, other_processes) = command::read_procfile(project)?;
+    let web = procfile::web_command(project)?;
     let mut warnings = Vec::new();
     let draft = match kind {
         Kind::Go => go::draft(project, remembered, web.as_deref())?,
@@ -125,7 +124,6 @@ pub fn generate(
         dockerfile: draft.dockerfile(),
         ignored: ignore::without_private_files(&ignore::with(&own, &draft.ignored), &[]),
         summary: draft.summary,
-        other_processes,
         warnings: [warnings, draft.warnings].concat(),
         env_files: env_files.map(str::to_owned).collect(),
     })

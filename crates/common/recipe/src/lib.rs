@@ -11,6 +11,7 @@ mod go;
 mod ignore;
 mod inputs;
 mod node;
+mod procfile;
 mod project;
 mod python;
 mod site;
@@ -18,10 +19,12 @@ mod site;
 mod tests;
 mod version;
 
-pub use command::OtherProcess;
 pub use detect::{Recipe, generate, is_project};
 pub use ignore::{default_ignore_list, private_patterns, without_private_files};
 pub use inputs::{
     ARGUMENT_PORT, ARGUMENT_VARIABLES_HASH, BuildInputs, SECRET_VARIABLES, takes_inputs,
+};
+pub use procfile::{
+    PROCFILE, Procfile, ProcfileError, command_in_image, has_runtime, is_worker, worker_entrypoint,
 };
 pub use project::ProjectDirectory;

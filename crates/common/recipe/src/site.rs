@@ -4,7 +4,7 @@ use crate::draft::Draft;
 use crate::inputs::ARGUMENT_PORT;
 use crate::project::{self, Project, RecipeResult};
 
-const IMAGE: &str = "nginx:stable-alpine";
+pub(crate) const IMAGE: &str = "nginx:stable-alpine";
 /// The image exposes it in any case. A container needs no privilege for it.
 const PORT: u16 = 80;
 /// Signs that a directory has more than files for the public.

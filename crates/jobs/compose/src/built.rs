@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use pontoon_docker_types::app::{LABEL_IMAGE, LABEL_SIDECARS};
 use pontoon_http::percent::{encode, encode_path};
 use pontoon_model::docker::DockerPlatform;
-use pontoon_model::stack::{ServiceImage, VARIABLE_COMMIT};
+use pontoon_model::stack::{StackVersion, VARIABLE_COMMIT};
 use pontoon_recipe::BuildInputs;
 use serde_json::{Value, json};
 
@@ -30,8 +30,8 @@ pub struct ImageBuild {
     pub inputs: BuildInputs,
     /// The paths in the context that have variables or secrets of any service.
     pub private_files: Vec<String>,
-    /// The names and commands of the Procfile lines that the stack runs by itself.
-    pub processes: BTreeSet<String>,
+    /// For an app with only workers, what a generated Dockerfile runs instead of a web server.
+    pub worker_command: Option<String>,
 }
 
 fn inputs_of(service: &StackService) -> BuildInputs {
@@ -120,13 +120,10 @@ impl App {
     }
 
     /// Lets the services of a kept stack run their builds, on nodes of that architecture.
-    pub(crate) fn use_builds(
-        &mut self,
-        builds: &BTreeMap<String, ServiceImage>,
-    ) -> ComposeResult<()> {
+    pub(crate) fn use_builds(&mut self, version: &StackVersion) -> ComposeResult<()> {
         let all = self.services.iter_mut().chain(&mut self.sidecars);
         for service in all.filter(|service| service.build.is_some()) {
-            let built = builds.get(&service.name).ok_or_else(|| {
+            let (_, built) = version.build_of(&service.name).ok_or_else(|| {
                 let name = &service.name;
                 ComposeError::new(format!(
                     "the service {name} has no image yet; `pontoon deploy` builds it"
@@ -152,15 +149,6 @@ impl App {
                 service.spec.container.config.image.clone_from(image);
             }
         }
-    }
-
-    fn processes(&self) -> BTreeSet<String> {
-        let mut processes = self.declared.clone();
-        for service in self.containers() {
-            processes.insert(service.spec.container.config.args.join(" "));
-            processes.extend(service.pre_deploy.is_some().then(|| "release".to_owned()));
-        }
-        processes
     }
 
     fn add_build(
@@ -196,7 +184,7 @@ impl App {
             image: service.image().to_owned(),
             build,
             inputs: inputs_of(service),
-            processes: self.processes(),
+            worker_command: None,
             private_files,
         });
         Ok(())

@@ -13,6 +13,7 @@ mod notices;
 mod outline;
 mod prepare;
 mod preview_files;
+mod processes;
 mod settings;
 mod stored;
 
@@ -389,7 +390,7 @@ impl App {
             ));
         }
         take_build_secrets(&mut app);
-        app.use_builds(&version.builds)?;
+        app.use_builds(version)?;
         Ok(app)
     }
 

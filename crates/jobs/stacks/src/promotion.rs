@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use pontoon_compose::{APP_SERVICE, kept_builds, private_files};
-use pontoon_model::stack::{CommitDetails, StackDeployment, StackName, StackVersion, build_prefix};
+use pontoon_model::stack::{
+    AppProcesses, CommitDetails, StackDeployment, StackName, StackVersion, build_prefix,
+};
 
 use crate::StackHost;
 use crate::source::{embedded_values, is_public, repository, retag};
@@ -26,6 +28,11 @@ pub enum PromotionError {
          `pontoon deploy`, or have your app read those values at run time"
     )]
     DifferentValues { service: String, names: String },
+    #[error(
+        "the target stack runs its Procfile's processes, but the source stack doesn't; deploy the \
+         source stack with --procfile first"
+    )]
+    UnknownProcesses,
     #[error("{0}")]
     Image(String),
 }
@@ -93,7 +100,11 @@ impl Promotion {
             let (app, image) = version.app.as_mut().zip(image).ok_or(PromotionError::NoBuilds)?;
             app.image.clone_from(image);
         }
+        let processes = promoted_processes(from, &version)?;
         version.builds.clone_from(&from.builds);
+        if let Some(build) = version.builds.get_mut(APP_SERVICE) {
+            build.processes = processes;
+        }
         version.commit.clone_from(&from.commit);
         version.message.clone_from(&from.message);
         if let Some(origin) = &mut version.origin {
@@ -114,6 +125,22 @@ impl Promotion {
             build.image = name.map_err(PromotionError::Image)?;
         }
         Ok(self.version)
+    }
+}
+
+/// The Procfile's lines come with the image, but the target decides whether it runs them.
+fn promoted_processes(
+    from: &StackVersion,
+    to: &StackVersion,
+) -> Result<Option<AppProcesses>, PromotionError> {
+    let omits_web = |version: &StackVersion| version.processes().is_some_and(|it| it.omits_web);
+    if omits_web(from) != omits_web(to) {
+        return Err(PromotionError::DifferentServices(APP_SERVICE.to_owned()));
+    }
+    match (from.processes(), to.processes()) {
+        (_, None) => Ok(None),
+        (None, Some(own)) if own.has_commands() => Err(PromotionError::UnknownProcesses),
+        (promoted, Some(own)) => Ok(Some(promoted.unwrap_or(own).clone())),
     }
 }
 
@@ -237,5 +264,23 @@ mod tests {
         "staging".clone_into(&mut staging.spec.stack);
 
         assert_eq!(promote(&staging, &[]).err(), Some(PromotionError::UnknownBuild("web".into())));
+    }
+
+    #[test]
+    fn processes_are_promoted_only_to_a_stack_that_runs_its_procfile() {
+        let version = |release: Option<&str>| {
+            let processes = release
+                .map(|release| AppProcesses { release: release.to_owned(), ..Default::default() });
+            let build = ServiceImage { processes, ..ServiceImage::default() };
+            StackVersion { builds: [("web".to_owned(), build)].into(), ..StackVersion::default() }
+        };
+        let release = |from, to| {
+            let processes = promoted_processes(&version(from), &version(to))?;
+            Ok(processes.map(|processes| processes.release))
+        };
+
+        assert_eq!(release(Some("new"), Some("old")), Ok(Some("new".to_owned())));
+        assert_eq!(release(Some("new"), None), Ok(None));
+        assert_eq!(release(None, Some("old")), Err(PromotionError::UnknownProcesses));
     }
 }

@@ -4,6 +4,8 @@
 mod development;
 mod embedded;
 mod generated;
+mod processes;
+mod procfile;
 mod shared;
 
 use std::collections::BTreeMap;
@@ -16,7 +18,8 @@ use pontoon_compose::{
     BuildSource, ComposeError, DeploymentInputs, ImageBuild, ProjectOptions, ProjectPath,
 };
 use pontoon_model::stack::{
-    Semantics, ServiceImage, StackName, StackVersion, VARIABLE_COMMIT, build_prefix,
+    STACK_APPS_PROTOCOL, Semantics, ServiceImage, StackName, StackVersion, VARIABLE_COMMIT,
+    build_prefix,
 };
 use pontoon_recipe::{ARGUMENT_PORT, private_patterns};
 
@@ -24,6 +27,7 @@ pub use self::development::ignore_development_file;
 pub(crate) use self::embedded::{embedded_values, is_public};
 pub use self::generated::Generated;
 pub(crate) use self::generated::is_generated;
+use self::processes::ProcessChoice;
 use self::shared::FinishedBuilds;
 pub(crate) use self::shared::retag;
 use crate::reader::StackReader;
@@ -179,7 +183,22 @@ impl Source<'_> {
     ) -> Result<StackVersion, String> {
         let (builds, paths, mut version) = self.read_with_volumes(builder).await?;
         self.commit.clone_into(&mut version.commit);
-        version.builds = self.build_images(builds, builder).await?;
+        let choice = match version.app.as_ref().filter(|_| !builds.is_empty()) {
+            Some(settings) => Some(self.choose_processes(settings, builder).await?),
+            None => None,
+        };
+        version.builds = self.build_images(builds, choice.as_ref(), builder).await?;
+        // An older manager would drop the processes, and their services with them.
+        if builder.data_options().host.objects.store().protocol() < STACK_APPS_PROTOCOL {
+            for build in version.builds.values_mut() {
+                if build.processes.take().is_some_and(|processes| processes.has_commands()) {
+                    builder.note(
+                        "warning: only the Procfile's `web` runs; upgrade all managers, wait one \
+                         hour, and deploy with --procfile",
+                    );
+                }
+            }
+        }
 
         let desired =
             StackReader::desired(self.stack, &version, DeploymentInputs::default()).await?;
@@ -196,6 +215,7 @@ impl Source<'_> {
     async fn build_images(
         &self,
         builds: Vec<ImageBuild>,
+        choice: Option<&ProcessChoice<'_>>,
         builder: &mut (dyn SourceBuilder + Send),
     ) -> Result<BTreeMap<String, ServiceImage>, String> {
         let mut images = BTreeMap::new();
@@ -207,7 +227,7 @@ impl Source<'_> {
             let service = &wanted.service.clone();
             builder.note(&format!("building {service}"));
             let declared = wanted.clone();
-            let recipe = self.complete(&mut wanted, &mut |text| builder.note(text)).await?;
+            let (recipe, processes) = self.complete_app(&mut wanted, choice, builder).await?;
             let embedded =
                 Some(embedded_values(&declared, &self.earlier.build_args, !recipe.is_empty()));
             wanted
@@ -260,7 +280,7 @@ impl Source<'_> {
                     recipe,
                     embedded,
                     base_images,
-                    processes: None,
+                    processes,
                 },
             );
         }

@@ -111,8 +111,13 @@ fn images_in_use(
             ..CheckedImage::default()
         };
 
-        if let Some(build) = version.builds.get(&wanted.service) {
+        if let Some((owner, build)) = version.build_of(&wanted.service) {
+            // A Procfile's services share one build, so they can only be updated together.
+            if images.iter().any(|listed: &CheckedImage| listed.service == *owner) {
+                continue;
+            }
             images.extend(build.base_images.iter().map(|(image, digest)| CheckedImage {
+                service: owner.clone(),
                 image: image.clone(),
                 current: digest.clone(),
                 is_base: true,

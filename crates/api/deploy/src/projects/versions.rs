@@ -130,10 +130,9 @@ pub(super) async fn dockerfile(
     let (stack, earlier) = (&session.caller.stack, parse(order.earlier)?);
     let (tree, options) = session.open(order.project).await?;
     let source = Source { stack, tree: &tree, options: &options, earlier: &earlier, commit: "" };
-    let Generated { dockerfile, ignored, summary, warnings, other_processes, .. } =
-        source.generate().await?;
+    let Generated { dockerfile, ignored, summary, warnings, .. } = source.generate().await?;
 
-    for warning in other_processes.iter().map(|process| process.warning()).chain(warnings) {
+    for warning in warnings {
         session.client.note(&format!("warning: {warning}"));
     }
     Ok(GeneratedDockerfile { dockerfile, ignored, summary })

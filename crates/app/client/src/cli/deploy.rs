@@ -53,6 +53,8 @@ pub enum KeptOption {
     Publish,
     Replicas,
     PreDeploy,
+    Procfile,
+    StopGracePeriod,
     Dockerfile,
     Target,
     Volume,
@@ -173,6 +175,17 @@ pub struct AppOptions {
     /// Shell command to run in the new image before the rollout, such as a database migration
     #[arg(long, value_name = "COMMAND")]
     pub pre_deploy: Option<String>,
+    /// Run the Procfile's release command and workers. This is the default for a new stack without
+    /// its own Dockerfile
+    #[arg(long, conflicts_with = "image")]
+    pub procfile: bool,
+    /// Run only the web process
+    #[arg(long, conflicts_with = "procfile")]
+    pub no_procfile: bool,
+    /// How long your app has to exit after SIGTERM before it is killed, up to 1h [default: 30s with
+    /// a Procfile, otherwise 10s]
+    #[arg(long, value_name = "DURATION", value_parser = grace_period)]
+    pub stop_grace_period: Option<u32>,
 }
 
 #[derive(Args)]
@@ -208,6 +221,12 @@ pub struct GitOptions {
     /// File with the webhook's secret, such as GitLab's signing token, or - for standard input
     #[arg(long, value_name = "FILE", requires = "git", conflicts_with = "webhook")]
     pub webhook_secret_file: Option<PathBuf>,
+}
+
+fn grace_period(text: &str) -> Result<u32, &'static str> {
+    const SECONDS_MAX: u32 = 3600;
+    let seconds = time_to_live(text).ok().filter(|seconds| *seconds <= SECONDS_MAX);
+    seconds.ok_or("expected a duration of up to 1h, such as 90s or 5m")
 }
 
 /// The path and the name in `NAME:PATH`.

@@ -70,5 +70,4 @@ fn the_procfile_or_the_only_application_is_started() {
 
     let files = [FLASK, API, ("Procfile", "web: uv run gunicorn -b :81 a\r\nworker: celery")];
     assert_builds(&files, &["PORT=81", "exec gunicorn -b :81 a\""]);
-    assert!(recipe(&files).other_processes[0].warning().contains("`worker` is not used"));
 }

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use pontoon_model::stack::{AppSettings, StackVersion};
 use serde_json::{Value, json};
 
+use super::processes::services;
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{ENV_FILE, ProjectFiles};
 use crate::project::ProjectOptions;
 
-/// The only service of such a project.
+/// The service that runs the image's own command. The build is stored under this name.
 pub const APP_SERVICE: &str = "web";
 /// The name of the file in messages.
 const FILE: &str = "settings";
@@ -40,7 +41,8 @@ impl<'a> AppFiles<'a> {
         (options.files, options.environment) = (vec![path.clone()], [].into());
         let hidden = env_files.is_empty().then(|| options.directory.join(ENV_FILE));
         let volumes: Value = app.volumes.values().map(|name| (name, json!({}))).collect();
-        let file = json!({"services": {APP_SERVICE: service}, "volumes": volumes});
+        let processes = version.processes().cloned().unwrap_or_default();
+        let file = json!({"services": services(service, app, &processes), "volumes": volumes});
         // The values are literal.
         let text = file.to_string().replace('$', "$$");
         Ok(Some(Self { files, path, text, hidden }))
@@ -78,9 +80,6 @@ fn service(app: &AppSettings, version: &StackVersion) -> ComposeResult<Value> {
     }
     if let Some(replicas) = app.replicas {
         service["deploy"] = json!({"replicas": replicas});
-    }
-    if !app.pre_deploy.is_empty() {
-        service["x-pre_deploy"] = json!({"entrypoint": ["/bin/sh", "-c", app.pre_deploy]});
     }
 
     let exposed = version.builds.get(APP_SERVICE).map(|built| &built.ports);

@@ -145,7 +145,11 @@ impl NewPreview<'_> {
         let has_port =
             self.parent.spec.version.app.is_some() && !self.parent.status.urls.is_empty();
         let is_served = has_port || !parent.hosts.is_empty();
+        // A preview is a new stack, but must not start processes that its parent doesn't run.
+        let version = &self.parent.spec.version;
+        let runs_only_web = !version.builds.is_empty() && version.processes().is_none();
         AppSettings {
+            procfile: parent.procfile.or(runs_only_web.then_some(false)),
             hosts: Vec::from_iter(is_served.then(|| preview.host(APP_SERVICE))),
             published_port: None,
             replicas: None,

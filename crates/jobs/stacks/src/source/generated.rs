@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use pontoon_compose::{APP_SERVICE, ImageBuild, ProjectFiles};
 use pontoon_image::Digest;
-use pontoon_recipe::{ARGUMENT_VARIABLES_HASH, ProjectDirectory, Recipe, SECRET_VARIABLES};
+use pontoon_recipe::{
+    ARGUMENT_VARIABLES_HASH, PROCFILE, ProjectDirectory, Recipe, SECRET_VARIABLES,
+};
 
 use super::Source;
 use crate::source_tree::SourceTree;
@@ -32,9 +34,11 @@ enum Origin {
     Generated(Recipe),
 }
 
-struct Context<'c> {
-    tree: &'c SourceTree,
-    directory: &'c Path,
+pub(super) struct Context<'c> {
+    pub tree: &'c SourceTree,
+    pub directory: &'c Path,
+    /// Replaces the Procfile's `web` line, which an app with only workers lacks.
+    pub web_command: Option<&'c str>,
 }
 
 impl ProjectDirectory for Context<'_> {
@@ -42,6 +46,9 @@ impl ProjectDirectory for Context<'_> {
         // What a commit has despite this list was added on purpose.
         if path == ".gitignore" && matches!(self.tree, SourceTree::Confined(_)) {
             return Ok(Vec::new());
+        }
+        if let Some(command) = self.web_command.filter(|_| path == PROCFILE) {
+            return Ok(format!("web: {command}").into_bytes());
         }
         self.tree.read(&self.directory.join(path))
     }
@@ -138,8 +145,11 @@ impl Source<'_> {
         let earlier = self.earlier_recipe(APP_SERVICE);
         let volumes = self.earlier.app.iter().flat_map(|app| app.volumes.keys().cloned());
         let volumes = Vec::from_iter(volumes);
+        let settings = self.earlier.app.clone().unwrap_or_default();
+        let worker = self.read_procfile(&settings).await?.sole_worker().map(str::to_owned);
         self.with_files(move |options, tree| {
-            Context { tree, directory: &options.directory }.generate(earlier.as_deref(), &volumes)
+            Context { tree, directory: &options.directory, web_command: worker.as_deref() }
+                .generate(earlier.as_deref(), &volumes)
         })
         .await
     }
@@ -154,7 +164,9 @@ impl Source<'_> {
         let failed = |why: String| format!("build {service}: {why}");
         let (build, earlier) = (wanted.clone(), self.earlier_recipe(&service));
         let origin = self.with_files(move |_, tree| {
-            Context { tree, directory: &build.build.context }.origin(&build, earlier.as_deref())
+            let web_command = build.worker_command.as_deref();
+            Context { tree, directory: &build.build.context, web_command }
+                .origin(&build, earlier.as_deref())
         });
         let private = &wanted.private_files;
 
@@ -163,13 +175,6 @@ impl Source<'_> {
             Origin::Kept { dockerfile, ignored } => (dockerfile, ignored, KEPT.to_owned()),
             Origin::Generated(recipe) => {
                 note(&format!("no Dockerfile: found {}", recipe.summary));
-                for process in &recipe.other_processes {
-                    if !wanted.processes.contains(&process.name)
-                        && !wanted.processes.contains(&process.command)
-                    {
-                        wanted.build.notices.push(process.warning());
-                    }
-                }
                 wanted.build.notices.extend(recipe.warnings);
                 for file in recipe.env_files.iter().filter(|file| !private.contains(file)) {
                     note(&format!(

@@ -74,7 +74,7 @@ pub(super) fn holds_data(volume: &Mounted) -> bool {
 }
 
 fn has_other_base(service: &str, old: &StackVersion, new: &StackVersion) -> bool {
-    let Some((old, new)) = old.builds.get(service).zip(new.builds.get(service)) else {
+    let Some(((_, old), (_, new))) = old.build_of(service).zip(new.build_of(service)) else {
         return false;
     };
     !old.base_images.is_empty() && old.base_images != new.base_images

@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use pontoon_build_wire::wire_path;
-use pontoon_model::stack::{AppSettings, GitSource, StackVersion};
+use pontoon_model::stack::{AppProcesses, AppSettings, GitSource, StackVersion};
 use pontoon_model::stack_order::ProjectChoice;
 
 use crate::cli::{AppOptions, DeployOptions, KeptOption};
@@ -59,6 +59,10 @@ fn update_app(app: &mut Option<AppSettings>, options: &DeployOptions) {
     options.update(KeptOption::Publish, &mut app.published_port, published);
     options.update(KeptOption::Replicas, &mut app.replicas, given.replicas.map(Some));
     options.update(KeptOption::PreDeploy, &mut app.pre_deploy, given.pre_deploy.clone());
+    let procfile = (given.procfile || given.no_procfile).then_some(given.procfile);
+    options.update(KeptOption::Procfile, &mut app.procfile, procfile.map(Some));
+    let grace = given.stop_grace_period.map(Some);
+    options.update(KeptOption::StopGracePeriod, &mut app.stop_grace_seconds, grace);
     options.update(KeptOption::Dockerfile, &mut app.dockerfile, dockerfile);
     options.update(KeptOption::Target, &mut app.target, given.target.clone());
     options.update_map(KeptOption::Volume, &mut app.volumes, &given.volume);
@@ -100,7 +104,12 @@ pub(super) fn update_version(version: &mut StackVersion, options: &DeployOptions
     version.variables.extend(options.env.clone());
     options.update(KeptOption::Shell, &mut version.environment, None);
     options.update_map(KeptOption::BuildArg, &mut version.build_args, &options.build_arg);
-    // The builds remember whether they had a Dockerfile of their own.
+    // The builds remember whether they had a Dockerfile of their own, and also whether the stack
+    // runs its Procfile. Forgetting the first must not remove the workers.
+    let has_commands = version.processes().is_some_and(AppProcesses::has_commands);
+    if has_commands && !options.keeps(KeptOption::Dockerfile) {
+        version.app.get_or_insert_default().procfile.get_or_insert(true);
+    }
     options.update(KeptOption::Dockerfile, &mut version.builds, None);
     update_app(&mut version.app, options);
 }
@@ -192,6 +201,11 @@ mod tests {
             ("--reset volume --dockerfile D", json!({"dockerfile": "D"})),
             ("", json!({"dockerfile": "D"})),
             ("-f compose.yaml", json!({})),
+            (
+                "--procfile --stop-grace-period 2m",
+                json!({"procfile": true, "stopGraceSeconds": 120}),
+            ),
+            ("--no-procfile --reset stop-grace-period", json!({"procfile": false})),
         ] {
             update_version(&mut version, &options(line));
             assert_eq!(json!(version.app), expected, "{line}");

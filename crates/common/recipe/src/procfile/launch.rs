@@ -1,0 +1,49 @@
+//! Runs a Procfile's commands in an image that was built for its `web` process.
+
+use crate::command::replacing_shell;
+use crate::site;
+
+/// Process 1 of a worker, which runs the command in `$1`. At SIGTERM it signals the main process
+/// first, so that a program such as Celery can stop its own children. Shells and npm exit without
+/// doing that, so it then signals whatever is left in the container, and waits for that too.
+const SUPERVISOR: &str = "\
+stop() { kill $!; wait $!; code=$?; kill -TERM -1; while kill -0 -1; do sleep 1; done; exit $code; }
+trap 'stop 2>/dev/null' TERM
+/bin/sh -c \"$1\" & wait $!";
+
+/// Python images have an active virtual environment, but none of these tools.
+const PYTHON_RUNNERS: [&str; 3] = ["uv run ", "poetry run ", "pipenv run "];
+/// The only program in a Go image.
+const GO_PROGRAM: &str = "/usr/local/bin/app";
+
+/// The entrypoint of a container that runs a shell command. It needs only `/bin/sh` and `sleep`.
+#[must_use]
+pub fn worker_entrypoint(name: &str, command: &str) -> [String; 5] {
+    let command = replacing_shell(command).unwrap_or_else(|| command.to_owned());
+    ["/bin/sh", "-c", SUPERVISOR, name, &command].map(str::to_owned)
+}
+
+/// False if a generated Dockerfile makes a static site, whose image has only a web server.
+#[must_use]
+pub fn has_runtime(dockerfile: &str) -> bool {
+    let image = dockerfile.lines().rev().find_map(|line| line.strip_prefix("FROM "));
+    image != Some(site::IMAGE)
+}
+
+/// Adapts a command that was written for a buildpack to the image of a generated Dockerfile.
+#[must_use]
+pub fn command_in_image(command: &str, dockerfile: &str) -> String {
+    if dockerfile.contains("VIRTUAL_ENV=") {
+        let remove = |command: String, runner: &&str| command.replace(runner, "");
+        return PYTHON_RUNNERS.iter().fold(command.to_owned(), remove);
+    }
+
+    // Heroku's Go buildpack installs programs in `bin`.
+    let program = command.split_whitespace().next().unwrap_or_default();
+    let name = program.trim_start_matches("./").strip_prefix("bin/");
+    let is_built = name.is_some_and(|name| !name.contains('.'));
+    match is_built && dockerfile.contains(GO_PROGRAM) {
+        true => command.replacen(program, GO_PROGRAM, 1),
+        false => command.to_owned(),
+    }
+}

@@ -1,0 +1,127 @@
+//! The services that an app gets from its Procfile.
+
+use pontoon_model::stack::{AppProcesses, AppSettings};
+use pontoon_recipe::worker_entrypoint;
+use serde_json::{Map, Value, json};
+
+use super::settings::APP_SERVICE;
+
+/// Apps that come from Heroku expect its grace period.
+const PROCFILE_GRACE_SECONDS: u32 = 30;
+/// The fields of `web` that the other processes have too.
+const SHARED_FIELDS: [&str; 5] =
+    ["build", "environment", "env_file", "volumes", "stop_grace_period"];
+
+/// All services of an app, given its `web` service.
+pub(super) fn services(mut web: Value, app: &AppSettings, processes: &AppProcesses) -> Value {
+    let by_default = processes.has_procfile.then_some(PROCFILE_GRACE_SECONDS);
+    if let Some(seconds) = app.stop_grace_seconds.or(by_default) {
+        web["stop_grace_period"] = json!(format!("{seconds}s"));
+    }
+
+    let mut services = Map::new();
+    for (name, process) in &processes.services {
+        let mut service = json!({
+            "entrypoint": worker_entrypoint(name, &process.command),
+            // The image's health check is for the web server.
+            "healthcheck": {"disable": true},
+            // Two copies of a scheduler or a chat bot must not overlap.
+            "deploy": {
+                "replicas": process.replicas,
+                "update_config": {"order": "stop-first", "parallelism": 0},
+                "rollback_config": {"order": "stop-first", "parallelism": 0},
+            },
+        });
+        for field in SHARED_FIELDS {
+            if let Some(value) = web.get(field) {
+                service[field] = value.clone();
+            }
+        }
+        services.insert(name.clone(), service);
+    }
+    if !processes.omits_web {
+        services.insert(APP_SERVICE.to_owned(), web);
+    }
+
+    let command = if app.pre_deploy.is_empty() { &processes.release } else { &app.pre_deploy };
+    let worker = processes.services.iter().find(|(_, process)| process.replicas > 0);
+    let owner = worker.filter(|_| processes.omits_web).map_or(APP_SERVICE, |(name, _)| name);
+    if let Some(service) = services.get_mut(owner).filter(|_| !command.is_empty()) {
+        service["x-pre_deploy"] = json!({"entrypoint": ["/bin/sh", "-c", command]});
+    }
+    Value::Object(services)
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::{AppProcess, ServiceImage, StackName, StackVersion};
+
+    use super::*;
+    use crate::kept::{DeploymentInputs, DesiredStack, kept_builds};
+
+    const SECOND: u64 = 1_000_000_000;
+
+    fn shop() -> StackName {
+        StackName::new("default", "shop")
+    }
+
+    fn version(app: AppSettings, omits_web: bool) -> StackVersion {
+        let worker = AppProcess { command: "work $QUEUE".to_owned(), replicas: 1 };
+        let processes = AppProcesses {
+            has_procfile: true,
+            omits_web,
+            release: "migrate".to_owned(),
+            services: [("worker".to_owned(), worker)].into(),
+        };
+        let build = ServiceImage {
+            image: "built:1".to_owned(),
+            ports: vec![8000],
+            processes: Some(processes),
+            ..ServiceImage::default()
+        };
+        StackVersion {
+            app: Some(app),
+            builds: [(APP_SERVICE.to_owned(), build)].into(),
+            variables: [("QUEUE".to_owned(), "mail".to_owned())].into(),
+            ..StackVersion::default()
+        }
+    }
+
+    fn desired(version: &StackVersion) -> DesiredStack {
+        DesiredStack::of(&shop(), version, &DeploymentInputs::default()).unwrap()
+    }
+
+    #[test]
+    fn a_worker_shares_the_build_variables_and_volumes_but_no_port() {
+        let volumes = [("/data".to_owned(), "data".to_owned())].into();
+        let version = version(AppSettings { volumes, ..AppSettings::default() }, false);
+        assert_eq!(kept_builds(&shop(), &version).unwrap().len(), 1);
+
+        let stack = desired(&version);
+        let [web, worker] = ["web", "worker"]
+            .map(|name| &stack.services.iter().find(|service| service.name == name).unwrap().spec);
+        let config = &worker.container.config;
+        assert_eq!(config.image, "built:1");
+        assert_eq!(config.env, ["QUEUE=mail"]);
+        assert_eq!(config.mounts, web.container.config.mounts);
+        assert_eq!(config.command.last().unwrap(), "exec work $QUEUE");
+        assert_eq!(config.stop_grace_period, Some(30 * SECOND));
+        assert_eq!((web.endpoint.ports.len(), worker.endpoint.ports.len()), (1, 0));
+        assert_eq!(stack.steps[0].spec.container.config.command, ["/bin/sh", "-c", "migrate"]);
+    }
+
+    #[test]
+    fn options_win_even_without_a_web_service() {
+        let app = AppSettings {
+            pre_deploy: "seed".to_owned(),
+            stop_grace_seconds: Some(90),
+            ..AppSettings::default()
+        };
+        let stack = desired(&version(app, true));
+
+        let [worker] = &stack.services[..] else { panic!("expected one service") };
+        assert_eq!(worker.name, "worker");
+        assert_eq!(worker.spec.container.config.stop_grace_period, Some(90 * SECOND));
+        assert_eq!(stack.steps[0].spec.container.config.command, ["/bin/sh", "-c", "seed"]);
+    }
+}
