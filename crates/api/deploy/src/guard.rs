@@ -187,7 +187,7 @@ impl StackGuard {
             stack.spec.version.app.iter().chain(git_app).any(AppSettings::has_process_options);
         let (protocol, what) = match name.namespace.as_str() {
             _ if has_process_options && stack.preview().is_none() => {
-                (STACK_APPS_PROTOCOL, "--procfile and --stop-grace-period")
+                (STACK_APPS_PROTOCOL, "--network, --procfile and --stop-grace-period")
             }
             _ if stack.spec.sleep_after_seconds.is_some() => {
                 (STACK_SECRETS_PROTOCOL, "stacks that sleep")

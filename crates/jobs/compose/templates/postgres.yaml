@@ -1,7 +1,7 @@
 x-template:
   title: PostgreSQL
   description: A database with its data in a volume.
-  note: Services that join the external network STACK_default reach it at STACK_postgres:5432. The password is in the variable POSTGRES_PASSWORD.
+  note: Apps that join the network STACK_default (pontoon deploy --network STACK_default) reach it at STACK_postgres:5432. The password is in the variable POSTGRES_PASSWORD.
   variables:
     POSTGRES_USER: {description: The user and the name of the database, default: app}
     POSTGRES_PASSWORD: {kind: password, description: The user's password; it counts only at the first start}

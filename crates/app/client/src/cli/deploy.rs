@@ -58,6 +58,7 @@ pub enum KeptOption {
     Dockerfile,
     Target,
     Volume,
+    Network,
 }
 
 /// Options of `deploy`.
@@ -159,6 +160,10 @@ pub struct AppOptions {
     /// Store this container path in a persistent volume (repeatable)
     #[arg(long, value_name = "NAME:PATH", value_parser = volume)]
     pub volume: Vec<(String, String)>,
+    /// Join an existing network, such as db_default to reach the services of the stack db
+    /// (repeatable)
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub network: Vec<String>,
     /// Serve the app on this domain, with HTTPS (repeatable)
     #[arg(long, value_name = "HOST", value_parser = host_name)]
     pub host: Vec<String>,

@@ -9,8 +9,8 @@ use super::settings::APP_SERVICE;
 /// Apps that come from Heroku expect its grace period.
 const PROCFILE_GRACE_SECONDS: u32 = 30;
 /// The fields of `web` that the other processes have too.
-const SHARED_FIELDS: [&str; 5] =
-    ["build", "environment", "env_file", "volumes", "stop_grace_period"];
+const SHARED_FIELDS: [&str; 6] =
+    ["build", "environment", "env_file", "volumes", "networks", "stop_grace_period"];
 
 /// All services of an app, given its `web` service.
 pub(super) fn services(mut web: Value, app: &AppSettings, processes: &AppProcesses) -> Value {
@@ -92,9 +92,10 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_shares_the_build_variables_and_volumes_but_no_port() {
+    fn a_worker_shares_the_build_variables_volumes_and_networks_but_no_port() {
         let volumes = [("/data".to_owned(), "data".to_owned())].into();
-        let version = version(AppSettings { volumes, ..AppSettings::default() }, false);
+        let networks = vec!["db_default".to_owned()];
+        let version = version(AppSettings { volumes, networks, ..AppSettings::default() }, false);
         assert_eq!(kept_builds(&shop(), &version).unwrap().len(), 1);
 
         let stack = desired(&version);
@@ -104,6 +105,9 @@ mod tests {
         assert_eq!(config.image, "built:1");
         assert_eq!(config.env, ["QUEUE=mail"]);
         assert_eq!(config.mounts, web.container.config.mounts);
+        for service in [web, worker, &stack.steps[0].spec] {
+            assert!(service.networks.iter().any(|network| network.target == "db_default"));
+        }
         assert_eq!(config.command.last().unwrap(), "exec work $QUEUE");
         assert_eq!(config.stop_grace_period, Some(30 * SECOND));
         assert_eq!((web.endpoint.ports.len(), worker.endpoint.ports.len()), (1, 0));

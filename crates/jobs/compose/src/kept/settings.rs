@@ -10,6 +10,7 @@ use super::processes::services;
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{ENV_FILE, ProjectFiles};
 use crate::project::ProjectOptions;
+use crate::service::DEFAULT_NETWORK;
 
 /// The service that runs the image's own command. The build is stored under this name.
 pub const APP_SERVICE: &str = "web";
@@ -42,7 +43,10 @@ impl<'a> AppFiles<'a> {
         let hidden = env_files.is_empty().then(|| options.directory.join(ENV_FILE));
         let volumes: Value = app.volumes.values().map(|name| (name, json!({}))).collect();
         let processes = version.processes().cloned().unwrap_or_default();
-        let file = json!({"services": services(service, app, &processes), "volumes": volumes});
+        let mut file = json!({"services": services(service, app, &processes), "volumes": volumes});
+        for (key, name) in external_networks(app) {
+            file["networks"][key] = json!({"external": true, "name": name});
+        }
         // The values are literal.
         let text = file.to_string().replace('$', "$$");
         Ok(Some(Self { files, path, text, hidden }))
@@ -61,6 +65,11 @@ impl ProjectFiles for AppFiles<'_> {
     }
 }
 
+/// The names of the networks that an app joins, by their keys in the file.
+fn external_networks(app: &AppSettings) -> impl Iterator<Item = (String, &String)> {
+    app.networks.iter().enumerate().map(|(index, name)| (format!("network-{}", index + 1), name))
+}
+
 /// A service with only its image or its build.
 fn source(app: &AppSettings) -> Value {
     if !app.image.is_empty() {
@@ -77,6 +86,10 @@ fn service(app: &AppSettings, version: &StackVersion) -> ComposeResult<Value> {
     if !app.volumes.is_empty() {
         let mount = |(path, name)| json!({"type": "volume", "source": name, "target": path});
         service["volumes"] = app.volumes.iter().map(mount).collect();
+    }
+    if !app.networks.is_empty() {
+        let keys = external_networks(app).map(|(key, _)| key);
+        service["networks"] = keys.chain([DEFAULT_NETWORK.to_owned()]).collect();
     }
     if let Some(replicas) = app.replicas {
         service["deploy"] = json!({"replicas": replicas});

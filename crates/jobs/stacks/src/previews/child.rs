@@ -151,6 +151,8 @@ impl NewPreview<'_> {
         AppSettings {
             procfile: parent.procfile.or(runs_only_web.then_some(false)),
             hosts: Vec::from_iter(is_served.then(|| preview.host(APP_SERVICE))),
+            // They lead to the databases of production.
+            networks: Vec::new(),
             published_port: None,
             replicas: None,
             image: String::new(),

@@ -66,6 +66,10 @@ fn update_app(app: &mut Option<AppSettings>, options: &DeployOptions) {
     options.update(KeptOption::Dockerfile, &mut app.dockerfile, dockerfile);
     options.update(KeptOption::Target, &mut app.target, given.target.clone());
     options.update_map(KeptOption::Volume, &mut app.volumes, &given.volume);
+    options.update(KeptOption::Network, &mut app.networks, None);
+    app.networks.extend(given.network.iter().cloned());
+    app.networks.sort();
+    app.networks.dedup();
 
     // An image stays if the command names only its stack.
     let names_project = options.name.is_none()
@@ -206,6 +210,9 @@ mod tests {
                 json!({"procfile": true, "stopGraceSeconds": 120}),
             ),
             ("--no-procfile --reset stop-grace-period", json!({"procfile": false})),
+            ("--reset procfile --network b", json!({"networks": ["b"]})),
+            ("--network a --network b", json!({"networks": ["a", "b"]})),
+            ("--reset network", json!({})),
         ] {
             update_version(&mut version, &options(line));
             assert_eq!(json!(version.app), expected, "{line}");
