@@ -11,6 +11,7 @@ mod guides;
 mod namespaces;
 mod placement;
 mod plans;
+mod procfile;
 mod registry;
 pub(super) mod repository;
 mod semantics;

@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{Cluster, QUICK, SITE, assert_refused, build_box, guides};
+use super::{Cluster, QUICK, SITE, assert_refused, build_box, guides, procfile};
 use crate::cluster::kubectl::clients::{DEADLINE, with_deadline};
 use crate::harness::{require, scenario};
 use crate::world::{binary, cluster_of_managers, run, wait_until};
 
 scenario!(one_server: set_up => [
     guides::their_commands_print_what_they_show,
+    procfile::its_workers_run_and_get_sigterm,
     adjustments_run_no_migration_and_last,
     a_terminal_shows_only_the_log_that_matters (after adjustments_run_no_migration_and_last),
     only_an_unused_volume_is_removed (after adjustments_run_no_migration_and_last),
