@@ -12,8 +12,8 @@ trap 'stop 2>/dev/null' TERM
 /bin/sh -c \"$1\" & wait $!";
 
 /// Python images have an active virtual environment, but none of these tools.
-const PYTHON_RUNNERS: [&str; 3] = ["uv run ", "poetry run ", "pipenv run "];
-/// The only program in a Go image.
+const PYTHON_RUNNERS: [&str; 4] = ["uv run ", "poetry run ", "pipenv run ", "pdm run "];
+/// The main program of a Go image.
 const GO_PROGRAM: &str = "/usr/local/bin/app";
 
 /// The entrypoint of a container that runs a shell command. It needs only `/bin/sh` and `sleep`.
@@ -41,8 +41,9 @@ pub fn command_in_image(command: &str, dockerfile: &str) -> String {
     // Heroku's Go buildpack installs programs in `bin`.
     let program = command.split_whitespace().next().unwrap_or_default();
     let name = program.trim_start_matches("./").strip_prefix("bin/");
-    let is_built = name.is_some_and(|name| !name.contains('.'));
-    match is_built && dockerfile.contains(GO_PROGRAM) {
+    let is_missing =
+        |name: &str| !name.contains('.') && !dockerfile.contains(&format!("-o bin/{name} "));
+    match name.is_some_and(is_missing) && dockerfile.contains(GO_PROGRAM) {
         true => command.replacen(program, GO_PROGRAM, 1),
         false => command.to_owned(),
     }

@@ -73,6 +73,7 @@ fn commands_are_adapted_to_generated_images() {
         ("uv run a && poetry run b", python, "a && b"),
         ("uv run a", "", "uv run a"),
         ("./bin/shop migrate", go, "/usr/local/bin/app migrate"),
+        ("bin/mail", &format!("RUN go build -o bin/mail .\n{go}"), "bin/mail"),
         ("bin/migrate.sh", go, "bin/migrate.sh"),
         ("bin/jobs", python, "bin/jobs"),
     ] {
