@@ -4,12 +4,10 @@ use std::fmt;
 
 use pontoon_cache::{Cache, Key};
 use pontoon_diagnosis::words::cut_at;
-use pontoon_model::resource::STACK_DEPLOYMENTS;
-use pontoon_model::stack::{GitStatus, deployment_name};
+use pontoon_model::stack::GitStatus;
 use serde::{Deserialize, Serialize};
 
-/// The most characters of a user's name, and of a commit.
-const TEXT_MAX: usize = 200;
+use crate::release::{Release, TEXT_MAX};
 
 /// One deployment of a stack. Only those who may list deployments see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,26 +22,6 @@ pub struct Deployment {
     pub commit: String,
 }
 
-/// The few fields that are decoded. The object also has all files of its version.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Stored {
-    spec: Spec,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Spec {
-    user: String,
-    version: Version,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Version {
-    commit: String,
-}
-
 impl Deployment {
     pub(crate) fn of_failed_build(stack: &Key, git: &GitStatus) -> Option<Self> {
         (git.fetch_error.is_empty() && !git.build_error.is_empty()).then(|| Self {
@@ -53,20 +31,18 @@ impl Deployment {
         })
     }
 
+    pub(crate) fn of_release(stack: &Key, release: &Release) -> Self {
+        Self {
+            stack: stack.name.clone(),
+            number: release.number,
+            user: release.user.clone(),
+            commit: release.commit.as_ref().map(|commit| commit.id.clone()).unwrap_or_default(),
+        }
+    }
+
     /// `None` for the number 0, which a stack has before its first deployment.
     pub fn of(cache: &Cache, stack: &Key, number: u32) -> Option<Self> {
-        let name = deployment_name(&stack.name, number);
-        let entry = cache.entry(&Key::new(STACK_DEPLOYMENTS, stack.namespace.as_deref(), &name));
-        let stored: Option<Stored> =
-            entry.and_then(|entry| serde_json::from_slice(&entry.object.stored()).ok());
-        let Spec { user, version } = stored.unwrap_or_default().spec;
-
-        (number > 0).then(|| Self {
-            stack: stack.name.clone(),
-            number,
-            user: cut_at(&user, TEXT_MAX),
-            commit: cut_at(&version.commit, TEXT_MAX),
-        })
+        Release::of(cache, stack, number).map(|release| Self::of_release(stack, &release))
     }
 }
 

@@ -11,7 +11,8 @@ use pontoon_diagnosis::pod::Trouble;
 use pontoon_diagnosis::words::{Labels, text};
 use pontoon_diagnosis::workload::Mode;
 use pontoon_model::resource::{
-    ENDPOINTS, INGRESSES, PERSISTENT_VOLUMES, PODS, REPLICA_SETS, SECRETS, SERVICES, STACKS,
+    ENDPOINTS, INGRESSES, PERSISTENT_VOLUMES, PODS, REPLICA_SETS, SECRETS, SERVICES,
+    STACK_DEPLOYMENTS, STACKS,
 };
 use pontoon_model::stack::DeploymentPhase;
 use serde::{Serialize, Serializer};
@@ -19,6 +20,7 @@ use serde_json::Value;
 
 use crate::backups::{BackupFields, ScheduleFields};
 use crate::deployment::Deployment;
+use crate::release::{Commit, Release};
 use crate::row::List;
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -109,6 +111,9 @@ pub struct AppFields {
     pub desired: i32,
     pub updated: i32,
     pub images: Vec<String>,
+    /// The commit that it runs, if its stack has built its image.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<Commit>,
     pub hosts: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undo: Option<Undo>,
@@ -322,6 +327,11 @@ pub struct StackFields {
     pub urls: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repository: Option<String>,
+    /// The deployment that its services run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release: Option<Release>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<PreviewOf>,
     /// How many services it has, and how many of them are fine.
     pub apps: usize,
     pub ready: usize,
@@ -336,6 +346,13 @@ pub struct StackFields {
     pub running: Option<Deployment>,
     #[serde(skip)]
     pub failed: Option<Deployment>,
+}
+
+/// The stack that a preview belongs to, and the preview's branch or chosen name.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct PreviewOf {
+    pub parent: String,
+    pub name: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -418,7 +435,8 @@ impl Fields {
                 let undo = app.undo.as_ref().map(|_| Sight::of(REPLICA_SETS));
                 let hosts = app.hosts.first().map(|_| routes());
                 let nodes = app.volume_nodes.first().map(|_| Sight::of(PODS));
-                let all = [scaler, undo, hosts, nodes].into_iter().flatten();
+                let commit = app.commit.as_ref().map(|_| Sight::of(STACK_DEPLOYMENTS));
+                let all = [scaler, undo, hosts, nodes, commit].into_iter().flatten();
                 all.fold(Sight::NONE, |all, one| all | one)
             }
             Self::Node(_) | Self::Network { .. } => Sight::of(PODS),
@@ -429,8 +447,8 @@ impl Fields {
                 routes() | Sight::of(ENDPOINTS) | Sight::of(SECRETS) | sight_of(&host.apps)
             }
             Self::Service(service) => Sight::of(ENDPOINTS) | sight_of(&service.apps),
+            Self::Stack(_) => Sight::of(STACK_DEPLOYMENTS),
             Self::Pod(_)
-            | Self::Stack(_)
             | Self::Zone(_)
             | Self::Kind(_)
             | Self::Custom(_)
@@ -448,7 +466,9 @@ impl Fields {
                 app.undo.take_if(|_| !sight.has(REPLICA_SETS));
                 app.hosts.retain(|_| sight.covers(routes()));
                 app.volume_nodes.retain(|_| sight.has(PODS));
+                app.commit.take_if(|_| !sight.has(STACK_DEPLOYMENTS));
             }
+            Self::Stack(stack) if !sight.has(STACK_DEPLOYMENTS) => stack.release = None,
             Self::Node(node) if !sight.has(PODS) => {
                 (node.pods, node.cpu.requested, node.memory.requested) = (0, 0.0, 0.0);
             }

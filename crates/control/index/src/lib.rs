@@ -19,6 +19,7 @@ mod paths;
 pub mod problem;
 mod problem_rows;
 pub mod relations;
+pub mod release;
 pub mod row;
 mod shared;
 mod source;

@@ -25,7 +25,7 @@ use pontoon_model::resource::{
     PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, SERVICES, STACK_DEPLOYMENTS,
     STACKS,
 };
-use pontoon_model::stack::LABEL_STACK;
+use pontoon_model::stack::{LABEL_STACK, Stack, deployment_name};
 
 use crate::outdated::Outdated;
 use crate::relations::Relations;
@@ -96,20 +96,47 @@ pub(crate) fn mark_dependents(
     } else if key.is(NODES) {
         mark_users_of_node(change, cache, relations, outdated);
     } else if key.is(STACKS) {
-        let [was_stopped, is_stopped] =
-            [&change.old, &change.new].map(|stack| stack.as_deref().is_some_and(hosts::is_stopped));
-        if was_stopped != is_stopped {
-            let ingresses = cache.entries(INGRESSES, Some(key.namespace()));
-            outdated.mark(List::Hosts, ingresses.map(|(key, _)| key.clone()));
-        }
+        mark_parts_of_stack(change, cache, outdated);
     } else if key.is(STACK_DEPLOYMENTS) && change.old.is_none() {
-        let names = change.states().filter_map(|state| state.meta().labels.get(LABEL_STACK));
-        outdated
-            .mark(List::Stacks, names.map(|name| Key::new(STACKS, Some(key.namespace()), name)));
+        mark_readers_of_deployment(change, cache, outdated);
     } else if key.is(CONTROLLER_REVISIONS) || workload::KINDS.contains(&key.resource) {
         mark_app(change, cache, outdated);
     } else if ingress::changes_classes(change) {
         outdated.mark(List::Hosts, cache.entries(INGRESSES, None).map(|(key, _)| key.clone()));
+    }
+}
+
+/// Marks the sites of a stack that has stopped or started, and its apps after a deployment.
+fn mark_parts_of_stack(change: &CacheChange, cache: &Cache, outdated: &mut Outdated) {
+    let states = [&change.old, &change.new];
+    let [was_stopped, is_stopped] =
+        states.map(|stack| stack.as_deref().is_some_and(hosts::is_stopped));
+    if was_stopped != is_stopped {
+        let ingresses = cache.entries(INGRESSES, Some(change.key.namespace()));
+        outdated.mark(List::Hosts, ingresses.map(|(key, _)| key.clone()));
+    }
+
+    let [old, new] = states.map(|stack| {
+        let status = &stack.as_ref()?.get::<Stack>()?.status;
+        Some((status.current, status.latest))
+    });
+    if old != new {
+        outdated.mark(List::Apps, apps::of_stack(cache, &change.key));
+    }
+}
+
+/// Marks the stack of a new deployment, and its apps if the stack already refers to the deployment.
+fn mark_readers_of_deployment(change: &CacheChange, cache: &Cache, outdated: &mut Outdated) {
+    let namespace = Some(change.key.namespace());
+    for name in change.states().filter_map(|state| state.meta().labels.get(LABEL_STACK)) {
+        let key = Key::new(STACKS, namespace, name);
+        let is_this = |number| deployment_name(name, number) == change.key.name;
+        let stack = cache.get::<Stack>(namespace, name);
+        if stack.is_some_and(|stack| is_this(stack.status.current) || is_this(stack.status.latest))
+        {
+            outdated.mark(List::Apps, apps::of_stack(cache, &key));
+        }
+        outdated.mark(List::Stacks, [key]);
     }
 }
 

@@ -14,14 +14,14 @@ use serde::Deserialize;
 
 use super::zones;
 
-pub(super) const QUERIES_MAX: usize = 12;
+pub(super) const QUERIES_MAX: usize = 16;
 pub(super) const WINDOW_MAX: usize = 500;
 const BODY_BYTES_MAX: usize = 64 << 10;
 pub(super) const FILTER_BYTES_MAX: usize = 256;
 const WORDS_MAX: usize = 16;
 
 #[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct Query {
     pub list: List,
     pub namespace: Option<String>,
@@ -37,6 +37,9 @@ pub(super) struct Query {
     /// Whether a plain list has the objects that the cluster has made for its own use.
     #[serde(default)]
     pub internal: bool,
+    /// Whether to leave out the previews and services of the stacks that the user can see.
+    #[serde(default)]
+    pub top_level: bool,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -120,6 +123,11 @@ impl Subject {
             Fields::Custom(object) => {
                 (self.kind == custom::KIND && self.name == row.kind)
                     || object.owner.as_ref().is_some_and(|owner| owner.is(&self.kind, &self.name))
+            }
+            Fields::Stack(stack) => {
+                self.kind == STACKS.kind
+                    && self.namespace == row.namespace
+                    && stack.preview.as_ref().is_some_and(|preview| preview.parent == self.name)
             }
             Fields::Fit(_) => true,
             _ => false,

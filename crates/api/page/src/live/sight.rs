@@ -9,7 +9,7 @@ use pontoon_model::resource::{self, Resource};
 use crate::endpoint::{Action, Permissions};
 
 /// The resources that rows are made of.
-const SHOWN: [&str; 22] = [
+const SHOWN: [&str; 23] = [
     "configmaps",
     "controllerrevisions",
     "cronjobs",
@@ -30,6 +30,7 @@ const SHOWN: [&str; 22] = [
     "replicationcontrollers",
     "secrets",
     "services",
+    "stackdeployments",
     "stacks",
     "statefulsets",
 ];

@@ -153,7 +153,9 @@ impl Subscription {
     /// of the line.
     fn update(&mut self, scene: Scene<'_>, is_same: bool, room: &mut usize) -> Option<Delta> {
         let (tables, query) = (scene.tables, &self.query);
-        let lists = window::sources(&query.list).iter().map(|list| tables.version(*list)).sum();
+        let stacks = query.top_level.then_some(&List::Stacks);
+        let lists = window::sources(&query.list).iter().chain(stacks);
+        let lists = lists.map(|list| tables.version(*list)).sum();
         let [kinds, custom] = kinds::version_for(&tables.kinds, query);
         let versions =
             [tables.generation, lists, kinds, custom, scene.samples.version, self.fit.version];

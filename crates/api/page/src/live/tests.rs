@@ -8,6 +8,7 @@ mod objects;
 mod paths;
 mod permissions;
 mod properties;
+mod stacks;
 mod streams;
 mod swarm;
 

@@ -6,10 +6,11 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pontoon_cache::Key;
 use pontoon_diagnosis::State;
 use pontoon_diagnosis::words::cut;
 use pontoon_index::fields::Fields;
-use pontoon_index::row::{List, Row, seen};
+use pontoon_index::row::{List, Row, id_of, seen};
 use pontoon_index::tables::Tables;
 use pontoon_model::resource::{
     CONFIG_MAPS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, INGRESSES, JOBS, NETWORKS, NODES,
@@ -171,10 +172,23 @@ fn matching<'s>(
         (query.list != List::Problems || row.is_problem())
             && query.of.as_ref().is_none_or(|of| of.has(row))
             && !(row.is_internal && hides_internal)
+            && !(query.top_level && is_part_of_visible_stack(scene, row))
             && words.iter().all(has)
             && !(is_search && is_also_app(row))
     };
     visible.filter(matches).collect()
+}
+
+fn is_part_of_visible_stack(scene: Scene<'_>, row: &Row) -> bool {
+    let stack = match &row.fields {
+        Fields::App(app) => app.swarm.as_ref().and_then(|swarm| swarm.stack.as_ref()),
+        Fields::Stack(stack) => stack.preview.as_ref().map(|preview| &preview.parent),
+        _ => None,
+    };
+    // `docker stack deploy` labels services as parts of a stack, but creates no Stack.
+    let id = stack.map(|name| id_of(&Key::new(STACKS, Some(&row.namespace), name)));
+    id.is_some_and(|id| scene.tables.row(List::Stacks, &id).is_some())
+        && scene.access.within(&row.namespace).has(STACKS)
 }
 
 fn is_also_app(row: &Row) -> bool {

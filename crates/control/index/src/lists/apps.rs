@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
-use pontoon_cache::{CachedObject, Key};
+use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_diagnosis::Finding;
 use pontoon_diagnosis::app::{self, AppCase, AppFindings, AutoscalerFailure};
 use pontoon_diagnosis::words::{cut, text};
@@ -20,6 +20,7 @@ use pontoon_model::stack::StackName;
 use super::changes;
 use super::context::{Context, Rows, printed};
 use crate::fields::{AppFields, Autoscale, Fields, Swarm, Undo};
+use crate::release::Commit;
 use crate::row::{List, Row, id_of};
 use crate::words::{ITEMS_MAX, items};
 
@@ -34,6 +35,17 @@ pub(crate) fn autoscaled(autoscaler: &CachedObject) -> Option<(Key, Autoscale)> 
     let (min, max) = (spec["minReplicas"].as_i64().unwrap_or(1), spec["maxReplicas"].as_i64()?);
     let failure = AutoscalerFailure::of(&object);
     Some((app, Autoscale { min, max, autoscaler: Key::of(&autoscaler.object), failure }))
+}
+
+/// The workloads of a stack's services.
+pub(super) fn of_stack(cache: &Cache, stack: &Key) -> Vec<Key> {
+    let label = StackName::new(stack.namespace(), &stack.name).label();
+    workload::KINDS
+        .into_iter()
+        .flat_map(|kind| cache.entries(kind, Some(stack.namespace())))
+        .filter(|(_, entry)| entry.meta().labels.get(LABEL_DOCKER_STACK) == Some(&label))
+        .map(|(key, _)| key.clone())
+        .collect()
 }
 
 fn of_autoscaler(context: &Context, app: &AppFields) -> Option<Finding> {
@@ -53,6 +65,8 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     fields.hosts = relations.hosts_of_app.get(key).take(ITEMS_MAX).cloned().collect();
     fields.autoscale = relations.autoscalers.get(key).next().cloned();
     fields.volume_nodes = items(relations.volume_nodes.get(key));
+    fields.commit =
+        fields.stack(key).and_then(|stack| Commit::of_build(context.cache, &stack, &fields.images));
     findings.extend(of_autoscaler(context, &fields));
     let title = fields.title().cloned();
     let row = Row::new(List::Apps, key, &status, Fields::App(Box::new(fields))).titled(title);

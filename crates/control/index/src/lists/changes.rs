@@ -18,14 +18,15 @@ use pontoon_model::names::{
     ANNOTATION_CONFIG_HASH, ANNOTATION_FORCE_UPDATE, ANNOTATION_OUTAGES, ANNOTATION_REVISION,
 };
 use pontoon_model::object::Meta;
-use pontoon_model::resource::{DAEMON_SETS, EVENTS, NODES, PODS};
-use pontoon_model::stack::{DeploymentPhase, Stack};
+use pontoon_model::resource::{DAEMON_SETS, EVENTS, NODES, PODS, STACK_DEPLOYMENTS};
+use pontoon_model::stack::{DeploymentPhase, Stack, build_namespace};
 use pontoon_units::format_span;
 use serde::Deserialize;
 
 use super::context::Context;
 use crate::fields::{ChangeFields, Fields, PodFields};
 use crate::losses::HISTORY_SECONDS;
+use crate::release::Release;
 use crate::row::{List, Row};
 
 /// A change is named beside a failure that follows within this time.
@@ -107,7 +108,12 @@ pub(super) fn of_stack(context: &Context, key: &Key, stack: &Stack) -> Option<Ar
         _ => return None,
     };
     let status = format!("deployment {number} {end}");
-    Some(change(context, key, &format!("o{number}"), &status, at(time))?.finish(Vec::new()))
+    let mut row = change(context, key, &format!("o{number}"), &status, at(time))?;
+    if let Some(commit) = Release::of(context.cache, key, number).and_then(|it| it.commit) {
+        row.status = format!("{status}: {}", commit.summary());
+        row.needs = row.needs | Sight::of(STACK_DEPLOYMENTS);
+    }
+    Some(row.finish(Vec::new()))
 }
 
 /// That a pod replaces one of a lost node.
@@ -269,7 +275,13 @@ fn difference(old: &PodTemplateSpec, new: &PodTemplateSpec) -> String {
 fn container_difference(old: &Container, new: &Container) -> Vec<String> {
     let mut parts = Vec::new();
     if old.image != new.image {
-        parts.push(format!("image {} → {}", text(&old.image), text(&new.image)));
+        let images = [text(&old.image), text(&new.image)];
+        // The tag of a build is a hash. The stack's own change names the commit.
+        if images.iter().all(|image| build_namespace(image).is_some()) {
+            parts.push("build changed".to_owned());
+        } else {
+            parts.push(format!("image {}", images.join(" → ")));
+        }
     }
     let [before, after] = [old, new].map(|container| container.env.as_deref().unwrap_or_default());
     let removed = before.iter().filter(|variable| !after.contains(variable));

@@ -11,7 +11,8 @@ use pontoon_model::stack::{DeploymentPhase, Stack, StackStatus};
 use super::changes;
 use super::context::{Context, Rows};
 use crate::deployment::Deployment;
-use crate::fields::{Fields, StackFields};
+use crate::fields::{Fields, PreviewOf, StackFields};
+use crate::release::Release;
 use crate::row::{List, Row};
 use crate::words::items;
 
@@ -33,9 +34,14 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     let has_failed = of_versions == 1
         && matches!(phase, Some(DeploymentPhase::Failed | DeploymentPhase::RolledBack));
 
+    let release = Release::of(context.cache, key, if is_former { current } else { latest });
     let fields = StackFields {
         phase,
-        running: deployment(if is_former { current } else { latest }),
+        running: release.as_ref().map(|release| Deployment::of_release(key, release)),
+        release,
+        preview: stack
+            .preview()
+            .map(|preview| PreviewOf { parent: cut(&preview.parent), name: cut(&preview.name) }),
         failed: has_failed
             .then_some(latest)
             .and_then(deployment)

@@ -185,7 +185,7 @@ async fn streams_are_limited_and_the_index_goes_after_the_last() {
 async fn queries_beyond_the_limits_are_refused() {
     let cluster = Cluster::of([]);
     let live = live(&cluster, &CancellationToken::new());
-    let many = Value::from_iter((0..13).map(|n| (n.to_string(), json!({"list": "pods"}))));
+    let many = Value::from_iter((0..17).map(|n| (n.to_string(), json!({"list": "pods"}))));
     for queries in [
         many,
         json!({"a": {"list": "fit"}, "b": {"list": "fit"}}),
