@@ -14,7 +14,8 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
  * @typedef {{files?: Record<string, string>, binaryFiles?: object, directory?: string, composeFiles?: string[],
  *   variables?: Record<string, string>, domains?: Record<string, {service: string, port: number}>,
  *   app?: AppSettings, builds?: Record<string, {image: string}>, commit?: string, message?: string, controls?: {adjustment?: object}, stopped?: boolean,
- *   preview?: object, semantics?: 'swarm' | 'compose', projectVolumes?: object}} Version
+ *   preview?: object, semantics?: 'swarm' | 'compose', projectVolumes?: object,
+ *   origin?: {commit?: {hasUncommittedChanges?: boolean}}}} Version
  */
 /** @typedef {{action: 'add' | 'change' | 'remove' | 'run' | 'skip' | 'keep', kind: string, name: string, detail: string, gap: boolean}} PlannedChange */
 /** A conflict cannot be accepted. @typedef {{id: string, message: string, isConflict: boolean}} Harm */
@@ -27,7 +28,7 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
 /** The tags that a deployment resolves. @typedef {{request?: string, resolveAll?: boolean, services?: string[]}} ImageRequest */
 /** @typedef {{schedule: string, timeZone?: string, include?: string[], exclude?: string[]}} UpdateSchedule */
 /**
- * @typedef {{version: Version, request?: string, rollbackTo?: number, git?: GitSource, grants?: string[], previews?: object,
+ * @typedef {{version: Version, request?: string, rollbackTo?: number, git?: GitSource, grants?: string[], previews?: {branches?: string[]},
  *   images?: ImageRequest, updates?: UpdateSchedule}} StackSpec
  */
 /**
@@ -101,14 +102,25 @@ export const stackOf = (name) => load(`stack ${idOf(name)}`, async (signal) => {
   return stack ?? null;
 }, (stack) => (stack && (isBuilding(stack) || isUnderWay(stack.status?.phase)) ? BUSY_MS : IDLE_MS));
 
-/** The newest first. @param {StackName} stack @param {number} [number] Only this one. @returns {Loaded<StackDeployment[]>} */
-export const deploymentsOf = ({ namespace, name }, number) => load(`deployments ${namespace} ${name} ${number}`, async (signal) => {
+/** The newest first. @param {StackName} stack @param {number | undefined} number Only this one. @param {AbortSignal} signal */
+async function readDeployments({ namespace, name }, number, signal) {
   const query = new URLSearchParams({ labelSelector: `pontoon.io/stack=${name}`, resourceVersion: '0' });
   const path = number ? listPathOf(deploymentRef(namespace, `${name}-${number}`)) : `${pathOf(deploymentRef(namespace))}?${query}`;
   /** @type {{items: StackDeployment[]}} */
   const { items } = await requestJson(path, { signal });
   return items.sort((a, b) => b.spec.number - a.spec.number);
-}, (all) => (all?.length && !isUnderWay(all[0].status?.phase) ? IDLE_MS : BUSY_MS));
+}
+
+/** The newest first. @param {StackName} stack @param {number} [number] Only this one. @returns {Loaded<StackDeployment[]>} */
+export const deploymentsOf = (stack, number) => load(`deployments ${idOf(stack)} ${number}`, (signal) => readDeployments(stack, number, signal),
+  (all) => (all?.length && !isUnderWay(all[0].status?.phase) ? IDLE_MS : BUSY_MS));
+
+/**
+ * The same without the frequent polling, because each deployment has all files of its version.
+ * @param {StackName & {latest: number, status: string}} row @returns {Loaded<StackDeployment[]>}
+ */
+export const pastDeploymentsOf = (row) =>
+  load(`past deployments ${idOf(row)} ${row.latest} ${row.status}`, (signal) => readDeployments(row, undefined, signal), 300_000);
 
 /** @param {StackName} stack @param {Version} version @returns {Promise<StackOutline>} */
 export const checkVersion = ({ namespace, name }, version) =>

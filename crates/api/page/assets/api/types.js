@@ -38,7 +38,7 @@
 
 /**
  * POST /ui/live with `{"queries": {NAME: Query}}` responds with a Line of JSON at least once a
- * second. To change its queries, a tab ends the request and makes another. At most 12 queries,
+ * second. To change its queries, a tab ends the request and makes another. At most 16 queries,
  * and one of `fit`.
  * @typedef {object} Query
  * @property {keyof Lists} list
@@ -52,10 +52,11 @@
  * @property {number} [limit] At most 500, which is the default.
  * @property {Ref} [of] Only the rows of this object: its own row, or what belongs to it. Pods and
  *   changes of an app or node; hosts, services and volumes of an app; `fit` of a pod; nodes of
- *   the kind `Zone`; apps, pods, hosts, volumes and changes of a stack. `custom` needs it: a row of
+ *   the kind `Zone`; apps, pods, hosts, volumes, changes and previews of a stack. `custom` needs it: a row of
  *   `kinds`, or an object for itself and what it owns.
  * @property {boolean} [internal] Also the configs and services that the cluster makes for itself.
  *   A query with `filter` or `of` has them anyway.
+ * @property {boolean} [topLevel] Without the previews and services of the stacks that the user can see.
  */
 
 /**
@@ -128,6 +129,7 @@
  * @property {number} desired
  * @property {number} updated
  * @property {string[]} images
+ * @property {Commit} [commit] If its stack has built its image.
  * @property {string[]} hosts
  * @property {{replicaSet: string, revision: number, images: string[]}} [undo] Of a Deployment.
  * @property {{min: number, max: number}} [autoscale]
@@ -140,9 +142,12 @@
 
 /**
  * `latest` is the number of its newest deployment, and `current` that of the newest good one.
- * `ready` counts its apps.
- * @typedef {{latest: number, current: number, urls: string[], repository?: string, apps: number, ready: number}} StackFields
+ * `release` is the deployment that its services run. `ready` counts its apps.
+ * @typedef {{latest: number, current: number, urls: string[], repository?: string, apps: number, ready: number,
+ *   release?: {number: number, at?: number, user: string, commit?: Commit}, preview?: {parent: string, name: string}}} StackFields
  */
+
+/** @typedef {{id: string, message: string, hasUncommittedChanges: boolean}} Commit */
 
 /**
  * @typedef {object} PodFields

@@ -7,9 +7,12 @@ import { redraw } from './frame.js';
 
 export const isCatalogOnly = document.documentElement.dataset.mode === 'catalog';
 const VIEWS = isCatalogOnly ? ['catalog'] : ['now', 'apps', 'nodes', 'catalog', 'past', 'setup'];
+/** @param {string[]} names @returns {Params} */
+const cleared = (...names) => Object.fromEntries(names.map((name) => [name, '']));
+/** The parameters that belong to one tab of the open object. */
+export const TAB_CLOSED = cleared('find', 'line', 'old', 'number', 'site', 'route', 'path', 'status', 'slower');
 /** The parameters that belong to the open object. */
-export const CLOSED = Object.fromEntries(
-  ['open', 'tab', 'pod', 'container', 'previous', 'find', 'line', 'host', 'wide', 'old', 'number'].map((n) => [n, '']));
+export const CLOSED = { ...TAB_CLOSED, ...cleared('open', 'tab', 'pod', 'container', 'previous', 'host', 'wide', 'period') };
 
 /**
  * `shellFor` is the object whose terminal the user has asked for in this page. An address alone

@@ -4,7 +4,7 @@ import { listOf, may } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
 import { keep, lazy, loading } from '../core/frame.js';
 import { html, keyed } from '../core/html.js';
-import { linkTo, linkWith, refText, route } from '../core/route.js';
+import { linkTo, linkWith, refText, route, TAB_CLOSED } from '../core/route.js';
 import { icon, mark } from '../parts/icons.js';
 import { empty, failure, fullName, kindWord, prose, statusOf, tabs } from '../parts/pieces.js';
 import { stackParts } from '../stack/stack.js';
@@ -46,7 +46,7 @@ export function detail(ref) {
   const { views, buttons } = 'latest' in row ? stackParts(row) : { views: tabsOf(row, list, own), buttons: buttonsFor(row) };
   const tab = Object.keys(views).find((title) => title.toLowerCase() === route.params.tab) ?? Object.keys(views)[0];
   const links = Object.keys(views).map((title, at) => ({
-    title, isCurrent: title === tab, link: linkWith({ tab: at ? title.toLowerCase() : '', find: '', line: '', old: '', number: '' }),
+    title, isCurrent: title === tab, link: linkWith({ ...TAB_CLOSED, tab: at ? title.toLowerCase() : '' }),
   }));
   const state = own.length ? mark(row.state, statusOf(row)) : mark('unknown', 'Deleted');
   return html`${head(fullName(row), html`${kindWord(row)}${state}`, own.length ? buttons : '')}

@@ -1,25 +1,17 @@
 // Graphs of the last hour.
 
 import { requestJson } from '../api/http.js';
-import { bytes, coreShare, count, number, percent, rounded, time } from '../core/format.js';
-import { addStyles, afterDraw, keep, load, loading, redraw } from '../core/frame.js';
-import { html, keyed } from '../core/html.js';
+import { bytes, coreShare, count, number, percent, rounded } from '../core/format.js';
+import { load, loading } from '../core/frame.js';
+import { html } from '../core/html.js';
 import { route, set } from '../core/route.js';
-import { isDark } from '../core/settings.js';
+import { figure } from '../parts/chart.js';
 import { awaited, choice, failure } from '../parts/pieces.js';
-import uPlot from '../vendor/uplot/uplot.js';
 import { chosenContainer, containerChoice, podChoice, PODS_MAX, podsOf } from './pods.js';
 
 /** @import { History, Ref } from '../api/types.js' */
-/**
- * @typedef {{title: string, lines: Record<string, string>, format: (value: number) => string, isBytes?: boolean, least?: number}} Chart
- * `least` is how far its axis reaches in any case.
- */
+/** @import { Chart } from '../parts/chart.js' */
 
-await addStyles(new URL('../vendor/uplot/uplot.css', import.meta.url));
-
-const HEIGHT = 150;
-const Plot = /** @type {any} */ (uPlot);
 const rate = (/** @type {number} */ value) => `${bytes(value)}/s`;
 
 /** @type {Chart[]} */
@@ -32,7 +24,6 @@ const CHARTS = [
   { title: 'Requests', lines: { requests: 'all', errors: 'errors' }, format: (value) => `${rounded(value)}/s` },
   { title: 'Latency', lines: { p50: 'median', p99: '99th percentile' }, format: (value) => `${rounded(1000 * value)} ms` },
 ];
-const BINARY_STEPS = Array.from({ length: 50 }, (_, power) => 2 ** power);
 
 /** The sum of an app's pods, unless one is chosen. @param {Ref} of An app or a pod. */
 export function podGraphs(of) {
@@ -93,66 +84,4 @@ function sum(all) {
     });
   }
   return { start, step, series };
-}
-
-/** @param {string} path @param {Chart} chart @param {History} history */
-function figure(path, chart, history) {
-  const id = `chart-${Object.keys(chart.lines)[0]}`;
-  const key = `${id} ${path} ${isDark()}`;
-  const state = keep(key, (signal) => {
-    /** @type {{plot?: any, history?: History}} */
-    const created = {};
-    afterDraw(() => (created.plot = plot(/** @type {HTMLElement} */ (document.getElementById(id)), chart, signal)));
-    return created;
-  });
-  const series = Object.keys(chart.lines).map((name) => history.series[name] ?? []);
-  if (state.history !== history) {
-    state.history = history;
-    const length = Math.max(...series.map((points) => points.length));
-    const times = Array.from({ length }, (_, at) => history.start + at * history.step);
-    afterDraw(() => state.plot.setData([times, ...series.map((points) => times.map((_, at) => points[at] ?? null))]));
-  }
-  const at = state.plot?.cursor.idx ?? null;
-  const values = series.map((points) => (at === null ? points.findLast((point) => point !== null) : points[at]) ?? null);
-  const peak = Math.max(0, ...series.flat().filter((point) => point !== null));
-  return keyed(key, html`<figure><figcaption><h3>${chart.title}</h3>
-    ${at === null ? '' : html`<small>${time(history.start + at * history.step)}</small>`}
-    ${Object.values(chart.lines).map((words, line) => html`<span class="series line-${line}">
-      <b>${values[line] === null ? '–' : chart.format(values[line])}</b> ${words}</span>`)}</figcaption>
-    <div id=${id} class="plot" role="img" aria-label="${chart.title} in the last hour, at most ${chart.format(peak)}"></div></figure>`);
-}
-
-/** @param {HTMLElement} parent @param {Chart} chart @param {AbortSignal} signal */
-function plot(parent, chart, signal) {
-  // The element has the colours as properties, since a canvas does not know variables.
-  const { color, borderTopColor: rule, outlineColor: first, textDecorationColor: second, fontFamily } = getComputedStyle(parent);
-  const axis = { stroke: color, font: `11px ${fontFamily}`, ticks: { show: false }, gap: 6 };
-  const each = (/** @type {(value: number) => string} */ format) =>
-    (/** @type {unknown} */ _, /** @type {number[]} */ ticks) => ticks.map(format);
-  const lines = [{ stroke: first, fill: first.replace(')', ', 0.1)') }, { stroke: second, dash: [5, 3] }];
-  const instance = new Plot({
-    width: parent.clientWidth,
-    height: HEIGHT,
-    padding: [8, 16, 0, 0],
-    legend: { show: false },
-    cursor: { y: false, drag: { x: false }, sync: { key: 'charts' } },
-    hooks: { setCursor: [redraw] },
-    scales: {
-      // A young history fills ten minutes, so that its labels differ.
-      x: { range: (/** @type {unknown} */ _, /** @type {number} */ min, /** @type {number} */ max) => [Math.min(min, max - 600), max] },
-      y: { range: (/** @type {unknown[]} */ ...range) => [0, Math.max(chart.least ?? 0, 1.15 * Number(range[2])) || 1] },
-    },
-    axes: [
-      { ...axis, size: 24, space: 70, incrs: [60, 120, 300, 600, 900, 1800], grid: { show: false }, values: each((at) => time(at).slice(0, 5)) },
-      { ...axis, size: 68, space: 30, grid: { stroke: rule, width: 1 }, values: each(chart.format), ...(chart.isBytes && { incrs: BINARY_STEPS }) },
-    ],
-    series: [{}, ...Object.keys(chart.lines).map((_, line) => ({ ...lines[line], width: 1.5, points: { show: false } }))],
-  }, [[], ...Object.keys(chart.lines).map(() => [])], parent);
-  const resizes = new ResizeObserver(() => instance.setSize({ width: parent.clientWidth, height: HEIGHT }));
-  resizes.observe(parent);
-  signal.addEventListener('abort', () => {
-    resizes.disconnect();
-    instance.destroy();
-  });
-  return instance;
 }

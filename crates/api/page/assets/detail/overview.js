@@ -5,6 +5,7 @@ import { rowsOf } from '../api/live.js';
 import { age, bytes, date, seconds } from '../core/format.js';
 import { cut, html } from '../core/html.js';
 import { linkOpen, refText } from '../core/route.js';
+import { commitLine } from '../parts/commit.js';
 import { hostLink } from '../parts/domains.js';
 import { grid } from '../parts/grid.js';
 import { mark, shape } from '../parts/icons.js';
@@ -47,6 +48,7 @@ const PARTS = {
       ['Replicas', app.schedule ? undefined : `${app.ready} ready, ${app.updated} up to date, ${app.desired} desired`],
       ['Autoscaler', autoscaler(app)],
       ['Schedule', mono(app.schedule)],
+      ['Commit', commitLine(app.commit)],
       ['Image', mono(app.images.join('\n'))],
       ['Volumes', mono(app.volumes?.join('\n'))],
       ['Data stored on', links((app.volumeNodes ?? []).map((name) => ({ kind: 'Node', namespace: '', name })))],

@@ -11,6 +11,7 @@ import { mark } from '../parts/icons.js';
 import { awaited, choice, command, empty, failure, fullName, kindWord, prose, tabs } from '../parts/pieces.js';
 import { filterField, matcher, noMatch } from '../parts/toolbar.js';
 import { logSearch, PERIODS, periodOf, startOf } from './log-search.js';
+import { requestSearch } from './request-search.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { Ref } from '../api/types.js' */
@@ -30,6 +31,7 @@ const SECTIONS = [
     (/** @type {Incident} */ its) => `${its.verdict} ${its.cause}`)],
   ['changes', 'Changes', () => listing('changes', ['Time', 'What', 'Change'], changeCells, (/** @type {Change} */ its) => its.what)],
   ['logs', 'Logs', () => logSearch()],
+  ['requests', 'Requests', () => requestSearch()],
 ];
 
 export function history() {

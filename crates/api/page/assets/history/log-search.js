@@ -56,7 +56,7 @@ function search({ namespace, name, grep, period, until }, signal) {
 }
 
 /** `default`, unless the user has only others. */
-function usualNamespace() {
+export function usualNamespace() {
   const own = link.cluster?.namespaces ?? [];
   return own.includes('default') || !own.length ? 'default' : own[0];
 }

@@ -70,6 +70,10 @@ export const none = html`<span class="quiet">–</span>`;
 /** @param {Ref} ref */
 export const refLink = (ref) => html`<a href=${linkOpen(ref)}>${nameOf(ref)}</a>`;
 
+/** Only a web address without a wildcard is a link. @param {string} url @param {string} [text] */
+export const urlLink = (url, text = url) =>
+  (/^https?:\/\/[^*]+$/.test(url) ? html`<a href=${url} target="_blank" rel="noreferrer">${text}</a>` : text);
+
 /** @param {string | undefined} name */
 export const nodeLink = (name) => (name ? refLink({ kind: 'Node', namespace: '', name }) : none);
 

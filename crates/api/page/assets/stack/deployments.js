@@ -7,6 +7,7 @@ import { html } from '../core/html.js';
 import { linkWith, route } from '../core/route.js';
 import { note, rowButtons, section, table } from '../detail/frame.js';
 import { withoutColours } from '../detail/log-buffer.js';
+import { commitLine, commitOf } from '../parts/commit.js';
 import { actionButton } from '../parts/dialog.js';
 import { mark } from '../parts/icons.js';
 import { awaited, failure, prose } from '../parts/pieces.js';
@@ -64,7 +65,7 @@ function rollout(deployment, withCause) {
   return section(`Deployment ${number}`, html`<p role="status" class="message phase">${phaseOf(deployment)}
       ${status?.progress && isUnderWay(status.phase) ? html`<span class="quiet">waiting for ${status.progress}</span>` : ''}</p>
     ${withCause && status?.cause ? html`<p class="message">${prose(status.cause)}</p>` : ''}
-    ${version.message ? html`<p class="long">${version.message}</p>` : ''}${status?.plan && planView(status.plan)}
+    ${version.commit ? html`<p class="long">${commitLine(commitOf(version))}</p>` : ''}${status?.plan && planView(status.plan)}
     ${output('deployment-log', `Log of deployment ${number}`, status?.log.text)}`);
 }
 
@@ -91,7 +92,7 @@ export function stackDeployments(open) {
     const { number, user, rollbackTo, version } = deployment.spec;
     const mayReturn = open.mayEdit && deployment.status?.phase === 'Succeeded' && number !== status?.latest;
     const remarks = [
-      version.stopped ? 'stopped' : Object.keys(version.controls?.adjustment ?? {})[0] ?? (rollbackTo && `rollback to ${rollbackTo}`), version.commit && `${version.commit.slice(0, 7)} ${version.message ?? ''}`,
+      version.stopped ? 'stopped' : Object.keys(version.controls?.adjustment ?? {})[0] ?? (rollbackTo && `rollback to ${rollbackTo}`), commitLine(commitOf(version)),
       deployment.status?.plan && summaryOf(deployment.status.plan)].filter(Boolean);
     return [
       html`<a class="number" href=${linkWith({ number: String(number) })} aria-label="Deployment ${number}" aria-current=${deployment === chosen ? 'true' : undefined}>#${number}</a>

@@ -2,42 +2,30 @@
 
 import { request } from '../api/http.js';
 import { may, pathOf } from '../api/kube.js';
-import { rowsOf } from '../api/live.js';
 import { argumentOf, changeStack, deployChange, deploymentRef, harmsOf, hasSource, lastGood, randomText } from '../api/stacks.js';
-import { age, bytes, date } from '../core/format.js';
 import { lazy } from '../core/frame.js';
 import { html } from '../core/html.js';
-import { CLOSED, go, linkOpen, linkWith } from '../core/route.js';
-import { cause } from '../detail/cause.js';
-import { facts, mono, note, rowButtons, scrolling, section, table } from '../detail/frame.js';
-import { backUpButton } from '../detail/volume.js';
-import { backupOf } from '../parts/backups.js';
+import { CLOSED, go, linkWith } from '../core/route.js';
+import { note, scrolling } from '../detail/frame.js';
 import { actionButton } from '../parts/dialog.js';
-import { grid } from '../parts/grid.js';
-import { awaited, nameOf, nodeLink, none, refLink } from '../parts/pieces.js';
-import { changesOf, timeline } from '../views/changes.js';
-import { COLUMNS, name as nameColumn } from '../views/columns.js';
+import { awaited } from '../parts/pieces.js';
 import { openStack, withPlan } from './change.js';
-import { progress, stackDeployments } from './deployments.js';
+import { stackDeployments } from './deployments.js';
 import { stackDomains } from './domains.js';
-import { drift } from './drift.js';
 import { stackFile } from './file.js';
 import { changeRepository } from './git.js';
-import { approval, stackGrants } from './grants.js';
+import { stackGrants } from './grants.js';
+import { stackOverview } from './overview.js';
 import { harmFields } from './plan.js';
 import { stackUpdates } from './updates.js';
 import { stackVariables } from './variables.js';
+import { stackVolumes } from './volumes.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { Lists } from '../api/types.js' */
 /** @import { Action } from '../parts/dialog.js' */
 /** @import { OpenStack } from './change.js' */
 /** @typedef {Lists['stacks']} StackRow */
-
-const UNSEEN = 'You don’t have permission to view these.';
-
-/** @param {string} kind @param {StackRow} row */
-const mayList = (kind, { namespace }) => may('list', { kind, namespace, name: '' });
 
 /** @param {StackRow} row @returns {{buttons: View, views: Record<string, () => View>}} */
 export function stackParts(row) {
@@ -48,61 +36,20 @@ export function stackParts(row) {
     // Delete has a place of its own, so that it keeps the focus when the others appear.
     buttons: [open?.mayEdit ? editButtons(open) : '', may('delete', row) ? actionButton(remove(row)) : ''],
     views: {
-      Overview: () => scrolling(overview(row, open)),
+      Overview: () => scrolling(stackOverview(row, open)),
       File: () => (open ? stackFile(open) : waits()),
       Variables: body(stackVariables),
       Domains: body(stackDomains),
-      Volumes: () => scrolling(volumes(row)),
+      Volumes: () => scrolling(stackVolumes(row)),
       Updates: body(stackUpdates),
       Grants: body(stackGrants),
       ...(may('list', deploymentRef(row.namespace)) && { Deployments: body(stackDeployments) }),
       ...(may('get', { kind: 'Pod', namespace: row.namespace, name: '' }, 'log') && {
         Logs: () => lazy('logs', () => import('../detail/logs.js'), (module) => module.logs(row)),
+        Requests: () => lazy('requests', () => import('../history/request-search.js'), (module) => module.requestSearch(row)),
       }),
     },
   };
-}
-
-/** @param {string} url */
-const urlLink = (url) => (/^https?:\/\/[^*]+$/.test(url) ? html`<a href=${url} target="_blank" rel="noreferrer">${url}</a>` : url);
-
-/** @param {StackRow} row @param {OpenStack | undefined} open */
-function overview(row, open) {
-  const { git, version } = open?.stack.spec ?? {};
-  const changes = changesOf(row);
-  const services = grid({
-    id: 'its-services', label: 'Stack services', rowsMax: 10,
-    columns: [
-      { ...nameColumn('Service', (app) => html`<b>${nameOf(app).replace(`${row.name}_`, '')}</b>`), width: 120, grow: 1 },
-      ...COLUMNS.apps.filter(({ title }) => ['Status', 'Image'].includes(title))],
-    rows: (window) => rowsOf('itsApps', 'apps', { of: row, ...window }),
-    empty: () => note(mayList('Deployment', row) ? 'No services are running yet.' : UNSEEN),
-  });
-  return html`${cause(row)}${open && [approval(open), drift(open), progress(open, !row.cause)]}
-    ${row.urls.length ? section('Addresses', html`<ul class="long">${row.urls.map((url) => html`<li class="address">${urlLink(url)}</li>`)}</ul>`) : ''}
-    ${section('Services', services)}
-    ${section('Details', facts([
-      [version?.stopped ? 'Stopped by' : 'Running', row.current ? html`<a href=${linkWith({ tab: 'deployments', number: String(row.current) })}>Deployment ${row.current}</a>` : undefined],
-      ['Stays awake', open?.stack.status?.sleepObstacle || undefined],
-      ['Repository', mono(git?.url ?? row.repository)],
-      ['Branch', git && (mono(git.branch) || 'the default')],
-      ['Commit', mono(version?.commit?.slice(0, 12))],
-      ['Message', version?.message],
-      ['Created', row.created && `${date(row.created)}, ${age(row.created)} ago`],
-    ]))}
-    ${changes.total ? section('Changed in the last hour', timeline(changes, true)) : ''}`;
-}
-
-/** @param {StackRow} row */
-function volumes(row) {
-  const { rows, asked, error } = rowsOf('itsVolumes', 'volumes', { of: row, limit: 100, sort: 'name' });
-  if (!mayList('PersistentVolumeClaim', row)) return section('Volumes', note(UNSEEN));
-  if (!rows.length) return asked && !error ? section('Volumes', note('No volumes. Files that your services write are lost when a replica is replaced.')) : awaited(error);
-  const measure = rows.every((volume) => volume.docker) ? 'Used' : 'Size';
-  return section('Volumes', table(['Volume', 'Node', measure, 'Backup', ''], rows.map((volume) => [
-    refLink(volume), nodeLink(volume.node), volume.size === undefined ? none : bytes(volume.size), backupOf(volume.backup),
-    rowButtons(backUpButton(volume, nameOf(volume)),
-      volume.backup?.at ? html`<a class="button" href=${linkOpen(volume)} aria-label="Backups of ${nameOf(volume)}">Backups</a>` : '')])));
 }
 
 /** @param {OpenStack} open */

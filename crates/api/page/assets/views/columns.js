@@ -3,6 +3,7 @@
 import { age, bytes, coreShare, duration, now, number, percent, shortImage } from '../core/format.js';
 import { html } from '../core/html.js';
 import { backupOf } from '../parts/backups.js';
+import { commitLabel } from '../parts/commit.js';
 import { mark, shape } from '../parts/icons.js';
 import { ago, fullName, kindWord, meter, nameOf, none, statusOf } from '../parts/pieces.js';
 
@@ -59,7 +60,7 @@ export const COLUMNS = {
     { ...status, width: 130, grow: 2 },
     { title: 'Kind', width: 128, rank: 2, sort: 'kind', cell: (row) => html`<span class="quiet">${kindWord(row)}</span>` },
     { title: 'Stack', width: 96, rank: 6, cell: (row) => row.swarm?.stack ?? none },
-    { title: 'Image', width: 160, grow: 2, rank: 1, cell: (row) => several(row.images.map(shortImage), 'mono') },
+    { title: 'Version', width: 160, grow: 3, rank: 1, cell: (row) => (row.commit ? commitLabel(row.commit) : several(row.images.map(shortImage), 'mono')) },
     { title: 'Hosts', width: 160, grow: 2, rank: 5, cell: (row) => several(row.hosts) },
     created,
   ],
@@ -68,6 +69,7 @@ export const COLUMNS = {
     { ...status, width: 150 },
     { title: 'Services', width: 84, rank: 2, isNumber: true, cell: (row) => `${row.ready}/${row.apps}` },
     { title: 'Addresses', width: 180, grow: 3, rank: 1, cell: (row) => several(row.urls) },
+    { title: 'Commit', width: 180, grow: 3, rank: 3, cell: ({ release }) => (release?.commit ? commitLabel(release.commit) : none) },
     { title: 'Repository', width: 160, grow: 2, rank: 5, cell: (row) => several(row.repository ? [row.repository] : [], 'mono') },
     { title: 'Deployment', width: 104, rank: 3, isNumber: true, cell: (row) => row.current || none },
     created,

@@ -1,4 +1,4 @@
-// Now: the problems first, each with its cause; then the cluster's load, and what has changed.
+// The start page: the problems with their causes, the user's apps, what has changed, and the cluster's load.
 
 import { checkRow, criticalChecks } from '../api/consul.js';
 import { requestJson } from '../api/http.js';
@@ -6,14 +6,16 @@ import { link, rowsOf } from '../api/live.js';
 import { access } from '../api/session.js';
 import { bytes, count, number, percent, quote, rounded } from '../core/format.js';
 import { lazy, load, loading } from '../core/frame.js';
-import { html, svg } from '../core/html.js';
+import { html } from '../core/html.js';
 import { linkTo, route } from '../core/route.js';
 import { rowHeight } from '../core/settings.js';
 import { backupsOfCluster } from '../parts/backups.js';
 import { grid } from '../parts/grid.js';
 import { icon, shape } from '../parts/icons.js';
 import { ago, command, empty, fullName, kindWord, prose, statusOf } from '../parts/pieces.js';
+import { sparkline } from '../parts/sparkline.js';
 import { whole, worstFirst } from '../parts/toolbar.js';
+import { appList, readApps } from './app-list.js';
 import { changesOf, timeline } from './changes.js';
 import { cards, CARDS_MAX } from './nodes.js';
 
@@ -21,7 +23,6 @@ import { cards, CARDS_MAX } from './nodes.js';
 /** @import { Amount, Cluster, Common, History } from '../api/types.js' */
 
 const PROBLEMS_MAX = 100;
-const SPARKLINE_POINTS = 60;
 
 /** @type {Column<Common>[]} */
 const COLUMNS = [
@@ -42,7 +43,7 @@ export function now() {
   const { cluster } = link;
   const namespace = route.params.ns;
   const problems = rowsOf('problems', 'problems', { namespace, limit: PROBLEMS_MAX });
-  const apps = cluster?.pods.total || namespace ? undefined : rowsOf('anyApp', 'apps', { limit: 1 });
+  const apps = readApps();
   const changes = changesOf();
   const checks = namespace ? [] : criticalChecks();
   if (!cluster || !problems.asked) return loading;
@@ -53,29 +54,37 @@ export function now() {
   }
   const total = problems.total + checks.length;
   const rows = [...problems.rows, ...checks.slice(0, PROBLEMS_MAX).map(checkRow)].sort(worstFirst);
-  const isNew = apps?.asked && !apps.total && !apps.error;
-  const calm = () => (isNew
-    ? lazy('teach', () => import('./teach.js'), (module) => module.teach('apps'))
-    : html`<p class="calm">${icon('fine')}Nothing needs your attention${namespace ? ` in ${namespace}` : ''}.</p>`);
   return html`<div class="now" tabindex="-1">
-    ${tiles(cluster)}
     <section class="problems" aria-labelledby="problems-title">
       <h2 id="problems-title" aria-live="polite">${total ? count(total, 'problem') : 'No problems'}</h2>
       ${grid({
         id: 'problems', label: 'Problems', columns: COLUMNS, rowsMax: 10, height: isNarrow() ? 74 : rowHeight() + 24,
-        rows: () => ({ ...whole(rows, problems.asked), error: problems.error }), empty: calm,
+        rows: () => ({ ...whole(rows, problems.asked), error: problems.error }), empty: () => calm(apps),
       })}
       ${total > rows.length ? html`<p class="note">Showing the ${rows.length} most severe problems.
         <a href=${linkTo('apps')}>Apps</a> and <a href=${linkTo('nodes')}>Nodes</a> show the rest.</p>` : ''}
-      ${cluster.backups && !namespace ? backupsOfCluster(cluster.backups) : ''}
     </section>
+    ${apps.apps.length || apps.isEmpty ? html`<section class="apps" aria-labelledby="apps-title">
+      <h2 id="apps-title">Apps</h2>
+      ${apps.isEmpty ? lazy('teach', () => import('./teach.js'), (module) => module.teach('apps')) : appList(apps)}
+      ${cluster.backups && !namespace ? backupsOfCluster(cluster.backups) : ''}
+    </section>` : ''}
     <section class="changes" aria-labelledby="changes-title">
       <h2 id="changes-title">Changed in the last hour</h2>${timeline(changes, true)}
       <p class="note"><a href=${linkTo('past/changes')}>All changes</a></p>
     </section>
-    ${cluster.nodes && cluster.nodes.total <= CARDS_MAX ? html`<section aria-labelledby="nodes-title">
-      <h2 id="nodes-title">Nodes</h2>${cards(rowsOf('cards', 'nodes', { sort: 'name', limit: CARDS_MAX }).rows)}</section>` : ''}
+    <section class="cluster" aria-labelledby="cluster-title">
+      <h2 id="cluster-title">Cluster</h2>${tiles(cluster)}
+      ${cluster.nodes && cluster.nodes.total <= CARDS_MAX ? cards(rowsOf('cards', 'nodes', { sort: 'name', limit: CARDS_MAX }).rows) : ''}
+    </section>
   </div>`;
+}
+
+/** A failing route isn't always a problem, for example on a quiet site. @param {ReturnType<typeof readApps>} list */
+function calm({ apps }) {
+  const failing = new Set(apps.map(({ traffic }) => traffic).filter((traffic) => traffic?.failingRoute)).size;
+  if (failing) return html`<p class="calm">${icon('warning')}${count(failing, 'app')} had a failing route in the last hour.</p>`;
+  return html`<p class="calm">${icon('fine')}Nothing needs your attention${route.params.ns ? ` in ${route.params.ns}` : ''}.</p>`;
 }
 
 /** @param {Cluster} cluster */
@@ -85,13 +94,13 @@ function tiles({ nodes, pods, cpu, memory, managers }) {
   const history = cpu && load('cluster history', read, 15_000).value;
   const leader = managers.find((manager) => manager.isLeader);
   const missing = pods.total - pods.ready;
-  return html`<section class="tiles" aria-label="The cluster">
+  return html`<div class="tiles">
     ${nodes && readiness('Nodes', linkTo('nodes'), nodes,
       `${count(managers.length, 'manager')}, ${leader ? `leader ${leader.name}` : 'no leader'}`)}
     ${readiness('Pods', linkTo('apps/pods'), pods, missing ? `${number(missing)} not ready` : pods.total ? 'all ready' : 'none yet')}
     ${cpu && usage('CPU', cpu, `${rounded(cpu.capacity)} cores`, history?.series.cpu)}
     ${memory && usage('Memory', memory, bytes(memory.capacity), history?.series.memory)}
-  </section>`;
+  </div>`;
 }
 
 /** @param {string} title @param {string} to @param {{ready: number, total: number}} sum @param {string} note */
@@ -106,16 +115,3 @@ const usage = (title, { capacity, requested, used }, all, series) => html`<a cla
   <span class="label">${title}</span>
   <span class="figure">${used === undefined ? '–' : percent(used, capacity)}<small> used</small></span>
   <small>${percent(requested, capacity)} of ${all} requested</small>${sparkline(series ?? [])}</a>`;
-
-/** @param {(number | null)[]} series */
-function sparkline(series) {
-  const known = series.filter((value) => value !== null);
-  if (known.length < 3) return '';
-  const size = Math.ceil(known.length / SPARKLINE_POINTS);
-  const values = known.flatMap((_, at) => (at % size ? [] : Math.max(...known.slice(at, at + size))));
-  const top = 1.2 * Math.max(...values) || 1;
-  const points = values.map((value, at) =>
-    `${((100 * at) / (values.length - 1)).toFixed(1)},${(30 - (30 * value) / top).toFixed(1)}`).join(' ');
-  return html`<svg class="spark" viewBox="0 0 100 30" preserveAspectRatio="none" aria-hidden="true">
-    ${svg`<polygon points="0,30 ${points} 100,30"/><polyline points=${points}/>`}</svg>`;
-}

@@ -31,6 +31,7 @@ const PLACES = [
   ['catalog/locks', 'Locks', 'Consul’s sessions'],
   ['past', 'History', 'earlier problems, incidents, changes'],
   ['past/logs', 'Log search', 'old logs, deleted pods'],
+  ['past/requests', 'Request search', 'access logs, traffic, errors, slow routes'],
   ['setup', 'Alerts', 'notifications, channels, silences, email, webhooks'],
   ['setup/registries', 'Registries', 'credentials, logins, private images, pull secrets'],
   ['setup/backups', 'Backups', 'S3, restic, schedule'],
