@@ -36,10 +36,11 @@ export function jobRuns({ namespace, name }, services) {
 
   const newestFirst = value.items.toSorted((a, b) => b.metadata.creationTimestamp.localeCompare(a.metadata.creationTimestamp));
   const rows = scheduled.flatMap((service) => {
-    const title = html`<a href=${linkOpen(service)}>${nameOf(service).replace(`${name}_`, '')}</a> <code class="quiet unbroken">${service.schedule}</code>`;
+    const title = html`<a href=${linkOpen(service)}>${nameOf(service).replace(`${name}_`, '')}</a>`;
+    const heading = html`${title} <code class="quiet unbroken" title="Schedule">${service.schedule}</code>`;
     const runs = newestFirst.filter((job) => job.metadata.ownerReferences?.some((owner) => owner.name === service.name));
-    if (!runs.length) return [[title, html`<span class="quiet">No runs yet</span>`, none, none, '']];
-    return runs.slice(0, RUNS_MAX).map((job) => [title, ...runCells(service, job)]);
+    if (!runs.length) return [[heading, html`<span class="quiet">No runs yet</span>`, none, none, '']];
+    return runs.slice(0, RUNS_MAX).map((job, at) => [at ? title : heading, ...runCells(service, job)]);
   });
   return section('Job runs', table(['Job', 'Result', 'Started', 'Took', ''], rows));
 }

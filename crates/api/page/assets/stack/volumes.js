@@ -1,5 +1,6 @@
 // A stack's volumes, and their backups.
 
+import { isAdministrator } from '../api/admin.js';
 import { may } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
 import { bytes } from '../core/format.js';
@@ -47,5 +48,5 @@ function lastBackup({ backup }) {
   const last = at ? html`<small>Last backup: ${ago(at, ' ago')}</small>` : '';
   if (protection === 'optedOut') return html`<span class="quiet">Excluded from backups</span>${last}`;
   return html`${mark('warning', at ? 'Backups are off' : 'Never backed up')}
-    ${last || html`<small>An administrator can turn on backups under Setup.</small>`}`;
+    ${last}${isAdministrator() === false ? html`<small>Ask an administrator to turn on backups.</small>` : ''}`;
 }

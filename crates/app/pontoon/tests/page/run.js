@@ -15,6 +15,7 @@ import * as notifications from './notifications.js';
 import * as problems from './problems.js';
 import * as safety from './safety.js';
 import * as stacks from './stacks.js';
+import * as traffic from './traffic.js';
 import * as views from './views.js';
 import * as work from './work.js';
 
@@ -42,6 +43,8 @@ const JOURNEYS = [
   [safety.aViewerSeesNoSecret, MAIN],
   [safety.anotherSiteCannotAct, MAIN],
   [safety.anAddressAloneDoesNothing, MAIN],
+  [traffic.aFailingRouteAndASlowOneAreTwoClicksAway, MAIN],
+  [traffic.limitedUsersSeeOnlyTheirApps, MAIN],
   [views.aNodeShowsItsPaths, MAIN],
   [views.axeFindsNothing, MAIN],
   [views.axeFindsNothingInOtherSizes, OTHER],

@@ -213,7 +213,7 @@ async function approveACommit(page) {
   await fillDialog(page, { Repository: url, 'Stack name': 'wall', 'Environment variables': 'PASSWORD=x' });
   await confirm(page, 'Deploy');
   await sees(details(page), /Running\s*Deployment 1/);
-  await sees(details(page), /Message\s*change/);
+  await sees(details(page), /Commit\s*[\da-f]{7}\s*change/);
   assert.equal((await get('stack wall -n team')).spec.git.secretName, undefined);
 
   commit('board', { 'compose.yaml': `${BOARD}    ports: ["8392:8080"]\n` });

@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { audit, PHONE, sees, visit, WIDE } from './browser.js';
 import { pontoon } from './cluster.js';
 import { shop } from './shop.js';
+import { store } from './traffic.js';
 
 /** @import { Page } from 'playwright-core' */
 
@@ -19,7 +20,8 @@ export const VIEWS = [
   ['logs', 'apps?open=Deployment/shop/orders&tab=logs', '.log time'],
   ['nodes', 'nodes', '.pods a'],
   ['apps', 'apps', '#list-apps'],
-  ['stack', 'apps/stacks?open=Stack/default/blog', '#detail .address'],
+  ['stack', 'apps/stacks?open=Stack/default/store', '#detail .routes'],
+  ['requests', 'apps/stacks?open=Stack/default/store&tab=requests&status=5xx', '.requests tbody'],
   ['deployments', 'apps/stacks?open=Stack/default/blog&tab=deployments', '#detail tbody'],
   ['history', 'past', '#view tbody'],
   ['old logs', 'past/logs?in=shop&name=payments', '.log .failing'],
@@ -51,7 +53,7 @@ export async function open(page, [, path, selector, key]) {
 
 /** @param {Page} page */
 export async function axeFindsNothing(page) {
-  await shop();
+  await Promise.all([shop(), store(page)]);
   // The pictures would show the load of the cluster's start.
   if (SCREENSHOTS) await page.waitForTimeout(25_000);
   for (const view of VIEWS) {
@@ -66,7 +68,7 @@ export async function axeFindsNothing(page) {
 
 /** @param {Page} page */
 export async function axeFindsNothingInOtherSizes(page) {
-  await shop();
+  await Promise.all([shop(), store(page)]);
   for (const [density, viewport] of /** @type {const} */ ([['touch', PHONE], ['dense', WIDE]])) {
     await page.setViewportSize(viewport);
     await page.reload();
