@@ -3,7 +3,7 @@
 import { hasStatus } from '../api/http.js';
 import { stackRef } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
-import { summaryOf } from '../api/traffic.js';
+import { mayReadTraffic, summaryOf } from '../api/traffic.js';
 import { count, number, shortImage } from '../core/format.js';
 import { html, repeat } from '../core/html.js';
 import { linkOpen, linkTo, refText, route } from '../core/route.js';
@@ -24,6 +24,8 @@ import { errorRate, latency, missingNodes, searchFor } from '../parts/traffic.js
 /** How many stacks, and how many other workloads, the shown apps are chosen from. The least healthy come first. */
 const WINDOW = 200;
 const SHOWN_MAX = 12;
+/** By urgency. @type {State[]} */
+const URGENT_STATES = ['failing', 'warning'];
 
 /** @param {AppTraffic | undefined} traffic */
 const slowRoute = (traffic) => (traffic?.slowestRoute?.isSlow ? traffic.slowestRoute : undefined);
@@ -102,15 +104,16 @@ function entry(app, hasSummary) {
   const { ref, row, traffic } = app;
   const urls = !row ? [] : 'urls' in row ? row.urls : row.hosts.map((host) => `http://${host}`);
   const slow = slowRoute(traffic);
+  const isIdle = !traffic && hasSummary && urls.some((url) => url.startsWith('http')) && mayReadTraffic(ref.namespace);
   return html`<li>
     <div class="identity">
-      <p>${shape(row?.state ?? 'unknown')}<a class="name" href=${row ? linkOpen(ref) : requestsLink(app, {})}>${fullName(ref)}</a>
+      <p>${shape(URGENT_STATES[urgency({ state: row?.state, traffic })] ?? row?.state ?? 'unknown')}<a class="name" href=${row ? linkOpen(ref) : requestsLink(app, {})}>${fullName(ref)}</a>
         ${row && html`<span class="status ${row.state}" title=${row.cause}>${statusOf(row)}</span>`}</p>
       <p class="quiet">${urls.length ? urlLink(urls[0], urls[0].replace(/^https?:\/\//, '')) : kindWord(ref)}
         ${urls.length > 1 ? html`<span title=${urls.join('\n')}>+${urls.length - 1}</span>` : ''}</p>
     </div>
     <div class="release">${row && release(row)}</div>
-    <div class="activity">${traffic ? activity(traffic) : hasSummary && urls.length ? html`<small>No requests in the last hour</small>` : ''}</div>
+    <div class="activity">${traffic ? activity(traffic) : isIdle ? html`<small>No requests in the last hour</small>` : ''}</div>
     ${traffic?.failingRoute || slow ? html`<div class="troubles">
       ${traffic?.failingRoute ? routeLink(app, traffic.failingRoute, 'failing') : ''}${slow && routeLink(app, slow, 'slow')}</div>` : ''}
   </li>`;
