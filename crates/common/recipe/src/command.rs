@@ -52,7 +52,7 @@ fn words(command: &str) -> Vec<&str> {
 /// Whether a command has these words in a row.
 pub(crate) fn runs(command: &str, phrase: &str) -> bool {
     let phrase = words(phrase);
-    words(command).windows(phrase.len()).any(|window| window == phrase)
+    !phrase.is_empty() && words(command).windows(phrase.len()).any(|window| window == phrase)
 }
 
 pub(crate) fn is_for_development(command: &str) -> bool {
@@ -65,6 +65,11 @@ pub(crate) fn is_for_development(command: &str) -> bool {
         || words.iter().enumerate().any(serves_by_default)
 }
 
+/// Whether a build command would wait for changes instead of ending.
+pub(crate) fn watches(command: &str) -> bool {
+    ["--watch", "watch"].iter().any(|option| runs(command, option))
+}
+
 pub(crate) fn check_for_production(command: &str) -> RecipeResult<()> {
     if is_for_development(command) {
         return Err(format!(
@@ -73,6 +78,18 @@ pub(crate) fn check_for_production(command: &str) -> RecipeResult<()> {
         ));
     }
     Ok(())
+}
+
+/// Other languages only have Node during the build.
+pub(crate) fn check_without_node(command: &str) -> RecipeResult<()> {
+    let mut programs = command.split(['&', ';']).filter_map(|part| part.split_whitespace().next());
+    match programs.find(|it| ["node", "npm", "npx", "pnpm", "yarn", "bun"].contains(it)) {
+        Some(program) => Err(format!(
+            "the Procfile runs {program}, which is only available during the build; move that \
+             step to the `build` script in package.json"
+        )),
+        None => Ok(()),
+    }
 }
 
 /// The port that a command gives to its last program.

@@ -1,24 +1,27 @@
 //! Decides what kind of project a directory has.
 
+use crate::draft::Draft;
 use crate::project::{self, Project, ProjectDirectory, RecipeResult};
-use crate::{go, ignore, node, procfile, python, site};
+use crate::request::{REVISION_MARK, Request, Revision};
+use crate::variables::NeededVariables;
+use crate::{command, go, ignore, node, packages, php, procfile, python, ruby, site};
 
 /// Such projects often have a `package.json` or an `index.html` too, so they are looked for first.
-const OTHER_LANGUAGES: [(&str, &[&str]); 7] = [
-    ("PHP", &["composer.json", "index.php"]),
-    ("Ruby", &["Gemfile"]),
+const OTHER_LANGUAGES: [(&str, &[&str]); 5] = [
     ("Elixir", &["mix.exs"]),
     ("Rust", &["Cargo.toml"]),
     ("Java", &["pom.xml", "build.gradle*"]),
-    (".NET", &["*.csproj", "*.fsproj"]),
+    (".NET", &["*.csproj", "*.fsproj", "*.sln", "*.slnx"]),
     ("Deno", &["deno.json*"]),
 ];
 /// The files that frameworks would read in production.
 const ENV_FILES: [&str; 4] = [".env", ".env.local", ".env.production", ".env.production.local"];
-const OTHER_BUILDERS: [&str; 4] = ["nixpacks.*", "railpack.json", "Aptfile", "Staticfile"];
+const OTHER_BUILDERS: [&str; 3] = ["nixpacks.*", "railpack.json", "Staticfile"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+pub(crate) enum Kind {
+    Php,
+    Ruby,
     Go,
     Python,
     Node,
@@ -27,11 +30,14 @@ enum Kind {
 
 impl Kind {
     /// The first match wins.
-    const ALL: [Self; 4] = [Self::Go, Self::Python, Self::Node, Self::Static];
+    const ALL: [Self; 6] =
+        [Self::Php, Self::Ruby, Self::Go, Self::Python, Self::Node, Self::Static];
 
     /// Stacks store this name.
     fn name(self) -> &'static str {
         match self {
+            Self::Php => "php",
+            Self::Ruby => "ruby",
             Self::Go => "go",
             Self::Python => "python",
             Self::Node => "node",
@@ -39,21 +45,41 @@ impl Kind {
         }
     }
 
-    fn is_in(self, names: &[String]) -> bool {
+    fn sign(self, names: &[String]) -> Option<&str> {
         let signs: &[&str] = match self {
+            Self::Php => &["composer.json", "index.php"],
+            Self::Ruby => &["Gemfile"],
             Self::Go => &["go.mod", "go.work"],
             Self::Python => &["requirements.txt", "pyproject.toml", "Pipfile", "manage.py"],
             Self::Node => &["package.json"],
             Self::Static => &["index.html", "public/"],
         };
-        project::find(names, signs).is_some()
+        project::find(names, signs)
+    }
+
+    pub(crate) fn all_in(names: &[String]) -> Vec<Self> {
+        Self::ALL.into_iter().filter(|kind| kind.sign(names).is_some()).collect()
+    }
+
+    fn draft(self, project: &Project<'_>, request: &Request<'_>) -> RecipeResult<Draft> {
+        if self != Self::Node && request.is_latest() {
+            request.web.map_or(Ok(()), command::check_without_node)?;
+        }
+        match self {
+            Self::Php => php::draft(project, request),
+            Self::Ruby => ruby::draft(project, request),
+            Self::Go => go::draft(project, request),
+            Self::Python => python::draft(project, request),
+            Self::Node => node::draft(project, request),
+            Self::Static => site::draft(project),
+        }
     }
 }
 
 /// How a project is built.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recipe {
-    /// The kind and its version, such as `node 24`, for the next call of [`generate`].
+    /// The kind, version and revision, such as `node 24 r2`, for the next call of [`generate`].
     pub name: String,
     pub dockerfile: String,
     /// What replaces the project's `.dockerignore`.
@@ -63,13 +89,37 @@ pub struct Recipe {
     pub warnings: Vec<String>,
     /// The files with variables that the program will not find in its image.
     pub env_files: Vec<String>,
+    pub needed_variables: Vec<NeededVariables>,
+}
+
+/// The parts of the name of the last build's recipe.
+struct Earlier<'e> {
+    kind: &'e str,
+    version: &'e str,
+    revision: Revision,
+}
+
+impl<'e> Earlier<'e> {
+    fn parse(name: &'e str) -> Self {
+        let (name, revision) = match name.strip_suffix(REVISION_MARK) {
+            Some(rest) => (rest.trim_end(), Revision::Second),
+            None => (name, Revision::First),
+        };
+        let (kind, version) = name.split_once(' ').unwrap_or((name, ""));
+        Self { kind, version, revision }
+    }
 }
 
 /// Whether a directory with these names has a project, even one that [`generate`] refuses.
 #[must_use]
 pub fn is_project(names: &[String]) -> bool {
-    Kind::ALL.iter().any(|kind| kind.is_in(names))
-        || OTHER_LANGUAGES.iter().any(|(_, signs)| project::find(names, signs).is_some())
+    !Kind::all_in(names).is_empty() || other_language(names).is_some()
+}
+
+/// A language without a recipe, and the file that shows it.
+pub(crate) fn other_language(names: &[String]) -> Option<(&'static str, &str)> {
+    let mut languages = OTHER_LANGUAGES.iter();
+    languages.find_map(|(language, signs)| Some((*language, project::find(names, signs)?)))
 }
 
 /// Generates a Dockerfile. `earlier` is the [name](Recipe::name) of the last build's recipe, or
@@ -83,27 +133,79 @@ pub fn generate(
     volumes: &[String],
 ) -> Result<Recipe, String> {
     let project = &Project::open(files)?;
-    let (earlier_kind, earlier_version) = earlier.split_once(' ').unwrap_or((earlier, ""));
-    let kind = kind_of(project, earlier_kind)?;
-    let remembered = if kind.name() == earlier_kind { earlier_version } else { "" };
-
+    let earlier = Earlier::parse(earlier);
     let web = procfile::web_command(project)?;
+    let web = web.as_deref();
+    let kind = kind_of(project, earlier.kind, web)?;
+    let is_same_kind = kind.name() == earlier.kind;
+
+    let remembered = if is_same_kind { earlier.version } else { "" };
+    let first = Request { remembered, web, volumes, packages: &[], revision: Revision::First };
+    let latest = packages::read_aptfile(project).and_then(|packages| {
+        kind.draft(project, &Request { packages: &packages, revision: Revision::Second, ..first })
+    });
+    let kept = (is_same_kind && earlier.revision == Revision::First)
+        .then(|| kind.draft(project, &first).ok())
+        .flatten()
+        .filter(|kept| kept.version == remembered)
+        .filter(|kept| !latest.as_ref().is_ok_and(|new| new.dockerfile() == kept.dockerfile()));
+
     let mut warnings = Vec::new();
-    let draft = match kind {
-        Kind::Go => go::draft(project, remembered, web.as_deref())?,
-        Kind::Python => python::draft(project, remembered, web, volumes)?,
-        Kind::Node => node::draft(project, remembered, web)?,
-        Kind::Static => site::draft(project)?,
+    let (draft, mark) = match kept {
+        Some(kept) => {
+            let warning = "this stack keeps the build steps of an older Pontoon version; to get \
+                           newer ones, such as installing an Aptfile, change the language version \
+                           or add --reset dockerfile";
+            warnings.push(warning.to_owned());
+            (kept, "")
+        }
+        None => (latest?, REVISION_MARK),
     };
 
     let name = format!("{} {}", kind.name(), draft.version).trim_end().to_owned();
-    if !earlier.is_empty() && name != earlier {
-        warnings.push(format!("the project's files change its build from {earlier} to {name}"));
+    let earlier_name = format!("{} {}", earlier.kind, earlier.version).trim_end().to_owned();
+    if !earlier_name.is_empty() && name != earlier_name {
+        warnings
+            .push(format!("the project's files change its build from {earlier_name} to {name}"));
     }
-    if kind != Kind::Node && project.has("package.json") {
-        warnings.push("package.json is not used: its scripts do not run".to_owned());
+    warnings.extend(general_warnings(project, kind, &draft, volumes));
+
+    let env_files = ENV_FILES.into_iter().filter(|file| kind != Kind::Static && project.has(file));
+    let own = match &draft.workspace_ignored {
+        Some(list) => list.clone(),
+        // Git often ignores a static site as a whole, as the output of a generator.
+        None if kind == Kind::Static => project.text(".dockerignore")?,
+        None => ignore::of_project(project)?,
+    };
+    let own = ignore::default_ignore_list(&own);
+    Ok(Recipe {
+        name: format!("{name} {mark}").trim_end().to_owned(),
+        dockerfile: draft.dockerfile(),
+        ignored: ignore::without_private_files(&ignore::with(&own, &draft.ignored), &[]),
+        summary: draft.summary,
+        warnings: [warnings, draft.warnings].concat(),
+        env_files: env_files.map(str::to_owned).collect(),
+        needed_variables: draft.needed_variables,
+    })
+}
+
+fn general_warnings(
+    project: &Project<'_>,
+    kind: Kind,
+    draft: &Draft,
+    volumes: &[String],
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for other in Kind::all_in(&project.names) {
+        let is_used =
+            [kind, Kind::Static].contains(&other) || other == Kind::Node && draft.has_node;
+        if let Some(file) = other.sign(&project.names).filter(|_| !is_used) {
+            warnings.push(format!("{file} is not used by this {} build", kind.name()));
+        }
     }
-    if let Some(file) = project.find(&OTHER_BUILDERS) {
+
+    let aptfile = project.find(&["Aptfile"]).filter(|_| kind == Kind::Static);
+    if let Some(file) = project.find(&OTHER_BUILDERS).or(aptfile) {
         warnings.push(format!("{file} is not used; `pontoon dockerfile` shows how this is built"));
     }
     if draft.uses_sqlite && volumes.is_empty() {
@@ -111,48 +213,45 @@ pub fn generate(
                        loses its data; add --volume data:/data, and keep the database there";
         warnings.push(warning.to_owned());
     }
-
-    // Git often ignores a static site as a whole, as the output of a generator.
-    let own = match kind == Kind::Static || project.has(".dockerignore") {
-        true => project.text(".dockerignore")?,
-        false => ignore::from_gitignore(&project.text(".gitignore")?),
-    };
-    let own = ignore::default_ignore_list(&own);
-    let env_files = ENV_FILES.into_iter().filter(|file| kind != Kind::Static && project.has(file));
-    Ok(Recipe {
-        name,
-        dockerfile: draft.dockerfile(),
-        ignored: ignore::without_private_files(&ignore::with(&own, &draft.ignored), &[]),
-        summary: draft.summary,
-        warnings: [warnings, draft.warnings].concat(),
-        env_files: env_files.map(str::to_owned).collect(),
-    })
+    warnings
 }
 
-fn kind_of(project: &Project<'_>, earlier: &str) -> RecipeResult<Kind> {
-    let mut found = Kind::ALL.into_iter().filter(|kind| kind.is_in(&project.names));
+fn kind_of(project: &Project<'_>, earlier: &str, web: Option<&str>) -> RecipeResult<Kind> {
+    let found = Kind::all_in(&project.names);
     // A static site that has become a program must not publish its source.
-    if let Some(kind) = found.clone().find(|kind| kind.name() == earlier && *kind != Kind::Static) {
-        return Ok(kind);
+    if let Some(kind) = found.iter().find(|kind| kind.name() == earlier && **kind != Kind::Static) {
+        return Ok(*kind);
     }
 
-    for (language, signs) in OTHER_LANGUAGES {
-        if let Some(file) = project.find(signs) {
-            return Err(format!(
-                "{file} belongs to {language}, and only Node, Python, Go and static sites are \
-                 supported"
-            ));
-        }
-    }
-
-    let kind = found.next().ok_or(
-        "there is no package.json, requirements.txt, pyproject.toml, go.mod or index.html",
-    )?;
-    if kind != Kind::Node && node::builds_or_starts(project)? {
+    // A solution file alone may only be for an editor.
+    let other = other_language(&project.names)
+        .filter(|(_, file)| !file.contains(".sln") || found.is_empty());
+    if let Some((language, file)) = other {
         return Err(format!(
-            "the project needs both {} and node, for the scripts in package.json",
-            kind.name()
+            "{file} belongs to {language}, and only Node, Bun, Python, Ruby, PHP, Go and static \
+             sites are supported"
         ));
     }
-    Ok(kind)
+
+    // A project may have the files of a second language only for its tools. The first language
+    // with an app wins, and otherwise the first language explains what is missing.
+    let has_node_server = found.contains(&Kind::Node) && node::is_server(project, web);
+    for kind in &found {
+        let has_app = match kind {
+            Kind::Php => php::has_app(project)?,
+            Kind::Ruby => ruby::has_app(project, web)?,
+            Kind::Python => !has_node_server || python::has_app(project, web),
+            Kind::Node => !node::is_only_tools(project, web),
+            Kind::Go => true,
+            Kind::Static => !found.iter().any(|kind| matches!(kind, Kind::Php | Kind::Ruby)),
+        };
+        if has_app {
+            return Ok(*kind);
+        }
+    }
+    found.first().copied().ok_or_else(|| {
+        "there is no package.json, requirements.txt, pyproject.toml, Gemfile, composer.json, \
+         go.mod or index.html"
+            .into()
+    })
 }

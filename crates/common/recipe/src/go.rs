@@ -1,7 +1,10 @@
-//! Go modules with one `main` package.
+//! Go modules. The image runs one program, and has the others for workers and migrations.
 
+use crate::command;
 use crate::draft::Draft;
+use crate::node::Assets;
 use crate::project::{Project, RecipeResult, plain};
+use crate::request::Request;
 use crate::version::numbers;
 
 const DEFAULT_MINOR: u32 = 26;
@@ -13,41 +16,134 @@ const FLAGS: &str = "-trimpath -tags netgo,osusergo -ldflags '-extldflags -stati
 const COMMANDS_MAX: usize = 16;
 /// How many files of a directory are read to find its package's name.
 const SOURCES_MAX: usize = 4;
+/// The usual names of a module's web server, in the order of preference.
+const SERVER_NAMES: [&str; 6] = ["web", "server", "serve", "api", "app", "http"];
 
-pub(crate) fn draft(
-    project: &Project<'_>,
-    remembered: &str,
-    web: Option<&str>,
-) -> RecipeResult<Draft> {
-    if project.has("go.work") {
+struct Program {
+    /// Such as `./cmd/web/`.
+    package: String,
+    /// The name that `go install` gives it.
+    name: String,
+}
+
+pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResult<Draft> {
+    if !project.has("go.mod") {
         return Err("go.work has several modules; deploy the directory of one".into());
     }
-    if let Some(web) = web.filter(|web| web.contains(' ')) {
-        return Err(format!("the Procfile runs `{web}`, but a Go program gets no arguments"));
-    }
     let module = project.text("go.mod")?;
-    let (version, package) = (version(&module, remembered), main_package(project)?);
+    let version = version(&module, request.remembered);
+    let programs = programs(project, &module)?;
+    let main = main_program(&programs, &module, request.web)?;
+    let start =
+        request.web.and_then(|web| start_command(web, &programs).transpose()).transpose()?;
+    let assets = Assets::find(project, request)?;
 
     let mut draft = Draft::new(&version);
-    draft.summary = format!("Go {version}; runs the package {package}");
+    let package = &main.package;
+    draft.summary =
+        format!("Go {version}{}; runs the package {package}", Assets::summary(assets.as_ref()));
     draft.uses_sqlite = module.contains("sqlite");
 
+    assets.iter().for_each(|assets| assets.add_stage(&mut draft));
     draft.build_stage(&format!("golang:{version}"));
+    draft.install_packages(&request.packages_with(&[]));
+    assets.iter().for_each(|assets| assets.set_up(&mut draft));
     if project.has("vendor/") {
         draft.add("COPY . ./");
     } else {
-        draft.install((!module.contains("=> .")).then_some("go.mod go.sum*"), "go mod download");
+        let needs_source = module.contains("=> .") || project.has("go.work");
+        draft.install((!needs_source).then_some("go.mod go.sum*"), "go mod download");
+    }
+    if let Some(assets) = &assets {
+        assets.build(&mut draft);
+        assets.clean_up(&mut draft, false);
     }
     draft.add("RUN --mount=type=cache,target=/root/.cache/go-build \\");
     draft.add(format!("    go build {FLAGS} -o /out/app {package}"));
 
+    // As on Heroku, a Procfile finds each program as `bin/NAME` and as `NAME`.
+    let processes = project.text("Procfile")?.lines().filter(|line| line.contains(':')).count();
+    let has_names = programs.len() > 1 || start.is_some() || request.is_latest() && processes > 1;
+    if has_names {
+        for Program { package, name } in programs.iter().filter(|it| it.package != *package) {
+            draft.add("RUN --mount=type=cache,target=/root/.cache/go-build \\");
+            draft.add(format!("    go build {FLAGS} -o bin/{name} {package}"));
+        }
+        draft.add(format!("RUN mkdir -p bin && ln -sf /usr/local/bin/app bin/{}", main.name));
+    }
+
     draft.stage(RUNTIME_IMAGE);
+    let init = Vec::from_iter(start.as_ref().map(|_| command::INIT));
+    draft.install_packages(&request.packages_with(&init));
     draft.add_user();
     draft.add("COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/");
     draft.add("COPY --from=build /out/app /usr/local/bin/app");
-    draft.copy_application(PORT);
-    draft.add_list("CMD", &["app"]);
+    draft.copy_application(start.as_deref().and_then(command::port).unwrap_or(PORT));
+    if has_names {
+        draft.add("ENV PATH=$PATH:/app/bin");
+    }
+    match start {
+        Some(start) => command::start(&mut draft, &start),
+        None => draft.add_list("CMD", &["app"]),
+    }
     Ok(draft)
+}
+
+/// The program that the last command of a Procfile line starts.
+fn program_of<'p>(web: &str, programs: &'p [Program]) -> Option<&'p Program> {
+    let mut words = web.rsplit("&&").next()?.split_whitespace();
+    let name = words.find(|word| !word.contains('='))?.rsplit('/').next()?;
+    programs.iter().find(|program| program.name == name)
+}
+
+/// `None` if the Procfile only names the program.
+fn start_command(web: &str, programs: &[Program]) -> RecipeResult<Option<String>> {
+    let Some((first, arguments)) = web.split_once(' ') else { return Ok(None) };
+    if program_of(web, programs).is_some() {
+        return Ok(Some(web.to_owned()));
+    }
+    if programs.len() == 1 && first.trim_start_matches("./").starts_with("bin/") {
+        return Ok(Some(format!("app {arguments}")));
+    }
+    let name = programs.first().map_or("NAME", |program| &program.name);
+    Err(format!(
+        "the Procfile runs `{web}`; start one of the module's programs, such as bin/{name}"
+    ))
+}
+
+fn main_program<'p>(
+    programs: &'p [Program],
+    module: &str,
+    web: Option<&str>,
+) -> RecipeResult<&'p Program> {
+    let named = |name: &str| programs.iter().find(|program| program.name == name);
+    let servers = Vec::from_iter(SERVER_NAMES.into_iter().filter_map(named));
+    let chosen = web.and_then(|web| program_of(web, programs));
+    let at_top = programs.iter().find(|program| program.package == "./");
+    match (programs, chosen, &servers[..]) {
+        ([], ..) => Err("the module has no package main at its top or in cmd".into()),
+        ([only], ..) | (_, Some(only), _) => Ok(only),
+        (_, None, [server]) if at_top.is_none() => Ok(server),
+        _ => {
+            at_top.or(named(module_name(module))).filter(|_| servers.is_empty()).ok_or_else(|| {
+                let names =
+                    Vec::from_iter(programs.iter().map(|program| &*program.name)).join(", ");
+                format!(
+                    "the module has several programs ({names}); name the server in a Procfile, as \
+                 `web: bin/NAME`"
+                )
+            })
+        }
+    }
+}
+
+/// The last part of the module's path, without a major version.
+fn module_name(module: &str) -> &str {
+    let path = module.lines().find_map(|line| line.strip_prefix("module ")).unwrap_or_default();
+    let is_version =
+        |part: &str| part.strip_prefix('v').is_some_and(|it| it.parse::<u32>().is_ok());
+    let name = path.trim().rsplit('/').find(|part| !is_version(part));
+    name.and_then(|name| plain(name).ok()).unwrap_or("app")
 }
 
 /// A module names the oldest Go that builds it.
@@ -59,7 +155,7 @@ fn version(module: &str, remembered: &str) -> String {
     format!("1.{}", required.fold(minor(remembered).unwrap_or(DEFAULT_MINOR), u32::max))
 }
 
-fn main_package(project: &Project<'_>) -> RecipeResult<String> {
+fn programs(project: &Project<'_>, module: &str) -> RecipeResult<Vec<Program>> {
     let names = project.names_in("cmd")?;
     let commands = Vec::from_iter(names.iter().filter(|name| name.ends_with('/')));
     if commands.len() > COMMANDS_MAX {
@@ -70,14 +166,13 @@ fn main_package(project: &Project<'_>) -> RecipeResult<String> {
     let commands = commands.iter().map(|name| format!("cmd/{name}"));
     for directory in [String::new(), "cmd/".to_owned()].into_iter().chain(commands) {
         if is_main(project, &directory)? {
-            found.push(format!("./{directory}"));
+            let package = plain(&format!("./{directory}"))?.to_owned();
+            let name =
+                directory.trim_end_matches('/').rsplit('/').next().filter(|it| !it.is_empty());
+            found.push(Program { package, name: name.unwrap_or(module_name(module)).to_owned() });
         }
     }
-    match found.as_slice() {
-        [package] => plain(package).map(str::to_owned),
-        [] => Err("the module has no package main at its top or in cmd".into()),
-        _ => Err(format!("the module has several programs: {}", found.join(", "))),
-    }
+    Ok(found)
 }
 
 fn is_main(project: &Project<'_>, directory: &str) -> RecipeResult<bool> {

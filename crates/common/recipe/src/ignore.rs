@@ -1,8 +1,22 @@
 //! The files that stay out of an image. The last matching pattern wins, so ours come last.
 
+use crate::project::{Project, RecipeResult};
+
 const VARIABLE_FILES: [&str; 2] = ["**/.env*", "**/*.env"];
-const LOCKFILES: [&str; 6] =
-    ["go.sum", "package-lock.json", "pnpm-lock.yaml", "poetry.lock", "uv.lock", "yarn.lock"];
+const LOCKFILES: [&str; 12] = [
+    "Gemfile.lock",
+    "Pipfile.lock",
+    "bun.lock",
+    "bun.lockb",
+    "composer.lock",
+    "pdm.lock",
+    "go.sum",
+    "package-lock.json",
+    "pnpm-lock.yaml",
+    "poetry.lock",
+    "uv.lock",
+    "yarn.lock",
+];
 /// What belongs to the user's computer, or to the build.
 const LOCAL: [&str; 8] = [
     "**/node_modules",
@@ -15,9 +29,33 @@ const LOCAL: [&str; 8] = [
     ".dockerignore",
 ];
 
+/// The project's `.dockerignore`, or otherwise what Git ignores.
+pub(crate) fn of_project(project: &Project<'_>) -> RecipeResult<String> {
+    match project.has(".dockerignore") {
+        true => project.text(".dockerignore"),
+        false => Ok(from_gitignore(&project.text(".gitignore")?)),
+    }
+}
+
+/// What a workspace's root ignores, and what its app in `directory` does.
+pub(crate) fn of_workspace(
+    root: &Project<'_>,
+    app: &Project<'_>,
+    directory: &str,
+) -> RecipeResult<String> {
+    let own = with(&of_project(app)?, &["Dockerfile", "Dockerfile.dockerignore"]);
+    let lines =
+        own.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let moved = lines.map(|line| {
+        let (sign, pattern) = line.strip_prefix('!').map_or(("", line), |rest| ("!", rest));
+        format!("{sign}{directory}/{}", pattern.trim_start_matches('/'))
+    });
+    Ok(with(&of_project(root)?, &Vec::from_iter(moved)))
+}
+
 /// The patterns of a `.gitignore` as those of a `.dockerignore`. A lockfile decides how packages
 /// are installed, so it stays in.
-pub(crate) fn from_gitignore(text: &str) -> String {
+fn from_gitignore(text: &str) -> String {
     let translate = |line: &str| {
         let (sign, pattern) = line.strip_prefix('!').map_or(("", line), |rest| ("!", rest));
         let pattern = pattern.trim_end_matches('/').replace("[!", "[^");

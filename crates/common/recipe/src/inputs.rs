@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use crate::node::WORKSPACE_DEPTH_MAX;
+
 /// The port on which the program is to listen.
 pub const ARGUMENT_PORT: &str = "PONTOON_PORT";
 pub(crate) const ARGUMENT_VOLUMES: &str = "PONTOON_VOLUMES";
+/// The build context, relative to the Dockerfile, such as `../..` for an app in a workspace.
+pub(crate) const ARGUMENT_CONTEXT: &str = "PONTOON_CONTEXT";
 /// Secrets are not part of a step's cache key, so this argument has to change with the variables.
 pub const ARGUMENT_VARIABLES_HASH: &str = "PONTOON_VARIABLES_HASH";
 /// The secret that has [`BuildInputs::script`].
@@ -31,6 +35,15 @@ pub fn takes_inputs(dockerfile: &str) -> bool {
     let declared = dockerfile.lines().filter_map(|line| line.trim().strip_prefix("ARG "));
     let mut names = declared.filter_map(|argument| argument.split('=').next());
     names.any(|name| [ARGUMENT_PORT, ARGUMENT_VOLUMES, ARGUMENT_VARIABLES_HASH].contains(&name))
+}
+
+/// How many directories above a Dockerfile that [`takes_inputs`] its build context is.
+#[must_use]
+pub fn context_levels(dockerfile: &str) -> usize {
+    let prefix = format!("ARG {ARGUMENT_CONTEXT}=");
+    let path = dockerfile.lines().find_map(|line| line.trim().strip_prefix(&prefix));
+    let parents = path.unwrap_or_default().split('/').take_while(|part| *part == "..");
+    parents.count().min(WORKSPACE_DEPTH_MAX)
 }
 
 impl BuildInputs {

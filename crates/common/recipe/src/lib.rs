@@ -1,4 +1,5 @@
-//! Generates the Dockerfile of a project that has none: Node, Python, Go or a static site; pure.
+//! Generates the Dockerfile of a project that has none: Node, Bun, Python, Ruby, PHP, Go or a static
+//! site; pure.
 //!
 //! [`generate`] reads a few files, and refuses whatever they leave open. The Dockerfile depends on
 //! the project and the language's version alone. A stack's port, volumes and variables reach it as
@@ -11,20 +12,29 @@ mod go;
 mod ignore;
 mod inputs;
 mod node;
+mod packages;
+mod php;
 mod procfile;
 mod project;
 mod python;
+mod request;
+mod ruby;
 mod site;
+mod starter;
 #[cfg(test)]
 mod tests;
+mod variables;
 mod version;
 
 pub use detect::{Recipe, generate, is_project};
 pub use ignore::{default_ignore_list, private_patterns, without_private_files};
 pub use inputs::{
-    ARGUMENT_PORT, ARGUMENT_VARIABLES_HASH, BuildInputs, SECRET_VARIABLES, takes_inputs,
+    ARGUMENT_PORT, ARGUMENT_VARIABLES_HASH, BuildInputs, SECRET_VARIABLES, context_levels,
+    takes_inputs,
 };
 pub use procfile::{
     PROCFILE, Procfile, ProcfileError, command_in_image, has_runtime, is_worker, worker_entrypoint,
 };
-pub use project::ProjectDirectory;
+pub use project::{Ancestor, ProjectDirectory};
+pub use starter::{Starter, starter};
+pub use variables::NeededVariables;

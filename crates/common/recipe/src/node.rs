@@ -1,150 +1,254 @@
-//! Projects with a `package.json`.
+//! Projects with a `package.json`, which run on Node or Bun.
 
+mod assets;
 mod framework;
 mod manifest;
+mod start;
 mod tool;
+mod workspace;
 
+pub(crate) use self::assets::Assets;
 use self::framework::Output;
 use self::manifest::Manifest;
 use self::tool::Tool;
+use self::workspace::Workspace;
 use crate::draft::Draft;
-use crate::project::{Project, RecipeResult, plain};
+use crate::packages::{self, PackageTable};
+use crate::project::{Project, RecipeResult};
+use crate::request::Request;
 use crate::version::Language;
-use crate::{command, site};
+use crate::{command, ignore, site};
 
 const PORT: u16 = 3000;
 const NODE: Language = Language {
     name: "Node",
-    series: &["24", "26", "22", "20", "18"],
+    series: &["24", "26", "22", "20", "18", "16"],
     files: &[".nvmrc", ".node-version"],
     tools: &["node", "nodejs"],
     aliases: &[
+        ("lts/gallium", "16"),
         ("lts/hydrogen", "18"),
         ("lts/iron", "20"),
         ("lts/jod", "22"),
         ("lts/krypton", "24"),
         ("lts/*", ""),
         ("lts", ""),
+        ("latest", ""),
+        ("node", ""),
     ],
 };
 /// What frameworks and Yarn leave on the user's computer.
 const CACHES: [&str; 7] =
     [".angular", ".astro", ".next", ".nuxt", ".output", ".pnp.*", ".svelte-kit"];
+/// How many directories above an app its workspace's root may be.
+pub(crate) const WORKSPACE_DEPTH_MAX: usize = 3;
+const PROGRAMS: &PackageTable = &[
+    ("ffmpeg", &["fluent-ffmpeg"]),
+    ("graphicsmagick", &["gm"]),
+    ("git", &["simple-git"]),
+    ("fontconfig fonts-dejavu-core", &["canvas"]),
+];
 
-pub(crate) fn builds_or_starts(project: &Project<'_>) -> RecipeResult<bool> {
-    if !project.has("package.json") {
-        return Ok(false);
-    }
-    let manifest = Manifest::read(project)?;
-    Ok(manifest.script("build").or(manifest.script("start")).is_some())
+/// The package to build and serve.
+struct App<'p> {
+    project: Project<'p>,
+    manifest: Manifest,
+    /// Its path from the workspace's root. Empty for the root, and without a workspace.
+    directory: String,
+    output: Output,
 }
 
-pub(crate) fn draft(
-    project: &Project<'_>,
+/// Whether the project names a command that runs on Node in production.
+pub(crate) fn is_server(project: &Project<'_>, web: Option<&str>) -> bool {
+    let Ok(manifest) = Manifest::read(project) else { return false };
+    let command = web.map(|web| manifest.expand(web)).or_else(|| manifest.start());
+    command.is_some_and(|command| {
+        start::check(&command).is_ok()
+            && ["node", "bun", "tsx", "next start"].iter().any(|name| command::runs(&command, name))
+    })
+}
+
+/// Whether this is a static site whose `package.json` only has tools, such as a formatter.
+pub(crate) fn is_only_tools(project: &Project<'_>, web: Option<&str>) -> bool {
+    web.is_none()
+        && project.has("index.html")
+        && !project.has("server.js")
+        && Manifest::read(project).is_ok_and(|manifest| manifest.is_only_tools())
+}
+
+pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResult<Draft> {
+    // A package with its own lockfile is installed by itself.
+    let may_be_member =
+        request.is_latest() && !Tool::has_lockfile(project) && !project.is_repository();
+    for levels in (1..=WORKSPACE_DEPTH_MAX).take_while(|_| may_be_member) {
+        let Some(ancestor) = project.ancestor(levels) else { break };
+        let Ok(root) = Project::open(&*ancestor.files) else { break };
+        if let Some(workspace) = Workspace::containing(&root, &ancestor.path)? {
+            let app = App::read(root.inside(&ancestor.path)?, &ancestor.path, request.web)?;
+            let mut draft = build(&root, Some(&workspace), &app, request)?;
+            draft.context_levels = levels;
+            return Ok(draft);
+        }
+        if root.is_repository() {
+            break;
+        }
+    }
+
+    match App::read(project.clone(), "", request.web) {
+        Ok(app) => build(project, None, &app, request),
+        Err(error) => {
+            let Some(workspace) = Workspace::read(project)? else { return Err(error) };
+            let app = workspace.only_app(project, request.web)?.ok_or(error)?;
+            build(project, Some(&workspace), &app, request)
+        }
+    }
+}
+
+impl<'p> App<'p> {
+    fn read(project: Project<'p>, directory: &str, web: Option<&str>) -> RecipeResult<Self> {
+        let manifest = Manifest::read(&project)?;
+        let output = start::output(&project, &manifest, web)?;
+        Ok(Self { project, manifest, directory: directory.to_owned(), output })
+    }
+
+    /// The path of one of its files from the workspace's root.
+    fn path(&self, name: &str) -> String {
+        format!("{}/{name}", self.directory).trim_start_matches('/').to_owned()
+    }
+}
+
+/// The tag `16` is a Debian release whose packages can no longer be installed.
+fn image(version: &str) -> String {
+    format!("node:{version}{}", if version == "16" { "-bookworm" } else { "" })
+}
+
+/// The version that a package asks for, or otherwise the one that the top directory asks for.
+fn choose_version(
+    packages: [(&Project<'_>, &Manifest); 2],
     remembered: &str,
-    web: Option<String>,
+) -> RecipeResult<String> {
+    let [own, top] = packages;
+    let is_own = NODE.pin(own.0)?.is_some()
+        || !own.1.text("/engines/node").is_empty() && NODE.pin(top.0)?.is_none();
+    let (project, manifest) = if is_own { own } else { top };
+    NODE.choose(project, manifest.text("/engines/node"), remembered)
+}
+
+fn build(
+    root: &Project<'_>,
+    workspace: Option<&Workspace>,
+    app: &App<'_>,
+    request: &Request<'_>,
 ) -> RecipeResult<Draft> {
-    let manifest = &Manifest::read(project)?;
-    let version = NODE.choose(project, manifest.text("/engines/node"), remembered)?;
-    let tool = Tool::of(project, manifest)?;
-    let output = output(project, manifest, web)?;
-    if let Some(package) = manifest.runtime_dependency(&["puppeteer", "playwright"]) {
-        return Err(format!("{package} needs a browser, which Node's image lacks"));
+    let manifest = &Manifest::read(root)?;
+    let version =
+        choose_version([(&app.project, &app.manifest), (root, manifest)], request.remembered)?;
+    let mut tool = Tool::of(root, manifest)?;
+    let runs_bun = matches!(&app.output, Output::Server(start) if command::runs(start, "bun"));
+    if runs_bun || request.is_latest() && command::runs(&app.manifest.build_commands(), "bun") {
+        tool.add_bun();
     }
 
     let mut draft = Draft::new(&version);
-    draft.ignored.extend(CACHES.map(str::to_owned));
-    draft.build_stage(&format!("node:{version}"));
+    draft.ignored.extend(CACHES.map(|name| app.path(name)));
+    draft.build_stage(&image(&version));
+    draft.install_packages(&request.packages_with(&[]));
     tool.set_up(&mut draft);
-    tool.install(&mut draft, manifest.installs_from_source(project));
-    if manifest.script("build").is_some() {
-        draft.depend_on_variables();
-        draft.run_with_variables(&format!("{} run build", tool.name));
+    if app.manifest.runtime_dependency(&["puppeteer"]).is_some() {
+        draft.add("ENV PUPPETEER_SKIP_DOWNLOAD=true");
+    }
+    tool.install(&mut draft, manifest.installs_from_source(root));
+
+    if request.is_latest() && framework::has_auto_adapter(&app.project, &app.manifest)? {
+        draft.add("# Makes SvelteKit's adapter-auto choose its adapter for Node.");
+        draft.add("ENV GCP_BUILDPACKS=true");
     }
 
-    let found = format!("Node {version} with {}", tool.name);
-    match output {
+    let mut found = format!("Node {version} with {}", tool.name);
+    let commands = match workspace {
+        Some(workspace) => {
+            found += &format!(" for the workspace's app {}", app.directory);
+            draft.workspace_ignored =
+                Some(ignore::of_workspace(root, &app.project, &app.directory)?);
+            workspace.build_commands(root, app, tool.name)?
+        }
+        None => {
+            Vec::from_iter(manifest.script("build").map(|_| format!("{} run build", tool.name)))
+        }
+    };
+    if !commands.is_empty() {
+        draft.depend_on_variables();
+        commands.iter().for_each(|command| draft.run_with_variables(command));
+    }
+
+    add_runtime(&mut draft, root, &tool, app, request, &found)?;
+    Ok(draft)
+}
+
+/// Adds the last stage. `found` begins the summary.
+fn add_runtime(
+    draft: &mut Draft,
+    root: &Project<'_>,
+    tool: &Tool,
+    app: &App<'_>,
+    request: &Request<'_>,
+    found: &str,
+) -> RecipeResult<()> {
+    match &app.output {
         Output::Files { directory, fallback } => {
+            let directory = app.path(directory);
             draft.summary = format!("{found}; nginx serves what the build puts into {directory}/");
             let page = fallback.as_deref().unwrap_or("index.html");
             draft.add(format!("RUN ls {directory}/{page}"));
-            site::serve(&mut draft, &format!("--from=build /app/{directory}"), fallback.as_deref());
-            draft.ignored.push("dist".to_owned());
+            site::serve(draft, &format!("--from=build /app/{directory}"), fallback.as_deref());
+            draft.ignored.push(app.path("dist"));
         }
         Output::Server(start) => {
             draft.summary = format!("{found}; runs `{start}`");
             draft.uses_sqlite =
-                manifest.runtime_dependency(&["sqlite3", "better-sqlite3"]).is_some()
-                    || project.text("prisma/schema.prisma")?.contains("\"sqlite\"");
-            if project.has(".npmrc") {
-                // It may have the token of a registry.
+                app.manifest.runtime_dependency(&["sqlite3", "better-sqlite3"]).is_some()
+                    || app.project.text("prisma/schema.prisma")?.contains("\"sqlite\"");
+            // It may have the token of a registry.
+            if root.has(".npmrc") {
                 draft.add("RUN rm -f .npmrc");
             }
-            add_server(&mut draft, &tool, &start);
+            if !app.directory.is_empty() && app.project.has(".npmrc") {
+                draft.add(format!("RUN rm -f {}", app.path(".npmrc")));
+            }
+            add_server(draft, tool, app, request, start);
         }
     }
-    Ok(draft)
+    Ok(())
 }
 
 /// The development dependencies stay, since scripts that migrate or seed a database use them.
-fn add_server(draft: &mut Draft, tool: &Tool, start: &str) {
-    draft.stage(&format!("node:{}-slim", draft.version));
+fn add_server(draft: &mut Draft, tool: &Tool, app: &App<'_>, request: &Request<'_>, start: &str) {
+    let has = |package: &str| app.manifest.runtime_dependency(&[package]).is_some();
     // Prisma needs OpenSSL.
-    draft.install_packages(&["ca-certificates", "openssl", command::INIT]);
+    let mut needed = vec!["ca-certificates", "openssl", command::INIT];
+    if request.is_latest() {
+        needed.extend(packages::needed(PROGRAMS, has));
+    }
+    if has("puppeteer") {
+        needed.extend(["chromium", "fonts-liberation"]);
+    }
+
+    draft.stage(&format!("{}-slim", image(&draft.version)));
+    draft.install_packages(&request.packages_with(&needed));
     tool.set_up(draft);
     draft.copy_application(command::port(start).unwrap_or(PORT));
-    draft.add("ENV NODE_ENV=production PATH=/app/node_modules/.bin:$PATH");
+    let mut path = "/app/node_modules/.bin:$PATH".to_owned();
+    if !app.directory.is_empty() {
+        draft.add(format!("WORKDIR /app/{}", app.directory));
+        path = format!("/app/{}:{path}", app.path("node_modules/.bin"));
+    }
+    draft.add(format!("ENV NODE_ENV=production PATH={path}"));
+
+    if has("puppeteer") {
+        draft.add("ENV PUPPETEER_EXECUTABLE_PATH=/usr/bin/chromium");
+    }
+    if has("playwright") {
+        draft.install_playwright_browser();
+    }
     command::start(draft, start);
-}
-
-fn output(project: &Project<'_>, manifest: &Manifest, web: Option<String>) -> RecipeResult<Output> {
-    if let Some(web) = web {
-        return server(manifest.expand(&web));
-    }
-
-    let start = manifest.start();
-    // Templates keep these scripts when the project is set to make only files.
-    let leaves_it_open = |start: &str| {
-        command::is_for_development(start)
-            || ["next start", "react-router-serve"].iter().any(|name| command::runs(start, name))
-    };
-    if start.as_deref().is_none_or(leaves_it_open)
-        && let Some(output) = framework::output(project, manifest)?
-    {
-        return Ok(output);
-    }
-
-    match start {
-        Some(start) => server(start),
-        None if manifest.has_workspaces => Err(several_applications()),
-        // That is npm's default for `start`.
-        None if project.has("server.js") => server("node server.js".to_owned()),
-        None if manifest.script("build").is_some() => Err(
-            "package.json has no script `start`, and it is unknown what `build` makes; add a script \
-             that serves the result".into(),
-        ),
-        None => {
-            let main = plain(manifest.text("/main")).unwrap_or("server.js");
-            Err(format!("package.json has no script `start`; add one, such as `node {main}`"))
-        }
-    }
-}
-
-fn server(start: String) -> RecipeResult<Output> {
-    command::check_for_production(&start)?;
-    let runs_any = |names: &[&str]| names.iter().any(|name| command::runs(&start, name));
-    if runs_any(&["turbo", "nx", "lerna", "--workspaces", "pnpm -r"]) {
-        return Err(several_applications());
-    }
-    if runs_any(&["bun", "deno", "python", "python3"]) {
-        return Err(format!("`{start}` needs a program that Node's image lacks"));
-    }
-    if runs_any(&["--env-file .env"]) {
-        return Err(format!("`{start}` needs .env, which no image gets; use --env-file-if-exists"));
-    }
-    Ok(Output::Server(start))
-}
-
-fn several_applications() -> String {
-    "the workspace may have several applications; let the script `start` run one of them".into()
 }

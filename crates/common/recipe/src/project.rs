@@ -17,13 +17,28 @@ pub trait ProjectDirectory {
     /// # Errors
     /// If it cannot be read.
     fn names(&self, directory: &str) -> io::Result<Vec<String>>;
+
+    /// The directory that is some levels above the project, which may be the root of its workspace.
+    fn ancestor(&self, _levels: usize) -> Option<Ancestor<'_>> {
+        None
+    }
+}
+
+/// A directory above a project.
+pub struct Ancestor<'a> {
+    pub files: Box<dyn ProjectDirectory + 'a>,
+    /// The path from there to the project, such as `apps/web`.
+    pub path: String,
 }
 
 /// The error tells the user why the project gets no Dockerfile.
 pub(crate) type RecipeResult<T> = Result<T, String>;
 
+#[derive(Clone)]
 pub(crate) struct Project<'p> {
     files: &'p dyn ProjectDirectory,
+    /// The path of this directory in `files`. It is empty, or ends with `/`.
+    prefix: String,
     /// The names in the top directory.
     pub names: Vec<String>,
 }
@@ -31,7 +46,24 @@ pub(crate) struct Project<'p> {
 impl<'p> Project<'p> {
     pub(crate) fn open(files: &'p dyn ProjectDirectory) -> RecipeResult<Self> {
         let names = files.names("").map_err(|error| format!("list the directory: {error}"))?;
-        Ok(Self { files, names })
+        Ok(Self { files, prefix: String::new(), names })
+    }
+
+    /// A subdirectory as a project. It is empty if the directory is missing.
+    pub(crate) fn inside(&self, directory: &str) -> RecipeResult<Self> {
+        let prefix = match directory {
+            "" => self.prefix.clone(),
+            directory => format!("{}{directory}/", self.prefix),
+        };
+        Ok(Self { files: self.files, prefix, names: self.names_in(directory)? })
+    }
+
+    pub(crate) fn ancestor(&self, levels: usize) -> Option<Ancestor<'p>> {
+        self.files.ancestor(levels)
+    }
+
+    pub(crate) fn is_repository(&self) -> bool {
+        self.find(&[".git", ".git/"]).is_some()
     }
 
     pub(crate) fn has(&self, pattern: &str) -> bool {
@@ -52,8 +84,8 @@ impl<'p> Project<'p> {
             return Ok(Vec::new());
         }
 
-        match self.files.names(directory) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        match self.files.names(&format!("{}{directory}", self.prefix)) {
+            Err(error) if is_missing(&error) => Ok(Vec::new()),
             names => names.map_err(|error| format!("list {directory}: {error}")),
         }
     }
@@ -72,22 +104,32 @@ impl<'p> Project<'p> {
         if !self.has(path.split_inclusive('/').next().unwrap_or(path)) {
             return Ok(String::new());
         }
-        match self.files.read(path) {
+        match self.files.read(&format!("{}{path}", self.prefix)) {
             Ok(bytes) => Ok(decode(&bytes)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+            Err(error) if is_missing(&error) => Ok(String::new()),
             Err(error) => Err(format!("read {path}: {error}")),
         }
     }
 }
 
-/// The name that matches the earliest pattern. A pattern may have one `*`.
+fn is_missing(error: &io::Error) -> bool {
+    use io::ErrorKind::{IsADirectory, NotADirectory, NotFound};
+    matches!(error.kind(), NotFound | NotADirectory | IsADirectory)
+}
+
+/// The name that matches the earliest pattern.
 pub(crate) fn find<'n>(names: &'n [String], patterns: &[&str]) -> Option<&'n str> {
-    patterns.iter().find_map(|pattern| {
-        names.iter().map(String::as_str).find(|name| match pattern.split_once('*') {
-            Some((start, end)) => name.starts_with(start) && name.ends_with(end),
-            None => name == pattern,
-        })
-    })
+    let mut patterns = patterns.iter();
+    patterns
+        .find_map(|pattern| names.iter().map(String::as_str).find(|name| matches(pattern, name)))
+}
+
+/// A pattern may have one `*`.
+pub(crate) fn matches(pattern: &str, name: &str) -> bool {
+    match pattern.split_once('*') {
+        Some((start, end)) => name.starts_with(start) && name.ends_with(end),
+        None => name == pattern,
+    }
 }
 
 /// PowerShell's `pip freeze > requirements.txt` writes UTF-16.

@@ -8,7 +8,10 @@ use self::dependencies::Dependencies;
 use self::django::Django;
 use crate::command;
 use crate::draft::Draft;
+use crate::node::Assets;
+use crate::packages::{self, PackageTable};
 use crate::project::{Project, RecipeResult};
+use crate::request::Request;
 use crate::version::Language;
 
 const PORT: u16 = 8000;
@@ -17,77 +20,137 @@ const PYTHON: Language = Language {
     series: &["3.13", "3.14", "3.12", "3.11", "3.10", "3.9"],
     files: &[".python-version", "runtime.txt"],
     tools: &["python"],
-    aliases: &[("3", "")],
+    aliases: &[("3", ""), ("latest", "")],
 };
-/// Debian's packages, and the Python packages that need them at run time.
-const LIBRARIES: [(&str, &[&str]); 2] =
-    [("libpq5", &["psycopg", "psycopg2"]), ("libmariadb3", &["mysqlclient"])];
-/// Packages that install well, and then fail for lack of a program or a library.
-const NEED_MORE: [&str; 7] = [
-    "opencv-python",
-    "pdf2image",
-    "playwright",
-    "pydub",
-    "pytesseract",
-    "python-magic",
-    "weasyprint",
+const RUNTIME_PACKAGES: &PackageTable = &[
+    ("libpq5", &["psycopg", "psycopg2"]),
+    ("libmariadb3", &["mysqlclient"]),
+    ("libgl1 libglib2.0-0", &["opencv-python"]),
+    ("poppler-utils", &["pdf2image"]),
+    ("ffmpeg", &["pydub"]),
+    ("tesseract-ocr", &["pytesseract"]),
+    ("libmagic1", &["python-magic"]),
+    ("libpango-1.0-0 libpangoft2-1.0-0 libharfbuzz-subset0 fonts-dejavu-core", &["weasyprint"]),
 ];
+/// Projects with these dependencies built without the packages in revision 1.
+const MORE_RUNTIME_PACKAGES: &PackageTable = &[
+    ("libgl1 libglib2.0-0", &["opencv-contrib-python"]),
+    ("ffmpeg", &["ffmpeg-python"]),
+    ("libcairo2", &["cairosvg", "cairocffi", "pycairo"]),
+    ("libvips42", &["pyvips"]),
+    ("libzbar0", &["pyzbar"]),
+    ("libodbc2", &["pyodbc"]),
+    ("libgomp1", &["lightgbm"]),
+    ("libxml2", &["uwsgi"]),
+    ("libldap-dev libsasl2-2", &["python-ldap", "django-auth-ldap"]),
+    ("git", &["gitpython"]),
+    ("graphviz", &["graphviz"]),
+];
+/// Python's full image already has the headers for PostgreSQL, MySQL, Cairo and image formats.
+const BUILD_PACKAGES: &PackageTable =
+    &[("libldap-dev libsasl2-dev", &["python-ldap", "django-auth-ldap"])];
+/// `collectstatic` imports the app, and these packages load their libraries on import.
+const LOADED_ON_IMPORT: [&str; 5] =
+    ["opencv-python", "python-magic", "weasyprint", "pyvips", "pyzbar"];
 
-pub(crate) fn draft(
-    project: &Project<'_>,
-    remembered: &str,
-    web: Option<String>,
-    volumes: &[String],
-) -> RecipeResult<Draft> {
-    let django = Django::find(project)?;
-    let dependencies = Dependencies::read(project, django.as_ref().and_then(Django::requirement))?;
-    let version = PYTHON.choose(project, dependencies.python_range(), remembered)?;
-    if let Some(package) = NEED_MORE.iter().find(|package| dependencies.has(package)) {
-        return Err(format!("{package} needs programs or libraries that Python's image lacks"));
-    }
+/// Whether Python serves the app, in a project that also has a Node server.
+pub(crate) fn has_app(project: &Project<'_>, web: Option<&str>) -> bool {
+    let finds_app = |dependencies: Dependencies| {
+        application::start(project, &dependencies, &mut Draft::default()).is_ok()
+    };
+    web.is_none()
+        && (project.has("manage.py") || Dependencies::read(project, None).is_ok_and(finds_app))
+}
+
+pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResult<Draft> {
+    let mut django = Django::find(project, "")?;
+    let dependencies = &Dependencies::read(project, django.as_ref().and_then(Django::requirement))?;
+    let version = PYTHON.choose(project, dependencies.python_range(), request.remembered)?;
+    let assets = Assets::find(project, request)?;
 
     let mut draft = Draft::new(&version);
-    let start = match (web, &django) {
-        // The environment is active, and the image has neither tool.
-        (Some(web), _) => web.replace("uv run ", "").replace("poetry run ", ""),
-        (None, Some(django)) => application::gunicorn(&django.application(&dependencies)?),
-        (None, None) => application::start(project, &dependencies, &mut draft)?,
+    let start = match (request.web, &django) {
+        // The environment is active, and the image has none of these tools.
+        (Some(web), _) => ["uv", "poetry", "pipenv", "pdm"]
+            .iter()
+            .fold(web.to_owned(), |web, tool| web.replace(&format!("{tool} run "), "")),
+        (None, Some(django)) => django.start(dependencies)?,
+        (None, None) => application::start(project, dependencies, &mut draft).or_else(|error| {
+            django = Django::find_in_subdirectory(project)?;
+            django.as_ref().ok_or(error)?.start(dependencies)
+        })?,
     };
     command::check_for_production(&start)?;
-    draft.summary = format!("Python {version} with {}; runs `{start}`", dependencies.tool_name());
+    let (tool, with_assets) = (dependencies.tool_name(), Assets::summary(assets.as_ref()));
+    draft.summary = format!("Python {version} with {tool}{with_assets}; runs `{start}`");
 
     let mut added = vec!["gunicorn", "uvicorn"];
     added.retain(|server| command::runs(&start, server));
+    if request.web.is_none() && added == ["uvicorn"] && django.is_some() {
+        added.push("websockets");
+    }
     added.extend(django.as_ref().map(|_| "whitenoise"));
     added.retain(|package| !dependencies.has(package));
 
     let sources = if project.has("src/") { " PYTHONPATH=/app/src" } else { "" };
     let environment = format!("ENV VIRTUAL_ENV=/opt/venv PATH=/opt/venv/bin:$PATH{sources}");
+    let mut needed =
+        packages::needed(BUILD_PACKAGES, |it| request.is_latest() && dependencies.has(it));
+    if django.is_some() {
+        needed.extend(libraries(request, |it| {
+            LOADED_ON_IMPORT.contains(&it) && dependencies.has(it)
+        }));
+    }
+    assets.iter().for_each(|assets| assets.add_stage(&mut draft));
     draft.build_stage(&format!("python:{version}"));
+    draft.install_packages(&request.packages_with(&needed));
+    assets.iter().for_each(|assets| assets.set_up(&mut draft));
     dependencies.set_up(&mut draft);
     draft.add("RUN python -m venv /opt/venv");
     draft.add(&environment);
     dependencies.install(&mut draft, &added);
+    assets.iter().for_each(|assets| assets.build(&mut draft));
     if let Some(django) = &django {
         django.build(&mut draft);
-        django.warn(&mut draft, volumes);
+        django.warn(&mut draft, request.volumes);
     }
+    let keeps_packages = django.as_ref().is_some_and(Django::reads_node_modules);
+    assets.iter().for_each(|assets| assets.clean_up(&mut draft, keeps_packages));
 
-    let needed =
-        LIBRARIES.iter().filter(|(_, users)| users.iter().any(|user| dependencies.has(user)));
-    draft.stage(&format!("python:{version}-slim"));
-    draft.install_packages(&Vec::from_iter(
-        needed.map(|(library, _)| *library).chain([command::INIT]),
-    ));
-    draft.add_user();
-    draft.add("COPY --from=build /opt/venv /opt/venv");
-    draft.copy_application(command::port(&start).unwrap_or(PORT));
-    draft.add(environment + " PYTHONUNBUFFERED=1");
-    draft.add("# Lets the server believe the proxy that a request came by HTTPS.");
-    draft.add("ENV FORWARDED_ALLOW_IPS=*");
+    add_runtime(&mut draft, request, dependencies, &environment, &start);
     if let Some(django) = &django {
-        django.select_settings(&mut draft);
+        django.configure_runtime(&mut draft);
     }
     command::start(&mut draft, &start);
     Ok(draft)
+}
+
+fn libraries(request: &Request<'_>, has: impl Fn(&str) -> bool) -> Vec<&'static str> {
+    let mut needed = packages::needed(RUNTIME_PACKAGES, &has);
+    if request.is_latest() {
+        needed.extend(packages::needed(MORE_RUNTIME_PACKAGES, &has));
+    }
+    needed
+}
+
+fn add_runtime(
+    draft: &mut Draft,
+    request: &Request<'_>,
+    dependencies: &Dependencies,
+    environment: &str,
+    start: &str,
+) {
+    let mut needed = libraries(request, |package| dependencies.has(package));
+    needed.push(command::INIT);
+    draft.stage(&format!("python:{}-slim", draft.version));
+    draft.install_packages(&request.packages_with(&needed));
+    draft.add_user();
+    draft.add("COPY --from=build /opt/venv /opt/venv");
+    draft.copy_application(command::port(start).unwrap_or(PORT));
+    draft.add(format!("{environment} PYTHONUNBUFFERED=1"));
+    if dependencies.has("playwright") {
+        draft.install_playwright_browser();
+    }
+    draft.add("# Lets the server believe the proxy that a request came by HTTPS.");
+    draft.add("ENV FORWARDED_ALLOW_IPS=*");
 }

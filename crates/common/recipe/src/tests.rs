@@ -1,8 +1,12 @@
 //! Projects in memory, and what they get. Each Dockerfile is also planned as a builder would.
 
+mod assets;
 mod fuzz;
 mod node;
+mod php;
 mod python;
+mod ruby;
+mod workspace;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,7 +14,9 @@ use std::io;
 use pontoon_dockerfile::{Dockerfile, ImageDocument, Patterns, PlanError, PlanOptions, plan};
 
 use crate::version::allows;
-use crate::{BuildInputs, ProjectDirectory, Recipe, generate, takes_inputs, without_private_files};
+use crate::{
+    BuildInputs, ProjectDirectory, Recipe, generate, starter, takes_inputs, without_private_files,
+};
 
 type Files<'f> = &'f [(&'f str, &'f str)];
 
@@ -39,16 +45,26 @@ impl ProjectDirectory for Files<'_> {
 
 fn recipe(files: Files<'_>) -> Recipe {
     let recipe = generate(&files, "", &[]).unwrap();
-    assert!(takes_inputs(&recipe.dockerfile));
+    assert_valid(&recipe.dockerfile);
+    recipe
+}
 
-    let (dockerfile, mut images) =
-        (Dockerfile::parse(&recipe.dockerfile).unwrap(), BTreeMap::new());
+fn assert_valid(dockerfile: &str) {
+    assert!(takes_inputs(dockerfile));
+
+    let (dockerfile, mut images) = (Dockerfile::parse(dockerfile).unwrap(), BTreeMap::new());
     let plan_with = |images: &_| plan(&dockerfile, &PlanOptions::default(), images);
     while let Err(PlanError::NeedsImage { name, .. }) = plan_with(&images) {
         images.insert(name, ImageDocument::default());
     }
     plan_with(&images).unwrap();
-    recipe
+}
+
+/// The warnings for a service that has only these variables.
+fn warnings(recipe: &Recipe, variables: &[&str]) -> String {
+    let needed = recipe.needed_variables.iter();
+    let missing = needed.filter_map(|it| it.warning(|name| variables.contains(&name)));
+    recipe.warnings.iter().cloned().chain(missing).collect()
 }
 
 /// Asserts that the Dockerfile has these parts in this order.
@@ -67,15 +83,76 @@ fn assert_refused(files: Files<'_>, reason: &str) {
 
 #[test]
 fn another_language_is_refused_despite_its_package_json() {
-    assert_refused(&[SERVER, ("composer.json", "")], "PHP");
-    assert_refused(&[SERVER, MODULE], "both go and node");
+    assert_refused(&[SERVER, ("pom.xml", "")], "Java");
     assert_refused(&[PAGE, ("shop.csproj", "")], ".NET");
     assert_refused(&[("README.md", "")], "there is no package.json");
 }
 
 #[test]
+fn a_second_language_for_tools_does_not_hide_the_app() {
+    for file in ["Gemfile", "composer.json", "requirements.txt"] {
+        let recipe = recipe(&[SERVER, (file, "")]);
+        assert_eq!(recipe.name, "node 24 r2");
+        assert!(warnings(&recipe, &[]).contains(&format!("{file} is not used")));
+    }
+    assert_builds(&[PAGE, ("package.json", r#"{"devDependencies": {"a": "1"}}"#)], &["nginx"]);
+    assert_refused(&[PAGE, ("Gemfile", "")], "no config.ru");
+}
+
+#[test]
+fn a_starter_fits_the_language_and_keeps_private_files_out() {
+    for (file, image) in [
+        ("pom.xml", "maven:"),
+        ("build.gradle.kts", "gradle:"),
+        ("Cargo.toml", "rust:"),
+        ("mix.exs", "elixir:"),
+        ("shop.sln", "dotnet/sdk:"),
+        ("deno.json", "deno:"),
+        ("composer.json", "php:"),
+        ("Gemfile", "ruby:"),
+        ("go.mod", "golang:"),
+        ("Pipfile", "python:"),
+        ("package.json", "node:"),
+        ("main.c", "debian:"),
+    ] {
+        let files: Files<'_> = &[(file, ""), (".gitignore", "*.log")];
+        let starter = starter(&files).unwrap();
+        assert_valid(&starter.dockerfile);
+        assert!(starter.dockerfile.contains(image), "{file}");
+        assert!([".env", ".git", "a.log"].iter().all(|path| ignores(&starter.ignored, path)));
+    }
+}
+
+#[test]
+fn an_aptfile_has_only_package_names() {
+    let aptfile = ("Aptfile", "# Video\r\nffmpeg libstdc++6 # both\ntini\n");
+    let parts =
+        ["ffmpeg libstdc++6 tini \\", "-slim", "ffmpeg libstdc++6 tini ca-certificates openssl \\"];
+    assert_builds(&[SERVER, aptfile], &parts);
+    for line in ["a;b", "$(id)", "-oa", "bash-", "https://a.example/a.deb", ":repo:deb a", "a=1"] {
+        assert_refused(&[SERVER, ("Aptfile", line)], "isn't the name of a Debian package");
+    }
+    assert_refused(&[SERVER, ("Aptfile", &"git\n".repeat(101))], "more than 100");
+}
+
+#[test]
+fn a_stack_of_revision_1_keeps_its_dockerfile() {
+    let next = |files: Files<'_>, earlier: &str| generate(&files, earlier, &[]).unwrap();
+    for aptfile in ["ffmpeg", "https://a.example/a.deb"] {
+        let kept = next(&[SERVER, ("Aptfile", aptfile)], "node 24");
+        assert_eq!((&*kept.name, &kept.dockerfile), ("node 24", &recipe(&[SERVER]).dockerfile));
+        assert!(warnings(&kept, &[]).contains("--reset dockerfile"));
+    }
+
+    let files = [SERVER, ("Aptfile", "ffmpeg")];
+    assert!(next(&files, &next(&[SERVER], "node 24").name).dockerfile.contains("ffmpeg"));
+    assert!(next(&[SERVER, files[1], (".nvmrc", "26")], "node 24").dockerfile.contains("ffmpeg"));
+}
+
+#[test]
 fn the_kind_and_the_version_stay_until_the_project_rules_them_out() {
-    let name = |files: Files<'_>, earlier| generate(&files, earlier, &[]).unwrap().name;
+    let name =
+        |files: Files<'_>, earlier| generate(&files, earlier, &[]).unwrap().name.replace(" r2", "");
     assert_eq!(name(&[SERVER], ""), "node 24");
     assert_eq!(name(&[SERVER, ("requirements.txt", ""), ("Gemfile", "")], "node 22"), "node 22");
     assert_eq!(name(&[SERVER, (".nvmrc", "v26.1.0\r\n")], "node 22"), "node 26");
@@ -142,11 +219,15 @@ fn a_static_site_has_only_files_for_the_public() {
 }
 
 #[test]
-fn a_go_module_has_one_program() {
+fn a_go_module_runs_one_program() {
     let generator = ("gen.go", "//go:build ignore\npackage main");
     assert_builds(&[MODULE, generator, ("cmd/api/a.go", MAIN)], &["/out/app ./cmd/api/\n"]);
     assert_builds(&[MODULE, ("a.go", MAIN), ("cmd/root.go", "package cmd")], &["/out/app ./\n"]);
-    assert_refused(&[MODULE, ("a.go", MAIN), ("cmd/b/b.go", MAIN)], "several programs");
+    let (web, seed) = (("cmd/web/a.go", MAIN), ("cmd/seed/a.go", MAIN));
+    assert_builds(&[MODULE, web, seed], &["/out/app ./cmd/web/", "-o bin/seed ./cmd/seed/"]);
+    let both = [MODULE, web, ("cmd/api/a.go", MAIN), ("Procfile", "web: bin/api -p 81")];
+    assert_builds(&both, &["/out/app ./cmd/api/", "PORT=81", "exec bin/api -p 81"]);
+    assert_refused(&both[..3], "several programs (api, web)");
     assert_refused(&[MODULE, ("a.go", "package a")], "no package main");
     assert_refused(&[MODULE, ("cmd/a;b/a.go", MAIN)], "not a plain name");
 }

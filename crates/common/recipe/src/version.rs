@@ -61,7 +61,10 @@ impl Language {
     }
 
     /// The first file that names a version, and that version.
-    fn pin(&self, project: &Project<'_>) -> RecipeResult<Option<(&'static str, String)>> {
+    pub(crate) fn pin(
+        &self,
+        project: &Project<'_>,
+    ) -> RecipeResult<Option<(&'static str, String)>> {
         for file in self.files.iter().chain(&[".tool-versions", "mise.toml"]) {
             let text = project.text(file)?.to_lowercase().replace(['=', '"', '\''], " ");
             let pin = text.lines().find_map(|line| {
@@ -72,7 +75,8 @@ impl Language {
 
             let Some(pin) = pin else { continue };
             let alias = self.aliases.iter().find(|(alias, _)| *alias == pin);
-            let pin = alias.map_or(pin.trim_start_matches("python-"), |(_, series)| series);
+            let number = pin.trim_start_matches("python-").trim_start_matches("ruby-");
+            let pin = alias.map_or(number, |(_, series)| series);
             if !pin.is_empty() {
                 return Ok(Some((file, pin.to_owned())));
             }

@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::manifest::Manifest;
 use crate::command::runs;
 use crate::project::{Project, RecipeResult, literal, plain};
+use crate::version::numbers;
 
 const INDEX: Option<&str> = Some("index.html");
 /// With one of these, the files of a build are only a part of the application.
@@ -36,6 +37,18 @@ fn files(directory: &str, fallback: Option<&str>) -> RecipeResult<Output> {
     Ok(Output::Files { directory: directory.to_owned(), fallback })
 }
 
+/// Whether the package depends on a web server or a framework that has one.
+pub(super) fn has_server(manifest: &Manifest) -> bool {
+    let others = ["@nestjs/core", "elysia", "next", "nuxt"];
+    SERVERS.iter().chain(&others).any(|name| manifest.depends_on(name))
+}
+
+/// Whether a front end in a subdirectory runs by itself, instead of making files for the app.
+pub(super) fn is_own_service(manifest: &Manifest) -> bool {
+    has_server(manifest)
+        || ["expo", "react-native", "electron"].iter().any(|it| manifest.depends_on(it))
+}
+
 /// `None` if the build is unknown, or the script `start` runs its result.
 pub(super) fn output(project: &Project<'_>, manifest: &Manifest) -> RecipeResult<Option<Output>> {
     let build = manifest.build_commands();
@@ -64,20 +77,35 @@ pub(super) fn output(project: &Project<'_>, manifest: &Manifest) -> RecipeResult
     } else if builds(&["astro build"]) {
         astro(&config("astro")?)?
     } else if builds(&["vite build"]) && manifest.depends_on("@sveltejs/kit") {
-        svelte_kit(&config(if project.has("svelte.config.*") { "svelte" } else { "vite" })?)?
+        svelte_kit(project, manifest)?
+    } else if builds(&["vite build"]) && is_tanstack_with_nitro(manifest) {
+        Output::Server("node .output/server/index.mjs".to_owned())
     } else if project.has("server.js") || SERVERS.iter().any(|name| manifest.depends_on(name)) {
         return Ok(None);
     } else if builds(&["vite build"]) && project.has("index.html") {
         vite(&config("vite")?)?
-    } else if builds(&["react-scripts build"]) {
+    } else if builds(&["react-scripts build", "craco build", "react-app-rewired build"]) {
         check_homepage(manifest.text("/homepage"))?;
         files("build", INDEX)?
     } else if builds(&["ng build"]) {
         angular(project)?
+    } else if builds(&["gatsby build"]) && !builds(&["--prefix-paths"]) {
+        files("public", None)?
+    } else if builds(&["docusaurus build"]) && !builds(&["--out-dir"]) {
+        config("docusaurus")?.check_at_top("baseUrl")?;
+        files("build", None)?
+    } else if builds(&["vue-cli-service build"]) && !builds(&["--dest", "--target"]) {
+        let config = config("vue")?;
+        config.check_at_top("publicPath")?;
+        files(config.text_of("outputDir")?.unwrap_or("dist"), INDEX)?
     } else {
         return Ok(None);
     };
     Ok(Some(output))
+}
+
+fn is_tanstack_with_nitro(manifest: &Manifest) -> bool {
+    manifest.depends_on("@tanstack/react-start") && manifest.depends_on("nitro")
 }
 
 fn vite(config: &Config) -> RecipeResult<Output> {
@@ -101,8 +129,23 @@ fn astro(config: &Config) -> RecipeResult<Output> {
     Ok(Output::Server(format!("node {}/server/entry.mjs", plain(directory)?)))
 }
 
-fn svelte_kit(config: &Config) -> RecipeResult<Output> {
-    if config.code.contains("@sveltejs/adapter-node") {
+fn svelte_config(project: &Project<'_>) -> RecipeResult<Config> {
+    Config::read(project, if project.has("svelte.config.*") { "svelte" } else { "vite" })
+}
+
+/// Whether SvelteKit chooses its adapter during the build. Before version 3, it had none for Node.
+pub(super) fn has_auto_adapter(project: &Project<'_>, manifest: &Manifest) -> RecipeResult<bool> {
+    let range = manifest.text("/devDependencies/@sveltejs~1adapter-auto");
+    if numbers(range.trim_start_matches(['^', '~'])).first().is_none_or(|major| *major < 3) {
+        return Ok(false);
+    }
+    let code = svelte_config(project)?.code;
+    Ok(code.contains("@sveltejs/adapter-auto") && code.matches("@sveltejs/adapter-").count() == 1)
+}
+
+fn svelte_kit(project: &Project<'_>, manifest: &Manifest) -> RecipeResult<Output> {
+    let config = svelte_config(project)?;
+    if config.code.contains("@sveltejs/adapter-node") || has_auto_adapter(project, manifest)? {
         Ok(Output::Server(format!("node {}", plain(config.text_of("out")?.unwrap_or("build"))?)))
     } else if config.code.contains("@sveltejs/adapter-static") {
         config.check_at_top("base")?;

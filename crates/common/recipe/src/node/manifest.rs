@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::project::{Project, RecipeResult};
 
@@ -17,11 +17,43 @@ pub(super) struct Manifest {
 
 impl Manifest {
     pub(super) fn read(project: &Project<'_>) -> RecipeResult<Self> {
-        let json: Value = serde_json::from_str(&project.text("package.json")?)
-            .map_err(|error| format!("package.json: {error}"))?;
-        let has_workspaces = !json["workspaces"].is_null()
-            || project.text("pnpm-workspace.yaml")?.contains("packages:");
-        Ok(Self { json, has_workspaces })
+        let mut manifest = Self::parse(&project.text("package.json")?)?;
+        manifest.has_workspaces |= project.text("pnpm-workspace.yaml")?.contains("packages:");
+        Ok(manifest)
+    }
+
+    pub(super) fn parse(text: &str) -> RecipeResult<Self> {
+        let json: Value =
+            serde_json::from_str(text).map_err(|error| format!("package.json: {error}"))?;
+        Ok(Self {
+            has_workspaces: json.pointer("/workspaces").is_some_and(|it| !it.is_null()),
+            json,
+        })
+    }
+
+    /// The patterns in `workspaces`. Yarn and Bun also allow an object there.
+    pub(super) fn workspaces(&self) -> Vec<String> {
+        let lists = ["/workspaces", "/workspaces/packages"].map(|at| self.json.pointer(at));
+        let patterns = lists.into_iter().filter_map(|list| list?.as_array()).flatten();
+        patterns.filter_map(Value::as_str).map(str::to_owned).collect()
+    }
+
+    /// The names of all its dependencies.
+    pub(super) fn dependencies(&self) -> impl Iterator<Item = &String> {
+        SECTIONS
+            .iter()
+            .filter_map(|section| self.json.get(section)?.as_object())
+            .flat_map(Map::keys)
+    }
+
+    pub(super) fn has_runtime_dependencies(&self) -> bool {
+        self.json.get(SECTIONS[0]).and_then(Value::as_object).is_some_and(|all| !all.is_empty())
+    }
+
+    pub(super) fn is_only_tools(&self) -> bool {
+        !self.has_workspaces
+            && !self.has_runtime_dependencies()
+            && ["build", "start", "dev"].iter().all(|name| self.script(name).is_none())
     }
 
     /// The string at a JSON pointer, or an empty one.
@@ -77,7 +109,7 @@ impl Manifest {
             let last = command.rsplit("&&").next().unwrap_or_default().trim_start();
             let before = &command[..command.len() - last.len()];
             let words = Vec::from_iter(last.split_whitespace().filter(|word| *word != "run"));
-            let ["npm" | "pnpm" | "yarn", name] = words[..] else { break };
+            let ["npm" | "pnpm" | "yarn" | "bun", name] = words[..] else { break };
             // Another directory has other scripts.
             let Some(script) = self.script(name).filter(|_| !before.contains("cd ")) else { break };
 

@@ -1,7 +1,9 @@
 //! The packages of a Python project, and the tool that installs them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::draft::Draft;
@@ -12,12 +14,40 @@ const PIP_INSTALL: &str = "pip install --no-cache-dir";
 /// Without `--inexact`, it would remove the server that was added.
 const UV_SYNC: &str = "uv sync --no-dev --inexact";
 
+/// Where projects without `requirements.txt` keep the requirements for production.
+const OTHER_REQUIREMENTS: [&str; 6] = [
+    "requirements/production.txt",
+    "requirements/prod.txt",
+    "requirements-prod.txt",
+    "requirements/base.txt",
+    "requirements/common.txt",
+    "requirements/requirements.txt",
+];
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Pipfile {
+    packages: BTreeMap<String, IgnoredAny>,
+    requires: PipfileRequires,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct PipfileRequires {
+    python_version: String,
+}
+
 enum Tool {
     Uv {
         has_lockfile: bool,
     },
     Poetry,
-    Pip,
+    Pdm,
+    Pipenv {
+        has_lockfile: bool,
+    },
+    /// With the path of its requirements file.
+    Pip(&'static str),
     /// No file lists the packages, and this requirement is known otherwise.
     Implied(String),
 }
@@ -28,6 +58,9 @@ pub(super) struct Dependencies {
     names: BTreeSet<String>,
     /// Whether the installation reads other files of the project.
     needs_source: bool,
+    /// The Python version in a `Pipfile`, or empty.
+    pipfile_python: String,
+    has_two_lockfiles: bool,
 }
 
 impl Dependencies {
@@ -36,9 +69,17 @@ impl Dependencies {
             .map_err(|error| format!("pyproject.toml: {}", error.message()))?;
         let tool = tool_of(project, &pyproject, implied)?;
 
-        let mut found = Self { tool, pyproject, names: BTreeSet::new(), needs_source: false };
+        let mut found = Self {
+            tool,
+            pyproject,
+            names: BTreeSet::new(),
+            needs_source: false,
+            pipfile_python: String::new(),
+            has_two_lockfiles: project.has("uv.lock") && project.has("poetry.lock"),
+        };
         match found.tool {
-            Tool::Pip => found.read_requirements(project)?,
+            Tool::Pip(file) => found.read_requirements(project, file)?,
+            Tool::Pipenv { .. } => found.read_pipfile(project)?,
             _ => found.read_pyproject(),
         }
         Ok(found)
@@ -56,8 +97,19 @@ impl Dependencies {
             ["\"path\"", "\"workspace\"", "file:"].iter().any(|sign| sources.contains(sign));
     }
 
-    fn read_requirements(&mut self, project: &Project<'_>) -> RecipeResult<()> {
-        let mut pending = vec!["requirements.txt".to_owned()];
+    fn read_pipfile(&mut self, project: &Project<'_>) -> RecipeResult<()> {
+        let text = project.text("Pipfile")?;
+        let pipfile: Pipfile =
+            toml::from_str(&text).map_err(|error| format!("Pipfile: {}", error.message()))?;
+        self.names.extend(pipfile.packages.keys().map(|name| package_name(name)));
+        self.pipfile_python = pipfile.requires.python_version;
+        self.needs_source = text.contains("path") || text.contains("file");
+        Ok(())
+    }
+
+    fn read_requirements(&mut self, project: &Project<'_>, file: &str) -> RecipeResult<()> {
+        self.needs_source = file.contains('/');
+        let mut pending = vec![file.to_owned()];
         for _ in 0..REQUIREMENT_FILES_MAX {
             let Some(path) = pending.pop() else { break };
             let directory = path.trim_end_matches(|c| c != '/');
@@ -90,14 +142,16 @@ impl Dependencies {
 
     pub(super) fn python_range(&self) -> &str {
         let pointers = ["/project/requires-python", "/tool/poetry/dependencies/python"];
-        pointers.iter().find_map(|pointer| self.setting(pointer)).unwrap_or_default()
+        pointers.iter().find_map(|pointer| self.setting(pointer)).unwrap_or(&self.pipfile_python)
     }
 
     pub(super) fn tool_name(&self) -> &'static str {
         match self.tool {
             Tool::Uv { .. } => "uv",
             Tool::Poetry => "Poetry",
-            Tool::Pip | Tool::Implied(_) => "pip",
+            Tool::Pdm => "PDM",
+            Tool::Pipenv { .. } => "Pipenv",
+            Tool::Pip(_) | Tool::Implied(_) => "pip",
         }
     }
 
@@ -110,12 +164,21 @@ impl Dependencies {
                 draft.add("    UV_COMPILE_BYTECODE=1 UV_NO_CACHE=1");
             }
             Tool::Poetry => draft.add(format!("RUN {PIP_INSTALL} 'poetry>=2,<3'")),
-            Tool::Pip | Tool::Implied(_) => {}
+            Tool::Pdm => draft.add(format!("RUN {PIP_INSTALL} 'pdm>=2,<3'")),
+            Tool::Pipenv { .. } => draft.add(format!("RUN {PIP_INSTALL} pipenv")),
+            Tool::Pip(_) | Tool::Implied(_) => {}
         }
     }
 
     /// Installs the packages. The `added` ones come first, so that the project's versions win.
     pub(super) fn install(&self, draft: &mut Draft, added: &[&str]) {
+        if self.has_two_lockfiles {
+            draft.warn(format!(
+                "there are two lockfiles, uv.lock and poetry.lock, and the build uses {}; remove \
+                 the other one",
+                self.tool_name()
+            ));
+        }
         if !added.is_empty() {
             draft.run_with_variables(&format!("{PIP_INSTALL} {}", added.join(" ")));
         }
@@ -132,10 +195,15 @@ impl Dependencies {
                 let command = "poetry install --only main --no-root --compile";
                 draft.install(manifests("pyproject.toml poetry.lock*"), command);
             }
-            Tool::Pip => {
-                let command = format!("{PIP_INSTALL} -r requirements.txt");
-                draft.install(manifests("requirements.txt"), &command);
+            Tool::Pdm => {
+                let command = "pdm sync --prod --no-self";
+                draft.install(manifests("pyproject.toml pdm.lock"), command);
             }
+            Tool::Pipenv { has_lockfile } => {
+                let command = if *has_lockfile { "pipenv sync" } else { "pipenv install" };
+                draft.install(manifests("Pipfile Pipfile.lock*"), command);
+            }
+            Tool::Pip(file) => draft.install(manifests(file), &format!("{PIP_INSTALL} -r {file}")),
             Tool::Implied(requirement) => {
                 draft.warn(format!(
                     "no file lists the project's packages, so it gets only {requirement}, which \
@@ -153,25 +221,33 @@ fn tool_of(
     pyproject: &Value,
     implied: Option<String>,
 ) -> RecipeResult<Tool> {
-    if project.has("uv.lock") && project.has("poetry.lock") {
-        return Err("there are two lockfiles, uv.lock and poetry.lock; remove one".into());
+    let is_poetry = pyproject.pointer("/tool/poetry").is_some_and(Value::is_object);
+    let files = ["uv.lock", "poetry.lock", "requirements.txt", "Pipfile", "pdm.lock"];
+    match project.find(&files) {
+        Some("uv.lock") if !(is_poetry && project.has("poetry.lock")) => {
+            return Ok(Tool::Uv { has_lockfile: true });
+        }
+        Some("uv.lock" | "poetry.lock") => return Ok(Tool::Poetry),
+        Some("requirements.txt") => return Ok(Tool::Pip("requirements.txt")),
+        Some("Pipfile") => return Ok(Tool::Pipenv { has_lockfile: project.has("Pipfile.lock") }),
+        Some(_) => return Ok(Tool::Pdm),
+        None => {}
     }
 
-    let files =
-        ["uv.lock", "poetry.lock", "requirements.txt", "Pipfile", "pdm.lock", "requirements*"];
-    match project.find(&files) {
-        Some("uv.lock") => Ok(Tool::Uv { has_lockfile: true }),
-        Some("poetry.lock") => Ok(Tool::Poetry),
-        Some("requirements.txt") => Ok(Tool::Pip),
-        Some(file) => {
-            Err(format!("{file} is not supported; list the packages in requirements.txt"))
+    for file in OTHER_REQUIREMENTS {
+        if !project.text(file)?.is_empty() {
+            return Ok(Tool::Pip(file));
         }
-        None if pyproject["tool"]["poetry"].is_object() => Ok(Tool::Poetry),
-        None if pyproject["project"].is_object() => Ok(Tool::Uv { has_lockfile: false }),
-        None => implied.map(Tool::Implied).ok_or_else(|| {
-            "no file lists the project's packages; run `pip freeze > requirements.txt`".into()
-        }),
     }
+    if is_poetry {
+        return Ok(Tool::Poetry);
+    }
+    if pyproject.pointer("/project").is_some_and(Value::is_object) {
+        return Ok(Tool::Uv { has_lockfile: false });
+    }
+    implied.map(Tool::Implied).ok_or_else(|| {
+        "no file lists the project's packages; run `pip freeze > requirements.txt`".into()
+    })
 }
 
 fn package_name(requirement: &str) -> String {

@@ -1,6 +1,7 @@
 //! Django. A new project refuses every host name and serves no static files, so the image gets
 //! settings that extend the project's own. They fill in only what those leave open.
 
+use super::application;
 use super::dependencies::Dependencies;
 use crate::draft::Draft;
 use crate::project::{Project, RecipeResult, literal, plain};
@@ -8,6 +9,8 @@ use crate::version::numbers;
 
 const VARIABLE: &str = "DJANGO_SETTINGS_MODULE";
 const MODULE: &str = "pontoon_settings";
+/// How many subdirectories are searched for `manage.py`.
+const DIRECTORIES_MAX: usize = 32;
 const ANY_HOST: &str = r#"
 # The proxy forwards only the host names of this service.
 ALLOWED_HOSTS = globals().get("ALLOWED_HOSTS") or ["*"]
@@ -27,39 +30,60 @@ for database in globals().get("DATABASES", {}).values():
 "#;
 
 pub(super) struct Django {
-    /// The package that has the settings and `wsgi.py`.
+    /// The directory of `manage.py`. It is empty, or ends with `/`.
+    directory: String,
+    /// The package that has the settings and `wsgi.py`, with a final dot. Empty if there is none.
     package: String,
     has_wsgi: bool,
+    has_asgi: bool,
     settings_module: String,
     /// The source of the settings without comment lines, as far as it was found.
     settings: String,
 }
 
 impl Django {
-    pub(super) fn find(project: &Project<'_>) -> RecipeResult<Option<Self>> {
+    /// The project whose `manage.py` is one level down, such as in `src` or `backend`.
+    pub(super) fn find_in_subdirectory(project: &Project<'_>) -> RecipeResult<Option<Self>> {
+        let directories =
+            project.names.iter().filter_map(|name| plain(name.strip_suffix('/')?).ok());
+        let directories = directories.filter(|name| !name.starts_with('.')).take(DIRECTORIES_MAX);
+        let mut found = Vec::new();
+        for directory in directories {
+            found.extend(Self::find(project, directory)?);
+        }
+        Ok(found.pop().filter(|_| found.is_empty()))
+    }
+
+    pub(super) fn find(top: &Project<'_>, directory: &str) -> RecipeResult<Option<Self>> {
+        let project = &top.inside(directory)?;
         let manage = project.text("manage.py")?;
         if !manage.contains("django") {
             return Ok(None);
         }
         let unknown = || format!("manage.py does not set {VARIABLE} to a module of a package here");
         let module = plain(settings_module(&manage).ok_or_else(unknown)?)?;
-        let package = module.split_once('.').map(|(package, _)| package);
-        let package =
-            package.filter(|name| project.has(&format!("{name}/"))).ok_or_else(unknown)?;
+        let first = module.split('.').next().unwrap_or(module);
+        let package = match project.has(&format!("{first}/")) {
+            true if first != "settings" || !project.has("wsgi.py") => format!("{first}/"),
+            _ if project.find(&[&format!("{module}.py"), "settings/"]).is_some() => String::new(),
+            _ => return Err(unknown()),
+        };
 
         // Where the two differ, manage.py has the settings for development.
-        let wsgi = project.text(&format!("{package}/wsgi.py"))?;
+        let wsgi = project.text(&format!("{package}wsgi.py"))?;
         let module = plain(settings_module(&wsgi).unwrap_or(module))?;
         let path = module.replace('.', "/");
         let mut source = String::new();
-        for file in [format!("{package}/settings/base"), format!("{path}/__init__"), path] {
+        for file in [format!("{package}settings/base"), format!("{path}/__init__"), path] {
             source += &project.text(&format!("{file}.py"))?;
             source.push('\n');
         }
 
         let code = source.lines().filter(|line| !line.trim_start().starts_with('#'));
         Ok(Some(Self {
-            package: package.to_owned(),
+            directory: format!("{directory}/").trim_start_matches('/').to_owned(),
+            package: package.replace('/', "."),
+            has_asgi: project.inside(package.trim_end_matches('/'))?.has("asgi.py"),
             has_wsgi: !wsgi.is_empty(),
             settings_module: module.to_owned(),
             settings: Vec::from_iter(code).join("\n"),
@@ -73,40 +97,54 @@ impl Django {
         Some(format!("Django=={major}.{minor}.*"))
     }
 
-    pub(super) fn application(&self, dependencies: &Dependencies) -> RecipeResult<String> {
-        if !self.has_wsgi || dependencies.has("channels") {
-            return Err(format!(
-                "the project uses Channels, or lacks {}/wsgi.py; name its server in a Procfile, as \
-                 `web: COMMAND`",
-                self.package
-            ));
+    pub(super) fn start(&self, dependencies: &Dependencies) -> RecipeResult<String> {
+        let package = &self.package;
+        if self.has_wsgi && !dependencies.has("channels") {
+            Ok(application::gunicorn(&format!("{package}wsgi")))
+        } else if self.has_asgi {
+            Ok(application::uvicorn(&format!("{package}asgi:application")))
+        } else {
+            Err("Django's asgi.py or wsgi.py was not found; name the server in a Procfile, as \
+                 `web: COMMAND`"
+                .into())
         }
-        Ok(format!("{}.wsgi", self.package))
+    }
+
+    pub(super) fn reads_node_modules(&self) -> bool {
+        self.settings.contains("node_modules")
     }
 
     pub(super) fn build(&self, draft: &mut Draft) {
-        let Self { package, settings_module, .. } = self;
-        draft.ignored.push("db.sqlite3*".to_owned());
-        draft.add(format!("COPY <<'END' {package}/{MODULE}.py"));
+        let Self { directory, package, settings_module, .. } = self;
+        draft.ignored.push(format!("{directory}db.sqlite3*"));
+        draft.add(format!("COPY <<'END' {directory}{}{MODULE}.py", package.replace('.', "/")));
         let hosts = if self.lacks_hosts() { ANY_HOST } else { "" };
-        draft.add(format!(
-            "import os\n\nfrom {settings_module} import *\n{hosts}{ADDED_SETTINGS}END"
-        ));
+        let added = ADDED_SETTINGS.replace("/app/db", &format!("/app/{directory}db"));
+        draft.add(format!("import os\n\nfrom {settings_module} import *\n{hosts}{added}END"));
         self.select_settings(draft);
 
         if self.settings.contains("contrib.staticfiles") || self.value("INSTALLED_APPS").is_none() {
             draft.depend_on_variables();
-            draft.run_with_variables("python manage.py collectstatic --noinput");
+            draft.run_with_variables(&format!(
+                "python {directory}manage.py collectstatic --noinput"
+            ));
         }
     }
 
-    pub(super) fn select_settings(&self, draft: &mut Draft) {
-        draft.add(format!("ENV {VARIABLE}={}.{MODULE}", self.package));
+    pub(super) fn configure_runtime(&self, draft: &mut Draft) {
+        if !self.directory.is_empty() {
+            draft.add(format!("WORKDIR /app/{}", self.directory));
+        }
+        self.select_settings(draft);
+    }
+
+    fn select_settings(&self, draft: &mut Draft) {
+        draft.add(format!("ENV {VARIABLE}={}{MODULE}", self.package));
     }
 
     pub(super) fn warn(&self, draft: &mut Draft, volumes: &[String]) {
         let module = &self.settings_module;
-        if self.value("DEBUG") == Some("True") {
+        if self.value("DEBUG") == Some("True") && !self.is_conditional("DEBUG") {
             draft.warn(format!(
                 "{module} has DEBUG = True, so error pages show your code and settings to every \
                  visitor; set it to False"
@@ -120,7 +158,7 @@ impl Django {
                 "{module} has the SECRET_KEY for development; read a new key from a variable"
             ));
         }
-        if self.lacks_hosts() {
+        if self.lacks_hosts() && !self.is_conditional("ALLOWED_HOSTS") {
             draft.warn(format!(
                 "{module} has no ALLOWED_HOSTS, so the image accepts any name that reaches it"
             ));
@@ -142,6 +180,13 @@ impl Django {
 
     fn lacks_hosts(&self) -> bool {
         self.value("ALLOWED_HOSTS").is_none_or(|code| code == "[]")
+    }
+
+    /// Whether a block such as `if` assigns the setting, so that its value is unknown.
+    fn is_conditional(&self, name: &str) -> bool {
+        let indented = self.settings.lines().filter(|line| line.starts_with([' ', '\t']));
+        let mut rests = indented.filter_map(|line| line.trim_start().strip_prefix(name));
+        rests.any(|rest| rest.trim_start().starts_with(['=', '+', '.']))
     }
 
     /// The code that is last assigned to a setting, up to the end of the line or a comment.

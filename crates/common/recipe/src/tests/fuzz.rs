@@ -24,6 +24,11 @@ const SEEDS: &[Files<'_>] = &[
         (".python-version", "3.12.1"),
         ("app.py", "app = Flask(__name__)"),
     ],
+    &[SERVER, ("Aptfile", "ffmpeg # a\n"), ("bun.lock", ""), ("package-lock.json", "")],
+    &[("package.json", r#"{"workspaces": ["apps/*"]}"#), ("apps/web/package.json", SERVER.1)],
+    super::ruby::RAILS,
+    super::php::LARAVEL,
+    &[("index.php", ""), ("Procfile", "web: heroku-php-nginx -C a.conf web/")],
     &[
         ("manage.py", "import django\nsetdefault('DJANGO_SETTINGS_MODULE', 'shop.settings')"),
         ("shop/wsgi.py", "setdefault('DJANGO_SETTINGS_MODULE', 'shop.settings')"),

@@ -28,8 +28,42 @@ fn the_manifest_or_the_only_lockfile_names_the_tool() {
     assert_builds(&[SERVER, pnpm], &["pnpm@8", "--frozen-lockfile", "-slim", "pnpm@8"]);
     assert_builds(&[SERVER, yarn], &["yarn@1", "--frozen-lockfile"]);
     assert_builds(&[pinned, pnpm, yarn, ("server.js", "")], &["cli-dist@4.1.0\n", "--immutable"]);
-    assert_refused(&[SERVER, pnpm, yarn], "two lockfiles");
-    assert_refused(&[SERVER, ("bun.lockb", "")], "uses bun");
+    assert_builds(&[SERVER, ("bun.lockb", "")], &["bun@1\n", "bun install --frozen-lockfile"]);
+}
+
+#[test]
+fn of_two_lockfiles_the_more_complete_one_wins() {
+    let package = manifest("", "node a.js", "express");
+    for (npm, yarn, command) in
+        [("express", "", "npm install\n"), ("", "express", "yarn install\n")]
+    {
+        let files = [("package.json", &*package), ("package-lock.json", npm), ("yarn.lock", yarn)];
+        assert_builds(&files, &[&format!("&& {command}")]);
+        assert!(recipe(&files).warnings[0].contains("two lockfiles"));
+    }
+}
+
+#[test]
+fn a_production_command_is_derived_if_that_is_safe() {
+    for (scripts, command) in [
+        (json!({"start": "nodemon src/a.js"}), "node src/a.js"),
+        (json!({"start": "nodemon", "start:prod": "node b.js"}), "node b.js"),
+        (json!({"start": "next", "build": "next build"}), "next start"),
+        (json!({"start": "node --env-file=.env a.js"}), "node a.js"),
+        (json!({"dev": "bun run --hot src/index.ts"}), "bun src/index.ts"),
+    ] {
+        let package = json!({"scripts": scripts}).to_string();
+        assert_builds(&[("package.json", &package)], &[&format!("\"exec {command}\"")]);
+    }
+    let bun = manifest("", "bun a.ts", "a");
+    assert_builds(&[("package.json", &bun), ("yarn.lock", "")], &["-slim", "yarn@1", "bun@1"]);
+}
+
+#[test]
+fn puppeteer_uses_the_chromium_of_debian() {
+    let package = manifest("", "node a.js", "puppeteer");
+    let parts = ["PUPPETEER_SKIP_DOWNLOAD", "npm install", " chromium ", "=/usr/bin/chromium"];
+    assert_builds(&[("package.json", &package)], &parts);
 }
 
 #[test]
@@ -38,8 +72,8 @@ fn a_version_is_supported_and_unambiguous() {
     assert_builds(&[newer, ("server.js", "")], &["node:30 "]);
     assert_builds(&[SERVER, (".nvmrc", "lts/jod")], &["node:22 "]);
     assert_builds(&[SERVER, (".tool-versions", "ruby 3\nnodejs 20.1.0")], &["node:20 "]);
-    assert_refused(&[newer, (".nvmrc", "22")], "make them agree");
-    assert_refused(&[SERVER, (".nvmrc", "14")], "from 18 on");
+    assert_refused(&[newer, ("server.js", ""), (".nvmrc", "22")], "make them agree");
+    assert_refused(&[SERVER, (".nvmrc", "14")], "from 16 on");
 }
 
 #[test]
@@ -76,10 +110,8 @@ fn a_framework_decides_between_files_and_a_server() {
 #[test]
 fn what_would_not_serve_the_application_is_refused() {
     for (build, start, dependency, config, reason) in [
-        ("", "nodemon a.js", "a", "", "development server"),
-        ("next build", "next", "a", "", "development server"),
-        ("", "turbo run start", "a", "", "several applications"),
-        ("", "node --env-file=.env a.js", "a", "", "needs .env"),
+        ("", "nodemon --exec babel-node a.js", "a", "", "development server"),
+        ("", "turbo run start", "a", "", "no app was found"),
         ("vite build", "", "express", "", "no script `start`"),
         ("vite build", "", "@sveltejs/kit", "", "adapter-node"),
         ("vite build", "", "a", "base: '/shop/'", "served at /"),

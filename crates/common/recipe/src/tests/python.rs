@@ -46,8 +46,35 @@ fn the_lockfile_names_the_tool() {
     let (uv, poetry) = (("uv.lock", ""), ("poetry.lock", ""));
     assert_builds(&[project, uv, API], &["python:3.12 ", "--frozen", "COPY . ./", "--locked"]);
     assert_builds(&[project, poetry, FLASK, API], &["poetry install"]);
-    assert_refused(&[project, uv, poetry], "two lockfiles");
-    assert_refused(&[("Pipfile", ""), API], "Pipfile is not supported");
+    assert!(recipe(&[project, uv, poetry, API]).warnings[0].contains("the build uses uv"));
+    assert_builds(&[project, ("pdm.lock", ""), API], &["pdm sync"]);
+    assert_builds(&[project, ("requirements/prod.txt", "a"), API], &["-r requirements/prod.txt"]);
+
+    let pipfile = ("Pipfile", "[packages]\nWeasyPrint = '*'\n[requires]\npython_version = '3.11'");
+    let files = [pipfile, ("Pipfile.lock", ""), API];
+    assert_builds(&files, &["python:3.11 ", "pipenv sync", "-slim", "libpango-1.0-0"]);
+}
+
+#[test]
+fn a_conditional_setting_causes_no_warning() {
+    let settings = "DEBUG = True\nif a:\n    ALLOWED_HOSTS = ['a']\n    DEBUG = False";
+    assert_eq!(
+        recipe(&[DJANGO[0], DJANGO[1], FLASK, ("shop/settings.py", settings)]).warnings,
+        [""; 0]
+    );
+}
+
+#[test]
+fn an_app_is_found_outside_the_usual_places() {
+    let package = ("src/shop/main.py", "app = FastAPI()");
+    assert_builds(&[FLASK, package], &["PYTHONPATH=/app/src", "exec uvicorn shop.main:app "]);
+    assert_builds(&[FLASK, ("blog.py", "app = create_app()")], &["exec gunicorn blog:app "]);
+
+    let files = [FLASK, ("site/manage.py", DJANGO[0].1), ("site/shop/wsgi.py", DJANGO[1].1)];
+    let parts = ["site/shop/pontoon_settings.py", "python site/manage.py", "WORKDIR /app/site/"];
+    assert_builds(&files, &parts);
+    let channels = [("requirements.txt", "channels"), DJANGO[0], DJANGO[1], ("shop/asgi.py", "")];
+    assert_builds(&channels, &["websockets", "exec uvicorn shop.asgi:application"]);
 }
 
 #[test]

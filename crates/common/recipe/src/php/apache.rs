@@ -1,0 +1,139 @@
+//! Configures Apache and PHP for production behind the proxy, without root.
+
+use crate::command;
+use crate::draft::Draft;
+use crate::project::{RecipeResult, plain};
+
+const START: &str = "start-apache";
+/// Only Heroku has the first two, and the others are for development. Apache replaces them all.
+const REPLACED: [&str; 4] = ["heroku-php-apache2", "heroku-php-nginx", "artisan serve", "php -S"];
+/// The options of Heroku's servers that name a file.
+const CONFIG_OPTIONS: [&str; 5] = ["-C", "-c", "-F", "-f", "-i"];
+
+const PHP_SETTINGS: &str = r#"RUN cp "$PHP_INI_DIR/php.ini-production" "$PHP_INI_DIR/php.ini"
+COPY <<END $PHP_INI_DIR/conf.d/app.ini
+expose_php = Off
+memory_limit = 256M
+post_max_size = 64M
+upload_max_filesize = 64M
+variables_order = EGPCS
+END"#;
+
+const START_SCRIPT: &str = r#"#!/bin/sh
+# On SIGTERM, Apache would drop the requests in progress. On SIGWINCH, it finishes them.
+apache2-foreground &
+server=$!
+trap 'kill -WINCH $server; wait $server; exit' TERM INT
+wait $server"#;
+
+const SITE: &str = r#"ServerName localhost
+ServerTokens Prod
+ServerSignature Off
+CustomLog /dev/stdout combined
+# The proxy discards these headers if a client sends them.
+SetEnvIf X-Forwarded-Proto ^https$ HTTPS=on
+RemoteIPHeader X-Real-IP
+RemoteIPInternalProxy 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 fc00::/7
+RedirectMatch 404 /[.](?!well-known/)"#;
+/// With the whole project as the document root, these files would be public.
+const PRIVATE_FILES: &str =
+    r"RedirectMatch 404 (?i)(/Procfile|/composer[.](json|lock)|[.](db|key|log|pem|sql|sqlite3?))$";
+
+pub(super) fn configure_php(draft: &mut Draft) {
+    draft.add(PHP_SETTINGS);
+}
+
+pub(super) struct Server {
+    pub command: String,
+    /// Empty for the top directory. `None` if the Procfile starts another server.
+    root: Option<String>,
+    /// A configuration file for one of Heroku's servers.
+    ignored_config: Option<String>,
+}
+
+impl Server {
+    /// `found` is the directory that has `index.php`.
+    pub(super) fn of(web: Option<&str>, found: Option<&str>) -> RecipeResult<Self> {
+        let Some(web) = web else {
+            let root = found.ok_or(
+                "there is no index.php at the top, or in a directory such as public; name the \
+                 document root in a Procfile, as `web: heroku-php-apache2 DIRECTORY`",
+            )?;
+            let root = Some(root.to_owned());
+            return Ok(Self { command: START.to_owned(), root, ignored_config: None });
+        };
+
+        let last = web.rsplit(['&', ';']).next().unwrap_or(web).trim_start();
+        let Some((server, arguments)) =
+            REPLACED.iter().find_map(|server| Some((*server, last.split_once(server)?.1)))
+        else {
+            command::check_for_production(web)?;
+            return Ok(Self { command: web.to_owned(), root: None, ignored_config: None });
+        };
+
+        let words = Vec::from_iter(arguments.split_whitespace());
+        let value_of = |options: &[&str]| {
+            words.windows(2).find(|pair| options.contains(&pair[0])).map(|pair| pair[1])
+        };
+        let root = match (server, &words[..]) {
+            ("artisan serve", _) => "public",
+            ("php -S", _) => value_of(&["-t"]).unwrap_or_default(),
+            (_, [.., option, _]) if option.starts_with('-') && *option != "-v" => "",
+            (_, [.., root]) if !root.starts_with('-') => root,
+            _ => "",
+        };
+        let root = match root.trim_matches(['"', '\'']).trim_start_matches("./").trim_matches('/') {
+            "" | "." => "",
+            root => plain(root)?,
+        };
+        Ok(Self {
+            command: format!("{}{START}", &web[..web.len() - last.len()]),
+            root: Some(root.to_owned()),
+            ignored_config: value_of(&CONFIG_OPTIONS).map(str::to_owned),
+        })
+    }
+
+    pub(super) fn summary(&self) -> String {
+        match self.root.as_deref() {
+            Some("") => "Apache serves the top directory".to_owned(),
+            Some(root) => format!("Apache serves {root}/"),
+            None => format!("runs `{}`", self.command),
+        }
+    }
+
+    pub(super) fn configure(&self, draft: &mut Draft, has_composer: bool) {
+        let Some(root) = &self.root else { return };
+        if let Some(file) = &self.ignored_config {
+            draft.warn(format!(
+                "{file:?} in the Procfile is not used; put web server rules in .htaccess"
+            ));
+        }
+
+        let mut rules = vec![SITE];
+        // An app with a public directory routes all requests through index.php.
+        let mut fallback = "\n    FallbackResource /index.php";
+        if root.is_empty() {
+            rules.push(PRIVATE_FILES);
+            rules.extend(has_composer.then_some("RedirectMatch 404 ^/vendor/"));
+            fallback = "";
+        }
+
+        draft.add("RUN a2enmod expires headers remoteip rewrite \\");
+        draft.add("    && a2disconf other-vhosts-access-log \\");
+        draft.add("    && echo 'Listen ${PORT}' > /etc/apache2/ports.conf");
+        draft.add(format!(
+            "COPY <<'END' /etc/apache2/sites-available/000-default.conf
+{}
+DocumentRoot /app/{root}
+<Directory /app/{root}>
+    Options FollowSymLinks
+    AllowOverride All
+    Require all granted
+    CGIPassAuth On{fallback}
+</Directory>
+END",
+            rules.join("\n")
+        ));
+        draft.add(format!("COPY --chmod=755 <<'END' /usr/local/bin/{START}\n{START_SCRIPT}\nEND"));
+    }
+}

@@ -1,0 +1,156 @@
+//! Reads `Gemfile` and `Gemfile.lock`. A `Gemfile` is code, so only its usual forms are understood.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::draft::Draft;
+use crate::project::{Project, RecipeResult, literal};
+use crate::version::{Language, numbers};
+
+const RUBY: Language = Language {
+    name: "Ruby",
+    series: &["3.4", "4.0", "3.3", "3.2", "3.1"],
+    files: &[".ruby-version"],
+    tools: &["ruby"],
+    aliases: &[("3", ""), ("latest", "")],
+};
+/// Older Rails releases need libraries that Ruby 3.4 no longer loads by default.
+const RUBY_FOR_OLD_RAILS: &str = "3.3";
+/// Signs that a `Gemfile` reads other files of the project.
+const READS_FILES: [&str; 7] =
+    ["path", "gemspec", "eval", "File", "Dir", "require_relative", "load"];
+
+pub(super) struct Gems {
+    /// The lines of the `Gemfile`, without comments and indentation.
+    lines: Vec<String>,
+    /// The gems that the `Gemfile` names outside its development and test groups.
+    production: BTreeSet<String>,
+    /// All gems in the lockfile, with their versions.
+    locked: BTreeMap<String, Vec<u32>>,
+    locked_ruby: String,
+    needs_source: bool,
+}
+
+pub(super) struct RubyVersion {
+    pub series: String,
+    /// The image's tag. Bundler refuses to run on another release than the `Gemfile` names.
+    pub tag: String,
+}
+
+impl Gems {
+    pub(super) fn read(project: &Project<'_>) -> RecipeResult<Self> {
+        let gemfile = project.text("Gemfile")?;
+        let lines = gemfile.lines().filter_map(|line| line.split('#').next());
+        let lines = Vec::from_iter(lines.map(|line| line.trim().to_owned()));
+
+        let lockfile = project.beginning("Gemfile.lock")?;
+        let locked = lockfile.lines().filter_map(|line| {
+            let (name, version) = line.strip_prefix("    ")?.split_once(" (")?;
+            let version = numbers(version.trim_end().trim_end_matches(')'));
+            (!name.starts_with(' ')).then(|| (name.to_owned(), version))
+        });
+        let ruby = lockfile.split_once("RUBY VERSION").map(|(_, rest)| rest.trim_start());
+        let ruby = ruby.and_then(|rest| rest.strip_prefix("ruby ")?.lines().next());
+
+        // Bundler adds Linux to a lockfile that lacks it, and a later COPY would undo that.
+        let needs_source =
+            !["x86_64-linux", "aarch64-linux"].iter().all(|it| lockfile.contains(it))
+                || lines.iter().any(|line| READS_FILES.iter().any(|sign| line.contains(sign)))
+                || project.names_in("vendor")?.iter().any(|name| name == "cache/");
+        Ok(Self {
+            production: production_gems(&lines),
+            locked: locked.collect(),
+            locked_ruby: ruby.unwrap_or_default().to_owned(),
+            lines,
+            needs_source,
+        })
+    }
+
+    /// Whether production may load the gem, directly or through another gem.
+    pub(super) fn has(&self, gem: &str) -> bool {
+        let is_named = self.lines.iter().any(|line| gem_name(line) == Some(gem));
+        self.has_in_production(gem) || !is_named && self.locked.contains_key(gem)
+    }
+
+    pub(super) fn has_in_production(&self, gem: &str) -> bool {
+        self.production.contains(gem)
+    }
+
+    pub(super) fn ruby_version(
+        &self,
+        project: &Project<'_>,
+        remembered: &str,
+    ) -> RecipeResult<RubyVersion> {
+        let mut directives = self.lines.iter().filter_map(|line| line.strip_prefix("ruby"));
+        let directive = directives.find(|rest| rest.starts_with([' ', '(']));
+        let arguments = directive.unwrap_or_default().trim_start_matches([' ', '(']).split(',');
+        let range = Vec::from_iter(arguments.map_while(literal)).join(" ").replace("~>", "~=");
+
+        let has_old_rails = self.locked.get("railties").is_some_and(|it| it[..] < [7, 1][..]);
+        let preferred = match (remembered, &*self.locked_ruby) {
+            ("", "") if has_old_rails => RUBY_FOR_OLD_RAILS,
+            ("", locked) => locked,
+            (remembered, _) => remembered,
+        };
+        let series = RUBY.choose(project, &range, preferred)?;
+
+        // A directive without a string reads the version from a file.
+        let exact = match directive.is_some() && range.is_empty() {
+            true => RUBY.pin(project)?.map(|(_, pin)| pin).unwrap_or_default(),
+            false => range,
+        };
+        let tag = match numbers(exact.trim_start_matches(['=', ' ']))[..] {
+            [major, minor, patch] => format!("{major}.{minor}.{patch}"),
+            _ => series.clone(),
+        };
+        Ok(RubyVersion { series, tag })
+    }
+
+    pub(super) fn install(&self, draft: &mut Draft, needs_puma: bool) {
+        if self.locked.is_empty() {
+            draft.warn(
+                "without Gemfile.lock, builds may get different gems; `bundle install` makes one",
+            );
+        }
+
+        let install = "bundle install && rm -rf /usr/local/bundle/cache";
+        if needs_puma && !self.has_in_production("puma") {
+            draft.add("COPY . ./");
+            draft.add("# The Gemfile has no Puma for production.");
+            draft.add(r#"RUN sed -i '/^\s*gem[ (]*.puma[^-_a-z]/d' Gemfile \"#);
+            draft.add(r#"    && printf '\ngem "puma"\n' >> Gemfile"#);
+            draft.run_with_variables(install);
+        } else {
+            let manifests = "Gemfile Gemfile.lock .ruby-version* .tool-versions* mise.toml*";
+            draft.install((!self.needs_source).then_some(manifests), install);
+        }
+    }
+}
+
+fn gem_name(line: &str) -> Option<&str> {
+    literal(line.strip_prefix("gem")?.trim_start_matches('('))
+}
+
+fn production_gems(lines: &[String]) -> BTreeSet<String> {
+    let is_development = |code: &str| {
+        let groups = code.split_once("group").map_or("", |(_, groups)| groups);
+        (groups.contains("development") || groups.contains("test"))
+            && !groups.contains("production")
+    };
+
+    let mut gems = BTreeSet::new();
+    // For each open block, whether it is a group that production leaves out.
+    let mut blocks = Vec::new();
+    for line in lines {
+        let opens = line.ends_with(" do")
+            || line.contains(" do |")
+            || ["if ", "unless ", "case ", "begin"].iter().any(|word| line.starts_with(word));
+        if opens {
+            blocks.push(is_development(line));
+        } else if line == "end" {
+            blocks.pop();
+        } else if !blocks.contains(&true) && !is_development(line) {
+            gems.extend(gem_name(line).map(str::to_owned));
+        }
+    }
+    gems
+}

@@ -1,0 +1,63 @@
+//! PHP projects.
+
+use super::{Files, assert_builds, assert_refused, ignores, recipe, warnings};
+
+const INDEX: (&str, &str) = ("public/index.php", "");
+pub(super) const LARAVEL: Files<'_> = &[
+    INDEX,
+    ("artisan", ""),
+    ("composer.json", r#"{"require": {"php": "^7.4|^8.2", "ext-redis": "*", "ext-json": "*"}}"#),
+    ("composer.lock", r#"{"packages": [{"require": {"php": "~8.2.0 || ~8.3.0", "ext-GD": "*"}}]}"#),
+    ("database/migrations/a.php", ""),
+    ("package.json", r#"{"scripts": {"build": "vite build"}}"#),
+];
+
+#[test]
+fn laravel_gets_its_extensions_assets_and_migrations() {
+    let base = ["php:8.3-apache", "libpng-dev", "bcmath gd pcntl", "pecl install redis", "stderr"];
+    let build = ["--no-scripts", "COPY . ./", "--optimize-autoloader", "npm run build"];
+    let run = ["DocumentRoot /app/public\n", "migrate --force && exec start-apache"];
+    assert_builds(LARAVEL, &[&base[..], &build, &run].concat());
+
+    let recipe = recipe(LARAVEL);
+    assert!(
+        ["public/hot", "bootstrap/cache/config.php"].iter().all(|it| ignores(&recipe.ignored, it))
+    );
+    assert!(warnings(&recipe, &[]).contains("--env APP_KEY=base64:"));
+    assert!(warnings(&recipe, &["APP_KEY"]).contains("--volume data:/app/storage/app"));
+    assert!(!warnings(&recipe, &["APP_KEY", "DB_URL"]).contains("--"));
+}
+
+#[test]
+fn what_the_image_cannot_provide_is_refused() {
+    let old = ("composer.lock", r#"{"packages": [{"name": "a/b", "require": {"php": "^7.4"}}]}"#);
+    assert_refused(&[LARAVEL, &[old]].concat(), "\"a/b\" in composer.lock");
+    assert_refused(&[INDEX, ("composer.json", r#"{"require": {"ext-a;b": "*"}}"#)], "extension");
+    assert_refused(&[("composer.json", "{}")], "no index.php");
+}
+
+#[test]
+fn apache_replaces_the_servers_of_heroku_and_of_development() {
+    for (web, root, start) in [
+        ("heroku-php-apache2", "", "\"exec start-apache"),
+        ("vendor/bin/heroku-php-nginx -C a.conf web/", "web", "\"exec start-apache"),
+        ("a && $(composer config bin-dir)/heroku-php-nginx -C a.conf", "", "\"a && exec start-"),
+        ("php artisan serve --port $PORT", "public", "\"exec start-apache"),
+        ("php -S 0.0.0.0:$PORT -t www", "www", "\"exec start-apache"),
+    ] {
+        let files = [("index.php", ""), ("Procfile", &format!("web: {web}"))];
+        assert_builds(&files, &[&format!("DocumentRoot /app/{root}\n"), start]);
+    }
+    assert_refused(&[("index.php", ""), ("Procfile", "web: heroku-php-nginx ../a")], "plain name");
+}
+
+#[test]
+fn symfony_names_the_variables_of_its_env_file_without_their_values() {
+    let recipe = recipe(&[
+        INDEX,
+        ("composer.json", r#"{"require": {"symfony/framework-bundle": "7.*"}}"#),
+        (".env", "APP_ENV=dev\nAPP_SECRET=hunter2\n# OLD=1\nMAILER_DSN=a"),
+    ]);
+    assert!(warnings(&recipe, &["MAILER_DSN"]).contains("no value is set for APP_SECRET;"));
+    assert!(!recipe.dockerfile.contains("hunter2") && ignores(&recipe.ignored, ".env"));
+}

@@ -1,0 +1,72 @@
+//! Ruby projects.
+
+use super::{Files, assert_builds, assert_refused, ignores, recipe, warnings};
+use crate::generate;
+
+const RACK: (&str, &str) = ("config.ru", "");
+pub(super) const RAILS: Files<'_> = &[
+    RACK,
+    ("Gemfile", "gem 'rails'\ngem \"puma\", '>= 5'\ngem 'propshaft'\ngem 'sqlite3'"),
+    ("Gemfile.lock", "GEM\n  specs:\n    ruby-vips (2.2.0)\nPLATFORMS\n  arm64-darwin"),
+    ("config/application.rb", "require 'rails/all'\nclass A < Rails::Application"),
+    ("config/database.yml", "production:\n  database: storage/production.sqlite3"),
+];
+
+#[test]
+fn rails_compiles_assets_and_prepares_its_database() {
+    let build = ["COPY . ./", "bundle install", "placeholder} bundle exec rake assets:precompile"];
+    let run = ["-slim", "libvips42", "RAILS_LOG_TO_STDOUT", "db:prepare && exec bundle exec puma"];
+    assert_builds(RAILS, &[&build[..], &run].concat());
+    assert!(ignores(&recipe(RAILS).ignored, "config/master.key"));
+
+    let api = ("config/application.rb", "class A < Rails::Application\nconfig.api_only = true");
+    let dockerfile = recipe(&[RAILS, &[api]].concat()).dockerfile;
+    assert!(!dockerfile.contains("precompile") && !dockerfile.contains("db:prepare"));
+}
+
+#[test]
+fn rails_says_what_to_set_until_it_is_set() {
+    let new = warnings(&recipe(RAILS), &[]);
+    assert!(new.contains("--env SECRET_KEY_BASE=") && new.contains("--volume data:/app/storage"));
+    let ready = generate(&RAILS, "", &["/app/storage".to_owned()]).unwrap();
+    assert_eq!(warnings(&ready, &["RAILS_MASTER_KEY"]), "");
+
+    let more = [("config/database.yml", "production:\n  url: a"), ("Procfile", "web: puma")];
+    let heroku = recipe(&[RAILS, &more].concat());
+    assert!(warnings(&heroku, &[]).contains("DATABASE_URL") && !heroku.dockerfile.contains("db:"));
+    assert!(warnings(&heroku, &[]).contains("`release: bundle exec rake db:prepare`"));
+}
+
+#[test]
+fn the_image_has_the_release_that_the_gemfile_demands() {
+    for (gemfile, file, image) in [
+        ("", "ruby-3.3.5", "ruby:3.3 "),
+        ("ruby file: '.ruby-version'", "ruby-3.3.5\n", "ruby:3.3.5 "),
+        ("ruby \"3.2.2\" # old", "", "ruby:3.2.2 "),
+        ("ruby '~> 3.2.0'", "", "ruby:3.2 "),
+        ("ruby '>= 3.1.0', '< 3.4'", "", "ruby:3.3 "),
+    ] {
+        assert_builds(&[RACK, ("Gemfile", gemfile), (".ruby-version", file)], &[image]);
+    }
+    assert_refused(&[RACK, ("Gemfile", "ruby '2.7.8'")], "from 3.1 on");
+}
+
+#[test]
+fn puma_is_added_unless_production_has_it() {
+    for (gemfile, is_added) in [
+        ("gem 'puma'", false),
+        ("group :test do\n  if a\n  end\nend\ngem 'puma'", false),
+        ("group :development, :test do\n  gem 'puma'\nend", true),
+        ("gem 'puma', group: :test", true),
+    ] {
+        let dockerfile = recipe(&[RACK, ("Gemfile", gemfile)]).dockerfile;
+        assert_eq!(dockerfile.contains(">> Gemfile"), is_added, "{gemfile}");
+    }
+}
+
+#[test]
+fn sinatra_and_jekyll_need_no_rackup_file() {
+    let sinatra = [("Gemfile", ""), ("app.rb", "require 'sinatra'")];
+    assert_builds(&sinatra, &["run Sinatra::Application", "exec bundle exec puma"]);
+    assert_builds(&[("Gemfile", "gem 'jekyll'"), ("_config.yml", "")], &["jekyll build", "nginx"]);
+}
