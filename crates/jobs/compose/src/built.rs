@@ -4,6 +4,7 @@
 //! also gets a tag of its own, which has its ID, and the service runs that.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use pontoon_docker_types::app::{LABEL_IMAGE, LABEL_SIDECARS};
 use pontoon_http::percent::{encode, encode_path};
@@ -28,10 +29,20 @@ pub struct ImageBuild {
     /// It has no [`BuildSource::Service`].
     pub build: ServiceBuild,
     pub inputs: BuildInputs,
-    /// The paths in the context that have variables or secrets of any service.
-    pub private_files: Vec<String>,
+    /// The files that have variables or secrets of any service.
+    pub private_files: BTreeSet<PathBuf>,
     /// For an app with only workers, what a generated Dockerfile runs instead of a web server.
     pub worker_command: Option<String>,
+}
+
+impl ImageBuild {
+    /// The paths of the private files that are in the build's context.
+    #[must_use]
+    pub fn private_paths(&self) -> Vec<String> {
+        let context = &self.build.context;
+        let inside = self.private_files.iter().flat_map(|path| path.strip_prefix(context));
+        inside.map(|path| path.display().to_string()).collect()
+    }
 }
 
 fn inputs_of(service: &StackService) -> BuildInputs {
@@ -177,8 +188,7 @@ impl App {
             *source = BuildSource::Image(other.image().to_owned());
         }
 
-        let inside = self.private_files.iter().flat_map(|path| path.strip_prefix(&build.context));
-        let private_files = inside.map(|path| path.display().to_string()).collect();
+        let private_files = self.private_files.clone();
         builds.push(ImageBuild {
             service: service.name.clone(),
             image: service.image().to_owned(),

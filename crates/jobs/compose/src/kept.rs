@@ -74,8 +74,9 @@ pub fn has_compose_file(
             None => "the top directory".to_owned(),
         };
         ComposeError::new(format!(
-            "{directory} has no compose.yaml or Dockerfile, and isn't a Node, Python, Go or \
-             static project; choose a file with --file or --dockerfile, or an image with --image"
+            "{directory} has no compose.yaml or Dockerfile, and isn't a Node, Python, Ruby, PHP, \
+             Go or static project; choose a file with --file or --dockerfile, or an image with \
+             --image. To get a Dockerfile to start from, run `pontoon dockerfile --starter --write`"
         ))
     })
 }

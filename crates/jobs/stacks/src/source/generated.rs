@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use pontoon_compose::{APP_SERVICE, ImageBuild, ProjectFiles};
 use pontoon_image::Digest;
 use pontoon_recipe::{
-    ARGUMENT_VARIABLES_HASH, PROCFILE, ProjectDirectory, Recipe, SECRET_VARIABLES,
+    ARGUMENT_VARIABLES_HASH, Ancestor, PROCFILE, ProjectDirectory, Recipe, SECRET_VARIABLES,
 };
 
 use super::Source;
@@ -44,7 +44,7 @@ pub(super) struct Context<'c> {
 impl ProjectDirectory for Context<'_> {
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
         // What a commit has despite this list was added on purpose.
-        if path == ".gitignore" && matches!(self.tree, SourceTree::Confined(_)) {
+        if Path::new(path).ends_with(".gitignore") && matches!(self.tree, SourceTree::Confined(_)) {
             return Ok(Vec::new());
         }
         if let Some(command) = self.web_command.filter(|_| path == PROCFILE) {
@@ -56,13 +56,23 @@ impl ProjectDirectory for Context<'_> {
     fn names(&self, directory: &str) -> io::Result<Vec<String>> {
         self.tree.names(&PathBuf::from_iter(&self.directory.join(directory)))
     }
+
+    fn ancestor(&self, levels: usize) -> Option<Ancestor<'_>> {
+        let directory = self.directory.ancestors().nth(levels)?;
+        let path = self.directory.strip_prefix(directory).ok()?.to_str()?.to_owned();
+        let files = Box::new(Context { tree: self.tree, directory, web_command: None });
+        Some(Ancestor { files, path })
+    }
 }
 
 impl Context<'_> {
     fn generate(&self, earlier: Option<&str>, volumes: &[String]) -> Result<Recipe, String> {
         let earlier = earlier.filter(|recipe| is_generated(recipe)).unwrap_or_default();
         pontoon_recipe::generate(self, earlier, volumes).map_err(|why| {
-            format!("cannot generate a Dockerfile: {why}. You can also write your own")
+            format!(
+                "cannot generate a Dockerfile: {why}. To get a Dockerfile that you can edit, run \
+                 `pontoon dockerfile --starter --write`"
+            )
         })
     }
 
@@ -168,7 +178,7 @@ impl Source<'_> {
             Context { tree, directory: &build.build.context, web_command }
                 .origin(&build, earlier.as_deref())
         });
-        let private = &wanted.private_files;
+        let private = wanted.private_paths();
 
         let (dockerfile, ignored, name) = match origin.await.map_err(failed)? {
             Origin::User => return Ok(String::new()),
@@ -176,6 +186,9 @@ impl Source<'_> {
             Origin::Generated(recipe) => {
                 note(&format!("no Dockerfile: found {}", recipe.summary));
                 wanted.build.notices.extend(recipe.warnings);
+                let is_set = |name: &str| wanted.inputs.variables.contains_key(name);
+                let missing = recipe.needed_variables.iter().filter_map(|it| it.warning(is_set));
+                wanted.build.notices.extend(missing);
                 for file in recipe.env_files.iter().filter(|file| !private.contains(file)) {
                     note(&format!(
                         "{file} is not copied into the image; to use its environment variables, \
@@ -186,8 +199,10 @@ impl Source<'_> {
             }
         };
 
+        use_workspace_root(wanted, pontoon_recipe::context_levels(&dockerfile));
+        let private = wanted.private_paths();
         wanted.build.inline_dockerfile = Some(dockerfile);
-        wanted.build.ignored = Some(pontoon_recipe::without_private_files(&ignored, private));
+        wanted.build.ignored = Some(pontoon_recipe::without_private_files(&ignored, &private));
         self.add_inputs(wanted).map_err(failed)?;
         Ok(name)
     }
@@ -212,6 +227,16 @@ impl Source<'_> {
         build.arguments.insert(ARGUMENT_VARIABLES_HASH.to_owned(), hash);
         build.secrets.insert(SECRET_VARIABLES.to_owned(), script.into_bytes());
         Ok(())
+    }
+}
+
+/// Moves the context up from an app's directory, unless a Compose file has already done that.
+fn use_workspace_root(wanted: &mut ImageBuild, levels: usize) {
+    let build = &mut wanted.build;
+    if build.dockerfile.parent() == Some(&*build.context)
+        && let Some(root) = build.context.ancestors().nth(levels)
+    {
+        build.context = root.to_owned();
     }
 }
 

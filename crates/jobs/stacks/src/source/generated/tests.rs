@@ -28,7 +28,9 @@ impl SourceBuilder for Option<LocalBuild> {
 async fn order(files: &[(&str, &str)], earlier: &StackVersion) -> Result<LocalBuild, String> {
     let directory = tempfile::tempdir().unwrap();
     for (name, text) in [("vars", "A=file")].iter().chain(files) {
-        std::fs::write(directory.path().join(name), text).unwrap();
+        let path = directory.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
     }
 
     let tree = &SourceTree::Confined(directory.path().canonicalize().unwrap());
@@ -86,6 +88,25 @@ async fn a_compose_service_gives_only_its_own_settings() {
     assert_eq!(build.order.arguments["PONTOON_PORT"], "82");
     assert_eq!(build.order.arguments["PONTOON_VOLUMES"], "/data");
     assert!(build.ignored.unwrap().ends_with("/key\n/vars\n"));
+}
+
+#[tokio::test]
+async fn an_app_in_a_workspace_is_built_from_the_root_without_its_secrets() {
+    let file = "services: {web: {build: apps/web, secrets: [key]}}\nsecrets: {key: {file: ./key}}";
+    let mut files = vec![
+        ("compose.yaml", file),
+        ("key", "a"),
+        ("package.json", r#"{"workspaces": ["apps/*"]}"#),
+        ("apps/web/package.json", SERVER.1),
+    ];
+    let generated = order(&files, &StackVersion::default()).await.unwrap();
+    files.push(("apps/web/Dockerfile", &generated.order.dockerfile));
+    let kept = order(&files, &StackVersion::default()).await.unwrap();
+
+    for build in [&generated, &kept] {
+        assert!(!build.directories[""].ends_with("apps/web"));
+        assert!(build.ignored.as_ref().unwrap().ends_with("/key\n/vars\n"));
+    }
 }
 
 #[tokio::test]
