@@ -128,7 +128,7 @@ pub enum ClientCommand {
     Deploy(Box<DeployOptions>),
     /// Print the Dockerfile that `deploy` generates if you have none
     #[command(
-        after_help = "Examples:\n  pontoon dockerfile\n  pontoon dockerfile apps/web --write     saves it so you can edit it"
+        after_help = "Examples:\n  pontoon dockerfile\n  pontoon dockerfile apps/web --write     saves it so you can edit it\n  pontoon dockerfile --starter --write    saves a starting point for any other project"
     )]
     Dockerfile(DockerfileOptions),
     /// Roll back to an earlier deployment

@@ -257,6 +257,10 @@ pub struct DockerfileOptions {
     /// Save Dockerfile and Dockerfile.dockerignore in DIR. Later deploys use these files
     #[arg(long)]
     pub write: bool,
+    /// Get a commented Dockerfile to edit, for a project that Pontoon can't build by itself. This
+    /// doesn't need a cluster
+    #[arg(long, conflicts_with = "name")]
+    pub starter: bool,
     /// Deployed stack to generate the Dockerfile for. The stack's volumes and language version are
     /// reused [default: the directory's stack]
     #[arg(long, short = 'p', value_name = "NAME")]

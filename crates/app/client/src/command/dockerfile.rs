@@ -1,11 +1,12 @@
-//! `pontoon dockerfile`: prints or keeps the Dockerfile that the manager generates.
+//! `pontoon dockerfile`: prints or keeps the Dockerfile that the manager generates, or a starter.
 
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use pontoon_model::stack_order::{DockerfileOrder, GeneratedDockerfile};
+use pontoon_recipe::ProjectDirectory;
 use serde_json::json;
 
 use super::project::{self, SharedFiles};
@@ -14,10 +15,15 @@ use crate::cli::{DockerfileOptions, Global, OutputFormat};
 use crate::client::DaemonClient;
 use crate::output::{self, Stdout};
 
+/// More than a recipe accepts, so that it can report a file that is too large.
+const FILE_BYTES_MAX: u64 = 5 << 20;
+
 pub(super) async fn run(global: &Global, mut options: DockerfileOptions) -> anyhow::Result<()> {
     options.cluster.project = Some(options.directory.clone());
-    let cluster = &DaemonClient::choose(global, &options.cluster).await?;
-    let generated = generate(cluster, &options).await?;
+    let generated = match options.starter {
+        true => starter(&options.directory)?,
+        false => generate(&DaemonClient::choose(global, &options.cluster).await?, &options).await?,
+    };
     output::note(&output::one_line(&generated.summary));
 
     let mut result = json!(generated);
@@ -56,6 +62,38 @@ async fn generate(
     let client = StackClient { cluster, namespace, name };
     let earlier = client.find_whole().await?.unwrap_or_default().version();
     files.order(&client.id(), &DockerfileOrder { project, earlier: earlier.json() }).await
+}
+
+struct LocalDirectory<'d>(&'d Path);
+
+impl ProjectDirectory for LocalDirectory<'_> {
+    fn read(&self, path: &str) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        File::open(self.0.join(path))?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    fn names(&self, directory: &str) -> io::Result<Vec<String>> {
+        let name = |entry: io::Result<std::fs::DirEntry>| {
+            let entry = entry?;
+            let slash = if entry.path().is_dir() { "/" } else { "" };
+            Ok(format!("{}{slash}", entry.file_name().to_string_lossy()))
+        };
+        std::fs::read_dir(self.0.join(directory))?.map(name).collect()
+    }
+}
+
+fn starter(directory: &Path) -> anyhow::Result<GeneratedDockerfile> {
+    let starter = pontoon_recipe::starter(&LocalDirectory(directory))
+        .with_context(|| format!("read {}", directory.display()))?;
+    Ok(GeneratedDockerfile {
+        dockerfile: starter.dockerfile,
+        ignored: starter.ignored,
+        summary: format!(
+            "a starting point for {}; check the lines marked EDIT before you deploy",
+            starter.language
+        ),
+    })
 }
 
 /// Replaces no file. The list comes first: a Dockerfile without it would publish `.env`.
