@@ -31,7 +31,7 @@ use crate::plan::obstacles;
 use crate::previews::Provision;
 use crate::reader::StackReader;
 use crate::rollout::{self, Rollout, StopWatch};
-use crate::site::{self, RunningService};
+use crate::site::{self, RunningService, SiteCheck};
 use crate::takeover::{self, Handoff};
 use crate::volumes::{Copies, SnapshotScope, present_specs, undelete_warnings};
 use crate::{drift, history, images, log, uploads};
@@ -51,6 +51,7 @@ struct Run<'r> {
     hides_variables: bool,
     /// Whether the services that exist have proven that they keep running.
     is_settled: bool,
+    was_asleep: bool,
     /// The objects of the deployment, with their images pinned.
     desired: OnceCell<Result<Arc<DesiredStack>, String>>,
     status: watch::Sender<DeploymentStatus>,
@@ -86,6 +87,7 @@ pub(crate) async fn carry_out(
             .filter(|_| history::is_wanted(stack, &deployment.spec)),
         hides_variables: keeper.objects().store().protocol() >= STACK_SECRETS_PROTOCOL,
         is_settled: follows_success && deployment.status == DeploymentStatus::default(),
+        was_asleep: stack.status.asleep_since.is_some(),
         desired: OnceCell::new(),
         status: watch::Sender::new(deployment.status.clone()),
         saving: tokio::sync::Mutex::default(),
@@ -340,6 +342,7 @@ impl Run<'_> {
 
         let survey = Survey::take(host, &desired, self.takeover()).await?;
         self.check_plan(&desired, &survey).await?;
+        self.record_baseline(&desired).await?;
         let account = &self.account();
         survey.carry_out(account, report).await?;
         let restorer = SnapshotRestorer {
@@ -388,6 +391,47 @@ impl Run<'_> {
             Some(conflicts) => Err(refusal(&conflicts, "")),
             None => Ok(()),
         }
+    }
+
+    fn running(&self, desired: &DesiredStack) -> Vec<RunningService> {
+        let cache = self.keeper.host.view.read();
+        site::running(desired, &self.deployment.spec, &self.status.borrow(), &cache)
+    }
+
+    /// Records how the sites respond, before a migration can break the running version.
+    async fn record_baseline(&self, desired: &DesiredStack) -> Result<(), String> {
+        if self.status.borrow().sites_before.is_some() {
+            return Ok(());
+        }
+        let statuses = match history::reused(self.deployment, self.earlier) {
+            // A version may come back with the errors that it had.
+            Some(origin) => origin.status.sites_after.clone(),
+            None => {
+                let services = self.running(desired);
+                let host = &self.keeper.host;
+                site::baseline::measure(host, &services, self.earlier, self.was_asleep).await
+            }
+        };
+        self.status.send_modify(|status| status.sites_before = Some(statuses));
+
+        // Without pre-deploy commands, nothing changes before the next phase is saved.
+        if desired.steps.is_empty() {
+            return Ok(());
+        }
+        self.save().await.map_err(|status| format!("record the sites: {}", status.message))
+    }
+
+    async fn check_sites(
+        &self,
+        services: &[RunningService],
+        report: &StackReporter<'_>,
+    ) -> Result<(), String> {
+        let before = &self.status.borrow().sites_before.clone().unwrap_or_default();
+        let has_compose_file = self.deployment.spec.version.app.is_none();
+        let check = SiteCheck { host: &self.keeper.host, before, has_compose_file, report };
+        let statuses = check.run(services).await?;
+        self.status.send_modify(|status| status.sites_after = statuses);
+        Ok(())
     }
 
     async fn provide_volumes(
@@ -445,8 +489,8 @@ impl Run<'_> {
             }
             result => result?,
         }
-        let services = site::running(&desired, controls, &host.view.read());
-        site::check(host, &services, report).await?;
+        let services = self.running(&desired);
+        self.check_sites(&services, report).await?;
         if controls.maintenance && controls.adjustment.is_none() {
             let text = "maintenance mode is on, so no test request was sent to the new version";
             report(StackEvent::Notice(text.to_owned()));

@@ -1,37 +1,38 @@
-//! Checks that the sites of a stack answer through a node's proxy.
+//! Checks that the sites of a stack work after a rollout, and no worse than before it.
 
-use std::io;
-use std::net::IpAddr;
+pub(crate) mod baseline;
+mod request;
+mod rule;
+
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use http::header::{HOST, USER_AGENT};
-use http::{Request, StatusCode};
-use k8s_openapi::api::networking::v1::Ingress;
+use http::StatusCode;
 use pontoon_cache::Cache;
-use pontoon_compose::{DesiredService, DesiredStack, StackEvent, StackReporter};
-use pontoon_dial::tls::{self, Trust};
+use pontoon_compose::{APP_SERVICE, DesiredService, DesiredStack, StackEvent, StackReporter};
 use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec::published_ports;
-use pontoon_http::{BoxedStream, client, full};
-use pontoon_model::ingress_label::{LabelRoute, Scheme};
-use pontoon_model::ingress_problem::{self, ProblemKind};
+use pontoon_model::ingress_label::LabelRoute;
+use pontoon_model::ingress_problem::ProblemKind;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{Adjustment, StackControls};
+use pontoon_model::stack::{
+    Adjustment, DeploymentSpec, DeploymentStatus, SiteStatuses, StackControls,
+};
 use pontoon_services::named;
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+use self::request::Target;
+use self::rule::{Check, Responses, Verdict};
 use crate::StackHost;
 
 const PAUSE: Duration = Duration::from_millis(250);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a site may stay silent while its tasks run, as when its application warms up.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// The same for an error of the application itself, which its users get meanwhile.
 const PATIENCE_WITH_ERROR: Duration = Duration::from_secs(2);
-/// The body of the proxy's own answer for a site that it does not know.
-const NO_ROUTE: &[u8] = b"404 Not Found\n";
+/// The value of `--health-path` that accepts any response.
+const NO_HEALTH_PATH: &str = "none";
 pub(crate) const CONFLICTS: [ProblemKind; 2] =
     [ProblemKind::HostConflict, ProblemKind::PathConflict];
 
@@ -42,8 +43,37 @@ pub(crate) struct RunningService {
     pub routes: Vec<LabelRoute>,
     /// The TCP ports that are open on all nodes.
     pub ports: Vec<u16>,
-    has_health_check: bool,
+    has_ready_replica: bool,
+    /// How the responses of its routes are judged.
+    check: Check,
+    /// Requested instead of the routes that lead to it.
+    health_path: Option<String>,
     expected: Expected,
+}
+
+impl RunningService {
+    fn checked_routes(&self) -> impl Iterator<Item = &LabelRoute> {
+        self.routes.iter().filter(|route| !route.host.starts_with('*'))
+    }
+
+    fn targets(&self, host: &StackHost) -> Vec<(Target, Check)> {
+        let of_route = |route: &LabelRoute| match &self.health_path {
+            Some(path) if path.starts_with(&route.path) => {
+                (Target::of_path(route, path), Check::HealthPath)
+            }
+            _ => (Target::of_route(route), self.check),
+        };
+        let mut targets = Vec::from_iter(self.checked_routes().map(of_route));
+
+        // Only a health path shows that a port speaks HTTP.
+        if let Some((path, port)) = self.health_path.as_ref().zip(self.ports.first())
+            && targets.is_empty()
+        {
+            let address = SocketAddr::new(host.address, *port);
+            targets.push((Target::of_port(address, path), Check::HealthPath));
+        }
+        targets
+    }
 }
 
 /// What a deployment waits for at a site.
@@ -67,17 +97,33 @@ impl Expected {
     }
 }
 
+/// The services of a deployment that exist. `status` has the details of their images.
 pub(crate) fn running(
     desired: &DesiredStack,
-    controls: &StackControls,
+    deployment: &DeploymentSpec,
+    status: &DeploymentStatus,
     cache: &Cache,
 ) -> Vec<RunningService> {
+    let expected = Expected::of(&deployment.version.controls);
     let running = |service: &DesiredService| {
-        let (found, spec) =
-            (named(cache, &desired.name.namespace, &service.spec.name)?, &service.spec);
+        let spec = &service.spec;
+        let found = named(cache, &desired.name.namespace, &spec.name)?;
         let ports = found.service().map(published_ports).unwrap_or_default().into_iter();
 
+        let app = deployment.version.app.as_ref().filter(|_| service.name == APP_SERVICE);
+        let health_path = app.map(|app| &app.health_path).filter(|path| !path.is_empty());
+        let image = status.pins.get(&service.name).and_then(|pin| pin.details.as_ref());
+        let check = if spec.has_health_check() || health_path.is_some() {
+            Check::Reachability
+        } else if desired.is_rollback || image.is_some_and(|image| image.has_health_check) {
+            Check::ServerErrors
+        } else {
+            Check::Comparison
+        };
+
         let is_off = spec.mode.tasks_at_once() == Some(0);
+        // The version of a rollback may be older than the health path.
+        let is_tested = !is_off && !desired.is_rollback && expected == Expected::WorkingApp;
         Some(RunningService {
             uid: found.workload.meta().uid.clone(),
             routes: if is_off { Vec::new() } else { spec.routes.to_vec() },
@@ -85,22 +131,29 @@ pub(crate) fn running(
                 .filter(|port| port.protocol == "tcp")
                 .map(|port| port.published_port)
                 .collect(),
-            has_health_check: spec.has_health_check(),
-            expected: Expected::of(controls),
+            has_ready_replica: readiness(desired, service, cache).contains(&true),
+            check,
+            health_path: health_path.filter(|path| is_tested && *path != NO_HEALTH_PATH).cloned(),
+            expected,
         })
     };
     desired.services.iter().filter_map(running).collect()
+}
+
+/// Whether each active replica of a service is ready.
+fn readiness(desired: &DesiredStack, service: &DesiredService, cache: &Cache) -> Vec<bool> {
+    let labels = [(LABEL_DOCKER_SERVICE.to_owned(), object_name(&service.spec.name))].into();
+    let replicas = cache.pods_labelled(&desired.name.namespace, &labels);
+    replicas.filter(|pod| pod.is_active()).map(|pod| pod.is_ready()).collect()
 }
 
 /// A warning for each service with a published port whose tasks run, but no longer listen, as after
 /// the loss of their database. The way back would not restart them.
 pub(crate) fn silent_ports(desired: &DesiredStack, cache: &Cache) -> Vec<String> {
     let is_silent = |service: &&DesiredService| {
-        let labels = [(LABEL_DOCKER_SERVICE.to_owned(), object_name(&service.spec.name))].into();
-        let tasks = cache.pods_labelled(&desired.name.namespace, &labels);
-        let tasks = Vec::from_iter(tasks.filter(|pod| pod.is_active()));
+        let replicas = readiness(desired, service, cache);
         let has_port = !service.spec.endpoint.ports.is_empty();
-        has_port && !tasks.is_empty() && !tasks.iter().any(|pod| pod.is_ready())
+        has_port && !replicas.is_empty() && !replicas.contains(&true)
     };
     let warning = |service: &DesiredService| {
         let name = &service.spec.name;
@@ -120,154 +173,125 @@ enum Obstacle {
     Unknown(String),
 }
 
-/// # Errors
-/// Why a site does not work.
-pub(crate) async fn check(
-    host: &StackHost,
-    services: &[RunningService],
-    report: &StackReporter<'_>,
-) -> Result<(), String> {
-    for service in services.iter().filter(|service| service.expected != Expected::Nothing) {
-        for route in service.routes.iter().filter(|route| !route.host.starts_with('*')) {
-            let began = Instant::now();
-            let mut first_error = None;
-            while let Err(obstacle) = probe(host, service, route).await {
-                let site = format!("the site {}{}", route.host, route.path.trim_end_matches('/'));
-                match obstacle {
-                    Obstacle::Fault(why) if began.elapsed() >= PATIENCE => {
-                        return Err(format!("{site} {why}"));
-                    }
-                    Obstacle::Error(why)
-                        if first_error.get_or_insert_with(Instant::now).elapsed()
-                            >= PATIENCE_WITH_ERROR =>
-                    {
-                        return Err(format!("{site} {why}"));
-                    }
-                    Obstacle::Unknown(why) if began.elapsed() >= PATIENCE => {
-                        report(StackEvent::Notice(format!("{site} was not checked: {why}")));
-                        break;
-                    }
-                    Obstacle::Fault(why) | Obstacle::Error(why) => {
-                        report(StackEvent::Waiting(format!("{site} {why}")))
-                    }
-                    Obstacle::Unknown(why) => report(StackEvent::Waiting(format!("{site}: {why}"))),
+/// The test requests after a rollout.
+pub(crate) struct SiteCheck<'c> {
+    pub host: &'c StackHost,
+    pub before: &'c SiteStatuses,
+    pub has_compose_file: bool,
+    pub report: &'c StackReporter<'c>,
+}
+
+impl SiteCheck<'_> {
+    /// Returns the statuses that the app has responded with.
+    ///
+    /// # Errors
+    /// Why a site does not work.
+    pub(crate) async fn run(&self, services: &[RunningService]) -> Result<SiteStatuses, String> {
+        let mut statuses = SiteStatuses::new();
+        for service in services.iter().filter(|service| service.expected != Expected::Nothing) {
+            for (target, check) in service.targets(self.host) {
+                if let Some(status) = self.wait_for(service, &target, check).await? {
+                    statuses.insert(target.name, status.as_u16());
                 }
-                tokio::time::sleep(PAUSE).await;
             }
         }
-    }
-    Ok(())
-}
-
-async fn probe(
-    host: &StackHost,
-    service: &RunningService,
-    route: &LabelRoute,
-) -> Result<(), Obstacle> {
-    let mut addresses = addresses(host, service, route)?;
-    // The Ingress names no node whose proxy lacks a port, although the proxy serves the other.
-    if addresses.is_empty() && route.scheme != Scheme::Http && service.ports.contains(&80) {
-        addresses.push(host.address);
+        Ok(statuses)
     }
 
-    let own = addresses.iter().find(|address| **address == host.address);
-    let address = own
-        .or(addresses.first())
-        .ok_or_else(|| Obstacle::Unknown("no node serves it".to_owned()))?;
-
-    let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect(*address, route)).await;
-    let stream = stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let stream = stream.map_err(|why| Obstacle::Unknown(format!("reach {address}: {why}")))?;
-    let status = match tokio::time::timeout(PATIENCE, get(stream, route)).await {
-        Ok(status) => status
-            .map_err(|why| Obstacle::Unknown(format!("send a request to {address}: {why}")))?,
-        Err(_) if service.has_health_check || service.expected != Expected::WorkingApp => {
-            return Ok(());
+    async fn wait_for(
+        &self,
+        service: &RunningService,
+        target: &Target,
+        check: Check,
+    ) -> Result<Option<StatusCode>, String> {
+        let site = format!("the site {}", target.name);
+        let began = Instant::now();
+        let mut first_error = None;
+        loop {
+            let obstacle = match self.probe(service, target, check).await {
+                Ok(status) => return Ok(status),
+                Err(obstacle) => obstacle,
+            };
+            let progress = match obstacle {
+                Obstacle::Fault(why) if began.elapsed() >= PATIENCE => {
+                    return Err(format!("{site} {why}"));
+                }
+                Obstacle::Error(why)
+                    if first_error.get_or_insert_with(Instant::now).elapsed()
+                        >= PATIENCE_WITH_ERROR =>
+                {
+                    return Err(format!("{site} {why}"));
+                }
+                Obstacle::Unknown(why) if began.elapsed() >= PATIENCE => {
+                    (self.report)(StackEvent::Notice(format!("{site} was not checked: {why}")));
+                    return Ok(None);
+                }
+                // The advice after the first sentence is only for the final error.
+                Obstacle::Fault(why) | Obstacle::Error(why) => {
+                    format!("{site} {}", why.split(". ").next().unwrap_or_default())
+                }
+                Obstacle::Unknown(why) => format!("{site}: {why}"),
+            };
+            (self.report)(StackEvent::Waiting(progress));
+            tokio::time::sleep(PAUSE).await;
         }
-        Err(_) => {
-            return Err(Obstacle::Fault(format!(
-                "did not respond within {} s",
-                PATIENCE.as_secs()
-            )));
-        }
-    };
+    }
 
-    if let Expected::Maintenance(is_on) = service.expected {
-        let has_switched = if is_on {
-            status == StatusCode::SERVICE_UNAVAILABLE
-        } else {
-            !status.is_server_error()
+    /// Sends one request. Returns the status if it is the app's.
+    async fn probe(
+        &self,
+        service: &RunningService,
+        target: &Target,
+        check: Check,
+    ) -> Result<Option<StatusCode>, Obstacle> {
+        let Some(after) = target.request(self.host, service).await? else {
+            if check == Check::Reachability || service.expected != Expected::WorkingApp {
+                return Ok(None);
+            }
+            let seconds = PATIENCE.as_secs();
+            return Err(Obstacle::Fault(format!("did not respond within {seconds} s")));
         };
-        return if has_switched {
-            Ok(())
-        } else {
-            Err(Obstacle::Unknown(format!("it returns {status}")))
-        };
-    }
-    let why = format!("answers {status}");
-    match status.as_u16() {
-        502 => Err(Obstacle::Fault(why)),
-        // Its own check knows better whether the application works.
-        _ if service.has_health_check => Ok(()),
-        500 => Err(Obstacle::Error(why)),
-        503 | 504 => Err(Obstacle::Fault(why)),
-        _ => Ok(()),
-    }
-}
 
-/// The addresses of the nodes that serve a route, from the Ingress of its service.
-fn addresses(
-    host: &StackHost,
-    service: &RunningService,
-    route: &LabelRoute,
-) -> Result<Vec<IpAddr>, Obstacle> {
-    let cache = host.view.read();
-    let has_host = |ingress: &Ingress| {
-        let mut rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
-        rules.any(|rule| rule.host.as_ref() == Some(&route.host))
-    };
-    let ingress = cache.controlled::<Ingress>(&service.uid).find(|ingress| has_host(ingress));
-    let ingress = ingress
-        .ok_or_else(|| Obstacle::Fault("has no Ingress; see `pontoon ingress ls`".to_owned()))?;
-
-    let annotations = ingress.metadata.annotations.clone().unwrap_or_default();
-    let is_fault = |kind: ProblemKind| kind.closes_a_route() || CONFLICTS.contains(&kind);
-    if let Some(problem) = ingress_problem::read(&annotations).iter().find(|one| is_fault(one.kind))
-    {
-        return Err(Obstacle::Error(format!("is not served: {}", problem.text)));
-    }
-
-    let balancer = ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-    let points = balancer.iter().flat_map(|balancer| balancer.ingress.iter().flatten());
-    Ok(points.filter_map(|point| point.ip.as_ref()?.parse().ok()).collect())
-}
-
-async fn connect(address: IpAddr, route: &LabelRoute) -> io::Result<BoxedStream> {
-    Ok(match route.scheme {
-        Scheme::Http => Box::new(TcpStream::connect((address, 80)).await?),
-        // A new site gets its certificate later.
-        _ => Box::new(
-            tls::connect(TcpStream::connect((address, 443)).await?, &route.host, Trust::Any, &[])
-                .await?,
-        ),
-    })
-}
-
-/// The status of the site's answer. An error if the proxy has no route for it yet.
-async fn get(stream: BoxedStream, route: &LabelRoute) -> io::Result<StatusCode> {
-    let request =
-        Request::get(&route.path).header(HOST, &route.host).header(USER_AGENT, "pontoon-deploy");
-    let sent = client::send(stream, request.body(full("")).map_err(io::Error::other)?).await;
-    let (response, _connection) = sent.map_err(io::Error::other)?;
-
-    let status = response.status();
-    if status == StatusCode::NOT_FOUND {
-        let body = client::read_body_within(response.into_body(), NO_ROUTE.len(), PAUSE).await;
-        if body.is_ok_and(|body| body == NO_ROUTE) {
-            return Err(io::Error::other("its proxy has no route for the site"));
+        if let Expected::Maintenance(is_on) = service.expected {
+            let has_switched = if is_on {
+                after == StatusCode::SERVICE_UNAVAILABLE
+            } else {
+                !after.is_server_error()
+            };
+            return if has_switched {
+                Ok(None)
+            } else {
+                Err(Obstacle::Unknown(format!("it returns {after}")))
+            };
         }
+
+        let before = self.before.get(&target.name).and_then(|it| StatusCode::from_u16(*it).ok());
+        let responses = Responses { before, after };
+        let description = responses.describe(&target.host);
+        let failure = || match check {
+            _ if after == StatusCode::BAD_GATEWAY => description.clone(),
+            Check::HealthPath => format!("{description}. This path is your --health-path"),
+            _ => format!("{description}. {}", how_to_override(self.has_compose_file)),
+        };
+        match responses.judge(check) {
+            Verdict::Works => {}
+            Verdict::Suspicious => {
+                let warning = format!("the site {} {description}", target.name);
+                (self.report)(StackEvent::Notice(warning));
+            }
+            Verdict::NotReady => return Err(Obstacle::Fault(failure())),
+            Verdict::Broken => return Err(Obstacle::Error(failure())),
+        }
+        Ok(Some(after))
     }
-    Ok(status)
+}
+
+fn how_to_override(has_compose_file: bool) -> &'static str {
+    if has_compose_file {
+        "To deploy anyway, add a `healthcheck` to the service"
+    } else {
+        "To deploy anyway, pass --health-path with a path that works, or --health-path none"
+    }
 }
 
 #[cfg(test)]

@@ -55,6 +55,7 @@ pub enum KeptOption {
     PreDeploy,
     Procfile,
     StopGracePeriod,
+    HealthPath,
     Dockerfile,
     Target,
     Volume,
@@ -76,7 +77,7 @@ pub struct DeployOptions {
     pub namespace: NamespaceChoice,
     /// Deploy a template from `pontoon template ls` instead of a directory. Use --host to set the
     /// domain
-    #[arg(long, short, value_name = "NAME", conflicts_with_all = ["directory", "file", "profile", "env_file", "no_cache", "pull", "git", "port", "publish", "replicas", "pre_deploy", "image", "dockerfile", "target", "volume", "build_arg", "reset"])]
+    #[arg(long, short, value_name = "NAME", conflicts_with_all = ["directory", "file", "profile", "env_file", "no_cache", "pull", "git", "port", "publish", "replicas", "pre_deploy", "health_path", "image", "dockerfile", "target", "volume", "build_arg", "reset"])]
     pub template: Option<String>,
     /// Deploy to this preview environment. Run `pontoon preview enable` first
     #[arg(long, value_name = "NAME", conflicts_with_all = ["git", "template"])]
@@ -191,6 +192,10 @@ pub struct AppOptions {
     /// a Procfile, otherwise 10s]
     #[arg(long, value_name = "DURATION", value_parser = grace_period)]
     pub stop_grace_period: Option<u32>,
+    /// Path that must return 2xx or 3xx for a deploy to succeed, such as /up. Use `none` to accept
+    /// any response [default: / must not respond worse than before]
+    #[arg(long, value_name = "PATH", value_parser = health_path)]
+    pub health_path: Option<String>,
 }
 
 #[derive(Args)]
@@ -246,6 +251,17 @@ fn volume(text: &str) -> Result<(String, String), String> {
                  Compose file"
             .into()),
     }
+}
+
+/// A URL path of up to 200 characters, or `none`.
+fn health_path(text: &str) -> Result<String, &'static str> {
+    let is_path = text.starts_with('/')
+        && text.len() <= 200
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "/-._~%?&=:@+,".contains(c));
+    if is_path || text == "none" {
+        return Ok(text.to_owned());
+    }
+    Err("expected a URL path of up to 200 characters, such as /up, or `none`")
 }
 
 /// Options of `dockerfile`.

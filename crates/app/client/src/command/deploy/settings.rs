@@ -63,6 +63,7 @@ fn update_app(app: &mut Option<AppSettings>, options: &DeployOptions) {
     options.update(KeptOption::Procfile, &mut app.procfile, procfile.map(Some));
     let grace = given.stop_grace_period.map(Some);
     options.update(KeptOption::StopGracePeriod, &mut app.stop_grace_seconds, grace);
+    options.update(KeptOption::HealthPath, &mut app.health_path, given.health_path.clone());
     options.update(KeptOption::Dockerfile, &mut app.dockerfile, dockerfile);
     options.update(KeptOption::Target, &mut app.target, given.target.clone());
     options.update_map(KeptOption::Volume, &mut app.volumes, &given.volume);

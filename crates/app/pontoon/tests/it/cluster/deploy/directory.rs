@@ -59,13 +59,14 @@ pub(super) fn the_example_is_shipped_changed_and_rolled_back(cluster: &Cluster) 
         cluster.wait_for_page(url, "A$$hoy, world");
     });
 
-    // This one starts, and cannot serve.
+    // This one starts, and rejects every request.
     cluster.write(
         "greeter",
-        &[("app.py", &source.replace("send_response(200)", "send_response(500)"))],
+        &[("app.py", &source.replace("send_response(200)", "send_response(400)"))],
     );
     let error = dev("deploy").expect_error();
-    assert!(error.contains("greeter.test answers 500"), "{error}");
+    let cause = "greeter.test returns 400 Bad Request, but returned 200 OK before";
+    assert!(error.contains(cause) && error.contains("--health-path"), "{error}");
     assert!(cluster.get("a", url, &[]).ends_with(" 200"));
 
     let rival = cluster.write(
