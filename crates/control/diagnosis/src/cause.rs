@@ -11,6 +11,7 @@ mod host;
 mod node;
 mod paths;
 mod pod;
+mod routes;
 mod verdict;
 
 use serde::{Serialize, Serializer};
@@ -25,6 +26,7 @@ pub use node::NodeCause;
 pub use paths::{Loss, LossKind, PathCause, Remedy};
 pub use pod::{ContainerCause, Exit, ExitKind, PodCause};
 pub use pontoon_controllers::volumes::Twin;
+pub use routes::{PriorDeployment, RouteOwner, RoutesCause, printable_path};
 pub use verdict::Topic;
 
 /// Why an object is not fine. As JSON it is its sentence.

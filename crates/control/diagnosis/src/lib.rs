@@ -23,6 +23,7 @@ pub mod node;
 pub mod paths;
 pub mod pod;
 pub mod pod_reason;
+pub mod routes;
 pub mod service;
 mod sight;
 pub mod stack;

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::demand::{self, Demand, Need};
 use crate::host_errors::{self, Counters};
 use crate::index::{Index, STEP};
+use crate::route_errors::{self, RouteErrors};
 use crate::source::{Reports, Source};
 use crate::tables::Tables;
 
@@ -79,18 +80,26 @@ pub(crate) async fn run(
 ) {
     source.synced().await;
     let (sender, warnings) = mpsc::channel(1_024);
-    let counters = watch::Sender::new(Counters::default());
+    let samples = Samples::default();
     let read_counters = || async {
         // Nothing corrects them while they are not read.
-        let _cleared = ClearOnDrop(&counters);
-        host_errors::follow(&*source, &tables, &counters).await;
+        let _cleared = ClearOnDrop(&samples.hosts);
+        host_errors::follow(&*source, &tables, &samples.hosts).await;
     };
     let output = Output { tables: &tables, demand: &demand };
     tokio::join!(
-        keep_index(&source, warnings, &counters, output),
+        keep_index(&source, warnings, &samples, output),
+        route_errors::follow(&*source, &samples.routes),
         watch_warnings(&*source, sender),
         demand::during(demand.clone(), |demand| demand.has(Need::Counters), read_counters),
     );
+}
+
+/// What was last read from the nodes.
+#[derive(Default)]
+struct Samples {
+    hosts: watch::Sender<Counters>,
+    routes: watch::Sender<RouteErrors>,
 }
 
 struct ClearOnDrop<'e>(&'e watch::Sender<Counters>);
@@ -111,12 +120,12 @@ struct Output<'o> {
 async fn keep_index(
     source: &Arc<dyn Source>,
     mut warnings: mpsc::Receiver<Warning>,
-    counters: &watch::Sender<Counters>,
+    samples: &Samples,
     output: Output<'_>,
 ) {
     let mut index = Box::<Index>::default();
     loop {
-        index = follow(source, index, &mut warnings, counters, output).await;
+        index = follow(source, index, &mut warnings, samples, output).await;
         sleep(RETRY).await;
     }
 }
@@ -139,7 +148,7 @@ async fn follow(
     source: &Arc<dyn Source>,
     mut index: Box<Index>,
     warnings: &mut mpsc::Receiver<Warning>,
-    counters: &watch::Sender<Counters>,
+    samples: &Samples,
     output: Output<'_>,
 ) -> Box<Index> {
     let (mut changes, objects) = {
@@ -160,7 +169,8 @@ async fn follow(
         }
         let mut has_missed = !inbox.drain(&mut changes);
 
-        index.note_counters(&counters.borrow());
+        index.note_counters(&samples.hosts.borrow());
+        index.note_routes(&samples.routes.borrow());
         let round = round(Arc::clone(source), index, std::mem::take(&mut inbox), is_first, output);
         tokio::pin!(round);
         let done = loop {

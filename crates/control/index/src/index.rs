@@ -19,6 +19,7 @@ use crate::losses::Losses;
 use crate::outdated::{Outdated, Task};
 use crate::paths::Paths;
 use crate::relations::{Count, Relations, with_pod};
+use crate::route_errors::RouteErrors;
 use crate::row::{List, Row, id_of};
 use crate::source::Reports;
 use crate::tables::Tables;
@@ -35,6 +36,7 @@ pub struct Index {
     pub relations: Relations,
     warnings: Warnings,
     host_errors: HostErrors,
+    route_errors: RouteErrors,
     reports: Reports,
     losses: Losses,
     paths: Paths,
@@ -48,7 +50,8 @@ impl Index {
     /// Starts again, with all objects as if they were just added. What the view does not have is
     /// kept. The changes and the reports have yet to be noted.
     pub fn restart(&mut self, objects: &[Arc<CacheChange>]) {
-        let Self { warnings, host_errors, mut losses, tables, .. } = std::mem::take(self);
+        let Self { warnings, host_errors, route_errors, mut losses, tables, .. } =
+            std::mem::take(self);
         if tables.generation == 0 {
             let nodes = objects.iter().filter(|change| change.key.is(NODES));
             for node in nodes.filter_map(|change| change.new.as_ref()) {
@@ -57,6 +60,7 @@ impl Index {
             }
         }
         (self.warnings, self.host_errors, self.losses) = (warnings, host_errors, losses);
+        self.route_errors = route_errors;
         self.tables.generation = tables.generation + 1;
     }
 
@@ -97,6 +101,15 @@ impl Index {
             let old = std::mem::replace(&mut self.host_errors, errors.clone());
             let ingresses = old.keys().chain(errors.keys()).map(|(key, _)| key.clone());
             self.outdated.mark(List::Hosts, ingresses);
+        }
+    }
+
+    pub fn note_routes(&mut self, errors: &RouteErrors) {
+        self.tables.has_routes = errors.is_complete;
+        if self.route_errors.sites != errors.sites {
+            let old = std::mem::replace(&mut self.route_errors, errors.clone());
+            let ingresses = old.sites.keys().chain(errors.sites.keys());
+            self.outdated.mark(List::Hosts, ingresses.map(|(key, _)| key.clone()));
         }
     }
 
@@ -162,6 +175,7 @@ impl Index {
             relations: &self.relations,
             warnings: &self.warnings,
             host_errors: &self.host_errors,
+            route_errors: &self.route_errors,
             reports: &self.reports,
             losses: &self.losses,
             paths: &self.paths,

@@ -20,6 +20,7 @@ pub mod problem;
 mod problem_rows;
 pub mod relations;
 pub mod release;
+pub mod route_errors;
 pub mod row;
 mod shared;
 mod source;

@@ -10,6 +10,7 @@ mod hosts;
 mod networks;
 mod nodes;
 mod pods;
+mod routes;
 mod services;
 mod stacks;
 mod volumes;
@@ -27,6 +28,7 @@ use pontoon_model::resource::{
 };
 use pontoon_model::stack::{LABEL_STACK, Stack, deployment_name};
 
+pub(crate) use self::hosts::HOSTS_MAX;
 use crate::outdated::Outdated;
 use crate::relations::Relations;
 use crate::row::List;

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pontoon_diagnosis::Finding;
+
 use crate::demand::Need;
-use crate::problem::{Change, Problem};
+use crate::problem::{Change, Problem, is_from_counters};
 use crate::problem_rows;
 use crate::row::List;
 use crate::shared::{Reader, SharedIndex};
@@ -46,6 +48,7 @@ impl Observer {
     pub fn is_undecided(&self, problem: &Problem) -> bool {
         let tables = self.reader.tables.borrow();
         match problem.is_sampled {
+            true if !problem.routes.is_empty() => !tables.has_routes,
             true => self.need() >= Need::Counters && !tables.has_counters,
             false => problem_rows::is_undecided(&tables, problem),
         }
@@ -55,11 +58,12 @@ impl Observer {
         let old = catch_up(&self.reader, &mut self.problems)?;
         let ids = problem_rows::outdated(&old, &self.problems);
 
+        // An open tab also has the counters read, but its errors would end with that tab.
+        let is_wanted =
+            |finding: &Finding| self.need() >= Need::Counters || !is_from_counters(finding);
         let [former, present] = [&old, &self.problems].map(|tables| {
             let rows = ids.iter().filter_map(|id| tables.row(List::Problems, id));
-            let all = rows.flat_map(|row| problem_rows::of_row(tables, row));
-            // An open tab also has the counters read, but its errors would end with that tab.
-            all.filter(|problem| self.need() >= Need::Counters || !problem.is_sampled).collect()
+            rows.flat_map(|row| problem_rows::of_findings(tables, row, is_wanted)).collect()
         });
         Some(ProblemUpdate { former, present })
     }

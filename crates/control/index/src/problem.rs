@@ -13,6 +13,8 @@ use crate::deployment::Deployment;
 const CLUSTER: &str = "Cluster";
 /// The most nodes that a problem lists.
 const NODES_MAX: usize = 64;
+/// The most routes that a problem lists.
+const ROUTES_MAX: usize = 10;
 
 /// An object, as users name it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -116,6 +118,9 @@ pub struct Problem {
     /// The hosts of an app that has no ready pod.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sites: Vec<String>,
+    /// The paths of a site's failing routes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<String>,
     /// The ends of its bad paths.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
@@ -145,6 +150,12 @@ impl Problem {
             }
             _ => Vec::new(),
         };
+        let routes: Vec<String> = match &finding.cause {
+            Cause::Host(HostCause::FailingRoutes(cause)) => {
+                cause.paths.iter().take(ROUTES_MAX).cloned().collect()
+            }
+            _ => Vec::new(),
+        };
 
         Self {
             subject,
@@ -157,10 +168,8 @@ impl Problem {
             pod: finding.evidence.pod.clone().filter(|_| finding.evidence.show == Show::Log),
             needs: plurals(finding.needs),
             is_of_backups: matches!(finding.cause, Cause::Backup(_)),
-            is_sampled: matches!(
-                finding.cause,
-                Cause::Host(HostCause::ServerErrors { .. } | HostCause::CutOff { .. })
-            ),
+            is_sampled: is_from_counters(finding) || !routes.is_empty(),
+            routes,
             ..Self::default()
         }
     }
@@ -175,6 +184,11 @@ impl Problem {
             && self.topic == Topic::Health
             && self.severity == Severity::Failing
     }
+}
+
+/// Whether only an index that reads the counters of hosts has this finding.
+pub(crate) fn is_from_counters(finding: &Finding) -> bool {
+    matches!(finding.cause, Cause::Host(HostCause::ServerErrors { .. } | HostCause::CutOff { .. }))
 }
 
 pub(crate) fn plurals(sight: Sight) -> Vec<String> {

@@ -26,8 +26,17 @@ pub(crate) fn problems(tables: &Tables) -> Vec<Problem> {
 }
 
 pub(crate) fn of_row(tables: &Tables, row: &Row) -> Vec<Problem> {
+    of_findings(tables, row, |_| true)
+}
+
+/// The problems of a row, if it had only some of its findings.
+pub(crate) fn of_findings(
+    tables: &Tables,
+    row: &Row,
+    is_wanted: impl Fn(&Finding) -> bool,
+) -> Vec<Problem> {
     let mut topics = BTreeSet::new();
-    let problems = row.findings.iter().filter(|finding| finding.is_problem);
+    let problems = row.findings.iter().filter(|finding| finding.is_problem && is_wanted(finding));
     let firsts = problems.filter(|finding| topics.insert(finding.cause.topic()));
     firsts.map(|finding| problem(tables, row, finding)).collect()
 }
@@ -141,7 +150,9 @@ fn problem(tables: &Tables, row: &Row, finding: &Finding) -> Problem {
     Problem {
         changes,
         sites,
-        deployment: deployment(row, stack.map(|(_, fields)| fields)),
+        // The cause of failing routes names a deployment, which need not be the running one.
+        deployment: deployment(row, stack.map(|(_, fields)| fields))
+            .filter(|_| problem.routes.is_empty()),
         origin: lost_node(row, finding).or(of_stack).unwrap_or_else(|| origin(&apps, finding)),
         ..problem
     }

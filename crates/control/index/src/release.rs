@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
 use pontoon_cache::{Cache, Key};
 use pontoon_diagnosis::words::{created, cut_at};
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::stack::{
-    ProjectOrigin, ServiceImage, Stack, StackVersion, build_namespace, deployment_name,
+    DeploymentPhase, ProjectOrigin, ServiceImage, Stack, StackControls, StackVersion,
+    build_namespace, deployment_name,
 };
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +27,9 @@ pub struct Release {
     /// The images that were built for it.
     #[serde(skip)]
     builds: Vec<String>,
+    /// When it succeeded, unless it only scaled, restarted or switched maintenance mode.
+    #[serde(skip)]
+    pub(crate) shipped_at: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -41,6 +46,14 @@ pub struct Commit {
 #[serde(default)]
 struct Stored {
     spec: Spec,
+    status: Status,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Status {
+    phase: DeploymentPhase,
+    finished_at: Option<Timestamp>,
 }
 
 #[derive(Default, Deserialize)]
@@ -57,6 +70,7 @@ struct Version {
     message: String,
     origin: Option<ProjectOrigin>,
     builds: BTreeMap<String, ServiceImage>,
+    controls: StackControls,
 }
 
 impl Release {
@@ -70,8 +84,10 @@ impl Release {
         let entry = cache.entry(&Key::new(STACK_DEPLOYMENTS, stack.namespace.as_deref(), &name));
         let stored: Option<Stored> =
             entry.and_then(|entry| serde_json::from_slice(&entry.object.stored()).ok());
-        let Spec { user, version } = stored.unwrap_or_default().spec;
-        let Version { commit, message, origin, builds } = version;
+        let Stored { spec: Spec { user, version }, status } = stored.unwrap_or_default();
+        let Version { commit, message, origin, builds, controls } = version;
+        let is_shipped =
+            status.phase == DeploymentPhase::Succeeded && controls.adjustment.is_none();
         let version = StackVersion { commit, message, origin, ..StackVersion::default() };
 
         Some(Self {
@@ -80,6 +96,7 @@ impl Release {
             user: cut_at(&user, TEXT_MAX),
             commit: Commit::of(&version),
             builds: builds.into_values().map(|build| build.image).collect(),
+            shipped_at: status.finished_at.filter(|_| is_shipped).map(Timestamp::as_second),
         })
     }
 }

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 use futures::stream::BoxStream;
 use pontoon_cache::Key;
 use pontoon_diagnosis::Finding;
 use pontoon_manager::view::View;
 use pontoon_metrics::usage::UsageSource;
+
+use crate::route_errors::RouteSamples;
 
 /// What the rows are made of. None of it may need a quorum.
 pub trait Source: Send + Sync + 'static {
@@ -21,6 +23,11 @@ pub trait Source: Send + Sync + 'static {
     fn warnings(&self) -> BoxStream<'_, Bytes>;
 
     fn usage(&self) -> &dyn UsageSource;
+
+    /// Asks the nodes for the routes that have had server errors.
+    fn route_samples(&self) -> BoxFuture<'_, RouteSamples> {
+        Box::pin(ready(RouteSamples::default()))
+    }
 
     /// Must not wait for the network.
     fn reports(&self) -> BoxFuture<'_, Reports>;

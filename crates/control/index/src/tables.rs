@@ -34,6 +34,8 @@ pub struct Tables {
     pub generation: u64,
     /// Whether the rows of hosts are from a complete reading of the nodes' counters.
     pub has_counters: bool,
+    /// The same for the statistics of routes.
+    pub has_routes: bool,
     /// The number of the last request for current rows that these answer.
     pub answered: u64,
 }

@@ -54,8 +54,8 @@ fn key_of(problem: &Problem) -> Key {
     (problem.subject.clone(), problem.topic)
 }
 
-/// Whether a problem is news although its incident is open: a further deployment has failed, or a
-/// site is down again for another reason.
+/// Whether a problem is news although its incident is open: a further deployment has failed, a site
+/// is down again for another reason, or routes fail on a site that had some other warning.
 fn is_other_failure(incident: &Incident, problem: &Problem, has_returned: bool) -> bool {
     let [old, new] = [&incident.problem, problem].map(|problem| {
         problem.deployment.as_ref().map(|deployment| (deployment.number, &deployment.commit))
@@ -64,6 +64,9 @@ fn is_other_failure(incident: &Incident, problem: &Problem, has_returned: bool) 
 
     match problem.topic {
         Topic::Deployment => is_redeployed && problem.since > Some(incident.began()),
+        _ if !problem.routes.is_empty() => {
+            incident.problem.routes.is_empty() && incident.problem.severity == Severity::Warning
+        }
         _ => {
             problem.is_outage()
                 && has_returned

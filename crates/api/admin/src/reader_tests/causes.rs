@@ -174,6 +174,7 @@ fn of_hosts() -> impl Iterator<Item = HostCause> {
         HostCause::NoEndpoint { backend: text(), mistake: None },
         HostCause::ServerErrors { percent: 1, closed: None },
         HostCause::CutOff { percent: 1, node: None },
+        HostCause::FailingRoutes(Box::default()),
         HostCause::NoCertificate { secret: text() },
         HostCause::Expired { end: Timestamp::UNIX_EPOCH, problem: text() },
         HostCause::Expires { end: Timestamp::UNIX_EPOCH, problem: text() },

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use pontoon_model::ingress_problem::ProblemKind;
 
+use super::RoutesCause;
 use crate::words::{because, sentence};
 
 /// A `problem` is the leader's reason for getting no certificate from the CA, and may be empty.
@@ -27,6 +28,8 @@ pub enum HostCause {
         percent: u8,
         node: Option<String>,
     },
+    /// Some routes keep returning server errors, and used to work.
+    FailingRoutes(Box<RoutesCause>),
     NoCertificate {
         secret: String,
     },
@@ -81,6 +84,7 @@ impl HostCause {
                 "{percent}% of the requests get a server error (5xx): some proxies cannot reach \
                  the pods because of a network partition"
             ),
+            Self::FailingRoutes(cause) => cause.sentence(),
             Self::NoCertificate { secret } => format!("The Secret {secret} has no certificate yet"),
             Self::Expired { end, problem } => {
                 format!("The certificate expired on {}{}", end.strftime("%F"), because(problem))

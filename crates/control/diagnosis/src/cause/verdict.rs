@@ -205,6 +205,7 @@ fn of_host(cause: &HostCause) -> &'static str {
         HostCause::Written(..) => "Misconfigured",
         HostCause::NoEndpoint { .. } => "No backend",
         HostCause::ServerErrors { .. } => "Server errors",
+        HostCause::FailingRoutes(_) => "Route failing",
         HostCause::CutOff { .. } => "Pods cut off",
         HostCause::NoCertificate { .. } | HostCause::NotIssued { .. } => "No certificate",
         HostCause::Expired { .. } => "Certificate expired",

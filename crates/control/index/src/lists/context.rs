@@ -11,6 +11,7 @@ use crate::host_errors::HostErrors;
 use crate::losses::Losses;
 use crate::paths::Paths;
 use crate::relations::Relations;
+use crate::route_errors::RouteErrors;
 use crate::row::Row;
 use crate::source::Reports;
 use crate::tables::Tables;
@@ -22,6 +23,7 @@ pub(crate) struct Context<'c> {
     pub relations: &'c Relations,
     pub warnings: &'c Warnings,
     pub host_errors: &'c HostErrors,
+    pub route_errors: &'c RouteErrors,
     pub reports: &'c Reports,
     pub losses: &'c Losses,
     pub paths: &'c Paths,

@@ -16,13 +16,14 @@ use pontoon_model::resource::{SERVICES, STACKS};
 use pontoon_model::stack::{Stack, StackName};
 
 use super::context::{Context, Rows};
+use super::routes;
 use crate::fields::{Certificate, Fields, HostFields, Ref};
 use crate::host_errors::Errors;
 use crate::row::{List, Row, id_of};
 use crate::words::{ITEMS_MAX, items};
 
 /// The most hosts of one Ingress that have a row.
-const HOSTS_MAX: usize = 200;
+pub(crate) const HOSTS_MAX: usize = 200;
 
 pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
     let object = entry.get::<Ingress>()?;
@@ -40,6 +41,10 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
             (true, Some(_)) => ("HTTPS", served()),
         };
         findings.extend(of_requests(context, key, &summary).filter(|_| !is_stopped));
+        if is_served && !is_stopped && !findings.iter().any(lacks_replicas) {
+            // Visitors notice this, so it goes before other warnings.
+            findings.splice(..0, of_routes(context, key, entry, &summary));
+        }
 
         // The Ingress of a label has a generated name, and so has its Service.
         let title = entry.meta().controller().map(|_| summary.host.clone());
@@ -114,4 +119,22 @@ fn of_requests(context: &Context, key: &Key, summary: &HostSummary) -> Option<Fi
         return Some(Finding { cause, ..finding });
     }
     (!paths.was_cut_off(summary, last)).then_some(finding)
+}
+
+fn lacks_replicas(finding: &Finding) -> bool {
+    finding.is_problem && matches!(finding.cause, Cause::Host(HostCause::NoEndpoint { .. }))
+}
+
+/// `None` if the errors come from the proxy, as in maintenance mode or a network partition.
+fn of_routes(
+    context: &Context,
+    key: &Key,
+    entry: &CachedObject,
+    summary: &HostSummary,
+) -> Option<Finding> {
+    let Context { cache, paths, route_errors, .. } = context;
+    let failing = route_errors.sites.get(&(key.clone(), summary.host.clone()))?;
+    let is_explained = ingress::closed_route_on(cache, key.namespace(), &summary.host).is_some()
+        || paths.cutting_off(cache, summary).is_some();
+    (!is_explained).then(|| routes::finding(cache, key, stack_of(cache, entry), failing))
 }

@@ -169,6 +169,22 @@ fn a_warning_that_becomes_a_failure_is_told_again() {
 }
 
 #[test]
+fn failing_routes_are_one_alert_even_on_a_site_with_another_warning() {
+    let mut world = World::new(None);
+    let misconfigured = warning_of(&problem("shop/site"));
+    let failing = |paths: &[&str]| {
+        let routes = paths.iter().map(|path| (*path).to_owned()).collect();
+        [Problem { routes, cause: paths.join(" and "), ..misconfigured.clone() }]
+    };
+    assert_eq!(world.run(60, std::slice::from_ref(&misconfigured)), ["+site"]);
+    assert_eq!(world.run(60, &failing(&["/checkout"])), ["+site"]);
+
+    world.change_leader();
+    assert_eq!(world.run(600, &failing(&["/checkout", "/cart"])), NOTHING);
+    assert_eq!(world.run(60, &[]), ["-site"]);
+}
+
+#[test]
 fn a_crash_that_becomes_a_loop_is_one_message() {
     let (mut world, crash) =
         (World::new(None), Problem { pod: Some("p".into()), ..problem("a/web") });

@@ -9,13 +9,17 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use http::Request;
 use http_body_util::BodyExt;
+use pontoon_cache::Key;
 use pontoon_diagnosis::cause::Topic;
+use pontoon_diagnosis::routes::{Responses, RouteHistory};
 use pontoon_http::Body;
 use pontoon_index::host_errors::{self, Counters};
 use pontoon_index::problem::{self, Problem};
+use pontoon_index::route_errors::RouteSamples;
 use pontoon_index::{Need, Observer, Reports, SharedIndex};
 use pontoon_manager::view::View;
 use pontoon_metrics::usage::{History, PodUsage, Subject, Usage, UsageSource};
+use pontoon_model::resource::INGRESSES;
 use pontoon_model::status::Status;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -51,6 +55,18 @@ impl pontoon_index::Source for Fixed {
 
     fn usage(&self) -> &dyn UsageSource {
         self
+    }
+
+    /// `/checkout` fails on the Ingress `routes`.
+    fn route_samples(&self) -> BoxFuture<'_, RouteSamples> {
+        let route = RouteHistory {
+            path: "/checkout".to_owned(),
+            first_minute: jiff::Timestamp::now().as_second() / 60 - 4,
+            minutes: vec![Responses { successes: 0, errors: 5 }; 5],
+            earlier_successes: 100,
+        };
+        let site = (Key::new(INGRESSES, Some("shop"), "routes"), "routes.example".to_owned());
+        ready(RouteSamples { sites: [(site, vec![route])].into(), is_partial: false }).boxed()
     }
 
     fn reports(&self) -> BoxFuture<'_, Reports> {
@@ -242,6 +258,26 @@ async fn failing_requests_are_a_problem_of_the_ingress_that_has_the_host() {
         cluster.settle();
         assert_eq!(cluster.show(json!({"list": "problems"}), &["name", "remark"]), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_route_is_a_problem_without_a_channel() {
+    let site = ingress("routes", "routes.example", "s");
+    let cluster = Cluster::of([site, service("s", "cart"), endpoints("s")]);
+    let live = live(&cluster, &CancellationToken::new());
+    let mut observer = Observer::new(&live.hub.index, Need::Objects);
+
+    tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+    let mut present = observer.problems().unwrap().present;
+    present.retain(|problem| problem.subject.title == "routes.example");
+    let [problem] = &present[..] else { panic!("{present:?}") };
+    assert_eq!(problem.routes, ["/checkout"]);
+    assert!(problem.cause.starts_with("100% of the requests to /checkout"), "{problem:?}");
+
+    // A new leader doesn't resolve such a problem before it has had time to find it again.
+    assert!(observer.is_undecided(problem));
+    tokio::time::sleep(std::time::Duration::from_secs(300)).await;
+    assert!(!observer.is_undecided(problem));
 }
 
 #[tokio::test(start_paused = true)]
