@@ -430,6 +430,9 @@ impl Run<'_> {
         let has_compose_file = self.deployment.spec.version.app.is_none();
         let check = SiteCheck { host: &self.keeper.host, before, has_compose_file, report };
         let statuses = check.run(services).await?;
+        if let Some(began) = &self.deployment.metadata.creation_timestamp {
+            check.check_visitors(&self.keeper.name, services, began.0).await?;
+        }
         self.status.send_modify(|status| status.sites_after = statuses);
         Ok(())
     }

@@ -40,10 +40,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use jiff::Timestamp;
 use pontoon_apiserver::Objects;
 use pontoon_builder::Builder;
 use pontoon_distribution::changes::ImageNode;
 use pontoon_manager::view::View;
+use pontoon_model::stack::StackName;
 use pontoon_services::tasks::Task;
 use pontoon_volumes::VolumeCoordinator;
 use tokio_util::sync::CancellationToken;
@@ -62,6 +64,7 @@ pub use previews::{NewPreview, labels_in_use, new_password, read_previews};
 pub use promotion::{Promotion, PromotionError};
 pub use reader::{NeedsSwarm, StackReader, off_runtime};
 pub use retention::{check_rollback_builds, read_image_needs};
+pub use site::ServedRequest;
 pub use source::{Generated, Source, SourceBuilder, build_of, ignore_development_file};
 pub use source_tree::{ClientTree, SourceTree};
 pub use updates::check_updates;
@@ -89,6 +92,16 @@ pub trait HostServices: Send + Sync {
 
     /// The end of a task's output, up to this number of lines.
     fn last_output<'a>(&'a self, task: &'a Task, count: u32) -> BoxFuture<'a, Vec<u8>>;
+
+    /// The newest requests to a stack's sites in a period, from the nodes that keep an access log.
+    fn requests<'a>(
+        &'a self,
+        _stack: &'a StackName,
+        _since: Timestamp,
+        _until: Option<Timestamp>,
+    ) -> BoxFuture<'a, Vec<ServedRequest>> {
+        Box::pin(async { Vec::new() })
+    }
 
     /// Adds a write to the audit log.
     fn audit(&self, write: &StackWrite<'_>);

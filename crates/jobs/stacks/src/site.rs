@@ -3,11 +3,14 @@
 pub(crate) mod baseline;
 mod request;
 mod rule;
+mod visitors;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use http::StatusCode;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::Cache;
 use pontoon_compose::{APP_SERVICE, DesiredService, DesiredStack, StackEvent, StackReporter};
 use pontoon_docker_types::names::object_name;
@@ -24,6 +27,7 @@ use tokio::time::Instant;
 
 use self::request::Target;
 use self::rule::{Check, Responses, Verdict};
+pub use self::visitors::ServedRequest;
 use crate::StackHost;
 
 const PAUSE: Duration = Duration::from_millis(250);
@@ -43,12 +47,18 @@ pub(crate) struct RunningService {
     pub routes: Vec<LabelRoute>,
     /// The TCP ports that are open on all nodes.
     pub ports: Vec<u16>,
-    has_ready_replica: bool,
+    replicas: Vec<Replica>,
     /// How the responses of its routes are judged.
     check: Check,
     /// Requested instead of the routes that lead to it.
     health_path: Option<String>,
     expected: Expected,
+}
+
+struct Replica {
+    is_ready: bool,
+    address: Option<IpAddr>,
+    created: Timestamp,
 }
 
 impl RunningService {
@@ -131,7 +141,7 @@ pub(crate) fn running(
                 .filter(|port| port.protocol == "tcp")
                 .map(|port| port.published_port)
                 .collect(),
-            has_ready_replica: readiness(desired, service, cache).contains(&true),
+            replicas: replicas(desired, service, cache),
             check,
             health_path: health_path.filter(|path| is_tested && *path != NO_HEALTH_PATH).cloned(),
             expected,
@@ -140,20 +150,25 @@ pub(crate) fn running(
     desired.services.iter().filter_map(running).collect()
 }
 
-/// Whether each active replica of a service is ready.
-fn readiness(desired: &DesiredStack, service: &DesiredService, cache: &Cache) -> Vec<bool> {
+/// The active replicas of a service.
+fn replicas(desired: &DesiredStack, service: &DesiredService, cache: &Cache) -> Vec<Replica> {
     let labels = [(LABEL_DOCKER_SERVICE.to_owned(), object_name(&service.spec.name))].into();
-    let replicas = cache.pods_labelled(&desired.name.namespace, &labels);
-    replicas.filter(|pod| pod.is_active()).map(|pod| pod.is_ready()).collect()
+    let replica = |pod: &Pod| Replica {
+        is_ready: pod.is_ready(),
+        address: pod.address().and_then(|address| address.parse().ok()),
+        created: pod.metadata.creation_timestamp.as_ref().map(|time| time.0).unwrap_or_default(),
+    };
+    let pods = cache.pods_labelled(&desired.name.namespace, &labels);
+    pods.filter(|pod| pod.is_active()).map(|pod| replica(pod)).collect()
 }
 
 /// A warning for each service with a published port whose tasks run, but no longer listen, as after
 /// the loss of their database. The way back would not restart them.
 pub(crate) fn silent_ports(desired: &DesiredStack, cache: &Cache) -> Vec<String> {
     let is_silent = |service: &&DesiredService| {
-        let replicas = readiness(desired, service, cache);
+        let replicas = replicas(desired, service, cache);
         let has_port = !service.spec.endpoint.ports.is_empty();
-        has_port && !replicas.is_empty() && !replicas.contains(&true)
+        has_port && !replicas.is_empty() && !replicas.iter().any(|replica| replica.is_ready)
     };
     let warning = |service: &DesiredService| {
         let name = &service.spec.name;

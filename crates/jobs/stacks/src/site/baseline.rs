@@ -58,7 +58,7 @@ pub(crate) async fn measure(
     for service in services.iter().filter(|service| service.expected == Expected::WorkingApp) {
         for route in service.checked_routes() {
             let target = Target::of_route(route);
-            if !service.has_ready_replica {
+            if !service.replicas.iter().any(|replica| replica.is_ready) {
                 // The proxy's error says nothing about the app, and any new version is welcome.
                 statuses.remove(&target.name);
                 continue;
