@@ -185,10 +185,13 @@ impl StackGuard {
         let git_app = stack.spec.git.as_ref().and_then(|git| git.app.as_ref());
         let has_process_options =
             stack.spec.version.app.iter().chain(git_app).any(AppSettings::has_process_options);
+        let has_health_path =
+            stack.spec.version.app.iter().chain(git_app).any(|app| !app.health_path.is_empty());
         let (protocol, what) = match name.namespace.as_str() {
             _ if has_process_options && stack.preview().is_none() => {
                 (STACK_APPS_PROTOCOL, "--network, --procfile and --stop-grace-period")
             }
+            _ if has_health_path => (STACK_APPS_PROTOCOL, "health paths"),
             _ if stack.spec.sleep_after_seconds.is_some() => {
                 (STACK_SECRETS_PROTOCOL, "stacks that sleep")
             }
