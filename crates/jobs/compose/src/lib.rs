@@ -10,6 +10,7 @@
 mod app;
 mod budget;
 mod built;
+mod catalog;
 mod contents;
 mod deploy;
 mod dotenv;
@@ -46,6 +47,10 @@ mod yaml;
 
 pub use app::App;
 pub use built::{ImageBuild, remove_old_builds};
+pub use catalog::{
+    AppInputs, CatalogApp, CatalogFiles, Entropy, ImportedCatalog, RenderedApp, catalog_entries,
+    find_catalog_app,
+};
 pub use deploy::{DeployOptions, StackEvent, StackReporter, deploy, remove};
 pub use engine::DockerEngine;
 pub use error::{ComposeError, plain_message};
