@@ -2,6 +2,7 @@
 //! [`pontoon_model::stack_order`] has the orders. Nothing here writes an object.
 
 mod caller;
+mod catalog;
 mod lists;
 mod session;
 mod stored;
@@ -15,10 +16,11 @@ use http::{Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use pontoon_apiserver::AdmissionNotes;
 use pontoon_build_wire::{PROJECT_PROTOCOL, ProjectClient};
-use pontoon_cluster::rpc::{RpcError, json};
+use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_dialect::MountedApi;
 use pontoon_http::Body;
 use pontoon_model::stack::{LABEL_STACK, UPDATES_LIST};
+use pontoon_model::stack_catalog::{CATALOG_PATH, ImportOrder};
 use pontoon_model::stack_order::{
     CommitOrder, DockerfileOrder, EnvFileOrder, NameOrder, OutlineOrder, PROJECTS_PATH,
     ProjectOrder, PromoteOrder, ScanOrder, TemplateOrder, TemplateSourceOrder,
@@ -85,7 +87,11 @@ impl Projects {
         let (builds, host) = (Arc::clone(&self.builds), Arc::clone(&self.host));
         let caller = Caller { user, stack: caller::stack_of(&uri)?, builds, host };
 
-        match uri.path().strip_prefix(PROJECTS_PATH).unwrap_or_default() {
+        let kind = uri.path().strip_prefix(PROJECTS_PATH).unwrap_or_default();
+        if let Some(app) = kind.strip_prefix(CATALOG_PATH) {
+            return self.serve_catalog(caller, app, request).await;
+        }
+        match kind {
             "problems" if is_read => Ok(json(&lists::problems(&caller).await?)),
             "templates" if is_read => Ok(json(&lists::templates(&caller).await?)),
             UPDATES_LIST if is_read => {
@@ -110,8 +116,27 @@ impl Projects {
             TemplateSourceOrder::KIND => {
                 self.accept(caller.with_templates()?, request, templates::read_source)
             }
+            ImportOrder::KIND => self.accept(caller.with_templates()?, request, templates::import),
             _ => Err(RpcError::not_found("unknown request")),
         }
+    }
+
+    async fn serve_catalog(
+        &self,
+        caller: Caller,
+        app: &str,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, RpcError> {
+        let _turn = self.turn_of(&caller, CATALOG_PATH)?;
+        if request.method() == Method::GET {
+            return Ok(json(&catalog::details(&caller, app).await?));
+        }
+        if request.method() != Method::POST {
+            return Err(RpcError::new(StatusCode::METHOD_NOT_ALLOWED, "use GET or POST"));
+        }
+        let caller = caller.with_stack()?;
+        let request = read_json(request.into_body()).await?;
+        Ok(json(&catalog::version(&caller, app, request).await?))
     }
 
     fn turn_of(&self, caller: &Caller, kind: &'static str) -> Result<Option<Arc<Turn>>, RpcError> {
@@ -160,7 +185,7 @@ impl Turns {
         let own = all.iter().filter_map(Weak::upgrade).filter(|turn| turn.0 == user);
         let kinds = Vec::from_iter(own.map(|turn| turn.1).chain([kind]));
 
-        let fetching = [CommitOrder::KIND, TemplateSourceOrder::KIND];
+        let fetching = [CommitOrder::KIND, TemplateSourceOrder::KIND, ImportOrder::KIND];
         let fetches = kinds.iter().filter(|kind| fetching.contains(kind)).count();
         if kinds.len() > ORDERS_MAX || fetches > FETCHES_MAX || all.len() >= TOTAL_MAX {
             let message = format!(

@@ -70,7 +70,9 @@ fn templates(view: &View, permissions: &dyn Permissions) -> Value {
         let labelled = all.filter(|entry| entry.meta().labels.contains_key(LABEL_TEMPLATES));
         sources.extend(labelled.filter_map(|entry| entry.object.typed().ok()));
     }
-    json!({"templates": pontoon_compose::templates(&sources)})
+    let templates = pontoon_compose::templates(&sources);
+    let catalog = pontoon_compose::catalog_entries(&sources, &templates);
+    json!({"templates": templates, "catalog": catalog})
 }
 
 /// What a version would run, or why it cannot.

@@ -24,9 +24,20 @@ impl Checkout {
     /// # Errors
     /// If that cannot be created.
     pub fn prepare(host: &StackHost, request: &mut GitRequest) -> Result<Self, String> {
+        let mut checkout = Self::empty(host)?;
+        request.directory.clone_from(&checkout.files);
+        checkout.files = request.work_tree();
+        Ok(checkout)
+    }
+
+    /// An empty directory for the caller to fill.
+    ///
+    /// # Errors
+    /// If it cannot be created.
+    pub fn empty(host: &StackHost) -> Result<Self, String> {
         let directory = host.images.images().store.scratch().map_err(|why| why.to_string())?;
-        request.directory = directory.path().canonicalize().map_err(|why| why.to_string())?;
-        Ok(Self { directory: Some(directory), files: request.work_tree() })
+        let files = directory.path().canonicalize().map_err(|why| why.to_string())?;
+        Ok(Self { directory: Some(directory), files })
     }
 }
 

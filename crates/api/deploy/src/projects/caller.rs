@@ -8,10 +8,10 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_http::UrlQuery;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{CONFIG_MAPS, Resource, STACKS};
-use pontoon_model::stack::StackName;
+use pontoon_model::stack::{Stack, StackName};
 use pontoon_model::validate::name::dns_label;
 use pontoon_rbac::{AccessRequest, Identity};
-use pontoon_stacks::StackHost;
+use pontoon_stacks::{DataOptions, StackHost};
 
 use crate::builds::{BuildServer, BuildTarget, RemoteBuilds};
 
@@ -86,6 +86,19 @@ impl Caller {
         self.stack = StackName::new(NAMESPACE_DEFAULT, "");
         self.require("create", CONFIG_MAPS)?;
         Ok(self)
+    }
+
+    pub(super) fn data_options(&self) -> DataOptions {
+        let Self { stack, host, .. } = self;
+        let exists = host.view.read().get::<Stack>(Some(&stack.namespace), &stack.name).is_some();
+        let verb = if exists { "update" } else { "create" };
+        let may_upload = self.may(verb, STACKS, &stack.namespace, &stack.name);
+        DataOptions {
+            host: Arc::clone(host),
+            overwrite: Vec::new(),
+            may_upload,
+            may_take_over: false,
+        }
     }
 
     /// Fails if the user may not build for the stack.

@@ -50,14 +50,19 @@ pub(super) async fn updates(caller: &Caller) -> Result<UpdateReport, RpcError> {
 /// The built-in templates, and the added ones if the user may list their ConfigMaps.
 pub(super) async fn templates(caller: &Caller) -> Result<Value, RpcError> {
     let is_complete = caller.may("list", CONFIG_MAPS, NAMESPACE_DEFAULT, "");
-    let mut sources = Vec::<ConfigMap>::new();
-    if is_complete {
-        let labels = ParsedLabelSelector::parse(LABEL_TEMPLATES).ok();
-        let options = ListOptions { labels, ..ListOptions::default() };
-        sources = caller.host.objects.list_as(Some(NAMESPACE_DEFAULT), &options).await?;
-    }
+    let sources = if is_complete { template_sources(caller).await? } else { Vec::new() };
 
-    let templates = off_runtime(move || Ok(pontoon_compose::templates(&sources))).await;
-    let templates = templates.map_err(Status::internal)?;
-    Ok(json!(TemplateList { templates, is_complete: Some(is_complete), catalog: Vec::new() }))
+    let list = off_runtime(move || {
+        let templates = pontoon_compose::templates(&sources);
+        let catalog = pontoon_compose::catalog_entries(&sources, &templates);
+        Ok(json!(TemplateList { templates, is_complete: Some(is_complete), catalog }))
+    });
+    Ok(list.await.map_err(Status::internal)?)
+}
+
+/// The ConfigMaps of all added sources, whether the user may see them or not.
+pub(super) async fn template_sources(caller: &Caller) -> Result<Vec<ConfigMap>, Status> {
+    let labels = ParsedLabelSelector::parse(LABEL_TEMPLATES).ok();
+    let options = ListOptions { labels, ..ListOptions::default() };
+    caller.host.objects.list_as(Some(NAMESPACE_DEFAULT), &options).await
 }

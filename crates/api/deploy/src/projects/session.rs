@@ -10,8 +10,7 @@ use pontoon_build_wire::{BuildSummary, LocalBuild, ProjectClient};
 use pontoon_compose::{ProjectOptions, pinned_context};
 use pontoon_git::{GitCommit, GitRequest};
 use pontoon_model::rehearsal::Outlet;
-use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{Stack, StackVersion};
+use pontoon_model::stack::StackVersion;
 use pontoon_model::stack_order::ProjectChoice;
 use pontoon_stacks::{
     Checkout, ClientTree, DataOptions, SourceBuilder, SourceTree, build_checkout,
@@ -81,19 +80,6 @@ impl Session {
         Ok((tree, options))
     }
 
-    fn data_options(&self) -> DataOptions {
-        let Caller { stack, host, .. } = &self.caller;
-        let exists = host.view.read().get::<Stack>(Some(&stack.namespace), &stack.name).is_some();
-        let verb = if exists { "update" } else { "create" };
-        let may_upload = self.caller.may(verb, STACKS, &stack.namespace, &stack.name);
-        DataOptions {
-            host: Arc::clone(host),
-            overwrite: Vec::new(),
-            may_upload,
-            may_take_over: false,
-        }
-    }
-
     /// Fetches a repository. That needs the right to build, as following a branch does.
     pub(super) async fn fetch(&self, request: GitRequest) -> Result<(GitCommit, Checkout), String> {
         drop(self.caller.build_server()?);
@@ -123,7 +109,7 @@ impl SourceBuilder for ClientBuilder<'_> {
         DataOptions {
             overwrite: self.overwrite.clone(),
             may_take_over,
-            ..self.session.data_options()
+            ..self.session.caller.data_options()
         }
     }
 
@@ -151,7 +137,7 @@ pub(super) struct CheckoutBuilder<'s>(pub &'s Session);
 
 impl SourceBuilder for CheckoutBuilder<'_> {
     fn data_options(&self) -> DataOptions {
-        self.0.data_options()
+        self.0.caller.data_options()
     }
 
     fn note(&mut self, text: &str) {

@@ -3,18 +3,26 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 
-use pontoon_compose::{ProjectFiles, ProjectOptions, Template, TemplateVariable, VariableKind};
+use k8s_openapi::ByteString;
+use pontoon_compose::{
+    CatalogFiles, ImportedCatalog, ProjectFiles, ProjectOptions, Template, TemplateVariable,
+    VariableKind,
+};
 use pontoon_git::GitRequest;
-use pontoon_model::stack::{StackName, StackSpec, StackVersion};
+use pontoon_model::stack::{LABEL_TEMPLATES, StackName, StackSpec, StackVersion};
+use pontoon_model::stack_catalog::{ImportOrder, ImportedSource};
 use pontoon_model::stack_order::{ProjectChoice, TemplateOrder, TemplateSourceOrder};
 use pontoon_stacks::{SourceTree, off_runtime};
 use serde_json::{Value, json};
 
+use super::lists::template_sources;
 use super::session::{Session, parse};
 
 /// The size of a ConfigMap.
 const SOURCE_BYTES_MAX: usize = 1 << 20;
 const FILES_MAX: usize = 1_000;
+const NOTHING_FOUND: &str = "no NAME.yaml file with an x-template section was found, and no valid \
+    app in a blueprints directory";
 
 /// Texts by the names of their templates.
 type Texts = BTreeMap<String, String>;
@@ -64,30 +72,71 @@ fn fill_in(stack: &StackName, order: TemplateOrder) -> Result<StackVersion, Stri
     template.version(stack, &earlier, password).map_err(|why| why.to_string())
 }
 
+/// Reads a source for a client that doesn't know catalogs.
 pub(super) async fn read_source(
     session: Session,
     order: TemplateSourceOrder,
 ) -> Result<Texts, String> {
-    let (texts, notes) = match order {
+    match read(&session, order).await? {
+        (texts, None) if texts.is_empty() => Err(NOTHING_FOUND.to_owned()),
+        (texts, Some(_)) if texts.is_empty() => {
+            Err("this is a catalog in Dokploy's format; upgrade your CLI to add it".to_owned())
+        }
+        (texts, _) => Ok(texts),
+    }
+}
+
+pub(super) async fn import(session: Session, order: ImportOrder) -> Result<ImportedSource, String> {
+    let (texts, catalog) = read(&session, order.source).await?;
+    let mut imported = ImportedSource { texts, ..ImportedSource::default() };
+    if let Some(files) = catalog {
+        let mut others = template_sources(&session.caller).await.map_err(|why| why.to_string())?;
+        others.retain(|map| {
+            let labels = map.metadata.labels.as_ref();
+            labels.and_then(|labels| labels.get(LABEL_TEMPLATES)) != Some(&order.name)
+        });
+        let catalog = off_runtime(move || files.import(&others).map_err(|why| why.to_string()));
+        let ImportedCatalog { packed, apps, skipped } = catalog.await?;
+
+        for (name, why) in &skipped {
+            session.client.note(&format!("skipped {name}: {why}"));
+        }
+        imported.catalog = (!apps.is_empty()).then_some(ByteString(packed));
+        imported.apps = apps;
+        imported.skipped = skipped.into_iter().map(|(name, why)| (name, why.to_string())).collect();
+    }
+    match imported.texts.is_empty() && imported.apps.is_empty() {
+        true => Err(NOTHING_FOUND.to_owned()),
+        false => Ok(imported),
+    }
+}
+
+/// Reads a source's template files, and its catalog if it has one.
+async fn read(
+    session: &Session,
+    source: TemplateSourceOrder,
+) -> Result<(Texts, Option<CatalogFiles>), String> {
+    let read_all = |options: &ProjectOptions, tree: &SourceTree| {
+        let catalog = CatalogFiles::read(&options.directory, tree).map_err(|why| why.to_string());
+        Ok((read_directory(options, tree)?, catalog?))
+    };
+    let ((texts, notes), catalog) = match source {
         TemplateSourceOrder::Directory(directory) => {
             let project = ProjectChoice { directory, ..ProjectChoice::default() };
             let (tree, options) = session.open(project).await?;
-            tree.load(&options, read_directory).await?
+            tree.load(&options, read_all).await?
         }
         TemplateSourceOrder::Repository(url) => {
             let (_, checkout) = session.fetch(GitRequest { url, ..GitRequest::default() }).await?;
             let options = ProjectOptions { directory: "/".into(), ..ProjectOptions::default() };
-            SourceTree::Confined(checkout.files.clone()).load(&options, read_directory).await?
+            SourceTree::Confined(checkout.files.clone()).load(&options, read_all).await?
         }
     };
 
     for note in notes {
         session.client.note(&note);
     }
-    match texts.is_empty() {
-        true => Err("no NAME.yaml file with an x-template section was found".to_owned()),
-        false => Ok(texts),
-    }
+    Ok((texts, catalog))
 }
 
 /// The templates of a directory, and notes about its other YAML files.

@@ -509,19 +509,26 @@ pub struct TemplateOptions {
 
 #[derive(Subcommand)]
 pub enum TemplateCommand {
-    /// List the templates
-    #[command(visible_alias = "list", after_help = "Examples:\n  pontoon template ls")]
-    Ls,
+    /// List or search the templates
+    #[command(
+        visible_aliases = ["list", "search"],
+        after_help = "Examples:\n  pontoon template ls\n  pontoon template ls web analytics"
+    )]
+    Ls {
+        /// Only list templates that have all these words in their name, description or tags
+        #[arg(value_name = "WORD")]
+        words: Vec<String>,
+    },
     /// Print a template's Compose file
     #[command(after_help = "Examples:\n  pontoon template show postgres > compose.yaml")]
     Show {
         /// Template name
         name: String,
     },
-    /// Add templates (NAME.yaml files) from a directory or repository. Run the command again to
-    /// update them
+    /// Add templates (NAME.yaml files, or a catalog in Dokploy's format) from a directory or
+    /// repository. Run the command again to update them
     #[command(
-        after_help = "Examples:\n  pontoon template add ./templates\n  pontoon template add https://git.example.com/me/templates.git"
+        after_help = "Examples:\n  pontoon template add ./templates\n  pontoon template add https://git.example.com/me/templates.git\n  pontoon template add https://github.com/Dokploy/templates --name dokploy"
     )]
     Add {
         /// Directory or Git repository. A repository must be readable from the manager without

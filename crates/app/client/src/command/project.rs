@@ -32,7 +32,7 @@ fn explain(namespace: &str, error: anyhow::Error) -> anyhow::Error {
     if is_not_found(&error) { ManagerTooOld.into() } else { suggest_namespace(namespace, error) }
 }
 
-fn path(kind: &str, stack: &StackName) -> String {
+pub(super) fn path(kind: &str, stack: &StackName) -> String {
     let (namespace, name) = (encode(&stack.namespace), encode(&stack.name));
     format!("{PROJECTS_PATH}{kind}?namespace={namespace}&stack={name}")
 }

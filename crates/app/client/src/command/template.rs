@@ -1,5 +1,9 @@
 //! `pontoon template`, and the templates of `pontoon deploy`. Each added source is a ConfigMap.
 
+mod catalog;
+mod list;
+
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
 
@@ -12,18 +16,20 @@ use pontoon_http::percent::encode;
 use pontoon_model::docker_volumes::docker_name;
 use pontoon_model::names::ANNOTATION_DOCKER_NAME;
 use pontoon_model::stack::{LABEL_TEMPLATES, Stack, StackName, StackVersion};
+use pontoon_model::stack_catalog::{CATALOG_KEY, CatalogRequest, ImportOrder, ImportedSource};
 use pontoon_model::stack_order::{TemplateOrder, TemplateSourceOrder};
 use pontoon_model::validate::name::dns_label;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::project::{self, SharedFiles};
+use super::project::{self, ManagerTooOld, SharedFiles};
 use super::stack::client::{StackClient, new_request};
+use super::stack::grants;
 use super::stack::plan::Deployer;
 use crate::cli::{DeployOptions, Global, OutputFormat, TemplateCommand, TemplateOptions};
 use crate::client::Whole;
 use crate::client::{DaemonClient, already_exists, explain_not_found};
-use crate::output::{self, Stdout, TextTable};
+use crate::output::{self, Stdout};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PREFIX: &str = "pontoon-templates-";
@@ -42,24 +48,22 @@ struct Template {
     text: String,
 }
 
+enum Found {
+    File(Template),
+    /// An app of a catalog, which only the manager reads.
+    App,
+}
+
 pub(super) async fn run(global: &Global, options: TemplateOptions) -> anyhow::Result<()> {
     let (client, output) = (&DaemonClient::choose(global, &options.cluster).await?, global.output);
     match options.command {
-        TemplateCommand::Ls => {
-            let all = all(client).await?;
-            output::print(output, &json!({ "templates": all }), |_| {
-                let mut table = TextTable::new(&["NAME", "TITLE", "SOURCE", "DESCRIPTION"]);
-                for Template { name, title, source, description, .. } in all {
-                    table.row(vec![name, title, source, description]);
-                }
-                table
-            })
-        }
+        TemplateCommand::Ls { words } => list::print(all(client).await?, &words, output),
         TemplateCommand::Show { name } => match (find(client, &name).await?, output) {
-            (template, OutputFormat::Json | OutputFormat::Yaml) => {
+            (Found::File(template), OutputFormat::Json | OutputFormat::Yaml) => {
                 output::print_document(output, &json!(template))
             }
-            (template, _) => Ok(Stdout.write_all(template.text.as_bytes())?),
+            (Found::File(template), _) => Ok(Stdout.write_all(template.text.as_bytes())?),
+            (Found::App, _) => catalog::show(client, &name, output).await,
         },
         TemplateCommand::Add { source, name } => add(client, output, &source, name).await,
         TemplateCommand::Rm { source } => {
@@ -76,7 +80,7 @@ pub(super) async fn run(global: &Global, options: TemplateOptions) -> anyhow::Re
     }
 }
 
-async fn all(client: &DaemonClient) -> anyhow::Result<Vec<Template>> {
+async fn all(client: &DaemonClient) -> anyhow::Result<TemplateList<Template>> {
     let list = project::list(client, "templates", &StackName::default()).await?;
     let list: TemplateList<Template> = serde_json::from_value(list)?;
     if list.is_complete == Some(false) {
@@ -84,11 +88,13 @@ async fn all(client: &DaemonClient) -> anyhow::Result<Vec<Template>> {
             "showing only built-in templates, because you don't have permission to list ConfigMaps",
         );
     }
-    Ok(list.templates)
+    Ok(list)
 }
 
-async fn find(client: &DaemonClient, name: &str) -> anyhow::Result<Template> {
-    let found = all(client).await?.into_iter().find(|template| template.name == name);
+async fn find(client: &DaemonClient, name: &str) -> anyhow::Result<Found> {
+    let TemplateList { templates, catalog, .. } = all(client).await?;
+    let file = templates.into_iter().find(|template| template.name == name).map(Found::File);
+    let found = file.or_else(|| catalog.iter().any(|app| app.name == name).then_some(Found::App));
     found.with_context(|| format!("template {name:?} not found; see `pontoon template ls`"))
 }
 
@@ -99,19 +105,26 @@ pub(super) async fn deploy(
     name: &str,
 ) -> anyhow::Result<Option<Stack>> {
     let client = deployer.client;
-    let template = find(client.cluster, name).await?;
+    let found = find(client.cluster, name).await?;
     let present = client.find_whole().await?.unwrap_or_default();
     let mut wanted = present.known.clone();
     wanted.spec.version.semantics = super::deploy::semantics(&wanted.spec, options);
-    let order = TemplateOrder {
-        name: template.name,
-        text: template.text,
-        spec: present.edited(&wanted)["spec"].take(),
-        hosts: options.app.host.clone(),
-        variables: options.env.iter().cloned().collect(),
-        old_volume: old_volume(client).await,
+    grants::add(&mut wanted.spec, &options.grant);
+
+    let spec = present.edited(&wanted)["spec"].take();
+    let hosts = options.app.host.clone();
+    let variables = options.env.iter().cloned().collect();
+    let old_volume = old_volume(client).await;
+    let (version, note) = match found {
+        Found::File(Template { name, text, note, .. }) => {
+            let order = TemplateOrder { name, text, spec, hosts, variables, old_volume };
+            (SharedFiles::none(client.cluster).order(&client.id(), &order).await?, note)
+        }
+        Found::App => {
+            let request = CatalogRequest { spec, hosts, variables, old_volume };
+            (catalog::version(client, name, &request).await?, String::new())
+        }
     };
-    let version = SharedFiles::none(client.cluster).order(&client.id(), &order).await?;
     let version = Whole::<StackVersion>::new(version)?;
 
     let (earlier, request) = (&present.known.spec, new_request());
@@ -130,8 +143,8 @@ pub(super) async fn deploy(
     };
     let Some(stack) = deployer.submit_version(&version, replace).await? else { return Ok(None) };
 
-    if !template.note.is_empty() {
-        output::note(&output::one_line(&template.note.replace("STACK", client.name)));
+    if !note.is_empty() {
+        output::note(&output::one_line(&note.replace("STACK", client.name)));
     }
     output::note(&format!(
         "to see the environment variables, run `pontoon env list --show-values --stack {}`",
@@ -178,20 +191,20 @@ async fn add(
     }
 
     client.announce();
-    let files = SharedFiles::new(client, scope).order(&StackName::default(), &order).await?;
+    let ImportedSource { texts, catalog, apps, skipped } =
+        read_source(SharedFiles::new(client, scope), &name, order).await?;
     let known = all(client).await?;
-    if let Some(other) =
-        known.iter().find(|template| template.source != name && files.contains_key(&template.name))
+    let files = known.templates.iter().map(|template| (&template.name, &template.source));
+    let mut known = files.chain(known.catalog.iter().map(|app| (&app.name, &app.source)));
+    if let Some((template, other)) =
+        known.find(|(template, source)| **source != name && texts.contains_key(*template))
     {
-        bail!(
-            "template {} already exists in {}; rename your template file",
-            other.name,
-            other.source
-        );
+        bail!("template {template} already exists in {other}; rename your template file");
     }
 
     let metadata = json!({"name": format!("{PREFIX}{name}"), "labels": {LABEL_TEMPLATES: name}});
-    let object = json!({"metadata": metadata, "data": files});
+    let binary_data = BTreeMap::from_iter(catalog.map(|packed| (CATALOG_KEY, packed)));
+    let object = json!({"metadata": metadata, "data": texts, "binaryData": binary_data});
     match client.post(CONFIG_MAPS, &object).await {
         Err(error) if already_exists(&error) => {
             client
@@ -201,7 +214,32 @@ async fn add(
         created => created?,
     };
 
-    let names = Vec::from_iter(files.into_keys());
-    let message = format!("{name} has the templates {}", names.join(", "));
-    output::print_result(output, &json!({"source": name, "templates": names}), &message)
+    let has_catalog = !apps.is_empty();
+    let names = Vec::from_iter(texts.into_keys().chain(apps));
+    let message = match has_catalog {
+        true => format!(
+            "added {name} (templates: {}, skipped: {}); search it with `pontoon template ls WORD`",
+            names.len(),
+            skipped.len()
+        ),
+        false => format!("{name} has the templates {}", names.join(", ")),
+    };
+    let result = json!({"source": name, "templates": names, "skipped": skipped});
+    output::print_result(output, &result, &message)
+}
+
+/// Older managers only read template files.
+async fn read_source(
+    mut files: SharedFiles<'_>,
+    name: &str,
+    source: TemplateSourceOrder,
+) -> anyhow::Result<ImportedSource> {
+    let order = ImportOrder { name: name.to_owned(), source };
+    match files.order(&StackName::default(), &order).await {
+        Err(error) if error.is::<ManagerTooOld>() => {
+            let texts = files.order(&StackName::default(), &order.source).await?;
+            Ok(ImportedSource { texts, ..ImportedSource::default() })
+        }
+        imported => imported,
+    }
 }
