@@ -6,7 +6,8 @@ import { html, keyed } from '../core/html.js';
 import { close, inShell, isWritable } from '../parts/dialog.js';
 import { failure, toggle } from '../parts/pieces.js';
 import { fromFile } from './file.js';
-import { fromGit, fromImage, fromTemplate } from './stacks.js';
+import { fromGit, fromImage } from './stacks.js';
+import { fromTemplate } from './templates.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { Values } from '../parts/form.js' */

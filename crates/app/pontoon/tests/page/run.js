@@ -57,6 +57,7 @@ const JOURNEYS = [
   [stacks.aTemplateGetsItsPassword, MAIN],
   [stacks.aHarmNeedsConsent, MAIN],
   [stacks.aTeamDeploysInItsNamespace, MAIN],
+  [stacks.aCatalogIsSearched, OTHER],
   [stacks.anImageBecomesAStack, OTHER],
   [stacks.aBuildFromGitIsWatched, OTHER],
   [notifications.theHistoryOutlivesAnApp, OTHER],

@@ -102,6 +102,30 @@ export async function aTemplateGetsItsPassword(page) {
   await kubectl('delete stack cache --wait=false');
 }
 
+/** @param {Page} page */
+export async function aCatalogIsSearched(page) {
+  for (let number = 0; number < 70; number += 1) {
+    const directory = `${SHARED}/catalog/blueprints/app${number}`;
+    mkdirSync(directory, { recursive: true });
+    writeFileSync(`${directory}/meta.json`, JSON.stringify({ name: `App ${number}`, tags: [`tag-${number}`] }));
+    writeFileSync(`${directory}/docker-compose.yml`, 'services: {web: {image: pontoon.local/hello, cap_add: [NET_ADMIN]}}');
+    writeFileSync(`${directory}/template.toml`, 'config.env.KEY = "${password:20}"');
+  }
+  await pontoon('template', 'add', `${SHARED}/catalog`);
+
+  const dialog = page.getByRole('dialog');
+  await fillDeploy(page, 'Template', {});
+  await sees(dialog, 'Showing 60 of 75 templates');
+  await page.getByLabel('Search templates').fill('TAG-69');
+  await dialog.getByLabel('Allow capability=NET_ADMIN').check();
+  await audit(page, 'a catalog');
+  await confirm(page, 'Deploy');
+  const { spec } = await get('stack app69');
+  assert.deepEqual([spec.grants, spec.version.variables.KEY.length], [['capability=NET_ADMIN'], 20]);
+  await kubectl('delete stack app69 --wait=false');
+  await pontoon('template', 'rm', 'catalog');
+}
+
 /** @param {string} volume */
 const ledger = (volume) => `name: ledger
 services:
