@@ -1,6 +1,6 @@
 //! Templates of the user's own, and domains that are not in a stack's file.
 
-use super::Cluster;
+use super::{Cluster, split_words};
 use crate::world::text;
 
 /// A site that shows its greeting and its password.
@@ -19,10 +19,33 @@ services:
     command: [sh, -c, "echo $$PAGE | tee /tmp/index.html; trap exit TERM; httpd -f -p 8080 -h /tmp & wait"]
 "#;
 
+/// An app in Dokploy's format. Its page is a mounted file, and it publishes a port.
+const NOTES_COMPOSE: &str = r#"
+services:
+  web:
+    image: box:1
+    ports: [8080, "18391:8080"]
+    volumes: ["../files/site:/site"]
+    command: [sh, -c, "trap exit TERM; httpd -f -p 8080 -h /site & wait"]
+"#;
+const NOTES_CONFIG: &str = r#"
+[variables]
+main_domain = "${domain}"
+key = "${password:20}"
+
+[config]
+domains = [{serviceName = "web", port = 8080, host = "${main_domain}"}]
+mounts = [{filePath = "/site/index.html", content = "http://${main_domain} ${key}"}]
+"#;
+
 pub(super) fn a_password_and_a_domain_outlast_a_deployment(cluster: &Cluster) {
     let directory = cluster.write("own", &[("guestbook.yaml", GUESTBOOK)]);
     let dev = |line: &str| cluster.dev(&directory, line);
-    cluster.root(&format!("template add {}", directory.display()));
+    let notes = [("docker-compose.yml", NOTES_COMPOSE), ("template.toml", NOTES_CONFIG)];
+    cluster.write("own/blueprints/notes", &notes);
+    cluster.write("own/blueprints/broken", &notes[..1]);
+    let added = cluster.root(&format!("template add {}", directory.display()));
+    assert!(added.contains("templates: 2, skipped: 1"), "{added}");
     let listed = cluster.root("template ls");
     assert!(listed.contains("guestbook") && listed.contains("postgres"), "{listed}");
 
@@ -52,7 +75,25 @@ pub(super) fn a_password_and_a_domain_outlast_a_deployment(cluster: &Cluster) {
     let warning = dev("stack set guests GRETING=Hej").expect_ok().err;
     assert!(warning.contains("GRETING has no effect"), "{warning}");
 
+    an_app_of_a_catalog_needs_its_grant(cluster);
+
     cluster.root("template rm own");
-    assert!(!cluster.root("template ls").contains("guestbook"));
+    let listed = cluster.root("template ls");
+    assert!(!listed.contains("guestbook") && !listed.contains("notes"), "{listed}");
     cluster.remove("guests");
+}
+
+fn an_app_of_a_catalog_needs_its_grant(cluster: &Cluster) {
+    let found = cluster.root("template ls NOTES");
+    assert!(found.contains("notes") && !found.contains("guestbook"), "{found}");
+
+    let deploy = "deploy --template notes --host notes.test";
+    let error = cluster.world.pontoon("a", &split_words(deploy)).expect_error();
+    assert!(error.contains("add --grant port=18391"), "{error}");
+
+    cluster.root(&format!("{deploy} --grant port=18391"));
+    let stack = cluster.dev_json("stack show notes");
+    let key = text(&stack["spec"]["version"]["variables"]["KEY"]);
+    cluster.wait_for_page("https://notes.test/", &format!("https://notes.test {key}"));
+    cluster.remove("notes");
 }
