@@ -34,6 +34,7 @@ mod shared;
 mod shared_data;
 mod status;
 mod store;
+mod traffic;
 mod tunnel_trial;
 pub mod upgrade;
 mod users;

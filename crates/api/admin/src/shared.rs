@@ -14,10 +14,12 @@ use pontoon_rbac::Identity;
 use crate::caller::Caller;
 use crate::daemon::Daemon;
 use crate::routes::{PREFIX, parse_query, segments, when_enforced};
-use crate::{channels, cluster, history, ingress, logs, nodes, pods, shared_data, status, users};
+use crate::{
+    channels, cluster, history, ingress, logs, nodes, pods, shared_data, status, traffic, users,
+};
 
 /// The first segments of the paths that only this module serves.
-pub(crate) const OWN: [&str; 9] = [
+pub(crate) const OWN: [&str; 11] = [
     "changes",
     "channels",
     "logs",
@@ -25,8 +27,10 @@ pub(crate) const OWN: [&str; 9] = [
     "operations",
     "pods",
     "problems",
+    "requests",
     "silences",
     "site-addresses",
+    "traffic",
 ];
 
 /// Serves the requests beside this Kubernetes API, until the future is dropped.
@@ -73,6 +77,9 @@ pub(crate) async fn route(
     let value = match (&parts.method, &segments[..]) {
         (&Method::GET, ["logs"]) => {
             return logs::serve(caller, parts.uri.query().unwrap_or_default());
+        }
+        (&Method::GET, ["traffic" | "requests", ..]) => {
+            return traffic::serve(caller, &segments, query).await;
         }
         (&Method::GET, ["status"]) => return Ok(json(&status::show_to(daemon, caller).await?)),
         (&Method::GET, ["namespaces"]) => {

@@ -16,6 +16,7 @@ use pontoon_agent_state::{Assignments, ProblemKind, Problems};
 use pontoon_backoff::Schedule;
 use pontoon_proxy::{Listeners, ProxyHandle, ProxyPaths};
 use pontoon_routes::table::RouteTable;
+use pontoon_traffic::NodeTraffic;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -43,6 +44,7 @@ pub(crate) struct ProxyKeeper {
     pub published: watch::Receiver<BTreeMap<u16, String>>,
     pub problems: Arc<Problems>,
     pub traffic: IngressTraffic,
+    pub route_stats: NodeTraffic,
 }
 
 /// The proxies of the node.
@@ -59,6 +61,7 @@ struct Proxies {
     /// Whether this daemon has given any a table.
     has_served: bool,
     traffic: IngressTraffic,
+    route_stats: NodeTraffic,
     loops: RedirectLoops,
     /// When the current one is asked for its metrics.
     count_at: Instant,
@@ -72,10 +75,17 @@ impl ProxyKeeper {
         let loops = RedirectLoops::default();
         let problems = Arc::clone(&self.problems);
         let check = |url| Box::pin(redirect_loops::check(url));
-        tokio::select! {
-            () = self.keep(loops.clone(), shutdown) => {}
-            () = loops.report(&problems, check) => {}
-        }
+        let route_stats = self.route_stats.clone();
+        route_stats.load().await;
+        let stopped = CancellationToken::new();
+        let keeping = async {
+            tokio::select! {
+                () = self.keep(loops.clone(), shutdown) => {}
+                () = loops.report(&problems, check) => {}
+            }
+            stopped.cancel();
+        };
+        tokio::join!(keeping, route_stats.save_until(&stopped));
     }
 
     async fn keep(mut self, loops: RedirectLoops, shutdown: CancellationToken) {
@@ -88,6 +98,7 @@ impl ProxyKeeper {
             are_found: false,
             has_served: false,
             traffic: self.traffic.clone(),
+            route_stats: self.route_stats.clone(),
             loops,
             count_at: Instant::now(),
             check_at: Instant::now(),
@@ -216,7 +227,9 @@ impl Proxies {
         proxy.serve(table, listeners).await?;
         if self.count_at <= Instant::now() {
             let counts = proxy.take_counts().await?;
-            self.traffic.add(Timestamp::now().as_second(), &counts, table);
+            let now = Timestamp::now().as_second();
+            self.traffic.add(now, &counts, table);
+            self.route_stats.add(now, &counts);
             self.loops.add(&counts, table);
             self.count_at = Instant::now() + traffic::until_next_count();
         }

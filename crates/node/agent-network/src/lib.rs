@@ -56,6 +56,7 @@ pub use networking::{NetworkRun, Networking, NetworkingError};
 pub use open_requests::OpenRequests;
 pub use paths::{HostAddresses, PathMonitor};
 pub use pod_network::{PodMembership, PodNetwork, PodNetworkError, PortConflict};
+pub use pontoon_traffic::NodeTraffic;
 pub use pontoon_tunnel::TunnelState;
 pub use rehearsal::RehearsalState;
 pub use tunnel::TunnelTrial;

@@ -14,6 +14,7 @@ use pontoon_metrics::maps::counted_channel;
 use pontoon_model::host_networks::HostNetworks;
 use pontoon_network::{Network, NetworkError, PolicyGuard, ServiceRules};
 use pontoon_proxy::ProxyPaths;
+use pontoon_traffic::NodeTraffic;
 use pontoon_tunnel::{Tunnel, TunnelState};
 use thiserror::Error;
 use tokio::sync::watch;
@@ -63,6 +64,7 @@ pub struct Networking {
     tunnel: Arc<Tunnel>,
     trial: Arc<TunnelTrial>,
     traffic: IngressTraffic,
+    route_stats: NodeTraffic,
     problems: Arc<Problems>,
     report_queue: Arc<ReportQueue>,
 }
@@ -82,6 +84,7 @@ impl Networking {
         let policy_guard = PolicyGuard::new(&format!("{}-policy", config.table)).map_err(Tables)?;
         let rehearsal = RehearsalKeeper::new(&config).map_err(Tables)?;
         let tunnel = Tunnel::new(tunnel::config(&config), network.clone()).map_err(Tables)?;
+        let route_stats = NodeTraffic::new(&config.data_dir, &config.run_dir);
         let network = Arc::new(NodeNetwork::new(network, config).map_err(Tables)?);
         let segments = KernelSegments::new(network.config()).map_err(Networks)?;
         let bridges = NodeBridges::new(network.clone()).map_err(Networks)?;
@@ -99,6 +102,7 @@ impl Networking {
             tunnel: Arc::new(tunnel),
             trial,
             traffic: IngressTraffic::default(),
+            route_stats,
             problems,
             report_queue,
         })
@@ -149,6 +153,7 @@ impl Networking {
             bridges,
             tunnel,
             traffic,
+            route_stats: self.route_stats.clone(),
             pod_ports,
         }
     }
@@ -256,6 +261,11 @@ impl Networking {
         self.traffic.of_host(host)
     }
 
+    /// The route statistics and the access log of this node.
+    pub fn route_stats(&self) -> &NodeTraffic {
+        &self.route_stats
+    }
+
     /// Removes the service table, the proxy and the tunnel. `note_failure` gets each step, with its
     /// error if it failed. A failed step does not prevent the others.
     pub async fn remove_services(
@@ -268,6 +278,8 @@ impl Networking {
         let config = self.network.config();
         let removed = ProxyPaths::new(&config.data_dir, &config.run_dir).remove().await;
         note_failure("the proxy", removed.err().map(|e| e.to_string()));
+        let removed = self.route_stats.remove();
+        note_failure("the route statistics", removed.err().map(|e| e.to_string()));
 
         note_failure("the tunnel", self.tunnel.remove().await.err().map(|e| e.to_string()));
     }
@@ -314,6 +326,7 @@ pub struct NetworkRun {
     tunnel: Arc<Tunnel>,
     trial: Arc<TunnelTrial>,
     traffic: IngressTraffic,
+    route_stats: NodeTraffic,
     pod_ports: watch::Sender<PodPorts>,
 }
 
@@ -336,7 +349,9 @@ impl NetworkRun {
     /// Starts the tasks, which run until `shutdown`. When this returns, the node's problems say
     /// whether it can connect pods.
     pub fn spawn(self, tasks: &mut JoinSet<()>, shutdown: &CancellationToken) {
-        let Self { paths, services, policies, trial, bridges, tunnel, traffic, .. } = self;
+        let Self {
+            paths, services, policies, trial, bridges, tunnel, traffic, route_stats, ..
+        } = self;
         let ServiceUpdater { network, assignments, problems, .. } = &services;
         tasks.spawn(bridges.run(problems.clone(), shutdown.clone()).boxed());
 
@@ -363,6 +378,7 @@ impl NetworkRun {
                 published: services.published.subscribe(),
                 problems: problems.clone(),
                 traffic,
+                route_stats,
             };
             tasks.spawn(proxy.run(shutdown.clone()).boxed());
 

@@ -606,6 +606,12 @@ impl Agent {
         self.inner.networking.paths()
     }
 
+    /// The route statistics and the access log of this node.
+    #[must_use]
+    pub fn route_stats(&self) -> &pontoon_agent_network::NodeTraffic {
+        self.inner.networking.route_stats()
+    }
+
     pub(crate) fn networking(&self) -> &Networking {
         &self.inner.networking
     }

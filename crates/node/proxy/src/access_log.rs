@@ -9,7 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use http::{Method, Uri};
 use jiff::Timestamp;
@@ -27,6 +27,8 @@ const BATCH_BYTES: usize = 64 << 10;
 const BATCHES_QUEUED: usize = 32;
 /// Longer texts of a client are cut.
 const TEXT_BYTES_MAX: usize = 512;
+/// If a response's body took this long, the line also has the time until the response's head.
+const SLOW_BODY: Duration = Duration::from_millis(1);
 
 /// The queue of the thread that writes.
 #[derive(Clone)]
@@ -82,11 +84,15 @@ impl AccessLog {
         }
         lines.extend_from_slice(second.1.as_bytes());
         lines.extend_from_slice(&exchange.fields);
-        let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let duration = began.elapsed();
+        let micros = as_micros(duration);
         for (name, number) in
             [("status", exchange.status.into()), ("bytes", exchange.bytes), ("micros", micros)]
         {
             put(&mut lines, name, &number);
+        }
+        if let Some(latency) = exchange.latency.filter(|latency| duration >= *latency + SLOW_BODY) {
+            put(&mut lines, "headMicros", &as_micros(latency));
         }
         if let Some(endpoint) = &exchange.endpoint {
             put(&mut lines, "endpoint", endpoint.text.as_str());
@@ -101,6 +107,10 @@ impl AccessLog {
             self.flush();
         }
     }
+}
+
+fn as_micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Appends a member to a JSON object that has others.
@@ -122,6 +132,8 @@ pub(crate) struct Exchange {
     /// See `Activity::set_sending`.
     period: Option<usize>,
     pub status: u16,
+    /// The time until the response's head.
+    pub latency: Option<Duration>,
     bytes: u64,
     pub endpoint: Option<Rc<Endpoint>>,
     pub error: Cow<'static, str>,
@@ -138,6 +150,7 @@ impl Exchange {
             is_waiting: true,
             period: None,
             status: CLIENT_LEFT,
+            latency: None,
             bytes: 0,
             endpoint: None,
             error: Cow::Borrowed(""),

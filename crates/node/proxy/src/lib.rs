@@ -31,6 +31,7 @@ mod process;
 mod refusal;
 mod repeat;
 mod request;
+mod route_stats;
 mod served;
 mod socket;
 mod stall;

@@ -99,7 +99,7 @@ pub(crate) async fn handle(
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     exchange.status = response.status().as_u16();
-    counted.status = exchange.status;
+    exchange.latency = Some(counted.respond(exchange.status));
     Ok(response.map(|content| ResponseBody::new(content, encoder, exchange)))
 }
 
@@ -167,6 +167,7 @@ async fn serve<'t>(
         head.headers.insert(UPGRADE, protocol);
         head.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }
+    counted.set_path(uri.path());
     let passing = pass_on(&client, &choice, head, streams, counted);
     let mut response = match route.forwarding.time_limit {
         Some(limit) => Box::pin(within(limit, passing)).await?,

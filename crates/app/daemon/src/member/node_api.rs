@@ -125,6 +125,9 @@ async fn handle(
     if let Some(path) = path.strip_prefix(pontoon_local_backups::PREFIX) {
         return served.backups.handle(path, request).await;
     }
+    if path.starts_with(pontoon_traffic::PREFIX) {
+        return member.inner.agent.route_stats().serve(&path, request.into_body()).await;
+    }
     if path.starts_with(forward::PREFIX) {
         return member.handle_forwarded_docker(request).await;
     }

@@ -46,3 +46,28 @@ fn a_claim_of_https_is_not_trusted_but_is_counted_and_told_to_a_check() {
     let counted = eventually(|| proxy.shared.counts.take(0).requests.pop());
     assert!(counted.1.may_loop);
 }
+
+#[test]
+fn forwarded_requests_are_counted_by_path_pattern() {
+    let redirecting = ingress("b", "b.test/", &[("force-ssl-redirect", "true")]);
+    let proxy = Setup::new(echo().0, &[ingress("a", "a.test/", &[]), redirecting]).start();
+    for path in ["/orders/1?token=secret", "/orders/2"] {
+        assert_eq!(proxy.get(path, "").status(), 200);
+    }
+    assert_eq!(proxy.send("GET /orders/3 HTTP/1.1\r\nHost: b.test\r\n\r\n").status(), 308);
+
+    let mut rows = BTreeMap::<String, u64>::new();
+    eventually(|| {
+        for (site, counted) in proxy.shared.counts.take(0).paths {
+            let named = counted.paths.iter().map(|(path, row)| (path.as_str(), row.tally));
+            for (path, tally) in named.chain([("other", counted.other)]) {
+                let key = format!("{} {} {path}", site.ingress, site.host);
+                *rows.entry(key).or_default() += tally.requests();
+            }
+        }
+        (rows.values().sum::<u64>() == 3).then_some(())
+    });
+    let rows = rows.iter().map(|(key, requests)| (key.as_str(), *requests));
+    let expected = [("default/a a.test /orders/:id", 2), ("default/b b.test other", 1)];
+    assert_eq!(Vec::from_iter(rows.filter(|(_, requests)| *requests > 0)), expected);
+}

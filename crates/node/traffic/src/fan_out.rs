@@ -1,0 +1,47 @@
+//! Sends one query to many nodes.
+
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use http::StatusCode;
+use pontoon_admin_types::services::traffic::MissingNode;
+use pontoon_cluster::dialer::NodeDialer;
+use pontoon_cluster::rpc::RpcError;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const CONCURRENT_NODES: usize = 64;
+
+/// Passes each node's answer to `add`, and returns the nodes that gave none.
+pub(crate) async fn ask_nodes<Q: Serialize, A: DeserializeOwned>(
+    dialer: &NodeDialer,
+    nodes: &[String],
+    path: &str,
+    query: &Q,
+    mut add: impl FnMut(&str, A),
+) -> Vec<MissingNode> {
+    let mut calls = Vec::new();
+    for node in nodes {
+        calls.push(async move { (node, dialer.post(node, path, query, ANSWER_TIMEOUT).await) });
+    }
+    let mut answers = stream::iter(calls).buffer_unordered(CONCURRENT_NODES);
+    let mut missing = Vec::new();
+    while let Some((node, answer)) = answers.next().await {
+        match answer {
+            Ok(answer) => add(node, answer),
+            Err(error) => missing.push(MissingNode { node: node.clone(), error: explain(error) }),
+        }
+    }
+    missing.sort_by(|a, b| a.node.cmp(&b.node));
+    missing
+}
+
+fn explain(error: RpcError) -> String {
+    match StatusCode::from_u16(error.status) {
+        Ok(StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED) => {
+            "it runs an older version; upgrade it with `pontoon upgrade`".to_owned()
+        }
+        _ => error.message,
+    }
+}
