@@ -14,6 +14,7 @@ mod notify;
 mod previews;
 mod restore;
 mod top;
+mod traffic;
 mod ui;
 mod updates;
 mod user;
@@ -47,6 +48,7 @@ pub use notify::{
 pub use previews::{PreviewChanges, PreviewsOptions};
 pub use restore::{BackupRestore, RehearsalCommand};
 pub use top::{Top, TopOrder, TopSubject};
+pub use traffic::{RequestsOptions, TrafficOptions};
 pub use ui::UiOptions;
 pub use updates::{ApplyUpdates, ScheduleUpdates, UpdatesCommand};
 pub use user::{NewUserOptions, UserCommand};
@@ -206,6 +208,16 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon logs -f shop_web\n  pontoon logs web                                uses the current directory's stack\n  pontoon logs --previous hello-5d8f-x2v\n  pontoon logs shop --since 2d --grep timeout     searches all nodes and deleted pods"
     )]
     Logs(Logs),
+    /// Show request rates, errors and latency by app and route
+    #[command(
+        after_help = "Examples:\n  pontoon traffic\n  pontoon traffic shop --since 24h\n  pontoon traffic shop --route /checkout     shows one route over time"
+    )]
+    Traffic(TrafficOptions),
+    /// Search and follow HTTP requests on all nodes
+    #[command(
+        after_help = "Examples:\n  pontoon requests shop --status 5xx\n  pontoon requests shop --slower-than 1s --since 30m\n  pontoon requests shop --route /orders/:id --follow"
+    )]
+    Requests(Box<RequestsOptions>),
     /// Run a command or open a shell in a service or pod
     #[command(
         after_help = "Examples:\n  pontoon exec -it web -- sh\n  pontoon exec --new web -- npm run seed\n  pontoon exec shop_db -- pg_dumpall -U postgres > all.sql"

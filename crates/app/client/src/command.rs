@@ -26,12 +26,14 @@ mod port_forward;
 mod project;
 pub mod ps;
 mod registry;
+mod requests;
 pub mod resolver;
 pub mod secret;
 mod stack;
 mod status;
 mod template;
 mod top;
+mod traffic;
 pub mod transfer;
 pub mod ui;
 mod user;
@@ -75,6 +77,8 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Ps(options) => ps::run(global, &options).await?,
         ClientCommand::Top(options) => top::run(global, options).await?,
         ClientCommand::Logs(options) => logs::run(global, &options).await?,
+        ClientCommand::Traffic(options) => traffic::run(global, &options).await?,
+        ClientCommand::Requests(options) => requests::run(global, &options).await?,
         ClientCommand::Exec(options) => return exec::run(global, options).await,
         ClientCommand::Status(cluster) => status::run(global, &cluster).await?,
         ClientCommand::Backup(options) => return backup::run(global, options).await,

@@ -28,8 +28,8 @@ const GROUPS: &[Group] = &[
     },
     Group {
         title: "Monitor and debug",
-        everyday: &["status", "ps", "logs", "exec"],
-        others: &["port-forward", "top", "problems", "changes", "notify", "ui"],
+        everyday: &["status", "ps", "logs", "traffic", "exec"],
+        others: &["requests", "port-forward", "top", "problems", "changes", "notify", "ui"],
     },
     Group {
         title: "Protect your data",

@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
 
+use pontoon_admin_types::services::traffic::TrafficReport;
 use serde_json::json;
 
 use super::client::{connect, get};
@@ -46,6 +47,7 @@ pub(super) fn a_proxy_runs_only_while_there_are_routes(world: &World) {
         let log = world.pontoon("a", &["ingress", "logs", "first.test"]).expect_ok().out;
         log.contains(" 200 GET first.test/ ").then_some(())
     });
+    requests_are_counted_and_found_on_all_nodes(world);
     world.pontoon("a", &["settings", "set", "ingress=false"]).expect_ok();
     wait_for_no_proxy(world, &NAMES);
     wait_until("it has no address", || addresses(world, "first").is_empty().then_some(()));
@@ -53,6 +55,23 @@ pub(super) fn a_proxy_runs_only_while_there_are_routes(world: &World) {
     wait_for_status(world, &NAMES, "first.test", 200);
     delete(world, "first");
     wait_for_no_proxy(world, &NAMES);
+}
+
+/// Every node has served `first.test/`.
+fn requests_are_counted_and_found_on_all_nodes(world: &World) {
+    let search = ["requests", "--host", "first.test", "--status", "2xx", "-o", "wide"];
+    wait_until("the requests of all nodes are found", || {
+        let found = world.pontoon("a", &search).expect_ok().out;
+        NAMES.iter().all(|node| found.contains(&format!(" node={node} "))).then_some(())
+    });
+    wait_until("the requests of all nodes are counted", || {
+        let report = world.pontoon("a", &["traffic", "--host", "first.test", "-o", "json"]);
+        let report: TrafficReport = serde_json::from_str(&report.expect_ok().out).unwrap();
+        let totals = report.routes.iter().find(|route| route.path == "/")?.totals;
+        let successes = totals.requests - totals.client_errors - totals.server_errors;
+        (successes >= NAMES.len() as u64).then_some(())
+    });
+    assert!(world.pontoon("a", &["traffic"]).expect_ok().out.contains("ingress first"));
 }
 
 pub(super) fn problems_are_shown_and_closed_routes_refuse(world: &World) {

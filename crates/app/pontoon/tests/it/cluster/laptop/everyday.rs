@@ -39,6 +39,8 @@ pub(super) fn commands_show_what_the_roles_allow(laptop: &Laptop) {
     let status = mate("status").expect_ok().out;
     assert!(status.contains("namespace crew") && !status.contains("Leader"), "{status}");
     mate("top").expect_ok();
+    mate("traffic").expect_ok();
+    mate("requests -n crew").expect_ok();
     assert!(mate("backup status").expect_ok().out.contains("an administrator can"));
 
     // The stack is not named after its directory.
@@ -47,6 +49,8 @@ pub(super) fn commands_show_what_the_roles_allow(laptop: &Laptop) {
 
     for (line, reason) in [
         ("volume ls -n rivals", "cannot list persistentvolumeclaims"),
+        ("traffic -n rivals", "cannot get pods/log"),
+        ("requests -n rivals", "cannot get pods/log"),
         ("volume erase --all -n crew", "cluster-admin"),
         ("backup setup /mnt/backups", "cluster-admin"),
         ("backup restore /mnt/backups", "/bin/pontoon backup restore"),

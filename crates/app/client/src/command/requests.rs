@@ -1,0 +1,125 @@
+//! `pontoon requests`: searches the access logs of all nodes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use jiff::{SignedDuration, Timestamp};
+use pontoon_admin_types::services::traffic::{LoggedRequest, RequestList};
+use serde_json::json;
+
+use super::traffic::{is_table, latency, require_all_nodes, warn_about};
+use super::transfer::with_options;
+use crate::cli::{Global, OutputFormat, RequestsOptions};
+use crate::client::{DaemonClient, suggest_namespace};
+use crate::output;
+
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
+/// The most requests that a manager returns at once.
+const FOLLOW_LIMIT: u16 = 1_000;
+
+pub(super) async fn run(global: &Global, options: &RequestsOptions) -> anyhow::Result<()> {
+    let is_reversed = options.since.zip(options.until).is_some_and(|(since, until)| since > until);
+    ensure!(!is_reversed, "--since must be earlier than --until");
+    let client = DaemonClient::choose(global, &options.cluster).await?;
+    let list = search(&client, options, options.since, options.tail).await;
+    let list = list.map_err(|error| suggest_namespace(&options.namespace, error))?;
+
+    print(global.output, &list.requests)?;
+    if list.is_log_off {
+        output::note(
+            "warning: new requests aren't logged. To log them, run `pontoon settings set \
+             ingress-access-log=true`",
+        );
+    }
+    if options.follow {
+        return follow(&client, global.output, options, list).await;
+    }
+    if list.requests.is_empty() {
+        output::note(&format!("no matching requests in the namespace {}", options.namespace));
+    }
+    if list.is_truncated && is_table(global.output) {
+        let count = options.tail;
+        output::note(&format!("showing the last {count}; use --tail or --until to see more"));
+    } else if let Some(time) = list.complete_since.filter(|_| !list.is_truncated) {
+        output::note(&format!("requests before {time} may no longer be in the access log"));
+    }
+    require_all_nodes(&list.missing_nodes)
+}
+
+async fn search(
+    client: &DaemonClient,
+    options: &RequestsOptions,
+    since: Option<Timestamp>,
+    limit: u16,
+) -> anyhow::Result<RequestList> {
+    let parameters = [
+        ("namespace", Some(options.namespace.clone())),
+        ("stack", options.stack.clone()),
+        ("host", options.host.clone()),
+        ("route", options.route.clone()),
+        ("path", options.path.clone()),
+        ("method", options.method.clone()),
+        ("status", options.status.clone()),
+        ("minMs", options.slower_than.map(|milliseconds| milliseconds.to_string())),
+        ("since", since.map(|time| time.to_string())),
+        ("until", options.until.map(|time| time.to_string())),
+        ("limit", Some(limit.to_string())),
+        ("settled", Some(options.follow.to_string())),
+    ];
+    let path = with_options("/pontoon/v1/requests".to_owned(), &parameters);
+    Ok(client.get_as::<RequestList>(&path).await?.known)
+}
+
+/// Each search starts in the second after the previous one ended. The manager picks these times, so
+/// this computer's clock doesn't matter.
+async fn follow(
+    client: &DaemonClient,
+    format: OutputFormat,
+    options: &RequestsOptions,
+    mut previous: RequestList,
+) -> anyhow::Result<()> {
+    let mut reported = BTreeSet::new();
+    let mut since = options.since;
+    loop {
+        let missing = &previous.missing_nodes;
+        missing.iter().filter(|missing| !reported.contains(&missing.node)).for_each(warn_about);
+        reported = missing.iter().map(|missing| missing.node.clone()).collect();
+
+        let until = previous.until.context("the manager didn't say where its search ended")?;
+        since = since.max(Some(until.checked_add(SignedDuration::from_secs(1))?));
+        tokio::time::sleep(FOLLOW_INTERVAL).await;
+        previous = search(client, options, since, FOLLOW_LIMIT).await?;
+        if previous.is_truncated {
+            output::note("warning: skipped some requests to keep up; add filters to see them all");
+        }
+        print(format, &previous.requests)?;
+    }
+}
+
+/// Prints one request per line, as `pontoon logs` does.
+fn print(format: OutputFormat, requests: &[LoggedRequest]) -> anyhow::Result<()> {
+    for request in requests {
+        match format {
+            OutputFormat::Json => output::print_json(&serde_json::to_string(request)?)?,
+            OutputFormat::Yaml => output::print_document(format, &json!([request]))?,
+            OutputFormat::Table | OutputFormat::Wide => output::print_line(&line(format, request))?,
+        }
+    }
+    Ok(())
+}
+
+fn line(format: OutputFormat, request: &LoggedRequest) -> String {
+    let LoggedRequest { time, status, method, host, path, client, node, bytes, .. } = request;
+    let waited = latency(Some(request.latency_ms));
+    let mut line = format!("{time} {status} {waited:>6} {method} {host}{path} client={client}");
+    if format == OutputFormat::Wide {
+        let replica = request.endpoint.as_deref().unwrap_or("-");
+        let total = latency(Some(request.duration_ms));
+        line.push_str(&format!(" node={node} replica={replica} bytes={bytes} total={total}"));
+    }
+    if let Some(error) = &request.error {
+        line.push_str(&format!(" error={error:?}"));
+    }
+    line
+}
