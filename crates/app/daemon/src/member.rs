@@ -41,6 +41,7 @@ mod stacks;
 mod store_conditions;
 mod store_threads;
 mod subnet_overlap;
+mod traffic_source;
 mod trust;
 mod tunnel;
 mod usage;

@@ -96,12 +96,10 @@ pub trait HostServices: Send + Sync {
     /// The newest requests to a stack's sites in a period, from the nodes that keep an access log.
     fn requests<'a>(
         &'a self,
-        _stack: &'a StackName,
-        _since: Timestamp,
-        _until: Option<Timestamp>,
-    ) -> BoxFuture<'a, Vec<ServedRequest>> {
-        Box::pin(async { Vec::new() })
-    }
+        stack: &'a StackName,
+        since: Timestamp,
+        until: Option<Timestamp>,
+    ) -> BoxFuture<'a, Vec<ServedRequest>>;
 
     /// Adds a write to the audit log.
     fn audit(&self, write: &StackWrite<'_>);

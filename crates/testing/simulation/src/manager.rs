@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use jiff::Timestamp;
 use pontoon_apiserver::{Objects, ServiceRanges};
 use pontoon_builder::Builder;
 use pontoon_cache::ClusterSettings;
@@ -19,9 +20,10 @@ use pontoon_manager::leader::Leader;
 use pontoon_manager::report::ReportHandler;
 use pontoon_manager::usage::ClusterUsage;
 use pontoon_manager::view::View;
+use pontoon_model::stack::StackName;
 use pontoon_operations::lead;
 use pontoon_services::tasks::Task;
-use pontoon_stacks::{HostServices, ImageNames, StackHost, StackReader, StackWrite};
+use pontoon_stacks::{HostServices, ImageNames, ServedRequest, StackHost, StackReader, StackWrite};
 use pontoon_volumes::{VolumeCoordinator, VolumeMove, VolumeRestore, run_schedules};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -138,6 +140,15 @@ impl HostServices for NoEngine {
     }
 
     fn last_output<'a>(&'a self, _: &'a Task, _: u32) -> BoxFuture<'a, Vec<u8>> {
+        async { Vec::new() }.boxed()
+    }
+
+    fn requests<'a>(
+        &'a self,
+        _: &'a StackName,
+        _: Timestamp,
+        _: Option<Timestamp>,
+    ) -> BoxFuture<'a, Vec<ServedRequest>> {
         async { Vec::new() }.boxed()
     }
 

@@ -83,7 +83,11 @@ impl ClusterMember {
             },
             images,
             volumes,
-            services: Box::new(StackServices { server: server.clone(), access }),
+            services: Box::new(StackServices {
+                server: server.clone(),
+                access,
+                dialer: own.dialer.clone(),
+            }),
             stop: context.stop.clone(),
         });
         self.spawn_until_stop(pontoon_deploy::serve(&manager, &own.stack_guard, Arc::clone(&host)));

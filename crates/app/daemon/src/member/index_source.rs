@@ -10,8 +10,10 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use pontoon_apiserver::{ObjectWatch, Objects, WatchEvent, WatchOptions};
 use pontoon_cache::Key;
+use pontoon_cluster::dialer::NodeDialer;
 use pontoon_diagnosis::cause::Reach;
 use pontoon_diagnosis::node::Conditions;
+use pontoon_index::route_errors::RouteSamples;
 use pontoon_index::{Reports, Source};
 use pontoon_manager::usage::ClusterUsage;
 use pontoon_manager::view::View;
@@ -21,12 +23,14 @@ use pontoon_model::selector::FieldSelector;
 use tokio::sync::watch;
 
 pub(super) use self::expiries::Expiries;
+use super::traffic_source;
 
 pub(super) struct IndexSource {
     pub node: String,
     pub objects: Objects,
     pub view: Arc<View>,
     pub usage: Arc<ClusterUsage>,
+    pub dialer: NodeDialer,
     pub conditions: watch::Receiver<Conditions>,
     pub expiries: Expiries,
 }
@@ -59,6 +63,10 @@ impl Source for IndexSource {
 
     fn usage(&self) -> &dyn UsageSource {
         &*self.usage
+    }
+
+    fn route_samples(&self) -> BoxFuture<'_, RouteSamples> {
+        traffic_source::route_samples(&self.dialer, &self.view).boxed()
     }
 
     fn reports(&self) -> BoxFuture<'_, Reports> {

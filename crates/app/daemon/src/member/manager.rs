@@ -244,6 +244,7 @@ impl Manager {
             objects: self.objects.clone(),
             view: self.view.clone(),
             usage: self.usage.clone(),
+            dialer: self.dialer.clone(),
             conditions: self.conditions.subscribe(),
             expiries: Expiries::new(self.records.clone(), self.admins()),
         };

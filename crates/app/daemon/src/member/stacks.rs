@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use http::Method;
+use jiff::Timestamp;
 use pontoon_api_docker::DockerServer;
 use pontoon_apiserver::Objects;
 use pontoon_audit::{AuditedClient, FinishedRequest};
+use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_config::DaemonConfig;
@@ -15,11 +17,13 @@ use pontoon_distribution::records::ImageRecords;
 use pontoon_distribution::retention::{ImageRetention, NEEDS_PATH, NeedsSource};
 use pontoon_image::ImageNeeds;
 use pontoon_manager::view::View;
+use pontoon_model::stack::StackName;
 use pontoon_services::ClusterAccess;
 use pontoon_services::tasks::Task;
-use pontoon_stacks::{HostServices, ImageNames, StackReader, StackWrite};
+use pontoon_stacks::{HostServices, ImageNames, ServedRequest, StackReader, StackWrite};
 
 use super::manager::Manager;
+use super::traffic_source;
 
 /// The name of stacks among the APIs of the audit log.
 const AUDITED_API: &str = "stacks";
@@ -69,6 +73,7 @@ pub(super) async fn image_needs(objects: &Objects, view: &View) -> Result<ImageN
 pub(super) struct StackServices {
     pub server: DockerServer,
     pub access: ClusterAccess,
+    pub dialer: NodeDialer,
 }
 
 impl HostServices for StackServices {
@@ -78,6 +83,16 @@ impl HostServices for StackServices {
 
     fn last_output<'a>(&'a self, task: &'a Task, count: u32) -> BoxFuture<'a, Vec<u8>> {
         Box::pin(async move { self.server.swarm().last_output(&self.access, task, count).await })
+    }
+
+    fn requests<'a>(
+        &'a self,
+        stack: &'a StackName,
+        since: Timestamp,
+        until: Option<Timestamp>,
+    ) -> BoxFuture<'a, Vec<ServedRequest>> {
+        let view = &self.access.view;
+        Box::pin(traffic_source::served_requests(&self.dialer, view, stack, since, until))
     }
 
     fn audit(&self, write: &StackWrite<'_>) {

@@ -30,8 +30,8 @@ const NAMED_ROUTES_MAX: usize = 3;
 #[derive(Clone, Debug)]
 pub struct ServedRequest {
     pub time: Timestamp,
-    pub host: String,
-    pub path: String,
+    /// The host and the path's pattern, such as `shop.example.com/orders/:id`.
+    pub route: String,
     pub status: u16,
     pub replica: IpAddr,
 }
@@ -39,14 +39,6 @@ pub struct ServedRequest {
 impl ServedRequest {
     fn has_failed(&self) -> bool {
         StatusCode::from_u16(self.status).is_ok_and(is_app_error)
-    }
-
-    /// The host and path, with a placeholder for each segment that has a digit.
-    fn route(&self) -> String {
-        let segments = self.path.split('/').map(|segment| {
-            if segment.contains(|c: char| c.is_ascii_digit()) { ":id" } else { segment }
-        });
-        format!("{}{}", self.host, Vec::from_iter(segments).join("/"))
     }
 }
 
@@ -60,7 +52,7 @@ struct Tally {
 fn tally(requests: &[ServedRequest]) -> BTreeMap<String, Tally> {
     let mut routes = BTreeMap::<String, Tally>::new();
     for request in requests {
-        let route = routes.entry(request.route()).or_default();
+        let route = routes.entry(request.route.clone()).or_default();
         route.successes += usize::from(request.status < 400);
         route.errors += usize::from(request.has_failed());
     }
@@ -151,10 +143,9 @@ mod tests {
     /// Each item is a count, a path and a status.
     fn requests(items: &[(usize, &str, u16)]) -> Vec<ServedRequest> {
         let repeated = items.iter().flat_map(|&(count, path, status)| {
-            (0..count).map(move |number| ServedRequest {
+            (0..count).map(move |_| ServedRequest {
                 time: Timestamp::UNIX_EPOCH,
-                host: "shop.test".to_owned(),
-                path: path.replace('#', &number.to_string()),
+                route: format!("shop.test{path}"),
                 status,
                 replica: IpAddr::from([10, 0, 0, 1]),
             })
@@ -167,14 +158,14 @@ mod tests {
         let before = requests(&[
             (9, "/", 200),
             (9, "/cart", 200),
-            (1, "/orders/77", 302),
+            (1, "/orders/:id", 302),
             (9, "/flaky", 200),
             (9, "/flaky", 500),
             (9, "/wp-login.php", 404),
         ]);
         let find = |after: &[(usize, &str, u16)]| Regression::find(&before, &requests(after));
 
-        let found = find(&[(5, "/", 200), (6, "/cart", 500), (6, "/orders/#", 500)]).unwrap();
+        let found = find(&[(5, "/", 200), (6, "/cart", 500), (6, "/orders/:id", 500)]).unwrap();
         assert_eq!(
             found.to_string(),
             "the new version failed 12 of 17 real requests to routes that worked before, such as \
@@ -182,12 +173,12 @@ mod tests {
         );
 
         for (why, after) in [
-            ("most work", &[(13, "/", 200), (6, "/cart", 500), (6, "/orders/#", 500)][..]),
-            ("too few", &[(4, "/cart", 500), (5, "/orders/#", 500)]),
+            ("most work", &[(13, "/", 200), (6, "/cart", 500), (6, "/orders/:id", 500)][..]),
+            ("too few", &[(4, "/cart", 500), (5, "/orders/:id", 500)]),
             ("one route", &[(99, "/cart", 500)]),
             ("never worked", &[(99, "/flaky", 500), (99, "/wp-login.php", 500), (9, "/new", 500)]),
-            ("a login wall", &[(99, "/cart", 401), (99, "/orders/#", 403)]),
-            ("removed pages", &[(99, "/cart", 404), (99, "/orders/#", 404)]),
+            ("a login wall", &[(99, "/cart", 401), (99, "/orders/:id", 403)]),
+            ("removed pages", &[(99, "/cart", 404), (99, "/orders/:id", 404)]),
         ] {
             assert_eq!(find(after), None, "{why}");
         }

@@ -1,0 +1,79 @@
+//! Reads the nodes' route statistics and access logs, for alerts and deployments.
+
+use std::net::SocketAddr;
+
+use jiff::Timestamp;
+use pontoon_admin_types::services::traffic::{LoggedRequest, OTHER_PATHS};
+use pontoon_cache::Key;
+use pontoon_cluster::dialer::NodeDialer;
+use pontoon_controllers::ingress::serving_nodes;
+use pontoon_diagnosis::routes::{Responses, RouteHistory, WINDOW_MINUTES};
+use pontoon_index::route_errors::RouteSamples;
+use pontoon_manager::view::View;
+use pontoon_model::resource::INGRESSES;
+use pontoon_model::stack::StackName;
+use pontoon_route_stats::pattern::PathPattern;
+use pontoon_route_stats::query::Scope;
+use pontoon_stacks::ServedRequest;
+use pontoon_traffic::failures::{MinuteCounts, recent_failures};
+use pontoon_traffic::owners::ingresses_of;
+use pontoon_traffic::requests::{LIMIT_MAX, RequestQuery, search};
+
+fn proxy_nodes(view: &View) -> Vec<String> {
+    serving_nodes(&view.read()).filter_map(|node| node.metadata.name.clone()).collect()
+}
+
+pub(super) async fn route_samples(dialer: &NodeDialer, view: &View) -> RouteSamples {
+    let nodes = proxy_nodes(view);
+    let found = recent_failures(dialer, &nodes, Timestamp::now(), WINDOW_MINUTES).await;
+
+    let is_partial = nodes.is_empty() || !found.missing_nodes.is_empty();
+    let mut samples = RouteSamples { is_partial, ..RouteSamples::default() };
+    for route in found.routes.into_iter().filter(|route| route.path != OTHER_PATHS) {
+        // A Gateway API route has a third part, and no row in the index.
+        let ingress = route.ingress.split_once('/').filter(|(_, name)| !name.contains('/'));
+        let Some((namespace, name)) = ingress else { continue };
+
+        let site = (Key::new(INGRESSES, Some(namespace), name), route.host);
+        samples.sites.entry(site).or_default().push(RouteHistory {
+            path: route.path,
+            first_minute: route.start.as_second() / 60,
+            minutes: route.minutes.into_iter().map(responses).collect(),
+            earlier_successes: route.earlier_successes,
+        });
+    }
+    samples
+}
+
+fn responses(minute: MinuteCounts) -> Responses {
+    let failures = minute.client_errors.saturating_add(minute.server_errors);
+    Responses { successes: minute.requests.saturating_sub(failures), errors: minute.server_errors }
+}
+
+pub(super) async fn served_requests(
+    dialer: &NodeDialer,
+    view: &View,
+    stack: &StackName,
+    since: Timestamp,
+    until: Option<Timestamp>,
+) -> Vec<ServedRequest> {
+    let scope = Scope {
+        namespaces: [(stack.namespace.clone(), since.as_second())].into(),
+        ingresses: Some(ingresses_of(&view.read(), stack)),
+    };
+    let since = Some(since);
+    let query = RequestQuery { scope, since, until, limit: LIMIT_MAX, ..RequestQuery::default() };
+    let found = search(dialer, &proxy_nodes(view), &query).await;
+    found.requests.into_iter().filter_map(served).collect()
+}
+
+/// `None` if the proxy has responded instead of a replica.
+fn served(request: LoggedRequest) -> Option<ServedRequest> {
+    let endpoint = request.endpoint.filter(|_| request.error.is_none())?;
+    Some(ServedRequest {
+        time: request.time,
+        route: format!("{}{}", request.host, PathPattern::of(&request.path).as_str()),
+        status: request.status,
+        replica: endpoint.parse::<SocketAddr>().ok()?.ip(),
+    })
+}
