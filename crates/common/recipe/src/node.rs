@@ -122,6 +122,13 @@ fn image(version: &str) -> String {
     format!("node:{version}{}", if version == "16" { "-bookworm" } else { "" })
 }
 
+fn allow_webpack_4(draft: &mut Draft, version: &str) {
+    if version != "16" {
+        draft.add("# webpack 4 uses a hash function that Node 17 turned off.");
+        draft.add("ENV NODE_OPTIONS=--openssl-legacy-provider");
+    }
+}
+
 /// The version that a package asks for, or otherwise the one that the top directory asks for.
 fn choose_version(
     packages: [(&Project<'_>, &Manifest); 2],
@@ -159,6 +166,9 @@ fn build(
     }
     tool.install(&mut draft, manifest.installs_from_source(root));
 
+    if request.is_latest() && app.manifest.has_webpack_4() {
+        allow_webpack_4(&mut draft, &version);
+    }
     if request.is_latest() && framework::has_auto_adapter(&app.project, &app.manifest)? {
         draft.add("# Makes SvelteKit's adapter-auto choose its adapter for Node.");
         draft.add("ENV GCP_BUILDPACKS=true");

@@ -4,7 +4,7 @@
 use super::manifest::Manifest;
 use super::tool::Tool;
 use super::workspace::Workspace;
-use super::{choose_version, framework, image};
+use super::{allow_webpack_4, choose_version, framework, image};
 use crate::command::{self, runs};
 use crate::draft::Draft;
 use crate::project::{Project, RecipeResult};
@@ -24,6 +24,8 @@ pub(crate) struct Assets {
     tool: Tool,
     /// The shell commands that build the assets, in `directory`.
     commands: Vec<String>,
+    needs_source: bool,
+    has_webpack_4: bool,
     pub has_runtime_dependencies: bool,
 }
 
@@ -74,6 +76,8 @@ impl Assets {
             directory,
             version: choose_version([(package, manifest), (top, manifest)], "")?,
             commands: commands(package, manifest)?.into_iter().map(command).collect(),
+            needs_source: manifest.installs_from_source(package),
+            has_webpack_4: manifest.has_webpack_4(),
             has_runtime_dependencies: manifest.has_runtime_dependencies(),
             tool,
         })
@@ -85,34 +89,53 @@ impl Assets {
         draft.has_node = true;
     }
 
-    /// Adds Node and the package manager to the current stage.
+    /// Adds Node and the package manager to the current stage. If it can, this also installs the
+    /// packages, so that a code change doesn't repeat that.
     pub(crate) fn set_up(&self, draft: &mut Draft) {
         draft.add("COPY --from=node /usr/local/bin/node /usr/local/bin/");
         draft.add("COPY --from=node /usr/local/lib/node_modules /usr/local/lib/node_modules");
         draft.add("RUN ln -s ../lib/node_modules/npm/bin/npm-cli.js /usr/local/bin/npm \\");
         draft.add("    && ln -s ../lib/node_modules/npm/bin/npx-cli.js /usr/local/bin/npx");
         self.tool.set_up(draft);
+        if self.has_webpack_4 {
+            allow_webpack_4(draft, &self.version);
+        }
+        if !self.needs_source {
+            let files = Vec::from_iter(self.tool.manifests().split(' ').map(|it| self.path(it)));
+            draft.add(format!("COPY {} ./{}", files.join(" "), self.path("")));
+            self.install(draft);
+        }
     }
 
-    /// Installs the packages and runs the build, in a stage that has the whole source.
+    /// Runs the build, in a stage that has the whole source.
     pub(crate) fn build(&self, draft: &mut Draft) {
-        let enter = match self.directory {
-            "" => String::new(),
-            directory => format!("cd {directory} && "),
-        };
-        let install = self.tool.install_command(draft);
-        draft.run_with_variables(&format!("{enter}{install}"));
-        draft.depend_on_variables();
-        for command in &self.commands {
-            draft.run_with_variables(&format!("{enter}{command}"));
+        if self.needs_source {
+            self.install(draft);
         }
+        draft.depend_on_variables();
+        self.commands.iter().for_each(|command| self.run(draft, command));
+    }
+
+    fn install(&self, draft: &mut Draft) {
+        let command = self.tool.install_command(draft);
+        self.run(draft, &command);
+    }
+
+    fn run(&self, draft: &mut Draft, command: &str) {
+        match self.directory {
+            "" => draft.run_with_variables(command),
+            directory => draft.run_with_variables(&format!("cd {directory} && {command}")),
+        }
+    }
+
+    fn path(&self, name: &str) -> String {
+        format!("{}/{name}", self.directory).trim_start_matches('/').to_owned()
     }
 
     /// Keeps registry tokens out of the image, and the packages too unless the app reads them.
     pub(crate) fn clean_up(&self, draft: &mut Draft, keeps_packages: bool) {
         let names = if keeps_packages { &[".npmrc"][..] } else { &[".npmrc", "node_modules"] };
-        let paths = names.iter().map(|name| format!("{}/{name}", self.directory));
-        let paths = Vec::from_iter(paths.map(|path| path.trim_start_matches('/').to_owned()));
+        let paths = Vec::from_iter(names.iter().map(|name| self.path(name)));
         draft.add(format!("RUN rm -rf {}", paths.join(" ")));
     }
 

@@ -5,7 +5,6 @@ use serde_json::Value;
 use super::manifest::Manifest;
 use crate::command::runs;
 use crate::project::{Project, RecipeResult, literal, plain};
-use crate::version::numbers;
 
 const INDEX: Option<&str> = Some("index.html");
 /// With one of these, the files of a build are only a part of the application.
@@ -135,8 +134,7 @@ fn svelte_config(project: &Project<'_>) -> RecipeResult<Config> {
 
 /// Whether SvelteKit chooses its adapter during the build. Before version 3, it had none for Node.
 pub(super) fn has_auto_adapter(project: &Project<'_>, manifest: &Manifest) -> RecipeResult<bool> {
-    let range = manifest.text("/devDependencies/@sveltejs~1adapter-auto");
-    if numbers(range.trim_start_matches(['^', '~'])).first().is_none_or(|major| *major < 3) {
+    if manifest.major_version("@sveltejs/adapter-auto").is_none_or(|major| major < 3) {
         return Ok(false);
     }
     let code = svelte_config(project)?.code;

@@ -5,10 +5,19 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use crate::project::{Project, RecipeResult};
+use crate::version::numbers;
 
 /// How many scripts that call each other are followed.
 const CALLS_MAX: usize = 4;
 const SECTIONS: [&str; 3] = ["dependencies", "devDependencies", "optionalDependencies"];
+/// Build tools, and the major version from which they use webpack 5.
+const FIRST_WITH_WEBPACK_5: [(&str, u32); 5] = [
+    ("webpack", 5),
+    ("laravel-mix", 6),
+    ("react-scripts", 5),
+    ("@rails/webpacker", 6),
+    ("@vue/cli-service", 5),
+];
 
 pub(super) struct Manifest {
     json: Value,
@@ -48,6 +57,17 @@ impl Manifest {
 
     pub(super) fn has_runtime_dependencies(&self) -> bool {
         self.json.get(SECTIONS[0]).and_then(Value::as_object).is_some_and(|all| !all.is_empty())
+    }
+
+    /// The major version of a dependency, if its range starts with one.
+    pub(super) fn major_version(&self, package: &str) -> Option<u32> {
+        let range = SECTIONS.iter().find_map(|it| self.json.get(it)?.get(package)?.as_str())?;
+        numbers(range.trim_start_matches(['^', '~'])).first().copied()
+    }
+
+    pub(super) fn has_webpack_4(&self) -> bool {
+        let is_older = |(name, first)| self.major_version(name).is_some_and(|major| major < first);
+        FIRST_WITH_WEBPACK_5.into_iter().any(is_older)
     }
 
     pub(super) fn is_only_tools(&self) -> bool {

@@ -142,8 +142,13 @@ impl Tool {
         }
     }
 
+    /// The files that are enough to install the packages, separated by spaces.
+    pub(super) fn manifests(&self) -> String {
+        format!("package.json {} .npmrc*", self.files)
+    }
+
     pub(super) fn install(&self, draft: &mut Draft, needs_source: bool) {
-        let manifests = format!("package.json {} .npmrc*", self.files);
+        let manifests = self.manifests();
         let command = self.install_command(draft);
         draft.install((!needs_source).then_some(&manifests), &command);
     }

@@ -16,8 +16,8 @@ const RUBY: Language = Language {
 /// Older Rails releases need libraries that Ruby 3.4 no longer loads by default.
 const RUBY_FOR_OLD_RAILS: &str = "3.3";
 /// Signs that a `Gemfile` reads other files of the project.
-const READS_FILES: [&str; 7] =
-    ["path", "gemspec", "eval", "File", "Dir", "require_relative", "load"];
+const READS_FILES: [&str; 8] =
+    ["path:", ":path", "gemspec", "eval", "File.", "Dir", "require_relative", "load "];
 
 pub(super) struct Gems {
     /// The lines of the `Gemfile`, without comments and indentation.
@@ -51,11 +51,9 @@ impl Gems {
         let ruby = lockfile.split_once("RUBY VERSION").map(|(_, rest)| rest.trim_start());
         let ruby = ruby.and_then(|rest| rest.strip_prefix("ruby ")?.lines().next());
 
-        // Bundler adds Linux to a lockfile that lacks it, and a later COPY would undo that.
-        let needs_source =
-            !["x86_64-linux", "aarch64-linux"].iter().all(|it| lockfile.contains(it))
-                || lines.iter().any(|line| READS_FILES.iter().any(|sign| line.contains(sign)))
-                || project.names_in("vendor")?.iter().any(|name| name == "cache/");
+        let needs_source = lockfile.is_empty()
+            || lines.iter().any(|line| READS_FILES.iter().any(|sign| line.contains(sign)))
+            || project.names_in("vendor")?.iter().any(|name| name == "cache/");
         Ok(Self {
             production: production_gems(&lines),
             locked: locked.collect(),
@@ -119,9 +117,13 @@ impl Gems {
             draft.add(r#"RUN sed -i '/^\s*gem[ (]*.puma[^-_a-z]/d' Gemfile \"#);
             draft.add(r#"    && printf '\ngem "puma"\n' >> Gemfile"#);
             draft.run_with_variables(install);
+        } else if self.needs_source {
+            draft.install(None, install);
         } else {
             let manifests = "Gemfile Gemfile.lock .ruby-version* .tool-versions* mise.toml*";
-            draft.install((!self.needs_source).then_some(manifests), install);
+            draft.install(Some(manifests), &format!("{install} && cp Gemfile.lock /tmp/"));
+            draft.add("# Bundler may have added this platform to the lockfile.");
+            draft.add("RUN mv /tmp/Gemfile.lock .");
         }
     }
 }

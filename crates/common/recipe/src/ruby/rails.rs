@@ -2,6 +2,7 @@
 
 use super::gems::Gems;
 use crate::draft::Draft;
+use crate::ignore;
 use crate::node::Assets;
 use crate::project::{Project, RecipeResult};
 use crate::request::Request;
@@ -12,14 +13,13 @@ const BUNDLERS: [&str; 5] =
     ["jsbundling-rails", "cssbundling-rails", "vite_rails", "shakapacker", "webpacker"];
 const PIPELINES: [&str; 4] = ["propshaft", "sprockets-rails", "sass-rails", "sassc-rails"];
 /// Keys, and what running the app leaves on the user's computer.
-const LOCAL: [&str; 7] = [
+const LOCAL: [&str; 6] = [
     "config/master.key",
     "config/credentials/*.key",
     "db/*.sqlite3*",
     "log/*",
     "storage/*",
     "tmp/*",
-    "public/assets/.manifest.json",
 ];
 
 pub(super) struct Rails<'g> {
@@ -39,7 +39,13 @@ impl<'g> Rails<'g> {
         }
 
         let config = project.inside("config")?;
-        let database = without_comments(&config.text("database.yml")?);
+        // Many projects keep the file out of Git, and so out of the image.
+        let ignored = ignore::of_project(project)?;
+        let is_ignored = ignored.lines().any(|line| line.trim_end().ends_with("/database.yml"));
+        let database = match is_ignored {
+            true => String::new(),
+            false => without_comments(&config.text("database.yml")?),
+        };
         let has_pipeline = PIPELINES.iter().chain(&BUNDLERS).any(|gem| gems.has(gem));
         Ok(Some(Self {
             gems,
@@ -77,11 +83,6 @@ impl<'g> Rails<'g> {
             let mut command = "SECRET_KEY_BASE=${SECRET_KEY_BASE:-placeholder} ".to_owned();
             if let Some(adapter) = self.adapter().filter(|_| self.database.is_none()) {
                 command += &format!("DATABASE_URL=${{DATABASE_URL:-{adapter}:placeholder}} ");
-            }
-            if self.gems.has("webpacker") {
-                // Webpack 4 uses a hash function that Node 17 turned off.
-                command +=
-                    "NODE_OPTIONS=$(node --openssl-legacy-provider -p 'process.execArgv[0]') ";
             }
             draft.depend_on_variables();
             draft.run_with_variables(&format!("{command}bundle exec rake assets:precompile"));

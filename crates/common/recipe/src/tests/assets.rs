@@ -10,7 +10,14 @@ const BUILD: &str = r#"{"scripts": {"build": "vite build", "start": "vite"}}"#;
 #[test]
 fn node_builds_the_assets_and_stays_out_of_the_image() {
     let files = [FLASK, APP, ("package.json", BUILD), ("package-lock.json", ""), (".nvmrc", "22")];
-    let parts = ["node:22-slim AS node", "python:3.13 ", "npm ci", "npm run build", "node_modules"];
+    let parts = [
+        "node:22-slim AS node",
+        "python:3.13 ",
+        "npm ci",
+        "COPY . ./",
+        "npm run build",
+        "node_modules",
+    ];
     assert_builds(&files, &parts);
 
     let recipe = recipe(&files);
@@ -26,6 +33,18 @@ fn go_embeds_a_front_end_that_is_built_first() {
     let files = [MODULE, ("main.go", MAIN), ("ui/package.json", BUILD)];
     assert_builds(&files, &["cd ui && npm run build", "go build"]);
     assert!(!generate(&&files[..], "go 1.26", &[]).unwrap().dockerfile.contains("npm"));
+}
+
+#[test]
+fn webpack_4_gets_its_hash_function() {
+    for (version, is_old) in [("^5.0.1", true), ("^6.0.0", false)] {
+        let scripts = r#""scripts": {"prod": "mix --production"}"#;
+        let package =
+            format!(r#"{{{scripts}, "devDependencies": {{"laravel-mix": "{version}"}}}}"#);
+        let dockerfile = recipe(&[("index.php", ""), ("package.json", &package)]).dockerfile;
+        assert!(dockerfile.contains("npm run prod"));
+        assert_eq!(dockerfile.contains("--openssl-legacy-provider"), is_old);
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ pub(super) const RAILS: Files<'_> = &[
 
 #[test]
 fn rails_compiles_assets_and_prepares_its_database() {
-    let build = ["COPY . ./", "bundle install", "placeholder} bundle exec rake assets:precompile"];
+    let build = ["bundle install", "COPY . ./", "placeholder} bundle exec rake assets:precompile"];
     let run = ["-slim", "libvips42", "RAILS_LOG_TO_STDOUT", "db:prepare && exec bundle exec puma"];
     assert_builds(RAILS, &[&build[..], &run].concat());
     assert!(ignores(&recipe(RAILS).ignored, "config/master.key"));
@@ -30,6 +30,9 @@ fn rails_says_what_to_set_until_it_is_set() {
     assert!(new.contains("--env SECRET_KEY_BASE=") && new.contains("--volume data:/app/storage"));
     let ready = generate(&RAILS, "", &["/app/storage".to_owned()]).unwrap();
     assert_eq!(warnings(&ready, &["RAILS_MASTER_KEY"]), "");
+
+    let ignored = recipe(&[RAILS, &[(".gitignore", "/config/database.yml")]].concat());
+    assert!(warnings(&ignored, &[]).contains("--env DATABASE_URL="));
 
     let more = [("config/database.yml", "production:\n  url: a"), ("Procfile", "web: puma")];
     let heroku = recipe(&[RAILS, &more].concat());
