@@ -80,6 +80,12 @@ pub(crate) fn check_for_production(command: &str) -> RecipeResult<()> {
     Ok(())
 }
 
+/// Removes the programs that only Heroku's buildpacks provide. Each runs the rest of its line.
+pub(crate) fn without_buildpack_wrappers(command: &str) -> String {
+    let wrappers = ["jemalloc.sh ", "bin/start-pgbouncer-stunnel ", "bin/start-pgbouncer "];
+    wrappers.iter().fold(command, |rest, it| rest.strip_prefix(it).unwrap_or(rest)).to_owned()
+}
+
 /// Other languages only have Node during the build.
 pub(crate) fn check_without_node(command: &str) -> RecipeResult<()> {
     let mut programs = command.split(['&', ';']).filter_map(|part| part.split_whitespace().next());

@@ -141,8 +141,13 @@ pub fn generate(
 
     let remembered = if is_same_kind { earlier.version } else { "" };
     let first = Request { remembered, web, volumes, packages: &[], revision: Revision::First };
+    let plain_web = web.map(command::without_buildpack_wrappers);
     let latest = packages::read_aptfile(project).and_then(|packages| {
-        kind.draft(project, &Request { packages: &packages, revision: Revision::Second, ..first })
+        let web = plain_web.as_deref();
+        kind.draft(
+            project,
+            &Request { web, packages: &packages, revision: Revision::Second, ..first },
+        )
     });
     let kept = (is_same_kind && earlier.revision == Revision::First)
         .then(|| kind.draft(project, &first).ok())

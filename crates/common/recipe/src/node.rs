@@ -95,13 +95,35 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     }
 
     match App::read(project.clone(), "", request.web) {
-        Ok(app) => build(project, None, &app, request),
+        Ok(app) => match static_site_behind(project, &app, request) {
+            Some((workspace, site)) => build(project, Some(&workspace), &site, request),
+            None => build(project, None, &app, request),
+        },
         Err(error) => {
             let Some(workspace) = Workspace::read(project)? else { return Err(error) };
             let app = workspace.only_app(project, request.web)?.ok_or(error)?;
             build(project, Some(&workspace), &app, request)
         }
     }
+}
+
+/// A root script such as `yarn workspace web start` may only run a site's development server.
+fn static_site_behind<'p>(
+    root: &Project<'p>,
+    app: &App<'_>,
+    request: &Request<'_>,
+) -> Option<(Workspace, App<'p>)> {
+    let Output::Server(start) = &app.output else { return None };
+    let delegates = ["npm", "pnpm", "yarn"].iter().any(|tool| command::runs(start, tool));
+    if !request.is_latest() || !delegates {
+        return None;
+    }
+
+    let workspace = Workspace::read(root).ok()??;
+    let site = workspace.only_app(root, request.web).ok()??;
+    let is_site = matches!(site.output, Output::Files { .. })
+        && workspace::names(start, &site.directory, &site.manifest);
+    is_site.then_some((workspace, site))
 }
 
 impl<'p> App<'p> {

@@ -80,8 +80,7 @@ impl Workspace {
             let app = App::read(root.inside(directory)?, directory, None);
             // Serving only the front end of a server that can't be started would be a wrong guess.
             if app.is_ok() || framework::has_server(manifest) && has_script(&["start", "dev"]) {
-                let name = manifest.text("/name");
-                apps.push((directory.as_str(), !name.is_empty() && runs(&start, name), app));
+                apps.push((directory.as_str(), names(&start, directory, manifest), app));
             }
         }
 
@@ -137,6 +136,12 @@ impl Workspace {
             }
         }
     }
+}
+
+/// Whether a command mentions a member, by its name or its directory.
+pub(super) fn names(command: &str, directory: &str, member: &Manifest) -> bool {
+    let relative = format!("./{directory}");
+    [member.text("/name"), directory, &relative].iter().any(|name| runs(command, name))
 }
 
 fn check_count(count: usize) -> RecipeResult<()> {

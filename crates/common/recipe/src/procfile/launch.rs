@@ -1,6 +1,6 @@
 //! Runs a Procfile's commands in an image that was built for its `web` process.
 
-use crate::command::replacing_shell;
+use crate::command::{replacing_shell, without_buildpack_wrappers};
 use crate::site;
 
 /// Process 1 of a worker, which runs the command in `$1`. At SIGTERM it signals the main process
@@ -33,6 +33,7 @@ pub fn has_runtime(dockerfile: &str) -> bool {
 /// Adapts a command that was written for a buildpack to the image of a generated Dockerfile.
 #[must_use]
 pub fn command_in_image(command: &str, dockerfile: &str) -> String {
+    let command = &*without_buildpack_wrappers(command);
     if dockerfile.contains("VIRTUAL_ENV=") {
         let remove = |command: String, runner: &&str| command.replace(runner, "");
         return PYTHON_RUNNERS.iter().fold(command.to_owned(), remove);

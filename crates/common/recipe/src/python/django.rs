@@ -5,11 +5,12 @@ use super::application;
 use super::dependencies::Dependencies;
 use crate::draft::Draft;
 use crate::project::{Project, RecipeResult, literal, plain};
+use crate::variables::NeededVariables;
 use crate::version::numbers;
 
 const VARIABLE: &str = "DJANGO_SETTINGS_MODULE";
 const MODULE: &str = "pontoon_settings";
-/// How many subdirectories are searched for `manage.py`.
+/// How many subdirectories are searched for `manage.py` or `wsgi.py`.
 const DIRECTORIES_MAX: usize = 32;
 const ANY_HOST: &str = r#"
 # The proxy forwards only the host names of this service.
@@ -36,6 +37,7 @@ pub(super) struct Django {
     package: String,
     has_wsgi: bool,
     has_asgi: bool,
+    /// Empty if the project leaves it to an environment variable.
     settings_module: String,
     /// The source of the settings without comment lines, as far as it was found.
     settings: String,
@@ -44,11 +46,8 @@ pub(super) struct Django {
 impl Django {
     /// The project whose `manage.py` is one level down, such as in `src` or `backend`.
     pub(super) fn find_in_subdirectory(project: &Project<'_>) -> RecipeResult<Option<Self>> {
-        let directories =
-            project.names.iter().filter_map(|name| plain(name.strip_suffix('/')?).ok());
-        let directories = directories.filter(|name| !name.starts_with('.')).take(DIRECTORIES_MAX);
         let mut found = Vec::new();
-        for directory in directories {
+        for directory in subdirectories(project) {
             found.extend(Self::find(project, directory)?);
         }
         Ok(found.pop().filter(|_| found.is_empty()))
@@ -60,18 +59,18 @@ impl Django {
         if !manage.contains("django") {
             return Ok(None);
         }
-        let unknown = || format!("manage.py does not set {VARIABLE} to a module of a package here");
-        let module = plain(settings_module(&manage).ok_or_else(unknown)?)?;
-        let first = module.split('.').next().unwrap_or(module);
-        let package = match project.has(&format!("{first}/")) {
-            true if first != "settings" || !project.has("wsgi.py") => format!("{first}/"),
-            _ if project.find(&[&format!("{module}.py"), "settings/"]).is_some() => String::new(),
-            _ => return Err(unknown()),
+        let package = match settings_module(&manage) {
+            Some(module) => package_of(project, plain(module)?),
+            None => only_package_with_wsgi(project)?,
         };
+        let package = package.ok_or_else(|| {
+            format!("manage.py does not set {VARIABLE} to a module of a package here")
+        })?;
 
         // Where the two differ, manage.py has the settings for development.
         let wsgi = project.text(&format!("{package}wsgi.py"))?;
-        let module = plain(settings_module(&wsgi).unwrap_or(module))?;
+        let module = settings_module(&wsgi).or(settings_module(&manage));
+        let module = module.map(plain).transpose()?.unwrap_or_default();
         let path = module.replace('.', "/");
         let mut source = String::new();
         for file in [format!("{package}settings/base"), format!("{path}/__init__"), path] {
@@ -117,6 +116,13 @@ impl Django {
     pub(super) fn build(&self, draft: &mut Draft) {
         let Self { directory, package, settings_module, .. } = self;
         draft.ignored.push(format!("{directory}db.sqlite3*"));
+        let collect = format!("python {directory}manage.py collectstatic --noinput");
+        if settings_module.is_empty() {
+            draft.depend_on_variables();
+            draft.run_with_variables(&format!("if [ -n \"${VARIABLE}\" ]; then {collect}; fi"));
+            return;
+        }
+
         draft.add(format!("COPY <<'END' {directory}{}{MODULE}.py", package.replace('.', "/")));
         let hosts = if self.lacks_hosts() { ANY_HOST } else { "" };
         let added = ADDED_SETTINGS.replace("/app/db", &format!("/app/{directory}db"));
@@ -125,9 +131,7 @@ impl Django {
 
         if self.settings.contains("contrib.staticfiles") || self.value("INSTALLED_APPS").is_none() {
             draft.depend_on_variables();
-            draft.run_with_variables(&format!(
-                "python {directory}manage.py collectstatic --noinput"
-            ));
+            draft.run_with_variables(&collect);
         }
     }
 
@@ -139,11 +143,18 @@ impl Django {
     }
 
     fn select_settings(&self, draft: &mut Draft) {
-        draft.add(format!("ENV {VARIABLE}={}{MODULE}", self.package));
+        if !self.settings_module.is_empty() {
+            draft.add(format!("ENV {VARIABLE}={}{MODULE}", self.package));
+        }
     }
 
     pub(super) fn warn(&self, draft: &mut Draft, volumes: &[String]) {
         let module = &self.settings_module;
+        if module.is_empty() {
+            let advice = format!("Django has no settings; add --env {VARIABLE}=MODULE");
+            draft.needed_variables.push(NeededVariables::any_of(&[VARIABLE], &advice));
+            return;
+        }
         if self.value("DEBUG") == Some("True") && !self.is_conditional("DEBUG") {
             draft.warn(format!(
                 "{module} has DEBUG = True, so error pages show your code and settings to every \
@@ -196,6 +207,30 @@ impl Django {
             code.split('#').next().map(str::trim)
         })
     }
+}
+
+/// The directory that has a settings module and `wsgi.py`. It is empty, or ends with `/`.
+fn package_of(project: &Project<'_>, module: &str) -> Option<String> {
+    let first = module.split('.').next().unwrap_or(module);
+    if project.has(&format!("{first}/")) && !(first == "settings" && project.has("wsgi.py")) {
+        return Some(format!("{first}/"));
+    }
+    project.find(&[&format!("{first}.py"), &format!("{first}/")]).map(|_| String::new())
+}
+
+fn only_package_with_wsgi(project: &Project<'_>) -> RecipeResult<Option<String>> {
+    let mut found = Vec::new();
+    for directory in subdirectories(project) {
+        if project.inside(directory)?.has("wsgi.py") {
+            found.push(format!("{directory}/"));
+        }
+    }
+    Ok(found.pop().filter(|_| found.is_empty()))
+}
+
+fn subdirectories<'p>(project: &'p Project<'_>) -> impl Iterator<Item = &'p str> {
+    let names = project.names.iter().filter_map(|name| plain(name.strip_suffix('/')?).ok());
+    names.filter(|name| !name.starts_with('.')).take(DIRECTORIES_MAX)
 }
 
 /// The module in `os.environ.setdefault("DJANGO_SETTINGS_MODULE", "site.settings")`.

@@ -1,6 +1,6 @@
 //! Python projects.
 
-use super::{assert_builds, assert_refused, recipe};
+use super::{assert_builds, assert_refused, recipe, warnings};
 use crate::generate;
 
 const FLASK: (&str, &str) = ("requirements.txt", "Flask==3.1\n");
@@ -62,6 +62,15 @@ fn a_conditional_setting_causes_no_warning() {
         recipe(&[DJANGO[0], DJANGO[1], FLASK, ("shop/settings.py", settings)]).warnings,
         [""; 0]
     );
+}
+
+#[test]
+fn django_may_get_its_settings_from_a_variable() {
+    let recipe = recipe(&[FLASK, ("manage.py", "import django"), ("shop/wsgi.py", "a")]);
+    assert!(
+        recipe.dockerfile.contains("gunicorn shop.wsgi") && !recipe.dockerfile.contains("pontoon_")
+    );
+    assert!(warnings(&recipe, &[]).contains("--env DJANGO_SETTINGS_MODULE="));
 }
 
 #[test]

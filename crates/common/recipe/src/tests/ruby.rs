@@ -68,6 +68,12 @@ fn puma_is_added_unless_production_has_it() {
 }
 
 #[test]
+fn the_wrappers_of_buildpacks_are_left_out() {
+    let procfile = ("Procfile", "web: jemalloc.sh bin/start-pgbouncer bin/puma");
+    assert_builds(&[RACK, ("Gemfile", ""), procfile], &["\"exec bin/puma\""]);
+}
+
+#[test]
 fn sinatra_and_jekyll_need_no_rackup_file() {
     let sinatra = [("Gemfile", ""), ("app.rb", "require 'sinatra'")];
     assert_builds(&sinatra, &["run Sinatra::Application", "exec bundle exec puma"]);

@@ -60,6 +60,14 @@ fn several_apps_need_a_choice() {
 }
 
 #[test]
+fn a_root_script_does_not_run_a_development_server() {
+    let root = r#"{"workspaces": ["web"], "scripts": {"start": "yarn --cwd ./web start"}}"#;
+    let web = r#"{"scripts": {"build": "vite build", "start": "vite"}}"#;
+    let files = [("package.json", root), ("web/package.json", web), ("web/index.html", "")];
+    assert_builds(&files, &["cd web && npm run build", "/app/web/dist /site"]);
+}
+
+#[test]
 fn pnpm_lists_its_packages_in_either_style() {
     for list in ["packages:\n  # a\n  - 'apps/*'\n  - '!apps/old'\nb: [c]", "packages: [apps/web]"]
     {
