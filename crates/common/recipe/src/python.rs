@@ -11,7 +11,7 @@ use crate::draft::Draft;
 use crate::node::Assets;
 use crate::packages::{self, PackageTable};
 use crate::project::{Project, RecipeResult};
-use crate::request::Request;
+use crate::request::{Request, Revision};
 use crate::version::Language;
 
 const PORT: u16 = 8000;
@@ -59,12 +59,17 @@ pub(crate) fn has_app(project: &Project<'_>, web: Option<&str>) -> bool {
         application::start(project, &dependencies, &mut Draft::default()).is_ok()
     };
     web.is_none()
-        && (project.has("manage.py") || Dependencies::read(project, None).is_ok_and(finds_app))
+        && (project.has("manage.py")
+            || Dependencies::read(project, Revision::Second, None).is_ok_and(finds_app))
 }
 
 pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResult<Draft> {
     let mut django = Django::find(project, "")?;
-    let dependencies = &Dependencies::read(project, django.as_ref().and_then(Django::requirement))?;
+    let dependencies = &Dependencies::read(
+        project,
+        request.revision,
+        django.as_ref().and_then(Django::requirement),
+    )?;
     let version = PYTHON.choose(project, dependencies.python_range(), request.remembered)?;
     let assets = Assets::find(project, request)?;
 

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::draft::Draft;
 use crate::project::{Project, RecipeResult, plain};
+use crate::request::Revision;
 
 const REQUIREMENT_FILES_MAX: usize = 8;
 const PIP_INSTALL: &str = "pip install --no-cache-dir";
@@ -64,10 +65,14 @@ pub(super) struct Dependencies {
 }
 
 impl Dependencies {
-    pub(super) fn read(project: &Project<'_>, implied: Option<String>) -> RecipeResult<Self> {
+    pub(super) fn read(
+        project: &Project<'_>,
+        revision: Revision,
+        implied: Option<String>,
+    ) -> RecipeResult<Self> {
         let pyproject: Value = toml::from_str(&project.text("pyproject.toml")?)
             .map_err(|error| format!("pyproject.toml: {}", error.message()))?;
-        let tool = tool_of(project, &pyproject, implied)?;
+        let tool = tool_of(project, &pyproject, revision, implied)?;
 
         let mut found = Self {
             tool,
@@ -219,11 +224,19 @@ impl Dependencies {
 fn tool_of(
     project: &Project<'_>,
     pyproject: &Value,
+    revision: Revision,
     implied: Option<String>,
 ) -> RecipeResult<Tool> {
     let is_poetry = pyproject.pointer("/tool/poetry").is_some_and(Value::is_object);
-    let files = ["uv.lock", "poetry.lock", "requirements.txt", "Pipfile", "pdm.lock"];
-    match project.find(&files) {
+    // Next to a lockfile, requirements.txt is usually an outdated export.
+    let files: &[&str] = match revision {
+        Revision::First => &["uv.lock", "poetry.lock", "requirements.txt"],
+        Revision::Second if project.has("Pipfile") && project.has("Pipfile.lock") => {
+            &["uv.lock", "poetry.lock", "Pipfile"]
+        }
+        Revision::Second => &["uv.lock", "poetry.lock", "pdm.lock", "requirements.txt", "Pipfile"],
+    };
+    match project.find(files) {
         Some("uv.lock") if !(is_poetry && project.has("poetry.lock")) => {
             return Ok(Tool::Uv { has_lockfile: true });
         }

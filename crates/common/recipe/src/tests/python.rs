@@ -51,7 +51,8 @@ fn the_lockfile_names_the_tool() {
     assert_builds(&[project, ("requirements/prod.txt", "a"), API], &["-r requirements/prod.txt"]);
 
     let pipfile = ("Pipfile", "[packages]\nWeasyPrint = '*'\n[requires]\npython_version = '3.11'");
-    let files = [pipfile, ("Pipfile.lock", ""), API];
+    let files = [pipfile, ("Pipfile.lock", ""), FLASK, API];
+    assert!(!generate(&&files[..], "python 3.13", &[]).unwrap().dockerfile.contains("pipenv"));
     assert_builds(&files, &["python:3.11 ", "pipenv sync", "-slim", "libpango-1.0-0"]);
 }
 
