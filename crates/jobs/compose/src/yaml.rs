@@ -178,7 +178,7 @@ impl YamlNode {
 /// # Errors
 /// If it is not valid YAML. The message has the position.
 pub(crate) fn documents(name: &str, directory: &Path, text: &str) -> ComposeResult<Vec<YamlNode>> {
-    let mut text = text.to_owned();
+    let mut text = leniency::without_merge_tags(text);
     let parsed = leniency::parse(&mut text, parse_strictly)
         .map_err(|(line, why)| ComposeError::new(format!("{name}:{line}: {why}")))?;
     let file = Arc::new(YamlFile { name: name.to_owned(), directory: directory.to_owned() });
@@ -396,6 +396,13 @@ mod tests {
         let merged = merged.map().unwrap();
         assert_eq!((merged["n"].text(), merged["m"].text()), (Some("1.0"), Some("3")));
         assert_eq!(field(text, "c").map().unwrap()["n"].text(), Some("1.0"));
+    }
+
+    #[test]
+    fn a_merge_key_can_have_its_tag() {
+        let merged = field("x-a: &a {n: 1}\nb:\n  !!merge <<: *a\n  m: '!!merge <<:'\n", "b");
+        let merged = merged.map().unwrap();
+        assert_eq!((merged["n"].text(), merged["m"].text()), (Some("1"), Some("!!merge <<:")));
     }
 
     #[test]

@@ -35,6 +35,18 @@ pub(super) fn parse<T>(
     }
 }
 
+/// `yq` writes a merge key as `!!merge <<`, which our parser takes for an ordinary key.
+pub(super) fn without_merge_tags(text: &str) -> String {
+    let mut plain = String::with_capacity(text.len());
+    for line in text.split_inclusive('\n') {
+        match line.trim_start_matches([' ', '-']).starts_with("!!merge <<:") {
+            true => plain.push_str(&line.replacen("!!merge ", "", 1)),
+            false => plain.push_str(line),
+        }
+    }
+    plain
+}
+
 /// Names a no-break space, which text from web pages has, and which editors do not show.
 fn hint(text: &str) -> Option<String> {
     let line = text.lines().position(|line| line.contains('\u{a0}'))? + 1;
