@@ -21,7 +21,7 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use k8s_openapi::api::core::v1::ConfigMap;
-use pontoon_model::stack::LABEL_TEMPLATES;
+use pontoon_model::stack::{LABEL_TEMPLATES, ProjectOrigin};
 use pontoon_model::stack_catalog::{CATALOG_KEY, CatalogEntry};
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +37,8 @@ const APPS_MAX: usize = 2_000;
 const UNPACKED_BYTES_MAX: usize = 16 << 20;
 /// A ConfigMap holds 1 MiB, and the source can also have template files.
 const PACKED_BYTES_MAX: usize = 900 << 10;
+/// Starts the project name in an app's origin. Directories, repositories and images never do.
+const ORIGIN_PREFIX: &str = "template ";
 
 /// An app of a catalog, with its files as the catalog has them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -47,6 +49,17 @@ pub struct CatalogApp {
     compose: String,
     /// The text of `template.toml`.
     config: String,
+}
+
+/// The origin of the versions that run this app.
+#[must_use]
+pub fn catalog_origin(app: &str) -> ProjectOrigin {
+    ProjectOrigin { project: format!("{ORIGIN_PREFIX}{app}"), ..ProjectOrigin::default() }
+}
+
+#[must_use]
+pub fn is_from_catalog(origin: &ProjectOrigin) -> bool {
+    origin.project.starts_with(ORIGIN_PREFIX)
 }
 
 fn too_large() -> ComposeError {

@@ -49,7 +49,7 @@ pub use app::App;
 pub use built::{ImageBuild, remove_old_builds};
 pub use catalog::{
     AppInputs, CatalogApp, CatalogFiles, Entropy, ImportedCatalog, RenderedApp, catalog_entries,
-    find_catalog_app,
+    catalog_origin, find_catalog_app, is_from_catalog,
 };
 pub use deploy::{DeployOptions, StackEvent, StackReporter, deploy, remove};
 pub use engine::DockerEngine;

@@ -7,11 +7,13 @@ use std::path::Path;
 use futures::future::BoxFuture;
 use pontoon_build_wire::{BuildSummary, LocalBuild};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_compose::{AppInputs, CatalogApp, Entropy, RenderedApp, find_catalog_app};
+use pontoon_compose::{
+    AppInputs, CatalogApp, Entropy, RenderedApp, catalog_origin, find_catalog_app,
+};
 use pontoon_model::grant::{self, GrantKind};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{CONFIG_MAPS, STACKS};
-use pontoon_model::stack::{ProjectOrigin, StackSpec, StackVersion};
+use pontoon_model::stack::{StackSpec, StackVersion};
 use pontoon_model::stack_catalog::{CatalogDetails, CatalogRequest, CatalogVersion};
 use pontoon_stacks::{Checkout, DataOptions, Source, SourceBuilder, SourceTree, off_runtime};
 use serde_json::json;
@@ -52,7 +54,7 @@ pub(super) async fn version(
 ) -> Result<CatalogVersion, RpcError> {
     let app = find(caller, name).await?;
     let spec: StackSpec = parse(request.spec).map_err(RpcError::bad_request)?;
-    let origin = ProjectOrigin { project: format!("template {name}"), ..ProjectOrigin::default() };
+    let origin = catalog_origin(name);
     let is_same = spec.version.origin.as_ref().is_some_and(|it| it.project == origin.project);
     if spec.git.is_some() || (spec.version.has_source() && !is_same) {
         return Err(RpcError::bad_request(format!(

@@ -9,7 +9,7 @@ mod tests;
 
 use std::path::Path;
 
-use pontoon_compose::{EnvFileChange, env_file_changes, stored_file};
+use pontoon_compose::{EnvFileChange, env_file_changes, is_from_catalog, stored_file};
 use pontoon_model::stack::{Checkout, StackDeployment, StackVersion};
 use pontoon_model::stack_plan::Harm;
 
@@ -137,9 +137,9 @@ impl<'f> ChangedFile<'f> {
     }
 }
 
-/// Committed files are the same for everybody, and change with the commits.
+/// Committed files are the same for everybody, and change with the commits. So do a catalog's.
 fn is_tracked(version: &StackVersion, file: &str) -> bool {
-    version.origin.as_ref().is_some_and(|origin| origin.is_followed)
+    version.origin.as_ref().is_some_and(|origin| origin.is_followed || is_from_catalog(origin))
         || version.checkout().is_some_and(|it| it.tracked_env_files.iter().any(|path| path == file))
 }
 

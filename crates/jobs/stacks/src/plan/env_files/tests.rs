@@ -35,6 +35,9 @@ fn deployment(words: &str) -> StackDeployment {
     });
     let is_followed = user == "git";
     version.origin = Some(ProjectOrigin { checkout, is_followed, ..ProjectOrigin::default() });
+    if has("catalog") {
+        version.origin = Some(pontoon_compose::catalog_origin("shop"));
+    }
 
     let mut deployment = StackDeployment::default();
     deployment.spec.version = version;
@@ -82,6 +85,11 @@ fn you_can_edit_your_own_file() {
             "ann@server A=1, bob@server A=2",
         ],
     );
+}
+
+#[test]
+fn a_catalog_can_update_its_file() {
+    assert_all(Intended, &["ann@ catalog A=1, bob@ catalog A=2"]);
 }
 
 #[test]
