@@ -241,6 +241,10 @@ fn kind_of(project: &Project<'_>, earlier: &str, web: Option<&str>) -> RecipeRes
     // A project may have the files of a second language only for its tools. The first language
     // with an app wins, and otherwise the first language explains what is missing.
     let has_node_server = found.contains(&Kind::Node) && node::is_server(project, web);
+    let may_be_php = found.iter().all(|kind| matches!(kind, Kind::Node | Kind::Static));
+    if may_be_php && !has_node_server && php::is_only_in_public(project)? {
+        return Ok(Kind::Php);
+    }
     for kind in &found {
         let has_app = match kind {
             Kind::Php => php::has_app(project)?,

@@ -1,5 +1,5 @@
-//! Generates the Dockerfile of a project that has none: Node, Bun, Python, Ruby, PHP, Go or a static
-//! site; pure.
+//! Generates the Dockerfile of a project that has none: Node, Bun, Python, Ruby, PHP, Go or a
+//! static site; pure.
 //!
 //! [`generate`] reads a few files, and refuses whatever they leave open. The Dockerfile depends on
 //! the project and the language's version alone. A stack's port, volumes and variables reach it as

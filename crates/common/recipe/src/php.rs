@@ -24,6 +24,12 @@ pub(crate) fn has_app(project: &Project<'_>) -> RecipeResult<bool> {
     Ok(document_root(project)?.is_some() || project.text("Procfile")?.contains("php"))
 }
 
+/// Without Composer, nothing at the top shows that the project is PHP.
+pub(crate) fn is_only_in_public(project: &Project<'_>) -> RecipeResult<bool> {
+    let public = project.inside("public")?;
+    Ok(public.has("index.php") && !public.has("index.html") && !project.has("index.html"))
+}
+
 fn document_root(project: &Project<'_>) -> RecipeResult<Option<&'static str>> {
     for directory in DOCUMENT_ROOTS {
         if project.inside(directory)?.has("index.php") {

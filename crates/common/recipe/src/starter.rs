@@ -122,7 +122,8 @@ const RUBY: Outline = Outline {
     build_image: "ruby:3.4",
     build: "BUNDLE_PATH=/app/vendor/bundle BUNDLE_WITHOUT=development:test bundle install",
     runtime_image: "ruby:3.4-slim",
-    environment: "RACK_ENV=production BUNDLE_PATH=/app/vendor/bundle BUNDLE_WITHOUT=development:test",
+    environment: "RACK_ENV=production BUNDLE_PATH=/app/vendor/bundle \
+                  BUNDLE_WITHOUT=development:test",
     start: "bundle exec puma --bind tcp://0.0.0.0:$PORT",
     ignored: &["config/master.key", "config/credentials/*.key", "vendor/bundle"],
     ..GENERIC

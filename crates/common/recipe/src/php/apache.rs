@@ -63,7 +63,8 @@ impl Server {
             return Ok(Self { command: START.to_owned(), root, ignored_config: None });
         };
 
-        let last = web.rsplit(['&', ';']).next().unwrap_or(web).trim_start();
+        let last = web.rsplit("&&").next().and_then(|rest| rest.rsplit(';').next());
+        let last = last.unwrap_or(web).trim_start();
         let Some((server, arguments)) =
             REPLACED.iter().find_map(|server| Some((*server, last.split_once(server)?.1)))
         else {
@@ -71,13 +72,13 @@ impl Server {
             return Ok(Self { command: web.to_owned(), root: None, ignored_config: None });
         };
 
-        let words = Vec::from_iter(arguments.split_whitespace());
+        let words = Vec::from_iter(arguments.split_whitespace().take_while(|it| !it.contains('>')));
         let value_of = |options: &[&str]| {
             words.windows(2).find(|pair| options.contains(&pair[0])).map(|pair| pair[1])
         };
         let root = match (server, &words[..]) {
             ("artisan serve", _) => "public",
-            ("php -S", _) => value_of(&["-t"]).unwrap_or_default(),
+            ("php -S", _) => value_of(&["-t"]).or(found).unwrap_or_default(),
             (_, [.., option, _]) if option.starts_with('-') && *option != "-v" => "",
             (_, [.., root]) if !root.starts_with('-') => root,
             _ => "",

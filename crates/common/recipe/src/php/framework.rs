@@ -18,8 +18,9 @@ const LARAVEL_LOCAL: [&str; 7] = [
     "storage/framework",
     "storage/logs",
 ];
-const LARAVEL_DIRECTORIES: &str = r"RUN mkdir -p bootstrap/cache database storage/app/public storage/logs \
-        storage/framework/cache/data storage/framework/sessions storage/framework/views \
+const LARAVEL_DIRECTORIES: &str = r"RUN mkdir -p bootstrap/cache database storage/logs \
+        storage/app/public storage/framework/cache/data storage/framework/sessions \
+        storage/framework/views \
     && ln -s ../storage/app/public public/storage";
 /// One volume then keeps both the database and the uploads.
 const LARAVEL_SQLITE: &str = r"RUN touch storage/app/database.sqlite \
@@ -157,18 +158,16 @@ fn prepare_laravel(
     let advice = "Laravel returns 500 without a key; add \
                   --env APP_KEY=base64:$(openssl rand -base64 32)";
     draft.needed_variables.push(NeededVariables::any_of(&["APP_KEY"], advice));
-    let advice = match defaults_to_sqlite(project)? {
-        true if request.is_on_volume("/app/storage/app") => return Ok(()),
-        true => {
-            "each deploy or restart loses the SQLite database and uploads; to keep them, add \
-             --volume data:/app/storage/app"
-        }
-        false => {
-            "Laravel has no database; set DB_CONNECTION, DB_HOST, DB_DATABASE, DB_USERNAME and \
-             DB_PASSWORD with --env"
-        }
-    };
-    draft.needed_variables.push(NeededVariables::any_of(LARAVEL_DATABASE, advice));
+    if !defaults_to_sqlite(project)? {
+        let advice = "Laravel has no database; set DB_CONNECTION, DB_HOST, DB_DATABASE, \
+                      DB_USERNAME and DB_PASSWORD with --env";
+        draft.needed_variables.push(NeededVariables::any_of(LARAVEL_DATABASE, advice));
+    } else if !request.is_on_volume("/app/storage/app") {
+        let advice = "each deploy or restart loses the SQLite database and uploads; to keep them, \
+                      add --volume data:/app/storage/app";
+        let server = &["DB_HOST", "DB_URL", "DATABASE_URL"];
+        draft.needed_variables.push(NeededVariables::any_of(server, advice));
+    }
     Ok(())
 }
 

@@ -24,8 +24,16 @@ fn laravel_gets_its_extensions_assets_and_migrations() {
         ["public/hot", "bootstrap/cache/config.php"].iter().all(|it| ignores(&recipe.ignored, it))
     );
     assert!(warnings(&recipe, &[]).contains("--env APP_KEY=base64:"));
-    assert!(warnings(&recipe, &["APP_KEY"]).contains("--volume data:/app/storage/app"));
+    assert!(
+        warnings(&recipe, &["APP_KEY", "DB_CONNECTION"]).contains("--volume data:/app/storage/app")
+    );
     assert!(!warnings(&recipe, &["APP_KEY", "DB_URL"]).contains("--"));
+}
+
+#[test]
+fn plain_php_hides_private_files_unless_it_has_a_public_directory() {
+    assert_builds(&[("index.php", "")], &["mysqli", "/composer[.]", "DocumentRoot /app/\n"]);
+    assert_builds(&[INDEX], &["DocumentRoot /app/public\n", "FallbackResource"]);
 }
 
 #[test]
@@ -40,7 +48,7 @@ fn what_the_image_cannot_provide_is_refused() {
 fn apache_replaces_the_servers_of_heroku_and_of_development() {
     for (web, root, start) in [
         ("heroku-php-apache2", "", "\"exec start-apache"),
-        ("vendor/bin/heroku-php-nginx -C a.conf web/", "web", "\"exec start-apache"),
+        ("vendor/bin/heroku-php-nginx -C a.conf web/ 2>&1", "web", "\"exec start-apache"),
         ("a && $(composer config bin-dir)/heroku-php-nginx -C a.conf", "", "\"a && exec start-"),
         ("php artisan serve --port $PORT", "public", "\"exec start-apache"),
         ("php -S 0.0.0.0:$PORT -t www", "www", "\"exec start-apache"),
