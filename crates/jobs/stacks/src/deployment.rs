@@ -144,8 +144,10 @@ impl Run<'_> {
         let stops = StopWatch::new(&self.keeper.host.view, &self.keeper.name, version, report);
         let work = async {
             let result = self.unless_replaced(self.roll_out(report)).await;
-            if result == Some(Ok(())) {
-                self.unless_replaced(stops.wait_for_workers()).await;
+            if result == Some(Ok(()))
+                && let Some(Ok(desired)) = self.desired.get()
+            {
+                self.unless_replaced(stops.wait_for_workers(desired)).await;
             }
             result
         };

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_compose::{StackEvent, StackReporter};
+use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_docker_types::app::AppService;
 use pontoon_manager::view::View;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
@@ -27,6 +27,8 @@ const GRACE_SECONDS_MIN: i64 = 2;
 const REPORT_SECONDS: i64 = 5;
 /// How long a deploy waits for old workers. It covers a Procfile's default grace period.
 const WAIT_MAX: Duration = Duration::from_secs(35);
+/// How long the controllers may take to delete the replicas that a rollout has scaled away.
+const DELETION_WAIT_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The grace period of a deleted pod.
@@ -56,6 +58,15 @@ fn exceeded(pod: &Pod) -> Option<GracePeriod> {
     let is_late = end.finished_at.as_ref()?.0.as_second() >= grace.end - 1;
     let is_killed = end.exit_code == EXIT_CODE_KILLED && end.reason.as_deref() != Some("OOMKilled");
     (is_late && is_killed).then_some(grace)
+}
+
+/// `None` if the rollout doesn't decide the count, as for a global or an autoscaled service.
+fn wanted_replicas(desired: &DesiredStack, name: &str) -> Option<u64> {
+    let Some(service) = desired.services.iter().find(|service| service.spec.name == name) else {
+        return (!desired.declared.contains(name)).then_some(0);
+    };
+    let mode = service.spec.mode.replicated.as_ref()?;
+    mode.replicas.filter(|_| service.spec.options.autoscale.is_none())
 }
 
 struct OldService {
@@ -123,7 +134,12 @@ impl<'w> StopWatch<'w> {
     }
 
     /// Waits until the old workers have exited or were killed, and warns of those that take longer.
-    pub(crate) async fn wait_for_workers(&self) {
+    pub(crate) async fn wait_for_workers(&self, desired: &DesiredStack) {
+        let deadline = Instant::now() + DELETION_WAIT_MAX;
+        while self.has_surplus_workers(desired) && Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+
         let deadline = Instant::now() + WAIT_MAX;
         loop {
             let stopping = self.stopping_workers();
@@ -141,6 +157,20 @@ impl<'w> StopWatch<'w> {
             (self.report)(StackEvent::Waiting(format!("an old replica of {name} to exit")));
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Whether a worker that was scaled down or removed has replicas that aren't deleted yet.
+    fn has_surplus_workers(&self, desired: &DesiredStack) -> bool {
+        let cache = self.view.read();
+        for (workload, service) in self.services.iter().filter(|(_, service)| service.is_worker) {
+            let Some(wanted) = wanted_replicas(desired, &service.name) else { continue };
+            let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), workload.clone())]);
+            let active = cache.pods_labelled(self.namespace, &labels).filter(|pod| pod.is_active());
+            if active.count() as u64 > wanted {
+                return true;
+            }
+        }
+        false
     }
 
     fn stopping_workers(&self) -> BTreeMap<&str, GracePeriod> {
