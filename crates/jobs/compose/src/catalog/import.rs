@@ -220,11 +220,5 @@ fn check(app: &CatalogApp) -> ComposeResult<()> {
         ..StackVersion::default()
     };
     let stack = StackName::new("default", &app.entry.name);
-    match crate::scan(&stack, &options, &files, &settings)?.first() {
-        Some(build) => Err(ComposeError::new(format!(
-            "the service {} is built from source, but templates can only use prebuilt images",
-            build.service
-        ))),
-        None => Ok(()),
-    }
+    crate::scan(&stack, &options, &files, &settings).map(drop)
 }

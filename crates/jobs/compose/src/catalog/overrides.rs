@@ -36,6 +36,12 @@ pub(super) fn override_file(
             fields.push(format!("    x-ports: {}", Value::from(routes.clone())));
         }
         if let Some(service) = service.map() {
+            if service.contains_key("build") {
+                return Err(ComposeError::new(format!(
+                    "the service {name} is built from source, but templates can only use prebuilt \
+                     images"
+                )));
+            }
             fields.extend(without(service, "ports", is_for_proxy));
             fields.extend(without(service, "volumes", is_time_zone));
         }
