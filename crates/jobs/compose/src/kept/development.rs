@@ -49,7 +49,9 @@ pub fn ignored_compose_file(
         return Some(format!("ignoring {file}, which is for development; {advice}"));
     }
 
-    let roots = project::parsed_files(options, files).ok()?;
+    // The top directory of a commit has no name that the project could take.
+    let named = ProjectOptions { name: Some("app".to_owned()), ..options.clone() };
+    let roots = project::parsed_files(&named, files).ok()?;
     let mut services = development_services(&roots, !options.profiles.is_empty())?;
     services.truncate(NAMED_SERVICES_MAX);
     let names = services.join(", ");
@@ -160,6 +162,13 @@ mod tests {
 
         let without_app = FilesInMemory::new(&[("/shop/compose.yaml", DATABASE)]);
         assert_eq!(ignored_compose_file(&options(), &without_app, &app()), None);
+    }
+
+    #[test]
+    fn a_file_at_the_top_of_a_commit_is_ignored() {
+        let files = FilesInMemory::new(&[("/compose.yaml", DATABASE), ("/Dockerfile", "FROM a")]);
+        let options = ProjectOptions { directory: "/".into(), ..ProjectOptions::default() };
+        assert!(ignored_compose_file(&options, &files, &app()).is_some());
     }
 
     #[test]
