@@ -396,8 +396,11 @@ impl Run<'_> {
     }
 
     fn running(&self, desired: &DesiredStack) -> Vec<RunningService> {
-        let cache = self.keeper.host.view.read();
-        site::running(desired, &self.deployment.spec, &self.status.borrow(), &cache)
+        let host = &self.keeper.host;
+        let mut pins = self.status.borrow().pins.clone();
+        pins.retain(|_, pin| images::has_health_check(host, pin));
+        let health_checked = Vec::from_iter(pins.into_keys());
+        site::running(desired, &self.deployment.spec, &health_checked, &host.view.read())
     }
 
     /// Records how the sites respond, before a migration can break the running version.

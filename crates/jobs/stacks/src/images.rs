@@ -22,6 +22,7 @@ use pontoon_services::named;
 use tokio::time::Instant;
 
 pub(crate) use self::choice::{KnownImages, Wanted, follows_another};
+pub(crate) use self::details::has_health_check;
 use self::details::{FactReader, ImageFacts};
 use self::registry::DigestSource;
 pub(crate) use self::registry::{LOOKUPS_AT_ONCE, Lookup, Registries};

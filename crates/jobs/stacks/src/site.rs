@@ -19,9 +19,7 @@ use pontoon_model::ingress_label::LabelRoute;
 use pontoon_model::ingress_problem::ProblemKind;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{
-    Adjustment, DeploymentSpec, DeploymentStatus, SiteStatuses, StackControls,
-};
+use pontoon_model::stack::{Adjustment, DeploymentSpec, SiteStatuses, StackControls};
 use pontoon_services::named;
 use tokio::time::Instant;
 
@@ -107,11 +105,12 @@ impl Expected {
     }
 }
 
-/// The services of a deployment that exist. `status` has the details of their images.
+/// The services of a deployment that exist. `health_checked` names those whose image has a
+/// `HEALTHCHECK`.
 pub(crate) fn running(
     desired: &DesiredStack,
     deployment: &DeploymentSpec,
-    status: &DeploymentStatus,
+    health_checked: &[String],
     cache: &Cache,
 ) -> Vec<RunningService> {
     let expected = Expected::of(&deployment.version.controls);
@@ -122,10 +121,9 @@ pub(crate) fn running(
 
         let app = deployment.version.app.as_ref().filter(|_| service.name == APP_SERVICE);
         let health_path = app.map(|app| &app.health_path).filter(|path| !path.is_empty());
-        let image = status.pins.get(&service.name).and_then(|pin| pin.details.as_ref());
         let check = if spec.has_health_check() || health_path.is_some() {
             Check::Reachability
-        } else if desired.is_rollback || image.is_some_and(|image| image.has_health_check) {
+        } else if desired.is_rollback || health_checked.contains(&service.name) {
             Check::ServerErrors
         } else {
             Check::Comparison

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
-use pontoon_image::ImageConfig;
+use pontoon_image::{ImageConfig, ImageReference};
 use pontoon_model::docker::DockerPlatform;
 use pontoon_model::names::LABEL_EPHEMERAL_VOLUMES;
 use pontoon_model::stack::{ImageDetails, PinnedImage};
@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::choice::KnownImages;
 use super::registry::{LOOKUP_TIMEOUT, LOOKUPS_AT_ONCE, Lookup, Registries};
+use crate::StackHost;
 use crate::volumes::ImageConfigs;
 
 /// How long a registry has for an image that was deployed before, but has no recorded details.
@@ -47,10 +48,8 @@ impl ImageFacts {
     fn details(&self, image: &str) -> Option<ImageDetails> {
         let config = self.configs.get(image)?;
         let label = config.labels.as_ref().and_then(|all| all.get(LABEL_EPHEMERAL_VOLUMES));
-        let check = config.healthcheck.as_ref().and_then(|check| check.test.first());
         Some(ImageDetails {
-            has_health_check: check.is_some_and(|kind| kind != "NONE")
-                || self.health_checked.contains(image),
+            has_health_check: defines_health_check(config) || self.health_checked.contains(image),
             platforms: self.platforms.get(image)?.clone(),
             volumes: config.volumes.clone(),
             exposed_ports: config.exposed_ports.clone(),
@@ -66,6 +65,22 @@ impl ImageFacts {
             pin.details = details.filter(|_| bytes <= RECORDED_BYTES_MAX);
         }
     }
+}
+
+fn defines_health_check(config: &ImageConfig) -> bool {
+    let kind = config.healthcheck.as_ref().and_then(|check| check.test.first());
+    kind.is_some_and(|kind| kind != "NONE")
+}
+
+/// Whether an image has a `HEALTHCHECK`. Built and loaded images have no recorded details, but
+/// pinning has copied them to this node.
+pub(crate) fn has_health_check(host: &StackHost, pin: &PinnedImage) -> bool {
+    if let Some(details) = &pin.details {
+        return details.has_health_check;
+    }
+    let Ok(reference) = pin.image.parse::<ImageReference>() else { return false };
+    let image = host.images.images().store.get_any_platform(&reference);
+    image.is_some_and(|image| defines_health_check(&image.config.config))
 }
 
 pub(super) struct FactReader<'r> {
@@ -135,8 +150,7 @@ impl FactReader<'_> {
 
     /// Whether a lookup in this image's repository has just failed.
     fn has_failed(&self, image: &str) -> bool {
-        let repository =
-            |name: &str| name.parse::<pontoon_image::ImageReference>().ok().map(|it| it.name());
+        let repository = |name: &str| name.parse::<ImageReference>().ok().map(|it| it.name());
         self.lookups.iter().any(|(name, lookup)| {
             matches!(lookup, Lookup::Refused(_) | Lookup::Denied(_) | Lookup::Unknown(_))
                 && repository(name) == repository(image)
