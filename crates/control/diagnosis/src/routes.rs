@@ -67,7 +67,7 @@ pub struct FailingRoute {
     pub path: String,
     /// The start of the first bad minute, in seconds since 1970.
     pub since: i64,
-    /// The responses since then, within the window.
+    /// The responses since then, without the good minutes or those before the window.
     pub responses: Responses,
 }
 
@@ -114,6 +114,8 @@ impl PastOutages {
 struct Episode {
     first_minute: i64,
     responses: Responses,
+    /// Without the good minutes, so that the reported rate doesn't sink while the route recovers.
+    reported: Responses,
     bad_minutes: u32,
     is_failure: bool,
     /// The good minutes in a row at its end, and their successes.
@@ -126,6 +128,7 @@ impl Episode {
         self.responses.add(minute);
         self.bad_minutes += u32::from(minute.percent() >= BAD_PERCENT);
         if minute.percent() > GOOD_PERCENT {
+            self.reported.add(minute);
             (self.good_minutes, self.good_successes) = (0, 0);
         } else if is_complete {
             self.good_minutes += 1;
@@ -177,7 +180,7 @@ impl RouteHistory {
         episode.filter(|episode| episode.is_failure).map(|episode| FailingRoute {
             path: self.path.clone(),
             since: episode.first_minute * 60,
-            responses: episode.responses,
+            responses: episode.reported,
         })
     }
 }

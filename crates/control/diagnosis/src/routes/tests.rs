@@ -134,3 +134,11 @@ fn errors_during_maintenance_do_not_count() {
     let maintenance = PastOutages::default().with_downtime(&BTreeSet::from_iter(11..19));
     assert_eq!(history.failure(None, &maintenance), None);
 }
+
+#[test]
+fn the_reported_rate_ignores_a_recovery_in_progress() {
+    let minutes = traffic(1, &[(10, 200, 0), (5, 200, 100), (2, 200, 0)]);
+    let history = RouteHistory { minutes, ..RouteHistory::default() };
+    let failure = history.failure(None, &PastOutages::default()).unwrap();
+    assert_eq!(failure.responses.percent(), 100);
+}
