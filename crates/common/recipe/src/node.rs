@@ -3,6 +3,7 @@
 mod assets;
 mod framework;
 mod manifest;
+mod nx;
 mod start;
 mod tool;
 mod workspace;
@@ -186,7 +187,9 @@ fn build(
     if app.manifest.runtime_dependency(&["puppeteer"]).is_some() {
         draft.add("ENV PUPPETEER_SKIP_DOWNLOAD=true");
     }
-    tool.install(&mut draft, manifest.installs_from_source(root));
+    // Installing Prisma generates its client, but only if it finds the schema.
+    let has_schema = request.is_latest() && !manifest.text("/prisma/schema").is_empty();
+    tool.install(&mut draft, has_schema || manifest.installs_from_source(root));
 
     if request.is_latest() && app.manifest.has_webpack_4() {
         allow_webpack_4(&mut draft, &version);

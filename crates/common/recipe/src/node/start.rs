@@ -2,6 +2,7 @@
 
 use super::framework::{self, Output};
 use super::manifest::Manifest;
+use super::nx;
 use super::workspace::Workspace;
 use crate::command::{self, runs};
 use crate::project::{Project, RecipeResult, plain};
@@ -18,6 +19,10 @@ pub(super) fn output(
 ) -> RecipeResult<Output> {
     if let Some(web) = web {
         return server(&manifest.expand(web));
+    }
+
+    if let Some(start) = nx::start(project, manifest)? {
+        return server(&start);
     }
 
     let start = manifest.start();

@@ -201,8 +201,9 @@ impl Dependencies {
                 draft.install(manifests("pyproject.toml poetry.lock*"), command);
             }
             Tool::Pdm => {
-                let command = "pdm sync --prod --no-self";
-                draft.install(manifests("pyproject.toml pdm.lock"), command);
+                let export = "pdm export --prod --no-hashes -o /tmp/requirements.txt";
+                let command = format!("{export} && {PIP_INSTALL} -r /tmp/requirements.txt");
+                draft.install(manifests("pyproject.toml pdm.lock"), &command);
             }
             Tool::Pipenv { has_lockfile } => {
                 let command = if *has_lockfile { "pipenv sync" } else { "pipenv install" };
@@ -234,7 +235,11 @@ fn tool_of(
         Revision::Second if project.has("Pipfile") && project.has("Pipfile.lock") => {
             &["uv.lock", "poetry.lock", "Pipfile"]
         }
-        Revision::Second => &["uv.lock", "poetry.lock", "pdm.lock", "requirements.txt", "Pipfile"],
+        // PDM can't export an older lockfile.
+        Revision::Second if project.beginning("pdm.lock")?.contains("inherit_metadata") => {
+            &["uv.lock", "poetry.lock", "pdm.lock"]
+        }
+        Revision::Second => &["uv.lock", "poetry.lock", "requirements.txt", "Pipfile"],
     };
     match project.find(files) {
         Some("uv.lock") if !(is_poetry && project.has("poetry.lock")) => {

@@ -60,6 +60,23 @@ fn a_production_command_is_derived_if_that_is_safe() {
 }
 
 #[test]
+fn a_standalone_nx_server_runs_the_result_of_its_build() {
+    let scripts = json!({"build": "nx build", "start": "nx serve"});
+    let package = json!({"scripts": scripts, "prisma": {"schema": "src/a.prisma"}}).to_string();
+    let project = |build: &str, serve: &str| {
+        let options = json!({"outputPath": "dist/api", "main": "src/app.ts", "format": ["cjs"]});
+        let build = json!({"executor": build, "options": options});
+        json!({"targets": {"build": build, "serve": {"executor": serve}}}).to_string()
+    };
+    for (build, file) in [("@nx/esbuild:esbuild", "app.cjs"), ("@nx/webpack:webpack", "main.js")] {
+        let files = [("package.json", &*package), ("project.json", &project(build, "@nx/js:node"))];
+        assert_builds(&files, &["COPY . ./", "npm install", &format!("exec node dist/api/{file}")]);
+    }
+    let site = project("@nx/webpack:webpack", "@nx/webpack:dev-server");
+    assert_refused(&[("package.json", &package), ("project.json", &site)], "no app was found");
+}
+
+#[test]
 fn puppeteer_uses_the_chromium_of_debian() {
     let package = manifest("", "node a.js", "puppeteer");
     let parts = ["PUPPETEER_SKIP_DOWNLOAD", "npm install", " chromium ", "=/usr/bin/chromium"];

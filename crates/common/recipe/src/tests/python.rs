@@ -47,7 +47,7 @@ fn the_lockfile_names_the_tool() {
     assert_builds(&[project, uv, API], &["python:3.12 ", "--frozen", "COPY . ./", "--locked"]);
     assert_builds(&[project, poetry, FLASK, API], &["poetry install"]);
     assert!(recipe(&[project, uv, poetry, API]).warnings[0].contains("the build uses uv"));
-    assert_builds(&[project, ("pdm.lock", ""), API], &["pdm sync"]);
+    assert_builds(&[project, ("pdm.lock", "inherit_metadata"), API], &["pdm export"]);
     assert_builds(&[project, ("requirements/prod.txt", "a"), API], &["-r requirements/prod.txt"]);
 
     let pipfile = ("Pipfile", "[packages]\nWeasyPrint = '*'\n[requires]\npython_version = '3.11'");
