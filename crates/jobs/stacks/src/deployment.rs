@@ -409,7 +409,7 @@ impl Run<'_> {
             return Ok(());
         }
         let statuses = match history::reused(self.deployment, self.earlier) {
-            // A version may come back with the errors that it had.
+            // A version that comes back gets no warning for the errors that it had.
             Some(origin) => origin.status.sites_after.clone(),
             None => {
                 let services = self.running(desired);

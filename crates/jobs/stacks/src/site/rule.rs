@@ -69,12 +69,13 @@ impl Responses {
     pub(super) fn judge(self, check: Check) -> Verdict {
         let code = self.after.as_u16();
         let is_unchanged = self.before == Some(self.after);
-        let is_new_outage = matches!(code, 500 | 503 | 504) && !is_unchanged;
+        // Even if it isn't new: scripts rely on success meaning that the site is up.
+        let is_outage = matches!(code, 500 | 503 | 504);
         let fails = match check {
             // The proxy can't reach the app.
             _ if code == 502 => true,
-            Check::Comparison => is_new_outage || self.is_worse(),
-            Check::ServerErrors => is_new_outage,
+            Check::Comparison => is_outage || self.is_worse(),
+            Check::ServerErrors => is_outage,
             Check::Reachability => false,
             Check::HealthPath => code >= 400,
         };
@@ -149,8 +150,8 @@ mod tests {
             (Comparison, 400, 404, Works),
             // The error isn't new.
             (Comparison, 400, 400, Suspicious),
-            (Comparison, 500, 500, Suspicious),
-            (Comparison, 503, 503, Suspicious),
+            (Comparison, 500, 500, Broken),
+            (Comparison, 503, 503, NotReady),
             (Comparison, 500, 400, Suspicious),
             (Comparison, 503, 500, Broken),
             (Comparison, 502, 502, NotReady),
@@ -161,7 +162,7 @@ mod tests {
             (ServerErrors, 200, 400, Suspicious),
             (ServerErrors, 200, 404, Suspicious),
             (ServerErrors, 200, 500, Broken),
-            (ServerErrors, 500, 500, Works),
+            (ServerErrors, 500, 500, Broken),
             (Reachability, 200, 400, Suspicious),
             (Reachability, 200, 500, Suspicious),
             (Reachability, 400, 400, Works),
