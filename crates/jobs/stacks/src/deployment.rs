@@ -434,11 +434,11 @@ impl Run<'_> {
         let before = &self.status.borrow().sites_before.clone().unwrap_or_default();
         let has_compose_file = self.deployment.spec.version.app.is_none();
         let check = SiteCheck { host: &self.keeper.host, before, has_compose_file, report };
-        let statuses = check.run(services).await?;
+        let checked = check.run(services).await?;
         if let Some(began) = &self.deployment.metadata.creation_timestamp {
-            check.check_visitors(&self.keeper.name, services, began.0).await?;
+            check.check_visitors(&self.keeper.name, services, began.0, checked.warmed_up).await?;
         }
-        self.status.send_modify(|status| status.sites_after = statuses);
+        self.status.send_modify(|status| status.sites_after = checked.statuses);
         Ok(())
     }
 

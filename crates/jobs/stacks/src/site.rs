@@ -194,21 +194,28 @@ pub(crate) struct SiteCheck<'c> {
     pub report: &'c StackReporter<'c>,
 }
 
+/// What the test requests have found.
+#[derive(Default)]
+pub(crate) struct Checked {
+    pub statuses: SiteStatuses,
+    /// When a site started to work, if it didn't at first. Until then, the app was still starting.
+    pub warmed_up: Option<Timestamp>,
+}
+
 impl SiteCheck<'_> {
-    /// Returns the statuses that the app has responded with.
-    ///
     /// # Errors
     /// Why a site does not work.
-    pub(crate) async fn run(&self, services: &[RunningService]) -> Result<SiteStatuses, String> {
-        let mut statuses = SiteStatuses::new();
+    pub(crate) async fn run(&self, services: &[RunningService]) -> Result<Checked, String> {
+        let mut checked = Checked::default();
         for service in services.iter().filter(|service| service.expected != Expected::Nothing) {
             for (target, check) in service.targets(self.host) {
-                if let Some(status) = self.wait_for(service, &target, check).await? {
-                    statuses.insert(target.name, status.as_u16());
+                let warmed_up = &mut checked.warmed_up;
+                if let Some(status) = self.wait_for(service, &target, check, warmed_up).await? {
+                    checked.statuses.insert(target.name, status.as_u16());
                 }
             }
         }
-        Ok(statuses)
+        Ok(checked)
     }
 
     async fn wait_for(
@@ -216,6 +223,7 @@ impl SiteCheck<'_> {
         service: &RunningService,
         target: &Target,
         check: Check,
+        warmed_up: &mut Option<Timestamp>,
     ) -> Result<Option<StatusCode>, String> {
         let site = format!("the site {}", target.name);
         let began = Instant::now();
@@ -247,6 +255,7 @@ impl SiteCheck<'_> {
             };
             (self.report)(StackEvent::Waiting(progress));
             tokio::time::sleep(PAUSE).await;
+            *warmed_up = Some(Timestamp::now());
         }
     }
 

@@ -94,7 +94,7 @@ impl Regression {
 }
 
 impl SiteCheck<'_> {
-    /// `began` is when the deployment was created.
+    /// `began` is when the deployment was created. Requests before `warmed_up` don't count.
     ///
     /// # Errors
     /// Which routes the new replicas fail.
@@ -103,6 +103,7 @@ impl SiteCheck<'_> {
         stack: &StackName,
         services: &[RunningService],
         began: Timestamp,
+        warmed_up: Option<Timestamp>,
     ) -> Result<(), String> {
         let compared = services.iter().filter(|service| {
             service.check == Check::Comparison
@@ -121,6 +122,7 @@ impl SiteCheck<'_> {
         let mut after = after.unwrap_or_default();
         // A new replica may have the address of an old one.
         after.retain(|it| new.get(&it.replica).is_some_and(|created| it.time >= *created));
+        after.retain(|request| warmed_up.is_none_or(|time| request.time > time));
         if after.iter().filter(|request| request.has_failed()).count() < ERRORS_MIN {
             return Ok(());
         }
