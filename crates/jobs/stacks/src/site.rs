@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::Cache;
 use pontoon_compose::{APP_SERVICE, DesiredService, DesiredStack, StackEvent, StackReporter};
+use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec::published_ports;
 use pontoon_model::ingress_label::LabelRoute;
@@ -43,6 +44,8 @@ pub(crate) struct RunningService {
     /// That of its workload.
     uid: String,
     pub routes: Vec<LabelRoute>,
+    /// The routes that its workload has now, which differ from `routes` before the rollout.
+    deployed_routes: Vec<LabelRoute>,
     /// The TCP ports that are open on all nodes.
     pub ports: Vec<u16>,
     replicas: Vec<Replica>,
@@ -135,6 +138,9 @@ pub(crate) fn running(
         Some(RunningService {
             uid: found.workload.meta().uid.clone(),
             routes: if is_off { Vec::new() } else { spec.routes.to_vec() },
+            deployed_routes: AppService::read(&found.workload, None, cache)
+                .map(|deployed| deployed.routes.to_vec())
+                .unwrap_or_default(),
             ports: ports
                 .filter(|port| port.protocol == "tcp")
                 .map(|port| port.published_port)

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
+use pontoon_model::ingress_label::LabelRoute;
 use pontoon_model::stack::{DeploymentPhase, SiteStatuses, StackDeployment};
 
 use super::request::Target;
@@ -57,6 +58,11 @@ pub(crate) async fn measure(
     let mut requests = Vec::new();
     for service in services.iter().filter(|service| service.expected == Expected::WorkingApp) {
         for route in service.checked_routes() {
+            let is_same = |old: &LabelRoute| old.host == route.host && old.path == route.path;
+            if !service.deployed_routes.iter().any(is_same) {
+                // Another service would respond to a new path.
+                continue;
+            }
             let target = Target::of_route(route);
             if !service.replicas.iter().any(|replica| replica.is_ready) {
                 // The proxy's error says nothing about the app, and any new version is welcome.
