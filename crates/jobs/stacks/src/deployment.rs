@@ -400,7 +400,13 @@ impl Run<'_> {
         let mut pins = self.status.borrow().pins.clone();
         pins.retain(|_, pin| images::has_health_check(host, pin));
         let health_checked = Vec::from_iter(pins.into_keys());
-        site::running(desired, &self.deployment.spec, &health_checked, &host.view.read())
+        site::running(
+            desired,
+            &self.deployment.spec,
+            self.earlier,
+            &health_checked,
+            &host.view.read(),
+        )
     }
 
     /// Records how the sites respond, before a migration can break the running version.

@@ -1,6 +1,7 @@
 //! Checks that the sites of a stack work after a rollout, and no worse than before it.
 
 pub(crate) mod baseline;
+mod health_path;
 mod request;
 mod rule;
 mod visitors;
@@ -20,10 +21,13 @@ use pontoon_model::ingress_label::LabelRoute;
 use pontoon_model::ingress_problem::ProblemKind;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{Adjustment, DeploymentSpec, SiteStatuses, StackControls};
+use pontoon_model::stack::{
+    Adjustment, DeploymentSpec, SiteStatuses, StackControls, StackDeployment,
+};
 use pontoon_services::named;
 use tokio::time::Instant;
 
+use self::health_path::predates_path;
 use self::request::Target;
 use self::rule::{Check, Responses, Verdict};
 pub use self::visitors::ServedRequest;
@@ -113,10 +117,13 @@ impl Expected {
 pub(crate) fn running(
     desired: &DesiredStack,
     deployment: &DeploymentSpec,
+    earlier: &[StackDeployment],
     health_checked: &[String],
     cache: &Cache,
 ) -> Vec<RunningService> {
     let expected = Expected::of(&deployment.version.controls);
+    // The version of a rollback may be older than the health path.
+    let may_lack_path = desired.is_rollback || predates_path(&deployment.version, earlier);
     let running = |service: &DesiredService| {
         let spec = &service.spec;
         let found = named(cache, &desired.name.namespace, &spec.name)?;
@@ -133,8 +140,7 @@ pub(crate) fn running(
         };
 
         let is_off = spec.mode.tasks_at_once() == Some(0);
-        // The version of a rollback may be older than the health path.
-        let is_tested = !is_off && !desired.is_rollback && expected == Expected::WorkingApp;
+        let is_tested = !is_off && !may_lack_path && expected == Expected::WorkingApp;
         Some(RunningService {
             uid: found.workload.meta().uid.clone(),
             routes: if is_off { Vec::new() } else { spec.routes.to_vec() },
