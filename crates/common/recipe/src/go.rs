@@ -63,7 +63,10 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
 
     // As on Heroku, a Procfile finds each program as `bin/NAME` and as `NAME`.
     let processes = project.text("Procfile")?.lines().filter(|line| line.contains(':')).count();
-    let has_names = programs.len() > 1 || start.is_some() || request.is_latest() && processes > 1;
+    // The link also replaces a copy of the program that was built on the user's machine.
+    let has_local_build = request.web.is_some() && project.names_in("bin")?.contains(&main.name);
+    let needs_link = request.is_latest() && (processes > 1 || has_local_build);
+    let has_names = programs.len() > 1 || start.is_some() || needs_link;
     if has_names {
         for Program { package, name } in programs.iter().filter(|it| it.package != *package) {
             draft.add("RUN --mount=type=cache,target=/root/.cache/go-build \\");

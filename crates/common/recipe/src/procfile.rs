@@ -85,6 +85,8 @@ pub struct Procfile {
     pub others: BTreeMap<String, String>,
     /// The numbers of the first few lines that aren't `NAME: COMMAND`.
     pub invalid_lines: Vec<usize>,
+    /// The names in the project's `bin` directory, if a command refers to it.
+    pub bin_names: Vec<String>,
 }
 
 impl Procfile {
@@ -93,8 +95,12 @@ impl Procfile {
     /// # Errors
     /// If the file can't be read.
     pub fn read(files: &dyn ProjectDirectory) -> Result<Self, ProcfileError> {
-        let text = Project::open(files).and_then(|project| project.text(PROCFILE));
-        text.map(|text| Self::parse(&text)).map_err(ProcfileError::Unreadable)
+        let project = Project::open(files).map_err(ProcfileError::Unreadable)?;
+        let mut procfile = Self::parse(&project.text(PROCFILE).map_err(ProcfileError::Unreadable)?);
+        if procfile.commands().any(|(_, command)| command.contains("bin/")) {
+            procfile.bin_names = project.names_in("bin").map_err(ProcfileError::Unreadable)?;
+        }
+        Ok(procfile)
     }
 
     /// If a name is repeated, its last line counts.

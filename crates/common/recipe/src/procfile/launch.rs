@@ -31,8 +31,9 @@ pub fn has_runtime(dockerfile: &str) -> bool {
 }
 
 /// Adapts a command that was written for a buildpack to the image of a generated Dockerfile.
+/// `bin_names` are the project's own files in `bin`.
 #[must_use]
-pub fn command_in_image(command: &str, dockerfile: &str) -> String {
+pub fn command_in_image(command: &str, dockerfile: &str, bin_names: &[String]) -> String {
     let command = &*without_buildpack_wrappers(command);
     if dockerfile.contains("VIRTUAL_ENV=") {
         let remove = |command: String, runner: &&str| command.replace(runner, "");
@@ -40,10 +41,13 @@ pub fn command_in_image(command: &str, dockerfile: &str) -> String {
     }
 
     // Heroku's Go buildpack installs programs in `bin`.
-    let program = command.split_whitespace().next().unwrap_or_default();
+    let program = command.split([' ', '\t', ';', '&']).next().unwrap_or_default();
     let name = program.trim_start_matches("./").strip_prefix("bin/");
-    let is_missing =
-        |name: &str| !name.contains('.') && !dockerfile.contains(&format!("-o bin/{name} "));
+    let is_missing = |name: &str| {
+        !name.contains(['.', '/'])
+            && !bin_names.iter().any(|own| own == name)
+            && !dockerfile.contains(&format!("-o bin/{name} "))
+    };
     match name.is_some_and(is_missing) && dockerfile.contains(GO_PROGRAM) {
         true => command.replacen(program, GO_PROGRAM, 1),
         false => command.to_owned(),

@@ -69,15 +69,19 @@ fn only_known_workers_start_by_themselves() {
 fn commands_are_adapted_to_generated_images() {
     let python = "FROM python\nENV VIRTUAL_ENV=/opt/venv";
     let go = "FROM debian\nCOPY --from=build /out/app /usr/local/bin/app";
+    let bin_names = ["release".to_owned()];
     for (command, dockerfile, expected) in [
         ("uv run a && poetry run b", python, "a && b"),
         ("uv run a", "", "uv run a"),
         ("./bin/shop migrate", go, "/usr/local/bin/app migrate"),
         ("bin/mail", &format!("RUN go build -o bin/mail .\n{go}"), "bin/mail"),
         ("bin/migrate.sh", go, "bin/migrate.sh"),
+        ("bin/release", go, "bin/release"),
+        ("./bin/release; true", go, "./bin/release; true"),
+        ("bin/tasks/seed", go, "bin/tasks/seed"),
         ("bin/jobs", python, "bin/jobs"),
     ] {
-        assert_eq!(command_in_image(command, dockerfile), expected);
+        assert_eq!(command_in_image(command, dockerfile, &bin_names), expected);
     }
 
     assert!(has_runtime(go));

@@ -63,7 +63,9 @@ impl ProcessChoice<'_> {
         }
         self.procfile.check_limits()?;
 
-        let adapt = |command: &str| command_in_image(command, generated.unwrap_or_default());
+        let adapt = |command: &str| {
+            command_in_image(command, generated.unwrap_or_default(), &self.procfile.bin_names)
+        };
         let mut processes = AppProcesses {
             has_procfile: has_commands || self.procfile.web.is_some(),
             omits_web: generated.is_some() && self.sole_worker().is_some(),
