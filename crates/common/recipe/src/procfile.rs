@@ -75,6 +75,11 @@ pub enum ProcfileError {
          script"
     )]
     LongCommand(String),
+    #[error(
+        "the Procfile's `{0}` can't run, because the image has the project's dependencies but not \
+         that tool; remove the option"
+    )]
+    RunnerOption(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,9 +3,11 @@
 mod application;
 mod dependencies;
 mod django;
+mod runners;
 
 use self::dependencies::Dependencies;
 use self::django::Django;
+pub(crate) use self::runners::without_runners;
 use crate::command;
 use crate::draft::Draft;
 use crate::node::Assets;
@@ -75,10 +77,7 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
 
     let mut draft = Draft::new(&version);
     let start = match (request.web, &django) {
-        // The environment is active, and the image has none of these tools.
-        (Some(web), _) => ["uv", "poetry", "pipenv", "pdm"]
-            .iter()
-            .fold(web.to_owned(), |web, tool| web.replace(&format!("{tool} run "), "")),
+        (Some(web), _) => without_runners(web).map_err(|error| error.to_string())?,
         (None, Some(django)) => django.start(dependencies)?,
         (None, None) => application::start(project, dependencies, &mut draft).or_else(|error| {
             django = Django::find_in_subdirectory(project)?;

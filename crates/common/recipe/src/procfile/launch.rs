@@ -1,6 +1,8 @@
 //! Runs a Procfile's commands in an image that was built for its `web` process.
 
+use super::ProcfileError;
 use crate::command::{replacing_shell, without_buildpack_wrappers};
+use crate::python::without_runners;
 use crate::site;
 
 /// Process 1 of a worker, which runs the command in `$1`. At SIGTERM it signals the main process
@@ -11,8 +13,6 @@ stop() { kill $!; wait $!; code=$?; kill -TERM -1; while kill -0 -1; do sleep 1;
 trap 'stop 2>/dev/null' TERM
 /bin/sh -c \"$1\" & wait $!";
 
-/// Python images have an active virtual environment, but none of these tools.
-const PYTHON_RUNNERS: [&str; 4] = ["uv run ", "poetry run ", "pipenv run ", "pdm run "];
 /// The main program of a Go image.
 const GO_PROGRAM: &str = "/usr/local/bin/app";
 
@@ -32,12 +32,17 @@ pub fn has_runtime(dockerfile: &str) -> bool {
 
 /// Adapts a command that was written for a buildpack to the image of a generated Dockerfile.
 /// `bin_names` are the project's own files in `bin`.
-#[must_use]
-pub fn command_in_image(command: &str, dockerfile: &str, bin_names: &[String]) -> String {
+///
+/// # Errors
+/// If the command needs a tool that the image lacks.
+pub fn command_in_image(
+    command: &str,
+    dockerfile: &str,
+    bin_names: &[String],
+) -> Result<String, ProcfileError> {
     let command = &*without_buildpack_wrappers(command);
     if dockerfile.contains("VIRTUAL_ENV=") {
-        let remove = |command: String, runner: &&str| command.replace(runner, "");
-        return PYTHON_RUNNERS.iter().fold(command.to_owned(), remove);
+        return without_runners(command);
     }
 
     // Heroku's Go buildpack installs programs in `bin`.
@@ -49,7 +54,7 @@ pub fn command_in_image(command: &str, dockerfile: &str, bin_names: &[String]) -
             && !dockerfile.contains(&format!("-o bin/{name} "))
     };
     match name.is_some_and(is_missing) && dockerfile.contains(GO_PROGRAM) {
-        true => command.replacen(program, GO_PROGRAM, 1),
-        false => command.to_owned(),
+        true => Ok(command.replacen(program, GO_PROGRAM, 1)),
+        false => Ok(command.to_owned()),
     }
 }

@@ -81,7 +81,7 @@ fn commands_are_adapted_to_generated_images() {
         ("bin/tasks/seed", go, "bin/tasks/seed"),
         ("bin/jobs", python, "bin/jobs"),
     ] {
-        assert_eq!(command_in_image(command, dockerfile, &bin_names), expected);
+        assert_eq!(command_in_image(command, dockerfile, &bin_names).unwrap(), expected);
     }
 
     assert!(has_runtime(go));

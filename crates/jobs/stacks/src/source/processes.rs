@@ -63,13 +63,20 @@ impl ProcessChoice<'_> {
         }
         self.procfile.check_limits()?;
 
-        let adapt = |command: &str| {
-            command_in_image(command, generated.unwrap_or_default(), &self.procfile.bin_names)
+        let dockerfile = generated.unwrap_or_default();
+        // A line that is only run by hand must not stop the deploy.
+        let mut adapt = |command: &str| {
+            command_in_image(command, dockerfile, &self.procfile.bin_names).unwrap_or_else(
+                |error| {
+                    warnings.push(error.to_string());
+                    command.to_owned()
+                },
+            )
         };
         let mut processes = AppProcesses {
             has_procfile: has_commands || self.procfile.web.is_some(),
             omits_web: generated.is_some() && self.sole_worker().is_some(),
-            release: self.procfile.release.as_deref().map(adapt).unwrap_or_default(),
+            release: self.procfile.release.as_deref().map(&mut adapt).unwrap_or_default(),
             ..AppProcesses::default()
         };
         for (name, command) in &self.procfile.others {
