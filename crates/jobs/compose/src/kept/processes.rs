@@ -23,6 +23,8 @@ pub(super) fn services(mut web: Value, app: &AppSettings, processes: &AppProcess
     for (name, process) in &processes.services {
         let mut service = json!({
             "entrypoint": worker_entrypoint(name, &process.command),
+            // The entrypoint handles only this signal, and an image may name another.
+            "stop_signal": "SIGTERM",
             // The image's health check is for the web server.
             "healthcheck": {"disable": true},
             // Two copies of a scheduler or a chat bot must not overlap.
@@ -109,6 +111,8 @@ mod tests {
             assert!(service.networks.iter().any(|network| network.target == "db_default"));
         }
         assert_eq!(config.command.last().unwrap(), "exec work $QUEUE");
+        assert_eq!(config.stop_signal, "SIGTERM");
+        assert_eq!(web.container.config.stop_signal, "");
         assert_eq!(config.stop_grace_period, Some(30 * SECOND));
         assert_eq!((web.endpoint.ports.len(), worker.endpoint.ports.len()), (1, 0));
         assert_eq!(stack.steps[0].spec.container.config.command, ["/bin/sh", "-c", "migrate"]);
