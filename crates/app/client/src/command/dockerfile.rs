@@ -5,6 +5,8 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use pontoon_model::resource::STACKS;
+use pontoon_model::stack::StackName;
 use pontoon_model::stack_order::{DockerfileOrder, GeneratedDockerfile};
 use pontoon_recipe::ProjectDirectory;
 use serde_json::json;
@@ -17,6 +19,8 @@ use crate::output::{self, Stdout};
 
 /// More than a recipe accepts, so that it can report a file that is too large.
 const FILE_BYTES_MAX: u64 = 5 << 20;
+/// The manager needs a stack's name in every request, but stores nothing for this one.
+const PLACEHOLDER_NAME: &str = "unnamed";
 
 pub(super) async fn run(global: &Global, mut options: DockerfileOptions) -> anyhow::Result<()> {
     options.cluster.project = Some(options.directory.clone());
@@ -60,8 +64,17 @@ async fn generate(
     };
 
     let client = StackClient { cluster, namespace, name };
-    let earlier = client.find_whole().await?.unwrap_or_default().version();
-    files.order(&client.id(), &DockerfileOrder { project, earlier: earlier.json() }).await
+    let placeholder = placeholder_for(name).filter(|_| options.name.is_none());
+    let stack = if placeholder.is_some() { None } else { client.find_whole().await? };
+    let earlier = stack.unwrap_or_default().version();
+    let id = StackName::new(namespace, placeholder.unwrap_or(name.as_str()));
+    files.order(&id, &DockerfileOrder { project, earlier: earlier.json() }).await
+}
+
+/// The name to send instead, if no stack can have a directory's name.
+fn placeholder_for(name: &str) -> Option<&'static str> {
+    let is_valid = (STACKS.validate_name)(name).is_empty();
+    (!is_valid).then_some(PLACEHOLDER_NAME)
 }
 
 struct LocalDirectory<'d>(&'d Path);
@@ -117,6 +130,13 @@ fn write(directory: &Path, generated: &GeneratedDockerfile) -> anyhow::Result<[P
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_with_a_long_name_gets_a_valid_placeholder() {
+        assert_eq!(placeholder_for(&"a".repeat(40)), None);
+        assert_eq!(placeholder_for(&"a".repeat(41)), Some(PLACEHOLDER_NAME));
+        assert_eq!(placeholder_for(PLACEHOLDER_NAME), None);
+    }
 
     #[test]
     fn an_own_dockerfile_is_neither_replaced_nor_given_a_list() {
