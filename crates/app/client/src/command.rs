@@ -3,7 +3,7 @@
 mod acme;
 pub mod backup;
 pub mod build;
-pub mod checkout;
+mod checkout;
 mod context;
 mod deploy;
 pub mod dial_stdio;

@@ -12,7 +12,6 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use pontoon_client::command::checkout::BUILT_IN_IS_COMMITTED;
 use pontoon_client::command::git_head::{BUILT_IN_GIT, BuiltInGit, GitHead, LOG_COMMITS_MAX};
 use pontoon_client::{client, output};
 use pontoon_container::collect_free_memory;
@@ -35,8 +34,11 @@ pub fn main() -> ExitCode {
     pontoon_agent::self_test::run_if_self_test();
     pontoon_git::run_if_git();
     pontoon_machine::run_if_machine(hide_tokens);
-    BUILT_IN_IS_COMMITTED.get_or_init(|| pontoon_git::is_committed);
-    BUILT_IN_GIT.get_or_init(|| BuiltInGit { head: git_head, log: git_log });
+    BUILT_IN_GIT.get_or_init(|| BuiltInGit {
+        head: git_head,
+        log: git_log,
+        is_committed: pontoon_git::is_committed,
+    });
     // A daemon with invalid options is restarted again and again, and never sets up its log.
     logging::file::rotate_if_full();
     let cli = cli::Cli::read();

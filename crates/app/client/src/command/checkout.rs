@@ -4,16 +4,12 @@
 use std::fs;
 use std::io::Write;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::sync::OnceLock;
 
 use pontoon_model::stack::Checkout;
 use sha2::{Digest, Sha256};
 
+use super::git_head::is_committed;
 use crate::client::contexts::Contexts;
-
-/// Like [`super::git_head::BUILT_IN_GIT`], for whether a file is committed.
-pub static BUILT_IN_IS_COMMITTED: OnceLock<fn(&Path) -> bool> = OnceLock::new();
 
 const ID_BYTES: usize = 12;
 /// Most CI services set `CI`. Jenkins, Azure Pipelines, TeamCity and CodeBuild set the others.
@@ -69,25 +65,6 @@ fn computer_id() -> Option<String> {
             read(&path)
         })
     })
-}
-
-/// Whether the commit that is checked out has this file. For a symlink, the target counts.
-fn is_committed(file: &Path) -> bool {
-    let Ok(file) = file.canonicalize() else { return false };
-    if let Some(built_in) = BUILT_IN_IS_COMMITTED.get() {
-        return built_in(&file);
-    }
-    let Some((directory, name)) = file.parent().zip(file.file_name()) else { return false };
-    // Without its developer tools, macOS answers `git` with a dialog.
-    if !directory.ancestors().any(|parent| parent.join(".git").exists()) {
-        return false;
-    }
-
-    let mut git = Command::new("git");
-    git.arg("-C").arg(directory).args(["cat-file", "-e", &format!("HEAD:./{}", name.display())]);
-    // In a hook, these name the hook's repository.
-    git.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").stdin(Stdio::null());
-    git.output().is_ok_and(|output| output.status.success())
 }
 
 #[cfg(test)]

@@ -22,6 +22,8 @@ pub struct BuiltInGit {
     /// Up to [`LOG_COMMITS_MAX`] commits from the given one back. Each is its ID, a line break and
     /// the commit object.
     pub log: fn(&Path, &str) -> Vec<String>,
+    /// Whether the commit that is checked out has this file.
+    pub is_committed: fn(&Path) -> bool,
 }
 
 #[derive(Debug, Default)]
@@ -45,8 +47,9 @@ pub(super) fn read(directory: &Path) -> Option<GitHead> {
     if let Some(built_in) = BUILT_IN_GIT.get() {
         return (built_in.head)(&place);
     }
-    // Without its developer tools, macOS answers `git` with a dialog.
-    place.ancestors().find(|parent| parent.join(".git").exists())?;
+    if !is_in_repository(&place) {
+        return None;
+    }
 
     let git = |arguments: &[&str]| run_git(directory, arguments);
     let Some(inside) = git(&["rev-parse", "--show-prefix"]) else {
@@ -94,6 +97,23 @@ pub(super) fn log(directory: &Path, id: &str) -> CommitLog {
     let limit = format!("--max-count={LOG_COMMITS_MAX}");
     let text = run_git(directory, &["rev-list", "--header", &limit, id, "--"]).unwrap_or_default();
     CommitLog(text.split_terminator('\0').map(LoggedCommit::parse).collect())
+}
+
+/// Whether the commit that is checked out has this file. For a symlink, the target counts.
+pub(super) fn is_committed(file: &Path) -> bool {
+    let Ok(file) = file.canonicalize() else { return false };
+    if let Some(built_in) = BUILT_IN_GIT.get() {
+        return (built_in.is_committed)(&file);
+    }
+    let Some((directory, name)) = file.parent().zip(file.file_name()) else { return false };
+
+    let object = format!("HEAD:./{}", name.display());
+    is_in_repository(directory) && run_git(directory, &["cat-file", "-e", &object]).is_some()
+}
+
+/// Check this before running `git`: without its developer tools, macOS answers with a dialog.
+fn is_in_repository(directory: &Path) -> bool {
+    directory.ancestors().any(|parent| parent.join(".git").exists())
 }
 
 fn run_git(directory: &Path, arguments: &[&str]) -> Option<String> {
