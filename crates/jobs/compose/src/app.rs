@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::contents::{AppContent, read_content};
+use crate::env_usage::EnvFileUse;
 use crate::error::{ComposeError, ComposeResult, collect_all, plain_message};
 use crate::fields::{ComposeField, EXTENSION};
 use crate::files::FileLoader;
-use crate::kept::EnvFileUse;
 use crate::names::dns_name;
 use crate::networks::{AppNetwork, read_network};
 use crate::objects::{DeclaredObject, ProjectScope, read_section, read_volume};

@@ -9,8 +9,8 @@ use pontoon_model::stack::{ProjectVolume, Semantics, StackName};
 
 use crate::budget::Budget;
 use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
+use crate::env_usage::{EnvFileRule, EnvFileUse};
 use crate::error::{ComposeError, ComposeResult};
-use crate::kept::{EnvFileRule, EnvFileUse};
 use crate::listing::{DetailedListing, FileListing};
 use crate::variables::{ComposeVariables, Expander, VariableLookups};
 use crate::yaml::{self, YamlNode};

@@ -15,6 +15,7 @@ mod contents;
 mod deploy;
 mod dotenv;
 mod engine;
+mod env_usage;
 mod error;
 mod extends;
 mod fields;

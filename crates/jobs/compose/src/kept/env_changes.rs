@@ -7,19 +7,10 @@ use pontoon_model::stack::{StackName, StackVersion};
 
 use super::{load_with, options_of};
 use crate::dotenv::{VariableFile, VariableFormat};
+use crate::env_usage::EnvFileUse;
 use crate::error::ComposeError;
 use crate::files::{ENV_FILE, FileLoader, KeptProject, ProjectFiles, normal, relative};
 use crate::variables::ComposeVariables;
-
-/// How a project uses one env file.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct EnvFileUse {
-    /// Whether `${NAME}` gets values from it.
-    is_interpolated: bool,
-    is_raw: bool,
-    /// If services list it in `env_file`: the names that all of them set in `environment`.
-    shadowed: Option<BTreeSet<String>>,
-}
 
 impl KeptProject {
     pub(crate) fn record_interpolated(&self, path: &Path) {

@@ -11,33 +11,13 @@ use pontoon_model::stack::StackVersion;
 use crate::app::App;
 use crate::budget::Budget;
 use crate::dotenv::{VariableFile, VariableFormat};
+use crate::env_usage::EnvFileRule;
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::ComposeField;
 use crate::files::{ENV_FILE, FileLoader, KeptProject, decoded, normal, relative};
 use crate::variables::ComposeVariables;
 
 pub(super) const SAMPLE_ENDINGS: [&str; 4] = [".example", ".sample", "-example", "-sample"];
-
-/// What the stack's variables do to an existing `.env` in `env_file`. A version keeps the rule that
-/// it was made with, so that upgrading the cluster changes no service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum EnvFileRule {
-    FileOnly,
-    /// They replace the values of the variables that the file sets.
-    Override,
-    /// They are all added to the file.
-    Extend,
-}
-
-impl EnvFileRule {
-    pub(super) fn of(version: &StackVersion) -> Self {
-        match (version.extends_env_file, &version.origin) {
-            (true, _) => Self::Extend,
-            (false, Some(_)) => Self::Override,
-            (false, None) => Self::FileOnly,
-        }
-    }
-}
 
 fn names_in(path: &Path, loader: &FileLoader<'_>) -> ComposeResult<Vec<String>> {
     let mut file = VariableFile::default();
