@@ -33,10 +33,11 @@ pub(super) fn describe(directory: &Path, env_files: &[String]) -> Checkout {
     }
 }
 
-/// The same for each deploy from this directory of this computer.
+/// The same for each deploy from this directory, by this account on this computer.
 pub(super) fn id(directory: &Path) -> String {
     let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
-    hash(&computer_id().unwrap_or_default(), &directory)
+    let stored = Contexts::path().ok().map(|path| path.with_file_name("computer-id"));
+    hash(&computer_id(Path::new("/etc/machine-id"), stored.as_deref()), &directory)
 }
 
 fn hash(computer: &str, directory: &Path) -> String {
@@ -47,24 +48,28 @@ fn hash(computer: &str, directory: &Path) -> String {
     digest.iter().take(ID_BYTES).map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
 }
 
-/// A laptop's host name can change with the network. So without a machine ID, as on macOS and
-/// Windows, this stores a random one next to the contexts.
-fn computer_id() -> Option<String> {
-    let read = |path: &Path| {
-        let text = fs::read_to_string(path).ok()?;
-        Some(text.trim().to_owned()).filter(|id| !id.is_empty())
-    };
-    read(Path::new("/etc/machine-id")).or_else(|| {
-        let path = Contexts::path().ok()?.with_file_name("computer-id");
-        read(&path).or_else(|| {
-            fs::create_dir_all(path.parent()?).ok()?;
-            let mut file = tempfile::NamedTempFile::new_in(path.parent()?).ok()?;
-            writeln!(file, "{}", uuid::Uuid::new_v4()).ok()?;
-            // If another command was faster, its ID counts.
-            drop(file.persist_noclobber(&path));
-            read(&path)
-        })
-    })
+/// Combines the machine ID with a random one that is `stored` next to the contexts. Neither is
+/// enough: macOS and Windows have no machine ID, containers can share the one in their image, and
+/// a home directory can be read-only.
+fn computer_id(machine: &Path, stored: Option<&Path>) -> String {
+    let machine = read_id(machine).unwrap_or_default();
+    let random = stored.and_then(|path| read_id(path).or_else(|| create_id(path)));
+    format!("{machine} {}", random.unwrap_or_default())
+}
+
+fn read_id(path: &Path) -> Option<String> {
+    let text = fs::read_to_string(path).ok()?;
+    Some(text.trim().to_owned()).filter(|id| !id.is_empty())
+}
+
+/// `None` if it can't be stored, since it would then differ for each command.
+fn create_id(path: &Path) -> Option<String> {
+    fs::create_dir_all(path.parent()?).ok()?;
+    let mut file = tempfile::NamedTempFile::new_in(path.parent()?).ok()?;
+    writeln!(file, "{}", uuid::Uuid::new_v4()).ok()?;
+    // If another command was faster, its ID counts.
+    drop(file.persist_noclobber(path));
+    read_id(path)
 }
 
 #[cfg(test)]
@@ -77,5 +82,22 @@ mod tests {
         assert_ne!(id("a", "/shop"), id("b", "/shop"));
         assert_ne!(id("a", "/shop"), id("a", "/copy/shop"));
         assert!(id("a", "/shop").chars().all(|digit| digit.is_ascii_hexdigit()));
+    }
+
+    #[test]
+    fn homes_with_the_same_machine_id_get_different_stable_ids() {
+        let root = tempfile::tempdir().unwrap();
+        let machine = root.path().join("machine-id");
+        fs::write(&machine, "from-the-image").unwrap();
+        let id = |home: &str| {
+            let stored = root.path().join(home).join("computer-id");
+            computer_id(&machine, Some(stored.as_path()))
+        };
+
+        let first = id("ann");
+        assert_eq!(id("ann"), first);
+        assert_ne!(id("bob"), first);
+        // Nothing can be stored below a regular file.
+        assert_eq!(id("machine-id"), computer_id(&machine, None));
     }
 }

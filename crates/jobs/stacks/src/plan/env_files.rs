@@ -143,15 +143,16 @@ fn is_tracked(version: &StackVersion, file: &str) -> bool {
         || version.checkout().is_some_and(|it| it.tracked_env_files.iter().any(|path| path == file))
 }
 
-/// The CI jobs of one user count as one checkout, because each has a fresh runner.
+/// The CI jobs of one user count as one checkout, because each has a fresh runner. An ID alone
+/// isn't enough, because dev containers from the same image can share one.
 fn is_same_source(a: &Checkout, b: &Checkout) -> bool {
-    a.id == b.id || (a.is_ci && b.is_ci && a.user == b.user)
+    a.user == b.user && (a.id == b.id || (a.is_ci && b.is_ci))
 }
 
 /// Older deployments have no checkout, so any checkout of their user may have made them.
 fn may_be_from(deployment: &StackDeployment, checkout: &Checkout) -> bool {
     match deployment.spec.version.checkout() {
-        Some(earlier) => earlier.id == checkout.id,
+        Some(earlier) => earlier.id == checkout.id && earlier.user == checkout.user,
         None => is_by(deployment, checkout),
     }
 }

@@ -82,7 +82,6 @@ fn you_can_edit_your_own_file() {
             "ann@laptop A=1, ann@laptop",
             "ann@laptop A=1, bob@desk A=1, ann@laptop A=2",
             "ann@laptop A=1, ann@laptop A=2 failed, ann@laptop A=3",
-            "ann@server A=1, bob@server A=2",
         ],
     );
 }
@@ -109,6 +108,7 @@ fn a_new_checkout_is_stopped_for_another_user_or_a_first_file() {
             "bot@runner ci A=1, ann@laptop A=2",
             "git@, ann@laptop A=1",
             "ann@ A=1, bob@desk A=2",
+            "ann@container A=1, bob@container A=2",
             "ann@laptop A=1, ann@laptop A=3 failed, bob@desk A=2",
         ],
     );
