@@ -1,7 +1,9 @@
 //! Keeps what an older client would remove from a stack. A client of protocol 8 writes back only
 //! the fields that it knows. Pure.
 
-use pontoon_model::stack::{AppSettings, Semantics, Stack, StackDeployment, StackVersion};
+use pontoon_model::stack::{
+    AppProcesses, AppSettings, Semantics, Stack, StackDeployment, StackVersion,
+};
 use pontoon_model::stack_order::restore_unknown;
 use serde_json::{Value, json};
 
@@ -84,9 +86,30 @@ fn inherit(old: &StackVersion, new: &mut StackVersion) -> Result<(), String> {
         );
     }
 
-    if let Some((old, new)) = old.app.as_ref().zip(new.app.as_mut()) {
-        new.volumes.clone_from(&old.volumes);
-        new.health_path.clone_from(&old.health_path);
+    if old.processes().is_some_and(AppProcesses::has_commands) {
+        return Err(
+            "the stack runs commands from its Procfile, and your pontoon CLI is too old to \
+             deploy them; upgrade the client"
+                .to_owned(),
+        );
+    }
+    if new.app.is_none() && old.app.as_ref().is_some_and(|app| app.ignores_compose_file) {
+        return Err("the stack ignores its development Compose file, and your pontoon CLI is too \
+             old to do that; upgrade the client"
+            .to_owned());
+    }
+
+    let Some((old_app, new_app)) = old.app.as_ref().zip(new.app.as_mut()) else { return Ok(()) };
+    new_app.volumes.clone_from(&old_app.volumes);
+    new_app.health_path.clone_from(&old_app.health_path);
+    new_app.networks.clone_from(&old_app.networks);
+    new_app.procfile = old_app.procfile;
+    new_app.stop_grace_seconds = old_app.stop_grace_seconds;
+    new_app.ignores_compose_file = old_app.ignores_compose_file;
+
+    // Even without commands, this records that later builds should read the Procfile.
+    for build in new.builds.values_mut() {
+        build.processes = old.processes().cloned();
     }
     Ok(())
 }
@@ -124,6 +147,32 @@ mod tests {
 
         old["version"]["app"]["target"] = json!("live");
         assert!(completed(&old, &new, &[]).unwrap_err().contains("upgrade the client"));
+    }
+
+    #[test]
+    fn a_new_version_keeps_process_options_and_is_refused_for_procfile_commands() {
+        let app = json!({"networks": ["db"], "procfile": true, "stopGraceSeconds": 90});
+        let build = json!({"image": "a:1", "processes": {"hasProcfile": true}});
+        let mut old = json!({"version": {"app": app, "builds": {"web": build}}});
+        let new = json!({"version": {"app": {}, "builds": {"web": {"image": "a:2"}}}});
+
+        let result = completed(&old, &new, &[]).unwrap();
+        assert_eq!(result["version"]["app"], app);
+        assert_eq!(result["version"]["builds"]["web"]["processes"], build["processes"]);
+
+        old["version"]["builds"]["web"]["processes"]["release"] = json!("migrate");
+        assert!(completed(&old, &new, &[]).unwrap_err().contains("Procfile"));
+    }
+
+    #[test]
+    fn an_ignored_compose_file_stays_ignored() {
+        let old = json!({"version": {"app": {"ignoresComposeFile": true}}});
+        let app = json!({"version": {"app": {}, "commit": "2"}});
+        let result = completed(&old, &app, &[]).unwrap();
+        assert_eq!(result["version"]["app"], old["version"]["app"]);
+
+        let compose = json!({"version": {"files": {"compose.yaml": "services: {}"}}});
+        assert!(completed(&old, &compose, &[]).unwrap_err().contains("development Compose file"));
     }
 
     #[test]
