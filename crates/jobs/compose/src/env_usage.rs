@@ -11,7 +11,7 @@ pub(crate) enum EnvFileRule {
     FileOnly,
     /// They replace the values of the variables that the file sets.
     Override,
-    /// They are all added to the file.
+    /// They also add the variables that neither this file nor an earlier one sets.
     Extend,
 }
 

@@ -1,7 +1,7 @@
 //! How the variables of a stack reach the services that have an `env_file`.
 //!
-//! They act as the last lines of the project's `.env`, whether or not that file exists. Any other
-//! file is meant for some services. If it is missing, they get the variables that its sample names.
+//! They override and extend the project's `.env`, whether or not that file exists. Any other file
+//! is meant for some services. If it is missing, they get the variables that its sample names.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -62,9 +62,13 @@ impl KeptProject {
             EnvFileRule::FileOnly => parse(read),
             EnvFileRule::Override => self.override_file(read, loader, parse),
             EnvFileRule::Extend => {
-                parse(read)?;
-                loader.budget.spend(self.variable_bytes()).map_err(ComposeError::new)?;
-                read.variables.extend(self.variables.clone());
+                self.override_file(read, loader, parse)?;
+                for (name, value) in &self.variables {
+                    if !read.variables.contains_key(name) {
+                        loader.budget.spend(name.len() + value.len()).map_err(ComposeError::new)?;
+                        read.variables.insert(name.clone(), value.clone());
+                    }
+                }
                 Ok(())
             }
         }
@@ -183,11 +187,9 @@ mod tests {
             (".env", &[][..], "A=stack B=stack"),
             (".env", &[(".env", "A=file\nC=file")], "A=stack B=stack C=file"),
             ("web.env", &[("web.env-sample", "B=sample\nC=sample")], "B=stack"),
-            (
-                "web.env, .env",
-                &[("web.env", "A=web\nB=web"), (".env", "B=file")],
-                "A=stack B=stack",
-            ),
+            ("web.env, .env", &[("web.env", "A=web\nB=web"), (".env", "B=file")], "A=web B=stack"),
+            ("web.env, .env", &[("web.env", "A=web")], "A=stack B=stack"),
+            ("web.env, {path: .env, required: false}", &[("web.env", "A=web")], "A=web B=stack"),
             (".env, web.env", &[("web.env", "A=web"), (".env", "A=file")], "A=web B=stack"),
             ("web.env", &[("web.env", "A=web"), (".env", "B=file")], "A=web"),
             ("{path: .env, required: false}", &[], "A=stack B=stack"),
