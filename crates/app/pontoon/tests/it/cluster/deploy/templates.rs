@@ -87,13 +87,13 @@ fn an_app_of_a_catalog_needs_its_grant(cluster: &Cluster) {
     let found = cluster.root("template ls NOTES");
     assert!(found.contains("notes") && !found.contains("guestbook"), "{found}");
 
-    let deploy = "deploy --template notes --host notes.test";
+    let deploy = "deploy --template notes --name memos --host memos.test";
     let error = cluster.world.pontoon("a", &split_words(deploy)).expect_error();
     assert!(error.contains("add --grant port=18391"), "{error}");
 
     cluster.root(&format!("{deploy} --grant port=18391"));
-    let stack = cluster.dev_json("stack show notes");
+    let stack = cluster.dev_json("stack show memos");
     let key = text(&stack["spec"]["version"]["variables"]["KEY"]);
-    cluster.wait_for_page("https://notes.test/", &format!("https://notes.test {key}"));
-    cluster.remove("notes");
+    cluster.wait_for_page("https://memos.test/", &format!("https://memos.test {key}"));
+    cluster.remove("memos");
 }
