@@ -20,7 +20,8 @@ pub(super) fn a_static_site_publishes_no_private_file(cluster: &Cluster) {
 
     cluster.dev(&directory, "deploy --host leaflet.example.com --env-file variables").expect_ok();
     cluster.wait_for_page("https://leaflet.example.com/", "hello 200");
-    assert_eq!(cluster.stack("leaflet")["spec"]["version"]["builds"]["web"]["recipe"], "static");
+    let build = &cluster.stack("leaflet")["spec"]["version"]["builds"]["web"];
+    assert_eq!(build["recipe"], "static r2");
 
     let task = cluster.task("default", "leaflet_web");
     assert_eq!(cluster.kubectl(&format!("exec {task} -- ls -A /site")).trim(), "index.html");
