@@ -10,6 +10,8 @@ use crate::error::{ComposeError, ComposeResult};
 /// The most variables, environment variables and files, each.
 const ITEMS_MAX: usize = 1_000;
 const DOMAINS_MAX: usize = 20;
+/// Each reference to a value copies its name.
+const NAME_BYTES_MAX: usize = 255;
 
 /// The content of `template.toml`. Its texts can have references such as `${password:32}`.
 pub(super) struct AppConfig {
@@ -71,6 +73,17 @@ pub(super) fn config_error(why: impl std::fmt::Display) -> ComposeError {
     ComposeError::new(format!("template.toml: {why}"))
 }
 
+pub(super) fn check_name_length(name: &str) -> ComposeResult<()> {
+    if name.len() > NAME_BYTES_MAX {
+        let start = String::from_iter(name.chars().take(20));
+        return Err(config_error(format!(
+            "a name, filePath, serviceName or host can have at most {NAME_BYTES_MAX} bytes; \
+             shorten the one that starts with {start:?}"
+        )));
+    }
+    Ok(())
+}
+
 impl AppConfig {
     pub(super) fn parse(text: &str) -> ComposeResult<Self> {
         let text = keep_unknown_escapes(&without_empty_arrays(text));
@@ -99,6 +112,13 @@ impl AppConfig {
                 "it can have at most {DOMAINS_MAX} domains, and {ITEMS_MAX} variables, environment \
                  variables and files each"
             )));
+        }
+
+        let names = parsed.variables.keys().chain(parsed.env.keys());
+        let paths = parsed.files.iter().map(|file| &file.path);
+        let targets = parsed.domains.iter().flat_map(|domain| [&domain.service, &domain.host]);
+        for name in names.chain(paths).chain(targets) {
+            check_name_length(name)?;
         }
         Ok(parsed)
     }

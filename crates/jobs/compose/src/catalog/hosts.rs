@@ -5,14 +5,17 @@ use std::collections::BTreeSet;
 
 use pontoon_model::stack_previews::slug;
 
-use super::config::{AppConfig, Domain};
+use super::config::{AppConfig, Domain, config_error};
 use super::values::sole_reference;
+use crate::error::ComposeResult;
 
 /// Dokploy's generator of a random domain.
 pub(super) const DOMAIN: &str = "domain";
 const MAIN_DOMAIN: &str = "main_domain";
 /// Words of a variable's name that don't belong in its subdomain.
 const FILLER_WORDS: [&str; 5] = ["domain", "host", "hostname", "url", "subdomain"];
+/// The size of all values and files, once their domains are replaced by variables.
+const TEXT_BYTES_MAX: usize = 4 << 20;
 
 pub(super) struct Host {
     /// The template's variable.
@@ -37,7 +40,7 @@ pub(super) struct Sites {
 
 impl Sites {
     /// Takes the domains out of the configuration, and gives it a variable for each host.
-    pub(super) fn take(config: &mut AppConfig) -> Self {
+    pub(super) fn take(config: &mut AppConfig) -> ComposeResult<Self> {
         let mut domains = std::mem::take(&mut config.domains);
         domains.sort_by_key(|domain| sole_reference(&domain.host) != Some(MAIN_DOMAIN));
 
@@ -71,13 +74,13 @@ impl Sites {
         // Longer names go first, since `a.${main_domain}` is a part of `b.a.${main_domain}`.
         composed.sort_by_key(|(host, _)| std::cmp::Reverse(host.len()));
         for (host, variable) in composed.iter().filter(|(host, _)| host.contains(['$', '.'])) {
-            replace_everywhere(config, host, &format!("${{{variable}}}"));
+            replace_everywhere(config, host, &format!("${{{variable}}}"))?;
         }
         if sites.hosts.is_empty() {
             let variable = sites.new_variable("", config);
             sites.hosts.push(Host { variable, label: String::new() });
         }
-        sites
+        Ok(sites)
     }
 
     /// The variable that a domain's `host` names. `None` if it has other text, such as a prefix.
@@ -144,9 +147,16 @@ fn prefix_label(host: &str) -> String {
     slug(host.split(['$', '.']).next().unwrap_or_default())
 }
 
-fn replace_everywhere(config: &mut AppConfig, from: &str, to: &str) {
+fn replace_everywhere(config: &mut AppConfig, from: &str, to: &str) -> ComposeResult<()> {
+    let mut bytes = 0;
     let contents = config.files.iter_mut().map(|file| &mut file.content);
     for text in config.variables.values_mut().chain(config.env.values_mut()).chain(contents) {
+        let count = text.matches(from).count();
+        bytes += text.len() - count * from.len() + count * to.len();
+        if bytes > TEXT_BYTES_MAX {
+            return Err(config_error("it is too large after its domains are replaced"));
+        }
         *text = text.replace(from, to);
     }
+    Ok(())
 }

@@ -9,7 +9,7 @@ use pontoon_model::ingress_label::{host_name, is_plain_path};
 use pontoon_model::stack_catalog::CatalogDetails;
 
 use super::CatalogApp;
-use super::config::{AppConfig, config_error};
+use super::config::{AppConfig, check_name_length, config_error};
 use super::generator::Entropy;
 use super::hosts::Sites;
 use super::overrides::override_file;
@@ -101,7 +101,7 @@ impl CatalogApp {
 
     fn render_unchecked(&self, inputs: AppInputs, entropy: Entropy) -> ComposeResult<RenderedApp> {
         let mut config = AppConfig::parse(&self.config)?;
-        let sites = Sites::take(&mut config);
+        let sites = Sites::take(&mut config)?;
         let stored = stack_variables(&config, &sites, inputs);
         let mut resolver = Resolver::new(&config, &sites, stored, entropy);
 
@@ -202,6 +202,8 @@ fn mounted_files(
     let mut files = BTreeMap::new();
     for file in &config.files {
         let written = resolver.text(&file.path, &format!("{}_name", file.path))?;
+        // The path becomes a part of the names of the file's generated values.
+        check_name_length(&written)?;
         let path = normal(&Path::new(FILES_DIRECTORY).join(written.trim_start_matches('/')));
         let inside = path.strip_prefix(FILES_DIRECTORY).ok().and_then(Path::to_str);
         let inside = inside.filter(|inside| !inside.is_empty() && !inside.contains('\0'));

@@ -257,3 +257,26 @@ fn a_catalog_that_does_not_fit_is_refused() {
     let text = String::from_iter(noise.into_iter().map(char::from));
     assert_eq!(pack(&[app(&text, "")]).unwrap_err(), too_large());
 }
+
+#[test]
+fn long_names_and_texts_that_grow_too_much_are_refused() {
+    let sample = |config: &str| app("services: {web: {image: a}}", config).render_sample();
+    let long = "a".repeat(256);
+    sample(&format!("variables.{} = 'x'", &long[1..])).unwrap();
+    for config in [
+        "variables.LONG = 'x'",
+        "config.env.LONG = 'x'",
+        "config.mounts = [{filePath = 'LONG', content = ''}]",
+        "variables.a = 'LONG'\nconfig.mounts = [{filePath = '${a}', content = ''}]",
+        "config.domains = [{serviceName = 'LONG', port = 80}]",
+        "config.domains = [{serviceName = 'web', port = 80, host = 'LONG'}]",
+    ] {
+        let error = sample(&config.replace("LONG", &long)).unwrap_err().to_string();
+        assert!(error.contains("at most 255 bytes"), "{config}: {error}");
+    }
+
+    let domains = "config.domains = [{serviceName = 'web', port = 80, host = '.'}]";
+    let config = format!("{domains}\nvariables.a = '{}'", ".".repeat(400_000));
+    let error = sample(&config).unwrap_err().to_string();
+    assert!(error.contains("too large after its domains are replaced"), "{error}");
+}
