@@ -77,7 +77,7 @@ pub(super) async fn version(
         )));
     }
 
-    let mut builder = NoBuilds { caller, notes: Vec::new() };
+    let mut builder = NoBuilds { caller, notes: Vec::from_iter(rendered.fixed_secrets_note()) };
     let version = read_project(&rendered, &spec.version, &mut builder).await?;
     let version = StackVersion { origin: Some(origin), ..version };
 

@@ -88,7 +88,7 @@ export function fromCatalogApp(values, app) {
         isRequired: true, pattern: HOST_PATTERN, example: 'app.example.com',
         hint: others.length ? 'This app also uses subdomains of it, which the plan lists. Point all of them at your server.' : undefined,
       }) : ''}
-      ${details.generated.length ? html`<p class="note">Passwords and keys are generated for you. Find them in the stack’s Variables tab.</p>` : ''}
+      ${details.generated.length ? html`<p class="note">Generated passwords and keys appear in the stack’s Variables tab. If the template’s files have fixed ones, replace them in Custom settings.</p>` : ''}
       ${others.length ? more('Other domains', others.map((name) => field(name, values, keyOf(name), { pattern: HOST_PATTERN }))) : ''}
       ${more('Custom settings', variablesField(values))}
       ${more('The template’s files', difference('', details.text.trimEnd()), difference('', details.config.trim()))}
