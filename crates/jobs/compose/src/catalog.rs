@@ -5,6 +5,7 @@
 //! deploy [renders](render) them into an ordinary Compose project.
 
 mod config;
+mod counts;
 mod generator;
 mod hosts;
 mod import;
@@ -89,9 +90,7 @@ fn unpack(packed: &[u8]) -> Vec<CatalogApp> {
     if decoder.read_to_end(&mut json).is_err() {
         return Vec::new();
     }
-    // Counting first keeps a list of empty objects from taking a hundred times its size.
-    let counted = serde_json::from_slice::<Vec<serde::de::IgnoredAny>>(&json);
-    if !counted.is_ok_and(|apps| apps.len() <= APPS_MAX) {
+    if counts::count_apps(&json).is_none_or(|count| count > APPS_MAX) {
         return Vec::new();
     }
     serde_json::from_slice(&json).unwrap_or_default()

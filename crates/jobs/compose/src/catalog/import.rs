@@ -10,6 +10,7 @@ use pontoon_model::stack::{Semantics, StackName, StackVersion};
 use pontoon_model::stack_catalog::CatalogEntry;
 use serde::Deserialize;
 
+use super::counts::{LINKS_MAX, TAGS_MAX};
 use super::{
     APPS_MAX, CATALOGS_MAX, CatalogApp, UNPACKED_BYTES_MAX, catalog_entries, catalogs, pack,
     too_large,
@@ -23,8 +24,6 @@ const META_FILE: &str = "meta.json";
 const FILE_BYTES_MAX: usize = 512 << 10;
 const TITLE_CHARS_MAX: usize = 100;
 const DESCRIPTION_CHARS_MAX: usize = 1_000;
-const TAGS_MAX: usize = 20;
-const LINKS_MAX: usize = 10;
 const URL_BYTES_MAX: usize = 500;
 
 /// The content of `meta.json`. Logos are never read.

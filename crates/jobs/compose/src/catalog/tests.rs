@@ -8,6 +8,7 @@ use k8s_openapi::ByteString;
 use pontoon_model::stack::{Semantics, StackName, StackVersion};
 use ring::rand::{SecureRandom, SystemRandom};
 
+use super::counts::{LINKS_MAX, TAGS_MAX};
 use super::*;
 use crate::{App, LocalFiles};
 
@@ -303,4 +304,17 @@ USER = "admin"
     let own = ["ADMIN_PASSWORD", "ENCRYPTION_KEY"].map(|name| (name.to_owned(), "x".to_owned()));
     let inputs = AppInputs { variables: own.into(), ..AppInputs::default() };
     assert_eq!(render(&app, inputs).unwrap().fixed_secrets_note(), None);
+}
+
+#[test]
+fn a_stored_catalog_with_too_many_tags_or_links_has_no_apps() {
+    let unpacked = |tags: usize, links: usize| {
+        let mut app = app("", "");
+        app.entry.tags = vec![String::new(); tags];
+        app.entry.links = (0..links).map(|number| (number.to_string(), String::new())).collect();
+        unpack(&pack(&[app]).unwrap()).len()
+    };
+    assert_eq!(unpacked(TAGS_MAX, LINKS_MAX), 1);
+    assert_eq!(unpacked(TAGS_MAX + 1, 0), 0);
+    assert_eq!(unpacked(0, LINKS_MAX + 1), 0);
 }
