@@ -51,6 +51,8 @@ pub(super) enum Generator<'t> {
         secret: Option<&'t str>,
         payload: Option<&'t str>,
     },
+    /// The text of a generator with an invalid length, which must not become the secret itself.
+    InvalidLength(&'t str),
 }
 
 impl<'t> Generator<'t> {
@@ -60,7 +62,10 @@ impl<'t> Generator<'t> {
             text.split_once(':').map_or((text, None), |(name, rest)| (name, Some(rest)));
         let number = argument.and_then(|text| text.parse::<usize>().ok()).filter(|it| *it > 0);
         let length = |default| if argument.is_none() { Some(default) } else { number };
+        // `${password:-text}` is a default of Compose.
+        let is_invalid = number.is_none() && argument.is_some_and(|it| !it.starts_with('-'));
         Some(match (name, argument) {
+            ("password" | "hash" | "base64", _) if is_invalid => Self::InvalidLength(text),
             ("password", _) => Self::Password { characters: length(16)? },
             ("hash", _) => Self::Hex { characters: length(8)? },
             ("base64", _) => Self::Base64 { bytes: length(32)? },
@@ -129,6 +134,9 @@ impl<'t> Generator<'t> {
                 let payload = payload.map(resolve).transpose()?;
                 signed_token(&secret, payload.as_deref().unwrap_or("{}"), entropy.now)
             }
+            Self::InvalidLength(text) => Err(config_error(format!(
+                "the generator {text:?} needs a length from 1 to {LENGTH_MAX}, without spaces"
+            ))),
         }
     }
 }
@@ -229,6 +237,9 @@ mod tests {
     fn mistakes_are_errors_and_defaults_of_compose_are_no_generators() {
         for text in ["password:99999", "jwt:99999", "timestamps:soon", "jwt:key:nonsense"] {
             assert!(generate(text).is_err(), "{text}");
+        }
+        for text in ["password:0", "password: 32", "hash:", "base64:many"] {
+            assert!(generate(text).unwrap_err().to_string().contains("needs a length"), "{text}");
         }
         assert_eq!(Generator::parse("password:-secret"), None);
     }
