@@ -36,8 +36,11 @@ RemoteIPHeader X-Real-IP
 RemoteIPInternalProxy 10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 fc00::/7
 RedirectMatch 404 /[.](?!well-known/)"#;
 /// With the whole project as the document root, these files would be public.
-const PRIVATE_FILES: &str =
-    r"RedirectMatch 404 (?i)(/Procfile|/composer[.](json|lock)|[.](db|key|log|pem|sql|sqlite3?))$";
+const PRIVATE_FILES: &str = r"RedirectMatch 404 (?i)/(Procfile|id_ed25519|id_rsa)$
+RedirectMatch 404 (?i)(/composer[.](json|lock)|kubeconfig)$
+RedirectMatch 404 (?i)[.](bak|inc|ini|key|log|pem|ya?ml)$
+RedirectMatch 404 (?i)[.](db|dump|sql|sql[.]gz|sqlite3?(-[a-z]+)?|tfstate[^/]*)$
+RedirectMatch 404 (?i)^/(server[.]js|docker-compose[.][^/]*|[^/]*[.](go|py|rb))$";
 
 pub(super) fn configure_php(draft: &mut Draft) {
     draft.add(PHP_SETTINGS);

@@ -33,6 +33,7 @@ fn laravel_gets_its_extensions_assets_and_migrations() {
 #[test]
 fn plain_php_hides_private_files_unless_it_has_a_public_directory() {
     assert_builds(&[("index.php", "")], &["mysqli", "/composer[.]", "DocumentRoot /app/\n"]);
+    assert_builds(&[("index.php", "")], &["id_rsa", "|ini|", "ya?ml", "sql[.]gz", "tfstate"]);
     assert_builds(&[INDEX], &["DocumentRoot /app/public\n", "FallbackResource"]);
 }
 
