@@ -124,7 +124,7 @@ fn only_its_owner_and_ci_replace_an_env_file(cluster: &Cluster) {
     job.env("CI", "true");
     let log = run(job).expect_ok().err;
     assert_eq!(log.matches("warning: your .env changes KEY").count(), 1, "{log}");
-    cluster.remove("memo");
+    cluster.dev(Path::new("/"), "stack rm memo").expect_ok();
 }
 
 pub(super) fn the_audit_log_names_the_person_and_the_stack(cluster: &Cluster) {
