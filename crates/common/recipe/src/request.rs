@@ -1,4 +1,4 @@
-//! What every kind of recipe is told about a build, and the revisions of the recipes.
+//! The inputs of a build that all recipes share, and the revisions of the recipes.
 //!
 //! Upgrading Pontoon must not change the image of an unchanged project. Revision 2 adds steps to
 //! projects that already built without them, such as installing an `Aptfile`. So a stack that was

@@ -2,7 +2,7 @@
 //!
 //! Domains and generated values are stored as the stack's variables, and everything else refers to
 //! them. A stack's variable takes precedence over the template's definition, which is how a secret
-//! outlasts later deploys. A value is never scanned for references again.
+//! survives later deploys. A value is never scanned for references again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

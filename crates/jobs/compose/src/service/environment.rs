@@ -92,7 +92,7 @@ pub(super) fn read_labels(
 }
 
 /// Reads one file or a list of them. Their values can use the service's `own` variables. Those of
-/// a `kept` stack are added to its `.env`, and stand in for a required file that is missing.
+/// a `kept` stack are added to its `.env`, and replace a required file that is missing.
 fn read_files(
     field: Option<ComposeField<'_>>,
     own: &BTreeMap<String, Option<String>>,

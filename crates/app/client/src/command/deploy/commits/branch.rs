@@ -63,7 +63,7 @@ impl BranchChoice<'_> {
     }
 
     fn may_be_intended(&self, history: &[StackDeployment]) -> bool {
-        // Staging often goes back to the main branch after a feature branch.
+        // Staging often returns to the main branch after a feature branch.
         let is_return = self.is_named && branches(history).any(|old| old == self.branch);
 
         let running = live(history).next().and_then(|one| one.spec.version.origin.as_ref());
