@@ -2,7 +2,7 @@
 
 use crate::draft::Draft;
 use crate::project::{self, Project, ProjectDirectory, RecipeResult};
-use crate::request::{REVISION_MARK, Request, Revision};
+use crate::request::{RecipeId, Request, Revision, SECOND_REVISION};
 use crate::variables::NeededVariables;
 use crate::{command, go, ignore, node, packages, php, procfile, python, ruby, site};
 
@@ -79,8 +79,8 @@ impl Kind {
 /// How a project is built.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recipe {
-    /// The kind, version and revision, such as `node 24 r2`, for the next call of [`generate`].
-    pub name: String,
+    /// Pass this to the next call of [`generate`].
+    pub id: RecipeId,
     pub dockerfile: String,
     /// What replaces the project's `.dockerignore`.
     pub ignored: String,
@@ -100,12 +100,9 @@ struct Earlier<'e> {
 }
 
 impl<'e> Earlier<'e> {
-    fn parse(name: &'e str) -> Self {
-        let (name, revision) = match name.strip_suffix(REVISION_MARK) {
-            Some(rest) => (rest.trim_end(), Revision::Second),
-            None => (name, Revision::First),
-        };
-        let (kind, version) = name.split_once(' ').unwrap_or((name, ""));
+    fn parse(id: &'e RecipeId) -> Self {
+        let revision = if id.revision.is_some() { Revision::Second } else { Revision::First };
+        let (kind, version) = id.name.split_once(' ').unwrap_or((&id.name, ""));
         Self { kind, version, revision }
     }
 }
@@ -122,14 +119,14 @@ pub(crate) fn other_language(names: &[String]) -> Option<(&'static str, &str)> {
     languages.find_map(|(language, signs)| Some((*language, project::find(names, signs)?)))
 }
 
-/// Generates a Dockerfile. `earlier` is the [name](Recipe::name) of the last build's recipe, or
-/// empty. The paths of the service's `volumes` affect only the warnings.
+/// Generates a Dockerfile. `earlier` is the last build's recipe, or the default if there was
+/// none. The paths of the service's `volumes` affect only the warnings.
 ///
 /// # Errors
 /// Why the project needs a change, or a Dockerfile of its own.
 pub fn generate(
     files: &dyn ProjectDirectory,
-    earlier: &str,
+    earlier: &RecipeId,
     volumes: &[String],
 ) -> Result<Recipe, String> {
     let project = &Project::open(files)?;
@@ -156,15 +153,15 @@ pub fn generate(
         .filter(|kept| !latest.as_ref().is_ok_and(|new| new.dockerfile() == kept.dockerfile()));
 
     let mut warnings = Vec::new();
-    let (draft, mark) = match kept {
+    let (draft, revision) = match kept {
         Some(kept) => {
             let warning = "this stack keeps the build steps of an older Pontoon version; to get \
                            newer ones, such as installing an Aptfile, change the language version \
                            or add --reset dockerfile";
             warnings.push(warning.to_owned());
-            (kept, "")
+            (kept, None)
         }
-        None => (latest?, REVISION_MARK),
+        None => (latest?, Some(SECOND_REVISION)),
     };
 
     let name = format!("{} {}", kind.name(), draft.version).trim_end().to_owned();
@@ -184,7 +181,7 @@ pub fn generate(
     };
     let own = ignore::default_ignore_list(&own);
     Ok(Recipe {
-        name: format!("{name} {mark}").trim_end().to_owned(),
+        id: RecipeId { name, revision },
         dockerfile: draft.dockerfile(),
         ignored: ignore::without_private_files(&ignore::with(&own, &draft.ignored), &[]),
         summary: draft.summary,

@@ -36,5 +36,6 @@ pub use procfile::{
     PROCFILE, Procfile, ProcfileError, command_in_image, has_runtime, is_worker, worker_entrypoint,
 };
 pub use project::{Ancestor, ProjectDirectory};
+pub use request::RecipeId;
 pub use starter::{Starter, starter};
 pub use variables::NeededVariables;

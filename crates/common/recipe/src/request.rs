@@ -4,8 +4,25 @@
 //! projects that already built without them, such as installing an `Aptfile`. So a stack that was
 //! built by revision 1 stays there for as long as revision 2 would give it another Dockerfile.
 
-/// The last word of the [name](crate::Recipe::name) of a recipe of [`Revision::Second`].
-pub(crate) const REVISION_MARK: &str = "r2";
+/// The [revision](RecipeId::revision) that stands for [`Revision::Second`].
+pub(crate) const SECOND_REVISION: u32 = 2;
+
+/// What a stack remembers of a build, so that the next build uses the same steps.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RecipeId {
+    /// The kind and version, such as `node 24`. Empty if no Dockerfile was generated.
+    pub name: String,
+    /// `None` for the first revision.
+    pub revision: Option<u32>,
+}
+
+impl RecipeId {
+    /// A recipe of the first revision.
+    #[must_use]
+    pub fn named(name: &str) -> Self {
+        Self { name: name.to_owned(), revision: None }
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Revision {

@@ -15,7 +15,8 @@ use pontoon_dockerfile::{Dockerfile, ImageDocument, Patterns, PlanError, PlanOpt
 
 use crate::version::allows;
 use crate::{
-    BuildInputs, ProjectDirectory, Recipe, generate, starter, takes_inputs, without_private_files,
+    BuildInputs, ProjectDirectory, Recipe, RecipeId, generate, starter, takes_inputs,
+    without_private_files,
 };
 
 type Files<'f> = &'f [(&'f str, &'f str)];
@@ -44,7 +45,7 @@ impl ProjectDirectory for Files<'_> {
 }
 
 fn recipe(files: Files<'_>) -> Recipe {
-    let recipe = generate(&files, "", &[]).unwrap();
+    let recipe = generate(&files, &RecipeId::default(), &[]).unwrap();
     assert_valid(&recipe.dockerfile);
     recipe
 }
@@ -77,7 +78,7 @@ fn assert_builds(files: Files<'_>, parts: &[&str]) {
 
 #[track_caller]
 fn assert_refused(files: Files<'_>, reason: &str) {
-    let error = generate(&files, "", &[]).unwrap_err();
+    let error = generate(&files, &RecipeId::default(), &[]).unwrap_err();
     assert!(error.contains(reason), "{error}");
 }
 
@@ -92,7 +93,7 @@ fn another_language_is_refused_despite_its_package_json() {
 fn a_second_language_for_tools_does_not_hide_the_app() {
     for file in ["Gemfile", "composer.json", "requirements.txt"] {
         let recipe = recipe(&[SERVER, (file, "")]);
-        assert_eq!(recipe.name, "node 24 r2");
+        assert_eq!(recipe.id, RecipeId { name: "node 24".to_owned(), revision: Some(2) });
         assert!(warnings(&recipe, &[]).contains(&format!("{file} is not used")));
     }
     assert_builds(&[PAGE, ("package.json", r#"{"devDependencies": {"a": "1"}}"#)], &["nginx"]);
@@ -137,22 +138,24 @@ fn an_aptfile_has_only_package_names() {
 
 #[test]
 fn a_stack_of_revision_1_keeps_its_dockerfile() {
-    let next = |files: Files<'_>, earlier: &str| generate(&files, earlier, &[]).unwrap();
+    let next = |files: Files<'_>, earlier: &RecipeId| generate(&files, earlier, &[]).unwrap();
+    let first = RecipeId::named("node 24");
     for aptfile in ["ffmpeg", "https://a.example/a.deb"] {
-        let kept = next(&[SERVER, ("Aptfile", aptfile)], "node 24");
-        assert_eq!((&*kept.name, &kept.dockerfile), ("node 24", &recipe(&[SERVER]).dockerfile));
+        let kept = next(&[SERVER, ("Aptfile", aptfile)], &first);
+        assert_eq!((&kept.id, &kept.dockerfile), (&first, &recipe(&[SERVER]).dockerfile));
         assert!(warnings(&kept, &[]).contains("--reset dockerfile"));
     }
 
     let files = [SERVER, ("Aptfile", "ffmpeg")];
-    assert!(next(&files, &next(&[SERVER], "node 24").name).dockerfile.contains("ffmpeg"));
-    assert!(next(&[SERVER, files[1], (".nvmrc", "26")], "node 24").dockerfile.contains("ffmpeg"));
+    assert!(next(&files, &next(&[SERVER], &first).id).dockerfile.contains("ffmpeg"));
+    assert!(next(&[SERVER, files[1], (".nvmrc", "26")], &first).dockerfile.contains("ffmpeg"));
 }
 
 #[test]
 fn the_kind_and_the_version_stay_until_the_project_rules_them_out() {
-    let name =
-        |files: Files<'_>, earlier| generate(&files, earlier, &[]).unwrap().name.replace(" r2", "");
+    let name = |files: Files<'_>, earlier| {
+        generate(&files, &RecipeId::named(earlier), &[]).unwrap().id.name
+    };
     assert_eq!(name(&[SERVER], ""), "node 24");
     assert_eq!(name(&[SERVER, ("requirements.txt", ""), ("Gemfile", "")], "node 22"), "node 22");
     assert_eq!(name(&[SERVER, (".nvmrc", "v26.1.0\r\n")], "node 22"), "node 26");

@@ -229,7 +229,7 @@ impl Source<'_> {
             let declared = wanted.clone();
             let (recipe, processes) = self.complete_app(&mut wanted, choice, builder).await?;
             let embedded =
-                Some(embedded_values(&declared, &self.earlier.build_args, !recipe.is_empty()));
+                Some(embedded_values(&declared, &self.earlier.build_args, !recipe.name.is_empty()));
             wanted
                 .build
                 .notices
@@ -277,7 +277,8 @@ impl Source<'_> {
                     architecture,
                     ports,
                     commit,
-                    recipe,
+                    recipe: recipe.name,
+                    recipe_revision: recipe.revision,
                     embedded,
                     base_images,
                     processes,

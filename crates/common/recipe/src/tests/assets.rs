@@ -1,7 +1,7 @@
 //! Node builds inside projects of other languages.
 
 use super::{MAIN, MODULE, assert_builds, assert_refused, recipe};
-use crate::generate;
+use crate::{RecipeId, generate};
 
 const FLASK: (&str, &str) = ("requirements.txt", "flask");
 const APP: (&str, &str) = ("app.py", "app = Flask(__name__)");
@@ -32,7 +32,12 @@ fn node_builds_the_assets_and_stays_out_of_the_image() {
 fn go_embeds_a_front_end_that_is_built_first() {
     let files = [MODULE, ("main.go", MAIN), ("ui/package.json", BUILD)];
     assert_builds(&files, &["cd ui && npm run build", "go build"]);
-    assert!(!generate(&&files[..], "go 1.26", &[]).unwrap().dockerfile.contains("npm"));
+    assert!(
+        !generate(&&files[..], &RecipeId::named("go 1.26"), &[])
+            .unwrap()
+            .dockerfile
+            .contains("npm")
+    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ use pontoon_test_support::fuzz::{join_files, split_files};
 use pontoon_test_support::fuzz_target;
 
 use super::{Files, MAIN, MODULE, PAGE, SERVER, recipe};
-use crate::generate;
+use crate::{RecipeId, generate};
 
 const PACKAGE: &str = r#"{"packageManager": "pnpm@9.1.0", "engines": {"node": "^20.19 || >= 24"},
     "scripts": {"build": "vite build", "start": "next start -p 80"}, "main": "a.js",
@@ -42,8 +42,8 @@ fn recipes(input: &[u8]) -> bool {
     let input = String::from_utf8_lossy(input);
     let files: Files<'_> = &split_files(&input);
 
-    let Ok(first) = generate(&files, "", &[]) else { return false };
-    let second = generate(&files, &first.name, &["/data".to_owned()]).unwrap();
+    let Ok(first) = generate(&files, &RecipeId::default(), &[]) else { return false };
+    let second = generate(&files, &first.id, &["/data".to_owned()]).unwrap();
     assert_eq!(second.dockerfile, recipe(files).dockerfile, "the next build differs");
     true
 }

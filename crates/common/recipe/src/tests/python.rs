@@ -1,7 +1,7 @@
 //! Python projects.
 
 use super::{assert_builds, assert_refused, recipe, warnings};
-use crate::generate;
+use crate::{RecipeId, generate};
 
 const FLASK: (&str, &str) = ("requirements.txt", "Flask==3.1\n");
 const API: (&str, &str) = ("app/main.py", "api: FastAPI = fastapi.FastAPI()\n");
@@ -31,7 +31,7 @@ fn a_new_django_project_runs_with_a_warning_for_each_risk() {
         assert!(warnings.contains(risk), "{risk}");
     }
     for (volume, loses_data) in [("/data", false), ("/uploads", true)] {
-        let recipe = generate(&&DJANGO[..], "", &[volume.to_owned()]).unwrap();
+        let recipe = generate(&&DJANGO[..], &RecipeId::default(), &[volume.to_owned()]).unwrap();
         assert_eq!(recipe.warnings.concat().contains("loses"), loses_data);
     }
     assert_refused(&DJANGO[..2], "pip freeze");
@@ -52,7 +52,12 @@ fn the_lockfile_names_the_tool() {
 
     let pipfile = ("Pipfile", "[packages]\nWeasyPrint = '*'\n[requires]\npython_version = '3.11'");
     let files = [pipfile, ("Pipfile.lock", ""), FLASK, API];
-    assert!(!generate(&&files[..], "python 3.13", &[]).unwrap().dockerfile.contains("pipenv"));
+    assert!(
+        !generate(&&files[..], &RecipeId::named("python 3.13"), &[])
+            .unwrap()
+            .dockerfile
+            .contains("pipenv")
+    );
     assert_builds(&files, &["python:3.11 ", "pipenv sync", "-slim", "libpango-1.0-0"]);
 }
 

@@ -1,7 +1,7 @@
 //! Ruby projects.
 
 use super::{Files, assert_builds, assert_refused, ignores, recipe, warnings};
-use crate::generate;
+use crate::{RecipeId, generate};
 
 const RACK: (&str, &str) = ("config.ru", "");
 pub(super) const RAILS: Files<'_> = &[
@@ -28,7 +28,7 @@ fn rails_compiles_assets_and_prepares_its_database() {
 fn rails_says_what_to_set_until_it_is_set() {
     let new = warnings(&recipe(RAILS), &[]);
     assert!(new.contains("--env SECRET_KEY_BASE=") && new.contains("--volume data:/app/storage"));
-    let ready = generate(&RAILS, "", &["/app/storage".to_owned()]).unwrap();
+    let ready = generate(&RAILS, &RecipeId::default(), &["/app/storage".to_owned()]).unwrap();
     assert_eq!(warnings(&ready, &["RAILS_MASTER_KEY"]), "");
 
     let ignored = recipe(&[RAILS, &[(".gitignore", "/config/database.yml")]].concat());

@@ -207,6 +207,9 @@ pub struct ServiceImage {
     /// What its Dockerfile was generated for, such as `node 24`. Later builds keep to that.
     #[serde(skip_serializing_if = "is_default")]
     pub recipe: String,
+    /// The revision of the recipe's build steps. `None` for the first.
+    #[serde(skip_serializing_if = "is_default")]
+    pub recipe_revision: Option<u32>,
     /// The build arguments and other values that are fixed in the image. Older builds have `None`.
     #[serde(skip_serializing_if = "is_default")]
     pub embedded: Option<BTreeMap<String, String>>,

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use pontoon_compose::{APP_SERVICE, ImageBuild, ProjectFiles};
 use pontoon_image::Digest;
 use pontoon_recipe::{
-    ARGUMENT_VARIABLES_HASH, Ancestor, PROCFILE, ProjectDirectory, Recipe, SECRET_VARIABLES,
+    ARGUMENT_VARIABLES_HASH, Ancestor, PROCFILE, ProjectDirectory, Recipe, RecipeId,
+    SECRET_VARIABLES,
 };
 
 use super::Source;
@@ -66,9 +67,9 @@ impl ProjectDirectory for Context<'_> {
 }
 
 impl Context<'_> {
-    fn generate(&self, earlier: Option<&str>, volumes: &[String]) -> Result<Recipe, String> {
-        let earlier = earlier.filter(|recipe| is_generated(recipe)).unwrap_or_default();
-        pontoon_recipe::generate(self, earlier, volumes).map_err(|why| {
+    fn generate(&self, earlier: Option<&RecipeId>, volumes: &[String]) -> Result<Recipe, String> {
+        let earlier = earlier.filter(|recipe| is_generated(&recipe.name)).cloned();
+        pontoon_recipe::generate(self, &earlier.unwrap_or_default(), volumes).map_err(|why| {
             format!(
                 "cannot generate a Dockerfile: {why}. To get a Dockerfile that you can edit, run \
                  `pontoon dockerfile --starter --write`"
@@ -85,7 +86,7 @@ impl Context<'_> {
     }
 
     /// `earlier` is the recipe of the service's last build, if it has had one.
-    fn origin(&self, wanted: &ImageBuild, earlier: Option<&str>) -> Result<Origin, String> {
+    fn origin(&self, wanted: &ImageBuild, earlier: Option<&RecipeId>) -> Result<Origin, String> {
         let path = &wanted.build.dockerfile;
         let lower_case = self.directory.join("dockerfile");
         // A context or a named Dockerfile that is missing is reported by the build.
@@ -120,10 +121,10 @@ impl Context<'_> {
     }
 
     /// Refuses to replace a Dockerfile that is missing by mistake.
-    fn check_none_is_meant(&self, path: &Path, earlier: Option<&str>) -> Result<(), String> {
+    fn check_none_is_meant(&self, path: &Path, earlier: Option<&RecipeId>) -> Result<(), String> {
         let advice = "or generate one with `pontoon dockerfile --write`";
         let path = self.tree.shown(path);
-        if earlier.is_some_and(|recipe| !is_generated(recipe)) {
+        if earlier.is_some_and(|recipe| !is_generated(&recipe.name)) {
             return Err(format!(
                 "{path} is missing, but the last build used it; restore it, {advice}. To deploy a \
                  directory without a Dockerfile, add --reset dockerfile"
@@ -159,7 +160,7 @@ impl Source<'_> {
         let worker = self.read_procfile(&settings).await?.sole_worker().map(str::to_owned);
         self.with_files(move |options, tree| {
             Context { tree, directory: &options.directory, web_command: worker.as_deref() }
-                .generate(earlier.as_deref(), &volumes)
+                .generate(earlier.as_ref(), &volumes)
         })
         .await
     }
@@ -169,20 +170,20 @@ impl Source<'_> {
         &self,
         wanted: &mut ImageBuild,
         note: &mut (dyn FnMut(&str) + Send),
-    ) -> Result<String, String> {
+    ) -> Result<RecipeId, String> {
         let service = wanted.service.clone();
         let failed = |why: String| format!("build {service}: {why}");
         let (build, earlier) = (wanted.clone(), self.earlier_recipe(&service));
         let origin = self.with_files(move |_, tree| {
             let web_command = build.worker_command.as_deref();
             Context { tree, directory: &build.build.context, web_command }
-                .origin(&build, earlier.as_deref())
+                .origin(&build, earlier.as_ref())
         });
         let private = wanted.private_paths();
 
-        let (dockerfile, ignored, name) = match origin.await.map_err(failed)? {
-            Origin::User => return Ok(String::new()),
-            Origin::Kept { dockerfile, ignored } => (dockerfile, ignored, KEPT.to_owned()),
+        let (dockerfile, ignored, id) = match origin.await.map_err(failed)? {
+            Origin::User => return Ok(RecipeId::default()),
+            Origin::Kept { dockerfile, ignored } => (dockerfile, ignored, RecipeId::named(KEPT)),
             Origin::Generated(recipe) => {
                 note(&format!("no Dockerfile: found {}", recipe.summary));
                 wanted.build.notices.extend(recipe.warnings);
@@ -195,7 +196,7 @@ impl Source<'_> {
                          add --env-file, or `env_file` in a Compose file"
                     ));
                 }
-                (recipe.dockerfile, recipe.ignored, recipe.name)
+                (recipe.dockerfile, recipe.ignored, recipe.id)
             }
         };
 
@@ -204,11 +205,12 @@ impl Source<'_> {
         wanted.build.inline_dockerfile = Some(dockerfile);
         wanted.build.ignored = Some(pontoon_recipe::without_private_files(&ignored, &private));
         self.add_inputs(wanted).map_err(failed)?;
-        Ok(name)
+        Ok(id)
     }
 
-    fn earlier_recipe(&self, service: &str) -> Option<String> {
-        self.earlier.builds.get(service).map(|built| built.recipe.clone())
+    fn earlier_recipe(&self, service: &str) -> Option<RecipeId> {
+        let built = self.earlier.builds.get(service)?;
+        Some(RecipeId { name: built.recipe.clone(), revision: built.recipe_revision })
     }
 
     fn add_inputs(&self, wanted: &mut ImageBuild) -> Result<(), String> {

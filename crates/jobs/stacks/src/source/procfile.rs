@@ -2,7 +2,7 @@
 
 use pontoon_compose::ImageBuild;
 use pontoon_model::stack::{AppProcesses, AppSettings, Stack};
-use pontoon_recipe::Procfile;
+use pontoon_recipe::{Procfile, RecipeId};
 
 use super::generated::Context;
 use super::processes::ProcessChoice;
@@ -61,7 +61,7 @@ impl Source<'_> {
         wanted: &mut ImageBuild,
         choice: Option<&ProcessChoice<'_>>,
         builder: &mut (dyn SourceBuilder + Send),
-    ) -> Result<(String, Option<AppProcesses>), String> {
+    ) -> Result<(RecipeId, Option<AppProcesses>), String> {
         wanted.worker_command = choice.and_then(ProcessChoice::sole_worker).map(str::to_owned);
         let recipe = self.complete(wanted, &mut |text| builder.note(text)).await?;
         let Some(choice) = choice else { return Ok((recipe, None)) };

@@ -21,7 +21,8 @@ pub(super) fn a_static_site_publishes_no_private_file(cluster: &Cluster) {
     cluster.dev(&directory, "deploy --host leaflet.example.com --env-file variables").expect_ok();
     cluster.wait_for_page("https://leaflet.example.com/", "hello 200");
     let build = &cluster.stack("leaflet")["spec"]["version"]["builds"]["web"];
-    assert_eq!(build["recipe"], "static r2");
+    assert_eq!(build["recipe"], "static");
+    assert_eq!(build["recipeRevision"], 2);
 
     let task = cluster.task("default", "leaflet_web");
     assert_eq!(cluster.kubectl(&format!("exec {task} -- ls -A /site")).trim(), "index.html");
