@@ -72,6 +72,13 @@ fn upper_case(name: &str) -> String {
 /// that name means something else to the app.
 pub(super) fn stored_name(config: &AppConfig, variable: &str) -> String {
     let name = upper_case(variable);
+    // `db-password` and `db_password` are two secrets.
+    let similar = config.variables.keys().filter(|it| **it != name && upper_case(it) == name);
+    let earlier = similar.take_while(|it| it.as_str() < variable).count();
+    if earlier > 0 && name != variable {
+        return format!("TEMPLATE_{name}_{}", earlier + 1);
+    }
+
     let is_other_env = config.env.get(&name).is_some_and(|it| sole_reference(it) != Some(variable));
     let is_other_variable = name != variable && config.variables.contains_key(&name);
     if is_other_env || is_other_variable || name.starts_with("COMPOSE_") {
@@ -262,5 +269,22 @@ impl<'c> Resolver<'c> {
             return Err(config_error("it is too large after its variables are expanded"));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_with_similar_names_are_stored_separately() {
+        let names = ["DB_PASSWORD", "db-password", "db.password", "db_password"];
+        for names in [&names[..], &names[1..]] {
+            let variables = names.iter().map(|name| ((*name).to_owned(), String::new())).collect();
+            let config =
+                AppConfig { variables, env: BTreeMap::new(), domains: vec![], files: vec![] };
+            let stored = BTreeSet::from_iter(names.iter().map(|name| stored_name(&config, name)));
+            assert_eq!(stored.len(), names.len(), "{stored:?}");
+        }
     }
 }
