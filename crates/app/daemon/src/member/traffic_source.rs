@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Namespace;
 use pontoon_admin_types::services::traffic::{LoggedRequest, OTHER_PATHS};
 use pontoon_cache::Key;
 use pontoon_cluster::dialer::NodeDialer;
@@ -34,15 +35,37 @@ pub(super) async fn route_samples(dialer: &NodeDialer, view: &View) -> RouteSamp
         let ingress = route.ingress.split_once('/').filter(|(_, name)| !name.contains('/'));
         let Some((namespace, name)) = ingress else { continue };
 
+        let first_minute = route.start.as_second() / 60;
+        let Some(created) = creation_minute(view, namespace) else { continue };
+        let minutes = responses_since(created, first_minute, route.minutes);
+        if minutes.iter().all(|minute| minute.errors == 0) {
+            continue;
+        }
+
         let site = (Key::new(INGRESSES, Some(namespace), name), route.host);
         samples.sites.entry(site).or_default().push(RouteHistory {
             path: route.path,
-            first_minute: route.start.as_second() / 60,
-            minutes: route.minutes.into_iter().map(responses).collect(),
+            first_minute,
+            minutes,
             earlier_successes: route.earlier_successes,
         });
     }
     samples
+}
+
+fn creation_minute(view: &View, namespace: &str) -> Option<i64> {
+    let cache = view.read();
+    let metadata = &cache.get::<Namespace>(None, namespace)?.metadata;
+    Some(metadata.creation_timestamp.as_ref()?.0.as_second() / 60)
+}
+
+/// Requests before the minute `created` went to a deleted namespace with the same name.
+fn responses_since(created: i64, first_minute: i64, minutes: Vec<MinuteCounts>) -> Vec<Responses> {
+    let own = |(minute, counts)| match minute < created {
+        true => Responses { successes: 0, errors: 0 },
+        false => responses(counts),
+    };
+    (first_minute..).zip(minutes).map(own).collect()
 }
 
 fn responses(minute: MinuteCounts) -> Responses {
@@ -76,4 +99,16 @@ fn served(request: LoggedRequest) -> Option<ServedRequest> {
         status: request.status,
         replica: endpoint.parse::<SocketAddr>().ok()?.ip(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_does_not_inherit_the_errors_of_a_deleted_one() {
+        let failing = || MinuteCounts { requests: 5, server_errors: 5, ..MinuteCounts::default() };
+        let minutes = responses_since(101, 100, vec![failing(), failing(), failing()]);
+        assert_eq!(Vec::from_iter(minutes.iter().map(|minute| minute.errors)), [0, 5, 5]);
+    }
 }
