@@ -93,7 +93,10 @@ impl Projects {
         }
         match kind {
             "problems" if is_read => Ok(json(&lists::problems(&caller).await?)),
-            "templates" if is_read => Ok(json(&lists::templates(&caller).await?)),
+            "templates" if is_read => {
+                let _turn = self.turn_of(&caller, "templates")?;
+                Ok(json(&lists::templates(&caller).await?))
+            }
             UPDATES_LIST if is_read => {
                 let caller = caller.with_stack()?;
                 let _turn = self.turn_of(&caller, UPDATES_LIST)?;
