@@ -6,5 +6,6 @@
 
 pub mod cluster;
 pub mod data;
+pub mod databases;
 pub mod operations;
 pub mod services;

@@ -5,6 +5,7 @@ mod app;
 mod checkout;
 mod commit;
 mod controls;
+mod database;
 mod deployment;
 mod git;
 mod images;
@@ -24,6 +25,10 @@ pub use app::AppSettings;
 pub use checkout::Checkout;
 pub use commit::CommitDetails;
 pub use controls::{ANNOTATION_ADJUST, Adjustment, ServiceScale, StackControls};
+pub use database::{
+    AddedDatabase, AttachedDatabase, COPY_SUFFIX, CopyOrigin, DatabaseCopy, DatabaseData,
+    DatabaseEngine, DatabaseLogin, LABEL_PITR, Password, PreviousData, StackDatabase,
+};
 pub use deployment::{
     DataCopy, DataRestore, DeploymentPhase, DeploymentSpec, DeploymentStatus, ServiceRecord,
     SiteStatuses,

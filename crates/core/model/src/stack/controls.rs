@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::is_default;
+use super::{AttachedDatabase, StackDatabase, is_default};
 
 /// Asks for an [`Adjustment`], as JSON, in a write of a stack. It is never stored.
 pub const ANNOTATION_ADJUST: &str = "pontoon.io/adjust";
@@ -19,6 +19,8 @@ pub enum Adjustment {
     /// An empty set means all services.
     Restart(BTreeSet<String>),
     Maintenance(bool),
+    /// The `db` command that has changed the stack's databases. Only a manager can ask for this.
+    Database(String),
 }
 
 impl Adjustment {
@@ -34,7 +36,7 @@ impl Adjustment {
         match self {
             Self::Scale(counts) => counts.contains_key(service),
             Self::Restart(services) => services.contains(service),
-            Self::Maintenance(_) => false,
+            Self::Maintenance(_) | Self::Database(_) => false,
         }
     }
 }
@@ -53,6 +55,7 @@ impl fmt::Display for Adjustment {
             }
             Self::Maintenance(true) => f.write_str("maintenance on"),
             Self::Maintenance(false) => f.write_str("maintenance off"),
+            Self::Database(command) => write!(f, "db {command}"),
         }
     }
 }
@@ -69,6 +72,12 @@ pub struct StackControls {
     pub restarts: BTreeMap<String, u32>,
     #[serde(skip_serializing_if = "is_default")]
     pub maintenance: bool,
+    /// By service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub databases: BTreeMap<String, StackDatabase>,
+    /// By the environment variable that has the URL.
+    #[serde(skip_serializing_if = "is_default")]
+    pub attached: BTreeMap<String, AttachedDatabase>,
     /// Set if this is the only difference from the previous version.
     #[serde(skip_serializing_if = "is_default")]
     pub adjustment: Option<Adjustment>,

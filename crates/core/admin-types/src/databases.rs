@@ -1,0 +1,186 @@
+//! The requests and responses of `pontoon db`.
+//!
+//! | Request | Body | Response |
+//! |---|---|---|
+//! | `GET databases?namespace=&stack=` | | [`DatabaseList`]; both filters are optional |
+//! | `POST databases/change?namespace=&stack=` | [`DatabaseRequest`] | Lines of [`DatabaseReport`] |
+//! | `POST databases/command?namespace=&stack=` | [`CommandRequest`] | [`DatabaseCommand`] |
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// The Kubernetes API port and the dashboard serve the requests below this path.
+pub const DATABASES_PATH: &str = "/pontoon/v1/databases";
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatabaseList {
+    pub databases: Vec<DatabaseSummary>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatabaseSummary {
+    pub namespace: String,
+    pub stack: String,
+    /// The name of its service.
+    pub name: String,
+    /// `postgres`, `mariadb`, `redis` or `valkey`.
+    pub engine: String,
+    pub image: String,
+    /// Whether `db add` has created it.
+    pub is_added: bool,
+    /// The environment variable with its URL, if Pontoon sets one.
+    pub variable: Option<String>,
+    /// The stack that runs it, if it is only attached to this one.
+    pub owner: Option<String>,
+    pub is_ready: bool,
+    /// `None` if the server didn't respond.
+    pub bytes: Option<u64>,
+    /// `None` if point-in-time recovery is off.
+    pub recovery: Option<RecoveryStatus>,
+    pub copy: Option<CopySummary>,
+    /// What `db undo` would return to, such as `postgres:17, before the upgrade at 14:02`.
+    pub undo: Option<String>,
+    pub problems: Vec<String>,
+}
+
+/// The times to which a database can be restored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RecoveryStatus {
+    /// Oldest first. Empty until the first base backup has finished.
+    pub windows: Vec<RecoveryWindow>,
+    /// Why the archive is behind or incomplete.
+    pub problem: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RecoveryWindow {
+    pub from: Timestamp,
+    pub until: Timestamp,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CopySummary {
+    /// The name of its service.
+    pub name: String,
+    /// Such as `restored to 2027-01-03T14:02:00Z`.
+    pub origin: String,
+    pub is_complete: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct DatabaseRequest {
+    /// The service. `None` picks the only database that the action fits, or a new one's default name.
+    #[serde(default)]
+    pub database: Option<String>,
+    pub action: DatabaseAction,
+    /// Without this, a destructive action only reports [`DatabaseReport::Confirm`].
+    #[serde(default)]
+    pub is_confirmed: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
+pub enum DatabaseAction {
+    /// `image` is an engine with an optional tag, or any image if `engine` is given.
+    Add {
+        image: String,
+        engine: Option<String>,
+        variable: Option<String>,
+    },
+    /// Removes an added database or a copy, and keeps the volume like any deleted one.
+    Remove,
+    /// Gives this stack a login to the database of `stack`.
+    Attach {
+        stack: String,
+        variable: Option<String>,
+    },
+    Detach,
+    Rotate,
+    /// Sets the passwords in the data to those that the stack has.
+    ResetPassword,
+    Pitr {
+        is_enabled: bool,
+    },
+    /// `version` is a tag such as `18`, or a whole image name.
+    Upgrade {
+        version: String,
+    },
+    /// Creates the copy. `None` means the latest recoverable time.
+    Restore {
+        time: Option<Timestamp>,
+    },
+    /// Replaces the data with that of a database in another stack of the namespace.
+    Clone {
+        stack: String,
+        database: Option<String>,
+    },
+    /// Creates an empty copy, into which the client streams a dump.
+    BeginImport,
+    /// Switches to the copy that [`Self::BeginImport`] has created.
+    FinishImport {
+        operation: String,
+    },
+    Switch,
+    Undo,
+}
+
+/// A line of the response to a [`DatabaseRequest`]. Only the last one is not `Progress`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DatabaseReport {
+    Progress(String),
+    /// Nothing was changed. The text says what the action would lose.
+    Confirm(String),
+    Done(DatabaseOutcome),
+    Failed(String),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatabaseOutcome {
+    /// The service that was changed or created.
+    pub database: String,
+    /// What has happened, and what to do next.
+    pub message: String,
+    /// The ID of the operation.
+    pub operation: String,
+}
+
+/// Asks how to run one of the engine's tools with `exec`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct CommandRequest {
+    #[serde(default)]
+    pub database: Option<String>,
+    pub tool: DatabaseTool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DatabaseTool {
+    /// The interactive client. The caller may append arguments.
+    Connect,
+    /// Writes a dump to standard output.
+    Export,
+    /// Loads a dump from standard input into the database's copy.
+    Import,
+}
+
+/// A command that holds no password, because it reads those from the container's environment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatabaseCommand {
+    pub namespace: String,
+    pub pod: String,
+    pub container: String,
+    pub command: Vec<String>,
+    /// The service that runs it, and its engine.
+    pub database: String,
+    pub engine: String,
+}

@@ -1,0 +1,176 @@
+//! What `pontoon db` has changed in a stack, on top of its files. It is part of the stack's
+//! [controls](super::StackControls), so deploys and rollbacks keep it.
+
+use std::fmt;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::is_default;
+
+/// A database's [copy](DatabaseCopy) runs as a service with this suffix.
+pub const COPY_SUFFIX: &str = "-copy";
+/// A service label. `true` turns on point-in-time recovery, and `false` turns it off.
+pub const LABEL_PITR: &str = "pontoon.backup.pitr";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DatabaseEngine {
+    #[default]
+    Postgres,
+    Mariadb,
+    Redis,
+    Valkey,
+}
+
+impl DatabaseEngine {
+    pub const ALL: [Self; 4] = [Self::Postgres, Self::Mariadb, Self::Redis, Self::Valkey];
+
+    /// The name that users type.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Postgres => "postgres",
+            Self::Mariadb => "mariadb",
+            Self::Redis => "redis",
+            Self::Valkey => "valkey",
+        }
+    }
+
+    #[must_use]
+    pub fn port(self) -> u16 {
+        match self {
+            Self::Postgres => 5432,
+            Self::Mariadb => 3306,
+            Self::Redis | Self::Valkey => 6379,
+        }
+    }
+}
+
+/// Shows the product's name.
+impl fmt::Display for DatabaseEngine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Postgres => "PostgreSQL",
+            Self::Mariadb => "MariaDB",
+            Self::Redis => "Redis",
+            Self::Valkey => "Valkey",
+        })
+    }
+}
+
+/// The record of one database service. A database in the user's own files has none until a command
+/// changes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StackDatabase {
+    pub engine: DatabaseEngine,
+    /// Set if `db add` has created the service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub added: Option<AddedDatabase>,
+    /// Replaces the image and the data volume in the stack's files. An added database always has it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub data: Option<DatabaseData>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub copy: Option<DatabaseCopy>,
+    /// What `db undo` returns to.
+    #[serde(skip_serializing_if = "is_default")]
+    pub previous: Option<PreviousData>,
+    /// Whether point-in-time recovery is on. `None` leaves that to [`LABEL_PITR`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub pitr: Option<bool>,
+}
+
+/// The settings of a database that `db add` has created.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AddedDatabase {
+    /// The environment variable in which the stack's other services get the URL.
+    pub variable: String,
+    /// The superuser's password. Apps never get it, so a rotation doesn't restart the database.
+    pub admin_password: Password,
+    /// The login in the URL. A rotation alternates between two users.
+    pub login: DatabaseLogin,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatabaseLogin {
+    pub user: String,
+    pub password: Password,
+}
+
+/// A password that debug output doesn't show.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Password(pub String);
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("[hidden]")
+    }
+}
+
+/// A data volume, and the image that can open it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatabaseData {
+    pub image: String,
+    /// The volume's name in the Compose project, without the stack's prefix. Empty for the mount in
+    /// the stack's files.
+    pub volume: String,
+    /// Where the container mounts it.
+    pub path: String,
+}
+
+/// A second server beside a database, which apps don't use until `db switch`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatabaseCopy {
+    pub data: DatabaseData,
+    pub origin: CopyOrigin,
+    /// The ID of the operation that fills it.
+    pub operation: String,
+    /// Whether it has all of its data. Until then, nothing can switch to it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_complete: bool,
+}
+
+/// Where the data of a copy comes from.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum CopyOrigin {
+    #[default]
+    Import,
+    Upgrade,
+    /// The time that it was restored to.
+    Restore(Timestamp),
+    /// The source, as users name it.
+    Clone(String),
+}
+
+/// The data that a database had before its last switch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PreviousData {
+    /// `None` for the image and volume in the stack's files.
+    #[serde(skip_serializing_if = "is_default")]
+    pub data: Option<DatabaseData>,
+    /// An undo loses the writes since then.
+    pub switched_at: Timestamp,
+    pub replaced_by: CopyOrigin,
+}
+
+/// A database of another stack in the same namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AttachedDatabase {
+    pub stack: String,
+    pub service: String,
+    pub engine: DatabaseEngine,
+    /// The database's name on the server. Empty for Redis and Valkey.
+    #[serde(skip_serializing_if = "is_default")]
+    pub name: String,
+    /// This stack's own login.
+    pub login: DatabaseLogin,
+}
