@@ -23,8 +23,6 @@ use crate::{OperationRun, StoredOperation};
 pub(crate) const ATTEMPTS_MAX: usize = 5;
 /// After a longer interruption, the app has new data that nobody asked to replace.
 pub(crate) const INTERRUPTION_MAX: SignedDuration = SignedDuration::from_hours(1);
-/// How long a resumed operation is retried. Nodes may still be starting, or busy with the last try.
-const RETRY_TIME: Duration = Duration::from_secs(60);
 /// The pause between two writes of the log grows with the operation's duration, within this range.
 const SAVE_PAUSE_MIN: Duration = Duration::from_millis(250);
 const SAVE_PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -48,17 +46,21 @@ pub async fn lead<O: StoredOperation>(store: &Store, host: &O::Host) {
         };
         work.boxed()
     };
-    run_all(&OperationRecords::of(store, O::KIND), &run_request).await;
+    run_all(&OperationRecords::of(store, O::KIND), &run_request, O::RETRY_TIME).await;
 }
 
-async fn run_all(records: &OperationRecords<'_>, run_request: &RunRequest<'_>) {
+async fn run_all(
+    records: &OperationRecords<'_>,
+    run_request: &RunRequest<'_>,
+    retry_time: Duration,
+) {
     let (found, mut ids) = mpsc::channel(1);
     let mut finding = find_new(records, found).boxed();
     let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {
             () = &mut finding => return,
-            Some(id) = ids.recv() => running.push(carry_out(records, id, run_request)),
+            Some(id) = ids.recv() => running.push(carry_out(records, id, run_request, retry_time)),
             Some(()) = running.next() => {}
         }
     }
@@ -123,7 +125,12 @@ fn is_owner(record: &OperationRecord, attempt: &str) -> bool {
     record.attempts.last().is_some_and(|last| last == attempt)
 }
 
-async fn carry_out(records: &OperationRecords<'_>, id: String, run_request: &RunRequest<'_>) {
+async fn carry_out(
+    records: &OperationRecords<'_>,
+    id: String,
+    run_request: &RunRequest<'_>,
+    retry_time: Duration,
+) {
     let attempt = Uuid::new_v4().simple().to_string();
     let begin = |record: &mut OperationRecord| {
         claim(record, &attempt, Timestamp::now());
@@ -138,7 +145,7 @@ async fn carry_out(records: &OperationRecords<'_>, id: String, run_request: &Run
 
     let (run, log) = new_run(&record);
     let outcome = tokio::select! {
-        outcome = run_with_retries(&record.request, &run, run_request) => outcome,
+        outcome = run_with_retries(&record.request, &run, run_request, retry_time) => outcome,
         () = save_steps(records, &id, &attempt, log.clone()) => return,
     };
     match &outcome {
@@ -176,12 +183,13 @@ async fn run_with_retries(
     request: &Value,
     run: &Arc<OperationRun>,
     run_request: &RunRequest<'_>,
+    retry_time: Duration,
 ) -> Result<Value, RpcError> {
     let began = Instant::now();
     let mut backoff = BACKOFF.start();
     loop {
         match run_request(request.clone(), Arc::clone(run)).await {
-            Err(error) if run.is_resumed && began.elapsed() < RETRY_TIME => {
+            Err(error) if run.is_resumed && began.elapsed() < retry_time => {
                 (run.report)(format!("retrying: {}", error.message));
             }
             outcome => return outcome,

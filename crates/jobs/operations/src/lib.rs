@@ -7,6 +7,7 @@ mod records;
 mod tests;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pontoon_cluster::rpc::RpcError;
@@ -29,6 +30,9 @@ pub type ReportStep = dyn Fn(String) + Send + Sync;
 pub trait StoredOperation: Serialize + DeserializeOwned + Send + Sync {
     /// Part of the record's key.
     const KIND: &'static str;
+    /// How long a resumed operation is retried. Nodes may still be starting, or busy with the last
+    /// try.
+    const RETRY_TIME: Duration = Duration::from_secs(60);
     /// What it uses of a manager.
     type Host: Sync;
     type Output: Serialize + DeserializeOwned + Send;
@@ -75,4 +79,16 @@ pub async fn perform<O: StoredOperation>(
     records.create(&OperationRecord::new(&id, operation.title(host), request)).await?;
     let output = records.follow(&id, &*report).await?;
     serde_json::from_value(output).map_err(|error| RpcError::internal(&error))
+}
+
+/// The unfinished operations of one kind with their IDs, in the order in which they were stored.
+///
+/// # Errors
+/// When the store can't be read.
+pub async fn unfinished<O: StoredOperation>(store: &Store) -> Result<Vec<(String, O)>, RpcError> {
+    let records = OperationRecords::of(store, O::KIND).all().await?;
+    let running = records.into_iter().filter(|record| record.outcome.is_none());
+    let parse =
+        |record: OperationRecord| Some((record.id, serde_json::from_value(record.request).ok()?));
+    Ok(running.filter_map(parse).collect())
 }

@@ -95,9 +95,11 @@ impl<'s> OperationRecords<'s> {
         format!("{}{id}", self.prefix)
     }
 
+    /// In the order in which they were stored.
     pub(crate) async fn all(&self) -> Result<Vec<OperationRecord>, RpcError> {
         let range = Range::prefix(self.prefix.clone());
-        let found = self.store.range(range, Read::Linearizable).await.map_err(unavailable)?;
+        let mut found = self.store.range(range, Read::Linearizable).await.map_err(unavailable)?;
+        found.kvs.sort_by_key(|stored| stored.create_revision);
         Ok(found.kvs.iter().filter_map(|stored| decode(&stored.value).ok()).collect())
     }
 
