@@ -28,6 +28,8 @@
 //! images=DIGEST                       of the list of images that it has or, for a state, needs
 //! ```
 //!
+//! Databases also have [archives](crate::wal_archive) for point-in-time recovery.
+//!
 //! Repositories outlive versions of Pontoon, so none of this may change. Tags can be added.
 
 use jiff::Timestamp;
@@ -128,12 +130,12 @@ impl SavedVolume {
         self.docker_name.clone().unwrap_or_else(|| self.claim.to_string())
     }
 
-    fn tag(&self) -> String {
+    pub(crate) fn tag(&self) -> String {
         let docker_name = self.docker_name.as_ref().map(|name| format!("/{name}"));
         format!("volume={}/{}{}", self.claim, self.uid, docker_name.unwrap_or_default())
     }
 
-    fn parse(value: &str) -> Option<Self> {
+    pub(crate) fn parse(value: &str) -> Option<Self> {
         let mut parts = value.splitn(4, '/').map(str::to_owned);
         let claim = ClaimName { namespace: parts.next()?, name: parts.next()? };
         Some(Self { claim, uid: parts.next()?, docker_name: parts.next() })

@@ -24,6 +24,7 @@ mod stream;
 pub mod uploads;
 pub mod volume_copy;
 pub mod volume_files;
+pub mod wal_archive;
 
 pub use aside::{Proof, Verdict, VerifyRequest};
 pub use directories::PARTIAL_VOLUME;

@@ -1,0 +1,224 @@
+//! Finds the times to which an archive can be recovered, and the snapshots for one of them. Pure.
+
+use std::cmp::Reverse;
+use std::fmt;
+
+use jiff::{SignedDuration, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::{ArchiveContent, ArchiveSnapshot, DatabaseName, Lsn, WalRange};
+use crate::requests::ClaimName;
+
+/// A commit gets its timestamp before it is flushed, so a recovery takes this much more WAL if
+/// the archive has it.
+const FLUSH_MARGIN: SignedDuration = SignedDuration::from_secs(10);
+/// The most windows that an error message lists.
+const WINDOWS_SHOWN: usize = 5;
+
+/// A period without holes. Both ends can be recovered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Window {
+    pub from: Timestamp,
+    pub until: Timestamp,
+}
+
+/// Rounds inward to whole seconds, so that users can copy either end.
+impl fmt::Display for Window {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let from = self.from.checked_add(SignedDuration::from_nanos(999_999_999));
+        match from.ok().filter(|from| from.as_second() <= self.until.as_second()) {
+            Some(from) => write!(f, "{from:.0} to {:.0}", self.until),
+            None => write!(f, "{} to {}", self.from, self.until),
+        }
+    }
+}
+
+/// How to recover a database to one time. It names the WAL by position, because the newest WAL
+/// snapshot is replaced all the time. Volumes and operations store this, so fields can only be added.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RecoveryPoint {
+    pub time: Timestamp,
+    /// Whether `time` is the end of the chain, so that all WAL up to `to` is replayed.
+    pub is_latest: bool,
+    /// The snapshot ID of the base backup, and its size.
+    pub base: String,
+    pub bytes: u64,
+    /// The claim that was backed up.
+    pub claim: ClaimName,
+    /// The image that can open the recovered volume, and where it mounts the volume.
+    pub image: String,
+    pub mount: String,
+    pub chain: String,
+    pub from: Lsn,
+    pub to: Lsn,
+}
+
+/// A time that can't be recovered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutsideWindows {
+    pub time: Option<Timestamp>,
+    pub windows: Vec<Window>,
+}
+
+impl fmt::Display for OutsideWindows {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(time) = self.time.filter(|_| !self.windows.is_empty()) else {
+            return f.write_str(
+                "there is no recovery window yet, because no base backup has finished; see \
+                 `pontoon backup status`",
+            );
+        };
+        let mut nearest = self.windows.clone();
+        nearest.sort_by_key(|window| {
+            window.from.duration_since(time).abs().min(window.until.duration_since(time).abs())
+        });
+        nearest.truncate(WINDOWS_SHOWN);
+        nearest.sort_by_key(|window| window.from);
+        let shown = Vec::from_iter(nearest.iter().map(Window::to_string)).join(", or from ");
+        write!(f, "{time} is outside the recovery window; choose a time from {shown}")
+    }
+}
+
+impl std::error::Error for OutsideWindows {}
+
+/// The chains of one database.
+#[derive(Clone, Debug, Default)]
+pub struct WalArchive {
+    snapshots: Vec<ArchiveSnapshot>,
+}
+
+impl WalArchive {
+    /// `history` comes from [`ArchiveSnapshot::history`].
+    #[must_use]
+    pub fn of(history: &[ArchiveSnapshot], database: &DatabaseName) -> Self {
+        let own = history.iter().filter(|saved| saved.tags.database == *database);
+        Self { snapshots: own.cloned().collect() }
+    }
+
+    /// Only the chains of the claim with this UID.
+    #[must_use]
+    pub fn of_volume(history: &[ArchiveSnapshot], uid: &str) -> Self {
+        let own = history.iter().filter(|saved| saved.tags.volume.uid == uid);
+        Self { snapshots: own.cloned().collect() }
+    }
+
+    /// Notes that a chain had no commit after the position `to` until this time. An idle database
+    /// uploads nothing, so its snapshots can't show that.
+    pub fn extend_idle(&mut self, chain: &str, to: Lsn, until: Timestamp) {
+        for saved in self.snapshots.iter_mut().filter(|saved| saved.tags.chain == chain) {
+            if let ArchiveContent::Wal(range) = &mut saved.tags.content
+                && range.to == to
+            {
+                range.until = range.until.max(until);
+            }
+        }
+    }
+
+    /// The times that can be recovered, oldest first.
+    #[must_use]
+    pub fn windows(&self) -> Vec<Window> {
+        let mut all = Vec::from_iter(self.spans().into_iter().map(|span| span.window));
+        all.sort_by_key(|window| window.from);
+
+        let mut merged: Vec<Window> = Vec::new();
+        for window in all {
+            match merged.last_mut().filter(|last| window.from <= last.until) {
+                Some(last) => last.until = last.until.max(window.until),
+                None => merged.push(window),
+            }
+        }
+        merged
+    }
+
+    /// Plans a recovery to exactly this time, or else to the latest one.
+    ///
+    /// # Errors
+    /// When no window has the time.
+    pub fn point_at(&self, time: Option<Timestamp>) -> Result<RecoveryPoint, OutsideWindows> {
+        let found = self.point_until(time.unwrap_or(Timestamp::MAX));
+        let exact = found.filter(|point| time.is_none_or(|time| time == point.time));
+        exact.ok_or_else(|| OutsideWindows { time, windows: self.windows() })
+    }
+
+    /// Plans a recovery to the latest time that is not after `limit`. The newest base backup that
+    /// reaches it has the least WAL to replay.
+    #[must_use]
+    pub fn point_until(&self, limit: Timestamp) -> Option<RecoveryPoint> {
+        let spans = self.spans().into_iter().filter(|span| span.window.from <= limit);
+        let best = spans.max_by_key(|span| (span.window.until.min(limit), span.window.from))?;
+        let time = best.window.until.min(limit);
+
+        let enough = time.checked_add(FLUSH_MARGIN).unwrap_or(time);
+        let last = best.wal.iter().find(|range| range.until >= enough).or(best.wal.last())?;
+        let ArchiveSnapshot { snapshot, tags } = best.base;
+        let base = best.base.base()?;
+        Some(RecoveryPoint {
+            time,
+            is_latest: time == best.window.until,
+            base: snapshot.id.clone(),
+            bytes: snapshot.bytes,
+            claim: tags.volume.claim.clone(),
+            image: base.image.clone(),
+            mount: base.mount.clone(),
+            chain: tags.chain.clone(),
+            from: base.lsn,
+            to: last.to,
+        })
+    }
+
+    fn spans(&self) -> Vec<Span<'_>> {
+        let span = |base| Span::after(base, &self.snapshots);
+        self.snapshots.iter().filter_map(span).collect()
+    }
+}
+
+/// A base backup, and the WAL that follows it without a hole.
+struct Span<'a> {
+    base: &'a ArchiveSnapshot,
+    wal: Vec<WalRange>,
+    window: Window,
+}
+
+impl<'a> Span<'a> {
+    /// `None` until the WAL reaches the end of the backup, before which its files are inconsistent.
+    fn after(base: &'a ArchiveSnapshot, all: &[ArchiveSnapshot]) -> Option<Self> {
+        let following = contiguous(all, &base.tags.chain, base.base()?.lsn);
+        let wal = Vec::from_iter(following.into_iter().map(|(_, range)| range));
+        let window = Window { from: base.snapshot.time, until: wal.last()?.until };
+        (window.from <= window.until).then_some(Self { base, wal, window })
+    }
+}
+
+/// The WAL snapshots of a chain from a position up to its first hole, in order, without those that
+/// are superseded.
+fn contiguous<'a>(
+    all: &'a [ArchiveSnapshot],
+    chain: &str,
+    from: Lsn,
+) -> Vec<(&'a ArchiveSnapshot, WalRange)> {
+    let own = all.iter().filter(|saved| saved.tags.chain == chain);
+    let mut ranges = Vec::from_iter(own.filter_map(|saved| Some((saved, saved.wal()?))));
+    ranges.sort_by_key(|(_, range)| (range.from, Reverse((range.to, range.until))));
+
+    let mut reached = (from, Timestamp::MIN);
+    ranges.retain(|(_, range)| {
+        let continues = range.from <= reached.0 && (range.to, range.until) > reached;
+        if continues {
+            reached = (range.to, range.until);
+        }
+        continues
+    });
+    ranges
+}
+
+/// The snapshots with the WAL of a recovery, oldest first. `None` if a part of it is missing.
+#[must_use]
+pub fn wal_between<'a>(
+    all: &'a [ArchiveSnapshot],
+    point: &RecoveryPoint,
+) -> Option<Vec<&'a ArchiveSnapshot>> {
+    let following = contiguous(all, &point.chain, point.from);
+    let last = following.iter().position(|(_, range)| range.to >= point.to)?;
+    Some(following[..=last].iter().map(|(saved, _)| *saved).collect())
+}

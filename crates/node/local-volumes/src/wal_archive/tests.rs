@@ -1,0 +1,141 @@
+//! Tests of the tags, the windows and the choice of snapshots.
+
+use super::*;
+
+fn at(second: i64) -> Timestamp {
+    Timestamp::from_second(second).unwrap()
+}
+
+fn saved(chain: &str, second: i64, content: ArchiveContent) -> ArchiveSnapshot {
+    let tags = ArchiveTags {
+        database: DatabaseName::parse("default/shop/db").unwrap(),
+        writer: "w".to_owned(),
+        node: "a".to_owned(),
+        volume: SavedVolume::parse("default/shop-data/u1").unwrap(),
+        chain: chain.to_owned(),
+        content,
+    };
+    let snapshot = Snapshot {
+        id: format!("{chain}{second}"),
+        time: at(second),
+        host: "c".to_owned(),
+        tags: tags.to_strings(),
+        paths: Vec::new(),
+        files: 0,
+        bytes: 0,
+        added: 0,
+    };
+    ArchiveSnapshot { snapshot, tags }
+}
+
+fn base(chain: &str, second: i64, lsn: u64) -> ArchiveSnapshot {
+    let base = BaseBackup { lsn: Lsn(lsn), image: format!("pg:{chain}"), mount: "/d".to_owned() };
+    saved(chain, second, ArchiveContent::Base(base))
+}
+
+fn wal(chain: &str, second: i64, from: u64, to: u64) -> ArchiveSnapshot {
+    let range = WalRange { from: Lsn(from), to: Lsn(to), until: at(second) };
+    saved(chain, second, ArchiveContent::Wal(range))
+}
+
+fn archive(all: &[ArchiveSnapshot]) -> WalArchive {
+    WalArchive::of(all, &all[0].tags.database)
+}
+
+fn windows(archive: &WalArchive) -> Vec<(i64, i64)> {
+    archive.windows().iter().map(|it| (it.from.as_second(), it.until.as_second())).collect()
+}
+
+#[test]
+fn tags_keep_their_stored_form() {
+    let common = "database=default/shop/db writer=w node=a volume=default/shop-data/u1 chain=x";
+    for (saved, own) in [
+        (base("x", 0, 0x1_0300_0028), "pontoon=base lsn=1/3000028 image=pg:x mount=/d"),
+        (wal("x", 20, 0, 255), "pontoon=wal from=0/0 to=0/FF until=1970-01-01T00:00:20Z"),
+    ] {
+        assert_eq!(saved.snapshot.tags.join(" "), format!("{own} {common}"));
+        assert_eq!(ArchiveTags::parse(&saved.snapshot.tags), Some(saved.tags));
+        // Otherwise a restore could take it for the files of the volume.
+        assert_eq!(crate::backup_layout::BackupTags::parse(&saved.snapshot.tags), None);
+    }
+    assert!("3000028".parse::<Lsn>().is_err());
+}
+
+#[test]
+fn a_hole_ends_a_window_until_the_next_base_backup() {
+    let mut all = vec![base("x", 100, 5), wal("x", 90, 0, 8)];
+    assert_eq!(windows(&archive(&all)), []);
+
+    all.extend([wal("x", 200, 0, 20), wal("x", 400, 30, 40), wal("x", 500, 40, 50)]);
+    assert_eq!(windows(&archive(&all)), [(100, 200)]);
+    all.push(base("x", 350, 32));
+    assert_eq!(windows(&archive(&all)), [(100, 200), (350, 500)]);
+    all.push(wal("x", 300, 20, 30));
+    assert_eq!(windows(&archive(&all)), [(100, 500)]);
+
+    let mut idle = archive(&all);
+    idle.extend_idle("x", Lsn(40), at(450));
+    idle.extend_idle("x", Lsn(50), at(900));
+    assert_eq!(windows(&idle), [(100, 900)]);
+}
+
+#[test]
+fn a_time_gets_the_newest_base_backup_that_ended_before_it() {
+    let all = [
+        base("17", 100, 5),
+        wal("17", 200, 0, 20),
+        base("17", 250, 21),
+        wal("17", 300, 20, 30),
+        base("18", 400, 2),
+        wal("18", 500, 0, 9),
+    ];
+    let plan = |second: Option<i64>| {
+        let point = archive(&all).point_at(second.map(at)).ok()?;
+        let count = wal_between(&all, &point)?.len();
+        Some(format!("{} {} {} {count} {}", point.base, point.image, point.to, point.is_latest))
+    };
+
+    assert_eq!(plan(Some(150)).unwrap(), "17100 pg:17 0/14 1 false");
+    assert_eq!(plan(Some(199)).unwrap(), "17100 pg:17 0/1E 2 false");
+    assert_eq!(plan(Some(249)).unwrap(), "17100 pg:17 0/1E 2 false");
+    assert_eq!(plan(Some(250)).unwrap(), "17250 pg:17 0/1E 1 false");
+    assert_eq!(plan(None).unwrap(), "18400 pg:18 0/9 1 true");
+    assert_eq!([99, 350, 501].map(|second| plan(Some(second))), [None, None, None]);
+
+    assert_eq!(archive(&all).point_until(at(350)).unwrap().time, at(300));
+    assert_eq!(
+        archive(&all).point_at(Some(at(350))).unwrap_err().to_string(),
+        "1970-01-01T00:05:50Z is outside the recovery window; choose a time from \
+         1970-01-01T00:01:40Z to 1970-01-01T00:05:00Z, or from 1970-01-01T00:06:40Z to \
+         1970-01-01T00:08:20Z"
+    );
+}
+
+#[test]
+fn a_plan_outlives_the_wal_snapshot_that_it_was_made_from() {
+    let mut all = [base("x", 100, 5), wal("x", 200, 0, 20)];
+    let point = archive(&all).point_at(None).unwrap();
+    let longer = wal("x", 220, 0, 25);
+    assert!(longer.supersedes(&all[1]) && !all[1].supersedes(&longer));
+
+    all[1] = longer;
+    assert_eq!(wal_between(&all, &point), Some(vec![&all[1]]));
+    assert_eq!(wal_between(&all[..1], &point), None);
+}
+
+#[test]
+fn what_another_writer_archives_later_is_not_history() {
+    let listed = [("old", 100), ("new", 200), ("old", 300)].map(|(writer, second)| {
+        let ArchiveSnapshot { snapshot, tags } = base(writer, second, 1);
+        Snapshot {
+            tags: ArchiveTags { writer: writer.to_owned(), ..tags }.to_strings(),
+            ..snapshot
+        }
+    });
+    let ids = |writer| {
+        let past = ArchiveSnapshot::history(&listed, "c", writer);
+        Vec::from_iter(past.into_iter().map(|saved| saved.snapshot.id))
+    };
+    assert_eq!(ids("new"), ["old100", "new200"]);
+    assert_eq!(ids("old"), ["old100", "old300"]);
+}
