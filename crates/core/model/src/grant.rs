@@ -28,6 +28,8 @@ pub enum GrantKind {
     Config,
     Service,
     Image,
+    /// A login to the database of another stack, as `STACK/SERVICE`.
+    Database,
     HostPath,
     HostPort,
     Device,
@@ -36,7 +38,7 @@ pub enum GrantKind {
 }
 
 impl GrantKind {
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Domain,
         Self::Port,
         Self::Volume,
@@ -45,6 +47,7 @@ impl GrantKind {
         Self::Config,
         Self::Service,
         Self::Image,
+        Self::Database,
         Self::HostPath,
         Self::HostPort,
         Self::Device,
@@ -63,6 +66,7 @@ impl GrantKind {
             Self::Config => "config",
             Self::Service => "service",
             Self::Image => "image",
+            Self::Database => "database",
             Self::HostPath => "host-path",
             Self::HostPort => "host-port",
             Self::Device => "device",

@@ -274,6 +274,8 @@ pub const ANNOTATION_REPLICATION_SUPPORT: &str = "pontoon.io/replication-support
 /// Marks a PersistentVolume whose data has yet to come back from a backup, and says from which. The
 /// volume is held meanwhile, and is not backed up.
 pub const ANNOTATION_AWAITS_RESTORE: &str = "pontoon.io/awaits-restore";
+/// On a claim: when a restore last replaced its data.
+pub const ANNOTATION_RESTORED_AT: &str = "pontoon.io/restored-at";
 /// The ConfigMap in `kube-system` that describes the restore of the whole cluster. Until that is
 /// settled, nothing is backed up or pruned.
 pub const RESTORE_STATUS_NAME: &str = "pontoon-restore";

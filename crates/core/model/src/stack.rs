@@ -10,10 +10,13 @@ mod deployment;
 mod git;
 mod images;
 mod log_tail;
+mod logins;
 mod name;
 mod procfile;
 mod project;
 mod version;
+
+use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -39,6 +42,7 @@ pub use images::{
     UpdateReport, UpdateSchedule, UpdateStatus,
 };
 pub use log_tail::LogTail;
+pub use logins::{LoginState, LoginStatus};
 pub use name::{StackName, build_namespace, build_prefix};
 pub use procfile::{AppProcess, AppProcesses};
 pub use project::{
@@ -117,7 +121,13 @@ impl Stack {
 }
 
 impl StackDeployment {
-    /// Whether it only scales, restarts or switches maintenance mode.
+    /// Whether a `db` command has asked for it.
+    #[must_use]
+    pub fn is_database_change(&self) -> bool {
+        matches!(self.spec.version.controls.adjustment, Some(Adjustment::Database(_)))
+    }
+
+    /// Whether it only scales, restarts, switches maintenance mode or changes databases.
     #[must_use]
     pub fn is_adjustment(&self) -> bool {
         self.spec.version.controls.adjustment.is_some()
@@ -236,4 +246,7 @@ pub struct StackStatus {
     pub filled_claims: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub updates: Option<UpdateStatus>,
+    /// The users of its databases, by [`LoginStatus::key`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub logins: BTreeMap<String, LoginStatus>,
 }

@@ -78,6 +78,7 @@ pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&S
         deployment.status.phase == DeploymentPhase::Succeeded
             && !deployment.spec.version.stopped
             && !deployment.is_adjustment()
+            && !deployment.spec.version.has_only_databases()
     };
     if current.spec.version.stopped {
         return history.iter().rfind(has_run);

@@ -86,7 +86,7 @@ impl Typed for Stack {
         if spec.version.bytes() > VERSION_BYTES_MAX {
             errors.too_long(&version, VERSION_BYTES_MAX);
         }
-        if !spec.version.has_source() && spec.git.is_none() && self.preview().is_none() {
+        if !spec.version.is_deployable() && spec.git.is_none() && self.preview().is_none() {
             errors.required(&version.child("files"), "a stack needs a Compose file, or `git`");
         }
         if spec.request.len() > REQUEST_BYTES_MAX {

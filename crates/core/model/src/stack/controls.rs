@@ -78,6 +78,10 @@ pub struct StackControls {
     /// By the environment variable that has the URL.
     #[serde(skip_serializing_if = "is_default")]
     pub attached: BTreeMap<String, AttachedDatabase>,
+    /// The variables that a rollback has set to keep a database password which was in a file. They
+    /// are removed when new files are deployed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub kept_variables: BTreeSet<String>,
     /// Set if this is the only difference from the previous version.
     #[serde(skip_serializing_if = "is_default")]
     pub adjustment: Option<Adjustment>,

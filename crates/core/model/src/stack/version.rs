@@ -112,6 +112,22 @@ impl StackVersion {
             || self.app.as_ref().is_some_and(|app| !app.image.is_empty())
     }
 
+    /// Whether it has no app, but `db` commands have changed it. That happens before the first
+    /// deploy.
+    #[must_use]
+    pub fn has_only_databases(&self) -> bool {
+        let controls = &self.controls;
+        let is_changed = matches!(controls.adjustment, Some(super::Adjustment::Database(_)));
+        !self.has_source()
+            && (is_changed || !controls.databases.is_empty() || !controls.attached.is_empty())
+    }
+
+    /// Whether it gets a deployment.
+    #[must_use]
+    pub fn is_deployable(&self) -> bool {
+        self.has_source() || self.has_only_databases()
+    }
+
     /// Whether a manager before [`super::STACK_SECRETS_PROTOCOL`] would deploy something else.
     #[must_use]
     pub fn has_new_features(&self) -> bool {
