@@ -4,6 +4,7 @@ mod acme;
 mod backup;
 mod build;
 mod cluster;
+mod db;
 mod deploy;
 pub mod environment;
 mod everyday;
@@ -31,6 +32,10 @@ pub use backup::{
 pub use build::{BuildOptions, SecretSource};
 use clap::{Args, Subcommand, ValueEnum};
 pub use cluster::{ClusterChoice, ClusterCommand, ContextCommand, LoginOptions};
+pub use db::{
+    Consent, DatabaseChange, DatabaseChoice, DatabaseSource, DbCommand, DbListing, NewDatabase,
+    PitrState, RestoreTime,
+};
 pub use deploy::{
     AppOptions, DeployOptions, DockerfileOptions, GitOptions, KeptOption, PlanOptions,
     RegistryCommand, RegistryOptions, RollbackOptions, StackCommand, StackOptions, TemplateCommand,
@@ -143,6 +148,11 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon env list\n  pontoon env set LOG_LEVEL=debug\n  pontoon env import .env.production --stack shop"
     )]
     Env(StackAction<EnvCommand>),
+    /// Add, connect to, restore and upgrade databases
+    #[command(
+        after_help = "Examples:\n  pontoon db add postgres:17          your app gets DATABASE_URL\n  pontoon db connect\n  pontoon db restore --time 14:02     restores a copy next to the original\n  pontoon db upgrade 18\n\nThese commands also work on a database in your own Compose file."
+    )]
+    Db(StackAction<DbCommand>),
     /// Show or change the number of replicas
     #[command(
         after_help = "Examples:\n  pontoon scale\n  pontoon scale web=3 worker=0\n\nDeploys and rollbacks keep the replica count that you set here, until you change the count in the Compose file or with --replicas."

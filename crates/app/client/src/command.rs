@@ -5,6 +5,7 @@ pub mod backup;
 pub mod build;
 mod checkout;
 mod context;
+mod db;
 mod deploy;
 pub mod dial_stdio;
 mod dockerfile;
@@ -63,6 +64,7 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Dockerfile(options) => dockerfile::run(global, options).await?,
         ClientCommand::Rollback(options) => stack::roll_back(global, options).await?,
         ClientCommand::Env(options) => stack::env::run(global, options).await?,
+        ClientCommand::Db(options) => return db::run(global, options).await,
         ClientCommand::Scale(options) => stack::adjust::scale(global, options).await?,
         ClientCommand::Restart(options) => stack::adjust::restart(global, options).await?,
         ClientCommand::Maintenance(options) => stack::adjust::maintenance(global, options).await?,

@@ -23,7 +23,7 @@ const GROUPS: &[Group] = &[
     },
     Group {
         title: "Manage your app",
-        everyday: &["env", "domain", "scale", "restart", "maintenance", "stack"],
+        everyday: &["env", "db", "domain", "scale", "restart", "maintenance", "stack"],
         others: &["updates", "service"],
     },
     Group {

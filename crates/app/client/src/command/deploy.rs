@@ -124,12 +124,15 @@ async fn check_context(
 }
 
 /// A user who may not look up the namespace learns later that it is missing.
-async fn lacks_namespace(cluster: &DaemonClient, name: &str) -> bool {
+pub(super) async fn lacks_namespace(cluster: &DaemonClient, name: &str) -> bool {
     let path = format!("{NAMESPACES}/{name}");
     name != NAMESPACE_DEFAULT && cluster.get(&path).await.is_err_and(|error| is_not_found(&error))
 }
 
-async fn create_namespace(client: StackClient<'_>, is_dry_run: bool) -> anyhow::Result<()> {
+pub(super) async fn create_namespace(
+    client: StackClient<'_>,
+    is_dry_run: bool,
+) -> anyhow::Result<()> {
     let name = client.namespace;
     ensure!(
         !is_dry_run,

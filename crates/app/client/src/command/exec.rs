@@ -1,7 +1,7 @@
 //! `pontoon exec`: a command in a running container, or in a new task.
 
 mod new_task;
-mod session;
+pub(super) mod session;
 
 use std::io::IsTerminal;
 use std::process::ExitCode;

@@ -49,7 +49,10 @@ pub(super) async fn open(client: &DaemonClient, options: &Exec) -> anyhow::Resul
 }
 
 /// Runs the command, and returns its exit code.
-pub(super) async fn run(client: &DaemonClient, options: &Exec) -> anyhow::Result<ExitCode> {
+pub(in crate::command) async fn run(
+    client: &DaemonClient,
+    options: &Exec,
+) -> anyhow::Result<ExitCode> {
     let (sink, mut stream) = open(client, options).await?.split();
     // Without standard input, keep the terminal's normal mode, so that Ctrl-C works.
     let raw_mode = if options.tty && options.stdin { terminal::RawMode::enter() } else { None };
@@ -58,7 +61,7 @@ pub(super) async fn run(client: &DaemonClient, options: &Exec) -> anyhow::Result
     if options.stdin {
         let to_pod = to_pod.clone();
         // A read cannot be cancelled, and the runtime would wait for a thread of its own.
-        std::thread::spawn(move || read_stdin(&to_pod));
+        std::thread::spawn(move || read_input(io::stdin(), &to_pod));
     }
 
     let (mut stdout, mut stderr) = (tokio::io::stdout(), tokio::io::stderr());
@@ -71,8 +74,31 @@ pub(super) async fn run(client: &DaemonClient, options: &Exec) -> anyhow::Result
     exit_code(&status)
 }
 
+/// Like [`run`], with other streams than this process's, and without a terminal.
+pub(in crate::command) async fn pipe(
+    client: &DaemonClient,
+    options: &Exec,
+    input: Option<Box<dyn Read + Send>>,
+    stdout: &mut (impl AsyncWrite + Unpin),
+    stderr: &mut (impl AsyncWrite + Unpin),
+) -> anyhow::Result<ExitCode> {
+    let (sink, mut stream) = open(client, options).await?.split();
+    // The pings go on for as long as this sender exists.
+    let (to_pod, inputs) = mpsc::channel(16);
+    if let Some(input) = input {
+        let to_pod = to_pod.clone();
+        std::thread::spawn(move || read_input(input, &to_pod));
+    }
+
+    let status = tokio::select! {
+        status = receive(&mut stream, stdout, stderr) => status?,
+        Err(error) = send(sink, inputs) => return Err(error.into()),
+    };
+    exit_code(&status)
+}
+
 /// Drops the work at Ctrl-C, which restores the terminal and disconnects from the command.
-pub(super) async fn until_interrupted(
+pub(in crate::command) async fn until_interrupted(
     work: impl Future<Output = anyhow::Result<ExitCode>>,
 ) -> anyhow::Result<ExitCode> {
     tokio::select! {
@@ -149,11 +175,11 @@ async fn send(
     Ok(())
 }
 
-/// Sends standard input to the command until its end.
-fn read_stdin(to_pod: &mpsc::Sender<Input>) {
+/// Sends a reader to the command's standard input until its end.
+fn read_input(mut reader: impl Read, to_pod: &mpsc::Sender<Input>) {
     let mut buffer = vec![0; BLOCK_BYTES];
     loop {
-        let (input, is_last) = match io::stdin().read(&mut buffer) {
+        let (input, is_last) = match reader.read(&mut buffer) {
             Ok(0) => (Ok(vec![CLOSE, STDIN]), true),
             Ok(length) => (Ok([&[STDIN], &buffer[..length]].concat()), false),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,

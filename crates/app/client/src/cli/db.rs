@@ -1,0 +1,230 @@
+//! Options of `pontoon db`.
+
+mod time;
+
+use std::path::PathBuf;
+
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
+use clap::{Args, Subcommand, ValueEnum};
+use pontoon_model::stack::DatabaseEngine;
+
+pub use self::time::RestoreTime;
+use super::values;
+
+#[derive(Subcommand)]
+pub enum DbCommand {
+    /// List the stack's databases, with their sizes and recovery windows
+    #[command(
+        visible_alias = "list",
+        after_help = "Examples:\n  pontoon db ls\n  pontoon db ls -A"
+    )]
+    Ls(DbListing),
+    /// Add a database, and give your app its URL
+    #[command(
+        after_help = "Examples:\n  pontoon db add postgres:17          your app gets DATABASE_URL\n  pontoon db add redis                your app gets REDIS_URL\n  pontoon db add postgres:17 --name reports --variable REPORTS_URL\n  pontoon db add registry.example.com/my-postgres:17 --engine postgres\n\nYou can add a database before the first deploy. Deploys and rollbacks never remove it."
+    )]
+    Add(NewDatabase),
+    /// Open the database's own client, such as psql
+    #[command(
+        after_help = "Examples:\n  pontoon db connect\n  pontoon db connect postgres -- -c 'select count(*) from orders'\n  pontoon db connect postgres-copy    checks a restored copy"
+    )]
+    Connect {
+        #[command(flatten)]
+        choice: DatabaseChoice,
+        /// Arguments for the client
+        #[arg(last = true, value_name = "ARG")]
+        arguments: Vec<String>,
+    },
+    /// Give this stack a login to another stack's database
+    #[command(
+        after_help = "Examples:\n  pontoon db attach shop\n  pontoon db attach shop/postgres --variable SHOP_DATABASE_URL\n\nBoth stacks must be in the same namespace, and this stack needs a grant."
+    )]
+    Attach {
+        /// Stack that runs the database. Add /DATABASE if it has several
+        #[arg(value_name = "STACK[/DATABASE]", value_parser = source)]
+        source: DatabaseSource,
+        /// Environment variable for the URL [default: DATABASE_URL or REDIS_URL]
+        #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+        variable: Option<String>,
+    },
+    /// Remove this stack's login to another stack's database
+    #[command(after_help = "Examples:\n  pontoon db detach")]
+    Detach(DatabaseChoice),
+    /// Remove a database that you added, or a copy
+    #[command(
+        visible_alias = "remove",
+        after_help = "Examples:\n  pontoon db rm redis\n  pontoon db rm postgres-copy\n\nThe volume is kept for a week, like any deleted volume."
+    )]
+    Rm {
+        /// Database or copy to remove
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        database: String,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Give your app a new database password, without downtime
+    #[command(after_help = "Examples:\n  pontoon db rotate")]
+    Rotate(DatabaseChoice),
+    /// Set the passwords in the database to the stack's passwords
+    #[command(
+        after_help = "Examples:\n  pontoon db reset-password\n\nUse this if Pontoon reports that the database rejects the stack's password."
+    )]
+    ResetPassword(DatabaseChange),
+    /// Turn point-in-time recovery on or off for PostgreSQL
+    #[command(after_help = "Examples:\n  pontoon db pitr on\n  pontoon db pitr off reports")]
+    Pitr {
+        /// Whether to archive changes to the backup target
+        #[arg(value_enum)]
+        state: PitrState,
+        #[command(flatten)]
+        change: DatabaseChange,
+    },
+    /// Download a dump of a database
+    #[command(
+        after_help = "Examples:\n  pontoon db export --file shop.dump\n  pontoon db export postgres > shop.dump"
+    )]
+    Export {
+        #[command(flatten)]
+        choice: DatabaseChoice,
+        /// New file to write. It only appears once the dump is complete [default: standard output]
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
+    /// Replace the data in a database with a dump
+    #[command(
+        after_help = "Examples:\n  pontoon db import latest.dump\n  pg_dump -Fc \"$OLD_URL\" | pontoon db import - --yes\n\nThe dump is loaded into a new volume. Your app only switches to it if the import succeeds."
+    )]
+    Import {
+        /// Dump to load, or - for standard input
+        file: PathBuf,
+        #[command(flatten)]
+        change: DatabaseChange,
+    },
+    /// Replace the data in a database with a copy of another stack's
+    #[command(after_help = "Examples:\n  pontoon db clone shop --stack shop-staging")]
+    Clone {
+        /// Stack to copy from. Add /DATABASE if it has several
+        #[arg(value_name = "STACK[/DATABASE]", value_parser = source)]
+        source: DatabaseSource,
+        #[command(flatten)]
+        change: DatabaseChange,
+    },
+    /// Upgrade PostgreSQL to a new major version
+    #[command(
+        after_help = "Examples:\n  pontoon db upgrade 18\n  pontoon db upgrade pgvector/pgvector:pg18 reports\n\nThe database is read-only during the upgrade. The old volume is kept for `pontoon db undo`."
+    )]
+    Upgrade {
+        /// Image tag, such as 18, or a full image name
+        #[arg(id = "new_version", value_name = "VERSION", value_parser = NonEmptyStringValueParser::new())]
+        version: String,
+        #[command(flatten)]
+        change: DatabaseChange,
+    },
+    /// Restore PostgreSQL to a point in time, in a copy next to the original
+    #[command(
+        after_help = "Examples:\n  pontoon db restore --time 14:02\n  pontoon db restore --time '10m ago'\n  pontoon db restore --time '2027-01-03 14:02:30 UTC'\n\nYour app keeps using the original until you run `pontoon db switch`."
+    )]
+    Restore {
+        /// Time to restore to, in this computer's time zone unless you add UTC or an offset. A time
+        /// without a date is the most recent such time
+        #[arg(long, value_name = "TIME", default_value = "latest", value_parser = time::restore_time)]
+        time: RestoreTime,
+        #[command(flatten)]
+        change: DatabaseChange,
+    },
+    /// Switch your app to the restored copy
+    #[command(after_help = "Examples:\n  pontoon db switch")]
+    Switch(DatabaseChange),
+    /// Go back to the data from before the last switch, upgrade, import or clone
+    #[command(
+        after_help = "Examples:\n  pontoon db undo\n\nThe command first tells you which writes you would lose."
+    )]
+    Undo(DatabaseChange),
+}
+
+#[derive(Args, Default)]
+pub struct DbListing {
+    /// List the databases of all stacks in the namespace
+    #[arg(long)]
+    pub all: bool,
+    /// List the databases of all stacks in all namespaces
+    #[arg(long, short = 'A')]
+    pub all_namespaces: bool,
+}
+
+#[derive(Args)]
+pub struct NewDatabase {
+    /// postgres, mariadb, redis or valkey, with an optional tag. For another image, add --engine
+    #[arg(value_parser = values::image)]
+    pub image: String,
+    /// Service name, which is also the hostname [default: the engine's name]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    pub name: Option<String>,
+    /// Environment variable for the URL [default: DATABASE_URL or REDIS_URL]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub variable: Option<String>,
+    /// Official image that your image is based on
+    #[arg(long, value_parser = PossibleValuesParser::new(DatabaseEngine::ALL.map(DatabaseEngine::name)))]
+    pub engine: Option<String>,
+}
+
+#[derive(Args)]
+pub struct DatabaseChoice {
+    /// Database name, from `pontoon db ls`. You can leave it out if only one database fits
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub database: Option<String>,
+}
+
+#[derive(Args, Clone, Copy, Default)]
+pub struct Consent {
+    /// Don't ask for confirmation
+    #[arg(long, short)]
+    pub yes: bool,
+}
+
+/// The options of a change that may need a confirmation.
+#[derive(Args)]
+pub struct DatabaseChange {
+    #[command(flatten)]
+    pub choice: DatabaseChoice,
+    #[command(flatten)]
+    pub consent: Consent,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum PitrState {
+    On,
+    Off,
+}
+
+/// A database of another stack.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DatabaseSource {
+    pub stack: String,
+    pub database: Option<String>,
+}
+
+fn source(text: &str) -> Result<DatabaseSource, String> {
+    let (stack, database) = match text.split_once('/') {
+        Some((stack, database)) => (stack, Some(database)),
+        None => (text, None),
+    };
+    if stack.is_empty() || database.is_some_and(|name| name.is_empty() || name.contains('/')) {
+        return Err("write STACK or STACK/DATABASE, such as shop/postgres".to_owned());
+    }
+    Ok(DatabaseSource { stack: stack.to_owned(), database: database.map(str::to_owned) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_is_a_stack_with_an_optional_database() {
+        assert_eq!(source("shop").unwrap().database, None);
+        assert_eq!(source("shop/db").unwrap().database.as_deref(), Some("db"));
+        for wrong in ["", "/db", "shop/", "team/shop/db"] {
+            assert!(source(wrong).is_err(), "{wrong}");
+        }
+    }
+}

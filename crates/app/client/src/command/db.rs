@@ -1,0 +1,135 @@
+//! `pontoon db`. The manager makes the changes; this client asks, shows progress and moves dumps.
+
+mod client;
+mod dump_end;
+mod list;
+mod tools;
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use pontoon_admin_types::databases::DatabaseAction;
+use pontoon_model::stack::StackName;
+use pontoon_units::format_span;
+
+use self::client::{DatabaseClient, Interrupted};
+use super::stack::client::StackClient;
+use super::stack::sleep::{KeptAwake, keep_awake};
+use super::{deploy, project};
+use crate::cli::{
+    Consent, DatabaseChange, DbCommand, DbListing, Global, NewDatabase, PitrState, RestoreTime,
+    StackAction,
+};
+use crate::client::{DaemonClient, is_refusal};
+use crate::output;
+
+/// What a shell returns after Ctrl-C.
+const INTERRUPTED: u8 = 130;
+
+pub(super) async fn run(
+    global: &Global,
+    options: StackAction<DbCommand>,
+) -> anyhow::Result<ExitCode> {
+    let StackAction { command, choice } = options;
+    let command = command.unwrap_or_else(|| DbCommand::Ls(DbListing::default()));
+    let cluster = DaemonClient::choose(global, &choice.cluster).await?;
+    let namespace = choice.namespace.namespace;
+    let name = match (choice.stack, &command) {
+        (Some(name), _) => name,
+        (None, DbCommand::Ls(listing)) if listing.all || listing.all_namespaces => String::new(),
+        (None, _) => project::current_stack(&cluster, &namespace)
+            .await
+            .context("run this in your project's directory, or add --stack NAME")?,
+    };
+
+    let client =
+        DatabaseClient { cluster, stack: StackName { namespace, name }, output: global.output };
+    let _awake = match command {
+        DbCommand::Ls(_) => KeptAwake::default(),
+        _ => wake(&client).await?,
+    };
+    match dispatch(&client, command).await {
+        Err(error) if error.is::<Interrupted>() => {
+            output::print_error(&error);
+            Ok(ExitCode::from(INTERRUPTED))
+        }
+        result => result,
+    }
+}
+
+async fn wake(client: &DatabaseClient) -> anyhow::Result<KeptAwake> {
+    client.cluster.announce();
+    match keep_awake(&client.cluster, &client.stack).await {
+        // The command's own request says which permission is missing.
+        Err(error) if is_refusal(&error) => Ok(KeptAwake::default()),
+        result => result,
+    }
+}
+
+async fn dispatch(client: &DatabaseClient, command: DbCommand) -> anyhow::Result<ExitCode> {
+    let ask = Consent::default();
+    let of = |change: DatabaseChange, action| (change.choice.database, action, change.consent);
+    let (database, action, consent) = match command {
+        DbCommand::Ls(listing) => {
+            return list::run(client, &listing).await.map(|()| ExitCode::SUCCESS);
+        }
+        DbCommand::Connect { choice, arguments } => {
+            return tools::connect(client, choice.database, arguments).await;
+        }
+        DbCommand::Export { choice, file } => {
+            let exported = tools::export(client, choice.database, file.as_deref()).await;
+            return exported.map(|()| ExitCode::SUCCESS);
+        }
+        DbCommand::Import { file, change } => {
+            return tools::import(client, &file, change).await.map(|()| ExitCode::SUCCESS);
+        }
+        DbCommand::Add(NewDatabase { image, name, variable, engine }) => {
+            ensure_namespace(client).await?;
+            (name, DatabaseAction::Add { image, engine, variable }, ask)
+        }
+        DbCommand::Attach { source, variable } => {
+            (source.database, DatabaseAction::Attach { stack: source.stack, variable }, ask)
+        }
+        DbCommand::Detach(choice) => (choice.database, DatabaseAction::Detach, ask),
+        DbCommand::Rm { database, consent } => (Some(database), DatabaseAction::Remove, consent),
+        DbCommand::Rotate(choice) => (choice.database, DatabaseAction::Rotate, ask),
+        DbCommand::ResetPassword(change) => of(change, DatabaseAction::ResetPassword),
+        DbCommand::Pitr { state, change } => {
+            of(change, DatabaseAction::Pitr { is_enabled: state == PitrState::On })
+        }
+        DbCommand::Clone { source, change } => {
+            of(change, DatabaseAction::Clone { stack: source.stack, database: source.database })
+        }
+        DbCommand::Upgrade { version, change } => of(change, DatabaseAction::Upgrade { version }),
+        DbCommand::Restore { time: RestoreTime(time), change } => {
+            note_time(time);
+            of(change, DatabaseAction::Restore { time })
+        }
+        DbCommand::Switch(change) => of(change, DatabaseAction::Switch),
+        DbCommand::Undo(change) => of(change, DatabaseAction::Undo),
+    };
+
+    let outcome = client.change(database, action, consent).await?;
+    client.print(&outcome)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// `db add` may be a project's first command, so it creates the namespace as `deploy` does.
+async fn ensure_namespace(client: &DatabaseClient) -> anyhow::Result<()> {
+    let StackName { namespace, name } = &client.stack;
+    if deploy::lacks_namespace(&client.cluster, namespace).await {
+        let stack = StackClient { cluster: &client.cluster, namespace, name };
+        deploy::create_namespace(stack, false).await?;
+    }
+    Ok(())
+}
+
+/// Shows how `--time` was understood, since a wrong day or time zone is easy to miss.
+fn note_time(time: Option<Timestamp>) {
+    let Some(time) = time else { return };
+    let local = time.to_zoned(TimeZone::system());
+    let ago = format_span(Timestamp::now().as_second() - time.as_second());
+    output::note(&format!("restoring to {}, {ago} ago", local.strftime("%F %T%.f%:z")));
+}

@@ -1,0 +1,192 @@
+//! The requests of `pontoon db`, with their progress and confirmations.
+
+use std::fmt;
+use std::io::{self, IsTerminal, Write};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use http::{HeaderValue, Method, header};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use pontoon_admin_types::databases::{
+    CommandRequest, DATABASES_PATH, DatabaseAction, DatabaseCommand, DatabaseOutcome,
+    DatabaseReport, DatabaseRequest, DatabaseTool,
+};
+use pontoon_http::full;
+use pontoon_model::stack::StackName;
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+
+use crate::cli::{Consent, OutputFormat};
+use crate::client::{DaemonClient, error_for_status, is_not_found, request, suggest_namespace};
+use crate::command::transfer::with_options;
+use crate::{output, terminal};
+
+const LINE_BYTES_MAX: usize = 1 << 20;
+const TOO_OLD: &str =
+    "this cluster is too old for `pontoon db`; run `pontoon upgrade` on one of its managers";
+const MAY_FINISH: &str = "the command may still finish in the cluster, so check `pontoon \
+                          operations` and `pontoon db ls` before you try again";
+
+/// The user has pressed Ctrl-C.
+#[derive(Debug)]
+pub(super) struct Interrupted;
+
+impl fmt::Display for Interrupted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("interrupted")
+    }
+}
+
+impl std::error::Error for Interrupted {}
+
+/// Drops the work at Ctrl-C. After the first call, Ctrl-C no longer ends the process, so every later
+/// wait has to use this too.
+pub(super) async fn interruptible<T>(
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    tokio::select! {
+        biased;
+        () = terminal::interrupted() => Err(Interrupted.into()),
+        result = work => result,
+    }
+}
+
+/// The databases of one stack, which may not exist yet.
+pub(super) struct DatabaseClient {
+    pub cluster: DaemonClient,
+    pub stack: StackName,
+    pub output: OutputFormat,
+}
+
+impl DatabaseClient {
+    fn path(&self, request: &str) -> String {
+        let StackName { namespace, name } = self.stack.clone();
+        let options = [("namespace", Some(namespace)), ("stack", Some(name))];
+        with_options(format!("{DATABASES_PATH}/{request}"), &options)
+    }
+
+    /// An empty stack name lists all stacks.
+    pub(super) async fn list(&self, namespace: Option<&str>) -> anyhow::Result<Value> {
+        let stack = Some(self.stack.name.clone()).filter(|name| !name.is_empty());
+        let options = [("namespace", namespace.map(str::to_owned)), ("stack", stack)];
+        let list = self.cluster.get(&with_options(DATABASES_PATH.to_owned(), &options)).await;
+        list.map_err(|error| self.explain(error))
+    }
+
+    /// A manager that knows these requests never returns 404.
+    fn explain(&self, error: anyhow::Error) -> anyhow::Error {
+        if is_not_found(&error) {
+            return anyhow!(TOO_OLD);
+        }
+        suggest_namespace(&self.stack.namespace, error)
+    }
+
+    /// Asks how to run one of the engine's tools.
+    pub(super) async fn command(
+        &self,
+        database: Option<String>,
+        tool: DatabaseTool,
+    ) -> anyhow::Result<DatabaseCommand> {
+        let (path, body) = (self.path("command"), CommandRequest { database, tool });
+        let command = interruptible(self.cluster.post_as::<DatabaseCommand>(&path, &body)).await;
+        command.map(|command| command.known).map_err(|error| self.explain(error))
+    }
+
+    /// Makes a change. If it's destructive, first shows what it loses, even with `--yes`.
+    pub(super) async fn change(
+        &self,
+        database: Option<String>,
+        action: DatabaseAction,
+        consent: Consent,
+    ) -> anyhow::Result<DatabaseOutcome> {
+        let request = DatabaseRequest { database, action, is_confirmed: false };
+        match self.submit(&request).await? {
+            DatabaseReport::Confirm(loss) => {
+                confirm(&loss, consent).await?;
+                self.change_confirmed(request.database, request.action).await
+            }
+            report => outcome(report),
+        }
+    }
+
+    pub(super) async fn change_confirmed(
+        &self,
+        database: Option<String>,
+        action: DatabaseAction,
+    ) -> anyhow::Result<DatabaseOutcome> {
+        outcome(self.submit(&DatabaseRequest { database, action, is_confirmed: true }).await?)
+    }
+
+    /// Returns the last report.
+    async fn submit(&self, body: &DatabaseRequest) -> anyhow::Result<DatabaseReport> {
+        let mut sent = request(Method::POST, &self.path("change"), full(json!(body).to_string()))?;
+        let content_type = HeaderValue::from_static("application/json");
+        sent.headers_mut().insert(header::CONTENT_TYPE, content_type);
+
+        let result = interruptible(async {
+            let response = error_for_status(self.cluster.send(sent).await?).await;
+            follow(response.map_err(|error| self.explain(error))?.into_body()).await
+        });
+        match result.await {
+            Err(error) if error.is::<Interrupted>() => {
+                Err(error.context(format!("interrupted; {MAY_FINISH}")))
+            }
+            result => result,
+        }
+    }
+
+    pub(super) fn print(&self, outcome: &DatabaseOutcome) -> anyhow::Result<()> {
+        output::print_result(self.output, &json!(outcome), &outcome.message)
+    }
+}
+
+fn outcome(report: DatabaseReport) -> anyhow::Result<DatabaseOutcome> {
+    match report {
+        DatabaseReport::Done(outcome) => Ok(outcome),
+        DatabaseReport::Failed(text)
+        | DatabaseReport::Confirm(text)
+        | DatabaseReport::Progress(text) => Err(anyhow!(text)),
+    }
+}
+
+/// Prints progress reports until another report ends the response.
+async fn follow(mut body: Incoming) -> anyhow::Result<DatabaseReport> {
+    let spinner = output::spinner("");
+    let mut buffer = Vec::new();
+    while let Some(Ok(frame)) = body.frame().await {
+        if let Ok(data) = frame.into_data() {
+            buffer.extend_from_slice(&data);
+        }
+        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+            let line = Vec::from_iter(buffer.drain(..=end));
+            // Empty lines keep the connection open.
+            if line.trim_ascii().is_empty() {
+                continue;
+            }
+            match serde_json::from_slice(&line).context("read the manager's response")? {
+                DatabaseReport::Progress(text) => spinner.note(&text),
+                report => return Ok(report),
+            }
+        }
+        ensure!(buffer.len() <= LINE_BYTES_MAX, "the manager's response is too long");
+    }
+    bail!("lost the connection to the manager; {MAY_FINISH}")
+}
+
+async fn confirm(loss: &str, consent: Consent) -> anyhow::Result<()> {
+    let may_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
+    ensure!(consent.yes || may_ask, "{loss}\nNothing has changed. To continue, add --yes.");
+    output::note(&format!("warning: {loss}"));
+    if consent.yes {
+        return Ok(());
+    }
+
+    write!(io::stderr(), "Continue? [y/N] ")?;
+    let (sender, receiver) = oneshot::channel();
+    // A read can't be canceled, and the runtime would wait for a thread of its own.
+    std::thread::spawn(move || drop(sender.send(io::stdin().lines().next())));
+    let answer = interruptible(async { Ok(receiver.await?.transpose()?.unwrap_or_default()) });
+    let answer = answer.await?.trim().to_ascii_lowercase();
+    ensure!(answer == "y" || answer == "yes", "canceled; nothing has changed");
+    Ok(())
+}

@@ -1,0 +1,127 @@
+//! `pontoon db ls`.
+
+use anyhow::{Context, ensure};
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+use pontoon_admin_types::databases::{DatabaseList, DatabaseSummary, RecoveryWindow};
+use pontoon_units::format_size;
+use serde::Deserialize;
+
+use super::client::DatabaseClient;
+use crate::cli::{DbListing, NamespaceOptions, OutputFormat};
+use crate::command::namespaces;
+use crate::output::{self, TextTable, or_dash};
+
+const HEADINGS: [&str; 8] =
+    ["NAMESPACE", "STACK", "NAME", "IMAGE", "STATUS", "SIZE", "VARIABLE", "RECOVERY WINDOW"];
+
+pub(super) async fn run(client: &DatabaseClient, listing: &DbListing) -> anyhow::Result<()> {
+    let is_one_stack = !client.stack.name.is_empty();
+    ensure!(
+        !is_one_stack || !(listing.all || listing.all_namespaces),
+        "--stack can't be combined with --all or --all-namespaces"
+    );
+    let scope = NamespaceOptions {
+        namespace: client.stack.namespace.clone(),
+        all_namespaces: listing.all_namespaces,
+    };
+    let fetch = async |namespace: Option<&str>| client.list(namespace).await;
+    let found = namespaces::list(&client.cluster, &scope, "databases", fetch).await?;
+    if matches!(client.output, OutputFormat::Json | OutputFormat::Yaml) {
+        return output::print_document(client.output, &found.document);
+    }
+
+    let list = DatabaseList::deserialize(&found.document).context("read the manager's response")?;
+    if list.databases.is_empty() {
+        let place: &str = if is_one_stack { &format!(" in {}", client.stack.name) } else { "" };
+        output::note(&format!(
+            "No databases found{place}. Add one with `pontoon db add postgres:17`."
+        ));
+        return Ok(());
+    }
+
+    let zone = TimeZone::system();
+    let hidden_columns = if found.has_namespaces { 0 } else { 1 + usize::from(is_one_stack) };
+    let mut table = TextTable::new(&HEADINGS[hidden_columns..]);
+    for row in list.databases.iter().flat_map(|database| rows(database, &zone)) {
+        table.row(row[hidden_columns..].to_vec());
+    }
+    output::print(client.output, &found.document, |_| table)?;
+
+    for database in &list.databases {
+        let name = match hidden_columns {
+            2 => database.name.clone(),
+            _ => format!("{}/{}", database.stack, database.name),
+        };
+        notes(&name, database, &zone).iter().for_each(|note| output::note(note));
+    }
+    Ok(())
+}
+
+/// The database's row, and that of its copy.
+fn rows(database: &DatabaseSummary, zone: &TimeZone) -> Vec<[String; 8]> {
+    let DatabaseSummary { namespace, stack, .. } = database;
+    let state = if database.is_ready { "ready" } else { "not ready" };
+    let status = match &database.owner {
+        Some(owner) => format!("{state}, attached from {owner}"),
+        None => state.to_owned(),
+    };
+    let recovery = match database.recovery.as_ref().map(|recovery| recovery.windows.last()) {
+        Some(Some(latest)) => window(latest, zone),
+        Some(None) => "waiting for the first backup".to_owned(),
+        None if database.engine == "postgres" && database.owner.is_none() => "off".to_owned(),
+        None => "-".to_owned(),
+    };
+    let size = or_dash(database.bytes.map(format_size));
+    let variable = or_dash(database.variable.as_ref());
+
+    let own =
+        [namespace, stack, &database.name, &database.image, &status, &size, &variable, &recovery];
+    let mut rows = vec![own.map(String::clone)];
+    if let Some(copy) = &database.copy {
+        let prefix = if copy.is_complete { "" } else { "incomplete, " };
+        let status = format!("{prefix}{}", copy.origin);
+        let cells: [&str; 8] = [namespace, stack, &copy.name, "-", &status, "-", "-", "-"];
+        rows.push(cells.map(str::to_owned));
+    }
+    rows
+}
+
+/// What doesn't fit in the table.
+fn notes(name: &str, database: &DatabaseSummary, zone: &TimeZone) -> Vec<String> {
+    let mut notes = Vec::new();
+    let recovery = database.recovery.clone().unwrap_or_default();
+    for earlier in recovery.windows.iter().rev().skip(1) {
+        notes.push(format!("{name} has an earlier recovery window: {}", window(earlier, zone)));
+    }
+    if let Some(undo) = &database.undo {
+        notes.push(format!("`pontoon db undo` returns {name} to {undo}"));
+    }
+    for problem in database.problems.iter().chain(&recovery.problem) {
+        notes.push(format!("warning: {name}: {problem}"));
+    }
+    notes
+}
+
+/// Rounds inwards, so that `--time` accepts both ends as they are printed.
+fn window(window: &RecoveryWindow, zone: &TimeZone) -> String {
+    let local = |time: Timestamp| time.to_zoned(zone.clone()).strftime("%F %T%:z").to_string();
+    let from = window.from.checked_add(SignedDuration::from_nanos(999_999_999));
+    let from = from.unwrap_or(window.from).min(window.until);
+    format!("{} to {}", local(from), local(window.until))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_is_local_and_rounded_inwards() {
+        let from = "2027-01-02T10:00:00.2Z".parse().unwrap();
+        let until = "2027-01-03T14:02:30.9Z".parse().unwrap();
+        assert_eq!(
+            window(&RecoveryWindow { from, until }, &TimeZone::fixed(jiff::tz::offset(1))),
+            "2027-01-02 11:00:01+01:00 to 2027-01-03 15:02:30+01:00"
+        );
+    }
+}
