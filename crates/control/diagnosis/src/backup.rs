@@ -1,5 +1,6 @@
 //! Why backups or copies have stopped, and which volumes have neither.
 
+pub mod archives;
 mod offers;
 pub mod paths;
 mod pod_options;
@@ -10,8 +11,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::{Cache, Key};
 use pontoon_model::backups::{
-    BackupSettings, ClaimOptions, Failure, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX,
-    JOB_PRUNE, JOB_VERIFY, JobRecord, RestoreRecord, VerifyScope,
+    ArchiveRecord, BackupSettings, ClaimOptions, Failure, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES,
+    JOB_NODE_PREFIX, JOB_PRUNE, JOB_VERIFY, JobRecord, RestoreRecord, VerifyScope,
 };
 use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{
@@ -197,6 +198,8 @@ pub fn of_volume(
         let test = RestoreRecord::of(volume).failure;
         let test = test.filter(|_| options.verify != VerifyScope::Nothing);
         findings.extend(test.map(|test| failed(State::Warning, test, BackupCause::RestoreFailed)));
+        let archive = ArchiveRecord::of(volume);
+        findings.extend(archive.iter().flat_map(|record| archives::findings(record, clock)));
         let mistake = options.mistake.map(BackupCause::InvalidOption);
         findings.extend(mistake.map(|cause| finding(State::Warning, cause)));
     }

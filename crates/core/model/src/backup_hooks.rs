@@ -189,6 +189,21 @@ impl DumpOptions {
         })
     }
 
+    /// The container and the mount that have a pod's PostgreSQL data, whether or not a dump could
+    /// replace that volume.
+    #[must_use]
+    pub fn of_postgres_data(pod: &Pod) -> Option<Self> {
+        let method = DumpMethod::Preset(Database::Postgres);
+        let (container, mount) = choose_mount(pod, &method, &data_mounts(pod)).ok()?;
+        Some(Self {
+            method,
+            container: container.name.clone(),
+            volume: mount.name.clone(),
+            mount_path: mount.mount_path.clone(),
+            timeout: TIMEOUT_MAX,
+        })
+    }
+
     /// Whether the pod's dump replaces the volume of this claim, which may have a name in Docker.
     #[must_use]
     pub fn replaces(

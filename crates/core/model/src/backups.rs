@@ -4,6 +4,7 @@
 //! PersistentVolume, and the others are the entries of one ConfigMap. What is due follows from the
 //! settings, these records and the time, so a new leader goes on where the last one stopped.
 
+mod archives;
 mod restores;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim};
 use serde::{Deserialize, Serialize};
 
+pub use self::archives::ArchiveRecord;
 pub use self::restores::{ProofDepth, RestoreRecord, VerifyScope};
 use crate::names::{ANNOTATION_BACKUP, ANNOTATION_BACKUP_DUMP, ANNOTATION_BACKUP_HOOK};
 use crate::object::Object;

@@ -297,6 +297,8 @@ pub const ANNOTATION_COPIES_STATUS: &str = "pontoon.io/copies-status";
 pub const ANNOTATION_BACKUP: &str = "pontoon.io/backup";
 /// How the backups of a PersistentVolume have fared. The leader writes it.
 pub const ANNOTATION_BACKUP_STATUS: &str = "pontoon.io/backup-status";
+/// The state of the WAL archive of the database on a PersistentVolume. The leader writes it.
+pub const ANNOTATION_ARCHIVE_STATUS: &str = "pontoon.io/archive-status";
 /// A command that runs in a pod before each backup of its volumes.
 pub const ANNOTATION_BACKUP_HOOK: &str = "pontoon.io/backup-hook";
 /// The container in which that command runs.

@@ -35,6 +35,14 @@ pub enum BackupCause {
     RestoreFailed(String),
     /// A test restore of the cluster state and its images has failed.
     ClusterTestFailed(String),
+    /// Commits since this time aren't in the WAL archive. `why` is the last error, if any.
+    ArchiveBehind {
+        since: Timestamp,
+        why: Option<String>,
+    },
+    /// At this time, WAL was found to be lost before it was archived.
+    ArchiveHole(Timestamp),
+    BaseBackupFailed(String),
     InvalidSettings(String),
     /// Nothing is saved while a restore of the cluster is unfinished.
     AwaitsRestore,
@@ -82,6 +90,18 @@ impl BackupCause {
             }
             Self::ClusterTestFailed(why) => {
                 format!("A test restore of the cluster state and images failed: {}", clause(why))
+            }
+            Self::ArchiveBehind { since, why } => format!(
+                "Point-in-time recovery is behind, and commits since {} may not be backed up: {}",
+                since.strftime("%F %R UTC"),
+                why.as_deref().map_or_else(|| "the upload is slow or stuck".to_owned(), clause)
+            ),
+            Self::ArchiveHole(found) => format!(
+                "Point-in-time recovery has a hole before {}, because WAL was discarded to protect the database's disk or the replication slot was dropped; a new recovery window starts with the next base backup",
+                found.strftime("%F %R UTC")
+            ),
+            Self::BaseBackupFailed(why) => {
+                format!("The base backup for point-in-time recovery failed: {}", clause(why))
             }
             Self::InvalidSettings(why) => format!(
                 "No backups are taken, because their settings are invalid: {why}; run `pontoon backup setup` again"

@@ -216,7 +216,9 @@ fn of_host(cause: &HostCause) -> &'static str {
 
 fn of_backup(cause: &BackupCause) -> &'static str {
     match cause {
-        BackupCause::Failed { .. } => "Backup failed",
+        BackupCause::Failed { .. } | BackupCause::BaseBackupFailed(_) => "Backup failed",
+        BackupCause::ArchiveBehind { .. } => "Archive behind",
+        BackupCause::ArchiveHole(_) => "Archive hole",
         BackupCause::Overdue { .. } => "Backup overdue",
         BackupCause::CheckFailed(_) => "Check failed",
         BackupCause::RestoreFailed(_) | BackupCause::ClusterTestFailed(_) => "Restore failed",

@@ -7,6 +7,7 @@ use pontoon_model::backups::{BackupSettings, Failure, JobRecord, RestoreRecord, 
 use serde::{Deserialize, Serialize};
 
 use super::{Omittable, variant_name};
+use crate::databases::RecoveryStatus;
 
 /// The part of the backup status that `pontoon status` also shows.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -40,6 +41,9 @@ pub struct BackupStatus {
     #[serde(skip_serializing_if = "Omittable::is_omitted")]
     pub round: Omittable<Timestamp>,
     pub volumes: Vec<VolumeStatus>,
+    /// The databases with point-in-time recovery.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub databases: Vec<DatabaseRecovery>,
     pub problems: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jobs: Option<BTreeMap<String, JobRecord>>,
@@ -55,6 +59,16 @@ pub struct BackupStatus {
     pub offers: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exposure: Option<Vec<String>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatabaseRecovery {
+    pub namespace: String,
+    pub stack: String,
+    /// The name of its service.
+    pub name: String,
+    pub recovery: RecoveryStatus,
 }
 
 /// The backup settings that the user may see.

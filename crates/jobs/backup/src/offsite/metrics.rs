@@ -13,7 +13,7 @@ use pontoon_model::backups::{JOB_NODE_PREFIX, JobRecord, RestoreRecord};
 use super::paths;
 
 /// The values of the label `cause`. Each always has a series, so that alerts end.
-const CAUSES: [&str; 6] = ["failed", "overdue", "check", "prune", "settings", "copies"];
+const CAUSES: [&str; 7] = ["failed", "overdue", "check", "prune", "settings", "copies", "archive"];
 
 fn label(cause: &BackupCause) -> &'static str {
     match cause {
@@ -23,6 +23,9 @@ fn label(cause: &BackupCause) -> &'static str {
         | BackupCause::RestoreFailed(_)
         | BackupCause::ClusterTestFailed(_) => "check",
         BackupCause::PruneFailed(_) => "prune",
+        BackupCause::ArchiveBehind { .. }
+        | BackupCause::ArchiveHole(_)
+        | BackupCause::BaseBackupFailed(_) => "archive",
         BackupCause::CopiesStopped(_) => "copies",
         BackupCause::InvalidSettings(_)
         | BackupCause::InvalidOption(_)

@@ -104,6 +104,7 @@ impl BackupCoordinator {
             settings: settings.cloned().map(VisibleSettings::All).into(),
             round: settings.map(|settings| settings.round(now)).into(),
             volumes,
+            databases: Vec::new(),
             problems: problems(&survey),
             jobs: Some(survey.jobs),
             gaps: Some(gaps.collect()),

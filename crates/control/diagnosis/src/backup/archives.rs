@@ -1,0 +1,63 @@
+//! What is wrong with a database's archive for point-in-time recovery.
+
+use pontoon_model::backups::ArchiveRecord;
+
+use super::{failed, finding};
+use crate::cause::BackupCause;
+use crate::clock::Clock;
+use crate::finding::{Finding, State};
+
+/// A restart of the database or a leader election must not raise an alert.
+const LAG_SECONDS_MAX: i64 = 180;
+/// A hole can't be fixed, so its alert ends by itself. If the cause remains, so does the lag.
+const HOLE_SECONDS: i64 = 3_600;
+
+/// The most urgent finding comes first.
+pub fn findings(record: &ArchiveRecord, clock: &Clock) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if record.is_off {
+        return found;
+    }
+
+    if let Some(since) = record.behind_since
+        && clock.has_passed(Some(since.as_second()), LAG_SECONDS_MAX)
+    {
+        let why = record.failure.as_ref().map(|failure| failure.message.clone());
+        let behind = finding(State::Failing, BackupCause::ArchiveBehind { since, why });
+        found.push(behind.since(Some(since.as_second() + LAG_SECONDS_MAX)));
+    }
+    if let Some(at) = record.hole
+        && !clock.has_passed(Some(at.as_second()), HOLE_SECONDS)
+    {
+        let hole = finding(State::Warning, BackupCause::ArchiveHole(at));
+        found.push(hole.since(Some(at.as_second())));
+    }
+    if let Some(failure) = &record.base_failure
+        && clock.has_passed(Some(failure.since.as_second()), LAG_SECONDS_MAX)
+    {
+        found.push(failed(State::Failing, failure.clone(), BackupCause::BaseBackupFailed));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_short_lag_an_old_hole_and_an_idle_database_are_no_problem() {
+        let now = 100_000;
+        let ago = |seconds: i64| Some(Timestamp::from_second(now - seconds).unwrap());
+        let count = |record: ArchiveRecord| findings(&record, &Clock::new(now)).len();
+        let idle = || ArchiveRecord { checked: ago(90_000), ..ArchiveRecord::default() };
+
+        assert_eq!(count(idle()), 0);
+        assert_eq!(count(ArchiveRecord { behind_since: ago(100), ..idle() }), 0);
+        assert_eq!(count(ArchiveRecord { behind_since: ago(200), ..idle() }), 1);
+        assert_eq!(count(ArchiveRecord { behind_since: ago(200), is_off: true, ..idle() }), 0);
+        assert_eq!(count(ArchiveRecord { hole: ago(10), ..idle() }), 1);
+        assert_eq!(count(ArchiveRecord { hole: ago(4_000), ..idle() }), 0);
+    }
+}
