@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
 use crate::cutover::Cutover;
+use crate::hold::VolumeHold;
 use crate::snapshots::{CopyOptions, Snapshots};
 use crate::transfer::TreeTransfer;
 
@@ -99,9 +100,20 @@ impl<'a> Duplicates<'a> {
         self.coordinator.check_unmoved(&originals).await?;
 
         let holds = Cutover::new(self.coordinator).stop_application(&targets, &drop).await?;
-        let placed = Cutover::new(self.coordinator).replace(&targets, node, &operation).await;
-        Cutover::new(self.coordinator).end_holds(&holds, placed).await?;
-        for former in Snapshots::new(self.coordinator).retire_now(&targets).await {
+        self.replace_and_erase(&targets, &holds, node, &operation).await
+    }
+
+    /// Makes the trees of an operation the data of held volumes, and erases their former data.
+    pub(crate) async fn replace_and_erase(
+        self,
+        targets: &[ClaimedVolume],
+        holds: &[VolumeHold],
+        node: &str,
+        operation: &str,
+    ) -> Result<(), RpcError> {
+        let placed = Cutover::new(self.coordinator).replace(targets, node, operation).await;
+        Cutover::new(self.coordinator).end_holds(holds, placed).await?;
+        for former in Snapshots::new(self.coordinator).retire_now(targets).await {
             Snapshots::new(self.coordinator)
                 .remove_copy(&ClaimName::of(&former), node, &former.name)
                 .await?;
@@ -110,7 +122,11 @@ impl<'a> Duplicates<'a> {
     }
 
     /// Lets a claim get its volume on this node, although no pod uses it.
-    async fn provision_on(self, name: &ClaimName, node: &str) -> Result<ClaimedVolume, RpcError> {
+    pub(crate) async fn provision_on(
+        self,
+        name: &ClaimName,
+        node: &str,
+    ) -> Result<ClaimedVolume, RpcError> {
         let annotations = json!({ANNOTATION_SELECTED_NODE: node});
         let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
         let (claims, namespace) = (PERSISTENT_VOLUME_CLAIMS, Some(name.namespace.as_str()));

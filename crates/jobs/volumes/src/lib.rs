@@ -22,6 +22,7 @@ mod metrics;
 mod migration;
 mod moves;
 mod placement;
+mod recoveries;
 mod replication;
 pub mod restore;
 mod sets;
@@ -47,6 +48,7 @@ pub use migration::{
     MigrationSet, MigrationSnapshots, SnapshotRanking,
 };
 pub use moves::operation::VolumeMove;
+pub use recoveries::Recoveries;
 pub use replication::ReplicatedVolumes;
 pub use restore::awaited::AwaitedRestores;
 pub use restore::bind::{AwaitedBind, BindRestore, BindRestorer};

@@ -1,10 +1,12 @@
 //! Restores volumes aside, and starts [twins](pontoon_agent::aside) of their containers on them:
-//! to prove that a backup works, and to rebuild a volume from a dump.
+//! to prove that a backup works, and to rebuild a volume from a dump or from a WAL archive.
 
 mod candidates;
 mod databases;
 mod project;
 mod rebuild;
+mod replay;
+mod segments;
 mod trial;
 mod verdict;
 mod verify;

@@ -21,6 +21,7 @@ use crate::aside::Rebuild;
 use crate::host_directory::HostDirectory;
 use crate::local::LocalVolumes;
 use crate::requests::{ClaimName, IncomingTree, TransferReport};
+use crate::wal_archive::RecoveryPoint;
 
 /// How often the progress is reported, and the free space checked.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,6 +53,8 @@ pub enum BackupFiles {
     },
     /// What a twin of its container makes of the dump of the claim `saved`.
     Dump { repository: Box<Repository>, snapshot: String, saved: ClaimName },
+    /// A PostgreSQL data directory, recovered from its WAL archive.
+    Recovered { repository: Box<Repository>, point: Box<RecoveryPoint> },
     /// Nothing: the tree is a directory with this mode.
     Empty { mode: u32 },
 }
@@ -134,6 +137,15 @@ impl LocalVolumes {
                 let job =
                     Rebuild { client, snapshot, saved, tree, is_test: false, is_background: false };
                 self.while_room_lasts(self.rebuild(&job).boxed()).await.map(|()| Vec::new())
+            }
+            BackupFiles::Recovered { repository, point } => {
+                let client = &self.backup_client(*repository).on_progress(move |step| {
+                    steps.send_replace(step);
+                });
+                let (snapshot, saved, tree) = (&point.base, &point.claim, &partial.tree);
+                let job =
+                    Rebuild { client, snapshot, saved, tree, is_test: false, is_background: false };
+                self.while_room_lasts(self.recover(&job, &point).boxed()).await.map(|()| Vec::new())
             }
             BackupFiles::Empty { mode } => {
                 fs::set_permissions(&partial.tree, Permissions::from_mode(mode))

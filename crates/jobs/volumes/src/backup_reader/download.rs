@@ -28,9 +28,14 @@ impl BackupReader<'_> {
         report: &(dyn Fn(String) + Send + Sync + '_),
     ) -> Result<Vec<String>, RpcError> {
         let mut request = request.clone();
-        let _loan = match &mut request.files {
+        let source = match &mut request.files {
             BackupFiles::Saved { repository, snapshot, .. }
-            | BackupFiles::Dump { repository, snapshot, .. } => {
+            | BackupFiles::Dump { repository, snapshot, .. } => Some((repository, &*snapshot)),
+            BackupFiles::Recovered { repository, point } => Some((repository, &point.base)),
+            BackupFiles::Empty { .. } => None,
+        };
+        let _loan = match source {
+            Some((repository, snapshot)) => {
                 let loan = Box::pin(
                     Loans::new(self.coordinator).lend_snapshot(node, repository, snapshot),
                 )
@@ -38,7 +43,7 @@ impl BackupReader<'_> {
                 **repository = loan.repository.clone();
                 Some(loan)
             }
-            BackupFiles::Empty { .. } => None,
+            None => None,
         };
 
         let body = serde_json::to_vec(&request).expect("plain data becomes JSON");

@@ -11,6 +11,7 @@ use pontoon_local_volumes::ClaimName;
 use pontoon_local_volumes::backup_layout::volume_path;
 use pontoon_local_volumes::download::{BackupFiles, DownloadRequest};
 use pontoon_local_volumes::requests::VolumeData;
+use pontoon_local_volumes::wal_archive::RecoveryPoint;
 use pontoon_model::docker::annotation;
 use pontoon_model::docker_volumes::{VolumeUse, recorded_name};
 use pontoon_model::names::{
@@ -51,6 +52,8 @@ pub enum Awaited {
         #[serde(default)]
         dump: bool,
     },
+    /// A recovery from its database's WAL archive.
+    Recovery(Box<RecoveryPoint>),
     /// An empty directory: it lives only as long as its pod or preview.
     Scratch,
     /// A person's decision: it has no backup.
@@ -160,15 +163,21 @@ impl AwaitedVolume {
     /// Its snapshot, and the size of that.
     #[must_use]
     pub fn backup(&self) -> Option<(&str, u64)> {
-        let Awaited::Backup { snapshot, bytes, .. } = &self.awaited else { return None };
-        Some((snapshot, *bytes))
+        match &self.awaited {
+            Awaited::Backup { snapshot, bytes, .. } => Some((snapshot, *bytes)),
+            Awaited::Recovery(point) => Some((&point.base, point.bytes)),
+            Awaited::Scratch | Awaited::Decision | Awaited::Never => None,
+        }
     }
 
     /// Completes "restored the volume" with the time of its data, if that is known.
     #[must_use]
     pub fn as_of(&self) -> String {
-        let Awaited::Backup { time: Some(time), .. } = self.awaited else { return String::new() };
-        format!(", as of {time:.0}")
+        match &self.awaited {
+            Awaited::Backup { time: Some(time), .. } => format!(", as of {time:.0}"),
+            Awaited::Recovery(point) => format!(", as of {:.0}, from its WAL archive", point.time),
+            _ => String::new(),
+        }
     }
 
     /// Whether it is rebuilt from a dump, which takes the image of its container.
@@ -184,6 +193,10 @@ impl AwaitedVolume {
     }
 
     pub(crate) fn files(&self, repository: &Repository) -> BackupFiles {
+        if let Awaited::Recovery(point) = &self.awaited {
+            let repository = Box::new(repository.clone());
+            return BackupFiles::Recovered { repository, point: point.clone() };
+        }
         match self.backup() {
             Some((snapshot, _)) if self.is_dump() => BackupFiles::Dump {
                 repository: Box::new(repository.clone()),

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 /// The twin's id in its sandbox.
 pub(super) const CONTAINER: &str = "twin";
+/// How long an idle twin lives, unless it is removed. Not every `sleep` knows `infinity`.
+const IDLE_SECONDS: u32 = 7 * 24 * 60 * 60;
 /// The capabilities that a twin gets if its original has added them.
 const HARMLESS: [&str; 12] = [
     "AUDIT_WRITE",
@@ -184,6 +186,17 @@ impl Recipe {
     #[must_use]
     pub fn has_check(&self) -> bool {
         self.check.is_some()
+    }
+
+    /// Replaces the program with one that only waits, for a caller that runs its own commands.
+    pub fn keep_idle(&mut self) {
+        self.program.argv = vec!["sleep".to_owned(), IDLE_SECONDS.to_string()];
+    }
+
+    /// Mounts one more of the caller's volumes.
+    pub fn mount_read_only(&mut self, index: usize, target: &str) {
+        let content = Content::Volume { index, path: String::new(), filled: false };
+        self.mounts.push(RecipeMount { target: target.to_owned(), read_only: true, content });
     }
 
     /// The positions of the caller's volumes that the container mounts.

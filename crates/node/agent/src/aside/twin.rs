@@ -128,7 +128,12 @@ impl Twin {
     /// # Errors
     /// When the container does not run, or lacks the program.
     pub async fn exec(&self, argv: Vec<String>, stdin: bool) -> io::Result<ExecSession> {
-        let spec = ExecSpec { argv, stdin, ..ExecSpec::default() };
+        self.exec_with(ExecSpec { argv, stdin, ..ExecSpec::default() }).await
+    }
+
+    /// # Errors
+    /// When the container does not run, or lacks the program.
+    pub async fn exec_with(&self, spec: ExecSpec) -> io::Result<ExecSession> {
         self.sandbox.exec(CONTAINER, spec).await.map_err(io::Error::other)
     }
 

@@ -32,14 +32,15 @@ const RECIPE_FILE: &str = "recipe.json";
 const GROWTH: u64 = 3;
 /// How long a server may take to start, to load a dump, and to stop.
 const START_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-const LOAD_TIMEOUT: Duration = Duration::from_secs(48 * 60 * 60);
+pub(super) const LOAD_TIMEOUT: Duration = Duration::from_secs(48 * 60 * 60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// How a dump becomes a volume again. Backups hold this, so fields can only be added.
+/// How a dump or a base backup becomes a volume again. Backups hold this, so fields can only be
+/// added.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct DumpRecipe {
-    container: Recipe,
+pub(super) struct DumpRecipe {
+    pub container: Recipe,
     /// Reads the dump on its standard input.
     load: Vec<String>,
     /// The size of the volume, and the owner and mode of its root.
@@ -50,6 +51,13 @@ struct DumpRecipe {
     /// In a project volume, what the container mounts. It counts as the root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     top: Option<ProjectTop>,
+}
+
+impl DumpRecipe {
+    /// Gives a rebuilt project volume its record of uploads. Blocking.
+    pub(super) fn restore_record(&self, tree: &Path, files: &Path) -> io::Result<()> {
+        self.top.as_ref().map_or(Ok(()), |top| top.restore_record(tree, files))
+    }
 }
 
 /// A volume to rebuild.
@@ -63,6 +71,19 @@ pub(crate) struct Rebuild<'a> {
     /// A test needs as much memory as the original, and erases no deleted volume for room.
     pub is_test: bool,
     pub is_background: bool,
+}
+
+impl Rebuild<'_> {
+    pub(super) async fn read_recipe(&self) -> io::Result<DumpRecipe> {
+        let path = format!("{}/{RECIPE_FILE}", recipe_path(self.saved));
+        let text = self.quiet_client().read(self.snapshot, &path).await;
+        Ok(serde_json::from_slice(&text.map_err(io::Error::other)?)?)
+    }
+
+    /// Reports no progress, which would be taken for that of the data.
+    fn quiet_client(&self) -> Client {
+        self.client.clone().on_progress(|_| {})
+    }
 }
 
 impl LocalVolumes {
@@ -106,26 +127,15 @@ impl LocalVolumes {
 
     /// An error of the kind `InvalidData` is the fault of the backup.
     pub(crate) async fn rebuild(self: &Arc<Self>, job: &Rebuild<'_>) -> io::Result<()> {
-        let Rebuild { client, snapshot, tree, is_test, is_background, .. } = *job;
-        let path = recipe_path(job.saved);
-        // The size of the recipe would be taken for that of the dump.
-        let client = client.clone().on_progress(|_| {});
-        let text = client.read(snapshot, &format!("{path}/{RECIPE_FILE}")).await;
-        let mut recipe: DumpRecipe = serde_json::from_slice(&text.map_err(io::Error::other)?)?;
+        let Rebuild { tree, is_test, .. } = *job;
+        let mut recipe = job.read_recipe().await?;
         self.check_means(job, &recipe).await?;
 
         let directory = AsideDirectory::create(&self.agent)?;
-        let files = directory.path().join("recipe");
-        let restore = Restore { snapshot: snapshot.to_owned(), path, destination: files.clone() };
-        client.restore(&restore).await.map_err(io::Error::other)?;
-        let _image = Box::pin(self.restore_image(job, &mut recipe.container)).await?;
         // The kernel reports later errors of the disk to this descriptor.
         let disk = File::open(tree)?;
-        let root = &recipe.top.as_ref().map_or(Ok(tree.to_owned()), |top| top.create(tree))?;
-        chown(root, Some(recipe.uid), Some(recipe.gid))?;
-        fs::set_permissions(root, Permissions::from_mode(recipe.mode))?;
+        let (options, _image) = Box::pin(self.prepare(job, &mut recipe, directory.path())).await?;
 
-        let options = TwinOptions { files, volumes: vec![tree.to_owned()], is_background };
         self.run_server(&recipe, &options, Some(job)).await?;
         let path = tree.to_owned();
         let contents = blocking(move || Contents::of(&path)).await?;
@@ -135,13 +145,35 @@ impl LocalVolumes {
         }
         // The server must not depend on what it has written elsewhere, which is gone.
         self.run_server(&recipe, &options, None).await?;
-        if let Some(top) = recipe.top {
-            let volume = tree.to_owned();
-            blocking(move || top.restore_record(&volume, &options.files)).await?;
-        }
+        let volume = tree.to_owned();
+        blocking(move || recipe.restore_record(&volume, &options.files)).await?;
 
         directory.remove().await;
         blocking(move || if is_test { Ok(()) } else { Ok(rustix::fs::syncfs(disk)?) }).await
+    }
+
+    /// Downloads the recipe's files to `directory`, and gives the empty volume its owner and mode.
+    /// Keep the image while containers run on it.
+    pub(super) async fn prepare(
+        self: &Arc<Self>,
+        job: &Rebuild<'_>,
+        recipe: &mut DumpRecipe,
+        directory: &Path,
+    ) -> io::Result<(TwinOptions, Option<UnnamedImage>)> {
+        let Rebuild { snapshot, saved, tree, is_background, .. } = *job;
+        let files = directory.join("recipe");
+        let restore = Restore {
+            snapshot: snapshot.to_owned(),
+            path: recipe_path(saved),
+            destination: files.clone(),
+        };
+        job.quiet_client().restore(&restore).await.map_err(io::Error::other)?;
+        let image = Box::pin(self.restore_image(job, &mut recipe.container)).await?;
+
+        let root = &recipe.top.as_ref().map_or(Ok(tree.to_owned()), |top| top.create(tree))?;
+        chown(root, Some(recipe.uid), Some(recipe.gid))?;
+        fs::set_permissions(root, Permissions::from_mode(recipe.mode))?;
+        Ok((TwinOptions { files, volumes: vec![tree.to_owned()], is_background }, image))
     }
 
     /// Makes the recipe use the image in the backup, if that is needed. A test always does so.
@@ -160,7 +192,7 @@ impl LocalVolumes {
             destination: directory.path().join("image"),
         };
         tracing::info!(image = recipe.image, "restoring the image of a database dump");
-        let client = job.client.clone().on_progress(|_| {});
+        let client = job.quiet_client();
         let mut download =
             client.clone().room(self.directories.free_bytes()?).restore(&restore).await;
         if let Err(pontoon_restic::Error { reason: Reason::NoRoom { needed }, .. }) = download {
@@ -199,7 +231,11 @@ impl LocalVolumes {
         self.require_space(job, bytes).await
     }
 
-    async fn require_space(self: &Arc<Self>, job: &Rebuild<'_>, bytes: u64) -> io::Result<()> {
+    pub(super) async fn require_space(
+        self: &Arc<Self>,
+        job: &Rebuild<'_>,
+        bytes: u64,
+    ) -> io::Result<()> {
         let (this, is_test) = (Arc::clone(self), job.is_test);
         blocking(move || if is_test { this.check_space(bytes) } else { this.make_room(bytes) })
             .await

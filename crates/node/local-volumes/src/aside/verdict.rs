@@ -43,7 +43,8 @@ impl Verdict {
     }
 
     /// Among the verdicts of several containers, the one with the highest rank counts.
-    pub(super) fn rank(&self) -> (u8, ProofDepth) {
+    #[must_use]
+    pub fn rank(&self) -> (u8, ProofDepth) {
         match self {
             Self::Restored { depth, .. } => (0, *depth),
             Self::Skipped(_) => (1, ProofDepth::Files),

@@ -23,6 +23,7 @@ use crate::backup_layout::volume_path;
 use crate::local::LocalVolumes;
 use crate::requests::{ClaimName, ReportStep};
 use crate::volume_files::VolumeFiles;
+use crate::wal_archive::RecoveryPoint;
 
 /// How often the free space is checked.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,6 +36,9 @@ pub struct VerifyRequest {
     /// The size of its files.
     pub bytes: u64,
     pub is_dump: bool,
+    /// Set if the snapshot is a base backup, after which WAL is replayed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Box<RecoveryPoint>>,
     /// Volumes in it, each with the place of its present data.
     pub volumes: Vec<(ClaimName, VolumeFiles)>,
     /// Whether the proof ends with the files.
@@ -163,9 +167,12 @@ impl Verification<'_> {
 
     async fn restore(&self, saved: &ClaimName, tree: &Path) -> io::Result<()> {
         let (client, snapshot) = (self.client, &self.request.snapshot);
+        let is_background = !self.request.is_awaited;
+        let job = Rebuild { client, snapshot, saved, tree, is_test: true, is_background };
+        if let Some(point) = &self.request.recovery {
+            return self.local.recover(&job, point).boxed().await;
+        }
         if self.request.is_dump {
-            let is_background = !self.request.is_awaited;
-            let job = Rebuild { client, snapshot, saved, tree, is_test: true, is_background };
             return self.local.rebuild(&job).boxed().await;
         }
 

@@ -1,0 +1,176 @@
+//! Recovers a PostgreSQL volume to a point in time. A verification container of the archived server
+//! unpacks a base backup and replays WAL, which leaves a cleanly stopped data directory.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures::FutureExt;
+use pontoon_agent::aside::{AsideDirectory, Twin};
+use pontoon_container::{ExecSession, ExecSpec, User};
+use pontoon_restic::{Reason, Restore};
+use tokio::io::{AsyncReadExt, sink};
+use tokio::time::timeout;
+
+use super::databases::Contents;
+use super::rebuild::{LOAD_TIMEOUT, Rebuild, blocking};
+use super::segments::Segments;
+use crate::hook_command;
+use crate::local::LocalVolumes;
+use crate::wal_archive::{ArchiveSnapshot, BASE_PATH, RecoveryPoint, WAL_PATH, wal_between};
+
+const SCRIPT: &str = include_str!("replay.sh");
+/// Where the container finds the WAL.
+const WAL_MOUNT: &str = "/pontoon-wal";
+/// How often the WAL is listed, because a snapshot can be superseded before it is read.
+const LISTINGS_MAX: usize = 3;
+/// The most output that is read from a step of the script.
+const OUTPUT_BYTES_MAX: u64 = 256;
+
+impl LocalVolumes {
+    /// `job` names the base backup. An error of the kind `InvalidData` is the fault of the archive.
+    pub(crate) async fn recover(
+        self: &Arc<Self>,
+        job: &Rebuild<'_>,
+        point: &RecoveryPoint,
+    ) -> io::Result<()> {
+        let mut recipe = job.read_recipe().await?;
+        self.agent.memory_for_twin(0)?;
+        let directory = AsideDirectory::create(&self.agent)?;
+        let wal = directory.path().join("wal");
+        let downloads = self.download_wal(job, point, directory.path()).boxed().await?;
+        let (target, from, to) = (wal.clone(), point.from, point.to);
+        let segments = blocking(move || Segments::collect(&downloads, &target, from, to)).await?;
+
+        // The kernel reports later errors of the disk to this descriptor.
+        let disk = File::open(job.tree)?;
+        let (mut options, _image) =
+            self.prepare(job, &mut recipe, directory.path()).boxed().await?;
+        recipe.container.keep_idle();
+        recipe.container.mount_read_only(options.volumes.len(), WAL_MOUNT);
+        options.volumes.push(wal);
+
+        tracing::info!(claim = %point.claim, time = %point.time, "recovering a database");
+        let twin = self.agent.start_twin(&recipe.container, &options).await?;
+        let replayed = timeout(LOAD_TIMEOUT, replay(&twin, job, point).boxed()).await;
+        let result = match replayed.unwrap_or_else(|_| Err("timed out after two days".to_owned())) {
+            Ok(end) => Ok(end),
+            Err(setback) => Err(explain(&twin, job, point, &setback).boxed().await),
+        };
+        let end = twin.remove().await.and(result)?;
+
+        let tree = job.tree.to_owned();
+        let is_test = job.is_test;
+        blocking(move || {
+            if end != "target" {
+                segments.check_end(end.parse().map_err(io::Error::other)?)?;
+            }
+            if !Contents::of(&tree)?.marks.contains("pg_control") {
+                return Err(io::Error::other("PGDATA is not in the database's volume"));
+            }
+            recipe.restore_record(&tree, &options.files)?;
+            if is_test { Ok(()) } else { Ok(rustix::fs::syncfs(disk)?) }
+        })
+        .await?;
+        directory.remove().await;
+        Ok(())
+    }
+
+    /// Returns a directory for each snapshot, oldest first.
+    async fn download_wal(
+        self: &Arc<Self>,
+        job: &Rebuild<'_>,
+        point: &RecoveryPoint,
+        directory: &Path,
+    ) -> io::Result<Vec<PathBuf>> {
+        let mut listings = 0;
+        'list: loop {
+            listings += 1;
+            let listed = job.client.snapshots().await.map_err(io::Error::other)?;
+            let all = ArchiveSnapshot::among(&listed);
+            let needed = wal_between(&all, point).ok_or_else(|| {
+                let why = format!("the WAL up to {} is no longer on the backup target", point.time);
+                io::Error::new(io::ErrorKind::InvalidData, why)
+            })?;
+            let bytes = needed.iter().map(|saved| saved.snapshot.bytes);
+            self.require_space(job, bytes.fold(point.bytes, u64::saturating_add)).await?;
+
+            // Only the newest snapshot can be superseded, so it goes first.
+            let mut downloads = Vec::new();
+            for saved in needed.into_iter().rev() {
+                let restore = Restore {
+                    snapshot: saved.snapshot.id.clone(),
+                    path: WAL_PATH.to_owned(),
+                    destination: directory.join(format!("{listings}.{}", downloads.len())),
+                };
+                match job.client.restore(&restore).await {
+                    Ok(_) => downloads.insert(0, restore.destination),
+                    Err(error) if error.reason == Reason::NotFound && listings < LISTINGS_MAX => {
+                        continue 'list;
+                    }
+                    Err(error) => return Err(io::Error::other(error)),
+                }
+            }
+            return Ok(downloads);
+        }
+    }
+}
+
+/// Runs both steps of the script, and returns what the replay has printed.
+async fn replay(twin: &Twin, job: &Rebuild<'_>, point: &RecoveryPoint) -> Result<String, String> {
+    let spec = ExecSpec { stdin: true, ..script(&["unpack"]) };
+    let mut session = twin.exec_with(spec).await.map_err(|error| error.to_string())?;
+    let output = output_of(&mut session);
+    let unpacked = hook_command::load(session, job.client, job.snapshot, BASE_PATH).await;
+    unpacked.map_err(|why| format!("the command that unpacks the base backup {why}"))?;
+    let user = parse_owner(&output.await).ok_or("the base backup has no owner")?;
+
+    // PostgreSQL doesn't know the time zone Z before it has started.
+    let time = point.time.strftime("%Y-%m-%d %H:%M:%S%.6f+00").to_string();
+    let time = if point.is_latest { "" } else { time.as_str() };
+    let spec = ExecSpec { user: Some(user), ..script(&["replay", WAL_MOUNT, time]) };
+    let mut session = twin.exec_with(spec).await.map_err(|error| error.to_string())?;
+    let output = output_of(&mut session);
+    hook_command::finish(session).await.map_err(|why| format!("the WAL replay {why}"))?;
+    Ok(output.await)
+}
+
+fn script(arguments: &[&str]) -> ExecSpec {
+    let argv = ["bash", "-c", SCRIPT, "replay"].into_iter().chain(arguments.iter().copied());
+    ExecSpec { argv: argv.map(str::to_owned).collect(), ..ExecSpec::default() }
+}
+
+/// Takes a command's output, which is short enough to be read after its exit.
+fn output_of(session: &mut ExecSession) -> impl Future<Output = String> + use<> {
+    let stdout = session.stdout.take();
+    async move {
+        let mut text = String::new();
+        if let Some(stdout) = stdout {
+            drop(stdout.take(OUTPUT_BYTES_MAX).read_to_string(&mut text).await);
+        }
+        text.trim().to_owned()
+    }
+}
+
+fn parse_owner(text: &str) -> Option<User> {
+    let (uid, gid) = text.split_once(':')?;
+    Some(User::Ids { uid: uid.parse().ok()?, gid: gid.parse().ok()?, groups: Vec::new() })
+}
+
+/// Blames the archive only if neither the node nor the target has caused the failure.
+async fn explain(twin: &Twin, job: &Rebuild<'_>, point: &RecoveryPoint, why: &str) -> io::Error {
+    if twin.has_lacked_memory().await {
+        return io::Error::other("the container that replays the WAL ran out of memory");
+    }
+    if let Err(error) = twin.exit().await {
+        return error;
+    }
+    if job.is_test
+        && let Err(error) = job.client.dump(job.snapshot, BASE_PATH, &mut sink()).await
+    {
+        return io::Error::other(error);
+    }
+    let why = format!("cannot recover {} to {}: {why}", point.claim, point.time);
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
