@@ -5,7 +5,8 @@
 //! the membership commits that. From then on the state itself says what is left to do, and
 //! whichever manager leads finishes the work: volumes first, and then the containers of Docker.
 
-pub mod containers;
+pub mod archives;
+mod containers;
 mod download;
 pub(crate) mod dry_run;
 mod finish;

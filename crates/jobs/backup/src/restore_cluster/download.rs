@@ -22,8 +22,9 @@ use pontoon_local_volumes::backup_layout::{
     BackupKind, CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, IMAGES_PATH, STORE_FILE,
     TaggedSnapshot,
 };
+use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
 use pontoon_manager::secrets_keys;
-use pontoon_restic::{Client, Reason, Restore};
+use pontoon_restic::{Client, Reason, Restore, Snapshot};
 use pontoon_store::{DetachedState, PROTOCOL};
 use pontoon_units::format_size;
 use pontoon_volumes::ReportStep;
@@ -45,6 +46,8 @@ const OPENING_PATIENCE: Duration = Duration::from_secs(20);
 pub struct ChosenBackup {
     request: RestoreRequest,
     snapshots: Vec<TaggedSnapshot>,
+    /// All snapshots, including those of WAL archives.
+    listed: Vec<Snapshot>,
 }
 
 impl ChosenBackup {
@@ -59,8 +62,8 @@ impl ChosenBackup {
         (request.repository.id, request.repository.is_root) = (Some(opened.id), opened.is_root);
 
         let client = Client::new(request.repository.clone()).patience(OPENING_PATIENCE);
-        let snapshots = TaggedSnapshot::among(client.snapshots().await.map_err(target_error)?);
-        Ok(Self { request, snapshots })
+        let listed = client.snapshots().await.map_err(target_error)?;
+        Ok(Self { request, snapshots: TaggedSnapshot::among(listed.clone()), listed })
     }
 
     /// Whether a cluster was once restored by this command.
@@ -227,9 +230,16 @@ impl Download {
             )));
         }
 
-        let ChosenBackup { request, snapshots } = &self.backup;
+        let ChosenBackup { request, snapshots, listed } = &self.backup;
         let companions = companions(snapshots, &self.state, &request.moment);
-        let source = state::Source { request, state: &self.state, companions: &companions };
+        let archives =
+            ArchiveSnapshot::history(listed, &self.state.snapshot.host, &self.state.tags.writer);
+        let source = state::Source {
+            request,
+            state: &self.state,
+            companions: &companions,
+            archives: &archives,
+        };
         let mut plan = state::rewrite(&mut detached, &source, &keys, dialect_keys)?;
         plan.notes.extend(notes_on_late_backups(snapshots, &self.state, &companions));
 

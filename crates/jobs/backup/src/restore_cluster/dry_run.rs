@@ -32,7 +32,7 @@ pub(crate) fn prepare(
         replace: false,
     };
     let (mut detached, keys) = open_state(directory, state)?;
-    let source = Source { request: &request, state, companions: &[] };
+    let source = Source { request: &request, state, companions: &[], archives: &[] };
     rewrite(&mut detached, &source, &keys, |_| Vec::new())?;
     images_in_state(&detached)
 }

@@ -11,6 +11,7 @@ use pontoon_cluster::records::{
 };
 use pontoon_cluster::rpc::RpcError;
 use pontoon_local_volumes::backup_layout::{BackupKind, TaggedSnapshot};
+use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
 use pontoon_model::backups::{BackupSettings, SETTINGS_KEY};
 use pontoon_model::names::{
     ANNOTATION_BACKUP_STATUS, ANNOTATION_REHEARSAL, BACKUP_SETTINGS_NAME, LABEL_BACKUP_CLONE,
@@ -28,6 +29,7 @@ use pontoon_volumes::backup_access::{from_entries, to_entries};
 use pontoon_volumes::restore::awaited::keep_on_node;
 use serde_json::{Value, json};
 
+use super::archives::{notes_on_later_archives, with_recovery};
 use super::lost::lost_paths;
 use super::pods::{begin_deletion, is_inherited, unbind};
 use super::request::RestoreRequest;
@@ -41,6 +43,8 @@ pub(super) struct Source<'a> {
     pub state: &'a TaggedSnapshot,
     /// The snapshots that can have its volumes and containers, the best first.
     pub companions: &'a [&'a TaggedSnapshot],
+    /// The WAL archives of its databases, including what is newer than the state.
+    pub archives: &'a [ArchiveSnapshot],
 }
 
 /// Leaves a state without nodes, and returns the plan of its restore.
@@ -160,7 +164,8 @@ impl Editor<'_> {
             known.extend(owner.uid);
             let name = [owner.namespace, owner.name].map(Option::unwrap_or_default).join("/");
 
-            match fate(&volume, claim, source.companions, source.request) {
+            let fate = fate(&volume, claim, source.companions, source.request);
+            match with_recovery(fate, &volume, source) {
                 Fate::Unchanged => {}
                 Fate::OnOtherStorage => {
                     add_line(
@@ -191,7 +196,8 @@ impl Editor<'_> {
             }
         }
 
-        for note in notes_on_later_volumes(source.state, source.companions, &known) {
+        let later = notes_on_later_volumes(source.state, source.companions, &known);
+        for note in notes_on_later_archives(source, &known).into_iter().chain(later) {
             add_line(&mut notes, note);
         }
         Ok(notes)
