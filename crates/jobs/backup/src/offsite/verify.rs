@@ -2,6 +2,7 @@
 //! restores its newest backup aside, and the manager records what that has proven.
 
 mod cluster;
+mod replay;
 pub(super) mod rules;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tags;
 use pontoon_local_backups::requests::{JobError, NodeRequest, client};
 use pontoon_local_volumes::backup_layout::TaggedSnapshot;
+use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
 use pontoon_local_volumes::{Proof, Verdict, VerifyRequest};
 use pontoon_model::backups::{FailureKind, RestoreRecord, VerifyScope};
 use pontoon_model::names::ANNOTATION_RESTORE_STATUS;
@@ -166,8 +168,10 @@ impl BackupCoordinator {
         let settings = self.settings().await?;
         let repository = read_repository(&self.volumes.objects).await?;
         let listed = client(&repository, occasion.is_awaited, &occasion.report).snapshots().await?;
+        let writer = self.writer().await?;
+        let archives = ArchiveSnapshot::history(&listed, &self.cluster, &writer);
         let all = TaggedSnapshot::among(listed);
-        let past = history(&all, &self.cluster, &self.writer().await?);
+        let past = history(&all, &self.cluster, &writer);
 
         // Volumes that have become a set since their last backups are in several snapshots.
         let unanswered =
@@ -194,6 +198,8 @@ impl BackupCoordinator {
                 tested[index] = (Some(id.clone()), Proof { verdict, ..proof });
             }
         }
+        Box::pin(self.replay_archives(set, (&repository, &archives), &mut tested, occasion))
+            .await?;
         Ok(tested)
     }
 
@@ -232,6 +238,7 @@ impl BackupCoordinator {
             snapshot: found.snapshot.id.clone(),
             bytes,
             is_dump: found.tags.is_dump,
+            recovery: None,
             volumes: volumes.collect(),
             is_files_only: scopes.any(|scope| scope == VerifyScope::Files),
             is_awaited: occasion.is_awaited,
