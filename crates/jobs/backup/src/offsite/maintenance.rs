@@ -19,6 +19,7 @@ use super::coordinator::BackupCoordinator;
 use super::damage::KnownDamage;
 use super::inventory::{Inventory, UnusedPacks};
 use super::jobs::Occasion;
+use super::retention::archives::{ArchiveRetention, own_archives};
 use super::retention::{Owner, expired, missing, own_snapshots};
 use super::vanished::{Listing, describe_missing};
 
@@ -73,7 +74,8 @@ impl BackupCoordinator {
         damage: &KnownDamage,
     ) -> Result<usize, JobError> {
         // The snapshots first: a claim that is created in between must not count as deleted.
-        let Listing { snapshots, known, vanished } = Listing::take(root, inventory).await?;
+        let Listing { snapshots, archives, known, vanished } =
+            Listing::take(root, inventory).await?;
         let confirmed = self.confirmed_losses().await?;
         let (lost, unconfirmed): (Vec<_>, Vec<_>) =
             vanished.into_iter().partition(|id| confirmed.contains(id));
@@ -95,9 +97,17 @@ impl BackupCoordinator {
             owner.missing = found;
         }
 
-        let forgotten = damage.spare_intact(&snapshots, |all| expired(all, &owner, now));
+        let mut forgotten = damage.spare_intact(&snapshots, |all| expired(all, &owner, now));
+        let archives = own_archives(&archives, &snapshots, &owner, now);
+        forgotten.extend(
+            ArchiveRetention::new(&snapshots, &owner, now, &|id| damage.has(id)).expired(&archives),
+        );
+
         let settled = BTreeSet::from_iter(known.iter().chain(&forgotten));
         let own = own_snapshots(&snapshots, &owner, now).into_iter().map(|own| &own.snapshot.id);
+        // The archiver replaces WAL snapshots all the time, which would look like a loss.
+        let bases = archives.iter().filter(|saved| saved.base().is_some());
+        let own = own.chain(bases.map(|saved| &saved.snapshot.id));
         let unrecorded = Vec::from_iter(own.filter(|id| !settled.contains(id)).cloned());
         inventory.add_snapshots(&unrecorded).await?;
         inventory.remove_snapshots(&forgotten).await?;

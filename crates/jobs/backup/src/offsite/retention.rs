@@ -5,6 +5,8 @@
 //! that have a backup, and not those of the calendar. So no outage, however long, and no jump of a
 //! clock empties a history.
 
+pub(super) mod archives;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

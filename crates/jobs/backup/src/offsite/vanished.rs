@@ -9,6 +9,7 @@ use pontoon_apiserver::DeleteOptions;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_local_backups::requests::JobError;
 use pontoon_local_volumes::backup_layout::TaggedSnapshot;
+use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::CONFIG_MAPS;
 use pontoon_restic::{Client, Repository};
@@ -27,6 +28,7 @@ const ID_DIGITS: usize = 64;
 /// The target's snapshots, compared with the inventory.
 pub(super) struct Listing {
     pub snapshots: Vec<TaggedSnapshot>,
+    pub archives: Vec<ArchiveSnapshot>,
     /// What the inventory had before the target was asked.
     pub known: BTreeSet<String>,
     /// The snapshots that must exist, but are missing or unreadable, in sorted order.
@@ -119,6 +121,7 @@ impl Listing {
             vanished.remove(&snapshot.id);
         }
         Ok(Self {
+            archives: ArchiveSnapshot::among(&listed),
             snapshots: TaggedSnapshot::among(listed),
             known,
             vanished: Vec::from_iter(vanished),

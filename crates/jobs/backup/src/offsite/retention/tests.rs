@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::*;
 
 /// The hour 0 begins Monday, 5 January 2026.
-fn at(hour: i64) -> Timestamp {
+pub(super) fn at(hour: i64) -> Timestamp {
     Timestamp::from_second(1_767_571_200 + hour * HOUR).unwrap()
 }
 
@@ -33,11 +33,11 @@ fn snapshot(kind: BackupKind, hour: i64, volumes: &[&str]) -> TaggedSnapshot {
     TaggedSnapshot { snapshot, tags }
 }
 
-fn state(hour: i64) -> TaggedSnapshot {
+pub(super) fn state(hour: i64) -> TaggedSnapshot {
     snapshot(BackupKind::Cluster, hour, &[])
 }
 
-fn by(writer: &str, mut snapshot: TaggedSnapshot) -> TaggedSnapshot {
+pub(super) fn by(writer: &str, mut snapshot: TaggedSnapshot) -> TaggedSnapshot {
     snapshot.snapshot.id += writer;
     writer.clone_into(&mut snapshot.tags.writer);
     snapshot
@@ -47,7 +47,7 @@ const ONLY_LAST: Retention =
     Retention { last: 1, hourly: 0, daily: 0, weekly: 0, monthly: 0, deleted_days: 30 };
 
 /// The claims `x` and `y` exist, and `gone` is missing since the hour 0.
-fn owner(keep: Retention) -> Owner {
+pub(super) fn owner(keep: Retention) -> Owner {
     Owner {
         host: "c".to_owned(),
         writer: "me".to_owned(),
