@@ -1,17 +1,37 @@
 //! What `pontoon db` has changed in a stack, on top of its files. It is part of the stack's
 //! [controls](super::StackControls), so deploys and rollbacks keep it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::is_default;
+use super::{StackName, is_default};
+use crate::docker;
+use crate::names::{ANNOTATION_DOCKER_LABELS, LABEL_DOCKER_STACK};
 
 /// A database's [copy](DatabaseCopy) runs as a service with this suffix.
 pub const COPY_SUFFIX: &str = "-copy";
-/// A service label. `true` turns on point-in-time recovery, and `false` turns it off.
-pub const LABEL_PITR: &str = "pontoon.backup.pitr";
+/// A container label in a Compose file. `true` turns on point-in-time recovery.
+pub const LABEL_PITR: &str = "pontoon.io/backup-pitr";
+/// Marks the service of a database with point-in-time recovery, and has its name in the stack.
+/// Unlike a container label, it can change without a restart.
+pub const LABEL_ARCHIVED: &str = "io.pontoon.archived-database";
+
+/// The stack and the service of a workload, if it is a database with point-in-time recovery.
+#[must_use]
+pub fn archived_service(
+    namespace: &str,
+    annotations: Option<&BTreeMap<String, String>>,
+) -> Option<(StackName, String)> {
+    // Most workloads aren't databases, so their labels needn't be parsed.
+    annotations?.get(ANNOTATION_DOCKER_LABELS).filter(|text| text.contains(LABEL_ARCHIVED))?;
+    let mut labels: BTreeMap<String, String> =
+        docker::annotation(annotations, ANNOTATION_DOCKER_LABELS)?;
+    let stack = StackName::of_label(namespace, labels.get(LABEL_DOCKER_STACK)?)?;
+    Some((stack, labels.remove(LABEL_ARCHIVED)?))
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -121,6 +141,10 @@ pub struct DatabaseData {
     pub volume: String,
     /// Where the container mounts it.
     pub path: String,
+    /// PostgreSQL's `PGDATA`, which is at or below that path. Empty for other engines, and if the
+    /// image's name doesn't tell.
+    #[serde(skip_serializing_if = "is_default")]
+    pub directory: String,
 }
 
 /// A second server beside a database, which apps don't use until `db switch`.
@@ -134,6 +158,9 @@ pub struct DatabaseCopy {
     /// Whether it has all of its data. Until then, nothing can switch to it.
     #[serde(skip_serializing_if = "is_default")]
     pub is_complete: bool,
+    /// The hostname of the node that must run it. Empty for any node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub node: String,
 }
 
 /// Where the data of a copy comes from.

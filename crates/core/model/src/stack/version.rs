@@ -113,12 +113,13 @@ impl StackVersion {
     }
 
     /// Whether it has no app, but `db` commands have changed it. That happens before the first
-    /// deploy.
+    /// deploy. A preview's databases wait for its app.
     #[must_use]
     pub fn has_only_databases(&self) -> bool {
         let controls = &self.controls;
         let is_changed = matches!(controls.adjustment, Some(super::Adjustment::Database(_)));
         !self.has_source()
+            && self.preview.is_none()
             && (is_changed || !controls.databases.is_empty() || !controls.attached.is_empty())
     }
 
