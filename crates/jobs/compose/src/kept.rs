@@ -23,7 +23,9 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::ByteString;
-use pontoon_model::stack::{AppSettings, StackName, StackVersion, VERSION_BYTES_MAX};
+use pontoon_model::stack::{
+    AppSettings, StackControls, StackName, StackVersion, VERSION_BYTES_MAX,
+};
 use serde_json::json;
 
 pub use self::controls::AdjustmentError;
@@ -37,6 +39,7 @@ pub use self::settings::APP_SERVICE;
 use self::settings::AppFiles;
 use crate::app::App;
 use crate::built::ImageBuild;
+use crate::databases;
 use crate::env_usage::EnvFileRule;
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{FileLoader, KeptProject, ProjectFiles, STDIN, normal, relative};
@@ -122,6 +125,7 @@ pub fn snapshot(
         semantics: earlier.semantics,
         project_volumes: earlier.project_volumes.clone(),
         app: is_app.then(|| earlier.app.clone().unwrap_or_default()),
+        controls: database_controls(earlier),
         ..StackVersion::default()
     };
 
@@ -134,8 +138,8 @@ pub fn snapshot(
     version.project_volumes = stack.project_paths.iter().map(record).collect();
     version.copied_files.clone_from(&stack.copied_files);
     version.environment.clone_from(&options.environment);
-    version.environment.retain(|name, _| variables.was_read(name));
-    version.environment.retain(|name, _| !earlier.variables.contains_key(name));
+    let stored = databases::variables_with_urls(name, earlier);
+    version.environment.retain(|name, _| variables.was_read(name) && !stored.contains_key(name));
     preview_files::check_shell(&version)?;
 
     let (mut read, listed) = (recorder.read.into_inner(), recorder.listed.into_inner());
@@ -177,6 +181,15 @@ pub fn snapshot(
     }
     domains::add(&mut stack, &kept.domains)?;
     Ok((stack, kept))
+}
+
+/// A new version needs these before it inherits its controls, because its files can use the URLs.
+fn database_controls(earlier: &StackVersion) -> StackControls {
+    StackControls {
+        databases: earlier.controls.databases.clone(),
+        attached: earlier.controls.attached.clone(),
+        ..StackControls::default()
+    }
 }
 
 /// The `x-context` of the Compose files that [`snapshot`] loads with the same arguments. It is empty
@@ -332,7 +345,7 @@ fn below(
 /// If its files are invalid, or a service lacks its build.
 pub fn load_kept(name: &StackName, version: &StackVersion) -> Result<App, ComposeError> {
     let mut app = App::resolve(name, version, false)?;
-    app.complete(version, false)?;
+    app.complete(name, version, false)?;
     Ok(app)
 }
 
@@ -372,6 +385,9 @@ impl App {
         version: &StackVersion,
         hides_variables: bool,
     ) -> Result<Self, ComposeError> {
+        if version.has_only_databases() {
+            return Ok(Self { name: name.name.clone(), ..Self::default() });
+        }
         let mut app = load_files(name, version, hides_variables)?;
         for path in
             app.project_paths.iter().filter(|it| !version.project_volumes.contains_key(&it.key))
@@ -394,9 +410,18 @@ impl App {
         Ok(app)
     }
 
-    /// Adds the stack's domains, which a rollback keeps, and the defaults that depend on them.
-    fn complete(&mut self, version: &StackVersion, hides_variables: bool) -> ComposeResult<()> {
-        domains::add(self, &version.domains)?;
+    /// Adds the stack's domains and databases, which a rollback keeps, and the defaults that depend
+    /// on them.
+    fn complete(
+        &mut self,
+        name: &StackName,
+        version: &StackVersion,
+        hides_variables: bool,
+    ) -> ComposeResult<()> {
+        if !version.has_only_databases() {
+            domains::add(self, &version.domains)?;
+        }
+        self.add_databases(name, version, hides_variables)?;
         for service in &mut self.services {
             defaults::leave_no_gap(service, &self.sidecars);
         }
@@ -414,7 +439,7 @@ impl App {
     }
 }
 
-fn load_files(
+pub(crate) fn load_files(
     name: &StackName,
     version: &StackVersion,
     hides_variables: bool,
@@ -443,8 +468,9 @@ fn load_with(
     hides_variables: bool,
 ) -> ComposeResult<(App, ComposeVariables)> {
     options.name = Some(name.name.clone());
-    options.environment.extend(version.variables.clone());
-    let app = AppFiles::of(version, &mut options, files)?;
+    let variables = databases::variables_with_urls(name, version);
+    options.environment.extend(variables.clone());
+    let app = AppFiles::of(version, &variables, &mut options, files)?;
 
     let files = app.as_ref().map_or(files, |app| app as &dyn ProjectFiles);
     let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
@@ -457,7 +483,7 @@ fn load_with(
         anchor: normal(&preview_files::anchor(&options.directory, &options.files)),
         volumes: version.project_volumes.clone(),
         directory: options.directory.clone(),
-        variables: version.variables.clone(),
+        variables,
         env_rule: EnvFileRule::of(version),
         replaced_files: RefCell::default(),
         env_files: RefCell::default(),

@@ -12,6 +12,7 @@ mod budget;
 mod built;
 mod catalog;
 mod contents;
+pub mod databases;
 mod deploy;
 mod dotenv;
 mod engine;

@@ -176,6 +176,9 @@ pub(crate) struct StackService {
     pub pre_deploy: Option<PreDeploy>,
     /// The values that the specification leaves out, by the names of their variables.
     pub variables: BTreeMap<String, String>,
+    /// Whether `pontoon db` has created it, as a database or as a copy of one.
+    #[serde(skip)]
+    pub is_generated: bool,
 }
 
 impl StackService {

@@ -26,6 +26,8 @@ pub enum AdjustmentError {
     Job(String),
     #[error("the stack has no domain, and maintenance mode doesn't affect published ports")]
     NoSite,
+    #[error("only `pontoon db` can change a stack's databases")]
+    Database,
 }
 
 fn is_job(service: &StackService) -> bool {
@@ -42,6 +44,9 @@ fn has_site(service: &StackService) -> bool {
 fn check_scale(service: &StackService, replicas: u32) -> Result<u64, &'static str> {
     if is_job(service) {
         return Err("it is a job");
+    }
+    if service.is_generated && replicas > 1 {
+        return Err("it is a database, and only one server can use its volume");
     }
     if service.spec.options.autoscale.is_some() {
         return Err("it is autoscaled; change the limits in the Compose file");
@@ -83,6 +88,7 @@ impl App {
                 controls.maintenance = *is_on;
                 adjustment.clone()
             }
+            Adjustment::Database(_) => return Err(AdjustmentError::Database),
         };
         controls.adjustment = Some(resolved);
         Ok(())
@@ -123,7 +129,7 @@ impl App {
             resolved.insert(service.name.clone());
         }
         if names.is_empty() {
-            let servers = self.services.iter().filter(|service| !is_job(service));
+            let servers = self.app_services().into_iter().filter(|service| !is_job(service));
             resolved.extend(servers.map(|service| service.name.clone()));
         }
 
@@ -134,11 +140,18 @@ impl App {
         Ok(Adjustment::Restart(if names.is_empty() { BTreeSet::new() } else { resolved }))
     }
 
+    /// The services that a command means if it names none. An added database is only among them if
+    /// the stack has nothing else.
+    fn app_services(&self) -> Vec<&StackService> {
+        let has_app = self.services.iter().any(|service| !service.is_generated);
+        self.services.iter().filter(|service| !has_app || !service.is_generated).collect()
+    }
+
     /// Finds a service by its name, with or without the stack's.
     fn adjusted_service(&self, name: &str) -> Result<&StackService, AdjustmentError> {
         let names = Vec::from_iter(self.services.iter().map(|service| &*service.name)).join(", ");
         if name.is_empty() {
-            let [only] = &self.services[..] else {
+            let [only] = self.app_services()[..] else {
                 return Err(AdjustmentError::SeveralServices(names));
             };
             return Ok(only);

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::prepare::{salted_name, step_of};
 use super::{directories, notices};
 use crate::app::App;
+use crate::databases::DatabaseService;
 use crate::error::{ComposeError, ComposeResult, plain_message};
 use crate::lifetime::Lifetime;
 use crate::objects::STACK_LABEL;
@@ -59,6 +60,8 @@ pub struct DesiredStack {
     pub project_paths: Vec<ProjectPath>,
     /// By the name in the file of each service and sidecar, including jobs that are left out.
     pub pull_policies: BTreeMap<String, PullPolicy>,
+    /// The services that are databases, without their copies.
+    pub databases: Vec<DatabaseService>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -119,7 +122,7 @@ impl DesiredStack {
         version: &StackVersion,
         inputs: &DeploymentInputs,
     ) -> Result<Self, ComposeError> {
-        stack.complete(version, inputs.hides_variables)?;
+        stack.complete(name, version, inputs.hides_variables)?;
         stack.apply_controls(&version.controls);
         let mut objects = name_variables(&mut stack, name, &inputs.salt);
         objects.extend(directories::name_all(&mut stack, name, &inputs.salt));
@@ -129,7 +132,7 @@ impl DesiredStack {
         match &inputs.former_images {
             None => stack.mark_jobs(inputs.number),
             Some(images) => {
-                stack.use_images(images);
+                stack.use_images(&stack.reusable_images(images, &version.controls));
                 stack.leave_out_jobs();
             }
         }
@@ -165,6 +168,7 @@ impl DesiredStack {
             semantics: version.semantics,
             project_paths: stack.project_paths,
             pull_policies,
+            databases: stack.databases,
         })
     }
 

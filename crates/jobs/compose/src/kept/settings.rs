@@ -1,5 +1,6 @@
 //! The Compose file of a project that has none: a directory to build, or an image.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -30,12 +31,14 @@ impl<'a> AppFiles<'a> {
     /// `None` for a version that has a Compose file. Otherwise the options get the generated one.
     pub(super) fn of(
         version: &StackVersion,
+        variables: &BTreeMap<String, String>,
         options: &mut ProjectOptions,
         files: &'a dyn ProjectFiles,
     ) -> ComposeResult<Option<Self>> {
         let Some(app) = &version.app else { return Ok(None) };
         let env_files = std::mem::take(&mut options.env_files);
         let mut service = service(app, version)?;
+        service["environment"] = json!(variables);
         service["env_file"] = env_files.iter().map(|path| path.to_string_lossy()).collect();
 
         let path = options.directory.join(FILE);
@@ -82,7 +85,6 @@ fn source(app: &AppSettings) -> Value {
 
 fn service(app: &AppSettings, version: &StackVersion) -> ComposeResult<Value> {
     let mut service = source(app);
-    service["environment"] = json!(version.variables);
     if !app.volumes.is_empty() {
         let mount = |(path, name)| json!({"type": "volume", "source": name, "target": path});
         service["volumes"] = app.volumes.iter().map(mount).collect();

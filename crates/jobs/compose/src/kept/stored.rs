@@ -8,6 +8,7 @@ use pontoon_model::stack::{StackName, StackVersion};
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
+use crate::databases::digest_of_urls;
 use crate::error::ComposeError;
 
 /// The most bytes of an app and its version together. The store must also fit the deployment's log.
@@ -16,6 +17,9 @@ const STORED_BYTES_MAX: usize = 900 << 10;
 #[derive(Serialize, Deserialize)]
 struct StoredApp {
     app: App,
+    /// The files can use the URLs of databases, so the app is outdated once those have changed.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    urls: String,
     /// In the order of [`App::visit_secrets`].
     secrets: Vec<SecretSource>,
 }
@@ -62,7 +66,8 @@ impl App {
         let mut app = Self::resolve(name, version, true)?;
         let mut secrets = Vec::new();
         app.visit_secrets(|value| secrets.push(SecretSource::of(std::mem::take(value), version)));
-        let text = serde_json::to_string(&StoredApp { app, secrets }).map_err(ComposeError::new)?;
+        let stored = StoredApp { app, urls: digest_of_urls(version), secrets };
+        let text = serde_json::to_string(&stored).map_err(ComposeError::new)?;
         // As a string in JSON, the text takes up to twice its length.
         let fits = 2 * text.len() + version.bytes() <= STORED_BYTES_MAX;
         Ok(if fits { text } else { String::new() })
@@ -71,7 +76,10 @@ impl App {
     /// The app that [`Self::store`] has made of this version.
     #[must_use]
     pub fn from_stored(text: &str, version: &StackVersion) -> Option<Self> {
-        let StoredApp { mut app, secrets } = serde_json::from_str(text).ok()?;
+        let StoredApp { mut app, urls, secrets } = serde_json::from_str(text).ok()?;
+        if urls != digest_of_urls(version) {
+            return None;
+        }
         let values: Option<Vec<_>> =
             secrets.into_iter().map(|source| source.read(version)).collect();
         let mut values = values?.into_iter();

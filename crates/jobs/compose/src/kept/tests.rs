@@ -235,7 +235,7 @@ pub(super) fn load_ready(
     hides_variables: bool,
 ) -> ComposeResult<App> {
     let mut app = App::resolve(name, version, hides_variables)?;
-    app.complete(version, hides_variables)?;
+    app.complete(name, version, hides_variables)?;
     Ok(app)
 }
 

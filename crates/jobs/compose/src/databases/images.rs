@@ -1,0 +1,203 @@
+//! What the name of an image says about its database and version.
+
+use pontoon_image_name::ImageReference;
+use pontoon_model::stack::{DatabaseEngine, build_namespace};
+
+use super::DatabaseSpecError;
+
+/// The official image, and those that extend it.
+const POSTGRES_IMAGES: [&str; 5] = ["postgres", "postgis", "pgvector", "pgvecto-rs", "timescaledb"];
+/// These publish images with the official names, but with other variables and paths.
+const OTHER_LAYOUTS: [&str; 3] = ["bitnami", "linuxserver", "chainguard"];
+
+/// The repository and the tag, without a digest.
+fn split(image: &str) -> (&str, Option<&str>) {
+    let name = image.split('@').next().unwrap_or(image);
+    match name.rsplit_once(':') {
+        Some((repository, tag)) if !tag.contains('/') => (repository, Some(tag)),
+        _ => (name, None),
+    }
+}
+
+/// The engine of an official image, or of a well-known image that extends one.
+#[must_use]
+pub fn engine_of_image(image: &str) -> Option<DatabaseEngine> {
+    let (repository, _) = split(image);
+    // A build is named after its service.
+    let is_built = build_namespace(image).is_some();
+    if is_built || OTHER_LAYOUTS.iter().any(|owner| repository.contains(owner)) {
+        return None;
+    }
+    match repository.rsplit('/').next()? {
+        name if POSTGRES_IMAGES.contains(&name) => Some(DatabaseEngine::Postgres),
+        name => DatabaseEngine::ALL.into_iter().find(|engine| engine.name() == name),
+    }
+}
+
+fn leading_number(text: &str) -> Option<u32> {
+    text.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// The position of the server's version among the parts of a tag, and its prefix. Extensions put
+/// their own version first, as in `0.8.0-pg17`.
+fn version_part(parts: &[&str]) -> Option<(usize, &'static str)> {
+    let has_prefix = |part: &&str| part.strip_prefix("pg").and_then(leading_number).is_some();
+    match parts.iter().position(has_prefix) {
+        Some(position) => Some((position, "pg")),
+        None => leading_number(parts.first()?).map(|_| (0, "")),
+    }
+}
+
+/// The major version, and the minor version if the tag has one.
+fn version(image: &str) -> Option<(u32, Option<u32>)> {
+    let tag = split(image).1.filter(|_| build_namespace(image).is_none())?;
+    let parts = Vec::from_iter(tag.split('-'));
+    let (position, prefix) = version_part(&parts)?;
+    let mut numbers = parts[position].trim_start_matches(prefix).split('.');
+    let major = leading_number(numbers.next()?)?;
+    // A larger number is a date or a commit.
+    (major < 100).then(|| (major, numbers.next().and_then(leading_number)))
+}
+
+/// `None` for a tag such as `latest`, and for a stack's own build.
+#[must_use]
+pub fn major_version(image: &str) -> Option<u32> {
+    version(image).map(|(major, _)| major)
+}
+
+/// Removes a digest that the tag can replace, so that the database still gets minor updates.
+pub(super) fn without_digest(image: &str) -> &str {
+    let name = image.split('@').next().unwrap_or(image);
+    if major_version(name).is_some() { name } else { image }
+}
+
+/// The image with another version. A number keeps the variant, so `18` turns `postgres:17-alpine`
+/// into `postgres:18-alpine`. The version can also be a whole tag, or a whole image name.
+#[must_use]
+pub fn retag(image: &str, version: &str) -> String {
+    if version.contains([':', '/']) {
+        return version.to_owned();
+    }
+    let (repository, tag) = split(image);
+    let mut parts = Vec::from_iter(tag.unwrap_or_default().split('-'));
+    let is_number = version.chars().all(|c| c.is_ascii_digit() || c == '.');
+    let Some((position, prefix)) = version_part(&parts).filter(|_| is_number) else {
+        return format!("{repository}:{version}");
+    };
+    let replacement = format!("{prefix}{version}");
+    parts[position] = &replacement;
+    format!("{repository}:{}", parts.join("-"))
+}
+
+/// The engine and the image for the argument of `db add`, such as `postgres:17` or `redis`.
+///
+/// # Errors
+/// If the name is invalid, or doesn't show the engine or PostgreSQL's major version.
+pub fn resolve_image(
+    text: &str,
+    engine: Option<DatabaseEngine>,
+) -> Result<(DatabaseEngine, String), DatabaseSpecError> {
+    if text.parse::<ImageReference>().is_err() {
+        return Err(DatabaseSpecError::InvalidImage(text.to_owned()));
+    }
+    let image = match (text, split(text).0) {
+        ("postgres" | "postgresql", _) => "postgres:18".to_owned(),
+        ("mariadb", _) => "mariadb:11.8".to_owned(),
+        ("redis", _) => "redis:8.2".to_owned(),
+        ("valkey", _) => "valkey/valkey:8.1".to_owned(),
+        (_, "postgresql") => text.replacen("postgresql", "postgres", 1),
+        (_, "valkey") => format!("valkey/{text}"),
+        _ => text.to_owned(),
+    };
+
+    let engine = match (engine, engine_of_image(&image)) {
+        (Some(wanted), Some(found)) if wanted != found => {
+            return Err(DatabaseSpecError::OtherEngine { image, found, wanted });
+        }
+        (Some(engine), _) | (None, Some(engine)) => engine,
+        (None, None) => return Err(DatabaseSpecError::UnknownEngine(image)),
+    };
+    if engine == DatabaseEngine::Postgres && major_version(&image).is_none() {
+        return Err(DatabaseSpecError::NoMajorVersion(image));
+    }
+    Ok((engine, image))
+}
+
+/// The image in the stack's files if that can open the data, and otherwise the recorded one.
+pub(super) fn choose<'i>(engine: DatabaseEngine, declared: &'i str, recorded: &'i str) -> &'i str {
+    let Some((major, minor)) = version(recorded) else { return declared };
+    let fits = version(declared).is_some_and(|(own_major, own_minor)| match engine {
+        DatabaseEngine::Postgres => own_major == major,
+        // The other engines open older files, but not newer ones.
+        _ => (own_major, own_minor.unwrap_or(u32::MAX)) >= (major, minor.unwrap_or(u32::MAX)),
+    });
+    if fits { declared } else { recorded }
+}
+
+/// Says why a service doesn't run the image in the stack's files.
+pub(super) fn explain_choice(service: &str, declared: &str, running: &str) -> String {
+    let advice = match major_version(declared) {
+        Some(major) if Some(major) > major_version(running) => {
+            format!("to upgrade, run `pontoon db upgrade {major} {service}`")
+        }
+        _ => format!("change the image to {running}"),
+    };
+    format!(
+        "the image {declared} is ignored, because the database's data is for {running}; {advice}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_shows_the_major_version() {
+        for (image, expected) in [
+            ("postgres:17", Some(17)),
+            ("registry.test:5000/postgres:17.5-alpine@sha256:00", Some(17)),
+            ("postgres:18beta1", Some(18)),
+            ("pgvector/pgvector:0.8.0-pg16", Some(16)),
+            ("postgis/postgis:17-3.5", Some(17)),
+            ("postgres:alpine", None),
+            ("registry.test:5000/postgres", None),
+            ("stack.local/shop/postgres:17ab", None),
+        ] {
+            assert_eq!(major_version(image), expected, "{image}");
+        }
+    }
+
+    #[test]
+    fn a_new_version_keeps_the_variant() {
+        for (image, version, expected) in [
+            ("postgres:17.5-alpine@sha256:00", "18", "postgres:18-alpine"),
+            ("pgvector/pgvector:0.8.0-pg17", "18", "pgvector/pgvector:0.8.0-pg18"),
+            ("postgres:17-alpine", "18-trixie", "postgres:18-trixie"),
+            ("postgres", "18", "postgres:18"),
+            ("postgres:17", "postgis/postgis:18-3.6", "postgis/postgis:18-3.6"),
+        ] {
+            assert_eq!(retag(image, version), expected);
+        }
+    }
+
+    #[test]
+    fn an_added_image_needs_an_engine_and_a_major_version() {
+        let resolved = |text| resolve_image(text, None).map_err(|error| error.to_string());
+        assert_eq!(resolved("valkey:9").unwrap().1, "valkey/valkey:9");
+        assert_eq!(resolved("postgres").unwrap().1, "postgres:18");
+        for (text, expected) in [
+            ("postgres:latest", "no major version"),
+            ("bitnami/redis:8", "--engine"),
+            ("a b", "not a valid image"),
+        ] {
+            assert!(resolved(text).unwrap_err().contains(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_older_mariadb_never_opens_newer_files() {
+        let chosen = |declared| choose(DatabaseEngine::Mariadb, declared, "mariadb:11.8");
+        assert_eq!(chosen("mariadb:11.4"), "mariadb:11.8");
+        assert_eq!(chosen("mariadb:12"), "mariadb:12");
+    }
+}
