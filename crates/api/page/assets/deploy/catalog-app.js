@@ -21,7 +21,7 @@ import { oldVolume } from './template-file.js';
 /** @import { Source } from './deploy.js' */
 /** @typedef {{name: string, source: string, title: string, description: string, version: string, tags: string[], links: Record<string, string>}} CatalogEntry */
 /** `hosts` and `generated` are names of variables. @typedef {{text: string, config: string, hosts: string[], generated: string[]}} CatalogDetails */
-/** @typedef {{needed: string[], approved: Set<string>}} Grants */
+/** What the manager has found in the template, and the grants that the user has approved. @typedef {{notes: string[], needed: string[], approved: Set<string>}} Review */
 
 /** The selection changes with each keystroke of a search. */
 const TYPING_MS = 150;
@@ -37,7 +37,11 @@ function about({ title, version, description, tags, links }) {
     ${web.map(([purpose, url]) => html` <a href=${url} target="_blank" rel="noreferrer">${purpose}</a>`)}</p>`;
 }
 
-/** The browser does not submit the form until each box is ticked. @param {Grants} grants */
+/** Warnings, such as about a fixed password. The form's own field replaces the CLI's `--env`. @param {Review} review */
+const noteList = ({ notes }) => (notes.length ? html`<div class="harm long" role="group" aria-label="Warnings">
+  ${notes.map((text) => html`<p>${mark('warning', text.replace('with --env NAME=VALUE', 'in Custom settings'))}</p>`)}</div>` : '');
+
+/** The browser does not submit the form until each box is ticked. @param {Review} review */
 function grantFields({ needed, approved }) {
   if (!needed.length) return '';
   return html`<div class="harm" role="group" aria-label="Grants">
@@ -48,17 +52,20 @@ function grantFields({ needed, approved }) {
 
 /**
  * @param {string} app @param {StackName} stack @param {{hosts: string[], variables: Record<string, string>}} inputs
- * @param {Grants} grants @param {WriteOptions} options
+ * @param {Review} review @param {WriteOptions} options
  */
-async function write(app, stack, inputs, grants, options) {
+async function write(app, stack, inputs, review, options) {
   const json = { ...inputs, spec: { version: { semantics: 'compose' } }, oldVolume: await oldVolume(stack) };
   const query = new URLSearchParams({ namespace: stack.namespace, stack: stack.name });
-  /** @type {{version: Version, missingGrants: string[]}} */
-  const { version, missingGrants } = await requestJson(`${pathOf(app)}?${query}`, { method: 'POST', json });
-  grants.needed = missingGrants;
-  if (!options.isDryRun && !missingGrants.every((grant) => grants.approved.has(grant))) {
+  /** @type {{version: Version, missingGrants: string[], notes?: string[]}} */
+  const { version, missingGrants, notes = [] } = await requestJson(`${pathOf(app)}?${query}`, { method: 'POST', json });
+  const hasNewNote = notes.some((text) => !review.notes.includes(text));
+  Object.assign(review, { notes, needed: missingGrants });
+  if (!options.isDryRun && !missingGrants.every((grant) => review.approved.has(grant))) {
     throw new Error('This template needs grants. Review them above, then deploy again.');
   }
+  // The user may have pressed Enter before the plan arrived.
+  if (!options.isDryRun && hasNewNote) throw new Error('This template has a warning. Read it above, then deploy again.');
   return deployChange(stack, (spec) => Object.assign(spec, { version, grants: missingGrants }), { ...options, isNew: true });
 }
 
@@ -68,7 +75,7 @@ export function fromCatalogApp(values, app) {
     await pause(TYPING_MS, signal);
     return /** @type {Promise<CatalogDetails>} */ (requestJson(pathOf(app.name), { signal }));
   }, 60_000);
-  const grants = keep(`grants of ${app.name}`, () => /** @type {Grants} */ ({ needed: [], approved: new Set() }));
+  const review = keep(`review of ${app.name}`, () => /** @type {Review} */ ({ notes: [], needed: [], approved: new Set() }));
   const stack = () => placeOf(values, nameAfter(app.name));
   const top = html`${about(app)}${placeFields(values, nameAfter(app.name))}`;
   const command = `pontoon deploy${flags({ template: app.name, name: values.name })}${inNamespace(values.namespace)}`;
@@ -81,7 +88,7 @@ export function fromCatalogApp(values, app) {
     hosts: main ? [values.host] : [],
     variables: { ...parseVariables(values.variables), ...Object.fromEntries(chosen.map((name) => [name, values[keyOf(name)]])) },
   });
-  const { view, run } = propose(async (options) => write(app.name, stack(), inputs(), grants, options), Boolean(!main || values.host) && [app.name, values]);
+  const { view, run } = propose(async (options) => write(app.name, stack(), inputs(), review, options), Boolean(!main || values.host) && [app.name, values]);
   return {
     fields: html`${top}
       ${main ? field('Domain', values, 'host', {
@@ -92,9 +99,9 @@ export function fromCatalogApp(values, app) {
       ${others.length ? more('Other domains', others.map((name) => field(name, values, keyOf(name), { pattern: HOST_PATTERN }))) : ''}
       ${more('Custom settings', variablesField(values))}
       ${more('The template’s files', difference('', details.text.trimEnd()), difference('', details.config.trim()))}
-      ${grantFields(grants)}${view}`,
+      ${noteList(review)}${grantFields(review)}${view}`,
     command: command + flags({ host: main && values.host }) + envFlags([...variableNames(values.variables), ...chosen])
-      + grants.needed.map((grant) => flags({ grant })).join(''),
+      + review.needed.map((grant) => flags({ grant })).join(''),
     run: () => run().then(() => showStack(stack())),
   };
 }
