@@ -459,7 +459,7 @@ pub enum StackCommand {
     /// Let a stack use a domain, port or other resource, and deploy any commit that was waiting for
     /// this permission
     #[command(
-        after_help = "Examples:\n  pontoon stack grant shop domain=www.example.com network=db_default\n  pontoon stack grant shop 'domain=*' 'port=*'\n\nThe kinds are domain, port, volume, network, secret, config, service, image, host-path, host-port, device, capability and privilege."
+        after_help = "Examples:\n  pontoon stack grant shop domain=www.example.com network=db_default\n  pontoon stack grant shop 'domain=*' 'port=*'\n\nThe kinds are domain, port, volume, network, secret, config, service, database, image, host-path, host-port, device, capability and privilege."
     )]
     Grant {
         /// Stack name

@@ -100,7 +100,7 @@ async fn unfollow(client: StackClient<'_>, output: OutputFormat) -> anyhow::Resu
     let (name, argument) = (client.name, client.id().argument());
     let unfollow = |spec: &mut StackSpec| {
         ensure!(
-            spec.version.has_source(),
+            spec.version.is_deployable(),
             "{name} has never been built; remove it with `pontoon stack rm {argument}`"
         );
         spec.git
@@ -156,7 +156,7 @@ fn set_rollback(
 async fn set_stopped(deployer: Deployer<'_>, is_stopped: bool) -> anyhow::Result<()> {
     let (client, name) = (deployer.client, deployer.client.name);
     let stack = client.get().await?;
-    ensure!(stack.spec.version.has_source(), "{name} has never been built");
+    ensure!(stack.spec.version.is_deployable(), "{name} has never been built");
     let current = client.deployment(stack.status.current).await?.map(|current| current.spec);
 
     let is_running = current.as_ref().is_some_and(|current| !current.version.stopped);
@@ -218,7 +218,8 @@ async fn deploy_change_and_check(
     };
 
     let Some(stack) = deployer.submit(requested).await? else { return Ok(()) };
-    let is_commit = !stack.spec.version.has_source();
+    let StackSpec { version, git, .. } = &stack.spec;
+    let is_commit = !version.has_source() && (git.is_some() || !version.has_only_databases());
     let result = match (domain, is_commit) {
         (Some(_), _) => wait::for_sites(client, &stack, is_commit, domain, output).await,
         (None, true) => wait::for_commit(client, &stack, output).await,

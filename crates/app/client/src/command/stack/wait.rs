@@ -265,7 +265,7 @@ impl<'w> Waiter<'w> {
                 continue;
             }
             if !git.fetch_error.is_empty() {
-                let command = if stack.spec.version.has_source() { "unfollow" } else { "rm" };
+                let command = if stack.spec.version.is_deployable() { "unfollow" } else { "rm" };
                 bail!(
                     "{}\nThe cluster will keep retrying. To cancel, run `pontoon stack {command} \
                      {}`.",
