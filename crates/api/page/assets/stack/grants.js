@@ -25,6 +25,7 @@ const KINDS = new Map([
   ['secret', ['Read a secret from outside the stack', 'db-password']],
   ['config', ['Read a config from outside the stack', 'settings']],
   ['service', ['Use a service from outside the stack', 'shop_web']],
+  ['database', ['Log in to another stack’s database', 'shop/postgres']],
   ['image', ['Run an image from another stack or namespace', 'stack.local/shop/web']],
   ['host-path', ['Bind mount a host path', '/srv/media:ro', true]],
   ['host-port', ['Listen on a host port', '53/udp', true]],

@@ -14,6 +14,7 @@ import { grid } from '../parts/grid.js';
 import { nameOf, refLink, urlLink } from '../parts/pieces.js';
 import { changesOf, timeline } from '../views/changes.js';
 import { COLUMNS, name as nameColumn } from '../views/columns.js';
+import { databaseSummary } from './databases.js';
 import { progress } from './deployments.js';
 import { drift } from './drift.js';
 import { approval } from './grants.js';
@@ -33,6 +34,7 @@ export function stackOverview(row, open) {
     ${row.urls.length ? section('Addresses', html`<ul class="long">${row.urls.map((url) => html`<li class="address">${urlLink(url)}</li>`)}</ul>`) : ''}
     ${traffic(row)}
     ${section('Services', services(row))}
+    ${open ? databaseSummary(open) : ''}
     ${all.asked && !all.error ? jobRuns(row, all.rows) : ''}
     ${stackPreviews(row, open?.stack)}
     ${stackBackups(row)}

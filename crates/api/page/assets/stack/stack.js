@@ -10,6 +10,7 @@ import { note, scrolling } from '../detail/frame.js';
 import { actionButton } from '../parts/dialog.js';
 import { awaited } from '../parts/pieces.js';
 import { openStack, withPlan } from './change.js';
+import { stackDatabases } from './databases.js';
 import { stackDeployments } from './deployments.js';
 import { stackDomains } from './domains.js';
 import { stackFile } from './file.js';
@@ -40,6 +41,7 @@ export function stackParts(row) {
       File: () => (open ? stackFile(open) : waits()),
       Variables: body(stackVariables),
       Domains: body(stackDomains),
+      Databases: body(stackDatabases),
       Volumes: () => scrolling(stackVolumes(row)),
       Updates: body(stackUpdates),
       Grants: body(stackGrants),

@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import { browser, faults, signedIn } from './browser.js';
 import { powerOn } from './cluster.js';
 import { aCertificateSaysWhyItIsNotReady } from './custom.js';
+import { aDatabaseIsAddedAndRemoved } from './databases.js';
 import * as failures from './failures.js';
 import * as jobs from './jobs.js';
 import { mergesKeepBothChanges } from './merge.js';
@@ -56,6 +57,7 @@ const JOURNEYS = [
   [notifications.aChannelIsTestedAndAProblemSilenced, MAIN],
   [stacks.aTemplateGetsItsPassword, MAIN],
   [stacks.aHarmNeedsConsent, MAIN],
+  [aDatabaseIsAddedAndRemoved, MAIN],
   [stacks.aTeamDeploysInItsNamespace, MAIN],
   [stacks.aCatalogIsSearched, OTHER],
   [stacks.anImageBecomesAStack, OTHER],

@@ -22,6 +22,9 @@ fn a_browser_completes_the_journeys() {
     if std::env::var_os("PONTOON_BROWSER_PACKAGES").is_none() {
         skip("playwright-core is not installed; `cargo xtask test` gets it");
     }
+    if std::env::var_os("PONTOON_IMAGES").is_none() {
+        skip("the images are missing: `cargo xtask test` makes them, or PONTOON_IMAGES names them");
+    }
     let names = ["a", "b", "c", "desk"];
     // The browser also opens Consul's port.
     let Some(world) = machines_with_variable(&names, "PONTOON_CLIENT_ADDR", "0.0.0.0") else {

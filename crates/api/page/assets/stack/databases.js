@@ -1,0 +1,96 @@
+// A stack's databases, with their sizes and recovery windows.
+
+import { databasesOf } from '../api/databases.js';
+import { may } from '../api/kube.js';
+import { argumentOf } from '../api/stacks.js';
+import { bytes, date, quote, shortImage } from '../core/format.js';
+import { keep } from '../core/frame.js';
+import { html } from '../core/html.js';
+import { linkWith } from '../core/route.js';
+import { facts, mono, note, section, table } from '../detail/frame.js';
+import { actionButton } from '../parts/dialog.js';
+import { more } from '../parts/form.js';
+import { mark, shape } from '../parts/icons.js';
+import { awaited, command, none, prose } from '../parts/pieces.js';
+import { actionsOf, add, attach } from './database-actions.js';
+
+/** @import { Database } from '../api/databases.js' */
+/** @import { OpenStack } from './change.js' */
+
+/** Every change of a database is a deployment, so each one causes a new read. @param {OpenStack} open */
+function listOf(open) {
+  const loaded = databasesOf(open);
+  const state = `${open.stack.status?.latest} ${open.stack.status?.phase}`;
+  const last = keep(`databases of ${argumentOf(open)}`, () => ({ state }));
+  if (last.state !== state) loaded.reload();
+  last.state = state;
+  return loaded;
+}
+
+/** For the overview, which leaves errors to the tab. @param {OpenStack} open */
+export function databaseSummary(open) {
+  const databases = listOf(open).value?.databases ?? [];
+  if (!databases.length) return '';
+  return section('Databases', table(['Database', 'Status', 'Size', 'Recovery window'], databases.map((database) => [
+    html`<a href=${linkWith({ tab: 'databases' })}>${database.name}</a>`, statusOf(database), sizeOf(database), recoveryOf(database) ?? none])));
+}
+
+/** @param {OpenStack} open */
+export function stackDatabases(open) {
+  const { value, error, reload } = listOf(open);
+  if (!value) return awaited(error);
+  const target = { ...open, reload };
+  const mayChange = open.mayEdit && may('create', { kind: 'Pod', namespace: open.namespace, name: '' }, 'exec');
+  const advice = value.databases.length ? 'Deploys and rollbacks never remove a database that you add here.'
+    : 'No databases. Add PostgreSQL, MariaDB, Redis or Valkey, and your app gets its URL in an environment variable.';
+  return html`${value.databases.map((database) => databaseSection(target, database, mayChange))}
+    ${section(value.databases.length ? 'More databases' : 'Databases', note(advice),
+      open.mayEdit ? [actionButton(add(target), value.databases.length ? '' : 'primary'), actionButton(attach(target))] : undefined)}`;
+}
+
+/** @param {OpenStack} open @param {Database} database @param {boolean} mayChange */
+function databaseSection(open, database, mayChange) {
+  const { name, image, variable, owner, copy, undo, problems, recovery } = database;
+  const warnings = [...problems, ...(recovery?.problem ? [recovery.problem] : [])];
+  return section(name, html`${warnings.map((text) => html`<p class="long">${shape('warning')} ${prose(text)}</p>`)}
+    ${facts([
+      ['Status', statusOf(database)],
+      ['Image', mono(shortImage(image))],
+      ['Size', sizeOf(database)],
+      ['URL variable', mono(variable ?? undefined)],
+      ['Attached from', owner ?? undefined],
+      ['Recovery window', recoveryOf(database)],
+      ['Copy', copy ? html`<b>${copy.name}</b>, ${copy.origin}${copy.isComplete ? '' : ' (incomplete)'}` : undefined],
+      ['Undo returns to', undo ?? undefined],
+    ])}
+    ${mayChange ? html`<div class="buttons">${actionsOf(open, database).map((action) => actionButton(action, '', name))}</div>` : ''}
+    ${owner ? '' : commands(open, database)}`);
+}
+
+/** These need a terminal, or a file on the user's computer. @param {OpenStack} open @param {Database} database */
+function commands(open, { name, copy }) {
+  const line = (/** @type {string} */ words) => command(`pontoon db ${words} --stack ${argumentOf(open)}`);
+  const file = quote(`${open.name}.dump`);
+  return more('Connect, export and import', line(`connect ${quote(name)}`), copy?.isComplete ? line(`connect ${quote(copy.name)}`) : '',
+    line(`export ${quote(name)} --file ${file}`), line(`import ${file} ${quote(name)}`));
+}
+
+/** @param {Database} database */
+function statusOf({ isReady, problems, recovery }) {
+  if (!isReady) return mark('pending', 'Not ready');
+  return problems.length || recovery?.problem ? mark('warning', 'Needs attention') : mark('fine', 'Ready');
+}
+
+/** @param {Database} database */
+const sizeOf = (database) => (typeof database.bytes === 'number' ? bytes(database.bytes) : none);
+
+/** Newest first, and rounded inwards so that both ends can be restored. @param {Database} database */
+function recoveryOf({ engine, owner, recovery }) {
+  if (!recovery) return engine === 'postgres' && !owner ? 'Off' : undefined;
+  if (!recovery.windows.length) return mark('pending', 'Waiting for the first backup');
+  return recovery.windows.toReversed().map(({ from, until }) => {
+    const end = Math.floor(Date.parse(until) / 1000);
+    const start = Math.min(end, Math.ceil(Date.parse(from) / 1000));
+    return html`<div><span class="unbroken">${date(start)}</span> to <span class="unbroken">${date(end)}</span></div>`;
+  });
+}

@@ -1,0 +1,53 @@
+// The journey through a stack's databases.
+
+import assert from 'node:assert/strict';
+
+import { audit, button, confirm, details, rows, sees, tab, visit } from './browser.js';
+import { kubectl, pontoon, variable } from './cluster.js';
+
+/** @import { Page } from 'playwright-core' */
+
+/** @param {Page} page */
+export async function aDatabaseIsAddedAndRemoved(page) {
+  const dialog = page.getByRole('dialog');
+  await pontoon('image', 'load', `${variable('PONTOON_IMAGES')}/redis.tar`);
+  await pontoon('deploy', '--image', 'pontoon.local/hello', '--name', 'notes', '--no-site-check');
+  await visit(page, 'apps/stacks');
+  await rows(page).getByRole('link', { name: 'notes' }).first().click();
+  await tab(page, 'Databases').click();
+
+  await button(page, 'Add a database').click();
+  await page.getByLabel('Engine').selectOption('redis');
+  await sees(dialog, 'pontoon db add redis --stack notes');
+  await button(dialog, 'Add').click();
+  await confirm(page, 'Done');
+  await sees(details(page), /Ready.*Size\s*[\d.]+ \w*B.*REDIS_URL/s);
+  await audit(page, 'the databases');
+
+  await button(page, 'Remove redis').click();
+  await button(dialog, 'Continue').click();
+  await sees(dialog, 'pontoon db rm redis --yes');
+  await button(dialog, 'Confirm').click();
+  await confirm(page, 'Done');
+  await sees(details(page), 'No databases');
+
+  await restoreAMock(page);
+  await kubectl('delete stack notes --wait=false');
+}
+
+/** Times are in the browser's zone, which is five and a half hours ahead of UTC. @param {Page} page */
+async function restoreAMock(page) {
+  const recovery = { windows: [{ from: '2027-01-02T10:00:00.5Z', until: '2027-01-03T10:00:00Z' }] };
+  const databases = [{ name: 'postgres', engine: 'postgres', image: 'postgres:17', isReady: true, bytes: 8 << 20, recovery, problems: [] }];
+  await page.route(/\/databases\?/, (route) => route.fulfill({ json: { databases } }));
+  await page.route(/\/databases\/change\?/, (route) => route.fulfill({ body: '{"progress":"a step"}\n\n{"failed":"outside the window"}\n' }));
+  await page.reload();
+  await sees(details(page), /8 MiB.*2027-01-02 15:30:01 to 2027-01-03 15:30:00/s);
+
+  await button(page, 'Restore postgres').click();
+  await page.getByLabel('Time', { exact: true }).fill('2027-01-01 14:02');
+  await audit(page, 'the form of a restore');
+  const [request] = await Promise.all([page.waitForRequest(/\/databases\/change\?/), button(page.getByRole('dialog'), 'Restore').click()]);
+  assert.deepEqual(request.postDataJSON(), { database: 'postgres', action: { restore: { time: '2027-01-01T08:32:00Z' } } });
+  await sees(page.getByRole('alert'), 'outside the window');
+}
