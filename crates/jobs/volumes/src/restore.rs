@@ -7,18 +7,23 @@ pub mod choice;
 mod new_volume;
 pub(crate) mod operation;
 
+use jiff::Timestamp;
 use pontoon_admin_types::data::restores::RestoredVolume;
+use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::fencing::is_out_of_service;
 use pontoon_controllers::volumes::why_pods_avoid;
 use pontoon_local_volumes::requests::{IncomingTree, StoredTree};
 use pontoon_local_volumes::{ClaimName, VolumeCopy};
-use pontoon_model::names::TAINT_OUT_OF_SERVICE;
+use pontoon_model::names::{ANNOTATION_RESTORED_AT, TAINT_OUT_OF_SERVICE};
+use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
 use pontoon_tree::SourceUser;
+use serde_json::json;
 
 use crate::backup_reader::{BackupReader, VolumeBackup};
 use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
 use crate::cutover::Cutover;
+use crate::hold::VolumeLocation;
 use crate::placement::Placement;
 use crate::replication::ReplicatedVolumes;
 use crate::sets;
@@ -104,7 +109,7 @@ impl<'a> Restores<'a> {
         let uncopied =
             ReplicatedVolumes::new(self.coordinator).copy_replicated(&volumes, report).await;
         report(format!("replacing the data on node {target}"));
-        let placed = Cutover::new(self.coordinator).replace(&volumes, &target, &operation).await;
+        let placed = self.replace(&volumes, &target, &operation).await;
         Cutover::new(self.coordinator).end_holds(&holds, placed).await?;
         Snapshots::new(self.coordinator).retire_now(&volumes).await;
         let unreplicated =
@@ -126,6 +131,35 @@ impl<'a> Restores<'a> {
             backup.describe_in(&mut result, left_out);
         }
         Ok(result)
+    }
+
+    async fn replace(
+        self,
+        volumes: &[ClaimedVolume],
+        node: &str,
+        operation: &str,
+    ) -> Result<Vec<VolumeLocation>, RpcError> {
+        let locations = Cutover::new(self.coordinator).replace(volumes, node, operation).await?;
+        self.mark_restored(volumes).await;
+        Ok(locations)
+    }
+
+    /// Tells stacks that these volumes may now have older database passwords. The data matters
+    /// more, so a failure doesn't end the restore.
+    pub(crate) async fn mark_restored(self, volumes: &[ClaimedVolume]) {
+        let annotations = json!({ANNOTATION_RESTORED_AT: Timestamp::now()});
+        let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+        let (objects, options) = (&self.coordinator.objects, WriteOptions::default());
+        for ClaimedVolume { claim, .. } in volumes {
+            let (claims, namespace) = (PERSISTENT_VOLUME_CLAIMS, Some(claim.namespace.as_str()));
+            let patching =
+                objects.patch(claims, namespace, &claim.name, &patch, WrittenPart::None, &options);
+            if let Err(status) = Box::pin(patching).await
+                && !status.is_not_found()
+            {
+                tracing::warn!(%claim, error = status.message, "cannot mark a claim as restored");
+            }
+        }
     }
 
     /// The result for a claim that was restored with its set, after their node was declared off.

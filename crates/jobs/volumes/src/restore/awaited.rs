@@ -24,6 +24,7 @@ use pontoon_restic::Repository;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::Restores;
 use crate::backup_reader::BackupReader;
 use crate::coordinator::{ClaimedVolume, VolumeCoordinator, location, new_operation};
 use crate::cutover::Cutover;
@@ -316,6 +317,7 @@ impl<'a> AwaitedRestores<'a> {
                     Cutover::new(self.coordinator).place(volume, node, operation.clone()).await?,
                 );
             }
+            Restores::new(self.coordinator).mark_restored(&volumes).await;
             Ok(locations)
         };
         let placed = place.await;

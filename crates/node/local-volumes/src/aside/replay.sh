@@ -95,7 +95,7 @@ replay() {
 
     [ "$(control 'Database cluster state')" = 'shut down' ] || fail
     [ ! -e "$work/postgresql.auto.conf" ] || mv "$work/postgresql.auto.conf" .
-    rm -f backup_label.old postmaster.opts
+    rm -f backup_label.old tablespace_map.old postmaster.opts
 }
 
 "$@"
