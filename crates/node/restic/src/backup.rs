@@ -1,5 +1,6 @@
 //! Makes a snapshot. The crate's README describes the passes.
 
+mod growing;
 mod passes;
 mod spool;
 mod streamed;
@@ -16,12 +17,13 @@ use parking_lot::Mutex;
 use rustic_core::Id;
 use rustic_core::repofile::{SnapshotFile, SnapshotSummary};
 
+pub(crate) use self::growing::count_extensions;
 use self::passes::Passes;
 use self::spool::{List, Spool};
 use self::walk::Root;
 use crate::blobs::Blobs;
 use crate::chunker::Chunker;
-use crate::entry::{Entry, check_path};
+use crate::entry::{Entry, check_path, is_name};
 use crate::error::{Error, Reason, Result};
 use crate::lock::{Access, Lock};
 use crate::packer::Packer;
@@ -70,6 +72,14 @@ pub(crate) fn validate(backup: &Backup, pauses: bool) -> Result<()> {
             return invalid("a stream takes no pause, and its path must sort before the sources'");
         }
     }
+    if let Some(growing) = &backup.growing {
+        let has_names = growing.files.iter().all(|file| is_name(file.name.as_bytes()));
+        if pauses || backup.stream.is_some() || sources.len() > 1 || !has_names {
+            return invalid(
+                "growing files need plain names and one source, and no pause or stream",
+            );
+        }
+    }
     if backup.tags.iter().any(|tag| tag.is_empty() || tag.contains(',')) {
         return invalid("a tag of the backup is empty, or has a comma");
     }
@@ -93,9 +103,7 @@ pub(crate) fn run(session: &Arc<Session>, backup: &Backup, pauses: bool) -> Resu
 
     let lock = Lock::acquire(session, Access::Shared)?;
     let mut snapshot = new_snapshot(backup);
-    let parent = snapshots::load(session, Damage::Skip)?
-        .into_iter()
-        .rfind(|other| other.hostname == snapshot.hostname && other.paths == snapshot.paths);
+    let parent = find_parent(session, backup, &snapshot)?;
     let blobs = Blobs::load(session)?;
 
     let packer = Packer::new(session, &lock.fence, &blobs.index);
@@ -112,9 +120,12 @@ pub(crate) fn run(session: &Arc<Session>, backup: &Backup, pauses: bool) -> Resu
     session.meter.begin(Phase::Saving, None);
     let tally = match backup.spool.as_deref().filter(|_| pauses) {
         Some(spool) => save_one_moment(&passes, &mut earlier, spool, backup.pause_limit),
-        None => save_trees(&passes, started, backup.stream.as_deref(), |sink| {
-            passes.save_live(&mut earlier, sink)
-        }),
+        None => {
+            save_trees(&passes, started, backup.stream.as_deref(), |sink| match &backup.growing {
+                Some(files) => growing::save(&passes, &blobs, parent.as_ref(), files, sink),
+                None => passes.save_live(&mut earlier, sink),
+            })
+        }
     };
     let tally = tally.and_then(|tally| packer.finish().map(|()| tally)).inspect_err(|error| {
         if error.reason == Reason::Full {
@@ -141,6 +152,18 @@ pub(crate) fn run(session: &Arc<Session>, backup: &Backup, pauses: bool) -> Resu
         read: passes.read_bytes.load(Ordering::Relaxed),
         paused: tally.paused,
     })
+}
+
+fn find_parent(
+    session: &Session,
+    backup: &Backup,
+    snapshot: &SnapshotFile,
+) -> Result<Option<SnapshotFile>> {
+    if let Some(growing) = &backup.growing {
+        return growing.parent.as_ref().map(|id| snapshots::find(session, id)).transpose();
+    }
+    let mut all = snapshots::load(session, Damage::Skip)?.into_iter();
+    Ok(all.rfind(|other| other.hostname == snapshot.hostname && other.paths == snapshot.paths))
 }
 
 fn new_snapshot(backup: &Backup) -> SnapshotFile {

@@ -221,6 +221,14 @@ impl Client {
         BASE64_STANDARD.decode(self.call::<String>(task, None).await?).map_err(Error::crashed)
     }
 
+    /// Counts the snapshots, from the first, in which each file at `path` begins with the bytes that
+    /// it has in the snapshot before. The last of those can replace the earlier ones. A damaged
+    /// snapshot ends the count. The snapshots must be in this repository, not in a nested one.
+    pub async fn count_extensions(&self, snapshots: &[String], path: &str) -> Result<usize, Error> {
+        let task = Task::CountExtensions { snapshots: snapshots.to_vec(), path: path.to_owned() };
+        self.call(task, None).await
+    }
+
     /// Removes the data that no snapshot needs. Waits for running backups, and makes new ones wait.
     pub async fn prune(&self) -> Result<Pruned, Error> {
         match self.call(Task::Prune, None).await {

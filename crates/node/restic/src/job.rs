@@ -71,6 +71,10 @@ pub(crate) fn run(
         Task::Archive { snapshot, path, name } => {
             browse::archive(&open_for(snapshot)?, snapshot, path, name).map(|()| Value::Null)
         }
+        Task::CountExtensions { snapshots, path } => {
+            let session = Arc::new(open_cached(store, &meter, repository)?);
+            value(backup::count_extensions(&session, snapshots, path)?)
+        }
         Task::Forget(snapshots) => maintenance::forget(&open()?, snapshots).map(|()| Value::Null),
         Task::Prune => value(maintenance::prune(&open()?, REPACK_BYTES)?),
         Task::PruneInPlace => value(maintenance::prune(&open()?, 0)?),

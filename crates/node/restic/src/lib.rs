@@ -64,7 +64,7 @@ pub use crate::error::{Error, Reason};
 pub use crate::loan::rules::Purpose;
 pub use crate::loan::{Action, Permit, Question, RemoteSigner, Reply, Signer};
 pub use crate::repository::{Credentials, Nested, Repository, Secret};
-pub use crate::requests::{Backup, Restore, Source, Subset};
+pub use crate::requests::{Backup, GrowingFile, GrowingFiles, Restore, Source, Subset};
 pub use crate::restore::LEFT_OUT_MAX;
 pub use crate::results::{
     Checked, DamagedSnapshot, FileKind, Opened, PackMark, Phase, Progress, Pruned, Restored, Saved,

@@ -50,6 +50,10 @@ pub(crate) enum Task {
         path: String,
         name: String,
     },
+    CountExtensions {
+        snapshots: Vec<String>,
+        path: String,
+    },
     Forget(Vec<String>),
     Prune,
     /// Removes only the packs that are wholly unused, which takes next to no room.

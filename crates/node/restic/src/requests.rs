@@ -29,6 +29,26 @@ pub struct Backup {
     /// The path of the file that [`crate::Client::backup_stream`] fills. It sorts before the paths
     /// of the sources.
     pub stream: Option<String>,
+    /// Saves only these files of the single source, without a pause or a stream.
+    pub growing: Option<GrowingFiles>,
+}
+
+/// Files that only grow, such as the segments of a database's log. The snapshot shows them directly
+/// below the source's path, and only root can read them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrowingFiles {
+    /// Their directory, relative to the source. This path is not trusted.
+    pub directory: String,
+    pub files: Vec<GrowingFile>,
+    /// The snapshot to extend. The new one keeps all of its files, and doesn't read their bytes again.
+    pub parent: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrowingFile {
+    pub name: String,
+    /// How many of its bytes are saved. The backup fails if the file is shorter.
+    pub length: u64,
 }
 
 impl Backup {
@@ -41,6 +61,7 @@ impl Backup {
             spool: None,
             pause_limit: None,
             stream: None,
+            growing: None,
         }
     }
 }

@@ -31,7 +31,8 @@ pub(crate) fn find(session: &Session, prefix: &str) -> Result<SnapshotFile> {
         let message = format!("several snapshots begin with {shown}; give more of the id");
         return Err(Error::new(Reason::Invalid, message));
     }
-    session.load(Kind::Snapshot, id, None)?.ok_or_else(missing)
+    let file: SnapshotFile = session.load(Kind::Snapshot, id, None)?.ok_or_else(missing)?;
+    Ok(SnapshotFile { id: id.into(), ..file })
 }
 
 /// The time after which nothing in the snapshot was written. As in restic, the file of a backup

@@ -5,6 +5,7 @@ mod downloads;
 mod false_responses;
 mod faults;
 mod forgeries;
+mod growing;
 mod locks;
 mod moments;
 mod nests;

@@ -171,7 +171,7 @@ impl Passes<'_> {
         Ok(all)
     }
 
-    fn save(&self, entry: &Entry, content: impl Read, length: u64) -> Result<Vec<Part>> {
+    pub(super) fn save(&self, entry: &Entry, content: impl Read, length: u64) -> Result<Vec<Part>> {
         let failed = |cause| self.roots[entry.source].error(&entry.about.path, cause);
         let chunks = self.chunker.chunks(content, length).map(|chunk| chunk.map_err(failed));
         let helpers = (length >= LARGE_BYTES).then(|| self.helpers.try_lock()).flatten();

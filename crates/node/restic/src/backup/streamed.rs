@@ -30,7 +30,7 @@ pub(super) fn save(passes: &Passes<'_>, time: Timestamp) -> Result<Entry> {
     Ok(private_file(time).with_content(content))
 }
 
-fn private_file(time: Timestamp) -> Entry {
+pub(super) fn private_file(time: Timestamp) -> Entry {
     let changed = (time.as_second(), 0);
     let about = TreeEntry {
         path: Vec::new(),
