@@ -2,6 +2,7 @@
 //!
 //! [`LocalBackups`] handles the requests. Managers send them from `pontoon_backup`.
 
+pub mod archive;
 pub mod containers;
 pub mod images;
 mod local;

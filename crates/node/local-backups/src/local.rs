@@ -1,5 +1,6 @@
 //! Runs the jobs that managers give to a node. The node keeps nothing of them but a cache.
 
+mod archive;
 mod dump;
 mod engine;
 mod hook;
@@ -76,6 +77,8 @@ impl LocalBackups {
             "paths" => {
                 self.writable_paths().await.map(|paths| json(&paths)).map_err(RpcError::from)
             }
+            "inspect-database" => self.inspect_database(request.into_body()).boxed().await,
+            "release-database" => self.release_database(request.into_body()).boxed().await,
             "clean-cache" => self.clean_cache(request.into_body()).await,
             "remove-cache" => {
                 let data_dir = self.data_dir.clone();
@@ -159,6 +162,15 @@ impl LocalBackups {
             NodeRequest::Engine { job } => {
                 let _slot = self.slots.take(vec!["engine".to_owned()], &*report).await;
                 self.save_engine(&job, &report).await
+            }
+            NodeRequest::BaseBackup { job } => {
+                let subject = format!("base backup of {}", job.server.claim);
+                let _slot = self.slots.take(vec![subject], &*report).await;
+                self.save_base_backup(&job, &report).boxed().await
+            }
+            // WAL takes no slot, because it must not wait for other backups.
+            NodeRequest::Wal { job, span, parent } => {
+                self.save_wal(&job, span, parent, &report).boxed().await
             }
         }
     }

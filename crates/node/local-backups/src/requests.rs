@@ -16,6 +16,7 @@ use pontoon_restic::{Client, Phase, Progress, Reason, Repository, Saved};
 use pontoon_units::format_progress;
 use serde::{Deserialize, Serialize};
 
+use crate::archive::{ArchiveJob, WalSpan};
 use crate::staging::cache_in;
 
 /// The path prefix of these requests in the node API.
@@ -49,6 +50,10 @@ pub enum NodeRequest {
     Verify { repository: Repository, request: VerifyRequest },
     /// Saves the records of the node's engine.
     Engine { job: SnapshotJob },
+    /// Saves a base backup of a PostgreSQL server.
+    BaseBackup { job: Box<ArchiveJob> },
+    /// Saves a part of its WAL, and keeps all files of the snapshot `parent`.
+    Wal { job: Box<ArchiveJob>, span: WalSpan, parent: Option<String> },
 }
 
 /// What a job needs of the target.
@@ -69,7 +74,8 @@ impl NodeRequest {
             Self::Volumes { job, .. } | Self::Dump { job, .. } | Self::Engine { job } => {
                 (&mut job.repository, Need::Save { tags: &job.tags, is_awaited: job.is_awaited })
             }
-            Self::Standstill { .. } => return None,
+            // The jobs of an archive are built with a loan, because they have other tags.
+            Self::Standstill { .. } | Self::BaseBackup { .. } | Self::Wal { .. } => return None,
         })
     }
 }

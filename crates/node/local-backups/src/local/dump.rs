@@ -53,37 +53,49 @@ impl LocalBackups {
             return Ok(Outcome::default());
         };
 
+        let backup = Backup {
+            tags: job.tags.to_strings(),
+            stream: Some(dump_path(&claim)),
+            ..Backup::new(&job.host, Vec::new())
+        };
+        self.save_output(&self.client(job, report), &dump, (claim, files), backup, report).await
+    }
+
+    /// Saves the output of a command as the stream of `backup`, with the container's recipe and
+    /// image as its sources.
+    pub(super) async fn save_output(
+        self: &Arc<Self>,
+        client: &Client,
+        dump: &Dump,
+        (claim, files): (ClaimName, VolumeFiles),
+        mut backup: Backup,
+        report: &Arc<ReportStep>,
+    ) -> Result<Outcome, JobError> {
         // A dump is expensive, and would be started in vain while the target is down.
-        let client = self.client(job, report);
         client.open().await?;
 
         let failed = |error: io::Error| JobError::local("describe the container", &error);
         let recipe = Staging::create(&self.data_dir).map_err(failed)?;
-        let [argv, load] = commands(&dump.options);
+        let load = dump.load.clone();
         let written =
             self.volumes.write_recipe(&dump.container, &claim, &files, load, recipe.path());
         let image = written.await.map_err(failed)?;
 
         report(format!("verifying the image of {}", dump.owner));
         let layout = self.lay_out_intact(image.clone()).await;
-        let mut sources = vec![Source::new(recipe.path(), recipe_path(&claim))];
+        backup.sources.push(Source::new(recipe.path(), recipe_path(&claim)));
         match &layout {
-            Some(layout) => sources.push(Source::new(layout.path(), IMAGES_PATH)),
+            Some(layout) => backup.sources.push(Source::new(layout.path(), IMAGES_PATH)),
             None => tracing::warn!(pod = dump.owner, "backing up a dump without its image"),
         }
 
-        let backup = Backup {
-            tags: job.tags.to_strings(),
-            stream: Some(dump_path(&claim)),
-            ..Backup::new(&job.host, sources)
-        };
-        report(format!("starting the dump of {}", dump.owner));
-        let spec = ExecSpec { argv, ..ExecSpec::default() };
+        report(format!("starting the {} of {}", dump.noun, dump.owner));
+        let spec = ExecSpec { argv: dump.argv.clone(), ..ExecSpec::default() };
         let session = self.agent.containers().exec_in(&dump.container, spec).await;
         let session = session.map_err(|error| dump.failure(&format!("cannot run: {error}")))?;
         let image_bytes = layout.as_ref().map_or(0, |layout| layout.bytes);
         let end_wait = END_WAIT + Duration::from_secs(image_bytes / SLOW_BYTES_PER_SECOND);
-        let outcome = dump.save(session, &client, &backup, end_wait).await?;
+        let outcome = dump.save(session, client, &backup, end_wait).await?;
 
         // A restore can still get a pulled image from its registry.
         let damaged = image.filter(|image| layout.is_none() && image.origin != Origin::Pulled);
@@ -103,11 +115,17 @@ impl LocalBackups {
     }
 }
 
-struct Dump {
+/// A command whose output is backed up.
+pub(super) struct Dump {
+    /// What messages call the output.
+    pub noun: &'static str,
     /// The name by which users know the pod.
-    owner: String,
-    container: ContainerKey,
-    options: DumpOptions,
+    pub owner: String,
+    pub container: ContainerKey,
+    pub argv: Vec<String>,
+    /// The command that reads the output during a restore.
+    pub load: Vec<String>,
+    pub timeout: Duration,
 }
 
 impl Dump {
@@ -118,7 +136,16 @@ impl Dump {
             ContainerKey { pod: pod.metadata.uid.clone()?, container: options.container.clone() };
         let is_meant =
             pod.metadata.name.as_ref() == Some(&source.pod) && options.volume == source.volume;
-        is_meant.then(|| Self { owner: owner_of(pod), container, options })
+        let [argv, load] = commands(&options);
+        let timeout = options.timeout;
+        is_meant.then(|| Self {
+            noun: "dump",
+            owner: owner_of(pod),
+            container,
+            argv,
+            load,
+            timeout,
+        })
     }
 
     /// Saves the output of the command. There is no snapshot unless the command succeeds.
@@ -145,8 +172,7 @@ impl Dump {
             Ok(Outcome { bytes, volume_bytes: vec![bytes], ..saved.into() })
         };
         let failing = async {
-            if let Err(Failed { ending, what }) = finish_within(session, self.options.timeout).await
-            {
+            if let Err(Failed { ending, what }) = finish_within(session, self.timeout).await {
                 let kind = match ending {
                     Ending::Exited(REFUSED) | Ending::TimedOut => FailureKind::Pause,
                     _ => FailureKind::Hook,
@@ -164,7 +190,7 @@ impl Dump {
     }
 
     fn failure(&self, what: &str) -> JobError {
-        JobError::new(FailureKind::Hook, format!("the dump of {} {what}", self.owner))
+        JobError::new(FailureKind::Hook, format!("the {} of {} {what}", self.noun, self.owner))
     }
 }
 
@@ -179,7 +205,8 @@ fn commands(options: &DumpOptions) -> [Vec<String>; 2] {
         Database::MariaDb | Database::MySql => include_str!("presets/mysql.sh"),
     };
 
-    let script = [functions, include_str!("presets/main.sh")].concat();
+    let script =
+        [functions, include_str!("presets/setting.sh"), include_str!("presets/main.sh")].concat();
     let volume = options.mount_path.trim_end_matches('/');
     ["dump", "load"].map(|action| {
         ["bash", "-c", &script, database.name(), action, volume].map(str::to_owned).to_vec()

@@ -16,21 +16,6 @@ refuse() {
     exit 78
 }
 
-# setting NAME...: the first of these variables that is set, directly or through NAME_FILE.
-setting() {
-    local name file
-    for name; do
-        file=${name}_FILE
-        if [ -n "${!name:-}" ]; then
-            printf %s "${!name}"
-            return
-        elif [ -n "${!file:-}" ]; then
-            cat "${!file}"
-            return
-        fi
-    done
-}
-
 # While an entrypoint creates the database, a temporary server answers, but only on its socket.
 wait_for_server() {
     local why

@@ -1,0 +1,136 @@
+# shellcheck shell=bash
+# The commands for point-in-time recovery. They run in the database's container, after the functions
+# of postgres.sh and setting.sh.
+#
+#   observe VOLUME              prints the server's WAL position as JSON, or null for a standby
+#   keep VOLUME FREE POSITION   the same, after it has limited, advanced or created the slot
+#   release VOLUME              drops the slot, and removes its limit
+#   base VOLUME                 writes a base backup to standard output
+set -euo pipefail
+action=$1
+volume=$2
+
+fail() {
+    echo "$*" >&2
+    exit 1
+}
+
+check_layout() {
+    [[ ${PGDATA%/}/ == "$volume"/* ]] || fail "the data is in $PGDATA, outside the volume at $volume"
+    [ ! -L "$PGDATA/pg_wal" ] || fail "pg_wal must be in the data directory"
+    ! compgen -G "$PGDATA/pg_tblspc/*" > /dev/null || fail "tablespaces aren't supported"
+}
+
+run() {
+    PGOPTIONS='-c search_path=pg_catalog -c statement_timeout=8s' sql "$@"
+}
+
+# Pontoon's own limits are 7 MiB more than a multiple of 16, which tells them from the user's.
+read_settings() {
+    cat << 'SQL'
+SELECT pg_is_in_recovery() AS is_standby, setting AS old_limit, setting::int % 16 = 7 AS is_our_limit,
+    EXISTS (SELECT FROM pg_replication_slots WHERE slot_name <> :'slot' AND NOT temporary)
+        AS has_other_slots
+FROM pg_settings WHERE name = 'max_slot_wal_keep_size' \gset
+SQL
+}
+
+remove_limit() {
+    cat << 'SQL'
+\if :is_our_limit
+    ALTER SYSTEM RESET max_slot_wal_keep_size;
+    SELECT pg_reload_conf() \gset
+\endif
+SQL
+}
+
+# The slot may hold a quarter of the space that the disk would have without its WAL, from 64 MiB to
+# 64 GiB. The rest is for the data, and for the WAL until the next checkpoint enforces the limit. A
+# power of two keeps the setting from changing all the time.
+choose_limit() {
+    cat << 'SQL'
+SELECT (2 ^ floor(log(2, least(65536, greatest(64, bytes / 4 / 1048576)))))::int AS cap
+FROM (SELECT :free + coalesce(max(pg_current_wal_flush_lsn() - restart_lsn), 0) AS bytes
+    FROM pg_replication_slots WHERE slot_name = :'slot') AS space \gset
+SQL
+}
+
+# PostgreSQL enforces max_slot_wal_keep_size even while Pontoon is down. But the setting applies to
+# all slots, so it is left alone if the user has set it or has other slots. The slot is also dropped
+# here, which covers those cases.
+keep_slot() {
+    choose_limit
+    printf '%s\n' '\if :has_other_slots'
+    remove_limit
+    cat << 'SQL'
+\else
+    SELECT :old_limit = -1 OR (:'is_our_limit' AND :old_limit <> :cap + 7) AS sets_limit,
+        :cap + 7 AS new_limit \gset
+    \if :sets_limit
+        ALTER SYSTEM SET max_slot_wal_keep_size = :new_limit;
+        SELECT pg_reload_conf() \gset
+    \endif
+\endif
+
+SELECT count(pg_replication_slot_advance(slot_name, :'archived')) FROM pg_replication_slots
+WHERE slot_name = :'slot' AND wal_status <> 'lost'
+    AND :'archived' > restart_lsn AND :'archived' < pg_current_wal_flush_lsn() \gset
+
+SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots
+WHERE slot_name = :'slot' AND (restart_lsn IS NULL OR wal_status = 'lost'
+    OR pg_current_wal_flush_lsn() - restart_lsn > :cap * 1048576::bigint) \gset
+
+SELECT count(pg_create_physical_replication_slot(:'slot', true))
+WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = :'slot') \gset
+SQL
+}
+
+# The time is read before the position. An asynchronous commit is flushed within three times
+# wal_writer_delay.
+print_state() {
+    cat << 'SQL'
+SELECT to_json(clock_timestamp() - 3 * current_setting('wal_writer_delay')::interval) AS until \gset
+SELECT json_build_object(
+    'until', :'until'::json,
+    'flushed', flushed - '0/0',
+    'file', pg_walfile_name(flushed),
+    'segmentBytes', pg_size_bytes(current_setting('wal_segment_size')),
+    'directory', current_setting('data_directory'),
+    'slot', (SELECT restart_lsn - '0/0' FROM pg_replication_slots WHERE slot_name = :'slot'))
+FROM pg_current_wal_flush_lsn() AS flushed;
+SQL
+}
+
+inspect() {
+    read_settings
+    printf '%s\n' '\if :is_standby' '\echo null' '\quit' '\endif'
+    [ "$action" = observe ] || keep_slot
+    print_state
+}
+
+release() {
+    read_settings
+    echo "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = :'slot';"
+    remove_limit
+}
+
+connect || fail "the server doesn't accept connections"
+version=$(< "$PGDATA/PG_VERSION")
+if [ "${version%%.*}" -lt 13 ]; then
+    [ "$action" != release ] || exit 0
+    fail "point-in-time recovery needs PostgreSQL 13 or later, but this is version $version"
+fi
+
+slot=(--set slot=pontoon_archive)
+case $action in
+    observe | keep)
+        check_layout
+        inspect | run "${slot[@]}" --set "free=$3" --set "archived=$4"
+        ;;
+    release) release | run "${slot[@]}" ;;
+    base)
+        check_layout
+        exec pg_basebackup --no-password --pgdata=- --format=tar --wal-method=none \
+            --checkpoint=fast --no-manifest --no-estimate-size --label=pontoon
+        ;;
+esac
