@@ -1,0 +1,117 @@
+//! Builds the commands that run the scripts. A command has an engine's `common.sh` and one other
+//! file, and calls one function.
+
+use pontoon_model::stack::DatabaseEngine;
+
+/// A manager starts standard input with the login to try first. Both lines may be empty.
+const READ_ADMIN: &str = "IFS= read -r admin_user\nIFS= read -r admin_password";
+
+/// A tool that users run themselves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tool {
+    /// The interactive client. The caller may append arguments.
+    Connect,
+    /// Writes a dump of the main database to standard output.
+    Export,
+    /// Replaces the main database with the dump on standard input.
+    Import,
+}
+
+/// The file that has a function.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Script {
+    Admin,
+    Client,
+    Import,
+    /// Copies between two servers.
+    Copy,
+    /// Only PostgreSQL has this.
+    Upgrade,
+}
+
+/// The command for `exec`. It reads the password from the container's environment.
+#[must_use]
+pub fn tool_command(engine: DatabaseEngine, tool: Tool) -> Vec<String> {
+    let (script, function) = match tool {
+        Tool::Connect => (Script::Client, "open_client"),
+        Tool::Export => (Script::Client, "export_dump"),
+        Tool::Import => (Script::Import, "import_dump"),
+    };
+    command(engine, script, "", function)
+}
+
+/// The command with which a manager calls a function.
+pub(crate) fn manager_command(
+    engine: DatabaseEngine,
+    script: Script,
+    function: &str,
+) -> Vec<String> {
+    command(engine, script, READ_ADMIN, function)
+}
+
+fn command(engine: DatabaseEngine, script: Script, setup: &str, function: &str) -> Vec<String> {
+    let (shell, files) = match engine {
+        DatabaseEngine::Postgres => ("bash", postgres(script)),
+        DatabaseEngine::Mariadb => ("bash", mariadb(script)),
+        // The Alpine variants of these have no bash.
+        DatabaseEngine::Redis | DatabaseEngine::Valkey => ("sh", redis(script)),
+    };
+    let sniffing = if script == Script::Import { include_str!("scripts/sniff.sh") } else { "" };
+    let parts = [include_str!("scripts/shared.sh"), sniffing, files[0], files[1], setup, "\"$@\""];
+
+    // The command travels in a URL, so it leaves out comments and indentation.
+    let lines = parts.into_iter().flat_map(str::lines).map(str::trim_start);
+    let lines: Vec<&str> =
+        lines.filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+    [shell, "-c", &lines.join("\n"), engine.name(), function].map(str::to_owned).to_vec()
+}
+
+fn postgres(script: Script) -> [&'static str; 2] {
+    let functions = match script {
+        Script::Admin => include_str!("scripts/postgres/admin.sh"),
+        Script::Client => include_str!("scripts/postgres/client.sh"),
+        Script::Import => include_str!("scripts/postgres/import.sh"),
+        Script::Copy => include_str!("scripts/postgres/copy.sh"),
+        Script::Upgrade => include_str!("scripts/postgres/upgrade.sh"),
+    };
+    [include_str!("scripts/postgres/common.sh"), functions]
+}
+
+fn mariadb(script: Script) -> [&'static str; 2] {
+    let functions = match script {
+        Script::Admin | Script::Copy | Script::Upgrade => include_str!("scripts/mariadb/admin.sh"),
+        Script::Client => include_str!("scripts/mariadb/client.sh"),
+        Script::Import => include_str!("scripts/mariadb/import.sh"),
+    };
+    [include_str!("scripts/mariadb/common.sh"), functions]
+}
+
+fn redis(script: Script) -> [&'static str; 2] {
+    let functions = match script {
+        Script::Admin | Script::Copy | Script::Upgrade => include_str!("scripts/redis/admin.sh"),
+        Script::Client => include_str!("scripts/redis/client.sh"),
+        Script::Import => include_str!("scripts/redis/import.sh"),
+    };
+    [include_str!("scripts/redis/common.sh"), functions]
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_http::percent::encode;
+
+    use super::*;
+
+    /// Proxies and CDNs in front of the dashboard's port reject longer URLs.
+    const URL_BYTES_MAX: usize = 15 << 10;
+
+    #[test]
+    fn each_tool_has_its_function_and_fits_in_a_url() {
+        for engine in DatabaseEngine::ALL {
+            for tool in [Tool::Connect, Tool::Export, Tool::Import] {
+                let command = tool_command(engine, tool);
+                assert!(command[2].contains(&format!("\n{}() {{", command[4])), "{engine}");
+                assert!(encode(&command[2]).len() < URL_BYTES_MAX, "{engine} {tool:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,122 @@
+# shellcheck shell=bash
+# The checks before and after a major upgrade, and read-only mode.
+
+# Tells our standby.signal from that of a real standby.
+marker=$PGDATA/pontoon-read-only
+
+major_version() {
+    connect
+    sql --command "SELECT current_setting('server_version_num')::int / 10000"
+}
+
+is_read_only() {
+    connect
+    if [ -e "$marker" ]; then sql --command 'SELECT pg_is_in_recovery()'; else echo f; fi
+}
+
+# Prints what a dump would lose, and what would keep the server from running as a standby.
+find_obstacles() {
+    local is_ours=f
+    connect
+    if [ "$(sql --command 'SHOW server_version_num')" -lt 120000 ]; then
+        echo "upgrades need PostgreSQL 12 or later; use an export and an import instead"
+        return
+    fi
+    [ ! -e "$marker" ] || is_ours=t
+    sql --command "
+        SELECT 'the server is a standby; upgrade its primary' WHERE pg_is_in_recovery() AND NOT '$is_ours'
+        UNION ALL SELECT format('the setting %s prevents read-only mode; reset it', name)
+            FROM pg_settings WHERE (name, setting) IN (('hot_standby', 'off'), ('wal_level', 'minimal'))
+                OR (name IN ('primary_conninfo', 'restore_command') AND setting <> '')
+        UNION ALL SELECT format('the tablespace %I is outside of the volume; move its tables', spcname)
+            FROM pg_tablespace WHERE spcname !~ '^pg_'
+        UNION ALL SELECT format('the database %I allows no connections; allow them, or drop it', datname)
+            FROM pg_database WHERE NOT datallowconn AND datname <> 'template0'
+        UNION ALL SELECT format('the transaction %L is prepared; commit it, or roll it back', gid)
+            FROM pg_prepared_xacts
+        UNION ALL SELECT format('the replication slot %I would be lost; drop it first', slot_name)
+            FROM pg_replication_slots WHERE slot_name !~ '^pontoon' AND NOT temporary
+        UNION ALL SELECT format('the subscription %I would lose its position; drop it first', subname)
+            FROM pg_subscription"
+    # A standby empties unlogged tables when it starts.
+    each_database sql --command "
+        SELECT format('%s in the database %I is unlogged and would lose its data; run ALTER %s %1\$s SET LOGGED',
+            oid::regclass, current_database(), CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END)
+        FROM pg_class WHERE relpersistence = 'u' AND relkind IN ('r', 'S') ORDER BY relkind DESC LIMIT 10"
+}
+
+used_modules() {
+    connect
+    each_database sql --command "SELECT 'extension ' || extname FROM pg_extension"
+    sql --command "SELECT 'library ' || library FROM pg_settings,
+            regexp_split_to_table(setting, ',') AS entry,
+            regexp_replace(btrim(entry, ' \"'), '^.*/|\\.so\$', '', 'g') AS library
+        WHERE name IN ('shared_preload_libraries', 'session_preload_libraries') AND library <> ''"
+}
+
+available_modules() {
+    connect
+    sql --command "SELECT 'extension ' || name FROM pg_available_extensions
+        UNION ALL SELECT 'library ' || left(file, -3) FROM pg_config, pg_ls_dir(setting) AS file
+            WHERE name = 'PKGLIBDIR' AND file LIKE '%.so'"
+}
+
+request_read_only() {
+    local obstacles
+    obstacles=$(find_obstacles)
+    [ -z "$obstacles" ] || refuse "$obstacles"
+    touch "$marker"
+    sync "$marker" "$PGDATA"
+    touch "$PGDATA/standby.signal"
+    [ "$EUID" != 0 ] || chown "$(stat -c %u:%g "$PGDATA")" "$marker" "$PGDATA/standby.signal"
+    sync "$PGDATA/standby.signal" "$PGDATA"
+}
+
+make_writable() {
+    [ -e "$marker" ] || return 0
+    connect
+    if [ "$(sql --command 'SELECT pg_is_in_recovery()')" = t ]; then
+        [ "$(sql --command 'SELECT pg_promote(true, 45)')" = t ] || not_ready
+    fi
+    rm -f "$PGDATA/standby.signal"
+    sync "$PGDATA"
+    rm "$marker"
+}
+
+# Prints `ROWS CHECKSUM DESCRIPTION` for each object. The checksum is a sum, so the order of the rows
+# doesn't matter. A load creates the tables of extensions, and refreshes materialized views.
+checksums() {
+    local sum="count(*), coalesce(sum(hashtextextended(content COLLATE \"C\", 0)), 0)"
+    connect
+    take_over pontoon-compare
+    PGOPTIONS+=' -c TimeZone=UTC -c DateStyle=ISO -c IntervalStyle=postgres -c extra_float_digits=3'
+    PGOPTIONS+=' -c bytea_output=hex -c lc_monetary=C -c quote_all_identifiers=off'
+    export PGCLIENTENCODING=SQL_ASCII PGTZ=UTC PGDATESTYLE=ISO
+
+    sql --field-separator ' ' --command "SELECT $sum, 'role ' || quote_ident(rolname)
+        FROM pg_authid, format('%s', (rolsuper, rolcanlogin, rolpassword)) AS content
+        WHERE rolname !~ '^pg_' GROUP BY rolname"
+    each_database database_checksums "$sum"
+}
+
+database_checksums() {
+    sql --field-separator ' ' --set sum="$1" <<< "
+        SELECT format('SELECT %s, %L FROM (SELECT ROW(%s)::text AS content FROM ONLY %s) AS rows',
+            :'sum',
+            format('%s %I.%s', CASE relkind WHEN 'S' THEN 'sequence' ELSE 'table' END,
+                current_database(), oid::regclass),
+            (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attname) FROM pg_attribute
+                WHERE attrelid = class.oid AND attnum > 0 AND NOT attisdropped
+                    AND (relkind <> 'S' OR attname <> 'log_cnt')),
+            oid::regclass)
+        FROM pg_class AS class
+        WHERE relkind IN ('r', 'S') AND relpersistence <> 't' AND oid >= 16384
+            AND relnamespace::regnamespace::text <> 'information_schema'
+            AND NOT EXISTS (SELECT FROM pg_depend
+                WHERE classid = 'pg_class'::regclass AND objid = class.oid AND deptype = 'e') \\gexec
+        SELECT $1, format('the large objects of %I', current_database()) FROM (
+            SELECT oid::text AS content FROM pg_largeobject_metadata
+            UNION ALL SELECT (loid, pageno, bytes)::text
+                FROM pg_largeobject, btrim(data, '\\x00') AS bytes WHERE bytes <> ''
+        ) AS pages"
+}
