@@ -48,7 +48,7 @@ pub use migration::{
     MigrationSet, MigrationSnapshots, SnapshotRanking,
 };
 pub use moves::operation::VolumeMove;
-pub use recoveries::Recoveries;
+pub use recoveries::{Recoveries, RecoveryTarget};
 pub use replication::ReplicatedVolumes;
 pub use restore::awaited::AwaitedRestores;
 pub use restore::bind::{AwaitedBind, BindRestore, BindRestorer};

@@ -2,20 +2,31 @@
 
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_controllers::volumes::why_pods_avoid;
+use pontoon_controllers::volumes::records_named;
 use pontoon_distribution::records::ImageRecords;
 use pontoon_local_volumes::ClaimName;
 use pontoon_local_volumes::download::{BackupFiles, DownloadRequest};
 use pontoon_local_volumes::wal_archive::{
     ArchiveSnapshot, DatabaseName, RecoveryPoint, WalArchive,
 };
+use pontoon_model::docker_volumes::VolumeLabels;
 use pontoon_restic::Client;
 
 use crate::backup_access::read_repository;
 use crate::backup_reader::{BackupReader, PATIENCE};
-use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
+use crate::coordinator::{ReportStep, VolumeCoordinator, new_operation};
 use crate::duplicate::Duplicates;
 use crate::hold::VolumeHold;
+use crate::restore::Restores;
+
+/// The volume that gets the recovered data, in the namespace of the database.
+#[derive(Clone, Debug)]
+pub enum RecoveryTarget {
+    /// The name of an existing claim, which may be unbound.
+    Claim(String),
+    /// A named volume of Docker. If no node has it yet, it is created with these labels.
+    Docker { name: String, labels: VolumeLabels },
+}
 
 /// Recovers a PostgreSQL database to a point in time, into a new volume.
 #[derive(Clone, Copy)]
@@ -57,65 +68,86 @@ impl<'a> Recoveries<'a> {
         })
     }
 
-    /// Gives an existing claim the recovered data, and erases what it had. An unbound claim gets
-    /// its volume on the node `preferred`, if that suits. Only the leader may call this, and a
-    /// repeated call starts over.
+    /// Gives a volume the recovered data, and erases what it had. A volume that doesn't exist yet is
+    /// created on the node `preferred`, if that responds. Returns the volume's node. Only the leader
+    /// may call this, and a repeated call starts over.
     ///
     /// # Errors
-    /// When the archive cannot be replayed, or the node lacks disk space. The claim's data is
-    /// unchanged then.
+    /// When the archive cannot be replayed, or the node lacks disk space. The volume is unchanged
+    /// then.
     pub async fn recover(
         self,
         point: &RecoveryPoint,
-        claim: &ClaimName,
+        target: &RecoveryTarget,
         preferred: Option<&str>,
         report: &ReportStep,
-    ) -> Result<(), RpcError> {
-        if claim.namespace != point.claim.namespace {
-            return Err(RpcError::bad_request("a database can only be restored in its namespace"));
-        }
-        let repository = Box::new(read_repository(&self.coordinator.objects).await?);
-        let volume = self.provision(claim, preferred, point.bytes).await?;
-        let node = volume.node.clone();
+    ) -> Result<String, RpcError> {
+        let namespace = point.claim.namespace.clone();
+        let name = match target {
+            RecoveryTarget::Claim(name) => name.clone(),
+            RecoveryTarget::Docker { name, labels } => match self.claim_of_docker_volume(name) {
+                Some(claim) => claim,
+                None => {
+                    let node = self.choose_node(preferred).await?;
+                    let restores = Restores::new(self.coordinator);
+                    let new =
+                        restores.docker_volume_on(node.clone(), namespace, name, labels.clone())?;
+                    let operation = self.download(point, &new.claim, &node, report).await?;
+                    Box::pin(restores.create(new, operation)).await?;
+                    return Ok(node);
+                }
+            },
+        };
 
-        let operation = new_operation();
+        let claim = ClaimName { namespace, name };
+        let duplicates = Duplicates::new(self.coordinator);
+        let volume = match self.coordinator.has_volume(&claim).await? {
+            true => self.coordinator.find(&claim).await?,
+            false => duplicates.provision_on(&claim, &self.choose_node(preferred).await?).await?,
+        };
+        let node = volume.node.clone();
+        let operation = self.download(point, &claim, &node, report).await?;
+
+        // An earlier leader may have died with a hold.
+        let holds = [VolumeHold::take_over(&self.coordinator.objects, &volume.data).await?];
+        Box::pin(duplicates.replace_and_erase(&[volume], &holds, &node, &operation)).await?;
+        Ok(node)
+    }
+
+    fn claim_of_docker_volume(self, name: &str) -> Option<String> {
+        let cache = self.coordinator.view.read();
+        let records = records_named(&cache, name);
+        records.first()?.spec.as_ref()?.claim_ref.as_ref()?.name.clone()
+    }
+
+    async fn choose_node(self, preferred: Option<&str>) -> Result<String, RpcError> {
+        let stored = self.coordinator.stored_volumes().await.into_iter();
+        let best = stored
+            .max_by_key(|(node, stored)| (preferred == Some(node.as_str()), stored.free_bytes));
+        let (node, _) =
+            best.ok_or_else(|| RpcError::unavailable("no node responds; see `pontoon node ls`"))?;
+        Ok(node)
+    }
+
+    /// Has a node recover the data into an incoming tree. Returns the ID of that operation.
+    async fn download(
+        self,
+        point: &RecoveryPoint,
+        claim: &ClaimName,
+        node: &str,
+        report: &ReportStep,
+    ) -> Result<String, RpcError> {
+        let repository = Box::new(read_repository(&self.coordinator.objects).await?);
         let request = DownloadRequest {
             claim: claim.clone(),
-            operation: operation.clone(),
+            operation: new_operation(),
             files: BackupFiles::Recovered { repository, point: Box::new(point.clone()) },
             host: None,
         };
         let report = |size: String| {
             report(format!("recovering to {:.0} on node {node}, {size}", point.time));
         };
-        Box::pin(BackupReader::new(self.coordinator).download(&node, &request, &report)).await?;
-
-        // An earlier leader may have died with a hold.
-        let holds = [VolumeHold::take_over(&self.coordinator.objects, &volume.data).await?];
-        let volumes = [volume];
-        let duplicates = Duplicates::new(self.coordinator);
-        Box::pin(duplicates.replace_and_erase(&volumes, &holds, &node, &operation)).await
-    }
-
-    async fn provision(
-        self,
-        claim: &ClaimName,
-        preferred: Option<&str>,
-        bytes: u64,
-    ) -> Result<ClaimedVolume, RpcError> {
-        if self.coordinator.has_volume(claim).await? {
-            return self.coordinator.find(claim).await;
-        }
-
-        let stored = self.coordinator.stored_volumes().await;
-        let best = stored.into_iter().max_by_key(|(node, stored)| {
-            let cache = self.coordinator.view.read();
-            let suits = why_pods_avoid(&cache, node, &claim.namespace, &claim.name).is_none();
-            let is_preferred = preferred == Some(node.as_str());
-            (suits, stored.free_bytes > bytes, is_preferred, stored.free_bytes)
-        });
-        let (node, _) =
-            best.ok_or_else(|| RpcError::unavailable("no node responds; see `pontoon node ls`"))?;
-        Duplicates::new(self.coordinator).provision_on(claim, &node).await
+        Box::pin(BackupReader::new(self.coordinator).download(node, &request, &report)).await?;
+        Ok(request.operation)
     }
 }

@@ -4,7 +4,7 @@
 pub mod awaited;
 pub(crate) mod bind;
 pub mod choice;
-mod new_volume;
+pub(crate) mod new_volume;
 pub(crate) mod operation;
 
 use jiff::Timestamp;

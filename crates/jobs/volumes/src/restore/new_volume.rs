@@ -32,8 +32,8 @@ use crate::coordinator::{ReportStep, new_operation};
 const GIB: u64 = 1 << 30;
 
 /// The objects of a volume that is to be made.
-struct NewVolume {
-    claim: ClaimName,
+pub(crate) struct NewVolume {
+    pub claim: ClaimName,
     /// Its name for the user.
     shown: String,
     node: String,
@@ -56,34 +56,18 @@ impl Restores<'_> {
         node: Option<&str>,
         report: &ReportStep,
     ) -> Result<RestoredVolume, RpcError> {
-        let NewVolume { claim, shown, node, mut volume, new_claim } = match &backup
-            .volume
-            .docker_name
-        {
+        let new = match &backup.volume.docker_name {
             Some(own) => self.new_docker_volume(backup, name.unwrap_or(own), node).await?,
             None => self.new_claim(backup, name.unwrap_or(&backup.volume.claim.name), node).await?,
         };
-        let name = volume["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        let (claim, shown, node) = (new.claim.clone(), new.shown.clone(), new.node.clone());
 
         let operation = new_operation();
         let request = backup.request(&backup.volume.claim, &claim, &operation);
         let left_out =
             BackupReader::new(self.coordinator).download_for_user(&node, &request, report).await?;
-        let request = PlaceRequest {
-            claim: claim.clone(),
-            operation,
-            volume: name.clone(),
-            replicated: false,
-        };
-        let path: String = self.coordinator.call(&node, "place", &request).await?;
-
         report(format!("creating {shown}"));
-        volume["spec"]["local"]["path"] = json!(path);
-        self.coordinator
-            .objects
-            .create(PERSISTENT_VOLUMES, None, volume, &WriteOptions::default())
-            .await?;
-        Claims::new(self.coordinator).bind(&claim, &name, new_claim).await?;
+        self.create(new, operation).await?;
 
         let mut result = RestoredVolume {
             node,
@@ -93,6 +77,26 @@ impl Restores<'_> {
         };
         backup.describe_in(&mut result, describe_left_out(&shown, &left_out));
         Ok(result)
+    }
+
+    /// Creates a volume whose data an operation has downloaded to its node.
+    pub(crate) async fn create(self, new: NewVolume, operation: String) -> Result<(), RpcError> {
+        let NewVolume { claim, node, mut volume, new_claim, .. } = new;
+        let name = volume["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        let request = PlaceRequest {
+            claim: claim.clone(),
+            operation,
+            volume: name.clone(),
+            replicated: false,
+        };
+        let path: String = self.coordinator.call(&node, "place", &request).await?;
+
+        volume["spec"]["local"]["path"] = json!(path);
+        self.coordinator
+            .objects
+            .create(PERSISTENT_VOLUMES, None, volume, &WriteOptions::default())
+            .await?;
+        Claims::new(self.coordinator).bind(&claim, &name, new_claim).await
     }
 
     async fn new_claim(
@@ -192,7 +196,20 @@ impl Restores<'_> {
             )));
         }
 
+        // Compose would take a second volume with the same labels for its own.
+        let labels = if is_original { saved_labels(backup, name).await } else { None };
         let namespace = backup.volume.claim.namespace.clone();
+        self.docker_volume_on(node, namespace, name, labels.unwrap_or_default())
+    }
+
+    /// The record of a new Docker volume, with a free name for its claim.
+    pub(crate) fn docker_volume_on(
+        self,
+        node: String,
+        namespace: String,
+        name: &str,
+        labels: VolumeLabels,
+    ) -> Result<NewVolume, RpcError> {
         let is_free = |claim: &String| {
             self.coordinator
                 .view
@@ -208,9 +225,7 @@ impl Restores<'_> {
         })?;
         let claim = ClaimName { namespace, name: free };
 
-        // Compose would take a second volume with the same labels for its own.
-        let labels = if is_original { saved_labels(backup, name).await } else { None };
-        let used = VolumeUse { labels: labels.unwrap_or_default(), ..VolumeUse::default() };
+        let used = VolumeUse { labels, ..VolumeUse::default() };
         let annotations = json!({
             ANNOTATION_PROVISIONED_BY: PROVISIONER_DOCKER,
             ANNOTATION_DOCKER_VOLUME: name,
