@@ -30,8 +30,8 @@ pub use commit::CommitDetails;
 pub use controls::{ANNOTATION_ADJUST, Adjustment, ServiceScale, StackControls};
 pub use database::{
     AddedDatabase, AttachedDatabase, COPY_SUFFIX, CopyOrigin, DatabaseCopy, DatabaseData,
-    DatabaseEngine, DatabaseLogin, LABEL_ARCHIVED, LABEL_PITR, Password, PreviousData,
-    StackDatabase, archived_service,
+    DatabaseEngine, DatabaseLogin, LABEL_ADDED_DATABASE, LABEL_ARCHIVED, LABEL_PITR, Password,
+    PreviousData, StackDatabase, archived_service,
 };
 pub use deployment::{
     DataCopy, DataRestore, DeploymentPhase, DeploymentSpec, DeploymentStatus, ServiceRecord,

@@ -194,6 +194,9 @@ pub struct ServiceOutline {
     pub ports: BTreeSet<u16>,
     pub sites: Vec<SiteOutline>,
     pub volumes: Vec<String>,
+    /// Whether `pontoon db` has created it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_added_database: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

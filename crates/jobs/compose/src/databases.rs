@@ -17,8 +17,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use pontoon_model::stack::{
-    COPY_SUFFIX, DatabaseData, DatabaseEngine, DatabaseLogin, LABEL_ARCHIVED, LABEL_PITR,
-    StackControls, StackDatabase, StackName, StackVersion,
+    COPY_SUFFIX, DatabaseData, DatabaseEngine, DatabaseLogin, LABEL_ADDED_DATABASE, LABEL_ARCHIVED,
+    LABEL_PITR, StackControls, StackDatabase, StackName, StackVersion,
 };
 
 pub use self::added::{ADDED_DATABASE_NAME, check_name};
@@ -177,6 +177,9 @@ impl App {
         clients::connect(self, &context);
         for copy in copies {
             copy::add(self, copy)?;
+        }
+        for service in self.services.iter_mut().filter(|service| service.is_generated) {
+            service.spec.labels.insert(LABEL_ADDED_DATABASE.to_owned(), "true".to_owned());
         }
         if !version.controls.databases.is_empty() {
             data::drop_unused_paths(self);

@@ -195,8 +195,9 @@ impl Application {
         client.get(&format!("/api/v1/namespaces/{namespace}/pods?labelSelector={selector}")).await
     }
 
-    /// A stack stands for its only service. Jobs, such as its migration, do not count. If all
-    /// services run one image, as those of a Procfile do, it stands for `web`.
+    /// A stack stands for its only service. Jobs, such as its migration, do not count, and neither
+    /// do added databases. If all services run one image, as those of a Procfile do, it stands for
+    /// `web`.
     pub fn into_service(mut self) -> anyhow::Result<Self> {
         if !self.is_stack {
             return Ok(self);
@@ -204,6 +205,9 @@ impl Application {
 
         let names = Vec::from_iter(self.workloads.iter().map(Workload::title)).join(", ");
         self.workloads.retain(|workload| workload.resource.kind != JOBS.kind);
+        if !self.workloads.iter().all(Workload::is_added_database) {
+            self.workloads.retain(|workload| !workload.is_added_database());
+        }
         let is_web =
             |workload: &Workload| workload.stack_service().is_some_and(|(_, name)| name == "web");
         let image =

@@ -18,6 +18,9 @@ pub const LABEL_PITR: &str = "pontoon.io/backup-pitr";
 /// Marks the service of a database with point-in-time recovery, and has its name in the stack.
 /// Unlike a container label, it can change without a restart.
 pub const LABEL_ARCHIVED: &str = "io.pontoon.archived-database";
+/// Marks the services that `pontoon db` has created. A command that is given only the stack's name
+/// means the app, not one of these.
+pub const LABEL_ADDED_DATABASE: &str = "io.pontoon.added-database";
 
 /// The stack and the service of a workload, if it is a database with point-in-time recovery.
 #[must_use]

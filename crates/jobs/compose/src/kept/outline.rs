@@ -25,6 +25,7 @@ impl App {
                     .map(|route| SiteOutline { host: route.host.clone(), port: route.port })
                     .collect(),
                 volumes: volumes.map(|mount| mount.source.clone()).collect(),
+                is_added_database: service.is_generated,
             }
         };
         self.services.iter().map(describe).collect()

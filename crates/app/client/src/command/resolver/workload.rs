@@ -4,10 +4,11 @@ use futures::future::try_join_all;
 use pontoon_http::percent::encode;
 use pontoon_model::docker::ContainerSettings;
 use pontoon_model::names::{
-    ANNOTATION_CONTAINER, ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK,
+    ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS, ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE,
+    LABEL_DOCKER_STACK,
 };
 use pontoon_model::resource::{CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, Resource, STATEFUL_SETS};
-use pontoon_model::stack::StackName;
+use pontoon_model::stack::{LABEL_ADDED_DATABASE, StackName};
 use serde_json::Value;
 
 use crate::client::{DaemonClient, is_not_found};
@@ -86,6 +87,13 @@ impl Workload {
             let service = sidecar.compose?.service;
             (name == service || name == format!("{}_{service}", stack.name)).then_some(container)
         })
+    }
+
+    /// Whether `pontoon db` has created it.
+    pub(super) fn is_added_database(&self) -> bool {
+        let text = self.object["metadata"]["annotations"][ANNOTATION_DOCKER_LABELS].as_str();
+        let labels = text.and_then(|text| serde_json::from_str::<Value>(text).ok());
+        labels.is_some_and(|labels| labels.get(LABEL_ADDED_DATABASE).is_some())
     }
 
     /// The image of its first container.

@@ -48,12 +48,13 @@ pub(in crate::command) async fn run(
 /// Where all the stack's domains lead. Without domains, the only port of its only service, or of
 /// services that share one image, as those of a Procfile do.
 fn default_target(services: &[ServiceOutline]) -> Option<DomainTarget> {
+    let services = Vec::from_iter(services.iter().filter(|service| !service.is_added_database));
     let mut targets = BTreeSet::new();
-    for service in services {
+    for service in &services {
         targets.extend(service.sites.iter().map(|site| (&service.name, site.port)));
     }
     if targets.is_empty() && services.windows(2).all(|pair| pair[0].image == pair[1].image) {
-        for service in services {
+        for service in &services {
             targets.extend(service.ports.iter().map(|port| (&service.name, *port)));
         }
     }
