@@ -55,8 +55,9 @@ fn version(image: &str) -> Option<(u32, Option<u32>)> {
     let (position, prefix) = version_part(&parts)?;
     let mut numbers = parts[position].trim_start_matches(prefix).split('.');
     let major = leading_number(numbers.next()?)?;
-    // A larger number is a date or a commit.
-    (major < 100).then(|| (major, numbers.next().and_then(leading_number)))
+    // Other numbers are the version of a custom image itself, a date or a commit.
+    let oldest = if engine_of_image(image).is_some() { 1 } else { 9 };
+    (oldest..100).contains(&major).then(|| (major, numbers.next().and_then(leading_number)))
 }
 
 /// `None` for a tag such as `latest`, and for a stack's own build.
@@ -160,6 +161,7 @@ mod tests {
             ("pgvector/pgvector:0.8.0-pg16", Some(16)),
             ("postgis/postgis:17-3.5", Some(17)),
             ("postgres:alpine", None),
+            ("shop/database:2.0", None),
             ("registry.test:5000/postgres", None),
             ("stack.local/shop/postgres:17ab", None),
         ] {
