@@ -11,6 +11,7 @@ mod services;
 mod source;
 #[cfg(test)]
 mod tests;
+mod upgrades;
 mod variables;
 
 use std::collections::BTreeMap;
@@ -81,7 +82,13 @@ impl Transition<'_> {
         let mut harms = conflicts::find(self, &before, &after, cache);
         harms.extend(source::takeover(self, &domains));
         harms.extend(controls::second_writers(self, &before));
-        harms.extend([left_behind, hosts::left_behind(desired, cache), declined].concat());
+        // A `db` command has asked for its own confirmation.
+        if !upgrades::is_database_change(self.new) {
+            let upgrades = upgrades::in_place(desired, &before);
+            let on_hosts = hosts::left_behind(desired, cache);
+            harms.extend([upgrades, left_behind, on_hosts, declined].concat());
+        }
+        upgrades::keep_previous_volumes(self, &mut volumes);
         if let Some(takeover) = self.new.takeover.as_ref().filter(|_| self.old.is_none()) {
             let (lines, own) = takeover::describe(desired, takeover, cache);
             volumes.retain(|line| {

@@ -1,9 +1,10 @@
 //! Plans of the stack `shop`, beside its neighbour `blog`.
 
 use pontoon_compose::DeploymentInputs;
+use pontoon_compose::databases::data_for;
 use pontoon_docker_types::names::object_name;
 use pontoon_model::resource::{INGRESSES, PODS, SERVICES};
-use pontoon_model::stack::{ProjectOrigin, ProjectVolume, Semantics, StackName};
+use pontoon_model::stack::{Adjustment, ProjectOrigin, ProjectVolume, Semantics, StackName};
 use pontoon_model::stack_previews::Preview;
 use serde_json::json;
 
@@ -229,4 +230,41 @@ fn a_conflict_stops_only_the_first_deployment_of_the_same_files() {
     assert!(harms(&plan(&clean, &conflicting("a"))).starts_with("upload="));
     assert_eq!(harms(&plan(&conflicting("a"), &conflicting("a"))), "");
     assert!(harms(&plan(&conflicting("a"), &conflicting("b"))).starts_with("upload="));
+}
+
+fn postgres(tag: &str, mount: &str) -> StackVersion {
+    version(&format!("db: {{image: 'postgres:{tag}', volumes: ['{mount}']}}"))
+}
+
+#[test]
+fn a_new_major_version_names_the_upgrade_command() {
+    let old = postgres("17", "data:/var/lib/postgresql/data");
+    assert_eq!(harms(&plan(&old, &postgres("17.6", "data:/var/lib/postgresql/data"))), "");
+
+    for mount in ["data:/var/lib/postgresql/data", "data:/var/lib/postgresql"] {
+        let harm = plan(&old, &postgres("18", mount)).harms.remove(0);
+        assert_eq!(harm.id, "upgrade=shop_db");
+        assert!(harm.message.contains("`pontoon db upgrade 18 db --stack shop`"), "{harm:?}");
+    }
+}
+
+#[test]
+fn a_switch_keeps_the_old_volume_and_stops_no_later_deploy() {
+    let old = postgres("17", "data:/var/lib/postgresql/data");
+    let mut switched = old.clone();
+    let record = switched.controls.databases.entry("db".to_owned()).or_default();
+    record.data = Some(data_for(record.engine, "postgres:18", "new"));
+    record.previous.get_or_insert_default().data =
+        Some(data_for(record.engine, "postgres:17", "data"));
+    let mut edited = postgres("18", "data:/var/lib/postgresql");
+    edited.controls = switched.controls.clone();
+    switched.controls.adjustment = Some(Adjustment::Database("upgrade 18".to_owned()));
+
+    let switch = plan(&old, &switched);
+    assert_eq!(harms(&switch), "");
+    let line = switch.changes.iter().find(|line| line.name == "shop_data").unwrap();
+    assert_eq!(line.action, PlannedAction::Keep);
+
+    let deploy = plan(&switched, &edited);
+    assert_eq!((harms(&deploy), lines(&deploy)), (String::new(), String::new()));
 }
