@@ -4,6 +4,7 @@
 mod branches;
 mod child;
 mod claims;
+mod databases;
 pub(crate) mod originals;
 
 use std::collections::BTreeSet;
@@ -164,7 +165,10 @@ impl Round<'_> {
         for stack in previews {
             let mut stack = stack.clone();
             let has_new_variables = child::update_variables(&mut stack, parent, settings);
-            if child::update_copying(&mut stack, settings, &new_password()) || has_new_variables {
+            let has_new_databases = databases::add_missing(&mut stack, parent);
+            let has_new_copying = child::update_copying(&mut stack, settings, &new_password());
+            if has_new_variables || has_new_databases || has_new_copying {
+                databases::forget_command(&mut stack);
                 note_refusal(keeper.objects().update_as(&stack).await, &mut status)?;
             }
         }

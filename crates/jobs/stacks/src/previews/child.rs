@@ -1,4 +1,5 @@
-//! The stack of a preview, from its parent. Whatever is not named here stays with the parent. Pure.
+//! The stack of a preview, from its parent. Whatever is not named here stays with the parent. Pure,
+//! except for the passwords of its databases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,6 +86,7 @@ impl NewPreview<'_> {
 
         let mut stack = Stack { metadata, spec, ..Stack::default() };
         update_variables(&mut stack, parent, self.settings);
+        super::databases::inherit(&mut stack, parent);
         stack
     }
 

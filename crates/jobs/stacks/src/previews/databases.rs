@@ -1,0 +1,110 @@
+//! A preview's databases. It gets its own counterpart of each database that `db add` has created in
+//! its parent, and never the parent's passwords, attachments or copies.
+
+use pontoon_compose::databases::new_volume;
+use pontoon_model::stack::{Adjustment, DatabaseData, Stack, StackDatabase};
+
+use super::new_password;
+use crate::databases::new_added;
+
+/// Gives a new preview its databases.
+pub(super) fn inherit(preview: &mut Stack, parent: &Stack) {
+    add_missing(preview, parent);
+
+    // After an upgrade, the files may still name an image that can't open the parent's data.
+    let records = parent.spec.version.controls.databases.iter();
+    for (name, record) in records.filter(|(_, it)| it.added.is_none() && it.data.is_some()) {
+        let own = StackDatabase {
+            engine: record.engine,
+            data: record.data.clone(),
+            ..StackDatabase::default()
+        };
+        preview.spec.version.controls.databases.insert(name.clone(), own);
+    }
+}
+
+/// Adds the databases that the parent has and the preview lacks. Returns whether there were any.
+pub(super) fn add_missing(preview: &mut Stack, parent: &Stack) -> bool {
+    // The next round adds them, so that no deployment is interrupted.
+    if preview.status.phase.is_some_and(|phase| !phase.is_final()) {
+        return false;
+    }
+
+    let controls = &mut preview.spec.version.controls;
+    let mut has_changed = false;
+    for (name, record) in &parent.spec.version.controls.databases {
+        let Some((added, data)) = record.added.as_ref().zip(record.data.as_ref()) else { continue };
+        let mut present = controls.databases.values().filter_map(|own| own.added.as_ref());
+        if controls.databases.contains_key(name) || present.any(|it| it.variable == added.variable)
+        {
+            continue;
+        }
+
+        // A volume from an earlier counterpart would have other passwords.
+        let volume = new_volume(name, &new_password());
+        let own = StackDatabase {
+            engine: record.engine,
+            added: Some(new_added(&added.variable)),
+            data: Some(DatabaseData { volume, ..data.clone() }),
+            ..StackDatabase::default()
+        };
+        controls.databases.insert(name.clone(), own);
+        has_changed = true;
+    }
+
+    // The new database is empty, so the pre-deploy commands must run.
+    if has_changed {
+        controls.adjustment = None;
+        preview.spec.rollback_to = None;
+    }
+    has_changed
+}
+
+/// Keeps a change of a preview's settings from repeating its last `db` command, which may have been
+/// a switch that was rolled back. The deployment then gets the databases that are running.
+pub(super) fn forget_command(preview: &mut Stack) {
+    let adjustment = &mut preview.spec.version.controls.adjustment;
+    if matches!(adjustment, Some(Adjustment::Database(_))) {
+        *adjustment = None;
+        preview.spec.rollback_to = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_compose::databases::data_for;
+    use pontoon_model::stack::{AttachedDatabase, DatabaseCopy, DatabaseEngine};
+    use pontoon_model::stack_previews::Preview;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_preview_shares_no_password_and_no_attachment_with_its_parent() {
+        let added = new_added("DATABASE_URL");
+        let record = StackDatabase {
+            added: Some(added.clone()),
+            data: Some(data_for(DatabaseEngine::Postgres, "postgres:17", "postgres-data")),
+            copy: Some(DatabaseCopy::default()),
+            ..StackDatabase::default()
+        };
+        let mut parent = Stack::default();
+        let controls = &mut parent.spec.version.controls;
+        controls.databases.insert("postgres".to_owned(), record);
+        controls.attached.insert("OTHER_URL".to_owned(), AttachedDatabase::default());
+
+        let mut preview = Stack::default();
+        preview.spec.version.preview = Some(Preview::default());
+        inherit(&mut preview, &parent);
+
+        let version = &preview.spec.version;
+        let own = &version.controls.databases["postgres"];
+        assert_eq!(own.data.as_ref().unwrap().image, "postgres:17");
+        assert!(own.copy.is_none() && version.controls.attached.is_empty());
+        for password in [&added.admin_password, &added.login.password] {
+            assert!(!json!(version).to_string().contains(&password.0));
+        }
+        assert!(!version.is_deployable());
+        assert!(!add_missing(&mut preview, &parent));
+    }
+}
