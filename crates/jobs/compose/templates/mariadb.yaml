@@ -1,10 +1,10 @@
 x-template:
   title: MariaDB
   description: A database for programs that expect MySQL, with its data in a volume.
-  note: Apps that join the network STACK_default (pontoon deploy --network STACK_default) reach it at STACK_mariadb:3306. The password is in the variable MARIADB_PASSWORD.
+  note: Apps that join the network STACK_default (pontoon deploy --network STACK_default) reach it at STACK_mariadb:3306. The password is in the variable MARIADB_PASSWORD. To give an app a database of its own instead, run pontoon db add mariadb in the app's directory.
   variables:
     MARIADB_USER: {description: The user and the name of the database, default: app}
-    MARIADB_PASSWORD: {kind: password, description: The user's password; it counts only at the first start}
+    MARIADB_PASSWORD: {kind: password, description: The user's password}
     MARIADB_ROOT_PASSWORD: {kind: password, description: The password of root}
 
 services:

@@ -1,10 +1,10 @@
 x-template:
   title: PostgreSQL
   description: A database with its data in a volume.
-  note: Apps that join the network STACK_default (pontoon deploy --network STACK_default) reach it at STACK_postgres:5432. The password is in the variable POSTGRES_PASSWORD.
+  note: Apps that join the network STACK_default (pontoon deploy --network STACK_default) reach it at STACK_postgres:5432. The password is in the variable POSTGRES_PASSWORD. To give an app a database of its own instead, run pontoon db add postgres in the app's directory.
   variables:
     POSTGRES_USER: {description: The user and the name of the database, default: app}
-    POSTGRES_PASSWORD: {kind: password, description: The user's password; it counts only at the first start}
+    POSTGRES_PASSWORD: {kind: password, description: The user's password}
 
 services:
   postgres:
