@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use pontoon_model::stack::{StackName, StackVersion};
 
 use super::{load_with, options_of};
+use crate::databases::variables_with_urls;
 use crate::dotenv::{VariableFile, VariableFormat};
 use crate::env_usage::EnvFileUse;
 use crate::error::ComposeError;
@@ -74,6 +75,7 @@ pub fn env_file_changes(
     let known = [&old.environment, &old.variables, &new.environment, &new.variables];
     let known = BTreeMap::from_iter(known.into_iter().flat_map(BTreeMap::clone));
 
+    let stored = variables_with_urls(name, new);
     let mut changes = Vec::new();
     for (file, usage) in files {
         let [before, after] = [old, new].map(|version| values(version, &file, &usage, &known));
@@ -84,11 +86,11 @@ pub fn env_file_changes(
                 old.environment.get(name).is_some_and(|value| after.get(name) == Some(value));
             usage.is_interpolated
                 && variables.was_looked_up(name)
-                && !(new.variables.contains_key(name) || new.environment.contains_key(name))
+                && !(stored.contains_key(name) || new.environment.contains_key(name))
                 && !has_same_value
         };
         let reaches_service = |name: &String| {
-            let is_overridden = is_importable && new.variables.contains_key(name);
+            let is_overridden = is_importable && stored.contains_key(name);
             !is_overridden && usage.shadowed.as_ref().is_some_and(|names| !names.contains(name))
         };
 

@@ -28,7 +28,8 @@ enum Verdict {
 
 pub(super) fn check(transition: &Transition<'_>) -> Findings {
     let mut findings = Findings::default();
-    let Some(old) = transition.old.filter(|_| !transition.is_rollback) else { return findings };
+    let old = transition.old.filter(|old| !transition.is_rollback && !old.has_only_databases());
+    let Some(old) = old else { return findings };
     // A version with invalid files fails with its own error.
     let changes = env_file_changes(&transition.desired.name, old, transition.new);
 
