@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 
-use super::{link, wrap};
+use super::{conda, link, wrap};
 use crate::command::{self, CommandExt, quote};
 use crate::workspace::Workspace;
 
 const UNPACK_SCRIPT: &str = "crates/app/pontoon/tests/clients/unpack-debian";
+const POSTGRES_18: conda::Package = conda::Package { name: "postgresql", version: "18.6" };
 const DEBIAN12_PACKAGES: [&str; 30] = [
     "busybox-static",
     "docker-registry",
@@ -118,11 +119,17 @@ pub(crate) fn unpack_libfuzzer(workspace: &Workspace) -> Result<PathBuf> {
 
 /// Makes images of real servers, such as nginx and PostgreSQL.
 pub(super) fn make_images(workspace: &Workspace) -> Result<()> {
+    // Without micromamba, only the tests of major upgrades are skipped.
+    let programs = command::is_installed("micromamba").then(|| POSTGRES_18.install(workspace));
+    let programs = programs.transpose()?;
+    let postgres18 = programs.as_deref().and_then(Path::parent);
+
     let dir = workspace.tools("images");
     announce("Debian 13", &dir.join("debian13"))?;
     workspace
         .command(workspace.root.join("crates/app/pontoon/tests/images/make"))
         .arg(dir)
+        .args(postgres18)
         .read()?;
     Ok(())
 }

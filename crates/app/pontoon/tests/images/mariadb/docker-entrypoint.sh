@@ -20,7 +20,7 @@ fi
 random() { od -An -N16 -tx1 /dev/urandom | tr -d ' '; }
 
 initialise() {
-    local server health_password
+    local server health_password user=
     if [ -n "${MARIADB_RANDOM_ROOT_PASSWORD:-}" ]; then MARIADB_ROOT_PASSWORD=$(random); fi
     : "${MARIADB_ROOT_PASSWORD:?a new database needs a password}"
     mariadb-install-db --datadir="$data" --auth-root-authentication-method=normal --skip-test-db --cross-bootstrap
@@ -33,10 +33,15 @@ initialise() {
     done
     health_password=$(random)
     (umask 077 && printf '[client]\nuser=healthcheck\npassword=%s\n' "$health_password" > "$data/.my-healthcheck.cnf")
+    if [ -n "${MARIADB_USER:-}" ]; then
+        user="GRANT ALL ON \`$MARIADB_DATABASE\`.* TO '$MARIADB_USER'@'%' IDENTIFIED BY '$MARIADB_PASSWORD';"
+    fi
     mariadb --user root <<EOF
 CREATE USER healthcheck@'127.0.0.1' IDENTIFIED BY '$health_password';
 CREATE DATABASE \`$MARIADB_DATABASE\`;
-GRANT ALL ON \`$MARIADB_DATABASE\`.* TO '$MARIADB_USER'@'%' IDENTIFIED BY '$MARIADB_PASSWORD';
+$user
+CREATE USER root@'%' IDENTIFIED BY '$MARIADB_ROOT_PASSWORD';
+GRANT ALL ON *.* TO root@'%' WITH GRANT OPTION;
 DROP USER IF EXISTS root@'127.0.0.1', root@'::1';
 ALTER USER root@localhost IDENTIFIED BY '$MARIADB_ROOT_PASSWORD';
 EOF

@@ -41,5 +41,13 @@ initialise() {
     pg_ctl --wait --mode fast stop
 }
 
-if [ ! -s "$PGDATA/PG_VERSION" ]; then initialise; fi
+if [ ! -s "$PGDATA/PG_VERSION" ]; then
+    # From version 18, the data is in a directory for each version, and older data is an error.
+    if [ "$PGDATA" = "/var/lib/postgresql/$PG_MAJOR/docker" ]; then
+        for old in /var/lib/postgresql{,/data,/*/docker}; do
+            if [ -s "$old/PG_VERSION" ]; then echo "Error: there is older data in $old" >&2 && exit 1; fi
+        done
+    fi
+    initialise
+fi
 exec "$@"
