@@ -1,6 +1,7 @@
 //! Backups off the cluster, in a repository of restic (decision 42). The crate's README has an
 //! overview, and `pontoon_local_volumes::backup_layout` says what the snapshots hold.
 
+mod archive;
 mod clones;
 mod commands;
 mod coordinator;
@@ -26,6 +27,7 @@ mod status;
 mod vanished;
 mod verify;
 
+pub use archive::run as run_archives;
 pub use clones::sweep::run as sweep_clones;
 pub use coordinator::BackupCoordinator;
 pub use manual::ManualBackup;

@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_local_volumes::migration::Measurement;
 use pontoon_local_volumes::requests::{IncomingTree, StoredTree};
 use pontoon_local_volumes::{ClaimName, CopyPurpose};
-use pontoon_model::names::ANNOTATION_SELECTED_NODE;
-use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
+use pontoon_model::backups::ArchiveRecord;
+use pontoon_model::names::{ANNOTATION_ARCHIVE_STATUS, ANNOTATION_SELECTED_NODE};
+use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use pontoon_model::volumes::{requested_size, volume_name};
 use pontoon_units::format_size;
 use serde_json::json;
@@ -100,7 +101,32 @@ impl<'a> Duplicates<'a> {
         self.coordinator.check_unmoved(&originals).await?;
 
         let holds = Cutover::new(self.coordinator).stop_application(&targets, &drop).await?;
-        self.replace_and_erase(&targets, &holds, node, &operation).await
+        self.replace_and_erase(&targets, &holds, node, &operation).await?;
+        for (original, target) in originals.iter().zip(&targets) {
+            self.mark_copied_slot(original, target).await?;
+        }
+        Ok(())
+    }
+
+    /// The files of a database with point-in-time recovery contain its replication slot. This has
+    /// the leader drop the slot in the duplicate, where it would only hold on to WAL.
+    async fn mark_copied_slot(
+        self,
+        original: &ClaimedVolume,
+        target: &ClaimedVolume,
+    ) -> Result<(), RpcError> {
+        let objects = &self.coordinator.objects;
+        let volume: PersistentVolume = objects.get_as(None, &original.data.volume).await?;
+        if ArchiveRecord::of(&volume).is_none() {
+            return Ok(());
+        }
+
+        let record = json!(ArchiveRecord { is_off: true, ..ArchiveRecord::default() });
+        let annotations = json!({ANNOTATION_ARCHIVE_STATUS: record.to_string()});
+        let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+        let (name, options) = (&target.data.volume, WriteOptions::default());
+        objects.patch(PERSISTENT_VOLUMES, None, name, &patch, WrittenPart::None, &options).await?;
+        Ok(())
     }
 
     /// Makes the trees of an operation the data of held volumes, and erases their former data.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use pontoon_api_kube::KubeApi;
-use pontoon_backup::offsite::{BackupCoordinator, ManualBackup, run_schedule, sweep_clones};
+use pontoon_backup::offsite::{
+    BackupCoordinator, ManualBackup, run_archives, run_schedule, sweep_clones,
+};
 use pontoon_backup::restore_cluster::finish_restores;
 use pontoon_notify::NotifyHost;
 use pontoon_operations::StoredOperation;
@@ -32,6 +34,7 @@ const JOBS: &[(&str, Job)] = &[
         parts.once_synced(run_schedules(&parts.volumes, &parts.backups.recorder).boxed())
     }),
     ("backup-schedule", |parts| parts.once_synced(run_schedule(&parts.backups).boxed())),
+    ("wal-archive", |parts| parts.once_synced(run_archives(&parts.backups).boxed())),
     ("backup-clones", |parts| parts.once_synced(sweep_clones(&parts.volumes).boxed())),
     ("cluster-restore", |parts| parts.once_synced(finish_restores(&parts.backups.volumes).boxed())),
     ("volume-moves", |parts| parts.operations::<VolumeMove>(&parts.volumes)),

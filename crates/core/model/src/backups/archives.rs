@@ -23,7 +23,7 @@ pub struct ArchiveRecord {
     pub windows: Vec<(Timestamp, Timestamp)>,
     /// The WAL position at the end of the last window, if that window is still growing.
     pub position: Option<u64>,
-    /// When the round started that last changed this record.
+    /// The start of the last round that uploaded WAL, or that was requested.
     pub checked: Option<Timestamp>,
     /// Commits after this time may be missing from the archive. `None` for an idle database.
     pub behind_since: Option<Timestamp>,

@@ -12,6 +12,7 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::backup::jobs;
 use pontoon_local_backups::requests::{JobError, client};
 use pontoon_local_volumes::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot};
+use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
 use pontoon_model::backups::{FailureKind, JOB_IMAGES, JobRecord};
 use pontoon_restic::{Client, DamagedSnapshot, Error, Subset, split_snapshot_id};
 use pontoon_volumes::backup_access::read_repository;
@@ -186,7 +187,8 @@ impl BackupCoordinator {
         let repairs = !(self.settings().await?.is_off && is_rehearsal(objects).await?);
 
         let inventory = self.inventory(&target).await?;
-        let Listing { snapshots, mut vanished, .. } = Listing::take(&root, &inventory).await?;
+        let Listing { snapshots, archives, mut vanished, .. } =
+            Listing::take(&root, &inventory).await?;
         let mut findings = self.check_each(&root, reads_all, repairs, occasion).await?;
         if !vanished.is_empty() {
             // One wrong listing must not confirm a loss.
@@ -213,6 +215,7 @@ impl BackupCoordinator {
             return findings.failure.map_or(Ok(findings.totals), Err);
         }
 
+        name_archives(&mut findings.damaged, &archives);
         let losses = describe_losses(&findings.damaged, &snapshots, &self.cluster);
         let is_newest_hit = self.save_again(&findings.damaged).await?;
         let needs_notice = !occasion.is_awaited && self.has_found_damage();
@@ -286,6 +289,17 @@ fn next_step(repairs: bool, is_newest_hit: bool) -> &'static str {
         (true, false) => {
             "Everything else has been repaired. Check the backup target's disks for errors, then \
              run `pontoon backup check` to clear this problem"
+        }
+    }
+}
+
+/// The paths in an archive don't say which database it belongs to.
+fn name_archives(damaged: &mut [DamagedSnapshot], archives: &[ArchiveSnapshot]) {
+    for DamagedSnapshot { id, paths } in damaged {
+        if let Some(saved) =
+            archives.iter().find(|saved| saved.snapshot.id.starts_with(id.as_str()))
+        {
+            *paths = vec![format!("the database {}", saved.tags.database)];
         }
     }
 }

@@ -10,7 +10,7 @@ use pontoon_manager::view::View;
 use pontoon_metrics::series::Output;
 use pontoon_model::backups::{JOB_NODE_PREFIX, JobRecord, RestoreRecord};
 
-use super::paths;
+use super::{archive, paths};
 
 /// The values of the label `cause`. Each always has a series, so that alerts end.
 const CAUSES: [&str; 7] = ["failed", "overdue", "check", "prune", "settings", "copies", "archive"];
@@ -91,6 +91,7 @@ pub fn write_metrics(view: &View, out: &mut Output<'_>) {
 
     write_paths(view, out);
     write_restores(&survey, out);
+    archive::status::write_metrics(&view.read(), out);
 
     let is_idle_node = |job: &str, record: &JobRecord| {
         job.starts_with(JOB_NODE_PREFIX) && record.snapshot.is_none() && record.failure.is_none()

@@ -155,7 +155,7 @@ impl BackupCoordinator {
         patch().await.map_err(|status| created.err().unwrap_or(status))
     }
 
-    async fn patch(
+    pub(super) async fn patch(
         &self,
         resource: &'static Resource,
         namespace: Option<&str>,
@@ -206,20 +206,23 @@ fn after(before: JobRecord, result: &Result<Outcome, JobError>, now: Timestamp) 
             skipped: None,
         },
         Err(error) => {
-            let earlier = before.failure.as_ref();
-            let failure = Failure {
-                since: earlier.map_or(now, |failure| failure.since),
-                at: now,
-                attempts: earlier.map_or(1, |failure| failure.attempts.saturating_add(1)),
-                kind: error.kind,
-                message: cut_at(&error.message, MESSAGE_MAX),
-            };
+            let failure = next_failure(before.failure.as_ref(), error, now);
             let saved = match error.fallback.clone() {
                 Some(outcome) => after(before, &Ok(*outcome), now),
                 None => before,
             };
             JobRecord { failure: Some(failure), skipped: None, ..saved }
         }
+    }
+}
+
+pub(super) fn next_failure(earlier: Option<&Failure>, error: &JobError, now: Timestamp) -> Failure {
+    Failure {
+        since: earlier.map_or(now, |failure| failure.since),
+        at: now,
+        attempts: earlier.map_or(1, |failure| failure.attempts.saturating_add(1)),
+        kind: error.kind,
+        message: cut_at(&error.message, MESSAGE_MAX),
     }
 }
 

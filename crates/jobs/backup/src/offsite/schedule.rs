@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use pontoon_diagnosis::backup::is_restoring;
 use pontoon_model::backups::BackupSettings;
@@ -30,9 +31,21 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// without a pause.
 const UNRECORDED_PAUSE: Duration = Duration::from_secs(60);
 
-/// Runs the schedule by the present settings. A change of them ends the running jobs, which may
-/// write to a former target. Without settings, it only waits for them.
+/// Runs the schedule while backups are on.
 pub async fn run(coordinator: &BackupCoordinator) {
+    with_settings(coordinator, &|settings| match settings.is_off {
+        true => std::future::pending().boxed(),
+        false => Schedule::new(coordinator, settings).run().boxed(),
+    })
+    .await;
+}
+
+/// Runs `work` with the present settings. A change of them ends the running jobs, which may write
+/// to a former target. Without settings, it only waits for them.
+pub(super) async fn with_settings<'a>(
+    coordinator: &BackupCoordinator,
+    work: &(dyn Fn(BackupSettings) -> BoxFuture<'a, ()> + Sync),
+) {
     let objects = &coordinator.volumes.objects;
     let key = CONFIG_MAPS.key(Some(NAMESPACE_SYSTEM), BACKUP_SETTINGS_NAME);
     loop {
@@ -40,8 +53,8 @@ pub async fn run(coordinator: &BackupCoordinator) {
         let watch = objects.store().watch(WatchRequest::key(key.clone()));
         if let (Ok(mut watch), Ok(settings)) = (watch, read_settings(objects).await) {
             let scheduling = async {
-                match settings.filter(|settings| !settings.is_off) {
-                    Some(settings) => Schedule::new(coordinator, settings).run().await,
+                match settings {
+                    Some(settings) => work(settings).await,
                     None => std::future::pending().await,
                 }
             };

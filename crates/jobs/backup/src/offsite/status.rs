@@ -26,6 +26,7 @@ use pontoon_model::pod_state::PodExt;
 use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::volumes::{only_node, volume_name};
 
+use super::archive::status::recorded_windows;
 use super::coordinator::BackupCoordinator;
 use super::path_records::refuse_target;
 use super::paths::{self, Reports, WritablePath};
@@ -52,6 +53,8 @@ pub fn partial_status(
 
     let volumes = survey.volumes.iter().filter_map(|volume| describe(cache, volume));
     let volumes = volumes.filter(|volume| node.is_none() || volume.node.as_deref() == node);
+    let mut databases = recorded_windows(cache);
+    databases.retain(|database| namespaces.contains(&database.namespace));
     let mut status = BackupStatus {
         summary: BackupSummary {
             partial: true,
@@ -59,6 +62,7 @@ pub fn partial_status(
             ..overview(cache, &survey, &[], now)
         },
         volumes: volumes.collect(),
+        databases,
         problems: problems(&survey),
         ..BackupStatus::default()
     };
@@ -72,12 +76,13 @@ pub fn partial_status(
 
 impl BackupCoordinator {
     /// The settings, how each job has fared, and the writable paths that no job saves. With a node,
-    /// the lists have only its data. The problems are always those of the whole cluster.
+    /// the lists have only its data. The databases and problems are those of the whole cluster.
     ///
     /// # Errors
     /// When the cluster knows no such node.
     pub async fn status(&self, node: Option<&str>) -> Result<BackupStatus, RpcError> {
-        let mut reports = self.ask_for_paths(node).await;
+        let (mut reports, databases) =
+            tokio::join!(self.ask_for_paths(node), self.recovery_windows());
         let (cache, now) = (self.volumes.view.read(), Timestamp::now());
         let mut survey = Survey::of(&cache, &Clock::new(now.as_second()));
         let is_wanted = |name: &str| node.is_none_or(|node| node == name);
@@ -104,7 +109,7 @@ impl BackupCoordinator {
             settings: settings.cloned().map(VisibleSettings::All).into(),
             round: settings.map(|settings| settings.round(now)).into(),
             volumes,
-            databases: Vec::new(),
+            databases,
             problems: problems(&survey),
             jobs: Some(survey.jobs),
             gaps: Some(gaps.collect()),

@@ -2,9 +2,11 @@
 
 use std::process::ExitCode;
 
+use jiff::SignedDuration;
 use pontoon_admin_types::data::backup_status::{
     BackupStatus, BackupSummary, PathStatus, TestRestore, VolumeStatus,
 };
+use pontoon_admin_types::databases::RecoveryStatus;
 use pontoon_model::backups::{
     FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE, JOB_VERIFY,
     JobRecord, Retention,
@@ -105,6 +107,10 @@ pub(super) fn print(
     if status.summary.enabled || !status.volumes.is_empty() {
         output::print_line("")?;
         output::print(output, response.document(), |_| table(status))?;
+    }
+    if !status.databases.is_empty() {
+        output::print_line("")?;
+        output::print(output, response.document(), |_| windows_table(status))?;
     }
     print_paths(output, response).map(|()| code)
 }
@@ -244,6 +250,32 @@ fn table(status: &BackupStatus) -> TextTable {
         let claim = || format!("{}/{}", volume.namespace, volume.claim);
         let name = volume.docker_name.clone().unwrap_or_else(claim);
         row(name, volume, &volume.record, volume_state(volume, status));
+    }
+    table
+}
+
+/// One row for each recovery window. Times are rounded inward, so `db restore` accepts both.
+fn windows_table(status: &BackupStatus) -> TextTable {
+    let mut table = TextTable::new(&["DATABASE", "RECOVERABLE FROM", "UNTIL", "STATE"]);
+    for database in &status.databases {
+        let name = format!("{}/{}/{}", database.namespace, database.stack, database.name);
+        let RecoveryStatus { windows, problem } = &database.recovery;
+        let mut spans = Vec::from_iter(windows.iter().map(|window| {
+            let from = window.from + SignedDuration::from_nanos(999_999_999);
+            [format!("{:.0}", from.min(window.until)), format!("{:.0}", window.until)]
+        }));
+
+        let newest = spans.pop();
+        let state = match (problem, &newest) {
+            (Some(problem), _) => output::one_line(problem),
+            (None, Some(_)) => "current".to_owned(),
+            (None, None) => "waiting for the first base backup".to_owned(),
+        };
+        for [from, until] in spans {
+            table.row(vec![name.clone(), from, until, "ended".to_owned()]);
+        }
+        let [from, until] = newest.unwrap_or_else(|| ["-".to_owned(), "-".to_owned()]);
+        table.row(vec![name, from, until, state]);
     }
     table
 }

@@ -1,0 +1,155 @@
+//! Finds the databases with point-in-time recovery in the view, and where they run. Pure.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::{Container, PersistentVolume, PersistentVolumeClaim, Pod};
+use pontoon_cache::Cache;
+use pontoon_controllers::volumes::pods_using_claim;
+use pontoon_local_backups::archive::{DatabaseContainer, DatabaseServer};
+use pontoon_local_volumes::wal_archive::DatabaseName;
+use pontoon_model::backup_hooks::DumpOptions;
+use pontoon_model::backups::ArchiveRecord;
+use pontoon_model::docker::docker_name;
+use pontoon_model::docker_volumes::recorded_name;
+use pontoon_model::names::{ANNOTATION_RESTORED_AT, LABEL_DOCKER_SERVICE};
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::stack::archived_service;
+use pontoon_volumes::backup_sets::{BackupVolume, BackupVolumes};
+
+/// Where a database is.
+#[derive(Clone, Debug)]
+pub(super) enum Placement {
+    Running(Box<Server>),
+    Stopped,
+    /// It runs, but can't be archived for this reason.
+    Unsupported(&'static str),
+}
+
+impl Placement {
+    pub(super) fn server(&self) -> Option<&Server> {
+        match self {
+            Self::Running(server) => Some(server),
+            Self::Stopped | Self::Unsupported(_) => None,
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Server {
+    pub node: String,
+    pub image: String,
+    pub is_ready: bool,
+    pub volume: BackupVolume,
+    /// When a restore last replaced the volume's data.
+    pub restored_at: Option<Timestamp>,
+    /// What the node needs to know.
+    pub location: DatabaseServer,
+}
+
+pub(super) fn database_of(record: &ArchiveRecord) -> DatabaseName {
+    DatabaseName {
+        namespace: record.namespace.clone(),
+        stack: record.stack.clone(),
+        service: record.service.clone(),
+    }
+}
+
+/// All databases for which point-in-time recovery is on.
+pub(super) fn placements(cache: &Cache) -> BTreeMap<DatabaseName, Placement> {
+    let mut volumes = None;
+    let mut found = BTreeMap::new();
+    for workload in cache.list::<Deployment>(None) {
+        let meta = &workload.metadata;
+        let namespace = meta.namespace.as_deref().unwrap_or_default();
+        let Some((stack, service)) = archived_service(namespace, meta.annotations.as_ref()) else {
+            continue;
+        };
+
+        let workload_name = meta.name.clone().unwrap_or_default();
+        let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), workload_name)]);
+        let mut pods = Vec::from_iter(cache.pods_labelled(namespace, &labels));
+        pods.retain(|pod| is_serving(pod));
+        let placement = match pods[..] {
+            [] => Placement::Stopped,
+            [pod] => {
+                let volumes = volumes.get_or_insert_with(|| BackupVolumes::of(cache));
+                let server = server_of(cache, pod, volumes).map(Box::new);
+                server.map_or(Placement::Unsupported(NO_VOLUME), Placement::Running)
+            }
+            _ => Placement::Unsupported("it has more than one replica"),
+        };
+        let name = DatabaseName { namespace: stack.namespace, stack: stack.name, service };
+        found.insert(name, placement);
+    }
+    found
+}
+
+const NO_VOLUME: &str = "its data isn't in a volume that is backed up";
+
+/// A server that fails its health check can still have commits to archive.
+fn is_serving(pod: &Pod) -> bool {
+    let mut statuses =
+        pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+    !pod.is_terminating()
+        && statuses.any(|status| status.state.as_ref().is_some_and(|state| state.running.is_some()))
+}
+
+fn server_of(cache: &Cache, pod: &Pod, volumes: &BackupVolumes) -> Option<Server> {
+    let (node, data) = (pod.node_name()?, DumpOptions::of_postgres_data(pod)?);
+    let on_node = volumes.sets.iter().filter(|set| set.node == node);
+    let (volume, files) = on_node.flat_map(|set| &set.volumes).find(|(volume, _)| {
+        let claim = &volume.saved.claim;
+        let docker_name = volume.saved.docker_name.as_deref();
+        data.replaces(pod, node_uid(cache, pod), &claim.name, docker_name)
+            && pod.metadata.namespace.as_ref() == Some(&claim.namespace)
+    })?;
+
+    let claim = volume.saved.claim.clone();
+    let object = cache.get::<PersistentVolumeClaim>(Some(&claim.namespace), &claim.name)?;
+    let annotations = object.metadata.annotations.as_ref();
+    Some(Server {
+        node: node.to_owned(),
+        image: container_spec(pod, &data)?.image.clone()?,
+        is_ready: pod.is_ready(),
+        volume: volume.clone(),
+        restored_at: annotations.and_then(|all| all.get(ANNOTATION_RESTORED_AT)?.parse().ok()),
+        location: DatabaseServer { container: describe(pod, &data)?, claim, files: files.clone() },
+    })
+}
+
+/// The node and the container that have their PostgreSQL data in this PersistentVolume.
+pub(super) fn container_on(cache: &Cache, volume: &str) -> Option<(String, DatabaseContainer)> {
+    let volume = cache.get::<PersistentVolume>(None, volume)?;
+    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    let (namespace, name) = (claim.namespace.as_deref()?, claim.name.as_deref()?);
+
+    let pods = pods_using_claim(cache, namespace, name);
+    pods.iter().filter(|pod| is_serving(pod)).find_map(|pod| {
+        let data = DumpOptions::of_postgres_data(pod)?;
+        let found = (pod.node_name()?.to_owned(), describe(pod, &data)?);
+        data.replaces(pod, node_uid(cache, pod), name, recorded_name(volume)).then_some(found)
+    })
+}
+
+fn node_uid<'c>(cache: &'c Cache, pod: &Pod) -> Option<&'c str> {
+    cache.node(pod.node_name()?)?.metadata.uid.as_deref()
+}
+
+fn container_spec<'p>(pod: &'p Pod, data: &DumpOptions) -> Option<&'p Container> {
+    pod.spec.as_ref()?.containers.iter().find(|container| container.name == data.container)
+}
+
+fn describe(pod: &Pod, data: &DumpOptions) -> Option<DatabaseContainer> {
+    let mut mounts = container_spec(pod, data)?.volume_mounts.iter().flatten();
+    let mount = mounts.find(|mount| mount.mount_path == data.mount_path)?;
+    let meta = &pod.metadata;
+    Some(DatabaseContainer {
+        title: docker_name(meta.name.as_deref()?, meta.annotations.as_ref()).to_owned(),
+        pod_uid: meta.uid.clone()?,
+        container: data.container.clone(),
+        mount_path: data.mount_path.clone(),
+        sub_path: mount.sub_path.clone().unwrap_or_default(),
+    })
+}
