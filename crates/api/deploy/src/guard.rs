@@ -158,7 +158,7 @@ impl StackGuard {
                 && old.spec.request == new.spec.request
                 && (new.spec.grants.is_none() || old.spec.grants == new.spec.grants)
         };
-        let mut needs = match old.is_some_and(is_same) || !new.spec.version.has_source() {
+        let mut needs = match old.is_some_and(is_same) || !new.spec.version.is_deployable() {
             true => Grants::new(),
             false => self.reader.needs(name, &new.spec.version).await.unwrap_or_default(),
         };

@@ -1,9 +1,11 @@
 //! Why a stack does not run its newest version, or not as it was deployed.
 
+use std::fmt;
+
 use jiff::Timestamp;
 use pontoon_model::grant;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{DeploymentPhase, Stack, StackName, UpdateFailure};
+use pontoon_model::stack::{DeploymentPhase, LoginState, Stack, StackName, UpdateFailure};
 
 use crate::cause::{AppCause, Cause};
 use crate::finding::{Finding, Show, State};
@@ -71,10 +73,46 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
             differences: status.drift.join("; "),
         }));
     }
+    all.extend(rejected_logins(stack).map(|rejected| {
+        let since = rejected.since.map(Timestamp::as_second);
+        lasting(AppCause::PasswordRejected(rejected.to_string())).since(since)
+    }));
     if status.has_plain_variables {
         all.push(lasting(AppCause::PlainVariables { stack: name }));
     }
     all
+}
+
+/// A password that a stack has, and its database doesn't accept.
+pub struct RejectedLogin<'s> {
+    pub database: &'s str,
+    user: &'s str,
+    stack: StackName,
+    since: Option<Timestamp>,
+}
+
+/// Says how to fix it.
+impl fmt::Display for RejectedLogin<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { database, user, stack, .. } = self;
+        write!(
+            f,
+            "The database {database} rejects the stack's password for the user {user}. If the \
+             password has leaked, give the stack a new one. Otherwise, set it in the database with \
+             `pontoon db reset-password {database} --stack {}`",
+            stack.argument()
+        )
+    }
+}
+
+pub fn rejected_logins(stack: &Stack) -> impl Iterator<Item = RejectedLogin<'_>> {
+    let rejected = stack.status.logins.values().filter(|it| it.state == LoginState::Rejected);
+    rejected.map(|login| RejectedLogin {
+        database: &login.database,
+        user: &login.user,
+        stack: StackName::of(stack),
+        since: login.since,
+    })
 }
 
 fn has_failed(stack: &Stack) -> bool {

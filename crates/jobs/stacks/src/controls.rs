@@ -3,11 +3,11 @@
 
 use pontoon_compose::load_kept;
 use pontoon_model::stack::{
-    Adjustment, DeploymentPhase, Stack, StackDeployment, StackName, StackVersion,
+    Adjustment, DeploymentPhase, Stack, StackControls, StackDeployment, StackName, StackVersion,
 };
 
-use crate::history;
 use crate::reader::off_runtime;
+use crate::{databases, history};
 
 /// Why a stack can't be adjusted.
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +20,8 @@ pub enum NotAdjustable {
     NeverDeployed,
     #[error("the stack is stopped; start it with `pontoon stack start {0}`")]
     Stopped(String),
+    #[error("an annotation can't change databases; use `pontoon db`")]
+    Database,
     #[error("{0}")]
     Invalid(String),
 }
@@ -39,8 +41,16 @@ pub async fn inherit_controls(
         }
         _ => false,
     });
-    version.controls = last.map(|one| one.spec.version.controls.clone()).unwrap_or_default();
-    version.controls.adjustment = None;
+    let last = last.map(|one| &one.spec.version);
+    databases::inherit(version, last);
+    version.controls = StackControls {
+        databases: std::mem::take(&mut version.controls.databases),
+        adjustment: None,
+        ..last.map(|last| last.controls.clone()).unwrap_or_default()
+    };
+    if let Some(last) = last {
+        databases::release_variables(version, last);
+    }
     if version.controls.scale.is_empty() && version.controls.restarts.is_empty() {
         return;
     }
@@ -64,6 +74,9 @@ pub async fn adjust(
     history: &[StackDeployment],
     adjustment: Adjustment,
 ) -> Result<(), NotAdjustable> {
+    if matches!(adjustment, Adjustment::Database(_)) {
+        return Err(NotAdjustable::Database);
+    }
     let name = StackName::of(old);
     // Replacing a deploy would roll it back. A scale that can't finish may be corrected, though.
     let is_idle = history.last().is_none_or(|last| last.status.phase.is_final())

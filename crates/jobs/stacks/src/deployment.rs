@@ -1,6 +1,8 @@
 //! Carries out one deployment. Each phase is saved before it begins, and can be repeated, so a new
 //! leader continues where the last one has stopped.
 
+mod databases;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use pontoon_model::grant::{self, Grants};
 use pontoon_model::ingress_label::Scheme;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::stack::{
-    DeploymentPhase, DeploymentStatus, ImageRequest, STACK_SECRETS_PROTOCOL, Stack,
+    Adjustment, DeploymentPhase, DeploymentStatus, ImageRequest, STACK_SECRETS_PROTOCOL, Stack,
     StackDeployment, StackVersion, TIMEOUT_SECONDS_DEFAULT, Takeover,
 };
 use pontoon_model::stack_plan::ACCEPT_ALL;
@@ -23,6 +25,7 @@ use tokio::sync::{OnceCell, watch};
 
 use crate::account::Account;
 use crate::data_rollback::{self, SnapshotRestorer};
+use crate::databases::keep_undeployed;
 use crate::hosts::{self, Survey};
 use crate::images::{KnownImages, Pinning, Purpose};
 use crate::keeper::{Keeper, patch_status};
@@ -148,6 +151,7 @@ impl Run<'_> {
                 && let Some(Ok(desired)) = self.desired.get()
             {
                 self.unless_replaced(stops.wait_for_workers(desired)).await;
+                self.unless_replaced(self.finish_databases(desired, report)).await;
             }
             result
         };
@@ -170,8 +174,9 @@ impl Run<'_> {
     async fn unless_replaced<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let is_replaced = |stack: &Stack| {
             // A takeover must end with either the stack or the originals running. A restore needs
-            // its stop to finish.
+            // its stop to finish. Later deployments depend on the outcome of a database change.
             self.takeover().is_none()
+                && !self.deployment.is_database_change()
                 && data_rollback::stops_for(&self.deployment.spec).is_none()
                 && stack.metadata.generation > self.generation
                 && !history::is_wanted(stack, &self.deployment.spec)
@@ -200,8 +205,9 @@ impl Run<'_> {
         self.status.send_modify(|status| {
             (status.cause, status.hides_variables) = (cause, self.hides_variables)
         });
-        match history::current(self.earlier) {
+        match history::current_app(self.earlier) {
             Some(_) => DeploymentPhase::RollingBack,
+            None if self.deployment.is_database_change() => DeploymentPhase::RollingBack,
             None if self.takeover().is_some() => DeploymentPhase::RollingBack,
             None => DeploymentPhase::Failed,
         }
@@ -287,6 +293,10 @@ impl Run<'_> {
             let present = present_specs(&desired, &host.view.read());
             uploads::number(&mut desired, &present, Some(failed));
         }
+        if version.has_only_databases() {
+            let all = Vec::from_iter(self.earlier.iter().chain([self.deployment]));
+            keep_undeployed(&mut desired, &all, &host.view.read());
+        }
         if has_run {
             let adjustment = version.controls.adjustment.as_ref().filter(|_| !is_way_back);
             rollout::leave_out_ended(&mut desired, adjustment, &host.view.read());
@@ -309,7 +319,10 @@ impl Run<'_> {
             Some(_) => ImageRequest::default(),
             None => self.deployment.spec.images.clone().unwrap_or(ImageRequest::resolve_all("")),
         };
-        let known = &KnownImages::new(origin, self.earlier);
+        let known = &mut KnownImages::new(origin, self.earlier);
+        if origin.is_some() && resumed.is_none() && !is_way_back {
+            self.keep_database_images(known);
+        }
         let purpose = if is_way_back { Purpose::Recovery } else { Purpose::Deployment };
 
         let has_compose_file = self.deployment.spec.version.app.is_none();
@@ -362,6 +375,7 @@ impl Run<'_> {
         }
         match desired.is_preview {
             true => self.provide_volumes(&desired, report).await?,
+            false if self.deployment.is_database_change() => {}
             false => self.copy_volumes(&desired, report).await?,
         }
 
@@ -369,7 +383,9 @@ impl Run<'_> {
         services.extend(desired.declared.iter().map(String::as_str));
         rollout::remove_leftovers(&self.account(), &services).await?;
 
-        self.rollout(&self.account_for(&desired), &desired, report).run_steps().await
+        let account = self.account_for(&desired);
+        Box::pin(self.databases(&account, &desired, report).prepare()).await?;
+        self.rollout(&account, &desired, report).run_steps().await
     }
 
     /// Records the plan. Its harms were accepted with the write of the stack, but another stack may
@@ -492,6 +508,9 @@ impl Run<'_> {
         let controls = &self.deployment.spec.version.controls;
         let rollout = self.rollout(&account, &desired, report);
         match &controls.adjustment {
+            Some(Adjustment::Database(_)) => {
+                Box::pin(self.databases(&account, &desired, report).apply_change()).await?;
+            }
             Some(adjustment) => rollout.adjust(adjustment).await?,
             None => rollout.replace_services().await?,
         }
@@ -541,7 +560,10 @@ impl Run<'_> {
                 status.cause += &format!("\nthe original containers are not restored: {why}")
             });
         }
-        let Some(good) = history::current(self.earlier) else { return DeploymentPhase::Failed };
+        let Some(good) = history::current(self.earlier) else {
+            self.remove_first_database(report).await;
+            return DeploymentPhase::Failed;
+        };
         let number = good.spec.number;
         report(StackEvent::Done(format!("rolling back to deployment {number}")));
         if self.status.borrow().copies.as_ref().is_some_and(|copies| !copies.is_empty()) {
@@ -564,7 +586,12 @@ impl Run<'_> {
                 self.load(&good.spec.version, good, good.status.hides_variables, report).await?;
             let account = self.account_for(&desired);
             hosts::restore_pins(account.host, &desired).await?;
-            self.rollout(&account, &desired, report).replace_services().await?;
+            let databases = self.databases(&account, &desired, report);
+            Box::pin(databases.prepare()).await?;
+            match databases.is_database_change() {
+                true => Box::pin(databases.apply_change()).await?,
+                false => databases.rollout.replace_services().await?,
+            }
             if let Err(why) =
                 uploads::verify(account.host, &desired, Some(&self.deployment.spec.version)).await
             {
@@ -572,6 +599,7 @@ impl Run<'_> {
             }
             rollout::remove_others(&account, &desired, report).await;
             self.record(&desired, good.status.hides_variables);
+            Box::pin(databases.finish()).await;
             Ok::<(), String>(())
         };
         let Err(why) = restore.await else { return DeploymentPhase::RolledBack };

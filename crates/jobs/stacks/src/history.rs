@@ -25,6 +25,11 @@ pub(crate) fn is_wanted(stack: &Stack, deployment: &DeploymentSpec) -> bool {
         && stack.spec.version.is_equivalent(&deployment.version)
 }
 
+/// The newest deployment that has succeeded with an app, rather than with only databases.
+pub(crate) fn current_app(history: &[StackDeployment]) -> Option<&StackDeployment> {
+    current(history).filter(|current| !current.spec.version.has_only_databases())
+}
+
 /// Whether no workload and no revision has the value of a variable, as far as the history shows.
 /// A deployment that has not succeeded has replaced nothing for good.
 pub(crate) fn hides_variables(history: &[StackDeployment]) -> bool {
@@ -86,7 +91,7 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
             && spec.version.is_equivalent(&last.spec.version)
             && last.status.phase != DeploymentPhase::Superseded
     };
-    if !spec.version.has_source() || last.is_some_and(is_done) {
+    if !spec.version.is_deployable() || last.is_some_and(is_done) {
         return None;
     }
 

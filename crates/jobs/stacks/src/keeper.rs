@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, Patch, WriteOptions, WrittenPart};
 use pontoon_backoff::Schedule;
@@ -29,7 +30,9 @@ use crate::retention::BUILD_LIFETIME;
 use crate::sleep::{self, SleepState};
 use crate::strays::{remove_build, unneeded};
 use crate::takeover::{self, Handoff};
-use crate::{StackHost, deployment, follow, history, previews, rollout, updates, uploads};
+use crate::{
+    StackHost, databases, deployment, follow, history, previews, rollout, updates, uploads,
+};
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(30));
 
@@ -105,6 +108,7 @@ impl Keeper {
                     _ = tokio::time::timeout(BUILD_LIFETIME, changed) => {}
                     () = self.report_drift(&records) => {}
                     () = sleep::run(&self) => {}
+                    () = databases::watch_logins(&self).boxed() => {}
                 }
             }
         };
@@ -190,7 +194,10 @@ impl Keeper {
                 deployment::carry_out(self, &stack, last, earlier).await?;
                 self.sleep.note_use();
             } else if let Some(next) = history::next(&stack, &history) {
-                self.create(&stack, next).await?;
+                match databases::corrected(&stack, &history) {
+                    Some(corrected) => drop(self.objects().update_as(&corrected).await?),
+                    None => self.create(&stack, next).await?,
+                }
             } else {
                 self.prune(&stack, &history).await?;
                 return Ok((stack.metadata.generation, self.survey(&stack, &history).await?));

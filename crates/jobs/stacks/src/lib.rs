@@ -5,6 +5,7 @@ mod account;
 mod checkout;
 mod controls;
 mod data_rollback;
+pub mod databases;
 mod deployment;
 mod drift;
 mod follow;

@@ -18,7 +18,7 @@ use crate::images::{KnownImages, PLAN_TIMEOUT, Pinning, Purpose};
 use crate::plan::Transition;
 use crate::reader::{StackReader, off_runtime};
 use crate::volumes::{Copies, SnapshotScope, undelete_warnings};
-use crate::{StackHost, history, images, rollout, takeover};
+use crate::{StackHost, databases, history, images, rollout, takeover};
 
 const WARNINGS_MAX: usize = 30;
 const WARNING_CHARS_MAX: usize = 400;
@@ -125,7 +125,11 @@ impl StackReader {
             let old = history::current(&history).map(|current| &current.spec.version);
             let transition =
                 Transition { old, new: &new, desired: &desired, history: &history, is_rollback };
-            Ok(transition.plan(&view.read()))
+            let mut plan = transition.plan(&view.read());
+            if let Some(old) = old.filter(|_| is_rollback && new.controls.adjustment.is_none()) {
+                plan.harms.extend(databases::reverted_passwords(old, &desired));
+            }
+            Ok(plan)
         })
         .await
     }

@@ -11,9 +11,10 @@ use pontoon_model::grant::{ANY, GrantKind, Grants};
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::rehearsal::Outlet;
 use pontoon_model::settings::STACK_GRANTS;
-use pontoon_model::stack::{STACK_APPS_PROTOCOL, StackName, StackVersion};
+use pontoon_model::stack::{STACK_APPS_PROTOCOL, Semantics, Stack, StackName, StackVersion};
 use tokio::sync::Semaphore;
 
+use crate::databases::attachment_grant;
 use crate::isolation::{check_needs, isolate};
 use crate::needs::{self, ImageNames, Scope};
 use crate::version::stop;
@@ -78,7 +79,12 @@ impl StackReader {
         if has_old_node || objects.store().protocol() < STACK_APPS_PROTOCOL {
             return Err(NeedsSwarm::Upgrade);
         }
-        if needs::workloads_of(name, &cache).next().is_some() {
+        // The databases that were added before the first deploy have these semantics already.
+        let has_them = cache.get::<Stack>(Some(&name.namespace), &name.name).is_some_and(|stack| {
+            let version = &stack.spec.version;
+            version.has_only_databases() && version.semantics == Semantics::Compose
+        });
+        if !has_them && needs::workloads_of(name, &cache).next().is_some() {
             return Err(NeedsSwarm::RunningServices);
         }
         Ok(())
@@ -138,7 +144,11 @@ impl StackReader {
     /// If its files are invalid, or it is a preview that needs more than its sites.
     pub async fn needs(&self, name: &StackName, version: &StackVersion) -> Result<Grants, String> {
         let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
-        self.needs_of(Arc::new(Self::desired(name, version, inputs).await?)).await
+        let mut needs =
+            self.needs_of(Arc::new(Self::desired(name, version, inputs).await?)).await?;
+        let attached = version.controls.attached.values().filter(|_| version.preview.is_none());
+        needs.extend(attached.map(|it| attachment_grant(&it.stack, &it.service)));
+        Ok(needs)
     }
 
     pub(crate) async fn needs_of(&self, desired: Arc<DesiredStack>) -> Result<Grants, String> {

@@ -25,18 +25,20 @@ use pontoon_model::stack::Adjustment;
 use pontoon_services::{FoundService, ServiceChange, WrittenService, already_exists, named};
 
 pub(crate) use self::cleanup::{
-    forget_revisions, remove_all, remove_leftovers, remove_others, remove_steps,
+    forget_revisions, remove_all, remove_leftovers, remove_others, remove_service, remove_steps,
 };
 pub(crate) use self::displaced::displaced_by;
 use self::failure::LINES_OF_STEP;
 pub(crate) use self::objects::check_external;
-pub(crate) use self::runs::{leave_out_ended, needs_restart};
+pub(crate) use self::runs::{has_outdated_pod, leave_out_ended, needs_restart};
 pub(crate) use self::stops::StopWatch;
 use self::watch::Watch;
 use crate::account::Account;
 
 /// How long a service may crash while it waits for another, as many do until their database is up.
 const CRASH_PATIENCE: Duration = Duration::from_secs(60);
+
+type ServiceFilter<'f> = dyn Fn(&DesiredService) -> bool + Sync + 'f;
 
 pub(crate) struct Rollout<'r> {
     pub account: &'r Account<'r>,
@@ -82,8 +84,27 @@ impl Rollout<'_> {
     /// Updates all services, but waits only for those that an adjustment affects. Maintenance mode
     /// and scaling are needed most when another service is broken.
     pub(crate) async fn adjust(&self, adjustment: &Adjustment) -> Result<(), String> {
-        let (affected, others): (Vec<_>, Vec<_>) =
-            self.desired.services.iter().partition(|service| adjustment.affects(&service.name));
+        self.update(&|_| false, &|service| adjustment.affects(&service.name)).await
+    }
+
+    /// Deploys one service after those that it depends on, and waits until they run.
+    pub(crate) async fn start(&self, name: &str) -> Result<(), String> {
+        let Some(service) = self.desired.services.iter().find(|it| it.name == name) else {
+            return Ok(());
+        };
+        let mut services = needed_by(self.desired, service);
+        services.push(service);
+        self.deploy(&services, Duration::ZERO).await
+    }
+
+    /// Updates the services that aren't skipped, and waits for some of them.
+    pub(crate) async fn update(
+        &self,
+        is_skipped: &ServiceFilter<'_>,
+        is_awaited: &ServiceFilter<'_>,
+    ) -> Result<(), String> {
+        let services = self.desired.services.iter().filter(|service| !is_skipped(service));
+        let (affected, others): (Vec<_>, Vec<_>) = services.partition(|it| is_awaited(it));
         objects::write(self.account, self.desired, self.report).await?;
         for service in others {
             self.write_service(service).await?;

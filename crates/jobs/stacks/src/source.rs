@@ -313,8 +313,11 @@ impl Source<'_> {
     /// The settings of the earlier version, with the semantics that a new stack can get.
     fn settings(&self, builder: &mut dyn SourceBuilder) -> StackVersion {
         let mut settings = self.earlier.clone();
+        // New files end these variables, so the shell's values are needed again.
+        let kept = &self.earlier.controls.kept_variables;
+        settings.variables.retain(|name, _| !kept.contains(name));
         if settings.semantics == Semantics::Compose
-            && !settings.has_source()
+            && !settings.is_deployable()
             && settings.preview.is_none()
         {
             let host = builder.data_options().host;

@@ -105,6 +105,7 @@ fn of_apps() -> impl Iterator<Item = AppCause> {
         AppCause::NotUpdated { what: text(), why: text(), advice: text() },
         AppCause::AwaitsApproval { commit: text(), command: text() },
         AppCause::Drifted { stack: text(), differences: text() },
+        AppCause::PasswordRejected(text()),
         AppCause::PlainVariables { stack: text() },
     ])
 }

@@ -5,6 +5,7 @@ use pontoon_model::stack::{
 };
 use pontoon_model::stack_rollback::has_same_source;
 use pontoon_model::status::Status;
+use pontoon_stacks::databases::keep_passwords;
 use pontoon_stacks::{adjust, inherit_controls};
 
 use super::plan::{is_deployment, take_annotation};
@@ -15,6 +16,21 @@ pub(super) fn keep(old: Option<&Stack>, new: &mut Stack) {
         old.map(|old| old.spec.version.controls.clone()).unwrap_or_default();
 }
 
+/// A version from before the first deploy has no app to go back to.
+fn check_source(old: Option<&Stack>, new: &Stack) -> Result<(), Status> {
+    let spec = &new.spec;
+    let loses_app = old.is_some_and(|old| old.spec.version.has_source())
+        && !spec.version.has_source()
+        && (spec.git.is_none() || spec.rollback_to.is_some());
+    if loses_app {
+        return Err(Status::unprocessable(
+            "this version has only databases, so it can't replace the stack's app; deploy the app \
+             again, or stop it with `pontoon stack stop`",
+        ));
+    }
+    Ok(())
+}
+
 pub(super) async fn settle(
     old: Option<&Stack>,
     new: &mut Stack,
@@ -23,7 +39,14 @@ pub(super) async fn settle(
 ) -> Result<(), Status> {
     let Some(text) = take_annotation(new, ANNOTATION_ADJUST) else {
         if is_deployment(old, new) {
-            inherit_controls(&StackName::of(new), &mut new.spec.version, history).await;
+            check_source(old, new)?;
+            let name = StackName::of(new);
+            inherit_controls(&name, &mut new.spec.version, history).await;
+            keep_passwords(&name, &mut new.spec, history).await;
+            // An older manager would drop the field, and the stack would then look changed.
+            if protocol < STACK_APPS_PROTOCOL {
+                new.spec.version.controls.kept_variables.clear();
+            }
         }
         return Ok(());
     };

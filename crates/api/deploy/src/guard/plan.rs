@@ -24,7 +24,7 @@ fn set_annotation(stack: &mut Stack, name: &str, value: String) {
 pub(super) fn is_deployment(old: Option<&Stack>, new: &Stack) -> bool {
     let differs =
         |old: &Stack| old.spec.version != new.spec.version || old.spec.request != new.spec.request;
-    new.spec.version.has_source() && old.is_none_or(differs)
+    new.spec.version.is_deployable() && old.is_none_or(differs)
 }
 
 /// Completes the version of a rollback. A later change is not a rollback, even if it keeps that

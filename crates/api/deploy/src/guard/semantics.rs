@@ -47,7 +47,7 @@ pub(super) fn settle(
     new: &mut StackSpec,
     check: impl FnOnce() -> Result<(), NeedsSwarm>,
 ) -> Result<(), NeedsSwarm> {
-    let deployed = old.map(|old| &old.version).filter(|version| version.has_source());
+    let deployed = old.map(|old| &old.version).filter(|version| version.is_deployable());
     if let Some(old) = deployed.filter(|old| old.semantics == Semantics::Compose) {
         // A client that doesn't know these fields leaves them out.
         if new.version.semantics == Semantics::Swarm && new.rollback_to.is_none() {

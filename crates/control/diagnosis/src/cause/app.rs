@@ -48,6 +48,8 @@ pub enum AppCause {
         stack: String,
         differences: String,
     },
+    /// A database doesn't accept a password of its stack. The text has the command that fixes it.
+    PasswordRejected(String),
     /// The workloads of a stack have the values of its variables.
     PlainVariables {
         stack: String,
@@ -90,6 +92,7 @@ impl AppCause {
                 "The stack has changed since it was deployed (run `pontoon stack restore {stack}` \
                  to undo the changes): {differences}"
             ),
+            Self::PasswordRejected(text) => text.clone(),
             Self::PlainVariables { stack } => format!(
                 "Environment variables are in plain text, so users with the view role can read \
                  them. To move them into Secrets, upgrade all managers, wait an hour, and run \

@@ -183,6 +183,7 @@ fn of_app(cause: &AppCause) -> &'static str {
         AppCause::NotUpdated { .. } => "Update failed",
         AppCause::AwaitsApproval { .. } => "Approval needed",
         AppCause::Drifted { .. } => "Drifted",
+        AppCause::PasswordRejected(_) => "Wrong password",
         AppCause::PlainVariables { .. } => "Variables exposed",
     }
 }

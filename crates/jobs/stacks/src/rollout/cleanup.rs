@@ -28,6 +28,16 @@ pub(crate) async fn remove_steps(account: &Account<'_>, report: &StackReporter<'
     }
 }
 
+/// Removes the service with this name in Docker, if the stack has it.
+pub(crate) async fn remove_service(
+    account: &Account<'_>,
+    name: &str,
+    report: &StackReporter<'_>,
+) -> Result<(), String> {
+    let is_named = |workload: &CachedObject| own_name(workload) == name;
+    remove_services(account, is_named, report).await.pop().map_or(Ok(()), Err)
+}
+
 /// Removes the services, secrets and configs that a version does not have. What cannot be removed
 /// gets a notice.
 pub(crate) async fn remove_others(

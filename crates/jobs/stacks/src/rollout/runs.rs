@@ -45,6 +45,13 @@ pub(crate) fn needs_restart(service: &DesiredService, namespace: &str, cache: &C
     pods.any(|pod| pod.has_ended_for_good() && pod.phase() == PodPhase::Failed)
 }
 
+/// Whether a pod with an earlier specification may still run.
+pub(crate) fn has_outdated_pod(service: &DesiredService, namespace: &str, cache: &Cache) -> bool {
+    let tasks = tasks_named(service, namespace, cache);
+    let mut outdated = tasks.iter().filter(|task| !task.is_current);
+    outdated.any(|task| matches!(&task.source, TaskSource::Pod(pod) if pod.may_run()))
+}
+
 /// Leaves out of a version that has run before those services that have proven to be jobs. An old
 /// migration may fail on a new schema.
 /// A service that the user restarts or scales by name stays.

@@ -1,0 +1,209 @@
+//! Keeps the current database passwords in a rollback. The earlier ones may have leaked.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use pontoon_compose::DesiredStack;
+use pontoon_compose::databases::{DatabaseService, list};
+use pontoon_model::stack::{StackDeployment, StackName, StackSpec, StackVersion};
+use pontoon_model::stack_plan::Harm;
+use pontoon_model::stack_rollback::has_same_source;
+
+use crate::history;
+use crate::reader::off_runtime;
+
+/// A user whose password differs between the running version and the target of a rollback.
+struct Reverted<'r> {
+    database: &'r str,
+    user: &'r str,
+    current: &'r str,
+    earlier: &'r str,
+}
+
+fn reverted<'r>(
+    current: &'r [DatabaseService],
+    target: &'r [DatabaseService],
+) -> Vec<Reverted<'r>> {
+    let logins = |services: &'r [DatabaseService]| {
+        BTreeMap::from_iter(services.iter().flat_map(|service| {
+            let logins = service.users.iter().map(|user| &user.login);
+            logins.map(|it| ((service.name.as_str(), it.user.as_str()), it.password.0.as_str()))
+        }))
+    };
+    let target = logins(target);
+    let differing = logins(current).into_iter().filter_map(|((database, user), current)| {
+        let earlier = *target.get(&(database, user))?;
+        (earlier != current).then_some(Reverted { database, user, current, earlier })
+    });
+    differing.collect()
+}
+
+/// If a stack asks for a rollback, gives its variables the current passwords.
+pub async fn keep_passwords(name: &StackName, spec: &mut StackSpec, history: &[StackDeployment]) {
+    let origin = history::origin(spec.rollback_to, &spec.version, history);
+    let Some(current) = origin.and(history::current(history)) else { return };
+
+    let name = name.clone();
+    let current = current.spec.version.clone();
+    let target = spec.version.clone();
+    if let Ok(Some(kept)) = off_runtime(move || Ok(with_passwords(&name, &current, target))).await {
+        spec.version = kept;
+    }
+}
+
+/// `None` if the target has the current passwords, or if variables can't give it those.
+fn with_passwords(
+    name: &StackName,
+    current: &StackVersion,
+    mut target: StackVersion,
+) -> Option<StackVersion> {
+    let running = list(name, current).ok().filter(|running| !running.is_empty())?;
+    let earlier = list(name, &target).ok()?;
+    let changes = reverted(&running, &earlier);
+    if changes.is_empty() {
+        return None;
+    }
+
+    let earlier_values = values(&target);
+    for (variable, value) in values(current) {
+        let before = earlier_values.get(&variable).map(String::as_str);
+        if !changes.iter().any(|change| change.explains(before, &value)) {
+            continue;
+        }
+        if !current.variables.contains_key(&variable)
+            || current.controls.kept_variables.contains(&variable)
+        {
+            target.controls.kept_variables.insert(variable.clone());
+        }
+        target.variables.insert(variable, value);
+        target.extends_env_file |= current.extends_env_file;
+    }
+    reverted(&running, &list(name, &target).ok()?).is_empty().then_some(target)
+}
+
+impl Reverted<'_> {
+    /// Whether a variable has changed with this password, as the password itself or in a URL.
+    fn explains(&self, before: Option<&str>, now: &str) -> bool {
+        let Self { current, earlier, .. } = *self;
+        let Some(before) = before else { return now == current };
+        before != now
+            && (before.replace(earlier, current) == now
+                || before.replace(&format!(":{earlier}@"), &format!(":{current}@")) == now)
+    }
+}
+
+/// The variables with which a version's files are read. A value in `.env` that needs a real parser
+/// comes out wrong, and then matches no password.
+fn values(version: &StackVersion) -> BTreeMap<String, String> {
+    let is_env_file = |path: &&String| {
+        let path = Path::new(path);
+        path.ends_with(".env") || version.env_files.iter().any(|file| path.ends_with(file))
+    };
+    let files = version.files.iter().filter(|(path, _)| is_env_file(path));
+    let mut values = BTreeMap::new();
+    for line in files.flat_map(|(_, text)| text.lines()).map(str::trim) {
+        let line = line.strip_prefix("export ").unwrap_or(line);
+        if let Some((name, value)) = line.split_once('=').filter(|_| !line.starts_with('#')) {
+            values
+                .insert(name.trim().to_owned(), value.trim().trim_matches(['"', '\'']).to_owned());
+        }
+    }
+    values.extend(version.environment.clone());
+    values.extend(version.variables.clone());
+    values
+}
+
+/// Ends the variables that a rollback has set, once the stack has new files or the user sets them.
+pub(crate) fn release_variables(version: &mut StackVersion, earlier: &StackVersion) {
+    for name in std::mem::take(&mut version.controls.kept_variables) {
+        if version.variables.get(&name) != earlier.variables.get(&name) {
+            continue;
+        }
+        if has_same_source(version, earlier) {
+            version.controls.kept_variables.insert(name);
+        } else {
+            version.variables.remove(&name);
+        }
+    }
+}
+
+/// The passwords that a rollback can't keep, because they are written in the stack's files.
+pub(crate) fn reverted_passwords(current: &StackVersion, target: &DesiredStack) -> Vec<Harm> {
+    if target.databases.is_empty() {
+        return Vec::new();
+    }
+    let running = list(&target.name, current).unwrap_or_default();
+    let harm = |Reverted { database, user, .. }: Reverted<'_>| {
+        let message = format!(
+            "this rollback would set the password of {user} in {database} back to the earlier one, \
+             which is written in the earlier files. To keep the current password, deploy those \
+             files with it instead"
+        );
+        Harm::new(format!("password={database}"), message)
+    };
+    reverted(&running, &target.databases).into_iter().map(harm).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = "services:
+  db: {image: 'postgres:17', environment: {POSTGRES_PASSWORD: '${PASSWORD}'}}
+  web: {image: web, environment: {URL: '${URL:-}', MODE: '${MODE:-}'}}";
+
+    fn version(file: &str, env: &str) -> StackVersion {
+        let files = [("compose.yaml", file), (".env", env)];
+        let files = files.map(|(path, text)| (path.to_owned(), text.to_owned()));
+        StackVersion { files: files.into(), ..StackVersion::default() }
+    }
+
+    fn settings(password: &str, mode: &str) -> [(String, String); 3] {
+        let url = format!("postgres://postgres:{password}@db");
+        [("PASSWORD", password), ("URL", url.as_str()), ("MODE", mode)]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+    }
+
+    fn kept(current: &StackVersion, target: StackVersion) -> Option<StackVersion> {
+        with_passwords(&StackName::new("default", "shop"), current, target)
+    }
+
+    #[test]
+    fn a_rollback_of_variables_undoes_all_but_the_password() {
+        let with = |password, mode| StackVersion {
+            variables: settings(password, mode).into(),
+            ..version(FILE, "")
+        };
+        assert_eq!(
+            kept(&with("fresh", "new"), with("postgres", "old")),
+            Some(with("fresh", "old"))
+        );
+        assert_eq!(kept(&with("fresh", "new"), with("fresh", "old")), None);
+    }
+
+    #[test]
+    fn a_password_from_an_env_file_is_kept_until_the_next_deploy() {
+        let with = |password| {
+            version(
+                FILE,
+                &settings(password, "a").map(|(name, it)| format!("{name}={it}\n")).concat(),
+            )
+        };
+        let rolled_back = kept(&with("fresh"), with("leaked")).unwrap();
+        assert_eq!(Vec::from_iter(rolled_back.variables.keys()), ["PASSWORD", "URL"]);
+
+        let mut same_files = rolled_back.clone();
+        release_variables(&mut same_files, &rolled_back);
+        assert_eq!(same_files, rolled_back);
+
+        let mut next = with("newest").inheriting(&rolled_back);
+        release_variables(&mut next, &rolled_back);
+        assert_eq!(next, with("newest"));
+    }
+
+    #[test]
+    fn a_password_in_the_compose_file_cannot_be_kept() {
+        let with = |password| version(&FILE.replace("${PASSWORD}", password), "");
+        assert_eq!(kept(&with("fresh"), with("leaked")), None);
+    }
+}
