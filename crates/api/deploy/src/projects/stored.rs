@@ -66,7 +66,7 @@ pub(super) async fn promote(session: Session, order: PromoteOrder) -> Result<Val
         .note(&format!("promoting deployment {} of {}", source.spec.number, order.source));
 
     // The files of a failed deploy must not come back with the new images.
-    let version = match running {
+    let version = match running.filter(|running| running.spec.version.has_source()) {
         Some(running) => running.spec.version.inheriting(&target.spec.version),
         None => target.spec.version,
     };

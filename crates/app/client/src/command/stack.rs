@@ -166,7 +166,7 @@ async fn set_stopped(deployer: Deployer<'_>, is_stopped: bool) -> anyhow::Result
     }
 
     let set = |Stack { spec, .. }: &mut Stack| {
-        if let Some(current) = current.as_ref().filter(|_| is_stopped) {
+        if let Some(current) = current.as_ref().filter(|it| is_stopped && it.version.has_source()) {
             spec.version = current.version.inheriting(&spec.version);
             spec.rollback_to = Some(current.number);
         }
