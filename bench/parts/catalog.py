@@ -7,7 +7,7 @@ GROUPS: dict[str, tuple[str, ...]] = {
     "Docker's API": ("docker", "build", "seed", "overlay"),
     "Services": ("proxy", "services", "connect", "policies", "tunnel", "takeover"),
     "Kubernetes' API, 1 node": ("api", "operators"),
-    "Backups": ("backup",),
+    "Backups": ("backup", "archiving"),
     "Replicated volumes": ("replication",),
     "Logs and notifications": ("logs",),
     "etcd's API": ("etcd",),
@@ -31,6 +31,7 @@ LABELS = {
     "api": "Kubernetes API: kube-apiserver",
     "operators": "custom resources: kube-apiserver",
     "backup": "backups: restic",
+    "archiving": "WAL archiving: pgbench without it",
     "replication": "replicated volumes: DRBD by hand",
     "logs": "searching logs: grep",
     "etcd": "etcd's API: etcd",
@@ -39,6 +40,6 @@ LABELS = {
     "dns": "DNS: Consul",
 }
 # Only run if they are named or with --slow.
-SLOW = {"growth", "scale", "replication", "etcd", "consul", "seed"}
+SLOW = {"growth", "scale", "replication", "etcd", "consul", "seed", "archiving"}
 # What the measured programs are made of.
 SOURCES = ("crates", ".cargo", "Cargo.toml", "Cargo.lock")
