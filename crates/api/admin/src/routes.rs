@@ -6,6 +6,7 @@ use http::{Method, Request, Response, request};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_admin_types::cluster::membership::StoppedPods;
+use pontoon_admin_types::databases::DATABASES_PATH;
 use pontoon_audit::{AuditedClient, RequestAudit};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery, percent};
@@ -35,7 +36,8 @@ async fn handle_audited(
     audit: &mut RequestAudit,
 ) -> Response<Body> {
     let path = request.uri().path();
-    let response = match path.strip_prefix(PREFIX).filter(|_| !path.starts_with(PROJECTS_PATH)) {
+    let is_mounted = [PROJECTS_PATH, DATABASES_PATH].iter().any(|prefix| path.starts_with(prefix));
+    let response = match path.strip_prefix(PREFIX).filter(|_| !is_mounted) {
         Some(path) => {
             let path = path.to_owned();
             let (parts, body) = request.into_parts();

@@ -3,6 +3,7 @@
 //! A write that deploys must also pass its [plan].
 
 mod controls;
+mod database_access;
 mod entry;
 mod environment;
 mod images;

@@ -1,7 +1,9 @@
 //! What every manager does for the users of stacks: admission of their writes, remote builds, logins
-//! to registries, and the webhooks of Git forges. `pontoon_stacks` rolls the stacks out.
+//! to registries, `db` commands, and the webhooks of Git forges. `pontoon_stacks` rolls the stacks
+//! out.
 
 mod builds;
+mod databases;
 mod guard;
 mod logins;
 mod projects;
@@ -12,7 +14,9 @@ mod webhook;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use pontoon_admin_types::databases::DATABASES_PATH;
 use pontoon_build_wire::BUILDS_PATH;
+use pontoon_databases::DatabaseHost;
 use pontoon_dialect::{ManagerContext, WEBHOOKS_PATH};
 use pontoon_model::one_off::TASKS_PATH;
 use pontoon_model::registry_logins::LOGINS_PATH;
@@ -26,6 +30,7 @@ pub fn serve(
     manager: &ManagerContext,
     guard: &Arc<StackGuard>,
     host: Arc<StackHost>,
+    databases: Arc<DatabaseHost>,
 ) -> BoxFuture<'static, ()> {
     let ManagerContext { kube, objects, view, .. } = manager.clone();
     guard.connect(&kube, &host);
@@ -41,18 +46,24 @@ pub fn serve(
         guard: Arc::clone(guard),
         host: Arc::clone(&host),
     });
+    let databases = Arc::new(databases::Databases {
+        kube: Arc::clone(&kube),
+        guard: Arc::clone(guard),
+        host: databases,
+    });
     let projects = Arc::new(projects::Projects::new(Arc::clone(&builds), Arc::clone(&host)));
     let registries = Arc::clone(&host.images.images().registries);
     let logins = Arc::new(logins::Logins { kube, objects, view, registries });
     let webhooks = Arc::new(webhook::Webhooks(manager.objects.clone()));
     manager.kube.mount(BUILDS_PATH, Arc::downgrade(&builds) as _);
+    manager.kube.mount(DATABASES_PATH, Arc::downgrade(&databases) as _);
     manager.kube.mount(LOGINS_PATH, Arc::downgrade(&logins) as _);
     manager.kube.mount(TASKS_PATH, Arc::downgrade(&tasks) as _);
     manager.kube.mount(PROJECTS_PATH, Arc::downgrade(&projects) as _);
     manager.kube.mount(WEBHOOKS_PATH, Arc::downgrade(&webhooks) as _);
 
     Box::pin(async move {
-        let _mounted = (builds, logins, projects, tasks, webhooks, host);
+        let _mounted = (builds, databases, logins, projects, tasks, webhooks, host);
         std::future::pending().await
     })
 }

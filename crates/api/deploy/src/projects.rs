@@ -30,6 +30,7 @@ use pontoon_rbac::Identity;
 use pontoon_stacks::StackHost;
 
 use self::caller::Caller;
+pub(crate) use self::caller::stack_of;
 use self::session::Session;
 use crate::builds::RemoteBuilds;
 use crate::upgrade;
@@ -56,7 +57,7 @@ impl MountedApi for Projects {
         request: Request<Body>,
     ) -> BoxFuture<'static, Response<Body>> {
         // The audit log leaves out the query.
-        let stack = caller::stack_of(request.uri()).ok().filter(|stack| !stack.name.is_empty());
+        let stack = stack_of(request.uri()).ok().filter(|stack| !stack.name.is_empty());
         let name = stack.map(|stack| format!("{}/{:.63}", stack.namespace, stack.name));
         let mut notes = AdmissionNotes::default();
         notes.audit.extend(name.map(|name| (LABEL_STACK.to_owned(), name)));
@@ -85,7 +86,7 @@ impl Projects {
         }
         let (is_read, uri) = (request.method() == Method::GET, request.uri().clone());
         let (builds, host) = (Arc::clone(&self.builds), Arc::clone(&self.host));
-        let caller = Caller { user, stack: caller::stack_of(&uri)?, builds, host };
+        let caller = Caller { user, stack: stack_of(&uri)?, builds, host };
 
         let kind = uri.path().strip_prefix(PROJECTS_PATH).unwrap_or_default();
         if let Some(app) = kind.strip_prefix(CATALOG_PATH) {

@@ -23,7 +23,7 @@ pub(super) struct Caller {
     pub host: Arc<StackHost>,
 }
 
-pub(super) fn stack_of(uri: &Uri) -> Result<StackName, RpcError> {
+pub(crate) fn stack_of(uri: &Uri) -> Result<StackName, RpcError> {
     let query: UrlQuery = UrlQuery::parse(uri.query().unwrap_or_default())
         .ok_or_else(|| RpcError::bad_request("the query is malformed"))?;
     let [namespace, name] =

@@ -9,6 +9,7 @@ use pontoon_api_docker::{DockerServer, dialect, forward};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_databases::DatabaseHost;
 use pontoon_dialect::DialectContext;
 use pontoon_distribution::changes::ImageNode;
 use pontoon_docker_swarm::{SwarmManager, SwarmMembership, SwarmState, SwarmTrust};
@@ -63,6 +64,7 @@ impl ClusterMember {
         let (context, is_first) = (self.context(), self.inner.docker.get().is_none());
         let Some(manager) = context.manager.clone().filter(|_| is_first) else { return };
         let (Some(own), Ok(volumes)) = (&self.inner.manager, self.volumes()) else { return };
+        let Ok(backups) = self.backups() else { return };
 
         self.spawn_until_stop(pontoon_admin::share(daemon, &*manager.kube));
         self.spawn_until_stop(pontoon_registry::run(
@@ -90,8 +92,14 @@ impl ClusterMember {
             }),
             stop: context.stop.clone(),
         });
-        self.spawn_until_stop(pontoon_deploy::serve(&manager, &own.stack_guard, Arc::clone(&host)));
-        self.start_leader_jobs(host);
+        let databases = Arc::new(DatabaseHost::new(Arc::clone(&host), backups));
+        self.spawn_until_stop(pontoon_deploy::serve(
+            &manager,
+            &own.stack_guard,
+            Arc::clone(&host),
+            Arc::clone(&databases),
+        ));
+        self.start_leader_jobs(host, databases);
     }
 
     /// Keeps a mirror in the cluster for each container of `docker run`, until this member stops.

@@ -9,6 +9,7 @@ use pontoon_backup::offsite::{
     BackupCoordinator, ManualBackup, run_archives, run_schedule, sweep_clones,
 };
 use pontoon_backup::restore_cluster::finish_restores;
+use pontoon_databases::{DatabaseHost, DatabaseOperation};
 use pontoon_notify::NotifyHost;
 use pontoon_operations::StoredOperation;
 use pontoon_stacks::StackHost;
@@ -40,6 +41,8 @@ const JOBS: &[(&str, Job)] = &[
     ("volume-moves", |parts| parts.operations::<VolumeMove>(&parts.volumes)),
     ("volume-restores", |parts| parts.operations::<VolumeRestore>(&parts.volumes)),
     ("manual-backups", |parts| parts.operations::<ManualBackup>(&parts.backups)),
+    ("database-operations", |parts| parts.operations::<DatabaseOperation>(&parts.databases)),
+    ("database-cleanup", |parts| parts.once_synced(parts.databases.clean_up().boxed())),
     ("tunnel-sightings", |parts| {
         parts.once_synced(tunnel::note_sightings(parts.member.clone()).boxed())
     }),
@@ -52,6 +55,7 @@ const JOBS: &[(&str, Job)] = &[
 struct JobParts {
     member: ClusterMember,
     stacks: Arc<StackHost>,
+    databases: Arc<DatabaseHost>,
     notify: NotifyHost,
     volumes: VolumeCoordinator,
     backups: BackupCoordinator,
@@ -74,14 +78,15 @@ impl JobParts {
 
 impl ClusterMember {
     /// Runs each job in a task of its own whenever this manager leads, until the member stops.
-    pub(super) fn start_leader_jobs(&self, stacks: Arc<StackHost>) {
+    pub(super) fn start_leader_jobs(&self, stacks: Arc<StackHost>, databases: Arc<DatabaseHost>) {
         let (Ok(manager), Some(notify), Ok(volumes), Ok(backups)) =
             (self.manager(), self.notify_host(), self.volumes(), self.backups())
         else {
             return;
         };
         let (member, kube) = (self.clone(), manager.kube.clone());
-        let parts = Arc::new(JobParts { member, stacks, notify, volumes, backups, kube });
+        let parts =
+            Arc::new(JobParts { member, stacks, databases, notify, volumes, backups, kube });
 
         for &(name, job) in JOBS {
             let parts = Arc::clone(&parts);

@@ -1,0 +1,156 @@
+//! `/pontoon/v1/databases`: authorizes the [requests](pontoon_admin_types::databases) of
+//! `pontoon db`, which `pontoon_databases` carries out.
+
+mod progress;
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use http::{Method, Request, Response, StatusCode};
+use pontoon_admin_types::databases::{
+    DATABASES_PATH, DatabaseAction, DatabaseList, DatabaseReport, DatabaseRequest,
+};
+use pontoon_apiserver::AdmissionNotes;
+use pontoon_cluster::rpc::{RpcError, json, read_json};
+use pontoon_databases::DatabaseHost;
+use pontoon_dialect::{KubernetesApi, MountedApi};
+use pontoon_http::Body;
+use pontoon_model::grant::Grants;
+use pontoon_model::resource::STACKS;
+use pontoon_model::stack::{LABEL_STACK, StackName};
+use pontoon_rbac::{AccessRequest, Identity};
+
+use crate::StackGuard;
+use crate::projects::stack_of;
+
+/// The annotation of an audit event that has the `db` command. The audit log leaves out the body.
+const AUDIT_COMMAND: &str = "pontoon.io/database-command";
+
+pub(crate) struct Databases {
+    pub kube: Arc<dyn KubernetesApi>,
+    pub guard: Arc<StackGuard>,
+    pub host: Arc<DatabaseHost>,
+}
+
+impl MountedApi for Databases {
+    fn serve(
+        self: Arc<Self>,
+        user: Identity,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        Box::pin(async move {
+            let mut notes = AdmissionNotes::default();
+            let response = self.handle(&user, request, &mut notes).await;
+            let mut response = response.unwrap_or_else(|mut error| {
+                // To a client, 404 means that the cluster doesn't know `db` yet.
+                if error.status == StatusCode::NOT_FOUND {
+                    error.status = StatusCode::BAD_REQUEST.as_u16();
+                }
+                error.into_response()
+            });
+            response.extensions_mut().insert(notes);
+            response
+        })
+    }
+}
+
+impl Databases {
+    async fn handle(
+        &self,
+        user: &Identity,
+        request: Request<Body>,
+        notes: &mut AdmissionNotes,
+    ) -> Result<Response<Body>, RpcError> {
+        if user.is_anonymous() {
+            return Err(RpcError::new(StatusCode::UNAUTHORIZED, "Unauthorized"));
+        }
+        let (head, body) = request.into_parts();
+        let stack = stack_of(&head.uri)?;
+        let path = head.uri.path().strip_prefix(DATABASES_PATH).unwrap_or_default();
+        if head.method == Method::GET && path.is_empty() {
+            return Ok(json(&self.list(user, &stack).await?));
+        }
+
+        check_name(&stack)?;
+        notes.audit.insert(LABEL_STACK.to_owned(), format!("{}/{}", stack.namespace, stack.name));
+        match (&head.method, path) {
+            (&Method::POST, "/change") => {
+                self.change(user, &stack, &read_json(body).await?, notes).await
+            }
+            // The command has no password, and running it needs the right to `exec`.
+            (&Method::POST, "/command") => {
+                self.check_reads(user, &stack)?;
+                Ok(json(&self.host.command(&stack, &read_json(body).await?).await?))
+            }
+            _ => Err(RpcError::bad_request("unknown request")),
+        }
+    }
+
+    /// Without a stack's name, the list has the stacks that the user may read.
+    async fn list(&self, user: &Identity, filter: &StackName) -> Result<DatabaseList, RpcError> {
+        if !filter.name.is_empty() {
+            check_name(filter)?;
+            self.check_reads(user, filter)?;
+            return self.host.list(std::slice::from_ref(filter)).await;
+        }
+        let namespace = Some(filter.namespace.as_str()).filter(|name| !name.is_empty());
+        let mut stacks = self.host.stack_names(namespace);
+        stacks.retain(|stack| self.check_reads(user, stack).is_ok());
+        self.host.list(&stacks).await
+    }
+
+    async fn change(
+        &self,
+        user: &Identity,
+        stack: &StackName,
+        request: &DatabaseRequest,
+        notes: &mut AdmissionNotes,
+    ) -> Result<Response<Body>, RpcError> {
+        let none = Grants::new();
+        self.guard.check_database_access(user, stack, &none).await?;
+        if let DatabaseAction::Attach { stack: source, .. }
+        | DatabaseAction::Clone { stack: source, .. } = &request.action
+        {
+            let source = StackName::new(&stack.namespace, source);
+            check_name(&source)?;
+            self.guard.check_database_access(user, &source, &none).await?;
+        }
+
+        let plan = self.host.plan(stack, &user.user, request).await?;
+        if let Some(grants) = plan.operation.grants() {
+            self.guard.check_database_access(user, stack, &grants).await?;
+        }
+        let command = format!("db {}", plan.operation.command());
+        if let Some(loss) = plan.loss.filter(|_| !request.is_confirmed) {
+            notes.audit.insert(AUDIT_COMMAND.to_owned(), format!("{command} (not confirmed)"));
+            return Ok(progress::only(DatabaseReport::Confirm(loss)));
+        }
+        notes.audit.insert(AUDIT_COMMAND.to_owned(), command);
+        Ok(progress::of(Arc::clone(&self.host), plan.operation))
+    }
+
+    fn check_reads(&self, user: &Identity, stack: &StackName) -> Result<(), RpcError> {
+        let StackName { namespace, name } = stack;
+        let access = AccessRequest::Resource {
+            verb: "get",
+            group: STACKS.group,
+            resource: STACKS.plural,
+            subresource: "",
+            name,
+        };
+        self.kube.allows(user, namespace, &access).then_some(()).ok_or_else(|| {
+            RpcError::forbidden(format!(
+                "{} cannot get the stack {name} in the namespace {namespace}; ask an administrator \
+                 for the role pontoon:deployer",
+                user.user
+            ))
+        })
+    }
+}
+
+fn check_name(stack: &StackName) -> Result<(), RpcError> {
+    match (STACKS.validate_name)(&stack.name).first() {
+        Some(why) => Err(RpcError::bad_request(format!("the name of a stack {why}"))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,53 @@
+//! Who may run `db` commands. The leader writes the stack for them, so admission never sees the user.
+
+use pontoon_apiserver::{AdmissionRequest, ClientRequest, Operation};
+use pontoon_model::grant::Grants;
+use pontoon_model::resource::STACKS;
+use pontoon_model::stack::{Stack, StackName};
+use pontoon_model::status::Status;
+use pontoon_rbac::Identity;
+use serde_json::Value;
+
+use super::StackGuard;
+
+impl StackGuard {
+    /// Checks that a user could deploy the stack, and could give it the grants in `added`. Such a
+    /// user can also enter its containers, and so has access to its data.
+    pub(crate) async fn check_database_access(
+        &self,
+        user: &Identity,
+        name: &StackName,
+        added: &Grants,
+    ) -> Result<(), Status> {
+        let client = ClientRequest::default();
+        let request = AdmissionRequest {
+            user,
+            operation: Operation::Update,
+            resource: STACKS,
+            subresource: "",
+            namespace: Some(&name.namespace),
+            name: &name.name,
+            dry_run: false,
+            options: &Value::Null,
+            old: None,
+            client: &client,
+        };
+        let caller = self.caller(&request)?;
+        caller.require("update", STACKS.group, STACKS.plural, &name.name)?;
+
+        let mut grants = added.clone();
+        match self.objects.get_as::<Stack>(Some(&name.namespace), &name.name).await {
+            Ok(stack) => {
+                self.check_parent(&caller, &stack).await?;
+                grants.extend(self.granted(name, &stack).await);
+            }
+            Err(status) if status.is_not_found() => {
+                caller.require("create", STACKS.group, STACKS.plural, "")?;
+                // A new stack takes over the services that have its name.
+                grants.extend(self.reader.takeover_needs(name));
+            }
+            Err(status) => return Err(status),
+        }
+        caller.check_holds(name, &grants, "use the databases of")
+    }
+}

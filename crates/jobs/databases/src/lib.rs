@@ -1,0 +1,65 @@
+//! The commands of `pontoon db`. The README of this crate says how a database's data is replaced.
+
+mod cleanup;
+mod list;
+mod operation;
+mod plan;
+mod replace;
+mod run;
+mod servers;
+mod state;
+mod steps;
+mod text;
+
+use std::sync::Arc;
+
+use pontoon_admin_types::databases::DatabaseOutcome;
+use pontoon_backup::offsite::BackupCoordinator;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_operations::ReportStep;
+use pontoon_stacks::StackHost;
+use pontoon_store::Store;
+use tokio::sync::Notify;
+
+pub use operation::DatabaseOperation;
+pub use plan::Plan;
+
+/// What `db` commands use of a manager.
+pub struct DatabaseHost {
+    stacks: Arc<StackHost>,
+    backups: BackupCoordinator,
+    /// Wakes the leader's [cleanup](Self::clean_up) after an operation couldn't finish its own.
+    needs_cleanup: Notify,
+}
+
+impl DatabaseHost {
+    #[must_use]
+    pub fn new(stacks: Arc<StackHost>, backups: BackupCoordinator) -> Self {
+        Self { stacks, backups, needs_cleanup: Notify::new() }
+    }
+
+    /// Stores an operation and waits for its result. Dropping the future doesn't cancel it.
+    ///
+    /// # Errors
+    /// The operation's error, or that it couldn't be stored.
+    pub async fn perform(
+        &self,
+        operation: DatabaseOperation,
+        report: Arc<ReportStep>,
+    ) -> Result<DatabaseOutcome, RpcError> {
+        pontoon_operations::perform(self.store(), self, operation, report).await
+    }
+
+    /// Returns when this manager stops.
+    pub async fn stopped(&self) {
+        self.stacks.stop.cancelled().await;
+    }
+
+    fn store(&self) -> &Store {
+        self.stacks.objects.store()
+    }
+
+    async fn unfinished(&self) -> Result<Vec<(String, DatabaseOperation)>, RpcError> {
+        pontoon_operations::unfinished(self.store()).await
+    }
+}

@@ -1,0 +1,191 @@
+//! What `db ls` shows, and how a client runs a database's tools. Works on any manager.
+
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use futures::{FutureExt, StreamExt, stream};
+use pontoon_admin_types::databases::{
+    CommandRequest, CopySummary, DatabaseCommand, DatabaseList, DatabaseSummary, DatabaseTool,
+};
+use pontoon_cluster::rpc::RpcError;
+use pontoon_compose::databases::{DatabaseService, copy_name};
+use pontoon_database_engines::{Tool, tool_command};
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::stack::{AttachedDatabase, CopyOrigin, DatabaseEngine, Stack, StackName};
+use pontoon_stacks::databases::{StackDatabases, read};
+use tokio::time::timeout;
+
+use crate::state::StackState;
+use crate::{DatabaseHost, text};
+
+const STACKS_AT_ONCE: usize = 8;
+/// A server that takes longer is listed without its size.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl DatabaseHost {
+    /// The stacks of a namespace, or of all.
+    #[must_use]
+    pub fn stack_names(&self, namespace: Option<&str>) -> Vec<StackName> {
+        self.stacks.view.read().list::<Stack>(namespace).map(|stack| StackName::of(stack)).collect()
+    }
+
+    /// The databases of these stacks. A stack that doesn't exist has none.
+    ///
+    /// # Errors
+    /// When the store can't be read.
+    pub async fn list(&self, stacks: &[StackName]) -> Result<DatabaseList, RpcError> {
+        let lists: Vec<BoxFuture<'_, _>> =
+            stacks.iter().map(|stack| self.list_stack(stack).boxed()).collect();
+        let mut lists = stream::iter(lists).buffered(STACKS_AT_ONCE);
+        let mut databases = Vec::new();
+        while let Some(list) = lists.next().await {
+            databases.extend(list?);
+        }
+        Ok(DatabaseList { databases })
+    }
+
+    async fn list_stack(&self, name: &StackName) -> Result<Vec<DatabaseSummary>, RpcError> {
+        let Some(found) = read(&self.stacks, name).await? else { return Ok(Vec::new()) };
+        // One stack with unreadable files must not hide the databases of the others.
+        let Ok(state) = StackState::of(name, Some(&found)).await else { return Ok(Vec::new()) };
+
+        let mut summaries = Vec::new();
+        for database in &state.databases {
+            summaries.push(self.summary(&found, &state, database).boxed());
+        }
+        let mut summaries = join_all(summaries).await;
+        for (variable, attached) in &state.version.controls.attached {
+            summaries.push(self.attached_summary(name, variable, attached));
+        }
+        Ok(summaries)
+    }
+
+    async fn summary(
+        &self,
+        found: &StackDatabases,
+        state: &StackState,
+        database: &DatabaseService,
+    ) -> DatabaseSummary {
+        let StackName { namespace, name: stack } = &state.name;
+        let name = &database.name;
+        let record = state.record(database);
+        let lookup = self.server(&state.name, database);
+        let server = lookup.running().ok();
+
+        let size = async { timeout(QUERY_TIMEOUT, server.as_ref()?.size()).await.ok()?.ok() };
+        let is_read_only = async {
+            let was_changed = record.copy.is_some() || record.previous.is_some();
+            let may_be = was_changed && database.engine == DatabaseEngine::Postgres;
+            let server = server.as_ref().filter(|_| may_be)?;
+            timeout(QUERY_TIMEOUT, server.is_read_only()).await.ok()?.ok()
+        };
+        let recovery = self.backups.recovery_status(namespace, stack, name);
+        let (bytes, is_read_only, recovery) = tokio::join!(size, is_read_only, recovery);
+
+        let mut problems = found.problems(name);
+        if is_read_only == Some(true) {
+            problems.push(format!("{name} is read-only until its upgrade has finished"));
+        }
+        DatabaseSummary {
+            namespace: namespace.clone(),
+            stack: stack.clone(),
+            name: name.clone(),
+            engine: database.engine.name().to_owned(),
+            image: database.data.image.clone(),
+            is_added: database.is_added(),
+            variable: record.added.map(|added| added.variable),
+            owner: None,
+            is_ready: lookup.pod().is_some_and(|pod| pod.is_ready()),
+            bytes,
+            recovery,
+            copy: record.copy.map(|copy| CopySummary {
+                name: copy_name(name),
+                origin: text::origin(&copy.origin),
+                is_complete: copy.is_complete,
+            }),
+            undo: record.previous.map(|previous| text::previous(&previous, database)),
+            problems,
+        }
+    }
+
+    /// The user may not be allowed to read the other stack, so this has little of it.
+    fn attached_summary(
+        &self,
+        stack: &StackName,
+        variable: &str,
+        attached: &AttachedDatabase,
+    ) -> DatabaseSummary {
+        let owner = StackName::new(&stack.namespace, &attached.stack);
+        DatabaseSummary {
+            namespace: stack.namespace.clone(),
+            stack: stack.name.clone(),
+            name: attached.service.clone(),
+            engine: attached.engine.name().to_owned(),
+            is_added: true,
+            variable: Some(variable.to_owned()),
+            is_ready: self.pod_of(&owner, &attached.service).is_some_and(|pod| pod.is_ready()),
+            owner: Some(owner.name),
+            ..DatabaseSummary::default()
+        }
+    }
+
+    /// How to run a tool in the pod of a database or of its copy.
+    ///
+    /// # Errors
+    /// If there is no such server, or an import would overwrite data.
+    pub async fn command(
+        &self,
+        stack: &StackName,
+        request: &CommandRequest,
+    ) -> Result<DatabaseCommand, RpcError> {
+        let state = StackState::read(self, stack).await?;
+        let name = request.database.as_deref();
+        let copied = state.owner_of_copy(name);
+        let database = match copied {
+            Some(database) => database,
+            None => choose_own(&state, name)?,
+        };
+        state.check_running()?;
+
+        let tool = match request.tool {
+            DatabaseTool::Connect => Tool::Connect,
+            DatabaseTool::Export => Tool::Export,
+            DatabaseTool::Import => Tool::Import,
+        };
+        let is_import = request.tool == DatabaseTool::Import;
+        // The tool empties its server first.
+        if is_import && state.record(database).copy.is_none_or(|it| it.origin != CopyOrigin::Import)
+        {
+            return Err(RpcError::conflict(format!("{} has no import in progress", database.name)));
+        }
+
+        let lookup = self.server(stack, database);
+        let lookup = if is_import || copied.is_some() { lookup.copy() } else { lookup };
+        let server = lookup.running()?;
+        Ok(DatabaseCommand {
+            namespace: stack.namespace.clone(),
+            pod: server.pod().to_owned(),
+            container: server.container().to_owned(),
+            command: tool_command(database.engine, tool),
+            database: lookup.service(),
+            engine: database.engine.name().to_owned(),
+        })
+    }
+}
+
+/// The tools of an attached database run in the stack that owns it.
+fn choose_own<'s>(
+    state: &'s StackState,
+    name: Option<&str>,
+) -> Result<&'s DatabaseService, RpcError> {
+    state.choose(name, "database", |_| true).map_err(|error| {
+        let mut attached = state.version.controls.attached.iter();
+        let named = attached.find(|(variable, attached)| match name {
+            Some(name) => name == *variable || name == attached.service,
+            None => state.databases.is_empty(),
+        });
+        named.map_or(error, |(_, AttachedDatabase { service, stack, .. })| {
+            RpcError::conflict(format!("{service} belongs to another stack; add --stack {stack}"))
+        })
+    })
+}

@@ -1,0 +1,220 @@
+//! The stored request for a change of a database, and the rule that a database has only one at a
+//! time.
+
+use std::fmt;
+
+use jiff::Timestamp;
+use pontoon_model::grant::Grants;
+use pontoon_model::stack::{COPY_SUFFIX, DatabaseEngine, StackName};
+use pontoon_stacks::databases::attachment_grants;
+use serde::{Deserialize, Serialize};
+
+/// A change that was checked and confirmed. It holds no password.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DatabaseOperation {
+    pub(crate) namespace: String,
+    pub(crate) database: DatabaseName,
+    /// Who asked for it.
+    pub(crate) user: String,
+    pub(crate) change: Change,
+}
+
+/// A database in the operation's namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DatabaseName {
+    pub stack: String,
+    pub service: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(crate) enum Change {
+    Add {
+        engine: DatabaseEngine,
+        image: String,
+        variable: String,
+    },
+    Remove,
+    /// Gives the stack `client` a login to the database.
+    Attach {
+        client: String,
+        variable: String,
+    },
+    Detach {
+        client: String,
+        variable: String,
+    },
+    /// `name` is the service in the stack `client`, or the variable of its attachment.
+    Rotate {
+        client: String,
+        name: String,
+        replaced_user: String,
+    },
+    ResetPassword,
+    Pitr {
+        is_enabled: bool,
+    },
+    Data(DataChange),
+}
+
+/// A change of the volume behind a database. [`crate::steps`] has the steps of each.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(crate) enum DataChange {
+    /// `replaces` is the operation of an existing copy that the user has agreed to lose.
+    Fill {
+        source: DataSource,
+        replaces: Option<String>,
+    },
+    /// `copy` is always the ID of the operation that created the copy.
+    FinishImport {
+        copy: String,
+    },
+    Switch {
+        copy: String,
+    },
+    /// Also cancels the operation that is filling the copy.
+    RemoveCopy {
+        copy: String,
+    },
+    Undo {
+        switched_at: Timestamp,
+    },
+    /// Cleans up after an operation that was given up.
+    Repair,
+}
+
+/// What a new copy is filled with.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(crate) enum DataSource {
+    Upgrade { image: String },
+    Restore { time: Option<Timestamp> },
+    Clone(DatabaseName),
+    Import,
+}
+
+impl DatabaseName {
+    pub(crate) fn new(stack: &str, service: &str) -> Self {
+        Self { stack: stack.to_owned(), service: service.to_owned() }
+    }
+
+    pub(crate) fn copy_service(&self) -> String {
+        format!("{}{COPY_SUFFIX}", self.service)
+    }
+}
+
+impl fmt::Display for DatabaseName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.stack, self.service)
+    }
+}
+
+/// Whether an operation may run.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Turn<'o> {
+    Now,
+    /// It has cancelled an earlier operation, which is still cleaning up.
+    Soon,
+    Taken(&'o DatabaseOperation),
+}
+
+impl DatabaseOperation {
+    /// The stack that runs the database.
+    pub(crate) fn stack(&self) -> StackName {
+        StackName::new(&self.namespace, &self.database.stack)
+    }
+
+    /// The `db` command, as the stack's history shows it.
+    #[must_use]
+    pub fn command(&self) -> String {
+        let service = &self.database.service;
+        let change = match &self.change {
+            Change::Add { image, .. } => return format!("add {image}"),
+            Change::Remove => return format!("rm {service}"),
+            Change::Attach { .. } => return format!("attach {}", self.database),
+            Change::Detach { .. } => return format!("detach {}", self.database),
+            Change::Rotate { .. } => return format!("rotate {service}"),
+            Change::ResetPassword => return format!("reset-password {service}"),
+            Change::Pitr { is_enabled: true } => return format!("pitr on {service}"),
+            Change::Pitr { is_enabled: false } => return format!("pitr off {service}"),
+            Change::Data(change) => change,
+        };
+        match change {
+            DataChange::Fill { source: DataSource::Upgrade { image }, .. } => {
+                format!("upgrade {image} {service}")
+            }
+            DataChange::Fill { source: DataSource::Restore { .. }, .. } => {
+                format!("restore {service}")
+            }
+            DataChange::Fill { source: DataSource::Clone(source), .. } => {
+                format!("clone {source} {service}")
+            }
+            DataChange::Fill { source: DataSource::Import, .. }
+            | DataChange::FinishImport { .. } => format!("import {service}"),
+            DataChange::Switch { .. } => format!("switch {service}"),
+            DataChange::RemoveCopy { .. } => format!("rm {service}{COPY_SUFFIX}"),
+            DataChange::Undo { .. } => format!("undo {service}"),
+            DataChange::Repair => format!("cleanup of {service}"),
+        }
+    }
+
+    /// The grants that it gives to the user's stack. The user must hold them.
+    #[must_use]
+    pub fn grants(&self) -> Option<Grants> {
+        let DatabaseName { stack, service } = &self.database;
+        matches!(self.change, Change::Attach { .. }).then(|| attachment_grants(stack, service))
+    }
+
+    pub(crate) fn is_about(&self, namespace: &str, database: &DatabaseName) -> bool {
+        self.namespace == namespace && self.database == *database
+    }
+
+    /// Whether it removes the copy that the operation `id` is filling.
+    pub(crate) fn cancels(&self, id: &str) -> bool {
+        matches!(&self.change, Change::Data(DataChange::RemoveCopy { copy }) if copy == id)
+    }
+
+    /// The operation that was stored first has the database, so every leader decides the same.
+    pub(crate) fn turn<'o>(&self, id: &str, unfinished: &'o [(String, Self)]) -> Turn<'o> {
+        let mut earlier = unfinished.iter().take_while(|(other, _)| other != id);
+        match earlier.find(|(_, other)| other.is_about(&self.namespace, &self.database)) {
+            None => Turn::Now,
+            Some((other, _)) if self.cancels(other) => Turn::Soon,
+            Some((_, other)) => Turn::Taken(other),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stored(id: &str, service: &str, change: Change) -> (String, DatabaseOperation) {
+        let operation = DatabaseOperation {
+            namespace: "default".to_owned(),
+            database: DatabaseName::new("shop", service),
+            user: "ann".to_owned(),
+            change,
+        };
+        (id.to_owned(), operation)
+    }
+
+    #[test]
+    fn the_first_operation_has_the_database_until_it_is_cancelled() {
+        let import = DataChange::Fill { source: DataSource::Import, replaces: None };
+        let cancel = DataChange::RemoveCopy { copy: "a".to_owned() };
+        let all = [
+            stored("a", "db", Change::Data(import)),
+            stored("b", "db", Change::ResetPassword),
+            stored("c", "cache", Change::ResetPassword),
+            stored("d", "db", Change::Data(cancel)),
+        ];
+
+        let turns = Vec::from_iter(all.iter().map(|(id, operation)| operation.turn(id, &all)));
+
+        assert_eq!(turns, [Turn::Now, Turn::Taken(&all[0].1), Turn::Now, Turn::Soon]);
+    }
+}

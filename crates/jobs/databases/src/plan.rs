@@ -1,0 +1,186 @@
+//! Turns a request into an operation, and says what that would lose. Nothing here changes anything.
+
+mod data;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use pontoon_admin_types::databases::{DatabaseAction, DatabaseRequest};
+use pontoon_cluster::rpc::RpcError;
+use pontoon_compose::databases::DatabaseService;
+use pontoon_model::stack::{STACK_APPS_PROTOCOL, StackName};
+use pontoon_stacks::off_runtime;
+use tokio::time::timeout;
+
+use crate::DatabaseHost;
+use crate::operation::{Change, DataChange, DataSource, DatabaseName, DatabaseOperation, Turn};
+use crate::run::busy;
+use crate::state::StackState;
+
+/// The longest name, image or version in a request.
+const TEXT_BYTES_MAX: usize = 512;
+/// How long a server may take to list its databases.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub struct Plan {
+    pub operation: DatabaseOperation,
+    /// What the user must confirm first.
+    pub loss: Option<String>,
+}
+
+/// The pure part of the checks.
+struct Planner<'p> {
+    state: &'p StackState,
+    /// The other stack of an attachment or a clone.
+    source: &'p StackState,
+    user: &'p str,
+    /// The database that the request names.
+    name: Option<&'p str>,
+}
+
+impl DatabaseHost {
+    /// Checks a request. The caller has authorized it.
+    ///
+    /// # Errors
+    /// If the request doesn't fit the database, or another operation is changing that.
+    pub async fn plan(
+        &self,
+        stack: &StackName,
+        user: &str,
+        request: &DatabaseRequest,
+    ) -> Result<Plan, RpcError> {
+        check_lengths(request)?;
+        self.check_store()?;
+        let state = StackState::read(self, stack).await?;
+        let source = match &request.action {
+            DatabaseAction::Attach { stack: source, .. }
+            | DatabaseAction::Clone { stack: source, .. } => {
+                StackState::read(self, &StackName::new(&stack.namespace, source)).await?
+            }
+            _ => StackState::default(),
+        };
+
+        let (user, request) = (user.to_owned(), request.clone());
+        // Checking a name or a variable reads the stack's files.
+        let planned = off_runtime(move || {
+            let name = request.database.as_deref();
+            let planner = Planner { state: &state, source: &source, user: &user, name };
+            let plan = planner.plan(&request.action).map_err(|error| error.message)?;
+            Ok((plan, state))
+        });
+        let (mut plan, state) = planned.await.map_err(RpcError::conflict)?;
+
+        if let Turn::Taken(other) = plan.operation.turn("", &self.unfinished().await?) {
+            return Err(busy(other));
+        }
+        if let Some(warning) = self.databases_left_out(&state, &plan.operation).await {
+            plan.loss.get_or_insert_default().push_str(&warning);
+        }
+        Ok(plan)
+    }
+
+    /// Without its record, an operation would have no lock, and nobody would resume it.
+    fn check_store(&self) -> Result<(), RpcError> {
+        if self.store().protocol() < STACK_APPS_PROTOCOL {
+            return Err(RpcError::conflict(
+                "this cluster doesn't support `db` commands yet; upgrade all managers, then wait \
+                 one hour",
+            ));
+        }
+        if self.store().status().is_over_quota() {
+            return Err(RpcError::conflict("the cluster store is full; see `pontoon status`"));
+        }
+        Ok(())
+    }
+
+    /// An import or a clone fills only the main database of a server.
+    async fn databases_left_out(
+        &self,
+        state: &StackState,
+        operation: &DatabaseOperation,
+    ) -> Option<String> {
+        let Change::Data(DataChange::Fill {
+            source: DataSource::Import | DataSource::Clone(_),
+            ..
+        }) = operation.change
+        else {
+            return None;
+        };
+        let database = state.database(&operation.database.service).ok()?;
+        let server = self.server(&state.name, database).running().ok()?;
+        let others = timeout(QUERY_TIMEOUT, server.other_databases()).await.ok()?.ok()?;
+        (!others.is_empty()).then(|| {
+            format!(" The new server won't have these other databases: {}.", others.join(", "))
+        })
+    }
+}
+
+fn check_lengths(request: &DatabaseRequest) -> Result<(), RpcError> {
+    let texts = match &request.action {
+        DatabaseAction::Add { image, engine, variable } => {
+            vec![Some(image), engine.as_ref(), variable.as_ref()]
+        }
+        DatabaseAction::Attach { stack, variable: other }
+        | DatabaseAction::Clone { stack, database: other } => vec![Some(stack), other.as_ref()],
+        DatabaseAction::Upgrade { version: text }
+        | DatabaseAction::FinishImport { operation: text } => vec![Some(text)],
+        _ => Vec::new(),
+    };
+    let mut texts = texts.into_iter().flatten().chain(&request.database);
+    if texts.any(|text| text.len() > TEXT_BYTES_MAX) {
+        return Err(RpcError::bad_request(format!(
+            "a name, image or version can have at most {TEXT_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(())
+}
+
+impl Planner<'_> {
+    fn plan(&self, action: &DatabaseAction) -> Result<Plan, RpcError> {
+        match action {
+            DatabaseAction::Add { image, engine, variable } => {
+                self.add(image, engine.as_deref(), variable.as_deref())
+            }
+            DatabaseAction::Remove => match self.state.owner_of_copy(self.name) {
+                Some(database) => self.remove_copy(database),
+                None => self.remove(),
+            },
+            DatabaseAction::Attach { variable, .. } => self.attach(variable.as_deref()),
+            DatabaseAction::Detach => self.detach(),
+            DatabaseAction::Rotate => self.rotate(),
+            DatabaseAction::ResetPassword => self.reset_password(),
+            DatabaseAction::Pitr { is_enabled } => self.pitr(*is_enabled),
+            DatabaseAction::Upgrade { version } => self.upgrade(version),
+            DatabaseAction::Restore { time } => self.restore(*time),
+            DatabaseAction::Clone { database, .. } => self.clone_data(database.as_deref()),
+            DatabaseAction::BeginImport => self.begin_import(),
+            DatabaseAction::FinishImport { operation } => self.finish_import(operation),
+            DatabaseAction::Switch => self.switch(),
+            DatabaseAction::Undo => self.undo(),
+        }
+    }
+
+    fn change(&self, database: DatabaseName, change: Change) -> Plan {
+        let namespace = self.state.name.namespace.clone();
+        let operation =
+            DatabaseOperation { namespace, database, user: self.user.to_owned(), change };
+        Plan { operation, loss: None }
+    }
+
+    fn change_own(&self, database: &DatabaseService, change: Change) -> Plan {
+        self.change(DatabaseName::new(&self.state.name.name, &database.name), change)
+    }
+}
+
+impl Plan {
+    fn losing(self, loss: String) -> Self {
+        Self { loss: Some(loss), ..self }
+    }
+}
+
+fn refuse<T>(why: impl Into<String>) -> Result<T, RpcError> {
+    Err(RpcError::conflict(why))
+}

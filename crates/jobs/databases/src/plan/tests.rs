@@ -1,0 +1,144 @@
+use jiff::Timestamp;
+use pontoon_model::stack::{
+    AttachedDatabase, CopyOrigin, DatabaseCopy, DatabaseData, DatabaseEngine, PreviousData,
+    StackDatabase,
+};
+
+use super::*;
+
+fn stack(name: &str, databases: &[(&str, DatabaseEngine, &str)]) -> StackState {
+    let database = |&(name, engine, image): &(&str, DatabaseEngine, &str)| {
+        let data = pontoon_compose::databases::data_for(engine, image, "data");
+        let declared = Some(data.clone());
+        DatabaseService { name: name.to_owned(), engine, data, declared, ..Default::default() }
+    };
+    StackState {
+        name: StackName::new("default", name),
+        databases: databases.iter().map(database).collect(),
+        ..StackState::default()
+    }
+}
+
+fn shop(name: &str) -> StackState {
+    let db = ("db", DatabaseEngine::Postgres, "postgres:17-alpine");
+    stack(name, &[db, ("cache", DatabaseEngine::Redis, "redis:8")])
+}
+
+fn plan(state: &StackState, name: Option<&str>, action: &DatabaseAction) -> Result<Plan, String> {
+    let planner = Planner { state, source: &shop("production"), user: "ann", name };
+    planner.plan(action).map_err(|error| error.message)
+}
+
+fn upgrade(version: &str) -> DatabaseAction {
+    DatabaseAction::Upgrade { version: version.to_owned() }
+}
+
+fn with_record(record: StackDatabase) -> StackState {
+    let mut state = shop("shop");
+    state.databases[0].copy = record.copy.as_ref().map(|_| "db-copy".to_owned());
+    state.version.controls.databases.insert("db".to_owned(), record);
+    state
+}
+
+fn with_copy(is_complete: bool) -> StackState {
+    let origin = CopyOrigin::Restore(Timestamp::UNIX_EPOCH);
+    let copy = DatabaseCopy { origin, is_complete, ..DatabaseCopy::default() };
+    with_record(StackDatabase { copy: Some(copy), ..StackDatabase::default() })
+}
+
+#[test]
+fn an_upgrade_finds_the_only_postgres_and_only_goes_forward() {
+    let state = shop("shop");
+    let planned = plan(&state, None, &upgrade("18")).unwrap();
+    assert_eq!(planned.operation.command(), "upgrade postgres:18-alpine db");
+    assert!(planned.loss.unwrap().contains("read-only"));
+
+    for (name, version, expected) in [
+        (None, "17", "already runs"),
+        (None, "16", "is newer than"),
+        (None, "latest", "no major version"),
+        (None, "redis:8", "not of PostgreSQL"),
+        (Some("cache"), "9", "needs PostgreSQL"),
+        (Some("web"), "18", "has no database \"web\""),
+    ] {
+        let error = plan(&state, name, &upgrade(version)).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_restore_needs_a_confirmation_only_to_replace_a_copy() {
+    let restore = DatabaseAction::Restore { time: None };
+    assert_eq!(plan(&shop("shop"), None, &restore).unwrap().loss, None);
+
+    let loss = plan(&with_copy(true), None, &restore).unwrap().loss.unwrap();
+    assert_eq!(loss, "This deletes the existing copy db-copy (restored to 1970-01-01T00:00:00Z).");
+}
+
+#[test]
+fn nothing_switches_to_an_incomplete_copy() {
+    let error = plan(&with_copy(false), None, &DatabaseAction::Switch).unwrap_err();
+    assert!(error.contains("doesn't have all of its data"), "{error}");
+
+    assert!(plan(&with_copy(true), Some("db-copy"), &DatabaseAction::Switch).is_ok());
+}
+
+#[test]
+fn an_undo_says_which_writes_it_loses() {
+    let data = DatabaseData { image: "postgres:16".to_owned(), ..DatabaseData::default() };
+    let previous =
+        PreviousData { data: Some(data), replaced_by: CopyOrigin::Upgrade, ..Default::default() };
+    let state = with_record(StackDatabase { previous: Some(previous), ..Default::default() });
+
+    let loss = plan(&state, None, &DatabaseAction::Undo).unwrap().loss.unwrap();
+
+    assert!(loss.contains("postgres:16, before the upgrade"), "{loss}");
+    assert!(loss.contains("loses every write since 1970-01-01T00:00:00Z"), "{loss}");
+}
+
+#[test]
+fn a_clone_pairs_databases_of_one_engine() {
+    let clone = |database: Option<&str>| DatabaseAction::Clone {
+        stack: "production".to_owned(),
+        database: database.map(str::to_owned),
+    };
+    let command = |name, source| {
+        plan(&shop("staging"), name, &clone(source)).map(|plan| plan.operation.command())
+    };
+
+    assert_eq!(command(Some("db"), None).unwrap(), "clone production/db db");
+    assert_eq!(command(None, Some("cache")).unwrap(), "clone production/cache cache");
+    assert!(command(None, None).unwrap_err().contains("name one of db, cache"));
+    assert!(command(Some("db"), Some("cache")).unwrap_err().contains("runs Redis"));
+    let error = plan(&shop("production"), Some("db"), &clone(None)).unwrap_err();
+    assert!(error.contains("into itself"), "{error}");
+}
+
+#[test]
+fn only_a_copy_of_a_database_in_the_files_can_be_removed() {
+    let state = with_copy(true);
+    let error = plan(&state, Some("db"), &DatabaseAction::Remove).unwrap_err();
+    assert!(error.contains("in the stack's files"), "{error}");
+
+    let planned = plan(&state, Some("db-copy"), &DatabaseAction::Remove).unwrap();
+    assert_eq!(planned.operation.command(), "rm db-copy");
+}
+
+#[test]
+fn an_attachment_is_found_by_any_of_its_names() {
+    let mut state = stack("worker", &[]);
+    let attached = AttachedDatabase {
+        stack: "shop".to_owned(),
+        service: "postgres".to_owned(),
+        ..AttachedDatabase::default()
+    };
+    state.version.controls.attached.insert("DATABASE_URL".to_owned(), attached);
+
+    for name in [None, Some("postgres"), Some("shop/postgres"), Some("DATABASE_URL")] {
+        for action in [DatabaseAction::Detach, DatabaseAction::Rotate] {
+            let database = plan(&state, name, &action).unwrap().operation.database;
+            assert_eq!(database, DatabaseName::new("shop", "postgres"));
+        }
+    }
+    assert!(plan(&state, Some("redis"), &DatabaseAction::Detach).is_err());
+}

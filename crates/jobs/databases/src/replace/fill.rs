@@ -1,0 +1,300 @@
+//! The steps that work on the servers and their data, and leave no trace in the record.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_database_engines::{
+    DatabaseServer, ExistingPassword, compare, copy_accounts, copy_main_database, copy_server,
+    upgrade_obstacles,
+};
+use pontoon_docker_types::app::AppService;
+use pontoon_docker_types::names::object_name;
+use pontoon_local_volumes::wal_archive::{self, RecoveryPoint};
+use pontoon_model::stack::{CopyOrigin, DatabaseEngine, StackName};
+use pontoon_units::format_size;
+use pontoon_volumes::{Recoveries, RecoveryTarget};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Replacement;
+use crate::operation::{DataChange, DataSource};
+use crate::servers::tool_error;
+use crate::state::StackState;
+use crate::steps::Outdated;
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a server may take to restart, and to accept the stack's passwords after an undo.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(180);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A load also writes WAL, up to PostgreSQL's default `max_wal_size`.
+const WAL_BYTES_MAX: u64 = 1 << 30;
+
+/// The disk space that a copy of this much data needs, with some left for the original.
+fn space_needed(bytes: u64) -> u64 {
+    bytes.saturating_add(bytes / 10).saturating_add(bytes.min(WAL_BYTES_MAX))
+}
+
+/// Why a restart of this service would put its data at risk.
+fn restart_obstacle(spec: &AppService, path: &str) -> Option<&'static str> {
+    if !spec.mounts().any(|mount| mount.target == path && !mount.source.is_empty()) {
+        return Some("its data isn't in a named volume or a bind mount");
+    }
+    let starts_first = spec.update_config.iter().any(|config| config.order == "start-first");
+    starts_first.then_some("`order: start-first` would run two servers on one volume")
+}
+
+impl Replacement<'_> {
+    /// The server whose data the copy gets.
+    async fn source_server(&self) -> Result<DatabaseServer, RpcError> {
+        let Some(DataSource::Clone(source)) = self.source() else {
+            return self.original().responding().await;
+        };
+        let host = self.attempt.host;
+        let stack = StackName::new(&self.attempt.stack.namespace, &source.stack);
+        let state = StackState::read(host, &stack).await?;
+        host.server(&stack, state.database(&source.service)?).responding().await
+    }
+
+    fn is_upgrade(&self) -> bool {
+        matches!(self.source(), Some(DataSource::Upgrade { .. }))
+    }
+
+    pub(super) async fn check(&self) -> Result<(), RpcError> {
+        self.attempt.report("checking the new server");
+        let source = self.source_server().await?;
+        let copy = self.copy().responding().await?;
+        // An earlier attempt may have come as far as the switch.
+        copy.make_writable().await.map_err(tool_error)?;
+
+        if self.is_upgrade() {
+            self.check_upgrade(&source, &copy).await?;
+        }
+        let bytes = source.size().await.map_err(tool_error)?;
+        // What an earlier attempt has loaded is deleted first.
+        let loaded = copy.size().await.map_err(tool_error)?;
+        let free = copy.free_bytes().await.map_err(tool_error)?;
+        let needed = space_needed(bytes.saturating_sub(loaded));
+        if free < needed {
+            return Err(RpcError::conflict(format!(
+                "the copy needs {} of free disk space on node {}, which has {}",
+                format_size(needed),
+                self.copy().node().unwrap_or_default(),
+                format_size(free)
+            )));
+        }
+        Ok(())
+    }
+
+    async fn check_upgrade(
+        &self,
+        old: &DatabaseServer,
+        new: &DatabaseServer,
+    ) -> Result<(), RpcError> {
+        let mut obstacles = upgrade_obstacles(old, new).await.map_err(tool_error)?;
+        let old_major = old.major_version().await.map_err(tool_error)?;
+        let new_major = new.major_version().await.map_err(tool_error)?;
+        if new_major < old_major {
+            obstacles.push(format!("the data is of version {old_major}, not of {new_major}"));
+        }
+        let spec = self.original().spec()?;
+        obstacles.extend(restart_obstacle(&spec, &self.database.data.path).map(str::to_owned));
+        if obstacles.is_empty() {
+            return Ok(());
+        }
+        let name = &self.database.name;
+        Err(RpcError::conflict(format!("can't upgrade {name}:\n- {}", obstacles.join("\n- "))))
+    }
+
+    pub(super) async fn fence(&self) -> Result<(), RpcError> {
+        let name = &self.database.name;
+        let server = self.original().responding().await?;
+        if server.is_read_only().await.map_err(tool_error)? {
+            return Ok(());
+        }
+        self.archive_now().await;
+        self.attempt.report(format!("restarting {name} in read-only mode"));
+        server.request_read_only().await.map_err(tool_error)?;
+
+        // Unlike a deleted pod, a rollout stops the old server before it starts the new one.
+        let state = self.attempt.settled().await?;
+        let restarts = state.version.controls.restarts.get(name).copied().unwrap_or_default();
+        self.attempt
+            .deploy(&|controls| {
+                controls.restarts.insert(name.clone(), restarts.wrapping_add(1));
+                Ok(())
+            })
+            .await?;
+
+        // The deployment doesn't wait for a restart.
+        let began = Instant::now();
+        loop {
+            match self.check_still_read_only().await {
+                Err(_) if began.elapsed() < RESTART_TIMEOUT => sleep(POLL_INTERVAL).await,
+                result => return result,
+            }
+        }
+    }
+
+    pub(super) async fn check_still_read_only(&self) -> Result<(), RpcError> {
+        if self.original().responding().await?.is_read_only().await.map_err(tool_error)? {
+            return Ok(());
+        }
+        let name = &self.database.name;
+        Err(RpcError::conflict(format!("{name} accepts writes, which the upgrade would lose")))
+    }
+
+    /// This takes effect when the switch restarts the server. No app uses the copy until then.
+    pub(super) async fn fence_copy(&self) -> Result<(), RpcError> {
+        self.copy().responding().await?.request_read_only().await.map_err(tool_error)
+    }
+
+    pub(super) async fn unfence(&self) -> Result<(), RpcError> {
+        if self.database.engine != DatabaseEngine::Postgres {
+            return Ok(());
+        }
+        if self.is_stopped {
+            self.attempt.host.needs_cleanup.notify_one();
+            return Ok(());
+        }
+        self.attempt.report(format!("allowing writes to {}", self.database.name));
+        let server = self.original().responding().await?;
+        server.make_writable().await.map_err(tool_error)?;
+        if matches!(self.change, DataChange::Undo { .. }) {
+            drop(timeout(LOGIN_TIMEOUT, self.wait_for_logins(&server)).await);
+        }
+        Ok(())
+    }
+
+    /// A password may have changed since the switch. The deployment couldn't set it on a read-only
+    /// server, so the stack's password check does that now.
+    async fn wait_for_logins(&self, server: &DatabaseServer) {
+        let logins = match &self.record.added {
+            Some(added) => vec![&added.login],
+            None => Vec::from_iter(self.database.users.iter().map(|user| &user.login)),
+        };
+        for login in logins {
+            while server.check_login(login).await == Ok(false) {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    pub(super) async fn copy_accounts(&self) -> Result<(), RpcError> {
+        let copy = self.copy().responding().await?;
+        // Users also import a dump to replace a database that no longer starts.
+        match self.original().running() {
+            Ok(original) if original.size().await.is_ok() => {
+                self.attempt.report("copying the users and their passwords");
+                copy_accounts(&original, &copy).await.map_err(tool_error)?;
+            }
+            _ => self.attempt.report(format!(
+                "{} doesn't respond, so users that were created by hand aren't copied",
+                self.database.name
+            )),
+        }
+        let Some(added) = &self.record.added else { return Ok(()) };
+        copy.ensure_login(&added.login, ExistingPassword::Keep).await.map_err(tool_error)
+    }
+
+    pub(super) async fn transfer(&self) -> Result<(), RpcError> {
+        let source = self.source_server().await?;
+        let copy = self.copy().responding().await?;
+        let bytes = AtomicU64::new(0);
+        let copied = || format!("copied {}", format_size(bytes.load(Ordering::Relaxed)));
+        self.attempt.report("copying the data");
+
+        let transfer = async {
+            if self.is_upgrade() {
+                return copy_server(&source, &copy, &bytes).await;
+            }
+            copy_main_database(&source, &copy, &bytes).await.map(|()| Vec::new())
+        };
+        let mut transfer = Box::pin(transfer);
+        let mut reported = copied();
+        let notes = loop {
+            tokio::select! {
+                result = &mut transfer => break result.map_err(tool_error)?,
+                () = sleep(REPORT_INTERVAL) => {}
+            }
+            // The count stands still while the server builds indexes.
+            if copied() != reported {
+                reported = copied();
+                self.attempt.report(reported.clone());
+            }
+        };
+        self.attempt.report(copied());
+        notes.into_iter().for_each(|note| self.attempt.report(note));
+        Ok(())
+    }
+
+    pub(super) async fn compare(&self) -> Result<(), RpcError> {
+        self.attempt.report("comparing the copy with the original");
+        let old = self.original().responding().await?;
+        let new = self.copy().responding().await?;
+        let equal = compare(&old, &new).await.map_err(tool_error)?;
+        self.attempt.report(format!("verified {} rows in {} tables", equal.rows, equal.tables));
+        Ok(())
+    }
+
+    pub(super) async fn check_loaded(&self) -> Result<(), RpcError> {
+        match self.copy().responding().await?.table_count().await.map_err(tool_error)? {
+            0 => Err(RpcError::conflict("the dump has no data, so it wasn't imported")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Extends the recovery window to this moment. A broken database must not stop a restore.
+    pub(super) async fn archive_now(&self) {
+        if !self.database.is_archived || self.original().pod().is_none() {
+            return;
+        }
+        let StackName { namespace, name } = &self.attempt.stack;
+        let archived = self.attempt.host.backups.archive_now(namespace, name, &self.database.name);
+        if let Err(error) = Box::pin(archived).await {
+            self.attempt.report(format!("couldn't archive the latest writes: {}", error.message));
+        }
+    }
+
+    /// Fails with the recovery windows if the time is outside of them.
+    pub(super) async fn recovery_point(
+        &self,
+        time: Option<Timestamp>,
+    ) -> Result<RecoveryPoint, RpcError> {
+        let StackName { namespace, name } = self.attempt.stack.clone();
+        let service = self.database.name.clone();
+        let database = wal_archive::DatabaseName { namespace, stack: name, service };
+        let recoveries = Recoveries::new(&self.attempt.host.stacks.volumes);
+        if time.is_some()
+            && let Ok(point) = Box::pin(recoveries.plan(&database, time)).await
+        {
+            return Ok(point);
+        }
+        self.archive_now().await;
+        Box::pin(recoveries.plan(&database, time)).await
+    }
+
+    pub(super) async fn recover(&self) -> Result<(), RpcError> {
+        let copy = self.progress().own_copy().ok_or(Outdated)?;
+        let CopyOrigin::Restore(time) = copy.origin else { return Err(Outdated.into()) };
+        let point = self.recovery_point(Some(time)).await?;
+        if self.database.data_for(&point.image, &copy.data.volume) != copy.data {
+            return Err(Outdated.into());
+        }
+
+        let spec = self.copy().spec()?;
+        let mount = spec.mounts().find(|mount| mount.target == copy.data.path).ok_or(Outdated)?;
+        let target = match mount.storage_class() {
+            Some(_) => RecoveryTarget::Claim(object_name(&mount.source)),
+            None => RecoveryTarget::Docker {
+                name: mount.source.clone(),
+                labels: mount.volume_options.labels.clone(),
+            },
+        };
+        let node = self.original().node();
+        let recoveries = Recoveries::new(&self.attempt.host.stacks.volumes);
+        let report = &*self.attempt.run.report;
+        Box::pin(recoveries.recover(&point, &target, node.as_deref(), report)).await.map(drop)
+    }
+}

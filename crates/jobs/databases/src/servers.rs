@@ -1,0 +1,123 @@
+//! Finds the running server of a database or of its copy.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_backoff::Schedule;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_compose::databases::{DatabaseService, copy_name, service_name};
+use pontoon_database_engines::{DatabaseServer, EngineError};
+use pontoon_docker_types::app::AppService;
+use pontoon_docker_types::names::object_name;
+use pontoon_model::names::LABEL_DOCKER_SERVICE;
+use pontoon_model::one_off::is_one_off;
+use pontoon_model::pod_state::{PodExt, PodPhase};
+use pontoon_model::stack::StackName;
+use tokio::time::{Instant, sleep};
+
+use crate::DatabaseHost;
+
+/// How long a server may take to respond. It may be in crash recovery after a reboot.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(2));
+
+/// The service of a database or of its copy.
+#[derive(Clone, Copy)]
+pub(crate) struct ServerLookup<'s> {
+    host: &'s DatabaseHost,
+    stack: &'s StackName,
+    database: &'s DatabaseService,
+    is_copy: bool,
+}
+
+/// A step that fails with the status 503 is tried again.
+pub(crate) fn tool_error(error: EngineError) -> RpcError {
+    match error {
+        error if error.is_transient() => RpcError::unavailable(error.to_string()),
+        error => RpcError::conflict(error.to_string()),
+    }
+}
+
+impl DatabaseHost {
+    pub(crate) fn server<'s>(
+        &'s self,
+        stack: &'s StackName,
+        database: &'s DatabaseService,
+    ) -> ServerLookup<'s> {
+        ServerLookup { host: self, stack, database, is_copy: false }
+    }
+
+    /// The newest running replica of a service. It may not be ready: a health check can fail
+    /// because the server is read-only, or has no tables yet.
+    pub(crate) fn pod_of(&self, stack: &StackName, service: &str) -> Option<Arc<Pod>> {
+        let workload = object_name(&service_name(&stack.name, service));
+        let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), workload)]);
+        let cache = self.stacks.view.read();
+        let pods = cache
+            .pods_labelled(&stack.namespace, &labels)
+            .filter(|pod| pod.is_active() && pod.phase() == PodPhase::Running && !is_one_off(pod));
+        pods.max_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0)).cloned()
+    }
+}
+
+impl ServerLookup<'_> {
+    pub(crate) fn copy(self) -> Self {
+        Self { is_copy: true, ..self }
+    }
+
+    pub(crate) fn service(self) -> String {
+        if self.is_copy { copy_name(&self.database.name) } else { self.database.name.clone() }
+    }
+
+    pub(crate) fn pod(self) -> Option<Arc<Pod>> {
+        self.host.pod_of(self.stack, &self.service())
+    }
+
+    pub(crate) fn node(self) -> Option<String> {
+        self.pod()?.node_name().map(str::to_owned)
+    }
+
+    pub(crate) fn spec(self) -> Result<AppService, RpcError> {
+        let name = service_name(&self.stack.name, &self.service());
+        let cache = self.host.stacks.view.read();
+        let found = pontoon_services::named(&cache, &self.stack.namespace, &name);
+        let spec =
+            found.and_then(|found| AppService::read(&found.workload, found.service(), &*cache));
+        spec.ok_or_else(|| RpcError::unavailable(format!("the service {name} doesn't exist")))
+    }
+
+    /// Doesn't wait, and doesn't check that the server responds.
+    pub(crate) fn running(self) -> Result<DatabaseServer, RpcError> {
+        let pod = self.pod().ok_or_else(|| {
+            RpcError::unavailable(format!(
+                "the database {} isn't running; see `pontoon status`",
+                self.service()
+            ))
+        })?;
+        let DatabaseService { engine, admin, .. } = self.database;
+        let server = DatabaseServer::new(&self.host.stacks.volumes.dialer, *engine, &pod);
+        let server = server.map_err(tool_error)?;
+        Ok(if admin.password.0.is_empty() { server } else { server.with_admin(admin.clone()) })
+    }
+
+    /// Waits until the server accepts connections.
+    pub(crate) async fn responding(self) -> Result<DatabaseServer, RpcError> {
+        let began = Instant::now();
+        let mut backoff = BACKOFF.start();
+        loop {
+            let why = match self.running() {
+                Ok(server) => match server.size().await {
+                    Err(error) if error.is_transient() => error.to_string(),
+                    _ => return Ok(server),
+                },
+                Err(error) => error.message,
+            };
+            if began.elapsed() > START_TIMEOUT {
+                return Err(RpcError::conflict(why));
+            }
+            sleep(backoff.next_delay()).await;
+        }
+    }
+}

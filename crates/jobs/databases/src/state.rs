@@ -1,0 +1,106 @@
+//! A stack's databases, as its last successful deployment has left them.
+
+use pontoon_cluster::rpc::RpcError;
+use pontoon_compose::databases::{self, DatabaseService};
+use pontoon_model::stack::{StackDatabase, StackName, StackVersion};
+use pontoon_stacks::databases::{StackDatabases, read};
+use pontoon_stacks::off_runtime;
+
+use crate::DatabaseHost;
+
+#[derive(Clone, Default)]
+pub(crate) struct StackState {
+    pub name: StackName,
+    /// Empty if no deployment has succeeded.
+    pub version: StackVersion,
+    pub databases: Vec<DatabaseService>,
+}
+
+impl StackState {
+    pub(crate) async fn of(
+        name: &StackName,
+        found: Option<&StackDatabases>,
+    ) -> Result<Self, RpcError> {
+        let name = name.clone();
+        let version = found.map(|found| found.version.clone()).unwrap_or_default();
+        let state = off_runtime(move || {
+            let databases = databases::list(&name, &version).map_err(|why| why.to_string())?;
+            Ok(Self { name, version, databases })
+        });
+        state.await.map_err(RpcError::conflict)
+    }
+
+    pub(crate) async fn read(host: &DatabaseHost, name: &StackName) -> Result<Self, RpcError> {
+        Self::of(name, read(&host.stacks, name).await?.as_ref()).await
+    }
+
+    pub(crate) fn database(&self, service: &str) -> Result<&DatabaseService, RpcError> {
+        self.databases.iter().find(|database| database.name == service).ok_or_else(|| {
+            RpcError::conflict(format!(
+                "the stack {} has no database {service:?}; see `pontoon db ls`",
+                self.name.name
+            ))
+        })
+    }
+
+    /// A database in the stack's files has no record until a command changes it.
+    pub(crate) fn record(&self, database: &DatabaseService) -> StackDatabase {
+        let record = self.version.controls.databases.get(&database.name).cloned();
+        record.unwrap_or_else(|| new_record(database))
+    }
+
+    /// The database with this name, or else the only one that `fits`. `kind` describes those.
+    pub(crate) fn choose(
+        &self,
+        name: Option<&str>,
+        kind: &str,
+        fits: impl Fn(&DatabaseService) -> bool,
+    ) -> Result<&DatabaseService, RpcError> {
+        if let Some(name) = name {
+            return self.database(name);
+        }
+        // The command's own check explains better why the only database doesn't fit.
+        if let [only] = &self.databases[..] {
+            return Ok(only);
+        }
+
+        let stack = &self.name.name;
+        let fitting = Vec::from_iter(self.databases.iter().filter(|database| fits(database)));
+        match fitting[..] {
+            [only] => Ok(only),
+            [] if self.databases.is_empty() => Err(RpcError::conflict(format!(
+                "the stack {stack} has no database; add one with `pontoon db add postgres`"
+            ))),
+            [] => Err(RpcError::conflict(format!(
+                "the stack {stack} has no {kind}; see `pontoon db ls`"
+            ))),
+            _ => {
+                let names = Vec::from_iter(fitting.iter().map(|database| database.name.as_str()));
+                Err(RpcError::conflict(format!(
+                    "the stack {stack} has several databases; name one of {}",
+                    names.join(", ")
+                )))
+            }
+        }
+    }
+
+    /// The database whose copy has this name.
+    pub(crate) fn owner_of_copy(&self, name: Option<&str>) -> Option<&DatabaseService> {
+        self.databases.iter().find(|database| name.is_some() && database.copy.as_deref() == name)
+    }
+
+    pub(crate) fn check_running(&self) -> Result<(), RpcError> {
+        if !self.version.stopped {
+            return Ok(());
+        }
+        Err(RpcError::conflict(format!(
+            "the stack {} is stopped; start it with `pontoon stack start {}`",
+            self.name.name,
+            self.name.argument()
+        )))
+    }
+}
+
+pub(crate) fn new_record(database: &DatabaseService) -> StackDatabase {
+    StackDatabase { engine: database.engine, ..StackDatabase::default() }
+}

@@ -1,0 +1,179 @@
+//! Decides from a database's record which steps of an operation remain. Pure.
+//!
+//! The record only changes with a successful deployment. A step that leaves no trace in it is
+//! repeated after an interruption, together with the steps that follow it.
+
+#[cfg(test)]
+mod tests;
+
+use jiff::Timestamp;
+use pontoon_compose::databases::new_volume;
+use pontoon_model::stack::{CopyOrigin, DatabaseCopy, DatabaseData, PreviousData, StackDatabase};
+
+use crate::operation::{DataChange, DataSource};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    CreateCopy,
+    /// Checks versions, extensions and disk space.
+    Check,
+    /// Makes the database read-only.
+    Fence,
+    /// Gives the copy the database's users, which a clone or an import doesn't bring.
+    CopyAccounts,
+    /// Streams a dump into the copy, and replaces what that had.
+    Transfer,
+    /// Fills the copy's volume from the archive.
+    Recover,
+    /// Fails if an import has left the copy empty.
+    CheckLoaded,
+    Compare,
+    /// The deployment that switches can be rolled back. If the new server accepted writes before
+    /// that is ruled out, they could be lost.
+    FenceCopy,
+    /// Starts the server of a restored copy, and allows a switch to it.
+    Complete,
+    Switch,
+    Undo,
+    /// Makes the database writable, whichever volume it has.
+    Unfence,
+    RemoveCopy,
+}
+
+impl Step {
+    /// Whether `db rm NAME-copy` may interrupt it. A deployment always runs to its end.
+    pub(crate) fn can_be_cancelled(self) -> bool {
+        matches!(self, Self::Check | Self::Transfer | Self::Recover | Self::Compare)
+    }
+}
+
+/// The record is no longer what the user has agreed to change.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("another command has changed the database meanwhile; see `pontoon db ls`, and try again")]
+pub(crate) struct Outdated;
+
+/// An operation, and the current record of its database.
+#[derive(Clone, Copy)]
+pub(crate) struct Progress<'p> {
+    pub id: &'p str,
+    pub service: &'p str,
+    pub change: &'p DataChange,
+    pub record: &'p StackDatabase,
+}
+
+impl<'p> Progress<'p> {
+    /// The ID of the operation whose copy this one is about.
+    pub(crate) fn copy_id(self) -> &'p str {
+        match self.change {
+            DataChange::FinishImport { copy }
+            | DataChange::Switch { copy }
+            | DataChange::RemoveCopy { copy } => copy,
+            DataChange::Fill { .. } | DataChange::Undo { .. } | DataChange::Repair => self.id,
+        }
+    }
+
+    pub(crate) fn own_copy(self) -> Option<&'p DatabaseCopy> {
+        self.record.copy.as_ref().filter(|copy| copy.operation == self.copy_id())
+    }
+
+    /// Whether the database runs on this operation's copy.
+    pub(crate) fn has_switched(self) -> bool {
+        let volume = new_volume(self.service, self.copy_id());
+        self.record.data.as_ref().is_some_and(|data| data.volume == volume)
+    }
+
+    pub(crate) fn remaining(self) -> Result<Vec<Step>, Outdated> {
+        use Step::{CheckLoaded, RemoveCopy, Switch, Undo, Unfence};
+        let copy = self.own_copy();
+        match self.change {
+            DataChange::Fill { source, replaces } => self.of_fill(source, replaces.as_deref()),
+            DataChange::FinishImport { .. } | DataChange::Switch { .. } if self.has_switched() => {
+                Ok(Vec::new())
+            }
+            DataChange::FinishImport { .. } => copy
+                .filter(|copy| copy.origin == CopyOrigin::Import)
+                .map(|_| vec![CheckLoaded, Switch])
+                .ok_or(Outdated),
+            DataChange::Switch { .. } => {
+                copy.filter(|copy| copy.is_complete).map(|_| vec![Switch]).ok_or(Outdated)
+            }
+            DataChange::RemoveCopy { .. } if self.has_switched() => Err(Outdated),
+            DataChange::RemoveCopy { .. } => Ok(copy.map(removal).unwrap_or_default()),
+            DataChange::Undo { switched_at } => match &self.record.previous {
+                Some(previous) if previous.switched_at == *switched_at => Ok(vec![Undo, Unfence]),
+                Some(_) => Err(Outdated),
+                None => Ok(vec![Unfence]),
+            },
+            DataChange::Repair if has_unfilled_copy(self.record) => Ok(vec![Unfence, RemoveCopy]),
+            DataChange::Repair => Ok(vec![Unfence]),
+        }
+    }
+
+    fn of_fill(self, source: &DataSource, replaces: Option<&str>) -> Result<Vec<Step>, Outdated> {
+        use Step::{
+            Check, Compare, Complete, CopyAccounts, CreateCopy, Fence, FenceCopy, Recover, Switch,
+            Transfer, Unfence,
+        };
+        let is_upgrade = matches!(source, DataSource::Upgrade { .. });
+        if self.has_switched() {
+            return Ok(Vec::from_iter(is_upgrade.then_some(Unfence)));
+        }
+
+        let mut steps = match (self.own_copy(), &self.record.copy) {
+            (Some(copy), _) if copy.is_complete => return Ok(Vec::new()),
+            (Some(_), _) => Vec::new(),
+            (None, Some(other)) if Some(other.operation.as_str()) == replaces => {
+                [removal(other), vec![CreateCopy]].concat()
+            }
+            (None, Some(_)) => return Err(Outdated),
+            (None, None) => vec![CreateCopy],
+        };
+        match source {
+            // The database may have been writable since an earlier transfer, so none is reused.
+            DataSource::Upgrade { .. } => {
+                steps.extend([Check, Fence, Transfer, Compare, FenceCopy, Switch, Unfence]);
+            }
+            DataSource::Restore { .. } => steps.extend([Recover, Complete]),
+            DataSource::Clone(_) => steps.extend([Check, CopyAccounts, Transfer, Switch]),
+            DataSource::Import => steps.push(CopyAccounts),
+        }
+        Ok(steps)
+    }
+
+    /// The steps that leave a writable database after the operation has failed.
+    pub(crate) fn cleanup(self) -> Vec<Step> {
+        match self.change {
+            DataChange::Fill { .. } | DataChange::FinishImport { .. } => {
+                self.own_copy().map(removal).unwrap_or_default()
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+fn removal(copy: &DatabaseCopy) -> Vec<Step> {
+    match copy.origin {
+        CopyOrigin::Upgrade => vec![Step::Unfence, Step::RemoveCopy],
+        _ => vec![Step::RemoveCopy],
+    }
+}
+
+/// Whether a copy needs a running operation to become useful. A client fills an import's copy.
+pub(crate) fn has_unfilled_copy(record: &StackDatabase) -> bool {
+    record.copy.as_ref().is_some_and(|copy| !copy.is_complete && copy.origin != CopyOrigin::Import)
+}
+
+/// Gives the database its copy's data. `current` is the image and the mount that it has now.
+pub(crate) fn switch(record: &mut StackDatabase, current: DatabaseData, now: Timestamp) {
+    let Some(copy) = record.copy.take() else { return };
+    record.data = Some(copy.data);
+    record.previous =
+        Some(PreviousData { data: Some(current), switched_at: now, replaced_by: copy.origin });
+}
+
+/// Returns to the previous data. `declared` is what the stack's files have, which may have been
+/// edited to a version that can't open that data.
+pub(crate) fn undo(record: &mut StackDatabase, declared: Option<&DatabaseData>) {
+    let Some(previous) = record.previous.take() else { return };
+    record.data = previous.data.filter(|data| Some(data) != declared);
+}
