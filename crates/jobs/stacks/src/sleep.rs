@@ -118,6 +118,11 @@ fn wake_request(stack: &Stack) -> &str {
     annotations.and_then(|all| all.get(ANNOTATION_WAKE)).map_or("", String::as_str)
 }
 
+/// Filling and checking a copy sends no request that would keep the stack awake.
+fn has_database_copy(deployment: &StackDeployment) -> bool {
+    deployment.spec.version.controls.databases.values().any(|database| database.copy.is_some())
+}
+
 /// Watches a stack while one deployment is current.
 struct IdleWatcher<'v> {
     keeper: &'v Keeper,
@@ -135,6 +140,9 @@ impl<'v> IdleWatcher<'v> {
             Err(status) if status.is_not_found() => Err("no deployment has succeeded".to_owned()),
             Err(status) => return Err(status),
             Ok(current) if current.spec.version.stopped => Err("it is stopped".to_owned()),
+            Ok(current) if has_database_copy(&current) => {
+                Err("one of its databases has a copy; switch to the copy or remove it".to_owned())
+            }
             Ok(current) if current.status.plan.is_none() => Err(obstacles::needs_deployment(
                 &keeper.name,
                 "it was deployed by an older release",
