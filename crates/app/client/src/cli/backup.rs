@@ -214,7 +214,7 @@ pub struct BackupSetup {
     /// Keep N hourly backups [default: 24]
     #[arg(long, value_name = "N", value_parser = values::number::<u16>, help_heading = "Retention")]
     pub keep_hourly: Option<u16>,
-    /// Keep N daily backups [default: 14]
+    /// Keep N daily backups, and N days of point-in-time recovery [default: 14]
     #[arg(long, value_name = "N", value_parser = values::number::<u16>, help_heading = "Retention")]
     pub keep_daily: Option<u16>,
     /// Keep N weekly backups [default: 8]

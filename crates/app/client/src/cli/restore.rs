@@ -15,7 +15,8 @@ use super::values;
 pub struct BackupRestore {
     /// Backup target, as passed to `pontoon backup setup`
     pub target: String,
-    /// Restore to this date or time (UTC), or to the cluster snapshot with this ID
+    /// Restore to this date or time (UTC), or to the cluster snapshot with this ID. Databases with
+    /// point-in-time recovery are restored to exactly that time
     #[arg(long, value_name = "TIME", default_value = "latest")]
     pub time: Moment,
     /// Cluster to restore, if the target has more than one. Leave this out to list them
