@@ -14,6 +14,7 @@ mod consul_acl;
 mod consul_files;
 mod consul_worker;
 mod damage;
+mod databases;
 mod deploy;
 mod devices;
 mod disaster;

@@ -1,0 +1,229 @@
+//! `pontoon db` with real servers, while an app writes all the time.
+
+mod engines;
+mod transfer;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+
+use super::kubectl::split_words;
+use crate::harness::{scenario, skip};
+use crate::world::{CommandOutput, World, machines, wait_until};
+
+/// The app logs the ID of each acknowledged row, or `failed`. Its image has PostgreSQL's client.
+const SHOP: &str = r#"
+services:
+  web:
+    image: client:1
+    entrypoint:
+      - bash
+      - -c
+      - |
+        trap exit INT
+        export PGCONNECT_TIMEOUT=5
+        psql "$$DATABASE_URL" -c 'create table if not exists orders (id serial primary key)'
+        while sleep 0.2; do
+          psql "$$DATABASE_URL" -qAtc 'insert into orders default values returning id' || echo failed
+        done >> "$$PGDATA/writes"
+    volumes: ["log:/var/lib/postgresql/data"]
+    deploy: {update_config: {monitor: 1ms}}
+volumes: {log: {}}
+"#;
+const OWN: &str = r#"
+services:
+  db:
+    image: postgres:17
+    environment: {POSTGRES_USER: own, POSTGRES_PASSWORD: $PASSWORD}
+    volumes: ["data:/var/lib/postgresql/data"]
+    deploy: {update_config: {monitor: 1ms}}
+volumes: {data: {}}
+"#;
+
+scenario!(with_an_app_that_writes: set_up => [
+    a_rotation_fails_no_write,
+    a_changed_variable_changes_the_password,
+    transfer::a_foreign_dump_replaces_the_data_only_if_it_is_complete,
+    a_restore_has_exactly_the_earlier_rows,
+    an_upgrade_loses_no_write,
+    engines::mariadb_rotates_and_imports,
+    engines::redis_rotates_and_imports,
+]);
+
+struct Shop {
+    world: World,
+    archives: PathBuf,
+    files: tempfile::TempDir,
+}
+
+fn set_up() -> Option<Shop> {
+    let Some(archives) = std::env::var_os("PONTOON_IMAGES").map(PathBuf::from) else {
+        skip("the images are missing: `cargo xtask test` makes them, or PONTOON_IMAGES names them")
+    };
+    let shop = Shop { world: machines(&["a"])?, archives, files: tempfile::tempdir().unwrap() };
+    shop.pontoon("init").expect_ok();
+    shop.load("postgres");
+    shop.pontoon("image tag postgres:17 client:1").expect_ok();
+
+    shop.pontoon("db add postgres:17 --stack shop").expect_ok();
+    shop.pontoon(&format!("deploy {} --name shop", shop.project("shop", SHOP))).expect_ok();
+    shop.wait_for_a_write();
+    Some(shop)
+}
+
+impl Shop {
+    fn pontoon(&self, line: &str) -> CommandOutput {
+        self.world.pontoon("a", &split_words(line))
+    }
+
+    fn load(&self, image: &str) {
+        let archive = self.archives.join(image).with_extension("tar");
+        if !archive.exists() {
+            skip(&format!("{} is missing: `cargo xtask test` makes it", archive.display()));
+        }
+        self.pontoon(&format!("image load {}", archive.display())).expect_ok();
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.files.path().join(name).display().to_string()
+    }
+
+    /// Returns a directory with this Compose file.
+    fn project(&self, name: &str, compose: &str) -> String {
+        fs::create_dir(self.path(name)).unwrap();
+        fs::write(self.path(&format!("{name}/compose.yaml")), compose).unwrap();
+        self.path(name)
+    }
+
+    /// Runs the client of a database, and returns its output.
+    #[track_caller]
+    fn connect(&self, stack: &str, database: &str, arguments: &[&str]) -> String {
+        let command = [&["db", "connect", database, "--stack", stack, "--"], arguments].concat();
+        self.world.pontoon("a", &command).expect_ok().out.trim().to_owned()
+    }
+
+    #[track_caller]
+    fn sql(&self, statements: &str) -> String {
+        self.connect("shop", "postgres", &["-qAtc", statements])
+    }
+
+    /// Runs a script in a service's container.
+    fn exec(&self, service: &str, script: &str) -> CommandOutput {
+        self.world.pontoon("a", &["exec", service, "--", "sh", "-c", script])
+    }
+
+    /// The lines of the app's log.
+    fn writes(&self) -> Vec<String> {
+        let log = wait_until("the app runs", || {
+            Some(self.exec("shop_web", "cat $PGDATA/writes")).filter(|result| result.ok)
+        });
+        log.out.lines().map(str::to_owned).collect()
+    }
+
+    /// Returns the app's log once it has another acknowledged row.
+    fn wait_for_a_write(&self) -> Vec<String> {
+        let before = self.writes().len();
+        wait_until("the app has written a row", || {
+            Some(self.writes()).filter(|writes| writes[before..].iter().any(|id| id != "failed"))
+        })
+    }
+
+    /// Asserts that the database has each row that was acknowledged after this line of the log.
+    #[track_caller]
+    fn assert_no_write_is_lost(&self, since: usize) {
+        let mut acknowledged = self.wait_for_a_write().split_off(since);
+        acknowledged.retain(|id| id != "failed");
+        let stored = self.sql("select id from orders");
+        let mut stored: BTreeSet<&str> = stored.lines().collect();
+        // If a row was lost, a later one could get the same ID.
+        acknowledged.retain(|id| !stored.remove(id.as_str()));
+        assert!(acknowledged.is_empty(), "lost rows: {acknowledged:?}");
+    }
+}
+
+fn a_rotation_fails_no_write(shop: &Shop) {
+    let old_url = shop.exec("shop_web", "echo $DATABASE_URL").expect_ok().out;
+    let with_old_url = || shop.exec("shop_web", &format!("psql '{}' -c select", old_url.trim()));
+    let started = shop.sql("select pg_postmaster_start_time()");
+    with_old_url().expect_ok();
+    let since = shop.wait_for_a_write().len();
+
+    shop.pontoon("db rotate --stack shop").expect_ok();
+
+    let writes = shop.wait_for_a_write().split_off(since);
+    assert!(writes.iter().all(|id| id != "failed"), "{writes:?}");
+    assert_eq!(shop.sql("select pg_postmaster_start_time()"), started);
+    let error = with_old_url().expect_error();
+    assert!(error.contains("password authentication failed"), "{error}");
+    // The new login can migrate what the old one has created.
+    let migration = "alter table orders add note text; create extension pg_stat_statements";
+    shop.exec("shop_web", &format!("psql \"$DATABASE_URL\" -c '{migration}'")).expect_ok();
+}
+
+fn a_changed_variable_changes_the_password(shop: &Shop) {
+    let log_in = |password: &str| {
+        shop.exec("own_db", &format!("PGPASSWORD={password} psql -h own_db -U own -c select"))
+    };
+    let project = shop.project("own", OWN);
+    shop.pontoon(&format!("deploy {project} --name own -e PASSWORD=leaked")).expect_ok();
+    wait_until("the first password works", || log_in("leaked").ok.then_some(()));
+
+    shop.pontoon("stack set own PASSWORD=fresh").expect_ok();
+
+    // Without a health check, the deployment doesn't wait for the server.
+    wait_until("the new password works", || log_in("fresh").ok.then_some(()));
+    let error = log_in("leaked").expect_error();
+    assert!(error.contains("password authentication failed"), "{error}");
+    shop.pontoon("stack rm own").expect_ok();
+}
+
+fn a_restore_has_exactly_the_earlier_rows(shop: &Shop) {
+    const NOTES: &str = "select string_agg(note, ' ' order by note) from notes";
+    const NOW: &str = "select to_json(clock_timestamp()) #>> '{}'";
+    let target = shop.world.machine_dir("a").join("repository");
+    shop.pontoon(&format!("backup setup {}", target.display())).expect_ok();
+    wait_until("the first base backup has finished", || {
+        shop.world.run_leader_job("wal-archive");
+        let status = shop.world.json("a", &["backup", "status"]);
+        status["databases"][0]["recovery"]["windows"].get(0).map(drop)
+    });
+    shop.sql("create table notes (note text); insert into notes values ('early')");
+    let time = shop.sql(NOW);
+    shop.sql("insert into notes values ('late')");
+
+    let error = shop.pontoon("db restore --stack shop --time 2020-01-01T00:00:00Z").expect_error();
+    assert!(error.contains("outside the recovery window; choose a time from"), "{error}");
+    shop.pontoon(&format!("db restore --stack shop --time {time}")).expect_ok();
+    assert_eq!(shop.connect("shop", "postgres-copy", &["-qAtc", NOTES]), "early");
+    assert_eq!(shop.sql(NOTES), "early late");
+
+    let error = shop.pontoon("db switch --stack shop").expect_error();
+    assert!(error.contains("--yes"), "{error}");
+    shop.pontoon("db switch --stack shop --yes").expect_ok();
+    assert_eq!(shop.sql(NOTES), "early");
+    shop.wait_for_a_write();
+}
+
+fn an_upgrade_loses_no_write(shop: &Shop) {
+    const STATE: &str = "select current_setting('server_version_num')::int / 10000, \
+                         current_setting('work_mem'), encode(lo_get(1000), 'escape')";
+    shop.load("postgres18");
+    shop.sql("select lo_from_bytea(1000, 'large'); create extension ltree");
+    let setting = ["-c", "set role none", "-c", "alter system set work_mem = '9MB'"];
+    shop.connect("shop", "postgres", &setting);
+    let since = shop.wait_for_a_write().len();
+
+    let error = shop.pontoon("db upgrade 18 --stack shop --yes").expect_error();
+    assert!(error.contains("doesn't have the extension ltree"), "{error}");
+    shop.sql("drop extension ltree");
+
+    shop.pontoon("db upgrade 18 --stack shop --yes").expect_ok();
+    shop.assert_no_write_is_lost(since);
+    assert_eq!(shop.sql(STATE), "18|9MB|large");
+
+    // The old volume has never seen this login.
+    shop.pontoon("db rotate --stack shop").expect_ok();
+    shop.pontoon("db undo --stack shop --yes").expect_ok();
+    assert_eq!(shop.sql(STATE), "17|9MB|large");
+    shop.wait_for_a_write();
+}
