@@ -67,6 +67,8 @@ pub struct FailingRoute {
     pub path: String,
     /// The start of the first bad minute, in seconds since 1970.
     pub since: i64,
+    /// Whether the minute before is known to have had successes and no errors.
+    pub follows_clean_minute: bool,
     /// The responses since then, without the good minutes or those before the window.
     pub responses: Responses,
 }
@@ -180,7 +182,14 @@ impl RouteHistory {
         episode.filter(|episode| episode.is_failure).map(|episode| FailingRoute {
             path: self.path.clone(),
             since: episode.first_minute * 60,
+            follows_clean_minute: self.is_clean(episode.first_minute - 1),
             responses: episode.reported,
         })
+    }
+
+    fn is_clean(&self, minute: i64) -> bool {
+        let position = usize::try_from(minute - self.first_minute).ok();
+        let responses = position.and_then(|position| self.minutes.get(position));
+        responses.is_some_and(|responses| responses.errors == 0 && responses.successes > 0)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use pontoon_cache::Key;
-use pontoon_diagnosis::cause::{AppCause, HostCause, NodeCause, Topic};
+use pontoon_diagnosis::cause::{AppCause, HostCause, NodeCause, RouteOwner, Topic};
 use pontoon_diagnosis::{Cause, Finding, State};
 use pontoon_model::resource::{JOBS, NODES, PODS, STACKS};
 use pontoon_model::stack::DeploymentPhase;
@@ -139,7 +139,9 @@ fn problem(tables: &Tables, row: &Row, finding: &Finding) -> Problem {
     let mut changes = Vec::from_iter(rows.filter_map(|row| change(row)));
     changes.retain(|change| problem.since.is_none_or(|since| change.at <= since));
     changes.sort_by_key(|change| std::cmp::Reverse(change.at));
-    changes.truncate(CHANGES_MAX);
+    // A route's errors are only dated to the minute, so the last change before `since` can be the
+    // healthy version. The cause has the deployments that matter.
+    changes.truncate(if names_deployment(finding) { 0 } else { CHANGES_MAX });
 
     let stack = apps.iter().find_map(|app| stack_of(tables, app));
     let of_stack = stack.and_then(|(stack, fields)| origin_in_stack(stack, fields, finding));
@@ -156,6 +158,11 @@ fn problem(tables: &Tables, row: &Row, finding: &Finding) -> Problem {
         origin: lost_node(row, finding).or(of_stack).unwrap_or_else(|| origin(&apps, finding)),
         ..problem
     }
+}
+
+fn names_deployment(finding: &Finding) -> bool {
+    let Cause::Host(HostCause::FailingRoutes(cause)) = &finding.cause else { return false };
+    matches!(cause.owner, RouteOwner::Stack { deployment: Some(_), .. })
 }
 
 /// The app of a row, or the apps that serve its site.

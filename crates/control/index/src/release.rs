@@ -10,6 +10,7 @@ use pontoon_model::stack::{
     DeploymentPhase, ProjectOrigin, ServiceImage, Stack, StackControls, StackVersion,
     build_namespace, deployment_name,
 };
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 /// The most characters of a user's name, a commit ID or a commit message.
@@ -30,6 +31,12 @@ pub struct Release {
     /// When it succeeded, unless it only scaled, restarted or switched maintenance mode.
     #[serde(skip)]
     pub(crate) shipped_at: Option<i64>,
+    /// Whether it ran the app: it wasn't stopped, and had more than databases.
+    #[serde(skip)]
+    pub(crate) runs_app: bool,
+    /// The deployment that it rolled back to.
+    #[serde(skip)]
+    pub(crate) rollback_to: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -57,9 +64,10 @@ struct Status {
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 struct Spec {
     user: String,
+    rollback_to: Option<u32>,
     version: Version,
 }
 
@@ -71,6 +79,9 @@ struct Version {
     origin: Option<ProjectOrigin>,
     builds: BTreeMap<String, ServiceImage>,
     controls: StackControls,
+    stopped: bool,
+    files: Option<IgnoredAny>,
+    app: Option<IgnoredAny>,
 }
 
 impl Release {
@@ -84,8 +95,9 @@ impl Release {
         let entry = cache.entry(&Key::new(STACK_DEPLOYMENTS, stack.namespace.as_deref(), &name));
         let stored: Option<Stored> =
             entry.and_then(|entry| serde_json::from_slice(&entry.object.stored()).ok());
-        let Stored { spec: Spec { user, version }, status } = stored.unwrap_or_default();
-        let Version { commit, message, origin, builds, controls } = version;
+        let Stored { spec: Spec { user, rollback_to, version }, status } =
+            stored.unwrap_or_default();
+        let Version { commit, message, origin, builds, controls, stopped, files, app } = version;
         let is_shipped =
             status.phase == DeploymentPhase::Succeeded && controls.adjustment.is_none();
         let version = StackVersion { commit, message, origin, ..StackVersion::default() };
@@ -97,6 +109,8 @@ impl Release {
             commit: Commit::of(&version),
             builds: builds.into_values().map(|build| build.image).collect(),
             shipped_at: status.finished_at.filter(|_| is_shipped).map(Timestamp::as_second),
+            runs_app: !stopped && (files.is_some() || app.is_some()),
+            rollback_to,
         })
     }
 }

@@ -39,15 +39,19 @@ impl Default for RouteOwner {
     }
 }
 
-/// The last successful deployment before the errors began.
+/// The earliest successful deployment that may have started the errors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PriorDeployment {
     pub number: u32,
     /// The first line of the commit message. It may be empty.
     pub message: String,
     pub seconds_before: i64,
-    /// Whether `pontoon rollback` would undo this deployment.
-    pub can_roll_back: bool,
+    /// The last deployment that was also too close to the first errors to rule out, if any was.
+    pub last_suspect: Option<u32>,
+    /// The last version before it, unless the stack has already been rolled back that far.
+    pub rollback_to: Option<u32>,
+    /// Whether that rollback also undoes later deployments.
+    pub has_successors: bool,
 }
 
 impl RoutesCause {
@@ -71,9 +75,7 @@ impl RoutesCause {
             "To find out why, run `pontoon requests {argument} --status 5xx` and `pontoon logs \
              {argument}`"
         ));
-        if deployment.as_ref().is_some_and(PriorDeployment::is_worth_undoing) {
-            sentences.push(format!("To undo the deployment, run `pontoon rollback {argument}`"));
-        }
+        sentences.extend(deployment.as_ref().and_then(|it| it.rollback_advice(argument)));
         sentences.join(". ")
     }
 }
@@ -89,11 +91,21 @@ impl PriorDeployment {
             // Debug formatting escapes control characters, and those that reorder text.
             sentence += &format!(" ({:?})", cut_at(&self.message, TEXT_MAX));
         }
-        sentence
+        match self.last_suspect {
+            Some(last) if last == self.number + 1 => format!("{sentence} or deployment {last}"),
+            Some(last) => format!("{sentence}, or a later deployment up to {last}"),
+            None => sentence,
+        }
     }
 
-    fn is_worth_undoing(&self) -> bool {
-        self.can_roll_back && self.seconds_before <= SUSPECT_SECONDS
+    /// Always has `--to`, because a plain rollback depends on what is deployed or fails later.
+    fn rollback_advice(&self, argument: &str) -> Option<String> {
+        let target = self.rollback_to.filter(|_| self.seconds_before <= SUSPECT_SECONDS)?;
+        let undone = match self.has_successors {
+            true => format!("deployment {} and all later deployments", self.number),
+            false => "the deployment".to_owned(),
+        };
+        Some(format!("To undo {undone}, run `pontoon rollback {argument} --to {target}`"))
     }
 }
 
@@ -128,18 +140,29 @@ mod tests {
     #[test]
     fn the_sentence_names_the_routes_the_deployment_and_what_to_run() {
         let message = "Add coupons".to_owned();
-        let recent =
-            PriorDeployment { number: 7, message, seconds_before: 180, can_roll_back: true };
+        let recent = PriorDeployment {
+            number: 7,
+            message,
+            seconds_before: 180,
+            rollback_to: Some(6),
+            ..PriorDeployment::default()
+        };
         assert_eq!(
             sentence(recent.clone()),
             "98% of the requests to /checkout and /orders/:id get a server error (5xx). This began \
              3 minutes after deployment 7 (\"Add coupons\"). To find out why, run `pontoon \
              requests shop --status 5xx` and `pontoon logs shop`. To undo the deployment, run \
-             `pontoon rollback shop`"
+             `pontoon rollback shop --to 6`"
         );
 
+        let burst =
+            PriorDeployment { last_suspect: Some(9), has_successors: true, ..recent.clone() };
+        let burst = sentence(burst);
+        assert!(burst.contains("or a later deployment up to 9. "), "{burst}");
+        assert!(burst.contains("To undo deployment 7 and all later deployments, run"), "{burst}");
+
         let old = PriorDeployment { seconds_before: 7 * 86_400, ..recent.clone() };
-        let replaced = PriorDeployment { can_roll_back: false, ..recent };
+        let replaced = PriorDeployment { rollback_to: None, ..recent };
         assert!(!sentence(old).contains("rollback") && !sentence(replaced).contains("rollback"));
     }
 
