@@ -19,6 +19,8 @@ pub(crate) struct VariableFile {
     pub unset: BTreeSet<String>,
     /// The size of the last value, until the budget has it.
     uncounted_bytes: usize,
+    /// Whether text after a closing quote is an error, rather than ignored.
+    is_strict: bool,
 }
 
 /// How the values in a file are written.
@@ -31,6 +33,11 @@ pub(crate) enum VariableFormat {
 }
 
 impl VariableFile {
+    /// An empty file that rejects text after a closing quote, unless it is a comment.
+    pub(crate) fn strict() -> Self {
+        Self { is_strict: true, ..Self::default() }
+    }
+
     /// Adds the variables of a file, which can use those of earlier files. `find` knows the
     /// variables of the shell.
     ///
@@ -103,7 +110,7 @@ fn statement<'t>(
         file.set(name, find(name))?;
         return Ok(after_line(rest));
     };
-    let (value, rest) = value(rest.trim_start_matches([' ', '\t']))?;
+    let (value, rest) = value(rest.trim_start_matches([' ', '\t']), file.is_strict)?;
     let value = match value {
         FileValue::Literal(text) => text,
         FileValue::WithVariables(text) => {
@@ -127,7 +134,7 @@ enum FileValue {
 }
 
 /// Reads a value, and returns the text after its line.
-fn value(text: &str) -> Result<(FileValue, &str), String> {
+fn value(text: &str, is_strict: bool) -> Result<(FileValue, &str), String> {
     let Some(quote) = text.chars().next().filter(|quote| ['"', '\''].contains(quote)) else {
         let (line, _) = text.split_once('\n').unwrap_or((text, ""));
         let value = line.split_once(" #").map_or(line, |(value, _)| value).trim();
@@ -138,8 +145,15 @@ fn value(text: &str) -> Result<(FileValue, &str), String> {
     while let Some((at, character)) = characters.next() {
         match character {
             _ if character == quote => {
-                let rest = after_line(&text[at + 1..]);
-                return Ok((quoted(value, quote), rest));
+                let rest = &text[at + 1..];
+                let trailing = rest.lines().next().unwrap_or_default().trim();
+                if is_strict && !trailing.is_empty() && !trailing.starts_with('#') {
+                    return Err(format!(
+                        "there is text after the closing {quote}; write \\{quote} for a quote \
+                         inside the value, or import a JSON object instead"
+                    ));
+                }
+                return Ok((quoted(value, quote), after_line(rest)));
             }
             '\\' if quote == '\'' => match characters.next() {
                 Some((_, '\'')) => value.push('\''),

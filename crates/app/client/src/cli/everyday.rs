@@ -63,10 +63,10 @@ pub enum EnvCommand {
     },
     /// Set all the variables in an env file, and redeploy without a build
     #[command(
-        after_help = "Examples:\n  pontoon env import .env.production\n  heroku config --shell | pontoon env import -"
+        after_help = "Examples:\n  pontoon env import .env.production\n  heroku config --json | pontoon env import -"
     )]
     Import {
-        /// File with NAME=VALUE lines, or - for standard input
+        /// File with NAME=VALUE lines or a JSON object, or - for standard input
         file: PathBuf,
         #[command(flatten)]
         plan: PlanOptions,

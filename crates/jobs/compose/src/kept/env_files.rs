@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use pontoon_model::stack::StackVersion;
+use serde_json::Value;
 
 use crate::app::App;
 use crate::budget::Budget;
-use crate::dotenv::{VariableFile, VariableFormat};
+use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
 use crate::env_usage::EnvFileRule;
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::ComposeField;
@@ -25,13 +26,16 @@ fn names_in(path: &Path, loader: &FileLoader<'_>) -> ComposeResult<Vec<String>> 
     Ok(file.variables.into_keys().collect())
 }
 
-/// The variables of an env file by itself, for `pontoon env import`.
+/// The variables of an env file by itself, or of a JSON object, for `pontoon env import`.
 ///
 /// # Errors
 /// If a line is malformed, or refers to a variable that the file doesn't set.
 pub fn read_env_file(content: &[u8]) -> Result<BTreeMap<String, String>, ComposeError> {
     let text = decoded(content).replace("\r\n", "\n").replace('\r', "\n");
-    let mut file = VariableFile::default();
+    if text.trim_start().starts_with('{') {
+        return read_json(&text);
+    }
+    let mut file = VariableFile::strict();
     file.parse(&text, VariableFormat::Usual, &|_| None, &Budget::default())
         .map_err(|(line, why)| ComposeError::new(format!("line {line}: {why}")))?;
     // Compose would silently shorten a password such as pa$sword. The name may be a part of it.
@@ -42,6 +46,28 @@ pub fn read_env_file(content: &[u8]) -> Result<BTreeMap<String, String>, Compose
         ));
     }
     Ok(file.variables)
+}
+
+/// Reads an object such as `heroku config --json` prints. Its values are literal.
+fn read_json(text: &str) -> ComposeResult<BTreeMap<String, String>> {
+    // Parsing straight into strings would put a value, which may be a secret, into the error.
+    let object: BTreeMap<String, Value> = serde_json::from_str(text)
+        .map_err(|why| ComposeError::new(format!("invalid JSON: {why}")))?;
+
+    let is_forbidden = |c: char| c == '=' || c.is_whitespace() || c.is_control();
+    let variable = |(name, value): (String, Value)| {
+        if name.is_empty() || name.contains(is_forbidden) {
+            let why = format!("{name:?} is not a valid environment variable name");
+            return Err(ComposeError::new(why));
+        }
+        match value {
+            Value::String(value) if !value.contains(NOT_UTF_8) => Ok((name, value)),
+            _ => Err(ComposeError::new(format!(
+                "the value of {name} must be a string in double quotes, without NUL characters"
+            ))),
+        }
+    };
+    object.into_iter().map(variable).collect()
 }
 
 impl KeptProject {

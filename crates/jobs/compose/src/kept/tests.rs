@@ -247,4 +247,23 @@ fn an_imported_env_file_loses_nothing() {
 
     assert!(read_env_file(b"A=pa$sword").unwrap_err().to_string().contains("single quotes"));
     assert!(read_env_file(b"A=1\nB='2").unwrap_err().to_string().starts_with("line 2"));
+
+    let error = read_env_file(b"A='1' # fine\nQUOTE='it'\\''s'").unwrap_err().to_string();
+    assert!(error.starts_with("line 2: there is text after the closing '"), "{error}");
+}
+
+#[test]
+fn imported_json_values_are_literal() {
+    let object = json!({"A": "a\\b!`c` $D ${E} 'f' \"g\"", "KEY": "1\r\n2\n", "EMPTY": ""});
+    assert_eq!(json!(read_env_file(format!("\n{object:#}\n").as_bytes()).unwrap()), object);
+
+    for (text, why) in [
+        (r#"{"A": 1234}"#, "the value of A must be a string"),
+        (r#"{"A": "\u0000"}"#, "the value of A must be a string"),
+        (r#"{"A=B": ""}"#, "not a valid environment variable name"),
+        (r#"{"A": "1234""#, "invalid JSON"),
+    ] {
+        let error = read_env_file(text.as_bytes()).unwrap_err().to_string();
+        assert!(error.contains(why) && !error.contains("1234"), "{error}");
+    }
 }

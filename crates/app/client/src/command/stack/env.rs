@@ -92,7 +92,7 @@ async fn read_file(client: StackClient<'_>, path: &Path) -> anyhow::Result<Vec<(
 
     let order = EnvFileOrder { content: ByteString(content) };
     let variables = SharedFiles::none(client.cluster).order(&client.id(), &order).await?;
-    ensure!(!variables.is_empty(), "it has no NAME=VALUE lines");
+    ensure!(!variables.is_empty(), "it has no NAME=VALUE lines or JSON fields");
     Ok(Vec::from_iter(variables))
 }
 
