@@ -293,10 +293,11 @@ impl Caller<'_> {
         if lacking.is_empty() {
             return Ok(());
         }
+        let advice = rules::how_to_hold(self.name(), &stack.namespace, &lacking);
         let (user, lacking) = (self.name(), grant::arguments(&lacking));
         let why = format!(
             "{user} cannot {action} the stack {} without these permissions (grants), which the \
-             stack uses: {lacking}",
+             stack uses: {lacking}. {advice}",
             stack.name
         );
         Err(Status::forbidden(self.request.resource, self.request.name, &why))

@@ -31,6 +31,27 @@ pub(super) fn not_held(grants: &Grants, writer: &dyn Writer) -> Grants {
     grants.iter().filter(|grant| !writer.holds(grant)).cloned().collect()
 }
 
+/// What an administrator must do to let a user hold these grants.
+pub(super) fn how_to_hold(user: &str, namespace: &str, grants: &Grants) -> String {
+    const HELD_BY_EDIT: [&str; 9] =
+        ["config", "database", "domain", "image", "network", "port", "secret", "service", "volume"];
+    let mut kinds = Vec::from_iter(grants.iter().map(|grant| grant.kind.name()));
+    kinds.dedup();
+    let resources = Vec::from_iter(kinds.iter().map(|kind| format!("grants/{kind}"))).join(", ");
+    let role = format!(
+        "a Role in the namespace {namespace} that allows `use` on {resources} (see \"Let a user \
+         hold a grant\" in the docs)"
+    );
+    if !kinds.iter().all(|kind| HELD_BY_EDIT.contains(kind)) {
+        return format!("Ask an administrator for {role}");
+    }
+    format!(
+        "Ask an administrator for {role}, or to give you the broader `edit` role with `pontoon \
+         user add {} --role edit --namespace {namespace}`",
+        grant::arguments([user])
+    )
+}
+
 fn holds_all_grants(writer: &dyn Writer) -> bool {
     GrantKind::ALL.iter().all(|kind| writer.holds(&kind.of(ANY)))
 }
@@ -221,6 +242,17 @@ impl Change<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_edit_role_is_only_suggested_if_it_is_enough() {
+        let mut grants = Grants::from_iter([GrantKind::Network.of("db_default")]);
+        let advice = how_to_hold("ann", "shop", &grants);
+        assert!(advice.contains("`pontoon user add ann --role edit --namespace shop`"), "{advice}");
+
+        grants.extend([GrantKind::HostPath.of("/srv")]);
+        let advice = how_to_hold("ann", "shop", &grants);
+        assert!(advice.contains("grants/host-path") && !advice.contains("edit"), "{advice}");
+    }
 
     /// Only `root` holds more than domains and ports.
     impl Writer for &str {
