@@ -92,10 +92,20 @@ async fn all(client: &DaemonClient) -> anyhow::Result<TemplateList<Template>> {
 }
 
 async fn find(client: &DaemonClient, name: &str) -> anyhow::Result<Found> {
-    let TemplateList { templates, catalog, .. } = all(client).await?;
+    let TemplateList { templates, catalog, is_complete } = all(client).await?;
     let file = templates.into_iter().find(|template| template.name == name).map(Found::File);
     let found = file.or_else(|| catalog.iter().any(|app| app.name == name).then_some(Found::App));
-    found.with_context(|| format!("template {name:?} not found; see `pontoon template ls`"))
+    found.with_context(|| not_found(name, is_complete))
+}
+
+fn not_found(name: &str, is_list_complete: Option<bool>) -> String {
+    match is_list_complete {
+        Some(false) => format!(
+            "template {name:?} not found among the built-in templates. To use added templates, ask \
+             an administrator to run `pontoon user add YOUR_NAME --role view --namespace default`"
+        ),
+        _ => format!("template {name:?} not found; see `pontoon template ls`"),
+    }
 }
 
 /// Makes a template the stack's version. Variables that the stack has stay as they are.
@@ -241,5 +251,16 @@ async fn read_source(
             Ok(ImportedSource { texts, ..ImportedSource::default() })
         }
         imported => imported,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_who_cannot_see_added_templates_learns_how_to_get_access() {
+        assert!(not_found("n8n", Some(false)).contains("--role view --namespace default"));
+        assert!(not_found("n8n", Some(true)).ends_with("see `pontoon template ls`"));
     }
 }
