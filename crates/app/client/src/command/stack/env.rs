@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use k8s_openapi::ByteString;
-use pontoon_model::stack::{Stack, VERSION_BYTES_MAX};
+use pontoon_model::stack::{Stack, StackVersion, VERSION_BYTES_MAX};
 use pontoon_model::stack_order::{EnvFileOrder, UnusedVariablesOrder};
 use serde::Serialize;
 use serde_json::json;
@@ -101,11 +101,30 @@ pub(super) async fn set(
     variables: &[(String, String)],
 ) -> anyhow::Result<()> {
     note_unused(deployer.client, variables.iter().map(|(name, _)| name)).await?;
+    if let Some((_, port)) = variables.iter().rfind(|(name, _)| name == "PORT")
+        && let Some(warning) = port_warning(&deployer.client.get().await?.spec.version, port)
+    {
+        output::note(&warning);
+    }
     let set = |stack: &mut Stack| {
         stack.spec.version.variables.extend(variables.iter().cloned());
         Ok(())
     };
     deploy_variables(deployer, set).await
+}
+
+/// Warns if `PORT` would move an app without a Compose file away from the port that gets its
+/// requests. Following `PORT` instead would break the apps that ignore it.
+fn port_warning(version: &StackVersion, value: &str) -> Option<String> {
+    let wanted: u16 = value.parse().ok()?;
+    let exposed = version.builds.values().flat_map(|built| built.ports.iter().copied());
+    let port = version.app.as_ref()?.port.or(exposed.filter(|port| *port != 443).min())?;
+    (port != wanted).then(|| {
+        format!(
+            "warning: Pontoon still sends requests to port {port}, so this deploy will fail if your \
+             app listens on PORT={wanted}. To change the port, run `pontoon deploy --port {wanted}`"
+        )
+    })
 }
 
 pub(super) async fn unset(deployer: Deployer<'_>, names: &[String]) -> anyhow::Result<()> {
@@ -163,4 +182,26 @@ async fn note_unused(
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::{AppSettings, ServiceImage};
+
+    use super::*;
+
+    #[test]
+    fn another_port_gets_a_warning() {
+        let built = ServiceImage { ports: vec![8000], ..ServiceImage::default() };
+        let builds = [("web".to_owned(), built)].into();
+        let mut version = StackVersion { builds, ..StackVersion::default() };
+        assert_eq!(port_warning(&version, "5000"), None, "a Compose file has its own ports");
+
+        version.app = Some(AppSettings::default());
+        assert!(port_warning(&version, "5000").unwrap().contains("`pontoon deploy --port 5000`"));
+        assert_eq!(port_warning(&version, "8000"), None);
+
+        version.app = Some(AppSettings { port: Some(5000), ..AppSettings::default() });
+        assert_eq!(port_warning(&version, "5000"), None);
+    }
 }
