@@ -21,6 +21,7 @@ use serde_json::json;
 use super::caller::Caller;
 use super::lists::template_sources;
 use super::session::parse;
+use super::versions::unused_warnings;
 
 /// Whoever sees added templates in the CLI or in the dashboard may read an app.
 async fn find(caller: &Caller, name: &str) -> Result<CatalogApp, RpcError> {
@@ -63,6 +64,7 @@ pub(super) async fn version(
         )));
     }
 
+    let mut names = Vec::from_iter(request.variables.keys().cloned());
     let earlier = spec.version.variables.clone();
     let inputs = AppInputs { earlier, hosts: request.hosts, variables: request.variables };
     let entropy = Entropy { now: jiff::Timestamp::now(), fill: rand::fill };
@@ -80,6 +82,11 @@ pub(super) async fn version(
     let mut builder = NoBuilds { caller, notes: Vec::from_iter(rendered.fixed_secrets_note()) };
     let version = read_project(&rendered, &spec.version, &mut builder).await?;
     let version = StackVersion { origin: Some(origin), ..version };
+
+    names.retain(|name| !rendered.used.contains(name));
+    let (stack, checked) = (caller.stack.clone(), version.clone());
+    let warnings = off_runtime(move || Ok(unused_warnings(&stack, &checked, &names))).await;
+    builder.notes.extend(warnings.map_err(RpcError::unavailable)?);
 
     // Passing a domain is asking for its grant. Everything else is the choice of a stranger.
     let mut granted = spec.granted();

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::lists::template_sources;
 use super::session::{Session, parse};
+use super::versions::unused_warnings;
 
 /// The size of a ConfigMap.
 const SOURCE_BYTES_MAX: usize = 1 << 20;
@@ -28,8 +29,17 @@ const NOTHING_FOUND: &str = "no NAME.yaml file with an x-template section was fo
 type Texts = BTreeMap<String, String>;
 
 pub(super) async fn version(session: Session, order: TemplateOrder) -> Result<Value, String> {
-    let stack = session.caller.stack;
-    off_runtime(move || fill_in(&stack, order).map(|version| json!(version))).await
+    let stack = session.caller.stack.clone();
+    let names = Vec::from_iter(order.variables.keys().cloned());
+    let fill = move || {
+        let version = fill_in(&stack, order)?;
+        Ok((json!(version), unused_warnings(&stack, &version, &names)))
+    };
+    let (version, warnings) = off_runtime(fill).await?;
+    for warning in warnings {
+        session.client.note(&warning);
+    }
+    Ok(version)
 }
 
 /// Variables that the stack has stay as they are.

@@ -152,6 +152,23 @@ pub(super) async fn unused_variables(
     Ok(unused)
 }
 
+/// A warning for each of these variables that a template's version doesn't use.
+pub(super) fn unused_warnings(
+    stack: &StackName,
+    version: &StackVersion,
+    names: &[String],
+) -> Vec<String> {
+    let names = names.iter().take(CHECKED_VARIABLES_MAX);
+    let unused = names.filter(|name| is_unused(stack, version, name));
+    let warning = |name| {
+        format!(
+            "warning: the template doesn't use {name}, so it has no effect; check the name with \
+             `pontoon template show`"
+        )
+    };
+    unused.map(warning).collect()
+}
+
 fn is_unused(stack: &StackName, version: &StackVersion, name: &str) -> bool {
     // What only builds use is in no service.
     let forms = [format!("${name}"), format!("${{{name}")];
@@ -168,4 +185,24 @@ fn is_unused(stack: &StackName, version: &StackVersion, name: &str) -> bool {
         load_kept(stack, &version).ok()
     };
     loaded("1").is_some_and(|first| Some(first) == loaded("2"))
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_compose::Template;
+
+    use super::*;
+
+    #[test]
+    fn a_misspelled_template_variable_gets_a_warning() {
+        let text = "x-template: {title: Vault, description: Passwords}\n\
+                    services: {web: {image: vault, environment: ['SIGNUPS=${SIGNUPS:-true}']}}";
+        let stack = StackName { namespace: "default".to_owned(), name: "vault".to_owned() };
+        let template = Template::parse("vault", "", text).unwrap();
+        let version = template.version(&stack, &StackVersion::default(), |_| None).unwrap();
+
+        let warnings =
+            unused_warnings(&stack, &version, &["SIGNUPS", "SINGUPS"].map(str::to_owned));
+        assert!(matches!(&warnings[..], [only] if only.contains("SINGUPS")), "{warnings:?}");
+    }
 }

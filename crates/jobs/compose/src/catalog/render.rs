@@ -44,6 +44,8 @@ pub struct RenderedApp {
     pub hosts: Vec<String>,
     /// The names of those that were generated now.
     pub generated: Vec<String>,
+    /// The names of the variables that `template.toml` uses, for example in a mounted file.
+    pub used: Vec<String>,
     /// The passwords and keys in `.env` that are the same for everyone who deploys the app.
     fixed_secrets: Vec<String>,
 }
@@ -149,6 +151,7 @@ impl CatalogApp {
         Ok(RenderedApp {
             files,
             hosts,
+            used: resolver.used.into_iter().collect(),
             variables: resolver.stored,
             generated: resolver.generated,
             fixed_secrets,
