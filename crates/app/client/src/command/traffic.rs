@@ -43,7 +43,18 @@ pub(super) fn require_all_nodes(missing: &[MissingNode]) -> anyhow::Result<()> {
 }
 
 fn print_no_requests(options: &TrafficOptions) -> std::io::Result<()> {
-    output::print_line(&format!("no requests in the last {}", format_span(options.since.into())))
+    output::print_line(&no_requests(options.route.as_deref(), options.since))
+}
+
+fn no_requests(route: Option<&str>, period_seconds: u32) -> String {
+    let period = format_span(period_seconds.into());
+    match route {
+        Some(route) => format!(
+            "no requests to the route {route} in the last {period}; leave out --route to list the \
+             routes"
+        ),
+        None => format!("no requests in the last {period}"),
+    }
 }
 
 async fn list_apps(
@@ -220,5 +231,11 @@ mod tests {
         app.failing_route = route("/pay", false);
         app.slowest_route = route("/find", true);
         assert_eq!(problems(&app), "a.test/pay is failing, a.test/find is slow");
+    }
+
+    #[test]
+    fn a_route_without_requests_is_named() {
+        assert!(no_requests(Some("/chekout"), 3_600).contains("route /chekout in the last 60"));
+        assert_eq!(no_requests(None, 3_600), "no requests in the last 60 minutes");
     }
 }
