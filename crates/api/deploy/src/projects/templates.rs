@@ -50,6 +50,11 @@ fn fill_in(stack: &StackName, order: TemplateOrder) -> Result<StackVersion, Stri
     let of_kind = |kind| template.variables.iter().filter(move |variable| variable.kind == kind);
 
     let sites = Vec::from_iter(of_kind(VariableKind::Host).map(|site| site.name.clone()));
+    if !hosts.is_empty() && sites.is_empty() {
+        return Err(format!(
+            "the template {name} has no website, so it doesn't use a domain; leave out --host"
+        ));
+    }
     if hosts.len() > sites.len() {
         return Err(format!(
             "too many --host options: the template {name} takes {}. You can add more domains \

@@ -80,6 +80,11 @@ impl CatalogApp {
         let name = &self.entry.name;
         let given_hosts = inputs.hosts.len();
         let rendered = self.render_unchecked(inputs, entropy)?;
+        if given_hosts > 0 && rendered.hosts.is_empty() {
+            return Err(ComposeError::new(format!(
+                "the template {name} has no website, so it doesn't use a domain; leave out --host"
+            )));
+        }
         if given_hosts > rendered.hosts.len() {
             return Err(ComposeError::new(format!(
                 "too many --host options: the template {name} takes {}. You can add more domains \

@@ -185,7 +185,12 @@ fn mistakes_are_named() {
         (domain("port = 80"), at("a.test:1,b.test"), "is not a valid domain"),
         (domain("port = 80, path = '/a:1,b.test'"), at("a.test"), "invalid port or path"),
         (domain("port = 80").replace("web", "gone"), at("a.test"), "gone, which is not a service"),
-        ("variables.main_domain = '${domain}'".to_owned(), at("a.test"), "too many --host"),
+        ("variables.main_domain = '${domain}'".to_owned(), at("a.test"), "leave out --host"),
+        (
+            domain("port = 80"),
+            AppInputs { hosts: vec!["a.test".to_owned(); 2], ..AppInputs::default() },
+            "too many --host",
+        ),
         ("config.env.A = '${domain}'".to_owned(), AppInputs::default(), "needs --host HOST"),
         (
             "config.mounts = [{filePath = '../code/.env', content = ''}]".to_owned(),
