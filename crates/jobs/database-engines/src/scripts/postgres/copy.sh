@@ -14,6 +14,7 @@ dump_settings() {
             lower(name), replace(replace(setting, '\\', '\\\\'), '''', ''''''))
         FROM pg_file_settings
         WHERE starts_with(sourcefile, current_setting('data_directory') || '/')
+            AND sourcefile NOT LIKE '%/pontoon-read-only'
             AND lower(name) NOT IN ('data_directory', 'hba_file', 'ident_file')
         ORDER BY seqno"
     echo end

@@ -61,15 +61,39 @@ available_modules() {
             WHERE name = 'PKGLIBDIR' AND file LIKE '%.so'"
 }
 
+# A standby doesn't start with lower limits than the server last ran with. Prints the current value
+# of each limit that a restart would lower.
+limits_to_keep() {
+    sql --command "SELECT name || ' = ' || setting FROM pg_settings AS running
+        WHERE name IN ('max_connections', 'max_locks_per_transaction', 'max_prepared_transactions',
+                'max_wal_senders', 'max_worker_processes')
+            AND setting::numeric > coalesce((SELECT file.setting FROM pg_file_settings AS file
+                WHERE lower(file.name) = running.name AND file.sourcefile NOT LIKE '%/${marker##*/}'
+                ORDER BY seqno DESC LIMIT 1), boot_val)::numeric"
+}
+
+# give_to_server FILE
+give_to_server() {
+    [ "$EUID" != 0 ] || chown "$(stat -c %u:%g "$PGDATA")" "$1"
+    sync "$1" "$PGDATA"
+}
+
+# The limits are in the marker, so they only apply to a start in read-only mode.
 request_read_only() {
-    local obstacles
+    local obstacles limits
+    local include="include_if_exists '${marker##*/}'" settings=$PGDATA/postgresql.auto.conf
     obstacles=$(find_obstacles)
     [ -z "$obstacles" ] || refuse "$obstacles"
-    touch "$marker"
-    sync "$marker" "$PGDATA"
+    connect
+    limits=$(limits_to_keep)
+    printf '%s\n' "$limits" > "$marker"
+    give_to_server "$marker"
+    if [ -n "$limits" ] && [ "$(tail -n 1 "$settings")" != "$include" ]; then
+        printf '\n%s\n' "$include" >> "$settings"
+        give_to_server "$settings"
+    fi
     touch "$PGDATA/standby.signal"
-    [ "$EUID" != 0 ] || chown "$(stat -c %u:%g "$PGDATA")" "$marker" "$PGDATA/standby.signal"
-    sync "$PGDATA/standby.signal" "$PGDATA"
+    give_to_server "$PGDATA/standby.signal"
 }
 
 make_writable() {
