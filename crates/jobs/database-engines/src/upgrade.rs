@@ -44,6 +44,16 @@ impl DatabaseServer {
         Ok(self.call(self.upgrade_call("is_read_only", "check for read-only mode")?).await? == "t")
     }
 
+    /// Whether [`Self::make_writable`] has anything to revert. The server may not have restarted
+    /// yet, and needn't accept connections.
+    ///
+    /// # Errors
+    /// If the server isn't PostgreSQL, or its container doesn't respond.
+    pub async fn has_read_only_request(&self) -> Result<bool, EngineError> {
+        let call = self.upgrade_call("has_read_only_request", "check for read-only mode")?;
+        Ok(self.call(call).await? == "t")
+    }
+
     /// Reverts [`Self::request_read_only`] without a restart. It doesn't change any other server.
     ///
     /// # Errors

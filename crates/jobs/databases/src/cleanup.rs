@@ -86,7 +86,7 @@ impl DatabaseHost {
                 return Ok(true);
             }
             let server = self.server(stack, database).running()?;
-            if !server.is_read_only().await.map_err(tool_error)? {
+            if !server.has_read_only_request().await.map_err(tool_error)? {
                 return Ok(true);
             }
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::StatusCode;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
@@ -100,6 +101,26 @@ impl ServerLookup<'_> {
         let server = DatabaseServer::new(&self.host.stacks.volumes.dialer, *engine, &pod);
         let server = server.map_err(tool_error)?;
         Ok(if admin.password.0.is_empty() { server } else { server.with_admin(admin.clone()) })
+    }
+
+    /// Ends read-only mode. A server in that mode may not accept connections until then.
+    pub(crate) async fn make_writable(self) -> Result<(), RpcError> {
+        let began = Instant::now();
+        let mut backoff = BACKOFF.start();
+        loop {
+            let result = match self.running() {
+                Ok(server) => server.make_writable().await.map_err(tool_error),
+                Err(error) => Err(error),
+            };
+            let why = match result {
+                Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => error.message,
+                result => return result,
+            };
+            if began.elapsed() > START_TIMEOUT {
+                return Err(RpcError::conflict(why));
+            }
+            sleep(backoff.next_delay()).await;
+        }
     }
 
     /// Waits until the server accepts connections.

@@ -64,9 +64,9 @@ impl Replacement<'_> {
     pub(super) async fn check(&self) -> Result<(), RpcError> {
         self.attempt.report("checking the new server");
         let source = self.source_server().await?;
-        let copy = self.copy().responding().await?;
         // An earlier attempt may have come as far as the switch.
-        copy.make_writable().await.map_err(tool_error)?;
+        self.copy().make_writable().await?;
+        let copy = self.copy().responding().await?;
 
         if self.is_upgrade() {
             self.check_upgrade(&source, &copy).await?;
@@ -159,8 +159,8 @@ impl Replacement<'_> {
             return Ok(());
         }
         self.attempt.report(format!("allowing writes to {}", self.database.name));
+        self.original().make_writable().await?;
         let server = self.original().responding().await?;
-        server.make_writable().await.map_err(tool_error)?;
         if matches!(self.change, DataChange::Undo { .. }) {
             drop(timeout(LOGIN_TIMEOUT, self.wait_for_logins(&server)).await);
         }

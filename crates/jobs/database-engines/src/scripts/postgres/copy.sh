@@ -115,11 +115,12 @@ load_accounts() {
     sql --command CHECKPOINT
 }
 
-# With --clean, the databases postgres and template1 also keep their encoding and locale.
+# With --clean, the databases postgres and template1 also keep their encoding and locale. A
+# standby never releases the locks of a transaction that a crash has ended.
 dump_server() {
     connect
     take_over pontoon-dump
-    exec pg_dumpall --no-password --clean --if-exists
+    exec pg_dumpall --no-password --clean --if-exists --lock-wait-timeout 60000
 }
 
 load_server() {

@@ -9,6 +9,10 @@ major_version() {
     sql --command "SELECT current_setting('server_version_num')::int / 10000"
 }
 
+has_read_only_request() {
+    if [ -e "$marker" ]; then echo t; else echo f; fi
+}
+
 is_read_only() {
     connect
     if [ -e "$marker" ]; then sql --command 'SELECT pg_is_in_recovery()'; else echo f; fi
@@ -85,6 +89,8 @@ request_read_only() {
     obstacles=$(find_obstacles)
     [ -z "$obstacles" ] || refuse "$obstacles"
     connect
+    # This shortens the shutdown, which is killed after the service's grace period.
+    sql --command CHECKPOINT
     limits=$(limits_to_keep)
     printf '%s\n' "$limits" > "$marker"
     give_to_server "$marker"
@@ -96,8 +102,20 @@ request_read_only() {
     give_to_server "$PGDATA/standby.signal"
 }
 
+# After a crash, a standby may wait forever for its primary before it accepts connections. This does
+# the same as `pg_ctl promote`, which root can't run.
+promote_if_starting() {
+    local server
+    [ -e "$PGDATA/standby.signal" ] && [ -e "$PGDATA/postmaster.pid" ] || return 0
+    mapfile -t server < "$PGDATA/postmaster.pid"
+    [[ ${server[7]:-} == starting* || ${server[7]:-} == standby* ]] || return 0
+    touch "$PGDATA/promote"
+    kill -USR1 "${server[0]}" || not_ready
+}
+
 make_writable() {
     [ -e "$marker" ] || return 0
+    promote_if_starting
     connect
     if [ "$(sql --command 'SELECT pg_is_in_recovery()')" = t ]; then
         [ "$(sql --command 'SELECT pg_promote(true, 45)')" = t ] || not_ready
