@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_compose::databases::volume_name;
 use pontoon_database_engines::{
     DatabaseServer, ExistingPassword, compare, copy_accounts, copy_main_database, copy_server,
     upgrade_obstacles,
@@ -150,11 +151,20 @@ impl Replacement<'_> {
         self.copy().responding().await?.request_read_only().await.map_err(tool_error)
     }
 
+    /// After a switch whose rollback has failed, the service still has the copy's volume. Any write
+    /// to that would be lost with the copy.
+    fn runs_on_copy(&self) -> bool {
+        let Some(copy) = &self.record.copy else { return false };
+        let Ok(spec) = self.original().spec() else { return false };
+        let volume = volume_name(&self.attempt.stack.name, &copy.data.volume);
+        spec.mounts().any(|mount| mount.source == volume)
+    }
+
     pub(super) async fn unfence(&self) -> Result<(), RpcError> {
         if self.database.engine != DatabaseEngine::Postgres {
             return Ok(());
         }
-        if self.is_stopped {
+        if self.is_stopped || self.runs_on_copy() {
             self.attempt.host.needs_cleanup.notify_one();
             return Ok(());
         }
