@@ -16,7 +16,7 @@ use pontoon_databases::DatabaseHost;
 use pontoon_dialect::{KubernetesApi, MountedApi};
 use pontoon_http::Body;
 use pontoon_model::grant::Grants;
-use pontoon_model::resource::STACKS;
+use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS, STACKS};
 use pontoon_model::stack::{LABEL_STACK, StackName};
 use pontoon_rbac::{AccessRequest, Identity};
 
@@ -116,7 +116,16 @@ impl Databases {
             self.guard.check_database_access(user, &source, &none).await?;
         }
 
-        let plan = self.host.plan(stack, &user.user, request).await?;
+        let is_restore = matches!(request.action, DatabaseAction::Restore { .. });
+        if is_restore {
+            self.check_restores(user, &stack.namespace)?;
+        }
+
+        let mut plan = self.host.plan(stack, &user.user, request).await?;
+        // As for the backups of volumes, only a role for all namespaces shows an earlier namespace.
+        if is_restore && !self.allows(user, "", "get", PODS.plural, "log") {
+            self.host.limit_to_namespace(&mut plan.operation);
+        }
         if let Some(grants) = plan.operation.grants() {
             self.guard.check_database_access(user, stack, &grants).await?;
         }
@@ -127,6 +136,34 @@ impl Databases {
         }
         notes.audit.insert(AUDIT_COMMAND.to_owned(), command);
         Ok(progress::of(Arc::clone(&self.host), plan.operation))
+    }
+
+    /// For a resource of the core API group. An empty namespace means all namespaces.
+    fn allows(
+        &self,
+        user: &Identity,
+        namespace: &str,
+        verb: &str,
+        resource: &str,
+        subresource: &str,
+    ) -> bool {
+        let access = AccessRequest::Resource { verb, group: "", resource, subresource, name: "" };
+        self.kube.allows(user, namespace, &access)
+    }
+
+    /// The same permissions as for `pontoon volume restore`. An archive has data that was deleted
+    /// since, and may be that of a deleted stack with the same name.
+    fn check_restores(&self, user: &Identity, namespace: &str) -> Result<(), RpcError> {
+        if self.allows(user, namespace, "update", PERSISTENT_VOLUME_CLAIMS.plural, "")
+            && self.allows(user, namespace, "create", PODS.plural, "")
+        {
+            return Ok(());
+        }
+        Err(RpcError::forbidden(format!(
+            "{} cannot restore backups in the namespace {namespace}; ask an administrator for the \
+             role edit",
+            user.user
+        )))
     }
 
     fn check_reads(&self, user: &Identity, stack: &StackName) -> Result<(), RpcError> {

@@ -97,6 +97,7 @@ impl DatabaseHost {
             database: name,
             user: USER.to_owned(),
             change: Change::Data(DataChange::Repair),
+            earliest_restore: None,
         };
         self.perform(operation, Arc::new(drop::<String>)).await.map(|_| true)
     }

@@ -18,6 +18,9 @@ pub struct DatabaseOperation {
     /// Who asked for it.
     pub(crate) user: String,
     pub(crate) change: Change,
+    /// The earliest time to which the user may restore. `None` for any time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) earliest_restore: Option<Timestamp>,
 }
 
 /// A database in the operation's namespace.
@@ -168,6 +171,11 @@ impl DatabaseOperation {
         matches!(self.change, Change::Attach { .. }).then(|| attachment_grants(stack, service))
     }
 
+    /// Whether the user may have the data of this time.
+    pub(crate) fn may_restore(&self, time: Timestamp) -> bool {
+        self.earliest_restore.is_none_or(|earliest| time >= earliest)
+    }
+
     pub(crate) fn is_about(&self, namespace: &str, database: &DatabaseName) -> bool {
         self.namespace == namespace && self.database == *database
     }
@@ -198,8 +206,20 @@ mod tests {
             database: DatabaseName::new("shop", service),
             user: "ann".to_owned(),
             change,
+            earliest_restore: None,
         };
         (id.to_owned(), operation)
+    }
+
+    #[test]
+    fn a_limited_user_cannot_restore_an_earlier_time() {
+        let (_, mut operation) = stored("a", "db", Change::ResetPassword);
+        assert!(operation.may_restore(Timestamp::MIN));
+
+        operation.earliest_restore = Some(Timestamp::UNIX_EPOCH);
+
+        assert!(!operation.may_restore(Timestamp::MIN));
+        assert!(operation.may_restore(Timestamp::UNIX_EPOCH));
     }
 
     #[test]

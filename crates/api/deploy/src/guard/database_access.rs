@@ -12,7 +12,7 @@ use super::StackGuard;
 
 impl StackGuard {
     /// Checks that a user could deploy the stack, and could give it the grants in `added`. Such a
-    /// user can also enter its containers, and so has access to its data.
+    /// user can deploy any command next to its databases, and so has access to their data.
     pub(crate) async fn check_database_access(
         &self,
         user: &Identity,

@@ -272,6 +272,20 @@ impl Replacement<'_> {
         &self,
         time: Option<Timestamp>,
     ) -> Result<RecoveryPoint, RpcError> {
+        let point = Box::pin(self.find_recovery_point(time)).await?;
+        if self.attempt.operation.may_restore(point.time) {
+            return Ok(point);
+        }
+        Err(RpcError::forbidden(format!(
+            "that backup is older than the namespace {}; ask an administrator to restore it",
+            self.attempt.stack.namespace
+        )))
+    }
+
+    async fn find_recovery_point(
+        &self,
+        time: Option<Timestamp>,
+    ) -> Result<RecoveryPoint, RpcError> {
         let StackName { namespace, name } = self.attempt.stack.clone();
         let service = self.database.name.clone();
         let database = wal_archive::DatabaseName { namespace, stack: name, service };
