@@ -172,6 +172,12 @@ impl Replacement<'_> {
 
     pub(super) async fn remove_copy(&self) -> Result<(), RpcError> {
         let Some(copy) = &self.record.copy else { return Ok(()) };
+        // A restore to a time outside the window must not cost the existing copy.
+        if let Some(DataSource::Restore { time }) = self.source()
+            && self.progress().own_copy().is_none()
+        {
+            self.recovery_point(*time).await?;
+        }
         self.attempt.report(format!("removing {}", self.copy().service()));
         self.edit(&|record| {
             record.copy.take_if(|stored| stored.operation == copy.operation);
