@@ -89,8 +89,6 @@ request_read_only() {
     obstacles=$(find_obstacles)
     [ -z "$obstacles" ] || refuse "$obstacles"
     connect
-    # This shortens the shutdown, which is killed after the service's grace period.
-    sql --command CHECKPOINT
     limits=$(limits_to_keep)
     printf '%s\n' "$limits" > "$marker"
     give_to_server "$marker"
@@ -100,6 +98,8 @@ request_read_only() {
     fi
     touch "$PGDATA/standby.signal"
     give_to_server "$PGDATA/standby.signal"
+    # This shortens the shutdown, which is killed after the service's grace period.
+    sql --command CHECKPOINT
 }
 
 # After a crash, a standby may wait forever for its primary before it accepts connections. This does
