@@ -25,7 +25,7 @@ pub(crate) use self::child::owner_reference;
 pub use self::child::{NewPreview, labels_in_use};
 pub(crate) use self::claims::Provision;
 use crate::follow::list_branches;
-use crate::keeper::{Keeper, patch_status};
+use crate::keeper::{Keeper, patch_status, read_history};
 
 /// The longest time between two rounds, also for a stack that relies on its webhook.
 const INTERVAL_MAX: Duration = Duration::from_mins(5);
@@ -56,7 +56,12 @@ pub(crate) async fn run(keeper: &Keeper) {
     loop {
         keeper.wait_for(may_have_previews).await;
         keeper.host.view.wait_until_synced().await;
-        let parent = keeper.retry(|| keeper.newest()).await;
+        let mut parent = keeper.retry(|| keeper.newest()).await;
+        let has_command = databases::has_command(&parent);
+        if has_command {
+            let history = keeper.retry(|| read_history(keeper.objects(), &parent)).await;
+            parent = databases::as_running(&parent, &history);
+        }
         match &parent.spec.previews {
             Some(settings) => Box::pin(follow(keeper, &parent, settings)).await,
             None => keeper.retry(|| turn_off(keeper)).await,
@@ -65,6 +70,7 @@ pub(crate) async fn run(keeper: &Keeper) {
         let has_news = |newer: &Stack| {
             newer.status.notified_at > parent.status.notified_at
                 || newer.metadata.generation > parent.metadata.generation
+                || (has_command && newer.status.current > parent.status.current)
         };
         drop(tokio::time::timeout(interval(&parent), keeper.wait_for(has_news)).await);
     }

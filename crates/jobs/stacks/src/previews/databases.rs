@@ -2,10 +2,25 @@
 //! its parent, and never the parent's passwords, attachments or copies.
 
 use pontoon_compose::databases::new_volume;
-use pontoon_model::stack::{Adjustment, DatabaseData, Stack, StackDatabase};
+use pontoon_model::stack::{Adjustment, DatabaseData, Stack, StackDatabase, StackDeployment};
 
 use super::new_password;
 use crate::databases::new_added;
+use crate::history;
+
+/// Whether the stack's specification is that of a `db` command, which may fail or have failed.
+pub(super) fn has_command(stack: &Stack) -> bool {
+    matches!(stack.spec.version.controls.adjustment, Some(Adjustment::Database(_)))
+}
+
+/// The parent with the databases that it runs. A preview keeps each database that it gets, so it
+/// must not get one whose image is misspelled.
+pub(super) fn as_running(parent: &Stack, history: &[StackDeployment]) -> Stack {
+    let running = history::current(history).map(|it| it.spec.version.controls.databases.clone());
+    let mut parent = parent.clone();
+    parent.spec.version.controls.databases = running.unwrap_or_default();
+    parent
+}
 
 /// Gives a new preview its databases.
 pub(super) fn inherit(preview: &mut Stack, parent: &Stack) {
@@ -63,9 +78,8 @@ pub(super) fn add_missing(preview: &mut Stack, parent: &Stack) -> bool {
 /// Keeps a change of a preview's settings from repeating its last `db` command, which may have been
 /// a switch that was rolled back. The deployment then gets the databases that are running.
 pub(super) fn forget_command(preview: &mut Stack) {
-    let adjustment = &mut preview.spec.version.controls.adjustment;
-    if matches!(adjustment, Some(Adjustment::Database(_))) {
-        *adjustment = None;
+    if has_command(preview) {
+        preview.spec.version.controls.adjustment = None;
         preview.spec.rollback_to = None;
     }
 }
@@ -73,7 +87,7 @@ pub(super) fn forget_command(preview: &mut Stack) {
 #[cfg(test)]
 mod tests {
     use pontoon_compose::databases::data_for;
-    use pontoon_model::stack::{AttachedDatabase, DatabaseCopy, DatabaseEngine};
+    use pontoon_model::stack::{AttachedDatabase, DatabaseCopy, DatabaseEngine, DeploymentPhase};
     use pontoon_model::stack_previews::Preview;
     use serde_json::json;
 
@@ -106,5 +120,27 @@ mod tests {
         }
         assert!(!version.is_deployable());
         assert!(!add_missing(&mut preview, &parent));
+    }
+
+    #[test]
+    fn a_preview_only_gets_a_database_that_was_added_successfully() {
+        use DeploymentPhase::{Preparing, RolledBack, Succeeded};
+        let record = StackDatabase {
+            added: Some(new_added("DATABASE_URL")),
+            data: Some(DatabaseData::default()),
+            ..StackDatabase::default()
+        };
+        let mut parent = Stack::default();
+        parent.spec.version.controls.databases.insert("postgres".to_owned(), record);
+
+        for (phase, is_added) in [(Preparing, false), (RolledBack, false), (Succeeded, true)] {
+            let mut deployment = StackDeployment::default();
+            deployment.spec.version = parent.spec.version.clone();
+            deployment.status.phase = phase;
+
+            let running = as_running(&parent, &[deployment]);
+
+            assert_eq!(add_missing(&mut Stack::default(), &running), is_added, "{phase:?}");
+        }
     }
 }
