@@ -21,7 +21,7 @@ pub use self::commands::{attachment_grant, attachment_grants, new_added};
 pub(crate) use self::inherit::{corrected, databases as inherit};
 pub(crate) use self::monitor::watch_logins;
 pub use self::rollback::keep_passwords;
-pub(crate) use self::rollback::{release_variables, reverted_passwords};
+pub(crate) use self::rollback::{outdated_snapshots, release_variables, reverted_passwords};
 pub(crate) use self::rollout::{DatabaseRollout, keep_undeployed};
 pub use self::state::{StackDatabases, read};
 

@@ -11,7 +11,7 @@ use pontoon_compose::{DeploymentInputs, DesiredStack, StackEvent};
 use pontoon_model::stack::{
     ImageRequest, STACK_SECRETS_PROTOCOL, Stack, StackDeployment, StackName, StackVersion,
 };
-use pontoon_model::stack_plan::DeploymentPlan;
+use pontoon_model::stack_plan::{DeploymentPlan, Harm};
 
 use crate::hosts::Survey;
 use crate::images::{KnownImages, PLAN_TIMEOUT, Pinning, Purpose};
@@ -93,6 +93,7 @@ impl Planner<'_> {
         }
         let mut plan =
             self.reader.plan(history, version, origin.is_some(), Arc::clone(&desired)).await?;
+        plan.harms.extend(self.outdated_snapshots().await?);
         if let Some(host) = host {
             let scope = SnapshotScope::new(&desired, version, history, &host.view.read());
             Copies::forecast(host, &scope, history, PLAN_TIMEOUT).await?.add_to(&mut plan);
@@ -106,6 +107,17 @@ impl Planner<'_> {
         let warnings = warnings.map(|text| text.chars().take(WARNING_CHARS_MAX).collect());
         let warnings = plan.questions.iter().cloned().chain(warnings).collect();
         Ok(Forecast { plan: DeploymentPlan { warnings, ..plan }, digests })
+    }
+
+    async fn outdated_snapshots(&self) -> Result<Vec<Harm>, String> {
+        let spec = &self.stack.spec;
+        let restore = spec.restore_data.as_ref().filter(|restore| restore.request == spec.request);
+        let Some(number) = restore.map(|restore| restore.deployment) else { return Ok(Vec::new()) };
+
+        let name = StackName::of(self.stack);
+        let (version, history) = (spec.version.clone(), self.history.to_vec());
+        off_runtime(move || Ok(databases::outdated_snapshots(&name, &version, &history, number)))
+            .await
     }
 }
 

@@ -1,4 +1,5 @@
-//! Keeps the current database passwords in a rollback. The earlier ones may have leaked.
+//! Keeps the current database passwords in a rollback, because the earlier ones may have leaked. Also
+//! refuses to restore a volume that a database no longer uses.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,7 +8,7 @@ use pontoon_compose::DesiredStack;
 use pontoon_compose::databases::{DatabaseService, list};
 use pontoon_model::stack::{StackDeployment, StackName, StackSpec, StackVersion};
 use pontoon_model::stack_plan::Harm;
-use pontoon_model::stack_rollback::has_same_source;
+use pontoon_model::stack_rollback::{has_same_source, snapshots_to_restore};
 
 use crate::history;
 use crate::reader::off_runtime;
@@ -144,8 +145,43 @@ pub(crate) fn reverted_passwords(current: &StackVersion, target: &DesiredStack) 
     reverted(&running, &target.databases).into_iter().map(harm).collect()
 }
 
+/// The snapshots of deployment `number` that `--restore-data` can't use, because their database has
+/// switched to another volume since. The restore would only overwrite the data of `db undo`.
+pub(crate) fn outdated_snapshots(
+    name: &StackName,
+    target: &StackVersion,
+    history: &[StackDeployment],
+    number: u32,
+) -> Vec<Harm> {
+    let migration = history.iter().find(|deployment| deployment.spec.number == number);
+    let Some(migration) = migration.filter(|_| !target.controls.databases.is_empty()) else {
+        return Vec::new();
+    };
+    let snapshots = snapshots_to_restore(history, migration);
+    let mut current = list(name, target).unwrap_or_default();
+    current.retain(|database| target.controls.databases.contains_key(&database.name));
+
+    let harm = |DatabaseService { name: database, volume, .. }: DatabaseService| {
+        let has_switched = current.iter().any(|now| now.name == database && now.volume != volume);
+        let volume = volume?;
+        let is_restored = snapshots.iter().any(|snapshot| snapshot.volumes.contains(&volume));
+        (has_switched && is_restored).then(|| {
+            let message = format!(
+                "deployment {number} has a snapshot of {volume}, but {database} has switched to \
+                 another volume since then. Go back with `pontoon db undo` first, or roll back \
+                 without --restore-data"
+            );
+            Harm::conflict(format!("snapshot={volume}"), message)
+        })
+    };
+    list(name, &migration.spec.version).unwrap_or_default().into_iter().filter_map(harm).collect()
+}
+
 #[cfg(test)]
 mod tests {
+    use pontoon_compose::databases::data_for;
+    use pontoon_model::stack::DataCopy;
+
     use super::*;
 
     const FILE: &str = "services:
@@ -199,6 +235,29 @@ mod tests {
         let mut next = with("newest").inheriting(&rolled_back);
         release_variables(&mut next, &rolled_back);
         assert_eq!(next, with("newest"));
+    }
+
+    #[test]
+    fn a_snapshot_from_before_a_switch_is_not_restored() {
+        let file = "services:
+  db: {image: 'postgres:17', volumes: ['data:/var/lib/postgresql/data']}
+volumes: {data: {}}";
+        let shop = StackName::new("default", "shop");
+        for (saved, used, harms) in
+            [("shop_data", "new", 1), ("shop_data", "data", 0), ("shop_files", "new", 0)]
+        {
+            let mut migration = StackDeployment::default();
+            migration.spec.version = version(file, "");
+            let snapshot = DataCopy { volumes: vec![saved.to_owned()], ..DataCopy::default() };
+            migration.status.copies = Some(vec![snapshot]);
+            let mut target = version(file, "");
+            let record = target.controls.databases.entry("db".to_owned()).or_default();
+            record.data = Some(data_for(record.engine, "postgres:17", used));
+
+            let found = outdated_snapshots(&shop, &target, &[migration], 0);
+
+            assert_eq!(found.len(), harms, "{saved} {used}");
+        }
     }
 
     #[test]
