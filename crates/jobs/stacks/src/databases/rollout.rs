@@ -108,6 +108,7 @@ impl DatabaseRollout<'_> {
             let mut logins =
                 self.logins_of(&self.name().name).await.map_err(|it| it.to_string())?;
             self.check_replaced(&mut logins).await.map_err(|error| error.to_string())?;
+            self.remember_first(&mut logins).await.map_err(|error| error.to_string())?;
             for service in services {
                 self.remove_switched_copy(&service.name).await?;
             }
@@ -166,6 +167,20 @@ impl DatabaseRollout<'_> {
             for login in Login::own(&self.name().name, replaced, &service) {
                 logins.remember(&login).await?;
                 Self::check(logins, &login).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// A first deploy can create the data and then fail, so the next one must notice a new password.
+    /// A preview's data may be its parent's, and needs a login without a record to be repaired.
+    async fn remember_first(&self, logins: &mut Logins<'_>) -> Result<(), DatabaseError> {
+        if self.is_rollback || self.rollout.desired.is_preview {
+            return Ok(());
+        }
+        for service in &self.rollout.desired.databases {
+            for login in Login::own(&self.name().name, self.version, service) {
+                logins.remember(&login).await?;
             }
         }
         Ok(())
