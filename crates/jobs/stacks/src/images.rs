@@ -80,7 +80,9 @@ pub(crate) async fn pin(
     let mut pins = BTreeMap::new();
     for wanted in &wanted {
         let lookup = lookups.get(&wanted.image).filter(|_| wanted.needs_lookup(request, now));
-        if let Some(why) = pinning.refusal(wanted, lookup, desired.is_rollback) {
+        // A `db` command reuses the running version, but its own service can have a new image.
+        let is_new = purpose == Purpose::Deployment && is_of_db_command(desired, &wanted.service);
+        if let Some(why) = pinning.refusal(wanted, lookup, desired.is_rollback && !is_new) {
             return Err(why);
         }
         let pin = wanted.settle(lookup, now);
@@ -185,6 +187,14 @@ impl Pinning<'_> {
         let image = image.fully_qualified(&DefaultRegistry::default());
         self.required_registries.split(',').any(|registry| image.registry() == Some(registry))
     }
+}
+
+/// Whether a service is an added database, or the copy of a database.
+fn is_of_db_command(desired: &DesiredStack, service: &str) -> bool {
+    desired.databases.iter().any(|database| {
+        (database.is_added() && database.name == service)
+            || database.copy.as_deref() == Some(service)
+    })
 }
 
 fn found_digests(lookups: BTreeMap<String, Lookup>) -> BTreeMap<String, String> {
