@@ -249,6 +249,12 @@ fn a_new_major_version_names_the_upgrade_command() {
 }
 
 #[test]
+fn a_database_without_a_data_volume_needs_no_upgrade() {
+    let with = |tag| postgres(tag, "data:/docker-entrypoint-initdb.d");
+    assert_eq!(harms(&plan(&with("16"), &with("17"))), "");
+}
+
+#[test]
 fn a_switch_keeps_the_old_volume_and_stops_no_later_deploy() {
     let old = postgres("17", "data:/var/lib/postgresql/data");
     let mut switched = old.clone();

@@ -1,5 +1,7 @@
 //! What a plan says about a database's major version, and about the data that it has switched from.
 
+use std::path::Path;
+
 use pontoon_compose::DesiredStack;
 use pontoon_compose::databases::{DatabaseService, engine_of_image, major_version, volume_name};
 use pontoon_docker_types::app::AppService;
@@ -8,6 +10,9 @@ use pontoon_model::stack::{Adjustment, DatabaseEngine, StackVersion};
 use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 
 use super::{Specs, Transition};
+
+/// Files often mount scripts and settings there without `:ro`.
+const SETUP_DIRECTORIES: [&str; 2] = ["/docker-entrypoint-initdb.d", "/etc"];
 
 pub(super) fn is_database_change(version: &StackVersion) -> bool {
     matches!(version.controls.adjustment, Some(Adjustment::Database(_)))
@@ -47,7 +52,10 @@ pub(super) fn in_place(desired: &DesiredStack, before: &Specs<'_>) -> Vec<Harm> 
 /// False if the old server has no data, or if the files name another volume for the new one. That
 /// is how an upgrade is done by hand, and the plan asks about the volume that is left behind.
 fn has_data_to_keep(old: &AppService, database: &DatabaseService) -> bool {
-    let is_data = |mount: &&TaskMount| !mount.read_only && !mount.source.is_empty();
+    let is_data = |mount: &&TaskMount| {
+        let is_setup = SETUP_DIRECTORIES.iter().any(|it| Path::new(&mount.target).starts_with(it));
+        !mount.read_only && !mount.source.is_empty() && !is_setup
+    };
     let mut mounts = old.container.config.mounts.iter().filter(is_data);
     mounts.any(|mount| database.volume.as_ref().is_none_or(|volume| mount.source == *volume))
 }
