@@ -1,7 +1,6 @@
 // A stack's databases, with their sizes and recovery windows.
 
 import { databasesOf } from '../api/databases.js';
-import { may } from '../api/kube.js';
 import { argumentOf } from '../api/stacks.js';
 import { bytes, date, quote, shortImage } from '../core/format.js';
 import { keep } from '../core/frame.js';
@@ -40,16 +39,15 @@ export function stackDatabases(open) {
   const { value, error, reload } = listOf(open);
   if (!value) return awaited(error);
   const target = { ...open, reload };
-  const mayChange = open.mayEdit && may('create', { kind: 'Pod', namespace: open.namespace, name: '' }, 'exec');
   const advice = value.databases.length ? 'Deploys and rollbacks never remove a database that you add here.'
     : 'No databases. Add PostgreSQL, MariaDB, Redis or Valkey, and your app gets its URL in an environment variable.';
-  return html`${value.databases.map((database) => databaseSection(target, database, mayChange))}
+  return html`${value.databases.map((database) => databaseSection(target, database))}
     ${section(value.databases.length ? 'More databases' : 'Databases', note(advice),
       open.mayEdit ? [actionButton(add(target), value.databases.length ? '' : 'primary'), actionButton(attach(target))] : undefined)}`;
 }
 
-/** @param {OpenStack} open @param {Database} database @param {boolean} mayChange */
-function databaseSection(open, database, mayChange) {
+/** @param {OpenStack} open @param {Database} database */
+function databaseSection(open, database) {
   const { name, image, variable, owner, copy, undo, problems, recovery } = database;
   const warnings = [...problems, ...(recovery?.problem ? [recovery.problem] : [])];
   return section(name, html`${warnings.map((text) => html`<p class="long">${shape('warning')} ${prose(text)}</p>`)}
@@ -63,7 +61,7 @@ function databaseSection(open, database, mayChange) {
       ['Copy', copy ? html`<b>${copy.name}</b>, ${copy.origin}${copy.isComplete ? '' : ' (incomplete)'}` : undefined],
       ['Undo returns to', undo ?? undefined],
     ])}
-    ${mayChange ? html`<div class="buttons">${actionsOf(open, database).map((action) => actionButton(action, '', name))}</div>` : ''}
+    ${open.mayEdit ? html`<div class="buttons">${actionsOf(open, database).map((action) => actionButton(action, '', name))}</div>` : ''}
     ${owner ? '' : commands(open, database)}`);
 }
 
