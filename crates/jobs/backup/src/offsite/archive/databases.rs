@@ -16,6 +16,7 @@ use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{ANNOTATION_RESTORED_AT, LABEL_DOCKER_SERVICE};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::archived_service;
+use pontoon_model::volumes::volume_name;
 use pontoon_volumes::backup_sets::{BackupVolume, BackupVolumes};
 
 /// Where a database is.
@@ -124,6 +125,11 @@ pub(super) fn container_on(cache: &Cache, volume: &str) -> Option<(String, Datab
     let volume = cache.get::<PersistentVolume>(None, volume)?;
     let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
     let (namespace, name) = (claim.namespace.as_deref()?, claim.name.as_deref()?);
+    // A retained volume still names its deleted claim, and a new database may have that name now.
+    let bound = volume_name(cache.get::<PersistentVolumeClaim>(Some(namespace), name)?);
+    if bound != volume.metadata.name.as_deref() {
+        return None;
+    }
 
     let pods = pods_using_claim(cache, namespace, name);
     pods.iter().filter(|pod| is_serving(pod)).find_map(|pod| {
