@@ -15,7 +15,8 @@ pub(crate) fn scratch_in(data_dir: &Path) -> PathBuf {
 }
 
 /// Encrypted copies of the repository's index and snapshots, so that not every job downloads all.
-pub(crate) fn cache_in(data_dir: &Path) -> PathBuf {
+#[must_use]
+pub fn cache_in(data_dir: &Path) -> PathBuf {
     data_dir.join("backup-cache")
 }
 

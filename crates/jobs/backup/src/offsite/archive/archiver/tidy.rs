@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use pontoon_local_backups::requests::JobError;
+use pontoon_local_backups::staging::cache_in;
 use pontoon_local_volumes::wal_archive::WAL_PATH;
 use tokio::time::Instant;
 
@@ -49,7 +50,9 @@ impl Archiver {
 
     async fn tidy(&mut self, destination: &Destination, run: &Run) -> Result<(), JobError> {
         let compared = &run.snapshots[..run.settled.min(COMPARED_MAX)];
-        let intact = destination.client().count_extensions(compared, WAL_PATH).await?;
+        // Each round adds an index file, so there are thousands before the next prune.
+        let client = destination.client().cache(cache_in(&self.coordinator.data_dir));
+        let intact = client.count_extensions(compared, WAL_PATH).await?;
         let mut forgotten = compared[..intact.saturating_sub(1)].to_vec();
 
         // One false response of the target must not cost a snapshot, so this waits for a second.
