@@ -44,6 +44,14 @@ pub(super) struct Round {
     pub waiter: Option<mpsc::Sender<()>>,
 }
 
+/// How a successful round has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Archived {
+    Uploaded,
+    Idle,
+    Standby,
+}
+
 /// What the target has.
 struct Listing {
     destination: Destination,
@@ -145,11 +153,15 @@ impl Archiver {
         }
 
         match Box::pin(self.archive(server, is_forced, &mut record)).await {
-            Ok(has_uploaded) => {
+            Ok(archived) => {
+                let has_uploaded = archived == Archived::Uploaded;
                 record.failure = None;
                 record.behind_since = has_uploaded.then_some(started);
                 record.checked = if has_uploaded { Some(started) } else { record.checked };
-                self.start_base_if_due(server, &record);
+                // A standby's backup can start before the position in its tags.
+                if archived != Archived::Standby {
+                    self.start_base_if_due(server, &record);
+                }
             }
             Err(error) => {
                 record.behind_since.get_or_insert(started);
@@ -168,19 +180,18 @@ impl Archiver {
         self.store(server, &record).await;
     }
 
-    /// Returns whether it has uploaded a snapshot.
     async fn archive(
         &mut self,
         server: &Server,
         is_forced: bool,
         record: &mut ArchiveRecord,
-    ) -> Result<bool, JobError> {
+    ) -> Result<Archived, JobError> {
         // The inspection limits the slot, which matters most while the target is down.
         let opened = self.open().await;
         let head = self.head(server);
         let archived = head.as_ref().map(|head| head.range.to);
         let state = self.coordinator.inspect_server(server, true, archived).await?;
-        let Some(state) = state else { return Ok(false) };
+        let Some(state) = state else { return Ok(Archived::Standby) };
         let destination = opened?;
 
         // A base backup is only usable once the WAL is known to reach its end.
@@ -191,7 +202,7 @@ impl Archiver {
         let now = Timestamp::now();
         let step = next_step(head.as_ref(), &state, is_forced || awaits_wal, now);
         match step {
-            Step::Idle => return Ok(false),
+            Step::Idle => return Ok(Archived::Idle),
             Step::NewChain => self.end_chain(head.as_ref(), server, &state, record),
             Step::Extend(_) | Step::NewRun(_) => {}
         }
@@ -205,7 +216,7 @@ impl Archiver {
             self.is_chain_broken |=
                 matches!(step, Step::Extend(_)) && error.kind == FailureKind::Damaged;
         }
-        result.map(|()| true)
+        result.map(|()| Archived::Uploaded)
     }
 
     fn end_chain(
