@@ -144,9 +144,9 @@ impl<'a> Recoveries<'a> {
             files: BackupFiles::Recovered { repository, point: Box::new(point.clone()) },
             host: None,
         };
-        let report = |size: String| {
-            report(format!("recovering to {:.0} on node {node}, {size}", point.time));
-        };
+        let step = format!("recovering to {:.0} on node {node}", point.time);
+        report(step.clone());
+        let report = |size: String| report(format!("{step}, {size}"));
         Box::pin(BackupReader::new(self.coordinator).download(node, &request, &report)).await?;
         Ok(request.operation)
     }

@@ -49,11 +49,17 @@ impl BackupReader<'_> {
         let body = serde_json::to_vec(&request).expect("plain data becomes JSON");
         let mut lines =
             JsonLines::new(self.coordinator.send(node, "download", full(body)).await?.into_body());
+        let is_recovery = matches!(request.files, BackupFiles::Recovered { .. });
+        let mut reported = None;
         let mut left_out = Vec::new();
         while let Some(line) = lines.next::<TransferReport>().await? {
             match line {
                 TransferReport::Progress { written, missing } => {
-                    report(format_progress(written, missing));
+                    // A recovery downloads nothing while its server starts or replays WAL.
+                    let has_moved = written > 0 && reported.replace(written) != Some(written);
+                    if has_moved || !is_recovery {
+                        report(format_progress(written, missing));
+                    }
                 }
                 TransferReport::LeftOut(_) if left_out.len() >= LEFT_OUT_MAX => break,
                 TransferReport::LeftOut(path) => left_out.push(format!("{path:.4096}")),
