@@ -6,7 +6,7 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{ArchiveContent, ArchiveSnapshot, DatabaseName, Lsn, WalRange};
+use super::{ArchiveSnapshot, DatabaseName, Lsn, WalRange};
 use crate::requests::ClaimName;
 
 /// A commit gets its timestamp before it is flushed, so a recovery takes this much more WAL if
@@ -101,18 +101,6 @@ impl WalArchive {
     pub fn of_volume(history: &[ArchiveSnapshot], uid: &str) -> Self {
         let own = history.iter().filter(|saved| saved.tags.volume.uid == uid);
         Self { snapshots: own.cloned().collect() }
-    }
-
-    /// Notes that a chain had no commit after the position `to` until this time. An idle database
-    /// uploads nothing, so its snapshots can't show that.
-    pub fn extend_idle(&mut self, chain: &str, to: Lsn, until: Timestamp) {
-        for saved in self.snapshots.iter_mut().filter(|saved| saved.tags.chain == chain) {
-            if let ArchiveContent::Wal(range) = &mut saved.tags.content
-                && range.to == to
-            {
-                range.until = range.until.max(until);
-            }
-        }
     }
 
     /// The times that can be recovered, oldest first.

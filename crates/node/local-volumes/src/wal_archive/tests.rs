@@ -72,11 +72,6 @@ fn a_hole_ends_a_window_until_the_next_base_backup() {
     assert_eq!(windows(&archive(&all)), [(100, 200), (350, 500)]);
     all.push(wal("x", 300, 20, 30));
     assert_eq!(windows(&archive(&all)), [(100, 500)]);
-
-    let mut idle = archive(&all);
-    idle.extend_idle("x", Lsn(40), at(450));
-    idle.extend_idle("x", Lsn(50), at(900));
-    assert_eq!(windows(&idle), [(100, 900)]);
 }
 
 #[test]
