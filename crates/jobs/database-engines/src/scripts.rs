@@ -57,7 +57,10 @@ fn command(engine: DatabaseEngine, script: Script, setup: &str, function: &str) 
         DatabaseEngine::Redis | DatabaseEngine::Valkey => ("sh", redis(script)),
     };
     let sniffing = if script == Script::Import { include_str!("scripts/sniff.sh") } else { "" };
-    let parts = [include_str!("scripts/shared.sh"), sniffing, files[0], files[1], setup, "\"$@\""];
+    let loads = matches!(script, Script::Import | Script::Copy);
+    let space = if loads { include_str!("scripts/space.sh") } else { "" };
+    let shared = include_str!("scripts/shared.sh");
+    let parts = [shared, sniffing, space, files[0], files[1], setup, "\"$@\""];
 
     // The command travels in a URL, so it leaves out comments and indentation.
     let lines = parts.into_iter().flat_map(str::lines).map(str::trim_start);
@@ -97,12 +100,31 @@ fn redis(script: Script) -> [&'static str; 2] {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
     use pontoon_http::percent::encode;
 
     use super::*;
 
     /// Proxies and CDNs in front of the dashboard's port reject longer URLs.
     const URL_BYTES_MAX: usize = 15 << 10;
+
+    #[test]
+    fn a_load_is_stopped_when_the_disk_is_almost_full() {
+        // The load is a process that only ends when it is told to.
+        let load = r#"
+            available_bytes() { if [ -n "${reserved:-}" ]; then echo 499; else echo 1000; fi; }
+            sleep 20 &
+            load=$!
+            watch_space . kill "$load"
+            wait "$load"
+        "#;
+        let script = [include_str!("scripts/shared.sh"), include_str!("scripts/space.sh"), load];
+        let output = Command::new("sh").args(["-c", &script.concat()]).output().unwrap();
+
+        assert_eq!(output.status.code(), Some(78));
+        assert!(String::from_utf8_lossy(&output.stderr).contains("the disk is almost full"));
+    }
 
     #[test]
     fn each_tool_has_its_function_and_fits_in_a_url() {

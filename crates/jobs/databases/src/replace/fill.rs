@@ -31,10 +31,13 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A load also writes WAL, up to PostgreSQL's default `max_wal_size`.
 const WAL_BYTES_MAX: u64 = 1 << 30;
+/// A load stops before it leaves less than this, or half of the free space. See `space.sh`.
+const RESERVED_BYTES_MAX: u64 = 1 << 30;
 
 /// The disk space that a copy of this much data needs, with some left for the original.
 fn space_needed(bytes: u64) -> u64 {
-    bytes.saturating_add(bytes / 10).saturating_add(bytes.min(WAL_BYTES_MAX))
+    let load = bytes.saturating_add(bytes / 10).saturating_add(bytes.min(WAL_BYTES_MAX));
+    load.saturating_add(load.min(RESERVED_BYTES_MAX))
 }
 
 /// Why a restart of this service would put its data at risk.

@@ -28,6 +28,11 @@ END {
         fail("the dump is incomplete: it ends in the middle")
 }'
 
+stop_load() {
+    sql --execute "SELECT CONCAT('KILL ', id, ';') FROM information_schema.processlist
+        WHERE db = $(literal "$database")" | sql --force 2> /dev/null || true
+}
+
 import_dump() {
     local name owner definer=CURRENT_USER
     connect
@@ -43,10 +48,10 @@ import_dump() {
         sql --execute 'SET GLOBAL max_allowed_packet = 1073741824'
     fi
     # An interrupted load must not write to the new database.
-    sql --execute "SELECT CONCAT('KILL ', id, ';') FROM information_schema.processlist
-        WHERE db = $(literal "$database")" | sql --force 2> /dev/null || true
+    stop_load
     sql --execute "DROP DATABASE IF EXISTS $name; CREATE DATABASE $name"
 
+    watch_space "$(sql --execute 'SELECT @@datadir')" stop_load
     decompress | DEFINER=$definer LC_ALL=C awk "$adapt" |
         run_client --binary-mode --comments --database="$database" > /dev/null
 }

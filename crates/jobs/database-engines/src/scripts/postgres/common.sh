@@ -63,6 +63,8 @@ take_over() {
     PGAPPNAME=$1
 }
 
+stop_load() { PGAPPNAME=pontoon take_over pontoon-load; }
+
 # each_database COMMAND...: the names are in hex, because they can contain any character.
 each_database() {
     local names name

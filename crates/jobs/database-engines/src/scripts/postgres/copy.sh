@@ -126,6 +126,7 @@ dump_server() {
 load_server() {
     connect
     empty_server
+    watch_space "$PGDATA" stop_load
     load_script
     each_database run_psql --command ANALYZE
     sql --command CHECKPOINT

@@ -96,6 +96,7 @@ import_dump() {
     if sql --command '\restrict x' 2> /dev/null; then can_restrict=1; fi
     role=${owner//\\/\\\\}
 
+    watch_space "$PGDATA" stop_load
     decompress | to_sql | LC_ALL=C awk -v can_restrict="$can_restrict" "$adapt" |
         PGDATABASE=$database PGOPTIONS="$PGOPTIONS -c synchronous_commit=off -c role=${role// /\\ }" \
         run_psql > /dev/null

@@ -37,7 +37,10 @@ import_dump() {
     clean_up
     trap clean_up EXIT
     mkdir -m 700 "$work"
-    decompress > "$work/dump.rdb"
+    # The data is on the disk up to four times: this file, the replica's, its log, and the last save.
+    limit=$((($(available_bytes "$work") - $(reserved_bytes "$work")) / 4))
+    decompress | head -c "$limit" > "$work/dump.rdb"
+    [ "$(stat -c %s "$work/dump.rdb")" -lt "$limit" ] || out_of_space
     case $(dd bs=5 count=1 < "$work/dump.rdb" 2> /dev/null) in
         REDIS | VALKE) ;;
         *) refuse "the dump isn't an RDB file" ;;
