@@ -12,20 +12,22 @@ use crate::server::{BLOCKS_BUFFERED, Call, no_input};
 use crate::{DatabaseServer, EngineError};
 
 /// Gives an empty copy the original's accounts with their passwords. For PostgreSQL, this includes
-/// the settings, and deletes all data in the copy.
+/// the settings, and deletes all data in the copy. Returns notes for the user.
 ///
 /// # Errors
 /// If either server fails.
 pub async fn copy_accounts(
     original: &DatabaseServer,
     copy: &DatabaseServer,
-) -> Result<(), EngineError> {
-    if original.engine == DatabaseEngine::Postgres {
-        copy_settings(original, copy).await?;
-    }
+) -> Result<Vec<String>, EngineError> {
+    let notes = match original.engine {
+        DatabaseEngine::Postgres => copy_settings(original, copy).await?,
+        _ => Vec::new(),
+    };
     let read = Call::new(Script::Copy, "dump_accounts", "read the accounts");
     let write = Call::new(Script::Copy, "load_accounts", "create the accounts");
-    pipe((original, read), (copy, write), &AtomicU64::new(0)).await.map(drop)
+    pipe((original, read), (copy, write), &AtomicU64::new(0)).await?;
+    Ok(notes)
 }
 
 /// Replaces the copy's main database with the source's, as an export and an import would. `bytes`
@@ -47,8 +49,8 @@ pub async fn copy_main_database(
     pipe((source, read), (copy, write), bytes).await.map(drop)
 }
 
-/// Copies PostgreSQL's configuration, which applies from the copy's next start. Returns a note for
-/// each setting that the copy's version no longer has.
+/// Copies PostgreSQL's configuration, which applies from the copy's next start. Returns notes about
+/// what it leaves out: WAL archiving, and settings that the copy's version no longer has.
 pub(crate) async fn copy_settings(
     original: &DatabaseServer,
     copy: &DatabaseServer,

@@ -200,7 +200,9 @@ impl Replacement<'_> {
         match self.original().running() {
             Ok(original) if original.size().await.is_ok() => {
                 self.attempt.report("copying the users and their passwords");
-                copy_accounts(&original, &copy).await.map_err(tool_error)?;
+                for note in copy_accounts(&original, &copy).await.map_err(tool_error)? {
+                    self.attempt.report(note);
+                }
             }
             _ => self.attempt.report(format!(
                 "{} doesn't respond, so users that were created by hand aren't copied",

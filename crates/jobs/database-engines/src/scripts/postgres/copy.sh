@@ -4,8 +4,10 @@
 
 # Writes `file BASE64. NAME` for access rules and certificates, and `setting FILE NAME VALUE`.
 dump_settings() {
-    local path
+    local path obstacle
     connect
+    obstacle=$(archive_obstacle)
+    [ -z "$obstacle" ] || refuse "$obstacle"
     for path in "$PGDATA"/{pg_hba.conf,pg_ident.conf,*.crt,*.crl,*.key,*.pem}; do
         if [ -f "$path" ]; then echo "file $(base64 < "$path" | tr -d '\n'). ${path##*/}"; fi
     done
@@ -34,9 +36,9 @@ write_file() {
     mv "$path.new" "$path"
 }
 
-# Prints a note for each setting that this version doesn't have.
+# Prints notes about the settings that it leaves out.
 load_settings() {
-    local kind first rest known main auto='' why
+    local kind first rest known main auto='' why had_archive=''
     local heading='# Copied by Pontoon from the previous server'
     connect
     known=$(sql --command "SELECT string_agg(lower(name), ' ') FROM pg_settings")
@@ -45,6 +47,8 @@ load_settings() {
     while read -r kind first rest && [ "$kind" != end ]; do
         if [ "$kind" = file ]; then
             base64 -d <<< "${first%.}" | write_file "$rest"
+        elif [[ ${rest%% *} =~ ^archive_(mode|command|library)$ ]]; then
+            [[ ${rest#* } == "''" || ${rest#* } == "'off'" ]] || had_archive=1
         elif [[ ${rest%% *} != *.* && " $known " != *" ${rest%% *} "* ]]; then
             echo "The setting ${rest%% *} was left out, because the new version doesn't have it."
         elif [ "$first" = auto ]; then
@@ -54,6 +58,10 @@ load_settings() {
         fi
     done
     [ "$kind" = end ] || refuse "the settings are incomplete"
+    if [ -n "$had_archive" ]; then
+        echo "Your own WAL archiving is off in the new server, because it would write to the old" \
+            "archive. Set archive_mode and archive_command again, with a new destination."
+    fi
     printf %s "$main" | write_file postgresql.conf
     printf %s "$auto" | write_file postgresql.auto.conf
 

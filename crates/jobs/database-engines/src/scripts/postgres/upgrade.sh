@@ -42,6 +42,7 @@ find_obstacles() {
             FROM pg_replication_slots WHERE slot_name !~ '^pontoon' AND NOT temporary
         UNION ALL SELECT format('the subscription %I would lose its position; drop it first', subname)
             FROM pg_subscription"
+    archive_obstacle
     # A standby empties unlogged tables when it starts.
     each_database sql --command "
         SELECT format('%s in the database %I is unlogged and would lose its data; run ALTER %s %1\$s SET LOGGED',
