@@ -157,7 +157,10 @@ impl Planner<'_> {
             }
             DatabaseAction::Remove => match self.state.owner_of_copy(self.name) {
                 Some(database) => self.remove_copy(database),
-                None => self.remove(),
+                None => match self.name.and_then(|name| name.split_once('@')) {
+                    Some((copy, operation)) => self.remove_copy_of(copy, operation),
+                    None => self.remove(),
+                },
             },
             DatabaseAction::Attach { variable, .. } => self.attach(variable.as_deref()),
             DatabaseAction::Detach => self.detach(),

@@ -198,6 +198,17 @@ impl<'p> Planner<'p> {
         Ok(self.change_own(database, Change::Data(DataChange::Undo { switched_at })).losing(loss))
     }
 
+    /// A failed import removes `NAME-copy@OPERATION`, because a newer command may have the name now.
+    pub(super) fn remove_copy_of(&self, name: &str, operation: &str) -> Result<Plan, RpcError> {
+        let owner = self.state.owner_of_copy(Some(name)).filter(|database| {
+            self.state.record(database).copy.is_some_and(|copy| copy.operation == operation)
+        });
+        match owner {
+            Some(database) => self.remove_copy(database),
+            None => refuse(format!("another command has already removed or replaced {name}")),
+        }
+    }
+
     pub(super) fn remove_copy(&self, database: &DatabaseService) -> Result<Plan, RpcError> {
         let name = &database.name;
         let Some(copy) = self.state.record(database).copy else {

@@ -142,3 +142,15 @@ fn an_attachment_is_found_by_any_of_its_names() {
     }
     assert!(plan(&state, Some("redis"), &DatabaseAction::Detach).is_err());
 }
+
+#[test]
+fn a_failed_import_removes_only_its_own_copy() {
+    let copy = DatabaseCopy { operation: "newer".to_owned(), ..DatabaseCopy::default() };
+    let state = with_record(StackDatabase { copy: Some(copy), ..StackDatabase::default() });
+
+    let error = plan(&state, Some("db-copy@older"), &DatabaseAction::Remove).unwrap_err();
+    assert!(error.contains("already removed or replaced"), "{error}");
+
+    let planned = plan(&state, Some("db-copy@newer"), &DatabaseAction::Remove).unwrap();
+    assert!(planned.operation.cancels("newer"));
+}

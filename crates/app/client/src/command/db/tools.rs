@@ -102,11 +102,14 @@ pub(super) async fn import(
     };
     if let Err(error) = load.await {
         output::note(&format!("removing the incomplete {copy}"));
-        let removed = client.change_confirmed(Some(copy.clone()), DatabaseAction::Remove).await;
+        // A newer command may have replaced the copy, so this names the operation too.
+        let own_copy = format!("{copy}@{}", begun.operation);
+        let removed = client.change_confirmed(Some(own_copy), DatabaseAction::Remove).await;
         if let Err(error) = removed {
             let stack = client.stack.argument();
             output::note(&format!(
-                "warning: {error:#}\nTo remove it, run `pontoon db rm {copy} --stack {stack}`."
+                "warning: {error:#}\nIf `pontoon db ls` still shows this import's copy, run \
+                 `pontoon db rm {copy} --stack {stack}`."
             ));
         }
         return Err(error.context(format!("the import failed, and {name} is unchanged")));
