@@ -98,6 +98,7 @@ impl DatabaseHost {
             user: USER.to_owned(),
             change: Change::Data(DataChange::Repair),
             earliest_restore: None,
+            discards: Vec::from_iter(state.record(database).copy.map(|copy| copy.data.volume)),
         };
         self.perform(operation, Arc::new(drop::<String>)).await.map(|_| true)
     }

@@ -10,6 +10,7 @@ mod servers;
 mod state;
 mod steps;
 mod text;
+mod volumes;
 
 use std::sync::Arc;
 

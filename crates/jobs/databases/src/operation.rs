@@ -21,6 +21,10 @@ pub struct DatabaseOperation {
     /// The earliest time to which the user may restore. `None` for any time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) earliest_restore: Option<Timestamp>,
+    /// The volumes that it deletes once they have left the database's record. After that
+    /// deployment, only this list tells the next leader about them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) discards: Vec<String>,
 }
 
 /// A database in the operation's namespace.
@@ -207,6 +211,7 @@ mod tests {
             user: "ann".to_owned(),
             change,
             earliest_restore: None,
+            discards: Vec::new(),
         };
         (id.to_owned(), operation)
     }

@@ -16,10 +16,10 @@ use pontoon_model::stack::{STACK_APPS_PROTOCOL, StackName};
 use pontoon_stacks::off_runtime;
 use tokio::time::timeout;
 
-use crate::DatabaseHost;
 use crate::operation::{Change, DataChange, DataSource, DatabaseName, DatabaseOperation, Turn};
 use crate::run::busy;
 use crate::state::StackState;
+use crate::{DatabaseHost, volumes};
 
 /// The longest name, image or version in a request.
 const TEXT_BYTES_MAX: usize = 512;
@@ -180,13 +180,23 @@ impl Planner<'_> {
     fn change(&self, database: DatabaseName, change: Change) -> Plan {
         let namespace = self.state.name.namespace.clone();
         let user = self.user.to_owned();
-        let operation =
-            DatabaseOperation { namespace, database, user, change, earliest_restore: None };
+        let operation = DatabaseOperation {
+            namespace,
+            database,
+            user,
+            change,
+            earliest_restore: None,
+            discards: Vec::new(),
+        };
         Plan { operation, loss: None }
     }
 
     fn change_own(&self, database: &DatabaseService, change: Change) -> Plan {
-        self.change(DatabaseName::new(&self.state.name.name, &database.name), change)
+        let discards = volumes::discarded_by(&change, database, &self.state.record(database));
+        let mut plan =
+            self.change(DatabaseName::new(&self.state.name.name, &database.name), change);
+        plan.operation.discards = discards;
+        plan
     }
 }
 

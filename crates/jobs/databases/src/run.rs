@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::operation::{Change, DataChange, DataSource, DatabaseOperation, Turn};
 use crate::state::{StackState, new_record};
 use crate::steps::Outdated;
-use crate::{DatabaseHost, text};
+use crate::{DatabaseHost, text, volumes};
 
 /// How often an operation looks at the other operations while it waits.
 pub(crate) const TURN_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,7 +44,11 @@ impl StoredOperation for DatabaseOperation {
                 command: self.command(),
             };
             attempt.wait_for_turn().await?;
-            let message = attempt.carry_out().await?;
+            let result = attempt.carry_out().await;
+            if run.is_resumed {
+                Box::pin(attempt.delete_released_volumes()).await;
+            }
+            let message = result?;
 
             let database = match &self.change {
                 Change::Data(
@@ -163,6 +167,21 @@ impl Attempt<'_> {
         }
     }
 
+    /// The last leader may have stopped between a deployment and the deletion that follows it.
+    async fn delete_released_volumes(&self) {
+        let Ok(state) = self.settled().await else { return };
+        let discards = &self.operation.discards;
+        let released = match state.version.controls.databases.get(self.service()) {
+            Some(record) => volumes::released(discards, record),
+            None if self.operation.change == Change::Remove => discards.clone(),
+            // `stack rm` keeps all volumes.
+            None => return,
+        };
+        for volume in released {
+            self.delete_volume(&volume).await;
+        }
+    }
+
     async fn add(
         &self,
         engine: DatabaseEngine,
@@ -207,11 +226,8 @@ impl Attempt<'_> {
             })
             .await?;
 
-            let copy = record.copy.iter().map(|copy| &copy.data);
-            let previous = record.previous.iter().flat_map(|previous| &previous.data);
-            let all = Vec::from_iter(record.data.iter().chain(copy).chain(previous));
-            for data in all {
-                self.delete_volume(&data.volume).await;
+            for volume in volumes::recorded(record) {
+                self.delete_volume(&volume).await;
             }
         }
         Ok(format!("Removed {service}. To recover its data, see `pontoon volume undelete`."))

@@ -1,0 +1,85 @@
+//! Which volumes an operation deletes. Pure.
+
+use pontoon_compose::databases::DatabaseService;
+use pontoon_model::stack::StackDatabase;
+
+use crate::operation::{Change, DataChange};
+use crate::replace::superseded_volume;
+
+/// The volumes of the data, of the copy, and for `db undo`.
+pub(crate) fn recorded(record: &StackDatabase) -> Vec<String> {
+    let copy = record.copy.iter().map(|copy| &copy.data);
+    let previous = record.previous.iter().flat_map(|previous| &previous.data);
+    record.data.iter().chain(copy).chain(previous).map(|data| data.volume.clone()).collect()
+}
+
+/// The volumes that a change may take out of the record, and then deletes.
+pub(crate) fn discarded_by(
+    change: &Change,
+    database: &DatabaseService,
+    record: &StackDatabase,
+) -> Vec<String> {
+    let copy = record.copy.as_ref().map(|copy| copy.data.volume.clone());
+    let superseded = superseded_volume(database, record).map(str::to_owned);
+    match change {
+        Change::Remove => recorded(record),
+        Change::Data(DataChange::Fill { .. } | DataChange::FinishImport { .. }) => {
+            copy.into_iter().chain(superseded).collect()
+        }
+        Change::Data(DataChange::Switch { .. }) => Vec::from_iter(superseded),
+        Change::Data(DataChange::RemoveCopy { .. }) => Vec::from_iter(copy),
+        _ => Vec::new(),
+    }
+}
+
+/// The discarded volumes that have left the record.
+pub(crate) fn released(discards: &[String], record: &StackDatabase) -> Vec<String> {
+    let kept = recorded(record);
+    discards.iter().filter(|volume| !kept.contains(volume)).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+    use pontoon_model::stack::{DatabaseCopy, DatabaseData, PreviousData};
+
+    use super::*;
+    use crate::steps;
+
+    fn data(volume: &str) -> DatabaseData {
+        DatabaseData { volume: volume.to_owned(), ..DatabaseData::default() }
+    }
+
+    fn record() -> StackDatabase {
+        StackDatabase {
+            data: Some(data("db-data-now")),
+            copy: Some(DatabaseCopy { data: data("db-data-copy"), ..DatabaseCopy::default() }),
+            previous: Some(PreviousData { data: Some(data("db-data-old")), ..Default::default() }),
+            ..StackDatabase::default()
+        }
+    }
+
+    fn discards(change: &Change) -> Vec<String> {
+        let database = DatabaseService { name: "db".to_owned(), ..DatabaseService::default() };
+        discarded_by(change, &database, &record())
+    }
+
+    #[test]
+    fn a_switch_releases_only_the_oldest_volume_and_only_afterward() {
+        let discards = discards(&Change::Data(DataChange::FinishImport { copy: String::new() }));
+        let mut record = record();
+        assert!(released(&discards, &record).is_empty());
+
+        steps::switch(&mut record, data("db-data-now"), Timestamp::UNIX_EPOCH);
+
+        assert_eq!(released(&discards, &record), ["db-data-old"]);
+    }
+
+    #[test]
+    fn a_removal_discards_every_volume_and_an_undo_none() {
+        assert_eq!(discards(&Change::Remove), ["db-data-now", "db-data-copy", "db-data-old"]);
+
+        let undo = DataChange::Undo { switched_at: Timestamp::UNIX_EPOCH };
+        assert!(discards(&Change::Data(undo)).is_empty());
+    }
+}
