@@ -126,6 +126,9 @@ impl Databases {
         if is_restore && !self.allows(user, "", "get", PODS.plural, "log") {
             self.host.limit_to_namespace(&mut plan.operation);
         }
+        if plan.operation.removes_database() {
+            self.check_deletes_volumes(user, &stack.namespace)?;
+        }
         if let Some(grants) = plan.operation.grants() {
             self.guard.check_database_access(user, stack, &grants).await?;
         }
@@ -161,6 +164,18 @@ impl Databases {
         }
         Err(RpcError::forbidden(format!(
             "{} cannot restore backups in the namespace {namespace}; ask an administrator for the \
+             role edit",
+            user.user
+        )))
+    }
+
+    /// The same permission as for `pontoon volume rm`.
+    fn check_deletes_volumes(&self, user: &Identity, namespace: &str) -> Result<(), RpcError> {
+        if self.allows(user, namespace, "delete", PERSISTENT_VOLUME_CLAIMS.plural, "") {
+            return Ok(());
+        }
+        Err(RpcError::forbidden(format!(
+            "{} cannot delete volumes in the namespace {namespace}; ask an administrator for the \
              role edit",
             user.user
         )))

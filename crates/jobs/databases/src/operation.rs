@@ -175,6 +175,12 @@ impl DatabaseOperation {
         matches!(self.change, Change::Attach { .. }).then(|| attachment_grants(stack, service))
     }
 
+    /// Whether it deletes a database with its volumes. Removing a copy doesn't count.
+    #[must_use]
+    pub fn removes_database(&self) -> bool {
+        self.change == Change::Remove
+    }
+
     /// Whether the user may have the data of this time.
     pub(crate) fn may_restore(&self, time: Timestamp) -> bool {
         self.earliest_restore.is_none_or(|earliest| time >= earliest)

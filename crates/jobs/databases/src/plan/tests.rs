@@ -122,6 +122,7 @@ fn only_a_copy_of_a_database_in_the_files_can_be_removed() {
 
     let planned = plan(&state, Some("db-copy"), &DatabaseAction::Remove).unwrap();
     assert_eq!(planned.operation.command(), "rm db-copy");
+    assert!(!planned.operation.removes_database());
 }
 
 #[test]
