@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Sink, SinkExt, Stream, StreamExt};
+use futures::{FutureExt, Sink, SinkExt, Stream, StreamExt};
 use http::HeaderValue;
 use http::header::SEC_WEBSOCKET_PROTOCOL;
 use pontoon_cluster::dialer::NodeDialer;
@@ -13,7 +13,7 @@ use pontoon_http::BoxedStream;
 use pontoon_http::percent::encode;
 use serde_json::Value;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{Error, Message};
@@ -29,6 +29,9 @@ const CLOSE: u8 = 255;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Keeps the connection open while a tool is silent, such as during a long index build.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
+/// How often the node is checked during a command, and how many checks in a row may fail.
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+const FAILED_CHECKS_MAX: u32 = 3;
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// How much is kept from the end of standard error.
 const STDERR_BYTES_MAX: usize = 2048;
@@ -75,9 +78,24 @@ pub(crate) async fn exec(
     let socket = timeout(CONNECT_TIMEOUT, Box::pin(open(dialer, target, command))).await;
     let (sink, stream) = socket.map_err(|_| disconnected("the node doesn't respond"))??.split();
 
+    let responds = || {
+        let connection = Box::pin(timeout(CONNECT_TIMEOUT, dialer.connect(&target.node)));
+        connection.map(|result| matches!(result, Ok(Ok(_))))
+    };
     tokio::select! {
+        () = until_unreachable(responds) => Err(disconnected("the node has stopped responding")),
         exit = receive(stream, streams.output) => exit,
         never = send(sink, streams.header, streams.input) => match never {},
+    }
+}
+
+/// Missing pongs don't show that a node is gone: a ping waits behind the input that a busy tool
+/// hasn't read yet. So each check uses a connection of its own.
+async fn until_unreachable<F: Future<Output = bool>>(mut responds: impl FnMut() -> F) {
+    let mut failures = 0;
+    while failures < FAILED_CHECKS_MAX {
+        sleep(CHECK_INTERVAL).await;
+        failures = if responds().await { 0 } else { failures + 1 };
     }
 }
 
@@ -181,6 +199,15 @@ mod tests {
         let exit = exit.unwrap();
         assert_eq!((exit.code, output), (3, Some(Bytes::from_static(b"rows"))));
         assert!(exit.stderr.ends_with("x why") && exit.stderr.len() <= STDERR_BYTES_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_is_unreachable_after_three_failed_checks_in_a_row() {
+        let mut results = [false, false, true, false, false, false, true].into_iter();
+
+        until_unreachable(|| std::future::ready(results.next().unwrap())).await;
+
+        assert_eq!(results.len(), 1);
     }
 
     #[tokio::test]
