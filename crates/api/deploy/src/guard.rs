@@ -28,6 +28,7 @@ use pontoon_model::stack::{
 };
 use pontoon_model::status::Status;
 use pontoon_rbac::AccessRequest;
+use pontoon_stacks::databases::read_retained;
 use pontoon_stacks::{StackHost, StackReader, drop_descriptions, read_history};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -116,7 +117,8 @@ impl StackGuard {
         semantics::settle(old.as_ref().map(|old| &old.spec), &mut new.spec, check)
             .map_err(|why| Status::forbidden(STACKS, &name.name, &why.to_string()))?;
 
-        controls::settle(old.as_ref(), &mut new, &history, protocol).await?;
+        let retained = read_retained(&self.objects, &self.reader.view, &new, &history).await?;
+        controls::settle(old.as_ref(), &mut new, &history, retained.as_ref(), protocol).await?;
         restore::admit(&caller, old.as_ref(), &mut new, &history, protocol)?;
         images::settle(old.as_ref(), &mut new);
         images::check_time_zone(old.as_ref(), &new).await?;

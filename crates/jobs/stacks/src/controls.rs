@@ -26,11 +26,13 @@ pub enum NotAdjustable {
     Invalid(String),
 }
 
-/// Sets the controls of a version that is about to be deployed.
+/// Sets the controls of a version that is about to be deployed. `retained` is the result of
+/// [`databases::read_retained`].
 pub async fn inherit_controls(
     name: &StackName,
     version: &mut StackVersion,
     history: &[StackDeployment],
+    retained: Option<&StackVersion>,
 ) {
     use DeploymentPhase::{Preparing, RollingOut, Succeeded};
     let last = history.iter().rfind(|one| match one.status.phase {
@@ -42,7 +44,7 @@ pub async fn inherit_controls(
         _ => false,
     });
     let last = last.map(|one| &one.spec.version);
-    databases::inherit(version, last);
+    databases::inherit(version, last.or(retained));
     version.controls = StackControls {
         databases: std::mem::take(&mut version.controls.databases),
         adjustment: None,

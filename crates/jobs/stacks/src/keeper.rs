@@ -194,7 +194,10 @@ impl Keeper {
                 deployment::carry_out(self, &stack, last, earlier).await?;
                 self.sleep.note_use();
             } else if let Some(next) = history::next(&stack, &history) {
-                match databases::corrected(&stack, &history) {
+                let retained =
+                    databases::read_retained(self.objects(), &self.host.view, &stack, &history)
+                        .await?;
+                match databases::corrected(&stack, &history, retained.as_ref()) {
                     Some(corrected) => drop(self.objects().update_as(&corrected).await?),
                     None => self.create(&stack, next).await?,
                 }
@@ -283,8 +286,8 @@ impl Keeper {
         builds.map_err(|error| Status::internal(error.message))
     }
 
-    /// Removes the services and builds of a deleted stack, and lets it go. Volumes stay, unless it
-    /// is a preview.
+    /// Removes the services and builds of a deleted stack, and lets it go. Volumes and their
+    /// databases stay, unless it is a preview.
     async fn remove(&self) -> Result<(), Status> {
         let mut stack = match self.newest().await {
             Err(status) if status.is_not_found() => return Ok(()),
@@ -294,6 +297,16 @@ impl Keeper {
         let has = |wanted: &str| finalizers.iter().any(|name| name == wanted);
         if !has(FINALIZER_SERVICES) {
             return Ok(());
+        }
+
+        let own = read_history(self.objects(), &stack).await?;
+        match databases::retained::save(self.objects(), &stack, &own).await {
+            // A namespace that is being deleted accepts no new objects, and loses its volumes too.
+            Err(status) if status.code == 403 => {
+                let (stack, error) = (self.name.label(), status.message);
+                tracing::warn!(stack, error, "cannot keep the databases of a removed stack");
+            }
+            result => result?,
         }
 
         // Services of this name that it has never deployed are not its own.

@@ -16,7 +16,8 @@ use crate::StackHost;
 use crate::retention::BUILD_LIFETIME;
 use crate::retention::read_image_needs;
 
-/// Removes a build that has been stray at two looks in a row.
+/// Removes a build that has been stray at two looks in a row, and expires the databases of
+/// removed stacks.
 pub(crate) async fn sweep(host: &StackHost) -> Infallible {
     let mut suspects = BTreeSet::new();
     loop {
@@ -30,6 +31,10 @@ pub(crate) async fn sweep(host: &StackHost) -> Infallible {
             remove_build(host, name).await;
         }
         suspects = found;
+
+        if let Err(status) = crate::databases::retained::sweep(host).await {
+            tracing::debug!(error = status.message, "cannot check the databases of removed stacks");
+        }
     }
 }
 

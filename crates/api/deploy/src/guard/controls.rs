@@ -1,7 +1,7 @@
 //! Admits `scale`, `restart` and `maintenance`, and keeps their results through other writes.
 
 use pontoon_model::stack::{
-    ANNOTATION_ADJUST, STACK_APPS_PROTOCOL, Stack, StackDeployment, StackName,
+    ANNOTATION_ADJUST, STACK_APPS_PROTOCOL, Stack, StackDeployment, StackName, StackVersion,
 };
 use pontoon_model::stack_rollback::has_same_source;
 use pontoon_model::status::Status;
@@ -35,13 +35,14 @@ pub(super) async fn settle(
     old: Option<&Stack>,
     new: &mut Stack,
     history: &[StackDeployment],
+    retained: Option<&StackVersion>,
     protocol: u32,
 ) -> Result<(), Status> {
     let Some(text) = take_annotation(new, ANNOTATION_ADJUST) else {
         if is_deployment(old, new) {
             check_source(old, new)?;
             let name = StackName::of(new);
-            inherit_controls(&name, &mut new.spec.version, history).await;
+            inherit_controls(&name, &mut new.spec.version, history, retained).await;
             keep_passwords(&name, &mut new.spec, history).await;
             // An older manager would drop the field, and the stack would then look changed.
             if protocol < STACK_APPS_PROTOCOL {

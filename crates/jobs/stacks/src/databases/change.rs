@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::state::{StackDatabases, load};
-use super::{DatabaseError, inherit};
+use super::{DatabaseError, inherit, retained};
 use crate::needs::workloads_of;
 use crate::{StackHost, history};
 
@@ -87,7 +87,11 @@ impl DatabaseChange<'_> {
             let found = self.settled().await?;
             let is_new = found.is_none();
             let found = found.unwrap_or_else(|| self.new_stack());
+            let is_first = found.number.is_none();
             let Some(mut stack) = self.edited(found, edit)? else { return Ok(()) };
+            if is_first {
+                self.add_retained(&mut stack).await?;
+            }
             let missing = grant::missing(grants, &stack.spec.granted());
             stack.spec.grants.get_or_insert_default().extend(grant::texts(&missing));
 
@@ -109,6 +113,18 @@ impl DatabaseChange<'_> {
             }
             sleep(backoff.next_delay()).await;
         }
+    }
+
+    /// A stack's first deployment brings back the databases of a removed stack with its name.
+    async fn add_retained(&self, stack: &mut Stack) -> Result<(), DatabaseError> {
+        let version = retained::read(&self.host.objects, &self.host.view, stack, &[]).await?;
+        let records = version.unwrap_or_default().controls.databases;
+        retained::merge(&mut stack.spec.version.controls, &records, self.stack)
+            .map_err(DatabaseError::Invalid)?;
+        for name in records.keys() {
+            (self.report)(format!("reusing the data of {name} from before the stack was removed"));
+        }
+        Ok(())
     }
 
     fn new_stack(&self) -> StackDatabases {

@@ -22,12 +22,17 @@ pub(crate) fn databases(version: &mut StackVersion, earlier: Option<&StackVersio
 
 /// The stack with the databases that really run, if its next deployment would have others. A deploy
 /// that arrives during a `db` command can't know whether that will succeed.
-pub(crate) fn corrected(stack: &Stack, history: &[StackDeployment]) -> Option<Stack> {
+pub(crate) fn corrected(
+    stack: &Stack,
+    history: &[StackDeployment],
+    retained: Option<&StackVersion>,
+) -> Option<Stack> {
     if matches!(stack.spec.version.controls.adjustment, Some(Adjustment::Database(_))) {
         return None;
     }
     let mut corrected = stack.clone();
-    databases(&mut corrected.spec.version, history::current(history).map(|it| &it.spec.version));
+    let running = history::current(history).map(|it| &it.spec.version);
+    databases(&mut corrected.spec.version, running.or(retained));
     (corrected.spec.version.controls != stack.spec.version.controls).then_some(corrected)
 }
 
@@ -65,10 +70,19 @@ mod tests {
             let mut stack = Stack::default();
             stack.spec.version = version(guess);
 
-            let corrected = corrected(&stack, &history).map(|stack| stack.spec.version);
+            let corrected = corrected(&stack, &history, None).map(|stack| stack.spec.version);
 
             assert_eq!(corrected, expected.map(version), "{guess} {phase:?}");
         }
+    }
+
+    #[test]
+    fn a_new_stack_keeps_the_databases_of_a_removed_one_through_failures() {
+        let history = [deployment(version("kept"), DeploymentPhase::Failed)];
+
+        let stack = corrected(&Stack::default(), &history, Some(&version("kept"))).unwrap();
+
+        assert_eq!(stack.spec.version, version("kept"));
     }
 
     #[test]

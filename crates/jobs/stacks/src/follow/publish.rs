@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::approval;
 use crate::controls::inherit_controls;
+use crate::databases::read_retained;
 use crate::keeper::{Keeper, read_history};
 use crate::needs::advice;
 use crate::plan::obstacles;
@@ -62,7 +63,8 @@ impl Publication<'_> {
 
         // The services may have drifted, although the files are the same.
         let (host, history) = (&*keeper.host, &read_history(keeper.objects(), &stack).await?);
-        inherit_controls(&keeper.name, &mut stack.spec.version, history).await;
+        let retained = read_retained(&host.objects, &host.view, &stack, history).await?;
+        inherit_controls(&keeper.name, &mut stack.spec.version, history, retained.as_ref()).await;
         let planner =
             Planner { objects: &host.objects, reader: &host.reader, stack: &stack, history };
         let Forecast { plan, digests } = match planner.plan(may_skip.then_some(host)).await {

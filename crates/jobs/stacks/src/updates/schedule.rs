@@ -288,7 +288,7 @@ impl Run<'_> {
         stack.spec.request.clone_from(&images.request);
         stack.spec.images = Some(images);
         stack.spec.restore_data = None;
-        inherit_controls(&self.keeper.name, &mut stack.spec.version, history).await;
+        inherit_controls(&self.keeper.name, &mut stack.spec.version, history, None).await;
         let annotations = stack.metadata.annotations.get_or_insert_default();
         annotations.insert(ANNOTATION_CHANGED_BY.to_owned(), USER.to_owned());
     }

@@ -221,6 +221,12 @@ fn an_upgrade_loses_no_write(shop: &Shop) {
     shop.assert_no_write_is_lost(since);
     assert_eq!(shop.sql(STATE), "18|9MB|large");
 
+    // A new stack with this name gets the upgraded database, and can still undo the upgrade.
+    shop.pontoon("stack rm shop").expect_ok();
+    shop.pontoon(&format!("deploy {} --name shop", shop.path("shop"))).expect_ok();
+    shop.assert_no_write_is_lost(since);
+    assert_eq!(shop.sql(STATE), "18|9MB|large");
+
     // The old volume has never seen this login.
     shop.pontoon("db rotate --stack shop").expect_ok();
     shop.pontoon("db undo --stack shop --yes").expect_ok();
