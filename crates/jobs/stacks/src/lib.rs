@@ -61,7 +61,7 @@ pub use leader::run;
 pub use needs::{ImageNames, advice};
 pub use plan::obstacles;
 pub use planner::{Forecast, Planner};
-pub use previews::{NewPreview, labels_in_use, new_password, read_previews};
+pub use previews::{NewPreview, labels_in_use, new_password, read_previews, running_parent};
 pub use promotion::{Promotion, PromotionError};
 pub use reader::{NeedsSwarm, StackReader, off_runtime};
 pub use retention::{check_rollback_builds, read_image_needs};

@@ -46,6 +46,17 @@ pub async fn read_previews(objects: &Objects, parent: &StackName) -> Result<Vec<
     Ok(all)
 }
 
+/// The parent of a new preview, without the databases of a `db` command that hasn't succeeded.
+///
+/// # Errors
+/// When the store cannot be read.
+pub async fn running_parent(objects: &Objects, parent: Stack) -> Result<Stack, Status> {
+    if !databases::has_command(&parent) {
+        return Ok(parent);
+    }
+    Ok(databases::as_running(&parent, &read_history(objects, &parent).await?))
+}
+
 #[must_use]
 pub fn new_password() -> String {
     Uuid::new_v4().simple().to_string()
@@ -56,12 +67,9 @@ pub(crate) async fn run(keeper: &Keeper) {
     loop {
         keeper.wait_for(may_have_previews).await;
         keeper.host.view.wait_until_synced().await;
-        let mut parent = keeper.retry(|| keeper.newest()).await;
+        let newest = keeper.retry(|| keeper.newest()).await;
+        let parent = keeper.retry(|| running_parent(keeper.objects(), newest.clone())).await;
         let has_command = databases::has_command(&parent);
-        if has_command {
-            let history = keeper.retry(|| read_history(keeper.objects(), &parent)).await;
-            parent = databases::as_running(&parent, &history);
-        }
         match &parent.spec.previews {
             Some(settings) => Box::pin(follow(keeper, &parent, settings)).await,
             None => keeper.retry(|| turn_off(keeper)).await,

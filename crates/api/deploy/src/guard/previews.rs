@@ -4,7 +4,7 @@
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{GitSource, LABEL_PREVIEW_OF, RESOURCE_BUILDS, Stack, StackName};
 use pontoon_model::status::Status;
-use pontoon_stacks::{NewPreview, labels_in_use, new_password, read_previews};
+use pontoon_stacks::{NewPreview, labels_in_use, new_password, read_previews, running_parent};
 
 use super::{Caller, StackGuard};
 
@@ -25,6 +25,7 @@ impl StackGuard {
             let parent = self.check_parent(caller, new).await?;
             let parent = parent
                 .ok_or_else(|| refused("the preview's parent stack was not found".to_owned()))?;
+            let parent = running_parent(&self.objects, parent).await?;
             let siblings = read_previews(&self.objects, &StackName::of(&parent)).await?;
             *new = self.new_preview(new, &parent, &siblings).map_err(refused)?;
         }
