@@ -28,7 +28,7 @@ use pontoon_model::stack::{
 };
 use pontoon_model::status::Status;
 use pontoon_rbac::AccessRequest;
-use pontoon_stacks::databases::read_retained;
+use pontoon_stacks::databases::{check_removal, read_retained};
 use pontoon_stacks::{StackHost, StackReader, drop_descriptions, read_history};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -215,6 +215,14 @@ impl StackGuard {
         Err(Status::forbidden(STACKS, &name.name, &why))
     }
 
+    /// This also applies to administrators, because it prevents an outage of another stack.
+    fn check_not_attached(&self, request: &AdmissionRequest<'_>) -> Result<(), Status> {
+        // A stack that can't be read must stay removable.
+        let Ok(Some(stack)) = read_old(request) else { return Ok(()) };
+        check_removal(&stack, &self.reader.view.read())
+            .map_err(|why| Status::forbidden(STACKS, request.name, &why.to_string()))
+    }
+
     async fn granted(&self, name: &StackName, stack: &Stack) -> Grants {
         match stack.spec.grants {
             Some(_) => stack.spec.granted(),
@@ -261,6 +269,9 @@ impl AdmissionPlugin for StackGuard {
         _: Option<&'a Value>,
     ) -> BoxFuture<'a, Result<(), Status>> {
         Box::pin(async move {
+            if request.resource == STACKS && request.operation == Operation::Delete {
+                self.check_not_attached(request)?;
+            }
             if request.user.is_master() || is_of_spec(request) {
                 return Ok(());
             }

@@ -25,7 +25,7 @@ pub use self::retained::read as read_retained;
 pub use self::rollback::keep_passwords;
 pub(crate) use self::rollback::{outdated_snapshots, release_variables, reverted_passwords};
 pub(crate) use self::rollout::{DatabaseRollout, keep_undeployed};
-pub use self::state::{StackDatabases, read};
+pub use self::state::{StackDatabases, check_removal, read};
 
 /// Why a `db` command has failed.
 #[derive(Debug, thiserror::Error)]

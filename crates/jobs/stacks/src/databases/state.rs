@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::api::core::v1::Namespace;
+use pontoon_cache::Cache;
 use pontoon_compose::databases::{self, DatabaseService};
 use pontoon_diagnosis::stack::rejected_logins;
 use pontoon_model::stack::{LoginState, Stack, StackDeployment, StackName, StackVersion};
 use pontoon_model::status::Status;
 
+use super::DatabaseError;
 use crate::keeper::read_history;
 use crate::reader::off_runtime;
 use crate::{StackHost, history};
@@ -39,6 +42,33 @@ pub(super) async fn load(
     };
     let history = read_history(&host.objects, &stack).await?;
     Ok(Some((stack, history)))
+}
+
+/// Checks that no other stack needs the databases of a stack that is about to be removed.
+///
+/// # Errors
+/// If one is attached.
+pub fn check_removal(owner: &Stack, cache: &Cache) -> Result<(), DatabaseError> {
+    let name = StackName::of(owner);
+    // Otherwise two stacks that are attached to each other would block their namespace's deletion.
+    let namespace = cache.get::<Namespace>(None, &name.namespace);
+    if namespace.is_some_and(|it| it.metadata.deletion_timestamp.is_some()) {
+        return Ok(());
+    }
+    // A stack's specification also has an attachment that has failed, but its login is disabled.
+    for login in owner.status.logins.values().filter(|it| it.state != LoginState::Disabled) {
+        let Some(client) = cache.get::<Stack>(Some(&name.namespace), &login.created_for) else {
+            continue;
+        };
+        let mut attached = client.spec.version.controls.attached.values();
+        if client.metadata.deletion_timestamp.is_none()
+            && attached.any(|it| it.stack == name.name && it.service == login.database)
+        {
+            let (database, stack) = (login.database.clone(), login.created_for.clone());
+            return Err(DatabaseError::InUse { database, stack });
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn list(
@@ -81,5 +111,42 @@ impl StackDatabases {
             logins.filter(|it| it.database == database && it.state != LoginState::Disabled);
         let stacks = BTreeSet::from_iter(logins.map(|login| &login.created_for));
         stacks.into_iter().filter(|stack| !stack.is_empty() && **stack != own).cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::resource::STACKS;
+    use pontoon_model::stack::LoginStatus;
+    use serde_json::json;
+
+    use super::*;
+    use crate::needs::tests::{cache_with, insert};
+
+    #[test]
+    fn only_an_attached_stack_blocks_a_removal() {
+        let mut cache = cache_with(&[]);
+        let attached = json!({"DATABASE_URL": {"stack": "shop", "service": "db"}});
+        for (name, attached) in [("blog", attached), ("detached", json!({}))] {
+            let metadata = json!({"namespace": "default", "name": name});
+            let spec = json!({"version": {"controls": {"attached": attached}}});
+            insert(&mut cache, STACKS, json!({"metadata": metadata, "spec": spec}));
+        }
+
+        for (client, state, is_allowed) in [
+            ("blog", LoginState::Working, false),
+            ("blog", LoginState::Disabled, true),
+            ("detached", LoginState::Working, true),
+            ("removed", LoginState::Working, true),
+        ] {
+            let mut owner = Stack::default();
+            owner.metadata.namespace = Some("default".to_owned());
+            owner.metadata.name = Some("shop".to_owned());
+            let (database, created_for) = ("db".to_owned(), client.to_owned());
+            let login = LoginStatus { database, created_for, state, ..LoginStatus::default() };
+            owner.status.logins.insert("db/user".to_owned(), login);
+
+            assert_eq!(check_removal(&owner, &cache).is_ok(), is_allowed, "{client} {state:?}");
+        }
     }
 }
