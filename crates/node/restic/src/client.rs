@@ -198,6 +198,12 @@ impl Client {
         self.call(Task::Restore(restore.clone()), None).await
     }
 
+    /// Like [`Self::restore`] for several snapshots of one repository, but loads its index only
+    /// once. If a snapshot is missing, nothing is written.
+    pub async fn restore_all(&self, restores: &[Restore]) -> Result<(), Error> {
+        self.call(Task::RestoreAll(restores.to_vec()), None).await
+    }
+
     /// Lists a directory of a snapshot, or describes a file.
     pub async fn files(&self, snapshot: &str, path: &str) -> Result<SavedFiles, Error> {
         self.call(Task::Files { snapshot: snapshot.to_owned(), path: path.to_owned() }, None).await

@@ -61,6 +61,10 @@ pub(crate) fn run(
             value(saved?)
         }
         Task::Restore(request) => value(restore::run(&open_for(&request.snapshot)?, request)?),
+        Task::RestoreAll(requests) => {
+            let first = requests.first().map_or("", |request| request.snapshot.as_str());
+            restore::run_all(&open_for(first)?, requests).map(|()| Value::Null)
+        }
         Task::Read { snapshot, path } => {
             value(BASE64_STANDARD.encode(restore::read(&open_for(snapshot)?, snapshot, path)?))
         }

@@ -31,6 +31,7 @@ pub(crate) enum Task {
         pauses: bool,
     },
     Restore(Restore),
+    RestoreAll(Vec<Restore>),
     Read {
         snapshot: String,
         path: String,

@@ -11,7 +11,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use pontoon_tree::{TreeEntry, set_handle_attributes};
-use rustic_core::repofile::BlobType;
+use rustic_core::repofile::{BlobType, SnapshotFile};
 
 use self::destination::Destination;
 use self::room::Need;
@@ -39,11 +39,29 @@ pub(crate) fn run(session: &Arc<Session>, restore: &Restore) -> Result<Restored>
     check_path(&restore.path)?;
     let _lock = Lock::acquire_if_possible(session)?;
     let snapshot = snapshots::find(session, &restore.snapshot)?;
+    write(&Blobs::load(session)?, &snapshot, restore)
+}
+
+pub(crate) fn run_all(session: &Arc<Session>, restores: &[Restore]) -> Result<()> {
+    let _lock = Lock::acquire_if_possible(session)?;
+    let mut found = Vec::new();
+    for restore in restores {
+        check_path(&restore.path)?;
+        found.push(snapshots::find(session, &restore.snapshot)?);
+    }
+
     let blobs = Blobs::load(session)?;
+    for (snapshot, restore) in found.iter().zip(restores) {
+        write(&blobs, snapshot, restore)?;
+    }
+    Ok(())
+}
+
+fn write(blobs: &Blobs<'_>, snapshot: &SnapshotFile, restore: &Restore) -> Result<Restored> {
+    let session = blobs.session;
     let skips_damaged = session.store.settings.skips_damaged;
     let list = || {
-        let entries =
-            Listing::new(&blobs, *snapshot.tree, snapshot.time.timestamp(), &restore.path);
+        let entries = Listing::new(blobs, *snapshot.tree, snapshot.time.timestamp(), &restore.path);
         entries.map(|entries| if skips_damaged { entries.skipping_lost() } else { entries })
     };
 
@@ -63,12 +81,12 @@ pub(crate) fn run(session: &Arc<Session>, restore: &Restore) -> Result<Restored>
         }
         totals.files += u64::from(!entry.is_directory());
         totals.bytes += content_of(&entry)?.iter().map(Part::length).sum::<u64>();
-        need.add(&blobs, &entry)?;
+        need.add(blobs, &entry)?;
     }
-    need.check(&blobs, &restore.destination)?;
+    need.check(blobs, &restore.destination)?;
 
     session.meter.begin(Phase::Restoring, Some(totals.bytes));
-    let mut writer = Writer::new(&blobs, Destination::open(&restore.destination)?);
+    let mut writer = Writer::new(blobs, Destination::open(&restore.destination)?);
     let mut entries = list()?;
     for entry in &mut entries {
         let entry = entry?;

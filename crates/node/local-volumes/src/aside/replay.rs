@@ -85,7 +85,7 @@ impl LocalVolumes {
         directory: &Path,
     ) -> io::Result<Vec<PathBuf>> {
         let mut listings = 0;
-        'list: loop {
+        loop {
             listings += 1;
             let listed = job.client.snapshots().await.map_err(io::Error::other)?;
             let all = ArchiveSnapshot::among(&listed);
@@ -96,23 +96,18 @@ impl LocalVolumes {
             let bytes = needed.iter().map(|saved| saved.snapshot.bytes);
             self.require_space(job, bytes.fold(point.bytes, u64::saturating_add)).await?;
 
-            // Only the newest snapshot can be superseded, so it goes first.
-            let mut downloads = Vec::new();
-            for saved in needed.into_iter().rev() {
-                let restore = Restore {
+            // One job for all, because each upload has added an index file that a job must load.
+            let restores =
+                Vec::from_iter(needed.iter().enumerate().map(|(number, saved)| Restore {
                     snapshot: saved.snapshot.id.clone(),
                     path: WAL_PATH.to_owned(),
-                    destination: directory.join(format!("{listings}.{}", downloads.len())),
-                };
-                match job.client.restore(&restore).await {
-                    Ok(_) => downloads.insert(0, restore.destination),
-                    Err(error) if error.reason == Reason::NotFound && listings < LISTINGS_MAX => {
-                        continue 'list;
-                    }
-                    Err(error) => return Err(io::Error::other(error)),
-                }
+                    destination: directory.join(format!("{listings}.{number}")),
+                }));
+            match job.client.restore_all(&restores).await {
+                Ok(()) => return Ok(restores.into_iter().map(|it| it.destination).collect()),
+                Err(error) if error.reason == Reason::NotFound && listings < LISTINGS_MAX => {}
+                Err(error) => return Err(io::Error::other(error)),
             }
-            return Ok(downloads);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use super::{PATH, Site};
 use crate::error::Result;
 use crate::protocol::Task;
-use crate::{Backup, GrowingFile, GrowingFiles, Reason, Saved};
+use crate::{Backup, GrowingFile, GrowingFiles, Reason, Restore, Saved};
 
 fn save(site: &Site, parent: Option<&Saved>, files: &[(&str, u64)]) -> Result<Saved> {
     let file = |&(name, length): &(&str, u64)| GrowingFile { name: name.to_owned(), length };
@@ -73,4 +73,25 @@ fn only_a_snapshot_with_all_earlier_bytes_is_an_extension() {
     for other in [&first, &without, &changed] {
         assert_eq!(count(&site, &[&first, &second, other, &sibling]), 2);
     }
+}
+
+#[test]
+fn several_snapshots_are_restored_only_if_all_exist() {
+    let site = site_with_log();
+    let first = save(&site, None, &[("1", 3)]).unwrap().snapshot.id;
+    let second = save(&site, None, &[("2", 5)]).unwrap().snapshot.id;
+    let restore = |snapshots: [&str; 2]| {
+        let requests = snapshots.map(|snapshot| Restore {
+            snapshot: snapshot.to_owned(),
+            path: PATH.to_owned(),
+            destination: site.path(snapshot),
+        });
+        site.run::<()>(Task::RestoreAll(requests.to_vec()))
+    };
+
+    assert_eq!(restore([first.as_str(), "missing"]).unwrap_err().reason, Reason::NotFound);
+    assert!(!site.path(&first).exists());
+    restore([first.as_str(), second.as_str()]).unwrap();
+    let read = |id: &str, name: &str| fs::read_to_string(site.path(id).join(name)).unwrap();
+    assert_eq!([read(&first, "1"), read(&second, "2")], ["one", "three"]);
 }
