@@ -1,7 +1,7 @@
 //! The cluster's settings of backups, and the Secret that opens their repository. The Secret's
 //! entries have the names of restic's variables, so that a pod with restic can use it as it is.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
@@ -27,6 +27,27 @@ const ID: &str = "repository-id";
 const NESTED: &str = "nested-repositories";
 /// Present from a change of the password until the former one opens nothing.
 const FORMER_PASSWORD: &str = "former-password";
+
+/// The ConfigMap with the snapshots that checks have found damaged.
+pub const DAMAGE_NAME: &str = "pontoon-backup-damaged";
+/// The entry of that ConfigMap and of similar ones: a JSON object with a time for each ID.
+pub const TIMES_KEY: &str = "since.json";
+
+/// The snapshot IDs in the entry [`TIMES_KEY`] of [`DAMAGE_NAME`].
+#[must_use]
+pub fn parse_damage(entry: &str) -> BTreeSet<String> {
+    let times: BTreeMap<String, String> = serde_json::from_str(entry).unwrap_or_default();
+    times.into_keys().collect()
+}
+
+/// The IDs of the snapshots that are known to be damaged.
+pub(crate) async fn read_damage(objects: &Objects) -> Result<BTreeSet<String>, RpcError> {
+    let data = match objects.get_as::<ConfigMap>(Some(NAMESPACE_SYSTEM), DAMAGE_NAME).await {
+        Err(status) if status.is_not_found() => None,
+        found => found?.data,
+    };
+    Ok(parse_damage(&data.and_then(|mut data| data.remove(TIMES_KEY)).unwrap_or_default()))
+}
 
 /// The settings; `None` if backups were never set up.
 ///

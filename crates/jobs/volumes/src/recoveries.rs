@@ -12,7 +12,7 @@ use pontoon_local_volumes::wal_archive::{
 use pontoon_model::docker_volumes::VolumeLabels;
 use pontoon_restic::Client;
 
-use crate::backup_access::read_repository;
+use crate::backup_access::{read_damage, read_repository};
 use crate::backup_reader::{BackupReader, PATIENCE};
 use crate::coordinator::{ReportStep, VolumeCoordinator, new_operation};
 use crate::duplicate::Duplicates;
@@ -51,7 +51,9 @@ impl<'a> Recoveries<'a> {
 
         let host = self.coordinator.records.cluster().await?.id;
         let writer = ImageRecords(self.coordinator.objects.store().clone()).restored().await?;
-        Ok(WalArchive::of(&ArchiveSnapshot::history(&listed, &host, &writer), database))
+        let damaged = read_damage(&self.coordinator.objects).await?;
+        let history = ArchiveSnapshot::history(&listed, &host, &writer);
+        Ok(WalArchive::of(&history, database).avoiding(damaged))
     }
 
     /// Plans a recovery to exactly this time, or else to the latest one. Changes nothing.

@@ -15,7 +15,7 @@ use pontoon_local_volumes::backup_layout::{BackupKind, SavedVolume, TaggedSnapsh
 use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
 use pontoon_model::backups::{FailureKind, JOB_IMAGES, JobRecord};
 use pontoon_restic::{Client, DamagedSnapshot, Error, Subset, split_snapshot_id};
-use pontoon_volumes::backup_access::read_repository;
+use pontoon_volumes::backup_access::{DAMAGE_NAME, read_repository};
 
 use super::coordinator::BackupCoordinator;
 use super::jobs::Occasion;
@@ -27,8 +27,7 @@ use crate::restore_cluster::is_rehearsal;
 const CHECK_PARTS: u32 = 12;
 /// The ConfigMap with the time at which each part was last read.
 const PARTS_NAME: &str = "pontoon-backup-checked";
-/// The ConfigMap with [`KnownDamage`], and the most snapshots that fit into it.
-const DAMAGE_NAME: &str = "pontoon-backup-damaged";
+/// The most snapshots that fit into the ConfigMap with [`KnownDamage`].
 const DAMAGED_MAX: usize = 8_000;
 /// The ConfigMap with the repositories that a check has not found sound.
 const SUSPECTS_NAME: &str = "pontoon-backup-suspects";

@@ -13,7 +13,7 @@ use pontoon_model::backups::FailureKind;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_restic::{Client, Reason};
 use pontoon_store::Read;
-use pontoon_volumes::backup_access::read_repository;
+use pontoon_volumes::backup_access::{TIMES_KEY, read_repository};
 
 use super::coordinator::BackupCoordinator;
 use super::damage::KnownDamage;
@@ -25,8 +25,6 @@ use super::vanished::{Listing, describe_missing};
 
 /// The ConfigMap with [`Owner::missing`]. Without it, the days count anew.
 const MISSING_NAME: &str = "pontoon-backup-deleted";
-/// The entry of a ConfigMap that has [`Times`].
-const TIMES_KEY: &str = "since.json";
 
 /// Since when something holds for each of some keys.
 type Times = BTreeMap<String, Timestamp>;

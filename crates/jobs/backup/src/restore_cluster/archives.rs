@@ -13,17 +13,28 @@ use super::state::Source;
 use super::volumes::Fate;
 
 /// Replaces a volume's backup with a recovery, unless the backup has newer data.
-pub(super) fn with_recovery(fate: Fate, volume: &PersistentVolume, source: &Source<'_>) -> Fate {
+pub(super) fn with_recovery(
+    fate: Fate,
+    volume: &PersistentVolume,
+    source: &Source<'_>,
+    damaged: &BTreeSet<String>,
+) -> Fate {
     let Fate::Awaits { awaited, becomes_local } = fate else { return fate };
     let uid = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.uid.as_deref());
     let uid = uid.filter(|_| is_kept_by_node(volume) || becomes_local.is_some());
-    let point = uid.and_then(|uid| better_point(&awaited, uid, source));
+    let archive = uid.map(|uid| WalArchive::of_volume(source.archives, uid));
+    let point =
+        archive.and_then(|it| better_point(&awaited, &it.avoiding(damaged.clone()), source));
     let awaited = point.map_or(awaited, |point| Awaited::Recovery(Box::new(point)));
     Fate::Awaits { awaited, becomes_local }
 }
 
-fn better_point(awaited: &Awaited, uid: &str, source: &Source<'_>) -> Option<RecoveryPoint> {
-    let point = WalArchive::of_volume(source.archives, uid).point_until(limit(source))?;
+fn better_point(
+    awaited: &Awaited,
+    archive: &WalArchive,
+    source: &Source<'_>,
+) -> Option<RecoveryPoint> {
+    let point = archive.point_until(limit(source))?;
     let Awaited::Backup { snapshot, .. } = awaited else { return Some(point) };
     // An ID stands for the backups of its round.
     if matches!(source.request.moment, Moment::Snapshot(_)) {
@@ -124,12 +135,16 @@ mod tests {
         })
     }
 
+    fn point_for(awaited: &Awaited, uid: &str, source: &Source<'_>) -> Option<RecoveryPoint> {
+        better_point(awaited, &WalArchive::of_volume(source.archives, uid), source)
+    }
+
     #[test]
     fn the_archive_is_used_unless_a_dump_began_after_its_end() {
         let recovered = |round: i64, moment| {
             let snapshot = (round + 200).to_string();
             let dump = Awaited::Backup { snapshot, time: None, bytes: 0, dump: true };
-            let point = with_source(round, moment, |source| better_point(&dump, "u", source));
+            let point = with_source(round, moment, |source| point_for(&dump, "u", source));
             point.map(|point| point.time.as_second())
         };
 
@@ -144,8 +159,8 @@ mod tests {
     #[test]
     fn an_archive_needs_no_dump_but_its_own_volume() {
         with_source(50, Moment::Newest, |source| {
-            assert!(better_point(&Awaited::Decision, "u", source).is_some());
-            assert!(better_point(&Awaited::Decision, "other", source).is_none());
+            assert!(point_for(&Awaited::Decision, "u", source).is_some());
+            assert!(point_for(&Awaited::Decision, "other", source).is_none());
 
             let notes = notes_on_later_archives(source, &BTreeSet::new()).concat();
             assert!(notes.ends_with("db --stack s -n n --time 1970-01-01T00:08:20Z`"), "{notes}");

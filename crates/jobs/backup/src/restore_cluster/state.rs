@@ -25,7 +25,9 @@ use pontoon_model::resource::{
 };
 use pontoon_model::settings::ENCRYPTION;
 use pontoon_store::{DeleteRange, DetachedState, KeyValue, Op, Put, Range, Txn};
-use pontoon_volumes::backup_access::{from_entries, to_entries};
+use pontoon_volumes::backup_access::{
+    DAMAGE_NAME, TIMES_KEY, from_entries, parse_damage, to_entries,
+};
 use pontoon_volumes::restore::awaited::keep_on_node;
 use serde_json::{Value, json};
 
@@ -150,6 +152,8 @@ impl Editor<'_> {
             claims.insert(claim.metadata.uid.clone(), claim);
         }
 
+        let damage = self.config_map(DAMAGE_NAME)?.unwrap_or_default();
+        let damaged = parse_damage(damage["data"][TIMES_KEY].as_str().unwrap_or_default());
         let mut known: BTreeSet<String> = claims.keys().flatten().cloned().collect();
         let mut notes = Vec::new();
         for (object, mut value) in self.objects(PERSISTENT_VOLUMES)? {
@@ -165,7 +169,7 @@ impl Editor<'_> {
             let name = [owner.namespace, owner.name].map(Option::unwrap_or_default).join("/");
 
             let fate = fate(&volume, claim, source.companions, source.request);
-            match with_recovery(fate, &volume, source) {
+            match with_recovery(fate, &volume, source, &damaged) {
                 Fate::Unchanged => {}
                 Fate::OnOtherStorage => {
                     add_line(

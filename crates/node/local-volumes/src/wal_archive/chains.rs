@@ -1,9 +1,11 @@
 //! Finds the times to which an archive can be recovered, and the snapshots for one of them. Pure.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
+use pontoon_restic::split_snapshot_id;
 use serde::{Deserialize, Serialize};
 
 use super::{ArchiveSnapshot, DatabaseName, Lsn, WalRange};
@@ -86,6 +88,7 @@ impl std::error::Error for OutsideWindows {}
 #[derive(Clone, Debug, Default)]
 pub struct WalArchive {
     snapshots: Vec<ArchiveSnapshot>,
+    damaged: BTreeSet<String>,
 }
 
 impl WalArchive {
@@ -93,14 +96,21 @@ impl WalArchive {
     #[must_use]
     pub fn of(history: &[ArchiveSnapshot], database: &DatabaseName) -> Self {
         let own = history.iter().filter(|saved| saved.tags.database == *database);
-        Self { snapshots: own.cloned().collect() }
+        Self { snapshots: own.cloned().collect(), damaged: BTreeSet::new() }
     }
 
     /// Only the chains of the claim with this UID.
     #[must_use]
     pub fn of_volume(history: &[ArchiveSnapshot], uid: &str) -> Self {
         let own = history.iter().filter(|saved| saved.tags.volume.uid == uid);
-        Self { snapshots: own.cloned().collect() }
+        Self { snapshots: own.cloned().collect(), damaged: BTreeSet::new() }
+    }
+
+    /// Makes plans avoid the base backups with these IDs, if another one reaches the same time.
+    /// Damage never changes the time, because only the user can accept older data.
+    #[must_use]
+    pub fn avoiding(self, damaged: BTreeSet<String>) -> Self {
+        Self { damaged, ..self }
     }
 
     /// The times that can be recovered, oldest first.
@@ -134,7 +144,10 @@ impl WalArchive {
     #[must_use]
     pub fn point_until(&self, limit: Timestamp) -> Option<RecoveryPoint> {
         let spans = self.spans().into_iter().filter(|span| span.window.from <= limit);
-        let best = spans.max_by_key(|span| (span.window.until.min(limit), span.window.from))?;
+        let best = spans.max_by_key(|span| {
+            let is_intact = !self.damaged.contains(split_snapshot_id(&span.base.snapshot.id).0);
+            (span.window.until.min(limit), is_intact, span.window.from)
+        })?;
         let time = best.window.until.min(limit);
 
         let enough = time.checked_add(FLUSH_MARGIN).unwrap_or(time);

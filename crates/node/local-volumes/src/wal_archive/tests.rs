@@ -107,6 +107,20 @@ fn a_time_gets_the_newest_base_backup_that_ended_before_it() {
 }
 
 #[test]
+fn a_damaged_base_backup_is_used_only_if_no_other_reaches_the_time() {
+    let mut all = vec![base("x", 100, 5), base("x", 200, 15), wal("x", 300, 0, 20)];
+    all[1].snapshot.id.push_str("@nested");
+    let chosen = |all: &[ArchiveSnapshot], damaged: &str| {
+        archive(all).avoiding([damaged.to_owned()].into()).point_at(None).unwrap().base
+    };
+    assert_eq!(chosen(&all, "x100"), "x200@nested");
+    assert_eq!(chosen(&all, "x200"), "x100");
+
+    all.extend([base("y", 400, 5), wal("y", 500, 0, 20)]);
+    assert_eq!(chosen(&all, "y400"), "y400");
+}
+
+#[test]
 fn a_plan_outlives_the_wal_snapshot_that_it_was_made_from() {
     let mut all = [base("x", 100, 5), wal("x", 200, 0, 20)];
     let point = archive(&all).point_at(None).unwrap();
