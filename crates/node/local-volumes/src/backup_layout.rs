@@ -24,6 +24,7 @@
 //! volume=NAMESPACE/CLAIM/UID[/NAME]   one for each volume; NAME is that in Docker, or a bind's path
 //! unpaused                            the files are not of one moment
 //! dump                                the one volume is saved as a dump
+//! started=2026-01-31T03:00:05Z        when the dump was requested, which can be long after `round`
 //! partial                             a hook's output, without the other volumes of its set
 //! images=DIGEST                       of the list of images that it has or, for a state, needs
 //! ```
@@ -158,6 +159,8 @@ pub struct BackupTags {
     /// Whether its volume is saved as a dump, at [`dump_path`].
     #[serde(default)]
     pub is_dump: bool,
+    /// A dump has all commits up to this time. Older dumps don't say.
+    pub started: Option<Timestamp>,
     /// Whether it lacks volumes of its set, because their pause has failed.
     #[serde(default)]
     pub is_partial: bool,
@@ -178,6 +181,7 @@ impl BackupTags {
             volumes: Vec::new(),
             is_consistent: true,
             is_dump: false,
+            started: None,
             is_partial: false,
             images: None,
         }
@@ -200,6 +204,7 @@ impl BackupTags {
         tags.extend(self.volumes.iter().map(SavedVolume::tag));
         tags.extend((!self.is_consistent).then(|| "unpaused".to_owned()));
         tags.extend(self.is_dump.then(|| "dump".to_owned()));
+        tags.extend(self.started.map(|time| format!("started={time}")));
         tags.extend(self.is_partial.then(|| "partial".to_owned()));
         tags.extend(self.images.as_ref().map(|digest| format!("images={digest}")));
         tags
@@ -220,6 +225,7 @@ impl BackupTags {
             volumes: volumes.map(|(_, value)| SavedVolume::parse(value)).collect::<Option<_>>()?,
             is_consistent: !tags.iter().any(|tag| tag == "unpaused"),
             is_dump: tags.iter().any(|tag| tag == "dump"),
+            started: value("started").and_then(|time| time.parse().ok()),
             is_partial: tags.iter().any(|tag| tag == "partial"),
             images: value("images").map(str::to_owned),
         })

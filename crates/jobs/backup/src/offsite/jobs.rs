@@ -176,6 +176,7 @@ impl BackupCoordinator {
         let mut job = self.snapshot_job(BackupKind::Volumes, &set.node, occasion).await?;
         job.tags.volumes = vec![volume.saved.clone()];
         job.tags.is_dump = true;
+        job.tags.started = Some(Timestamp::now());
 
         let volume = (volume.saved.claim.clone(), files.clone());
         let request = NodeRequest::Dump { job, volume, source };

@@ -43,7 +43,8 @@ fn better_point(
 
     // A dump has the data of its start, which can be long before its snapshot's time.
     let backup = source.companions.iter().find(|saved| saved.snapshot.id == *snapshot)?;
-    let taken = if backup.tags.is_dump { backup.tags.round } else { backup.snapshot.time };
+    let started = backup.tags.started.unwrap_or(backup.tags.round);
+    let taken = if backup.tags.is_dump { started } else { backup.snapshot.time };
     (point.time >= taken).then_some(point)
 }
 
@@ -154,6 +155,21 @@ mod tests {
         assert_eq!(recovered(50, Moment::Until(at(300))), Some(300));
         assert_eq!(recovered(50, Moment::Until(at(900))), Some(500));
         assert_eq!(recovered(50, Moment::Snapshot("50".to_owned())), None);
+    }
+
+    #[test]
+    fn a_late_dump_counts_from_its_start_and_not_from_its_round() {
+        let uses_archive = |started: i64| {
+            let tags = format!("pontoon=volumes dump round={} started={}", at(50), at(started));
+            let late = TaggedSnapshot::among(vec![saved(700, &tags)]);
+            let snapshot = "700".to_owned();
+            let dump = Awaited::Backup { snapshot, time: None, bytes: 0, dump: true };
+            with_source(50, Moment::Newest, |source| {
+                point_for(&dump, "u", &Source { companions: &[&late[0]], ..*source }).is_some()
+            })
+        };
+        assert!(uses_archive(400));
+        assert!(!uses_archive(600));
     }
 
     #[test]
