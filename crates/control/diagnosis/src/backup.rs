@@ -144,6 +144,7 @@ pub fn of_cluster(cache: &Cache, clock: &Clock) -> Vec<Finding> {
     let mut take = |job: &str| jobs.remove(job).unwrap_or_default();
     let (check, prune) = (take(JOB_CHECK).failure, take(JOB_PRUNE).failure);
     let test = take(JOB_VERIFY).failure;
+    let unsupported = take(archives::JOB_ARCHIVES).failure;
     let mut saved = vec![(Saved::Cluster, take(JOB_CLUSTER)), (Saved::Images, take(JOB_IMAGES))];
     saved.extend(jobs.into_iter().filter_map(|(job, record)| {
         let node = job.strip_prefix(JOB_NODE_PREFIX).filter(|node| cache.node(node).is_some())?;
@@ -157,6 +158,7 @@ pub fn of_cluster(cache: &Cache, clock: &Clock) -> Vec<Finding> {
     findings.extend(check.map(|it| failed(State::Failing, it, BackupCause::CheckFailed)));
     findings.extend(prune.map(|it| failed(State::Warning, it, BackupCause::PruneFailed)));
     findings.extend(test.map(|test| failed(State::Warning, test, BackupCause::ClusterTestFailed)));
+    findings.extend(unsupported.and_then(|failure| archives::unsupported(failure, clock)));
     findings.extend(paths::mistakes(cache).map(|cause| finding(State::Warning, cause)));
     findings
 }

@@ -1,11 +1,15 @@
 //! What is wrong with a database's archive for point-in-time recovery.
 
-use pontoon_model::backups::ArchiveRecord;
+use pontoon_model::backups::{ArchiveRecord, Failure};
 
 use super::{failed, finding};
 use crate::cause::BackupCause;
 use crate::clock::Clock;
 use crate::finding::{Finding, State};
+
+/// The entry among the jobs that names the databases that can't be archived. Their volumes can't
+/// have that record: there may be none, or several. The entry only exists while it has a failure.
+pub const JOB_ARCHIVES: &str = "archives";
 
 /// A restart of the database or a leader election must not raise an alert.
 const LAG_SECONDS_MAX: i64 = 180;
@@ -40,11 +44,31 @@ pub fn findings(record: &ArchiveRecord, clock: &Clock) -> Vec<Finding> {
     found
 }
 
+/// `failure` is that of [`JOB_ARCHIVES`]. A rollout can briefly look like one.
+pub(super) fn unsupported(failure: Failure, clock: &Clock) -> Option<Finding> {
+    let Failure { since, message, .. } = failure;
+    clock.has_passed(Some(since.as_second()), LAG_SECONDS_MAX).then(|| {
+        let cause = BackupCause::ArchiveBehind { since, why: Some(message) };
+        finding(State::Failing, cause).since(Some(since.as_second() + LAG_SECONDS_MAX))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
+    use pontoon_model::backups::FailureKind;
 
     use super::*;
+
+    #[test]
+    fn a_database_that_stays_unsupported_is_a_problem() {
+        let (since, message) = (Timestamp::UNIX_EPOCH, "it has two replicas".to_owned());
+        let failure = Failure { since, at: since, attempts: 1, kind: FailureKind::Other, message };
+        assert!(unsupported(failure.clone(), &Clock::new(100)).is_none());
+
+        let found = unsupported(failure, &Clock::new(200)).unwrap();
+        assert!(found.is_problem && found.cause.sentence().contains("it has two replicas"));
+    }
 
     #[test]
     fn a_short_lag_an_old_hole_and_an_idle_database_are_no_problem() {

@@ -23,7 +23,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::archiver::{Archiver, Round};
-use self::databases::{Placement, container_on, database_of, placements};
+use self::databases::{Placement, container_on, database_of, describe_unsupported, placements};
 use super::coordinator::BackupCoordinator;
 use super::schedule::with_settings;
 
@@ -92,6 +92,7 @@ impl Archives<'_> {
             let Some(placements) = self.placements() else { continue };
             self.tasks.retain(|name, _| placements.contains_key(name));
             self.start_rounds(&placements, false, waiter.as_ref());
+            self.coordinator.record_unsupported(describe_unsupported(&placements)).await;
             has_work = self.settle_records(&placements).await || !self.settings.is_off;
         }
     }

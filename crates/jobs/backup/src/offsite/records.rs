@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_controllers::EventType;
+use pontoon_diagnosis::backup::archives::JOB_ARCHIVES;
 use pontoon_diagnosis::backup::jobs;
 use pontoon_diagnosis::words::cut_at;
 use pontoon_local_backups::requests::{JobError, Outcome};
@@ -86,6 +87,23 @@ impl BackupCoordinator {
         let message = format!("The volume is not backed up: {why}");
         self.tell(volume, EventType::Warning, "BackupSkipped", message);
         Ok(())
+    }
+
+    /// Records which databases can't be archived and why, if that has changed.
+    pub(super) async fn record_unsupported(&self, why: Option<String>) {
+        let record = jobs(&self.volumes.view.read()).remove(JOB_ARCHIVES);
+        let earlier = record.and_then(|record| record.failure);
+        let error = why.map(|why| JobError::new(FailureKind::Other, why));
+        let failure = error.map(|error| next_failure(earlier.as_ref(), &error, Timestamp::now()));
+        if failure.as_ref().map(|it| &it.message) == earlier.as_ref().map(|it| &it.message) {
+            return;
+        }
+
+        let record = failure.map(|it| JobRecord { failure: Some(it), ..JobRecord::default() });
+        let text = record.map(|record| json!(record).to_string());
+        if let Err(status) = self.write_status(json!({ JOB_ARCHIVES: text })).await {
+            tracing::warn!(error = status.message, "cannot update the status of the backups");
+        }
     }
 
     /// Removes the records of the nodes that have left the cluster.

@@ -87,6 +87,18 @@ pub(super) fn placements(cache: &Cache) -> BTreeMap<DatabaseName, Placement> {
     found
 }
 
+/// Names each database that runs, but can't be archived. `None` if there is none.
+pub(super) fn describe_unsupported(all: &BTreeMap<DatabaseName, Placement>) -> Option<String> {
+    let clauses = Vec::from_iter(all.iter().filter_map(|(name, placement)| match placement {
+        Placement::Unsupported(why) => {
+            Some(format!("the database {name} isn't archived, because {why}"))
+        }
+        Placement::Running(_) | Placement::Stopped => None,
+    }));
+    let advice = "fix that, or run `pontoon db pitr off`";
+    (!clauses.is_empty()).then(|| format!("{}; {advice}", clauses.join("; ")))
+}
+
 const NO_VOLUME: &str = "its data isn't in a volume that is backed up";
 
 /// A server that fails its health check can still have commits to archive.
