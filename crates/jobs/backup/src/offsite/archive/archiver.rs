@@ -158,6 +158,7 @@ impl Archiver {
                 record.failure = None;
                 record.behind_since = has_uploaded.then_some(started);
                 record.checked = if has_uploaded { Some(started) } else { record.checked };
+                self.save_state_if_missed(server);
                 // A standby's backup can start before the position in its tags.
                 if archived != Archived::Standby {
                     self.start_base_if_due(server, &record);

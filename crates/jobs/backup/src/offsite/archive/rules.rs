@@ -104,6 +104,12 @@ pub(super) fn newest_base<'a>(
     all.iter().rfind(|saved| saved.tags.chain == head.chain && saved.base().is_some())
 }
 
+/// Whether the chain has a base backup, and the state was last saved before the first one.
+pub(super) fn is_state_due(all: &[ArchiveSnapshot], head: &Head, saved: Option<Timestamp>) -> bool {
+    let first = all.iter().find(|it| it.tags.chain == head.chain && it.base().is_some());
+    first.is_some_and(|first| saved.is_none_or(|saved| saved < first.snapshot.time))
+}
+
 pub(super) fn is_base_due(
     all: &[ArchiveSnapshot],
     head: &Head,

@@ -7,13 +7,13 @@ use jiff::Timestamp;
 use pontoon_diagnosis::backup::{jobs, settings};
 use pontoon_local_backups::requests::{JobError, NodeRequest};
 use pontoon_local_volumes::wal_archive::{ArchiveContent, BaseBackup};
-use pontoon_model::backups::{ArchiveRecord, FailureKind, JOB_NODE_PREFIX};
+use pontoon_model::backups::{ArchiveRecord, FailureKind, JOB_CLUSTER, JOB_NODE_PREFIX};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{Archiver, FLUSH_DELAY};
 use crate::offsite::archive::databases::Server;
-use crate::offsite::archive::rules::{is_base_due, newest_base};
+use crate::offsite::archive::rules::{is_base_due, is_state_due, newest_base};
 use crate::offsite::coordinator::BackupCoordinator;
 use crate::offsite::jobs::Occasion;
 use crate::offsite::plan::Job;
@@ -61,6 +61,20 @@ impl Archiver {
         };
         let task = AbortOnDropHandle::new(tokio::spawn(saving.boxed()));
         self.base = Some(RunningBase { task, is_first_of_chain });
+    }
+
+    /// Catches up on the state backup of [`Self::finish_base`], if an earlier leader has died before
+    /// its end. A task tries once, and the schedule repeats a backup that fails.
+    pub(super) fn save_state_if_missed(&mut self, server: &Server) {
+        let (Some(head), None) = (self.head(server), &self.state_backup) else { return };
+        let records = jobs(&self.coordinator.volumes.view.read());
+        let succeeded = |job: &str| records.get(job).and_then(|record| record.succeeded);
+        let of_node = succeeded(&format!("{JOB_NODE_PREFIX}{}", server.node));
+
+        if is_state_due(self.snapshots(), &head, succeeded(JOB_CLUSTER).min(of_node)) {
+            let saving = save_state(self.coordinator.clone(), server.node.clone());
+            self.state_backup = Some(AbortOnDropHandle::new(tokio::spawn(saving.boxed())));
+        }
     }
 
     /// A round has to follow, to list the new snapshot and archive the WAL up to its end.

@@ -107,6 +107,17 @@ fn a_base_backup_is_daily_unless_the_database_is_idle() {
 }
 
 #[test]
+fn the_state_is_due_until_it_was_saved_after_the_first_base_backup_of_the_chain() {
+    let all = [base("old", 0), wal("a", 10, 1, 100), base("a", 20), base("a", 90)];
+    let is_due =
+        |all: &[ArchiveSnapshot], saved: Option<i64>| is_state_due(all, &head(all), saved.map(at));
+    assert!(is_due(&all, None));
+    assert!(is_due(&all, Some(15)));
+    assert!(!is_due(&all, Some(25)));
+    assert!(!is_due(&all[..2], None));
+}
+
+#[test]
 fn a_snapshot_stays_for_a_while_after_it_was_replaced() {
     let all = [wal("a", 0, 1, 10), wal("a", 20, 1, 20), wal("a", 40, 1, 30), wal("a", 60, 30, 40)];
     assert_eq!(untidy_runs(&all, "w", at(139)), []);
