@@ -156,6 +156,8 @@ impl WalArchive {
         let base = best.base.base()?;
         Some(RecoveryPoint {
             time,
+            // Also for an explicit time: a restore of the latest data plans again with its `time`,
+            // and must not lose the commits in the fraction of a second between `until` and `to`.
             is_latest: time == best.window.until,
             base: snapshot.id.clone(),
             bytes: snapshot.bytes,
