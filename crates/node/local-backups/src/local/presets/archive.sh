@@ -85,6 +85,36 @@ WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = :'slot') \g
 SQL
 }
 
+# A base backup waits until the user's archive_command has saved its WAL. pg_stat_archiver doesn't
+# count a command that hangs or is missing as a failure, so this looks for a lack of progress.
+read_archiver() {
+    cat << 'SQL'
+SELECT current_setting('archive_mode') <> 'off'
+    AND coalesce(last_archived_time < now() - interval '2 minutes', true)
+    AND EXISTS (SELECT FROM pg_ls_archive_statusdir()
+        WHERE name LIKE '%.ready' AND modification < now() - interval '2 minutes') AS is_stuck
+FROM pg_stat_archiver \gset
+SQL
+}
+
+# Ends a base backup that would wait in vain. The next attempt reports why.
+end_stuck_base() {
+    read_archiver
+    cat << 'SQL'
+SELECT count(pg_terminate_backend(pid))
+FROM pg_stat_progress_basebackup JOIN pg_stat_activity USING (pid)
+WHERE :'is_stuck' AND application_name = 'pontoon-base'
+    AND phase = 'waiting for wal archiving to finish' \gset
+SQL
+}
+
+check_archiver() {
+    local is_stuck
+    is_stuck=$({ read_archiver; printf '%s\n' '\echo :is_stuck'; } | run)
+    [ "$is_stuck" = f ] || fail "PostgreSQL's own archive_command is failing or stuck, and a base" \
+        "backup has to wait for it; see the database's log, and fix the command or turn off archive_mode"
+}
+
 # The time is read before the position. An asynchronous commit is flushed within three times
 # wal_writer_delay.
 print_state() {
@@ -104,7 +134,10 @@ SQL
 inspect() {
     read_settings
     printf '%s\n' '\if :is_standby' '\echo null' '\quit' '\endif'
-    [ "$action" = observe ] || keep_slot
+    if [ "$action" = keep ]; then
+        keep_slot
+        end_stuck_base
+    fi
     print_state
 }
 
@@ -130,6 +163,8 @@ case $action in
     release) release | run "${slot[@]}" ;;
     base)
         check_layout
+        check_archiver
+        export PGAPPNAME=pontoon-base
         exec pg_basebackup --no-password --pgdata=- --format=tar --wal-method=none \
             --checkpoint=fast --no-manifest --no-estimate-size --label=pontoon
         ;;
