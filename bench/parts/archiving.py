@@ -9,6 +9,7 @@
 import json
 import os
 import re
+import shutil
 import statistics
 import time
 from argparse import Namespace
@@ -17,6 +18,7 @@ from pathlib import Path
 
 from cluster import Cluster
 from load import Cgroup, CpuOfOthers
+from pgbackrest import PgBackRest
 from table import Table
 
 STACK = ("--stack", "bench")
@@ -25,6 +27,7 @@ SCALE = 50
 CLIENTS = 4
 # Three rounds of archiving.
 LOAD_SECONDS = 60
+LOAD = ("-c", str(CLIENTS), "-T", str(LOAD_SECONDS), "-M", "prepared")
 
 
 class Database:
@@ -43,7 +46,7 @@ class Database:
     def transactions_per_second(self) -> float:
         # Each run then starts by writing full pages to the WAL.
         self.sql("CHECKPOINT")
-        output = self.pgbench("-c", str(CLIENTS), "-T", str(LOAD_SECONDS), "-M", "prepared")
+        output = self.pgbench(*LOAD)
         return float(re.findall(r"^tps = ([\d.]+)", output, re.M)[0])
 
     def windows(self) -> int:
@@ -68,6 +71,14 @@ class Database:
     def stop_archiving(self) -> None:
         self.run("db", "pitr", "off", *STACK, "--yes")
         self.wait_until(lambda: not self.has_slot(), "archiving has stopped")
+
+
+def measure_peer() -> tuple[float, float]:
+    """Returns pgBackRest's seconds for the backup and for the restore."""
+    with PgBackRest() as peer:
+        backup_seconds = peer.back_up(SCALE)
+        peer.run("pgbench", *LOAD)
+        return backup_seconds, peer.restore()
 
 
 def measure(options: Namespace, rows: Table, group: Cgroup) -> None:
@@ -107,8 +118,16 @@ def measure(options: Namespace, rows: Table, group: Cgroup) -> None:
         (without, f"{without:,.0f}/s", others),
         more_is_better=True,
     )
-    for what, seconds in (
-        ("first base backup", base_seconds[0]),
-        (f"restore with {LOAD_SECONDS} s of pgbench's WAL", restore_seconds),
+    has_peer = shutil.which("pgbackrest") and not options.no_peers
+    with CpuOfOthers(group) as peers_others:
+        peer_backup, peer_restore = measure_peer() if has_peer else (None, None)
+    for what, seconds, peer in (
+        ("first base backup", base_seconds[0], peer_backup),
+        (f"restore with {LOAD_SECONDS} s of pgbench's WAL", restore_seconds, peer_restore),
     ):
-        rows.add(f"pgbench scale {SCALE}: {what}", (seconds, f"{seconds:.1f} s", others))
+        rows.add(
+            f"pgbench scale {SCALE}: {what}",
+            (seconds, f"{seconds:.1f} s", others),
+            "pgBackRest",
+            peer and (peer, f"{peer:.1f} s", peers_others),
+        )

@@ -31,7 +31,7 @@ LABELS = {
     "api": "Kubernetes API: kube-apiserver",
     "operators": "custom resources: kube-apiserver",
     "backup": "backups: restic",
-    "archiving": "WAL archiving: pgbench without it",
+    "archiving": "WAL archiving: none, and pgBackRest",
     "replication": "replicated volumes: DRBD by hand",
     "logs": "searching logs: grep",
     "etcd": "etcd's API: etcd",

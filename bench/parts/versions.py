@@ -27,6 +27,7 @@ PEERS = {
     "api": KUBERNETES,
     "operators": KUBERNETES,
     "backup": ("restic",),
+    "archiving": ("pgbackrest",),
     "logs": ("grep",),
     "etcd": ("etcd",),
     "consul": ("Consul",),
@@ -34,7 +35,13 @@ PEERS = {
     "dns": ("Consul",),
 }
 # The peers that do not know `--version`.
-OPTIONS = {"nginx": "-v", "haproxy": "-v", "restic": "version", "docker-buildx": "version"}
+OPTIONS = {
+    "nginx": "-v",
+    "haproxy": "-v",
+    "restic": "version",
+    "docker-buildx": "version",
+    "pgbackrest": "version",
+}
 # Releases that the peers' makers have published, and that neither Debian nor conda-forge had when
 # this list was written. The results name each peer that is older.
 PUBLISHED = {
