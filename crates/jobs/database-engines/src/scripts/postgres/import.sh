@@ -108,6 +108,10 @@ import_dump() {
             FROM pg_foreign_data_wrapper
         UNION ALL SELECT format('ALTER PUBLICATION %I OWNER TO SESSION_USER', pubname)
             FROM pg_publication WHERE puballtables \\gexec"
+    # Heroku has its extensions on the search path, and a dump doesn't include that setting.
+    PGDATABASE=$database sql <<< "
+        SELECT format('ALTER DATABASE %I SET search_path = %I, public, heroku_ext',
+            current_database(), '\$user') FROM pg_namespace WHERE nspname = 'heroku_ext' \\gexec"
     demote_owner
     PGDATABASE=$database run_psql --command ANALYZE --command CHECKPOINT
 }
