@@ -100,7 +100,7 @@ impl DatabaseHost {
             recovery,
             copy: record.copy.map(|copy| CopySummary {
                 name: copy_name(name),
-                origin: text::origin(&copy.origin),
+                origin: text::listed_copy(&copy, database),
                 is_complete: copy.is_complete,
             }),
             undo: record.previous.map(|previous| text::previous(&previous, database)),

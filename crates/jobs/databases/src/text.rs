@@ -1,7 +1,7 @@
 //! Describes copies and earlier data to users. Pure.
 
 use pontoon_compose::databases::DatabaseService;
-use pontoon_model::stack::{CopyOrigin, PreviousData, StackName};
+use pontoon_model::stack::{CopyOrigin, DatabaseCopy, PreviousData, StackName};
 
 /// Completes "the copy is …".
 pub(crate) fn origin(origin: &CopyOrigin) -> String {
@@ -11,6 +11,15 @@ pub(crate) fn origin(origin: &CopyOrigin) -> String {
         CopyOrigin::Restore(time) => format!("restored to {time:.0}"),
         CopyOrigin::Clone(source) => format!("cloned from {source}"),
     }
+}
+
+/// The origin, and the image if it isn't the database's. `db ls` moves that to its image column.
+pub(crate) fn listed_copy(copy: &DatabaseCopy, database: &DatabaseService) -> String {
+    let origin = origin(&copy.origin);
+    if copy.data.image == database.data.image {
+        return origin;
+    }
+    format!("{origin}, with the image {}", copy.data.image)
 }
 
 /// Such as `postgres:17, before the upgrade at 2027-01-03T14:02:00Z`.

@@ -170,9 +170,15 @@ impl<'p> Planner<'p> {
         }
         self.state.check_running()?;
 
+        let (current, image) = (&database.data.image, &copy.data.image);
+        let image_note = if current == image {
+            String::new()
+        } else {
+            format!(" It also changes the image from {current} to {image}.")
+        };
         let loss = format!(
             "This restarts {name} with the data of {copy_name} ({}), so the app no longer sees \
-             any later write. {}",
+             any later write.{image_note} {}",
             text::origin(&copy.origin),
             self.undo_note(database)
         );

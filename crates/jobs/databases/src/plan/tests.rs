@@ -155,3 +155,16 @@ fn a_failed_import_removes_only_its_own_copy() {
     let planned = plan(&state, Some("db-copy@newer"), &DatabaseAction::Remove).unwrap();
     assert!(planned.operation.cancels("newer"));
 }
+
+#[test]
+fn a_switch_names_the_image_if_it_changes() {
+    let loss = |image: &str| {
+        let data = DatabaseData { image: image.to_owned(), ..DatabaseData::default() };
+        let copy = DatabaseCopy { data, is_complete: true, ..DatabaseCopy::default() };
+        let state = with_record(StackDatabase { copy: Some(copy), ..StackDatabase::default() });
+        plan(&state, None, &DatabaseAction::Switch).unwrap().loss.unwrap()
+    };
+
+    assert!(loss("postgres:18").contains("from postgres:17-alpine to postgres:18"));
+    assert!(!loss("postgres:17-alpine").contains("image"));
+}

@@ -80,8 +80,11 @@ fn rows(database: &DatabaseSummary, zone: &TimeZone) -> Vec<[String; 8]> {
     let mut rows = vec![own.map(String::clone)];
     if let Some(copy) = &database.copy {
         let prefix = if copy.is_complete { "" } else { "incomplete, " };
-        let status = format!("{prefix}{}", copy.origin);
-        let cells: [&str; 8] = [namespace, stack, &copy.name, "-", &status, "-", "-", "-"];
+        // The origin only names an image that differs from the database's.
+        let named = copy.origin.split_once(", with the image ");
+        let (origin, image) = named.unwrap_or((copy.origin.as_str(), database.image.as_str()));
+        let status = format!("{prefix}{origin}");
+        let cells: [&str; 8] = [namespace, stack, &copy.name, image, &status, "-", "-", "-"];
         rows.push(cells.map(str::to_owned));
     }
     rows
