@@ -2,6 +2,7 @@
 # The interactive client, and exports.
 
 open_client() {
+    wait_for_start connect
     connect
     database=$(setting MARIADB_DATABASE MYSQL_DATABASE)
     exec "$client" "${login[@]}" ${database:+"--database=$database"} "$@"

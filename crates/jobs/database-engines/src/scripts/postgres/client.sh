@@ -5,6 +5,7 @@
 # the superuser.
 open_client() {
     local owner
+    wait_for_start find_server
     connect
     owner=$(database_owner)
     unset PGAPPNAME PGOPTIONS

@@ -3,6 +3,7 @@
 
 # If the password is only in the server's settings, the user can type AUTH.
 open_client() {
+    wait_for_start try_logins
     try_logins || true
     exec "$cli" "$@"
 }
