@@ -111,7 +111,12 @@ impl Attempt<'_> {
 
     /// Waits for a running deployment, because its result decides what the records are.
     pub(crate) async fn settled(&self) -> Result<StackState, RpcError> {
-        let found = Box::pin(self.in_stack(&self.stack).settled()).await?;
+        let report = |waiting: String| {
+            let stack = self.stack.argument();
+            self.report(format!("{waiting}; if it's stuck, run `pontoon rollback {stack}`"));
+        };
+        let change = DatabaseChange { report: &report, ..self.in_stack(&self.stack) };
+        let found = Box::pin(change.settled()).await?;
         StackState::of(&self.stack, found.as_ref()).await
     }
 
