@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, StreamExt, stream};
+use jiff::{SignedDuration, Timestamp};
 use pontoon_admin_types::databases::{
     CommandRequest, CopySummary, DatabaseCommand, DatabaseList, DatabaseSummary, DatabaseTool,
+    RecoveryWindow,
 };
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{DatabaseService, copy_name};
@@ -21,6 +23,8 @@ use crate::{DatabaseHost, text};
 const STACKS_AT_ONCE: usize = 8;
 /// A server that takes longer is listed without its size.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long after the start of a switch the old server may still archive.
+const SWITCH_TIME_MAX: SignedDuration = SignedDuration::from_secs(120);
 
 impl DatabaseHost {
     /// The stacks of a namespace, or of all.
@@ -85,6 +89,15 @@ impl DatabaseHost {
         let mut problems = found.problems(name);
         if is_read_only == Some(true) {
             problems.push(format!("{name} is read-only until its upgrade has finished"));
+        }
+        if let (Some(recovery), Some(previous)) = (&recovery, &record.previous)
+            && !recovery.windows.iter().any(|window| follows_switch(window, previous.switched_at))
+        {
+            problems.push(format!(
+                "writes since the switch at {:.0} can't be recovered until a new base backup has \
+                 finished",
+                previous.switched_at
+            ));
         }
         DatabaseSummary {
             namespace: namespace.clone(),
@@ -173,6 +186,11 @@ impl DatabaseHost {
     }
 }
 
+/// Whether a window has the data after a switch. Its start alone can't tell if the clocks differ.
+fn follows_switch(window: &RecoveryWindow, switched_at: Timestamp) -> bool {
+    window.from >= switched_at || window.until.duration_since(switched_at) > SWITCH_TIME_MAX
+}
+
 /// The tools of an attached database run in the stack that owns it.
 fn choose_own<'s>(
     state: &'s StackState,
@@ -188,4 +206,20 @@ fn choose_own<'s>(
             RpcError::conflict(format!("{service} belongs to another stack; add --stack {stack}"))
         })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_old_servers_window_does_not_follow_a_switch() {
+        let time = |second: i64| Timestamp::from_second(second).unwrap();
+        let follows = |from: i64, until: i64| {
+            follows_switch(&RecoveryWindow { from: time(from), until: time(until) }, time(1000))
+        };
+
+        assert!(!follows(0, 990) && !follows(0, 1005));
+        assert!(follows(1010, 1010) && follows(995, 2000));
+    }
 }
