@@ -39,6 +39,11 @@ impl<'p> Planner<'p> {
     ) -> Result<Plan, RpcError> {
         let StackState { name: stack, version, databases } = self.state;
         let engine = engine.map(parse_engine).transpose()?;
+        if engine.is_none() && (image == "mysql" || image.starts_with("mysql:")) {
+            return refuse(
+                "`db add` doesn't support MySQL; most MySQL apps work with `pontoon db add mariadb`",
+            );
+        }
         let (engine, image) = resolve_image(image, engine).map_err(invalid)?;
         let service = self.name.unwrap_or(engine.name());
         let variable = variable.unwrap_or(default_variable(engine));

@@ -249,7 +249,9 @@ impl Replacement<'_> {
         let old = self.original().responding().await?;
         let new = self.copy().responding().await?;
         let equal = compare(&old, &new).await.map_err(tool_error)?;
-        self.attempt.report(format!("verified {} rows in {} tables", equal.rows, equal.tables));
+        let rows = if equal.rows == 1 { "row" } else { "rows" };
+        let tables = if equal.tables == 1 { "table" } else { "tables" };
+        self.attempt.report(format!("verified {} {rows} in {} {tables}", equal.rows, equal.tables));
         Ok(())
     }
 

@@ -79,7 +79,9 @@ fn most_recent(time: Time, now: &Zoned) -> Option<Timestamp> {
 fn time_ago(text: &str, now: &Zoned) -> Option<Timestamp> {
     // jiff would read a mistyped time, such as 25:00:00, as a duration.
     let span: Span = text.parse().ok().filter(|_| !text.contains(':'))?;
-    now.checked_sub(span.abs()).ok().map(|time| time.timestamp())
+    let time = now.checked_sub(span.abs()).ok()?.timestamp();
+    // The fraction would come from the clock, not from the user.
+    Timestamp::from_second(time.as_second()).ok()
 }
 
 #[cfg(test)]
@@ -111,6 +113,11 @@ mod tests {
         ] {
             assert_eq!(parse(text, "2027-01-03T15:00Z").as_deref(), Ok(expected), "{text}");
         }
+    }
+
+    #[test]
+    fn a_relative_time_has_whole_seconds() {
+        assert_eq!(parse("10m ago", "2027-01-03T15:00:00.3Z").unwrap(), "2027-01-03T14:50:00Z");
     }
 
     #[test]

@@ -28,6 +28,8 @@ use crate::output::{self, Spinner};
 const SPINNER_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the progress is printed without a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(15);
+/// How much is kept from the end of a tool's messages.
+const MESSAGE_BYTES_MAX: usize = 4096;
 
 type Input = Box<dyn Read + Send>;
 
@@ -88,6 +90,14 @@ pub(super) async fn import(
     file: &Path,
     change: DatabaseChange,
 ) -> anyhow::Result<()> {
+    let is_dump = |name: &&str| *name == "-" || Path::new(name).is_file();
+    if let Some(dump) = change.choice.database.as_deref().filter(is_dump) {
+        let name = file.display();
+        ensure!(
+            file == Path::new("-") || (file.exists() && !file.is_dir()),
+            "can't import {name}; the dump comes first, as in `pontoon db import {dump} {name}`"
+        );
+    }
     let (dump, size) = open(file).with_context(|| format!("can't import {}", file.display()))?;
     let database = change.choice.database;
     let begun = client.change(database, DatabaseAction::BeginImport, change.consent).await?;
@@ -180,8 +190,11 @@ impl Transfer {
     ) -> anyhow::Result<()> {
         let options = Exec { stdin: input.is_some(), ..exec_options(command) };
         let spinner = output::spinner(self.title.clone());
+        let mut messages: Vec<u8> = Vec::new();
         let mut stderr = InspectWriter::new(tokio::io::sink(), |bytes: &[u8]| {
             String::from_utf8_lossy(bytes).lines().for_each(|line| spinner.note(line));
+            messages.extend_from_slice(bytes);
+            messages.drain(..messages.len().saturating_sub(MESSAGE_BYTES_MAX));
         });
 
         let piped = session::pipe(&client.cluster, &options, input, &mut stdout, &mut stderr);
@@ -189,7 +202,8 @@ impl Transfer {
             code = interruptible(piped) => code?,
             never = self.show_progress(&spinner) => match never {},
         };
-        ensure!(code == ExitCode::SUCCESS, "see the database's messages above");
+        let messages = String::from_utf8_lossy(&messages);
+        ensure!(code == ExitCode::SUCCESS, "{}", failure_reason(&messages));
         Ok(())
     }
 
@@ -204,5 +218,25 @@ impl Transfer {
             spinner.set_message(text);
             tokio::time::sleep(SPINNER_INTERVAL).await;
         }
+    }
+}
+
+/// The line that says why a tool failed. Details follow an SQL error, and a broken pipe is only a
+/// consequence.
+fn failure_reason(messages: &str) -> &str {
+    let lines = || messages.lines().map(str::trim);
+    let last = lines().rfind(|line| !line.is_empty() && !line.contains("Broken pipe"));
+    let sql_error = lines().rfind(|line| line.contains("ERROR"));
+    sql_error.or(last).unwrap_or("the database gave no reason")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_explained_by_one_line() {
+        assert_eq!(failure_reason("no tar\ncat: write error: Broken pipe\n"), "no tar");
+        assert_eq!(failure_reason("ERROR: syntax\nLINE 1: x\n  ^\n"), "ERROR: syntax");
     }
 }
