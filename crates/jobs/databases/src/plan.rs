@@ -13,6 +13,7 @@ use pontoon_admin_types::databases::{DatabaseAction, DatabaseRequest};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::DatabaseService;
 use pontoon_model::stack::{STACK_APPS_PROTOCOL, StackName};
+use pontoon_stacks::databases::{DatabaseError, read};
 use pontoon_stacks::off_runtime;
 use tokio::time::timeout;
 
@@ -78,6 +79,9 @@ impl DatabaseHost {
         if let Turn::Taken(other) = plan.operation.turn("", &self.unfinished().await?) {
             return Err(busy(other));
         }
+        if plan.operation.removes_database() {
+            Box::pin(self.check_detached(stack, &plan.operation.database.service)).await?;
+        }
         if let Some(warning) = self.databases_left_out(&state, &plan.operation).await {
             plan.loss.get_or_insert_default().push_str(&warning);
         }
@@ -105,6 +109,17 @@ impl DatabaseHost {
             return Err(RpcError::conflict("the cluster store is full; see `pontoon status`"));
         }
         Ok(())
+    }
+
+    /// The deployment checks this too, but only after the user has confirmed.
+    async fn check_detached(&self, owner: &StackName, database: &str) -> Result<(), RpcError> {
+        let found = read(&self.stacks, owner).await?;
+        match found.and_then(|found| found.attached_stacks(database).pop()) {
+            Some(stack) => {
+                Err(DatabaseError::InUse { database: database.to_owned(), stack }.into())
+            }
+            None => Ok(()),
+        }
     }
 
     /// An import or a clone fills only the main database of a server.
