@@ -131,14 +131,16 @@ FROM pg_current_wal_flush_lsn() AS flushed;
 SQL
 }
 
+# psql has to read all of this. After a `\quit`, the rest of the output would fail with SIGPIPE.
 inspect() {
     read_settings
-    printf '%s\n' '\if :is_standby' '\echo null' '\quit' '\endif'
+    printf '%s\n' '\if :is_standby' '\echo null' '\else'
     if [ "$action" = keep ]; then
         keep_slot
         end_stuck_base
     fi
     print_state
+    printf '%s\n' '\endif'
 }
 
 release() {
