@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_admin_types::data::backup_status::DatabaseRecovery;
 use pontoon_admin_types::databases::{RecoveryStatus, RecoveryWindow};
@@ -25,6 +25,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const REQUESTS_MAX: usize = 6;
 const POLLS_PER_REQUEST: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A restart of the database, as in an upgrade, causes failures that end sooner than this.
+const FAILURE_AGE_MIN: SignedDuration = SignedDuration::from_secs(60);
 
 /// A database with point-in-time recovery.
 struct Archived {
@@ -61,10 +63,10 @@ impl Archived {
             last.until = last.until.max(until);
         }
 
-        let findings = archives::findings(&self.record, &Clock::new(Timestamp::now().as_second()));
-        // A first attempt that has failed isn't worth an alert yet, but somebody may be waiting.
-        let failure = self.record.failure.or(self.record.base_failure);
-        let first_failure = failure.filter(|_| windows.is_empty()).map(|failure| failure.message);
+        let now = Timestamp::now();
+        let findings = archives::findings(&self.record, &Clock::new(now.as_second()));
+        // It's too early for an alert, but somebody may be waiting for the first window.
+        let first_failure = lasting_failure(&self.record, now).filter(|_| windows.is_empty());
         let problem = match self.placement {
             Placement::Unsupported(why) => Some(format!("The database isn't archived: {why}")),
             _ => findings.first().map(|finding| finding.cause.sentence()).or(first_failure),
@@ -72,6 +74,12 @@ impl Archived {
         let DatabaseName { namespace, stack, service: name } = self.name;
         DatabaseRecovery { namespace, stack, name, recovery: RecoveryStatus { windows, problem } }
     }
+}
+
+fn lasting_failure(record: &ArchiveRecord, now: Timestamp) -> Option<String> {
+    let mut failures = record.failure.iter().chain(&record.base_failure);
+    let lasting = failures.find(|failure| now.duration_since(failure.since) >= FAILURE_AGE_MIN);
+    lasting.map(|failure| failure.message.clone())
 }
 
 /// Right after a switch, two volumes have a record.
@@ -192,5 +200,33 @@ impl BackupCoordinator {
             }
         }
         Err(failed("it took over a minute; see `pontoon backup status`"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::backups::{Failure, FailureKind};
+
+    use super::*;
+
+    #[test]
+    fn a_failure_is_only_shown_once_it_has_lasted() {
+        let at = |second: i64| Timestamp::from_second(second).unwrap();
+        let failure = |second: i64, message: &str| Failure {
+            since: at(second),
+            at: at(second),
+            attempts: 1,
+            kind: FailureKind::Other,
+            message: message.to_owned(),
+        };
+        let record = ArchiveRecord {
+            failure: Some(failure(30, "wal")),
+            base_failure: Some(failure(0, "base")),
+            ..ArchiveRecord::default()
+        };
+
+        assert_eq!(lasting_failure(&record, at(59)), None);
+        assert_eq!(lasting_failure(&record, at(60)).as_deref(), Some("base"));
+        assert_eq!(lasting_failure(&record, at(90)).as_deref(), Some("wal"));
     }
 }
