@@ -355,6 +355,11 @@ async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result
         (_, true) => " with its previews; its own volumes stay",
         _ => "; its volumes stay",
     };
+    let has_variables = spec["version"]["variables"].as_object().is_some_and(|all| !all.is_empty());
+    let variables = match has_variables && !spec["version"]["preview"].is_object() {
+        true => ". Its environment variables are deleted, so set them again if you redeploy it",
+        false => "",
+    };
 
     let spinner = output::spinner(format!("removing {name}"));
     while let Some(stack) =
@@ -372,6 +377,6 @@ async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result
     output::print_result(
         output,
         &json!({"stack": name, "state": "removed"}),
-        &format!("{name} is removed{rest}"),
+        &format!("{name} is removed{rest}{variables}"),
     )
 }
