@@ -97,8 +97,9 @@ impl fmt::Display for RejectedLogin<'_> {
         let Self { database, user, stack, .. } = self;
         write!(
             f,
-            "The database {database} rejects the stack's password for the user {user}. If the \
-             password has leaked, give the stack a new one. Otherwise, set it in the database with \
+            "The database {database} rejects the stack's password for the user {user}. Set the \
+             stack's password variable to the real password, or rotate it for an added database. \
+             To overwrite the database's password instead, unless the stack's has leaked, run \
              `pontoon db reset-password {database} --stack {}`",
             stack.argument()
         )
