@@ -6,7 +6,7 @@ use pontoon_model::stack::{
     Adjustment, DeploymentPhase, Stack, StackControls, StackDeployment, StackName, StackVersion,
 };
 
-use crate::reader::off_runtime;
+use crate::blocking::off_runtime;
 use crate::{databases, history};
 
 /// Why a stack can't be adjusted.

@@ -1,6 +1,7 @@
 //! The databases of a stack: how `pontoon db` changes them, and how their passwords stay in sync
 //! with their data. The README of this crate has the rules.
 
+mod attached;
 mod change;
 mod commands;
 mod inherit;

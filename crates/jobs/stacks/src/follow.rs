@@ -33,9 +33,10 @@ use self::fetch::{Wanted, fetch};
 use self::publish::Publication;
 use self::setback::Setback;
 use crate::history;
-use crate::keeper::{Keeper, read_history};
+use crate::keeper::Keeper;
 use crate::log::save_changes;
 use crate::source::{Source, SourceBuilder, SourceTree, ignore_development_file};
+use crate::store::read_history;
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(2), Duration::from_secs(300));
 /// How often a rehearsal checks whether Git is allowed by now.

@@ -9,15 +9,14 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, Patch, WriteOptions, WrittenPart};
+use pontoon_apiserver::{DeleteOptions, Objects};
 use pontoon_backoff::Schedule;
 use pontoon_distribution::records::{ImageRecords, SharedImage};
 use pontoon_model::names::FINALIZER_ORPHAN;
-use pontoon_model::resource::{Resource, STACK_DEPLOYMENTS, STACKS};
-use pontoon_model::selector::ParsedLabelSelector;
+use pontoon_model::resource::{STACK_DEPLOYMENTS, STACKS};
 use pontoon_model::stack::{
-    FINALIZER_SERVICES, LABEL_STACK, STACK_APPS_PROTOCOL, ServiceRecord, Stack, StackDeployment,
-    StackName, build_prefix,
+    FINALIZER_SERVICES, STACK_APPS_PROTOCOL, ServiceRecord, Stack, StackDeployment, StackName,
+    build_prefix,
 };
 use pontoon_model::status::Status;
 use pontoon_store::Read;
@@ -28,6 +27,7 @@ use crate::account::Account;
 use crate::reader::StackReader;
 use crate::retention::BUILD_LIFETIME;
 use crate::sleep::{self, SleepState};
+use crate::store::{deployments, patch_status, read_history};
 use crate::strays::{remove_build, unneeded};
 use crate::takeover::{self, Handoff};
 use crate::{
@@ -49,52 +49,6 @@ pub(crate) struct Keeper {
     pub sleep: SleepState,
     /// The builds that nothing uses, and since when that is known.
     pub unused: Mutex<BTreeMap<String, Instant>>,
-}
-
-/// Merges fields into the status of a stack or a deployment.
-///
-/// # Errors
-/// When the object is gone, or the store refuses the write.
-pub async fn patch_status(
-    objects: &Objects,
-    resource: &'static Resource,
-    namespace: &str,
-    name: &str,
-    status: Value,
-) -> Result<(), Status> {
-    let (patch, options) = (Patch::Merge(json!({ "status": status })), WriteOptions::default());
-    objects
-        .patch(resource, Some(namespace), name, &patch, WrittenPart::Status, &options)
-        .await
-        .map(drop)
-}
-
-/// The deployments with a stack's name: its own, the oldest first, and those of an earlier stack.
-async fn deployments(
-    objects: &Objects,
-    stack: &Stack,
-) -> Result<(Vec<StackDeployment>, Vec<StackDeployment>), Status> {
-    let StackName { namespace, name } = StackName::of(stack);
-    let labels = ParsedLabelSelector::parse(&format!("{LABEL_STACK}={name}")).ok();
-    let options = ListOptions { labels, ..ListOptions::default() };
-    let mut all: Vec<StackDeployment> = objects.list_as(Some(&namespace), &options).await?;
-
-    all.sort_by_key(|deployment| deployment.spec.number);
-    Ok(all.into_iter().partition(|deployment| {
-        let mut owners = deployment.metadata.owner_references.iter().flatten();
-        owners.any(|owner| Some(&owner.uid) == stack.metadata.uid.as_ref())
-    }))
-}
-
-/// The deployments of a stack, the oldest first.
-///
-/// # Errors
-/// When the store cannot be read.
-pub async fn read_history(
-    objects: &Objects,
-    stack: &Stack,
-) -> Result<Vec<StackDeployment>, Status> {
-    Ok(deployments(objects, stack).await?.0)
 }
 
 impl Keeper {

@@ -13,10 +13,11 @@ use pontoon_model::stack::{
 };
 use pontoon_model::stack_plan::{DeploymentPlan, Harm};
 
+use crate::blocking::off_runtime;
 use crate::hosts::Survey;
 use crate::images::{KnownImages, PLAN_TIMEOUT, Pinning, Purpose};
 use crate::plan::Transition;
-use crate::reader::{StackReader, off_runtime};
+use crate::reader::StackReader;
 use crate::volumes::{Copies, SnapshotScope, undelete_warnings};
 use crate::{StackHost, databases, history, images, rollout, takeover};
 

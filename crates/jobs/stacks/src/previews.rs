@@ -18,14 +18,15 @@ use pontoon_model::stack::{LABEL_PREVIEW_OF, POLL_SECONDS_DEFAULT, Stack, StackN
 use pontoon_model::stack_previews::{PreviewSettings, PreviewsStatus};
 use pontoon_model::status::Status;
 use serde_json::json;
-use uuid::Uuid;
 
 use self::branches::{Branches, Changes, Comparison};
 pub(crate) use self::child::owner_reference;
 pub use self::child::{NewPreview, labels_in_use};
 pub(crate) use self::claims::Provision;
 use crate::follow::list_branches;
-use crate::keeper::{Keeper, patch_status, read_history};
+use crate::keeper::Keeper;
+use crate::passwords::new_password;
+use crate::store::{patch_status, read_history};
 
 /// The longest time between two rounds, also for a stack that relies on its webhook.
 const INTERVAL_MAX: Duration = Duration::from_mins(5);
@@ -55,11 +56,6 @@ pub async fn running_parent(objects: &Objects, parent: Stack) -> Result<Stack, S
         return Ok(parent);
     }
     Ok(databases::as_running(&parent, &read_history(objects, &parent).await?))
-}
-
-#[must_use]
-pub fn new_password() -> String {
-    Uuid::new_v4().simple().to_string()
 }
 
 /// Never returns.

@@ -12,31 +12,12 @@ use pontoon_model::node_state::NodeExt;
 use pontoon_model::rehearsal::Outlet;
 use pontoon_model::settings::STACK_GRANTS;
 use pontoon_model::stack::{STACK_APPS_PROTOCOL, Semantics, Stack, StackName, StackVersion};
-use tokio::sync::Semaphore;
 
+use crate::blocking::off_runtime;
 use crate::databases::attachment_grant;
 use crate::isolation::{check_needs, isolate};
 use crate::needs::{self, ImageNames, Scope};
 use crate::version::stop;
-
-/// More would take the cores from the store, and multiply the memory of the largest project.
-static TURNS: Semaphore = Semaphore::const_new(2);
-
-/// Runs work on a project.
-///
-/// # Errors
-/// That of the work, or its panic.
-pub async fn off_runtime<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
-    let turn = TURNS.acquire().await.map_err(|error| error.to_string())?;
-    let work = tokio::task::spawn_blocking(move || {
-        // The thread goes on if the caller leaves.
-        let _turn = turn;
-        work()
-    });
-    work.await.map_err(|error| format!("read the project: {error}"))?
-}
 
 /// Why a new stack cannot have Compose semantics.
 #[derive(Debug, thiserror::Error)]

@@ -30,8 +30,9 @@ use tokio::time::{Instant, sleep, timeout};
 pub(crate) use self::nodes::WakeSignals;
 use self::transition::Transition;
 use crate::images::{self, KnownImages, Pinning, Purpose};
-use crate::keeper::{Keeper, patch_status, read_history};
+use crate::keeper::Keeper;
 use crate::reader::StackReader;
+use crate::store::{patch_status, read_history};
 
 /// How often an obstacle is looked at again.
 const OBSTACLE_INTERVAL: Duration = Duration::from_secs(30);

@@ -14,7 +14,7 @@ use pontoon_uploads::Manifest;
 use tokio::io::AsyncWriteExt;
 
 pub use self::client::ClientTree;
-use crate::reader::off_runtime;
+use crate::blocking::off_runtime;
 
 /// More than a builder accepts, so that its error names the limit.
 const DOCKERFILE_BYTES_MAX: u64 = 7 << 20;

@@ -9,13 +9,13 @@ use pontoon_model::stack::{
     Password, StackControls, StackName,
 };
 
+use super::attached::attached_logins;
 use super::logins::{Login, Logins};
-use super::monitor::attached_logins;
 use super::rules::Occasion;
 use super::state::{StackDatabases, list, read};
 use super::{DatabaseChange, DatabaseError};
-use crate::previews::new_password;
-use crate::reader::off_runtime;
+use crate::blocking::off_runtime;
+use crate::passwords::new_password;
 
 /// The endings of the two users between which a rotation alternates.
 const FIRST: &str = "_a";

@@ -18,7 +18,7 @@ use super::rules::{Candidate, Occasion, Step, next_step, revoked_digest};
 use super::server::{RunningServer, is_other_data};
 use super::state::{list, load};
 use crate::StackHost;
-use crate::keeper::patch_status;
+use crate::store::patch_status;
 
 /// A password that a stack has for a database.
 #[derive(Clone, Debug, PartialEq, Eq)]

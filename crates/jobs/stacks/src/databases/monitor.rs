@@ -1,7 +1,6 @@
 //! Checks a stack's database passwords between deployments. That notices a password which was
 //! changed by hand, sets passwords again after a restore, and disables the logins of deleted stacks.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pontoon_backoff::Schedule;
@@ -11,12 +10,13 @@ use pontoon_model::stack::{StackName, StackVersion};
 use tokio::time::{Instant, sleep};
 
 use super::DatabaseError;
+use super::attached::{attached_logins, users_of};
 use super::logins::{Login, Logins};
 use super::rules::Occasion;
 use super::server::RunningServer;
-use super::state::{list, load, read};
+use super::state::{list, read};
+use crate::StackHost;
 use crate::keeper::Keeper;
-use crate::{StackHost, history};
 
 /// How often the view is compared, to notice that a server has started.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
@@ -101,34 +101,4 @@ async fn check(
             result.and(logins.disable_others(&service.name, service.engine, &user, &own).await);
     }
     result
-}
-
-/// The stacks for which logins to a database were generated.
-fn users_of(logins: &Logins<'_>, database: &str) -> BTreeSet<String> {
-    let known = logins.known.values().filter(|known| known.database == database);
-    known.map(|known| known.created_for.clone()).filter(|stack| !stack.is_empty()).collect()
-}
-
-/// The logins with which other stacks use a database, or are about to.
-pub(super) async fn attached_logins(
-    host: &StackHost,
-    logins: &Logins<'_>,
-    database: &str,
-) -> Result<Vec<Login>, DatabaseError> {
-    let owner = &logins.stack;
-    let mut users = users_of(logins, database);
-    users.remove(&owner.name);
-
-    let mut attached = Vec::new();
-    for user in users {
-        let found = load(host, &StackName::new(&owner.namespace, &user)).await?;
-        let history = found.map(|(_, history)| history).unwrap_or_default();
-        let unfinished = history.last().filter(|last| !last.status.phase.is_final());
-        for deployment in history::current(&history).into_iter().chain(unfinished) {
-            attached.extend(Login::attached(&user, &deployment.spec.version, &owner.name));
-        }
-    }
-    attached.retain(|login| login.database == database);
-    attached.dedup();
-    Ok(attached)
 }

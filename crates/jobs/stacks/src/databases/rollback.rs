@@ -10,8 +10,8 @@ use pontoon_model::stack::{StackDeployment, StackName, StackSpec, StackVersion};
 use pontoon_model::stack_plan::Harm;
 use pontoon_model::stack_rollback::{has_same_source, snapshots_to_restore};
 
+use crate::blocking::off_runtime;
 use crate::history;
-use crate::reader::off_runtime;
 
 /// A user whose password differs between the running version and the target of a rollback.
 struct Reverted<'r> {

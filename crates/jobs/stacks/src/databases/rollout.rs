@@ -19,8 +19,8 @@ use pontoon_model::stack::{
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::change::keep_undeployed;
+use super::attached::attached_logins;
 use super::logins::{Login, Logins};
-use super::monitor::attached_logins;
 use super::rules::Occasion;
 use super::state::list;
 use super::{DatabaseError, server};

@@ -10,8 +10,8 @@ use pontoon_model::stack::{LoginState, Stack, StackDeployment, StackName, StackV
 use pontoon_model::status::Status;
 
 use super::DatabaseError;
-use crate::keeper::read_history;
-use crate::reader::off_runtime;
+use crate::blocking::off_runtime;
+use crate::store::read_history;
 use crate::{StackHost, history};
 
 pub struct StackDatabases {

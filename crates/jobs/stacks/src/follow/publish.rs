@@ -13,10 +13,11 @@ use tokio::sync::watch;
 use super::approval;
 use crate::controls::inherit_controls;
 use crate::databases::read_retained;
-use crate::keeper::{Keeper, read_history};
+use crate::keeper::Keeper;
 use crate::needs::advice;
 use crate::plan::obstacles;
 use crate::planner::{Forecast, Planner};
+use crate::store::read_history;
 use crate::version::{drop_descriptions, has_same_content};
 
 /// The user in the history.

@@ -12,10 +12,11 @@ use pontoon_model::stack::{DeploymentPhase, ServiceRecord, Stack, StackDeploymen
 use pontoon_model::status::Status;
 use serde_json::json;
 
-use super::{Keeper, patch_status};
+use super::Keeper;
 use crate::hosts::{HostNeeds, Survey};
 use crate::needs::workloads_of;
 use crate::reader::StackReader;
+use crate::store::patch_status;
 use crate::{drift, history};
 
 /// A change by hand can take several writes.

@@ -28,8 +28,8 @@ use tokio::sync::Mutex;
 use super::child::{is_owned_by, owner_reference};
 use super::originals;
 use crate::account::Account;
-use crate::keeper::patch_status;
 use crate::needs::workloads_of;
+use crate::store::patch_status;
 use crate::volumes::claims_of;
 use crate::{StackHost, volumes};
 

@@ -4,9 +4,9 @@
 use pontoon_compose::databases::new_volume;
 use pontoon_model::stack::{Adjustment, DatabaseData, Stack, StackDatabase, StackDeployment};
 
-use super::new_password;
 use crate::databases::new_added;
 use crate::history;
+use crate::passwords::new_password;
 
 /// Whether the stack's specification is that of a `db` command, which may fail or have failed.
 pub(super) fn has_command(stack: &Stack) -> bool {

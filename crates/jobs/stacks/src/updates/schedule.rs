@@ -24,7 +24,8 @@ use super::batches::{Batch, is_still_relevant, skipped};
 use super::{check_updates, is_idle};
 use crate::controls::inherit_controls;
 use crate::history;
-use crate::keeper::{Keeper, read_history};
+use crate::keeper::Keeper;
+use crate::store::read_history;
 
 /// The user in the history.
 const USER: &str = "schedule";

@@ -28,7 +28,7 @@ use super::retention::{ranking, snapshots};
 use super::scope::{SnapshotScope, holds_data};
 use crate::StackHost;
 use crate::hosts::HostNeeds;
-use crate::keeper::patch_status;
+use crate::store::patch_status;
 
 /// The most volumes of a stack that are copied.
 const VOLUMES_MAX: usize = 100;

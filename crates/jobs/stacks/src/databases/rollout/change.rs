@@ -9,10 +9,10 @@ use pontoon_model::stack::{CopyOrigin, LoginState, StackControls, StackDeploymen
 
 use super::{DatabaseRollout, copy_of};
 use crate::databases::DatabaseError;
+use crate::databases::attached::attached_logins;
 use crate::databases::logins::Login;
-use crate::databases::monitor::attached_logins;
 use crate::needs::{own_name, workloads_of};
-use crate::previews::new_password;
+use crate::passwords::new_password;
 
 /// Lets a version with only databases leave alone what a failed first deploy has started.
 pub(crate) fn keep_undeployed(
