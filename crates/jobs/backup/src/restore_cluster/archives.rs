@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(recovered(600, Moment::Newest), None);
         assert_eq!(recovered(50, Moment::Until(at(300))), Some(300));
         assert_eq!(recovered(50, Moment::Until(at(900))), Some(500));
-        assert_eq!(recovered(50, Moment::Snapshot("50".to_owned())), None);
+        assert_eq!(recovered(50, Moment::Snapshot("abcdef12".to_owned())), None);
     }
 
     #[test]

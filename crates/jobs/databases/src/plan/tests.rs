@@ -1,3 +1,5 @@
+//! Tests what each request is planned as, and which requests are refused.
+
 use jiff::Timestamp;
 use pontoon_model::stack::{
     AttachedDatabase, CopyOrigin, DatabaseCopy, DatabaseData, DatabaseEngine, PreviousData,

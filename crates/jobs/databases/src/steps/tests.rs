@@ -1,3 +1,5 @@
+//! Runs the steps against a model of a database, to check that no write is lost.
+
 use std::collections::BTreeMap;
 
 use super::*;
