@@ -38,10 +38,12 @@ class Database:
         return str(self.cluster.on(self.cluster.names[0], *arguments))
 
     def sql(self, query: str) -> str:
-        return self.run("db", "connect", *STACK, "postgres", "--", "-XAtc", query).strip()
+        as_superuser = ("-XAtq", "-c", "SET ROLE NONE", "-c", query)
+        return self.run("db", "connect", *STACK, "postgres", "--", *as_superuser).strip()
 
     def pgbench(self, *arguments: str) -> str:
-        return self.run("exec", "bench_postgres", "--", "pgbench", "-U", "postgres", *arguments)
+        command = ("pgbench", "-U", "postgres", *arguments, "app")
+        return self.run("exec", "bench_postgres", "--", *command)
 
     def transactions_per_second(self) -> float:
         # Each run then starts by writing full pages to the WAL.
