@@ -67,7 +67,8 @@ fn the_ports_are_open_only_at_the_listen_address(world: &World) {
             (BTreeSet::from_iter(responders).len() == 2).then_some(())
         });
         let ask_api = ["exec", &pod, "--", "/pontoon", "hello", "api", "/version"];
-        world.pontoon("a", &ask_api).expect_ok();
+        // The API's endpoints reach a node independently of those of `web`.
+        wait_until("the pod reaches the API", || world.pontoon("a", &ask_api).ok.then_some(()));
     }
 }
 
