@@ -485,9 +485,17 @@ fn own_labels_annotation(
 }
 
 /// The merge patch that gives a Node object these labels. Null removes a label: that of another
-/// role, or one that the node has set before but no longer reports.
+/// role, or one that the node has set before but no longer reports. The label of its own role is
+/// only added, so that it keeps the value that an administrator gave it.
 fn label_patch(existing: &Object, labels: &BTreeMap<String, String>, role: NodeRole) -> Value {
     let mut patch = json!(labels);
+    let role_label = node_labels::role_label(role);
+    if existing.meta.labels.contains_key(role_label)
+        && let Some(patch) = patch.as_object_mut()
+    {
+        patch.remove(role_label);
+    }
+
     let mut remove = |label: &str| {
         if existing.meta.labels.contains_key(label) {
             patch[label] = Value::Null;

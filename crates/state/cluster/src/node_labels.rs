@@ -96,7 +96,10 @@ pub fn labels_of_other_roles(role: NodeRole) -> impl Iterator<Item = &'static st
     ROLE_LABELS.into_iter().filter(move |label| *label != role_label(role))
 }
 
-fn role_label(role: NodeRole) -> &'static str {
+/// The label that every node of this role has. Administrators choose its value, so only its
+/// presence tells the role.
+#[must_use]
+pub fn role_label(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Manager => LABEL_CONTROL_PLANE,
         NodeRole::Worker => LABEL_WORKER,

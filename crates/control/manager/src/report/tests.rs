@@ -84,10 +84,22 @@ fn labels_that_a_node_no_longer_reports_are_removed() {
     };
     // The label `team` was set by an administrator, and is kept.
     let patch = label_patch(&existing, &labels("b"), NodeRole::Worker);
-    assert_eq!(patch, json!({"disk": null, "zone": "b", "node-role.kubernetes.io/worker": ""}));
+    assert_eq!(patch, json!({"disk": null, "zone": "b"}));
     assert!(changes_labels(&existing, &patch));
     let unchanged = json!({"zone": "a", "node-role.kubernetes.io/worker": ""});
     assert!(!changes_labels(&existing, &unchanged));
+}
+
+#[test]
+fn a_role_label_keeps_its_value_while_the_node_has_the_role() {
+    let [manager, worker] = [NodeRole::Manager, NodeRole::Worker].map(node_labels::role_label);
+    let existing = json!({"metadata": {"name": "here", "labels": {manager: "true"}}});
+    let existing = Object::from_value(resource::NODES, existing, 1).unwrap();
+    let patch = |role: NodeRole| {
+        label_patch(&existing, &node_labels::node_object_labels(BTreeMap::new(), role), role)
+    };
+    assert!(!changes_labels(&existing, &patch(NodeRole::Manager)));
+    assert_eq!(patch(NodeRole::Worker), json!({manager: null, worker: ""}));
 }
 
 #[test]
