@@ -112,6 +112,11 @@ pub(crate) fn patched_version<'c>(
         )));
     }
     if is_scale {
+        // kube-apiserver ignores the type in a strategic patch. Ansible sends the workload's kind.
+        if matches!(patch, Patch::Strategic(_)) {
+            value["apiVersion"] = "autoscaling/v1".into();
+            value["kind"] = "Scale".into();
+        }
         check_scale(&value)?;
     } else {
         chain.decode(&mut value, Some(&old.value))?;

@@ -319,6 +319,15 @@ async fn a_deployment_is_scaled_by_its_scale_subresource() {
         .await
         .unwrap();
     assert_eq!(fixture.value(DEPLOYMENTS, "d").await["spec"]["replicas"], 2);
+
+    // Only a strategic patch may name the workload's kind.
+    let body = json!({"kind": "Deployment", "metadata": {"name": "d"}, "spec": {"replicas": 3}});
+    let (merge, strategic) = (Patch::Merge(body.clone()), Patch::Strategic(body));
+    let (namespace, part) = (Some("default"), WrittenPart::Scale);
+    let refused = fixture.patch(DEPLOYMENTS, namespace, "d", &merge, part, &options).await;
+    assert_refused(refused, 400, "kind must be Scale");
+    fixture.patch(DEPLOYMENTS, namespace, "d", &strategic, part, &options).await.unwrap();
+    assert_eq!(fixture.value(DEPLOYMENTS, "d").await["spec"]["replicas"], 3);
     assert_eq!(fixture.scale(PODS, "default", "d").await.unwrap_err().code, 404);
 }
 
