@@ -268,6 +268,7 @@ impl ClusterMember {
         node_api: tokio::net::TcpListener,
     ) {
         let inner = &self.inner;
+        images.registries.cluster.follow(inner);
         let stream = follow::AssignmentStream::new(self.clone(), receiver);
         inner.context.supervise_to_end("dns-cache", self.clone(), |Self { inner }| {
             let file = inner.config.names_file();

@@ -32,7 +32,8 @@ use pontoon_image_name::{digest, keychain, reference};
 pub use progress::{Phase, Progress, ProgressEvent};
 pub use reference::{DefaultRegistry, ImageReference, ReferenceError};
 pub use registry::{
-    LoginError, PushedImage, RegistryConfig, RegistryMirror, RemoteImage, check_login, web_client,
+    ClusterAuthorities, ClusterTrust, LoginError, PushedImage, RegistryConfig, RegistryMirror,
+    RemoteImage, check_login, web_client,
 };
 pub use store::{
     BlobPin, BuildCache, CacheDirectory, CacheKind, CacheRecord, ImageLayout, ImageStore,

@@ -2,6 +2,7 @@
 
 mod access;
 mod client;
+mod cluster;
 mod connection;
 mod description;
 mod documents;
@@ -32,6 +33,7 @@ use crate::progress::Progress;
 use crate::reference::ImageReference;
 use crate::store::{ImageStore, NameAssignment, ResolvedManifest};
 
+pub use cluster::{ClusterAuthorities, ClusterTrust};
 pub use connection::web_client;
 pub use description::RemoteImage;
 pub(crate) use description::{defaults, describe, resolve};
@@ -55,6 +57,8 @@ pub struct RegistryConfig {
     pub keychain: Keychain,
     /// Certificates (PEM) of CAs or of registries, trusted in addition to the system's.
     pub ca_pem: Vec<Vec<u8>>,
+    /// The cluster's CAs, trusted for its own registry.
+    pub cluster: ClusterTrust,
 }
 
 impl RegistryConfig {

@@ -1,11 +1,16 @@
-//! Replaces the node's certificate and its trusted CAs at run time.
+//! Replaces the node's certificate and its trusted CAs at run time, and says for which registries
+//! these CAs are trusted.
 
+use std::net::IpAddr;
+
+use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::{NodeCredentials, split_pem};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::records::CaBundle;
 use pontoon_cluster::tls::TlsError;
+use pontoon_image::ClusterAuthorities;
 
-use super::ClusterMember;
+use super::{ClusterMember, MemberInner};
 
 impl ClusterMember {
     /// Uses a renewed certificate, and saves it for the next start.
@@ -46,6 +51,28 @@ impl ClusterMember {
     }
 }
 
+impl ClusterAuthorities for MemberInner {
+    fn for_registry(&self, host: &str, port: u16) -> Option<String> {
+        let membership = self.membership.lock();
+        let is_trusted = !self.stop.is_cancelled() && is_own_registry(&membership, host, port);
+        is_trusted.then(|| membership.credentials.ca_pem.clone())
+    }
+}
+
+/// Whether this is the API port of a manager, by its address or name, or on a manager by
+/// `localhost`.
+fn is_own_registry(membership: &Membership, host: &str, port: u16) -> bool {
+    let address = host.parse::<IpAddr>().ok();
+    let is_this_node = host == "localhost"
+        || address.is_some_and(|address| address.is_loopback() || address == membership.advertise);
+    let is_listed = membership
+        .managers
+        .iter()
+        .any(|manager| manager.name == host || address == Some(manager.address.ip()));
+    port == membership.cluster_ports.kube
+        && (is_listed || (is_this_node && membership.role == NodeRole::Manager))
+}
+
 /// The membership with these trusted CAs, or `None` if it has the same or newer ones.
 fn with_ca_bundle(membership: &Membership, ca_bundle: &CaBundle) -> Option<Membership> {
     if ca_bundle.revision <= membership.ca_bundle_revision {
@@ -84,6 +111,23 @@ mod tests {
         };
         let address = "192.0.2.1".parse().unwrap();
         bootstrap_cluster(&testing(dir.path()), address, ranges, false).unwrap().1
+    }
+
+    #[test]
+    fn the_cas_are_trusted_only_for_the_registry_of_managers() {
+        let mut membership = new_membership();
+        let port = membership.cluster_ports.kube;
+        for host in ["192.0.2.1", "localhost", "127.0.0.1", membership.node.as_str()] {
+            assert!(is_own_registry(&membership, host, port), "{host}");
+            assert!(!is_own_registry(&membership, host, 443), "{host}");
+        }
+        for host in ["192.0.2.2", "registry.example"] {
+            assert!(!is_own_registry(&membership, host, port), "{host}");
+        }
+
+        membership.role = NodeRole::Worker;
+        assert!(is_own_registry(&membership, "192.0.2.1", port));
+        assert!(!is_own_registry(&membership, "127.0.0.1", port));
     }
 
     fn ca_bundle(revision: u64, certificates: &str) -> CaBundle {

@@ -85,7 +85,7 @@ impl<'c> RegistryClient<'c> {
         config: &'c RegistryConfig,
     ) -> Result<Self> {
         let client = Self::connect(source, config).await?;
-        let uploads = http_client(config, client.transport, None).await?;
+        let uploads = http_client(config, &client.base, client.transport, None).await?;
         Ok(Self { uploads: Some(uploads), ..client })
     }
 
@@ -291,7 +291,7 @@ impl<'c> RegistryClient<'c> {
         if self.transport == Transport::Verified || self.credentials.is_none() || is_insecure {
             return Ok(self.http.clone());
         }
-        http_client(self.config, Transport::Verified, Some(READ_TIMEOUT)).await
+        http_client(self.config, url, Transport::Verified, Some(READ_TIMEOUT)).await
     }
 }
 

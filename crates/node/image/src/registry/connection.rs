@@ -78,7 +78,7 @@ impl Connection {
     ) -> Result<Self> {
         let base = Url::parse(&source.base(transport));
         let base = base.map_err(|why| RegistryFailure::Permanent(format!("its address: {why}")))?;
-        let http = http_client(config, transport, Some(READ_TIMEOUT)).await?;
+        let http = http_client(config, &base, transport, Some(READ_TIMEOUT)).await?;
         let greeting = send(http.get(base.clone())).await?;
         Ok(Self { http, base, transport, greeting })
     }
@@ -90,31 +90,34 @@ impl Connection {
 /// # Errors
 /// If the authorities cannot be read.
 pub async fn web_client() -> std::io::Result<reqwest::Client> {
-    let builder = configure(&RegistryConfig::default(), Transport::Verified).await;
+    let builder = configure(Vec::new(), Transport::Verified).await;
     let builder = builder.map_err(|failure| std::io::Error::other(format!("{failure:?}")))?;
     let builder = builder.read_timeout(READ_TIMEOUT).redirect(Policy::default());
     builder.build().map_err(std::io::Error::other)
 }
 
-/// An HTTP client for a transport. A registry that is not verified may redirect downloads to any
+/// An HTTP client for a server. A registry that is not verified may redirect downloads to any
 /// server: that gets no password, and content is verified by its digest.
 pub(super) async fn http_client(
     config: &RegistryConfig,
+    server: &Url,
     transport: Transport,
     read_timeout: Option<Duration>,
 ) -> Result<reqwest::Client> {
-    let mut builder = configure(config, transport).await?;
+    let mut files = config.ca_pem.clone();
+    files.extend(config.cluster.authorities(server));
+    let mut builder = configure(files, transport).await?;
     if let Some(timeout) = read_timeout {
         builder = builder.read_timeout(timeout);
     }
     builder.build().map_err(|error| RegistryFailure::from_request_error(&error))
 }
 
-async fn configure(config: &RegistryConfig, transport: Transport) -> Result<ClientBuilder> {
+/// `files` has the certificates (PEM) that are trusted in addition to the system's.
+async fn configure(files: Vec<Vec<u8>>, transport: Transport) -> Result<ClientBuilder> {
     let invalid = |why: &dyn std::fmt::Display| RegistryFailure::Permanent(format!("TLS: {why}"));
     let trust = match transport {
         Transport::Verified => {
-            let files = config.ca_pem.clone();
             let read = tokio::task::spawn_blocking(move || Trust::system_and(&files)).await;
             read.map_err(|why| invalid(&why))?.map_err(|why| invalid(&why))?
         }

@@ -63,6 +63,10 @@ pub(super) fn real_clients_push_and_pull_by_their_roles(cluster: &Cluster) {
     let shown =
         cluster.world.docker("b", &["run", "--rm", &format!("{a}/team/box:1"), "echo", "pushed"]);
     assert_eq!(shown.expect_ok().out, "pushed\n");
+    // A node trusts the cluster's CA for this registry, so the certificate is not what fails.
+    let missing = cluster.world.docker("b", &["pull", &format!("{a}/team/missing:1")]);
+    let missing = missing.expect_error();
+    assert!(!missing.contains("UnknownIssuer"), "{missing}");
 
     // Another repository gets the layers by mounts, and an index has a foreign platform.
     ci(&format!(
