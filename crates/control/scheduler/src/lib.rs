@@ -32,7 +32,7 @@ pub use explanation::Explanation;
 pub use filter::Rejection;
 pub use no_room::NoRoom;
 pub use node_info::{HostPort, NodeInfo, Taint, TaintEffect};
-pub use pod_info::{NodeTerm, PodInfo, Spread, Tolerance};
+pub use pod_info::{NodeTerm, PodInfo, Spread, Tolerance, other_scheduler};
 pub use pod_term::PodTerm;
 pub use resources::{Resources, Shortage};
 pub use schedule::{Placement, SchedulingOutcome, schedule};

@@ -15,6 +15,13 @@ use crate::resources::Resources;
 use crate::task_rules::TaskRules;
 use crate::volume_needs::VolumeNeeds;
 
+/// The scheduler that a pod names, unless that is the built-in one.
+#[must_use]
+pub fn other_scheduler(pod: &Pod) -> Option<&str> {
+    let name = pod.spec.as_ref()?.scheduler_name.as_deref();
+    name.filter(|name| !matches!(*name, "" | "default-scheduler"))
+}
+
 /// A parsed toleration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Tolerance {

@@ -65,7 +65,6 @@ pub const FIELDS: &[UnsupportedField] = &[
     reject(&["hostnameOverride"], When::Set),
     reject(&["setHostnameAsFQDN"], When::True),
     reject(&["os", "name"], When::Not(&["linux"])),
-    reject(&["schedulerName"], When::Not(&["default-scheduler"])),
     reject(&["securityContext", "windowsOptions"], When::Set),
     reject(
         &["securityContext", "appArmorProfile", "type"],

@@ -21,6 +21,7 @@ use futures::FutureExt;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 use pontoon_backoff::Backoff;
 use pontoon_cache::CacheChange;
+use pontoon_controllers::EventType;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use pontoon_rbac::Identity;
@@ -31,9 +32,10 @@ use tokio_util::sync::CancellationToken;
 use super::context::Leader;
 use super::metrics;
 use changes::{NEEDED, UnreadChanges};
+use events::{reference, scheduler_event};
 use evictions::{REBALANCE_BACKOFF, REBALANCE_INTERVAL};
 use held::{HeldWrites, PodKey};
-use waiting::is_pending;
+use waiting::{awaited_scheduler, is_pending};
 
 /// After this number of pods the scheduler lets the other tasks of its thread run, among them the
 /// connections of nodes.
@@ -214,6 +216,7 @@ impl Scheduling {
             self.backoffs.remove(&key);
             return self.retry_soon();
         };
+        self.report_other_scheduler(&key, pod);
         let needs_node = self.upsert_pod(pod);
         let nominated = pod.status.as_ref().and_then(|s| s.nominated_node_name.as_deref());
         match nominated.filter(|node| !node.is_empty() && needs_node) {
@@ -238,6 +241,17 @@ impl Scheduling {
                 self.retry_soon();
             }
         }
+    }
+
+    /// Records an event if a pod waits for another scheduler, which owns the pod's status.
+    fn report_other_scheduler(&self, key: &PodKey, pod: &Pod) {
+        let Some(scheduler) = awaited_scheduler(pod) else { return };
+        let message = format!(
+            "Waiting for the scheduler {scheduler:?}; if it isn't installed, remove schedulerName"
+        );
+        let uid = pod.metadata.uid.clone().unwrap_or_default();
+        let event = scheduler_event(EventType::Normal, "WaitingForScheduler", message);
+        self.leader.recorder.record(reference(key.0.clone(), key.1.clone(), uid), event);
     }
 
     /// Updates a pod in the snapshot, where it counts as bound while a webhook holds up its

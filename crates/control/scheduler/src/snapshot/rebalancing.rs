@@ -11,6 +11,7 @@ use pontoon_model::volumes::claim_names;
 
 use super::{ClusterSnapshot, Workload};
 use crate::fnv::hash_of;
+use crate::pod_info::other_scheduler;
 use crate::resources::Resources;
 use crate::schedule::{SchedulingOutcome, schedule};
 
@@ -38,7 +39,8 @@ pub struct Move {
 
 /// Whether a pod can be moved to another node without a loss: a controller recreates it, it is
 /// ready, and it has neither claims nor data on its node. An annotation can forbid the move, or
-/// allow it in spite of the data, but not with claims: these may tie the pod to its node.
+/// allow it in spite of the data, but not with claims: these may tie the pod to its node. The pods
+/// of another scheduler stay, because it might put them back.
 #[must_use]
 pub fn is_movable(pod: &Pod) -> bool {
     let meta = &pod.metadata;
@@ -52,6 +54,7 @@ pub fn is_movable(pod: &Pod) -> bool {
         && spec.restart_policy.as_deref().unwrap_or("Always") == "Always"
         && meta.deletion_timestamp.is_none()
         && pod.is_ready()
+        && other_scheduler(pod).is_none()
         && annotation != Some("false")
         && claim_names(pod).next().is_none()
         && (annotation == Some("true") || !has_local_data(spec))
@@ -236,7 +239,8 @@ mod tests {
             "name": "r", "uid": "r", "controller": true});
         let pod = json!({
             "metadata": {"name": "p", "ownerReferences": [owner], "annotations": changes["annotations"]},
-            "spec": {"containers": [], "volumes": changes["volumes"], "restartPolicy": changes["restartPolicy"]},
+            "spec": {"containers": [], "volumes": changes["volumes"], "restartPolicy": changes["restartPolicy"],
+                "schedulerName": changes["schedulerName"]},
             "status": {"conditions": [{"type": "Ready", "status": changes["ready"].as_str().unwrap_or("True")}]},
         });
         is_movable(&serde_json::from_value(pod).unwrap())
@@ -261,6 +265,7 @@ mod tests {
             json!({"owner": "DaemonSet"}),
             json!({"restartPolicy": "Never"}),
             json!({"ready": "False"}),
+            json!({"schedulerName": "other"}),
         ] {
             assert!(!is_movable_with(changes.clone()), "{changes}");
         }

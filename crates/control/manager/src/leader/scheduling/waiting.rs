@@ -3,9 +3,19 @@
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use pontoon_model::conditions::ConditionExt;
 use pontoon_model::pod_state::{PodConditionType, PodExt};
+use pontoon_scheduler::other_scheduler;
 
-/// Whether a pod must be scheduled.
+/// Whether this scheduler must schedule a pod.
 pub(super) fn is_pending(pod: &Pod) -> bool {
+    needs_node(pod) && other_scheduler(pod).is_none()
+}
+
+/// The other scheduler that a pod waits for, until that one binds it or says why it cannot.
+pub(super) fn awaited_scheduler(pod: &Pod) -> Option<&str> {
+    other_scheduler(pod).filter(|_| needs_node(pod) && unschedulable_condition(pod).is_none())
+}
+
+fn needs_node(pod: &Pod) -> bool {
     pod.is_active() && pod.spec.is_some() && pod.node_name().is_none()
 }
 
@@ -42,6 +52,22 @@ mod tests {
         assert!(depends(json!({"topologySpreadConstraints": [{"topologyKey": "zone"}]})));
         assert!(!depends(json!({"affinity": {"nodeAffinity": {}}})));
         assert!(!depends(json!({"topologySpreadConstraints": []})));
+    }
+
+    #[test]
+    fn a_pod_is_left_to_the_scheduler_that_it_names() {
+        for name in [json!(null), json!(""), json!("default-scheduler")] {
+            let own = pod(json!({"schedulerName": name}), json!({}));
+            assert!(is_pending(&own));
+            assert_eq!(awaited_scheduler(&own), None);
+        }
+
+        let other = pod(json!({"schedulerName": "other"}), json!({}));
+        assert!(!is_pending(&other));
+        assert_eq!(awaited_scheduler(&other), Some("other"));
+
+        let bound = pod(json!({"schedulerName": "other", "nodeName": "a"}), json!({}));
+        assert_eq!(awaited_scheduler(&bound), None);
     }
 
     #[test]
