@@ -5,8 +5,11 @@ mod ingress_service;
 mod nodes;
 mod pool;
 mod ports;
+mod request;
+mod sharing;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -17,8 +20,8 @@ use pontoon_cache::relations::{self, Relation};
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::conditions::{self, ConditionStatus};
 use pontoon_model::load_balancer::{
-    self, ANNOTATION_NODE_ADDRESSES, AllowedAddresses, CONDITION, Grant, INGRESS_SERVICE,
-    Placement, is_of_ingress, is_served, status_addresses,
+    self, AllowedAddresses, CONDITION, Grant, INGRESS_SERVICE, Placement, is_of_ingress, is_served,
+    status_addresses,
 };
 use pontoon_model::names::{LABEL_SERVICE_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::resource;
@@ -30,11 +33,11 @@ use crate::plan::{EventType, Plan};
 use nodes::Candidates;
 use pool::Pool;
 use ports::NodePorts;
+use request::{CONDITION_IGNORED, Notice, REASON_METALLB};
 
 const LEFT_TO_METALLB: &str = "MetalLB is installed and assigns the address, which nodes serve if \
     it is in the setting external-ip-ranges; to get one without MetalLB, run `pontoon settings set \
     defer-to-metallb=false`";
-const REASON_METALLB: &str = "LeftToMetalLB";
 
 /// Why a Service stays pending.
 #[derive(Debug)]
@@ -79,30 +82,35 @@ pub(crate) fn reconcile(now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
     let has_metallb = METALLB.is_in_charge(cache);
     for service in served.extract_if(.., |service| has_metallb && is_unclaimed(service)) {
         let refusal = Refusal { reason: REASON_METALLB, message: LEFT_TO_METALLB.to_owned() };
-        report(&mut plan, now, cache, service, Err(refusal));
+        report(&mut plan, now, cache, service, Err(refusal), None);
     }
     let others: Vec<&Service> = related(Relation::Exposed).collect();
     for service in switched_off {
-        write_status(&mut plan, service, Some(&[]), None);
+        write_status(&mut plan, service, Some(&[]), None, None);
     }
     for service in &others {
-        write_status(&mut plan, service, None, None);
+        write_status(&mut plan, service, None, None, None);
     }
     let mut nodes = Candidates::new(now, cache, &served);
     let mut ports = NodePorts::new(cache, served.iter().chain(&others).copied());
     let mut pool = Pool::new(&allowed, cache, &served, &others);
     let masquerades = nodes.has_older_version();
+    let mut holders: BTreeMap<Ipv4Addr, Vec<String>> = BTreeMap::new();
     for service in served {
         let decision = if wants_pool(service, &allowed) {
             pool.address_of(service).map(|address| {
-                (vec![address.to_string()], Placement::Pool { holders: nodes.holders(service) })
+                // Only one node may announce a shared address, and a newcomer must not move it.
+                let owner = pool.first_owner(address).unwrap_or(service);
+                let chosen = holders.entry(address).or_insert_with(|| nodes.holders(owner));
+                (vec![address.to_string()], Placement::Pool { holders: chosen.clone() })
             })
         } else {
             let ports = ports.claim(service);
             ports.map(|ports| (nodes.addresses(service), Placement::Nodes { ports }))
         };
         let granted = |(addresses, placement)| (addresses, Grant { placement, masquerades });
-        report(&mut plan, now, cache, service, decision.map(granted));
+        let notice = request::notice(service, &allowed);
+        report(&mut plan, now, cache, service, decision.map(granted), notice);
     }
     if let Some(after) = nodes.next_expiry() {
         plan.requeue_in(after);
@@ -120,12 +128,10 @@ fn is_unclaimed(service: &Service) -> bool {
 
 /// Whether the Service needs an address of its own.
 fn wants_pool(service: &Service, allowed: &AllowedAddresses) -> bool {
-    let annotations = service.metadata.annotations.as_ref();
-    let on_nodes = annotations.and_then(|all| all.get(ANNOTATION_NODE_ADDRESSES));
-    pool::requested(service).is_some()
+    request::requested(service, allowed).is_some()
         // Its ports at the nodes' addresses would be taken from the proxy.
         || is_of_gateway(service)
-        || (!allowed.pool.is_empty() && on_nodes.is_none_or(|value| value != "true"))
+        || (!allowed.pool.is_empty() && !request::prefers_nodes(service))
 }
 
 /// The order in which Services get addresses and ports.
@@ -147,7 +153,14 @@ fn describe(service: &Service) -> String {
 }
 
 /// Writes a decision to the Service's status, with an Event if it is news.
-fn report(plan: &mut Plan, now: Timestamp, cache: &Cache, service: &Service, decision: Decision) {
+fn report(
+    plan: &mut Plan,
+    now: Timestamp,
+    cache: &Cache,
+    service: &Service,
+    decision: Decision,
+    notice: Option<Notice>,
+) {
     let (addresses, status, reason, message) = match &decision {
         Ok((addresses, grant)) => {
             let lacks_holder =
@@ -164,11 +177,21 @@ fn report(plan: &mut Plan, now: Timestamp, cache: &Cache, service: &Service, dec
         reason: reason.to_owned(),
         message: message.clone(),
         last_transition_time: Time(now),
-        observed_generation: None,
+        // Always set: `request::is_deferred` recognizes the decisions of earlier versions by this.
+        observed_generation: Some(service.metadata.generation.unwrap_or(1)),
     };
-    let condition = conditions::keep_transition_time(condition, old);
-    if !write_status(plan, service, Some(addresses), Some(condition)) {
+    // The time also records since when the Service has its pool address.
+    let is_moved = matches!(&decision, Ok((_, Grant { placement: Placement::Pool { .. }, .. })))
+        && request::granted(service).is_none_or(|old| old.to_string() != addresses.concat());
+    let condition = conditions::keep_transition_time(condition, old.filter(|_| !is_moved));
+    let old_notice = request::noticed(service);
+    let notice = notice.map(|notice| notice_condition(now, notice, old_notice));
+    if !write_status(plan, service, Some(addresses), Some(condition), notice.clone()) {
         return;
+    }
+    let regarding = edit::object_reference(cache, &key_of(service));
+    if let Some(new) = notice.filter(|new| old_notice.is_none_or(|it| it.message != new.message)) {
+        plan.event(&regarding, EventType::Warning, "AnnotationsIgnored", new.message);
     }
     let has_new_text = old.is_none_or(|old| old.message != message);
     let event = match &decision {
@@ -180,8 +203,20 @@ fn report(plan: &mut Plan, now: Timestamp, cache: &Cache, service: &Service, dec
         Ok((addresses, grant)) => holder_event(service, &addresses.concat(), grant),
     };
     if let Some((kind, message)) = event {
-        plan.event(&edit::object_reference(cache, &key_of(service)), kind, reason, message);
+        plan.event(&regarding, kind, reason, message);
     }
+}
+
+fn notice_condition(now: Timestamp, notice: Notice, old: Option<&Condition>) -> Condition {
+    let condition = Condition {
+        type_: CONDITION_IGNORED.to_owned(),
+        status: ConditionStatus::True.to_string(),
+        reason: notice.reason.to_owned(),
+        message: notice.message,
+        last_transition_time: Time(now),
+        observed_generation: None,
+    };
+    conditions::keep_transition_time(condition, old)
 }
 
 /// The Event about a new address of the pool, or a new holder. New standbys have none.
@@ -206,21 +241,24 @@ fn holder_event(service: &Service, address: &str, grant: &Grant) -> Option<(Even
     })
 }
 
-/// Sets or removes the condition, and sets the addresses if there is a list. Returns whether that
-/// changes the Service.
+/// Sets or removes both conditions, and sets the addresses if there is a list. Returns whether
+/// that changes the Service.
 fn write_status(
     plan: &mut Plan,
     service: &Service,
     addresses: Option<&[String]>,
     condition: Option<Condition>,
+    notice: Option<Condition>,
 ) -> bool {
     let old = service.status.clone().unwrap_or_default();
     let mut new = old.clone();
     let mut conditions = new.conditions.take().unwrap_or_default();
-    match (conditions.iter().position(|one| one.type_ == CONDITION), condition) {
-        (Some(index), Some(condition)) => conditions[index] = condition,
-        (Some(index), None) => drop(conditions.remove(index)),
-        (None, condition) => conditions.extend(condition),
+    for (type_, condition) in [(CONDITION, condition), (CONDITION_IGNORED, notice)] {
+        match (conditions.iter().position(|one| one.type_ == type_), condition) {
+            (Some(index), Some(condition)) => conditions[index] = condition,
+            (Some(index), None) => drop(conditions.remove(index)),
+            (None, condition) => conditions.extend(condition),
+        }
     }
     new.conditions = Some(conditions).filter(|all| !all.is_empty());
     if let Some(addresses) = addresses {

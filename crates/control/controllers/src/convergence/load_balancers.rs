@@ -179,6 +179,116 @@ fn addresses_of_the_pool_are_stable_and_distinct() {
     }
 }
 
+/// What `create` needs for a Service with these annotations and this port.
+fn annotated(annotations: &Value, port: u16) -> Value {
+    json!({"metadata": {"annotations": annotations}, "spec": {"ports": [{"port": port}]}})
+}
+
+fn annotate(world: &mut SimulatedWorld, name: &str, annotations: &Value) {
+    world.patch(&service_key(name), json!({"metadata": {"annotations": annotations}}));
+    world.settle(1);
+}
+
+/// The message of the condition about ignored annotations.
+fn ignored(world: &SimulatedWorld, name: &str) -> String {
+    let conditions = read(world, name).status.unwrap().conditions.unwrap();
+    let found = conditions.into_iter().find(|one| one.type_ == "pontoon.io/AnnotationsIgnored");
+    found.map(|one| one.message).unwrap_or_default()
+}
+
+/// Annotates a Service under an earlier version, which ignored that, and then upgrades.
+fn annotate_before_upgrade(world: &mut SimulatedWorld, name: &str, annotations: &Value) {
+    let mut old = condition(&read(world, name)).unwrap().clone();
+    old.observed_generation = None;
+    world.patch(&service_key(name), json!({"metadata": {"annotations": annotations}}));
+    world.report(&service_key(name), json!({"conditions": [old]}));
+    world.deliver_all();
+    world.settle(1);
+}
+
+#[test]
+fn annotations_request_an_address() {
+    let mut world = cluster(0);
+    create(&mut world, "web", annotated(&json!({"metallb.io/loadBalancerIPs": "192.0.2.15"}), 80));
+    assert_eq!(state(&world, "web"), "192.0.2.1 192.0.2.2 192.0.2.3");
+    assert!(ignored(&world, "web").contains("the cluster has no pool"));
+    delete(&mut world, "web");
+
+    set(&mut world, "load-balancer-pool", "192.0.2.10-192.0.2.19");
+    for name in [
+        "metallb.io/loadBalancerIPs",
+        "metallb.universe.tf/loadBalancerIPs",
+        "kube-vip.io/loadbalancerIPs",
+        "lbipam.cilium.io/ips",
+        "io.cilium/lb-ipam-ips",
+    ] {
+        create(&mut world, "web", annotated(&json!({name: "192.0.2.15"}), 80));
+        assert_eq!([state(&world, "web"), ignored(&world, "web")], ["192.0.2.15", ""]);
+        annotate(&mut world, "web", &json!({name: "2001:db8::1, 192.0.2.16"}));
+        assert_eq!(state(&world, "web"), "192.0.2.16");
+        assert!(ignored(&world, "web").contains("2001:db8::1"));
+        annotate(&mut world, "web", &json!({name: "192.0.2.99"}));
+        assert_pending(&world, "web", &format!("192.0.2.99 in {name} is not in the setting"));
+        delete(&mut world, "web");
+    }
+}
+
+#[test]
+fn a_shared_address_has_one_holder_and_stays_with_its_first_owner() {
+    for seed in 0..SEEDS {
+        let mut world = cluster(seed);
+        set(&mut world, "load-balancer-pool", "192.0.2.10-192.0.2.19");
+        let shared = json!({"metallb.io/allow-shared-ip": "dns",
+            "metallb.io/loadBalancerIPs": "192.0.2.15"});
+        create(&mut world, "older", json!({}));
+        create(&mut world, "owner", annotated(&shared, 53));
+        let before = holders(&world, "owner");
+        annotate(&mut world, "older", &shared);
+        create(&mut world, "any", annotated(&json!({"lbipam.cilium.io/sharing-key": "dns"}), 54));
+        for name in ["older", "owner", "any"] {
+            assert_eq!(state(&world, name), "192.0.2.15");
+            assert_eq!(holders(&world, name), before);
+        }
+
+        annotate(&mut world, "older", &json!({"metallb.io/allow-shared-ip": "mine"}));
+        assert_pending(&world, "older", "default/owner, which does not have the same sharing key");
+        delete(&mut world, "owner");
+        assert_eq!(state(&world, "any"), "192.0.2.15");
+        assert_pending(&world, "older", "is in use by the Service default/any");
+        delete(&mut world, "any");
+        assert_eq!(state(&world, "older"), "192.0.2.15");
+    }
+}
+
+#[test]
+fn an_upgrade_neither_moves_nor_publishes_a_service() {
+    let mut world = cluster(0);
+    let address = |text: &str| json!({"metallb.io/loadBalancerIPs": text});
+    create(&mut world, "nodes", json!({}));
+    annotate_before_upgrade(&mut world, "nodes", &address("192.0.2.19"));
+    assert_eq!(state(&world, "nodes"), "192.0.2.1 192.0.2.2 192.0.2.3");
+    set(&mut world, "load-balancer-pool", "192.0.2.10-192.0.2.19");
+    assert_eq!(state(&world, "nodes"), "192.0.2.19");
+
+    create(&mut world, "web", json!({}));
+    annotate_before_upgrade(&mut world, "web", &address("192.0.2.15"));
+    assert_eq!(state(&world, "web"), "192.0.2.10");
+    assert!(ignored(&world, "web").contains("before an upgrade"));
+    annotate(&mut world, "web", &address("192.0.2.16"));
+    assert_eq!([state(&world, "web"), ignored(&world, "web")], ["192.0.2.16", ""]);
+
+    let key = json!({"metallb.io/allow-shared-ip": "dns"});
+    for (name, protocol) in [("tcp", "TCP"), ("udp", "UDP")] {
+        let ports = json!([{"port": 53, "protocol": protocol}]);
+        create(&mut world, name, json!({"spec": {"loadBalancerIP": "192.0.2.12", "ports": ports}}));
+        annotate_before_upgrade(&mut world, name, &key);
+    }
+    assert_pending(&world, "udp", "is in use by the Service default/tcp");
+    annotate(&mut world, "udp", &json!({"metallb.io/allow-shared-ip": null}));
+    annotate(&mut world, "udp", &key);
+    assert_eq!(["tcp", "udp"].map(|name| state(&world, name)), ["192.0.2.12", "192.0.2.12"]);
+}
+
 #[test]
 fn services_of_other_controllers_are_left_alone() {
     let mut world = cluster(0);

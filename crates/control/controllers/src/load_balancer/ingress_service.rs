@@ -9,7 +9,7 @@ use pontoon_model::names::{MANAGED_BY, NAMESPACE_SYSTEM};
 use pontoon_model::resource;
 use serde_json::json;
 
-use super::{key_of, pool};
+use super::{key_of, request};
 use crate::edit;
 use crate::plan::{PatchedPart, Plan, PlanAction};
 
@@ -46,7 +46,7 @@ pub(super) fn keep(plan: &mut Plan, cache: &Cache, address: Option<Ipv4Addr>) {
         });
     };
     let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-    let is_correct = pool::requested(service) == Some(&address)
+    let is_correct = request::field(service) == Some(&address)
         && ports.map(port_name).eq(["80/TCP", "443/TCP"])
         && service.spec.as_ref().and_then(|spec| spec.type_.as_deref()) == Some("LoadBalancer");
     // A plan patches an object once.

@@ -5,41 +5,34 @@ use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::{Node, Service};
 use pontoon_cache::Cache;
-use pontoon_model::load_balancer::{
-    AllowedAddresses, Grant, Placement, is_of_ingress, status_addresses,
-};
+use pontoon_model::load_balancer::{AllowedAddresses, condition, is_of_ingress, status_addresses};
 
-use super::{Refusal, describe, wants_pool};
+use super::request::{Request, granted, is_deferred, requested};
+use super::{Refusal, describe, sharing, wants_pool};
 
 /// Services get one of this many addresses at the start of the pool, unless they ask for another.
 const SEARCHED_MAX: usize = 65_536;
+/// The most Services that share one address.
+const SHARERS_MAX: usize = 100;
 
 /// The pool, and who has its addresses.
 pub(super) struct Pool<'c> {
     allowed: &'c AllowedAddresses,
     /// The names of the nodes by their own addresses.
     nodes: BTreeMap<Ipv4Addr, &'c str>,
-    owners: BTreeMap<Ipv4Addr, &'c Service>,
+    /// The addresses that other controllers have assigned. They are never shared.
+    foreign: BTreeMap<Ipv4Addr, &'c Service>,
+    /// The Services at each address, starting with the one that got it first.
+    owners: BTreeMap<Ipv4Addr, Vec<&'c Service>>,
     /// Addresses that Services ask for, and that others do not get by chance.
     requested: BTreeSet<Ipv4Addr>,
     /// The rest of the search for free addresses.
     unvisited: Box<dyn Iterator<Item = Ipv4Addr> + 'c>,
 }
 
-/// The Service's `loadBalancerIP`.
-pub(super) fn requested(service: &Service) -> Option<&String> {
-    service.spec.as_ref()?.load_balancer_ip.as_ref().filter(|text| !text.is_empty())
-}
-
-/// The address of the pool in the Service's status.
-fn granted(service: &Service) -> Option<Ipv4Addr> {
-    let is_on_nodes = matches!(Grant::of(service)?.placement, Placement::Nodes { .. });
-    status_addresses(service).next().filter(|_| !is_on_nodes)
-}
-
 impl<'c> Pool<'c> {
-    /// The `served` Services keep what they have, the oldest first, and so do the `others`, whose
-    /// addresses another controller has written.
+    /// The `served` Services keep what they have, and so do the `others`, whose addresses
+    /// another controller has written.
     pub(super) fn new(
         allowed: &'c AllowedAddresses,
         cache: &'c Cache,
@@ -53,33 +46,41 @@ impl<'c> Pool<'c> {
             let addresses = addresses.filter_map(|one| one.address.parse::<Ipv4Addr>().ok());
             nodes.extend(addresses.map(|address| (address, name)));
         }
-        let owners = others.iter().flat_map(|other| status_addresses(other).map(|ip| (ip, *other)));
-        let wishes = served.iter().filter_map(|service| requested(service)?.parse().ok());
+        let foreign =
+            others.iter().flat_map(|other| status_addresses(other).map(|ip| (ip, *other)));
+        let wishes = served.iter().filter_map(|service| requested(service, allowed)?.address());
         let unvisited = allowed.pool.iter().cloned().flatten().take(SEARCHED_MAX);
         let mut pool = Self {
             allowed,
             nodes,
-            owners: owners.collect(),
+            foreign: foreign.collect(),
+            owners: BTreeMap::new(),
             requested: wishes.collect(),
             unvisited: Box::new(unvisited),
         };
-        for service in served.iter().filter(|service| wants_pool(service, allowed)) {
-            let is_wanted =
-                |ip: &Ipv4Addr| requested(service).is_none_or(|text| text.parse() == Ok(*ip));
+        // If Services can no longer share an address, it stays with the one that got it first.
+        // Otherwise an older Service could join an address, and then push its owner out.
+        let mut by_tenure: Vec<&'c Service> = served.to_vec();
+        by_tenure.sort_by_key(|service| condition(service).map(|it| it.last_transition_time.0));
+        for service in by_tenure.into_iter().filter(|service| wants_pool(service, allowed)) {
+            let request = requested(service, allowed);
+            let is_wanted = |ip: &Ipv4Addr| request.is_none_or(|it| it.address() == Some(*ip));
             let kept = granted(service).filter(is_wanted);
             if let Some(address) = kept.filter(|ip| pool.obstacle(service, *ip).is_none()) {
-                pool.owners.insert(address, service);
+                pool.assign(service, address);
             }
         }
         pool
     }
 
-    /// The address that the Service asks for, or else the one that it has, or else a free one.
+    /// The address that the Service asks for, or else the one that it has, or else one that it can
+    /// share, or else a free one.
     pub(super) fn address_of(&mut self, service: &'c Service) -> Result<Ipv4Addr, Refusal> {
-        let address = match requested(service) {
-            Some(text) => self.check_request(service, text)?,
+        let address = match requested(service, self.allowed) {
+            Some(request) => self.check_request(service, request)?,
             None => {
                 let kept = granted(service).filter(|ip| self.obstacle(service, *ip).is_none());
+                let kept = kept.or_else(|| self.shareable(service));
                 kept.or_else(|| self.next_free(service)).ok_or_else(|| Refusal {
                     reason: "PoolExhausted",
                     message: "the pool has no free address; add some to the setting \
@@ -88,21 +89,38 @@ impl<'c> Pool<'c> {
                 })?
             }
         };
-        self.owners.insert(address, service);
+        self.assign(service, address);
         Ok(address)
     }
 
-    fn check_request(&self, service: &Service, text: &str) -> Result<Ipv4Addr, Refusal> {
-        let why = match text.parse() {
-            Err(_) => "is not an IPv4 address".to_owned(),
-            Ok(address) => match self.obstacle(service, address) {
+    /// The Service that got this address first.
+    pub(super) fn first_owner(&self, address: Ipv4Addr) -> Option<&'c Service> {
+        self.owners.get(&address)?.first().copied()
+    }
+
+    fn assign(&mut self, service: &'c Service, address: Ipv4Addr) {
+        let owners = self.owners.entry(address).or_default();
+        if owners.iter().all(|owner| owner.metadata.uid != service.metadata.uid) {
+            owners.push(service);
+        }
+    }
+
+    fn check_request(&self, service: &Service, request: Request<'_>) -> Result<Ipv4Addr, Refusal> {
+        let why = match request.address() {
+            None => "is not an IPv4 address".to_owned(),
+            Some(address) => match self.obstacle(service, address) {
                 None => return Ok(address),
                 Some(why) => why,
             },
         };
-        let text: String = text.chars().take(64).collect();
-        let message = format!("the loadBalancerIP {text} {why}; choose another, or remove it");
+        let message = format!("{request} {why}; choose another, or remove it");
         Err(Refusal { reason: "AddressUnavailable", message })
+    }
+
+    /// An address of other Services that this Service may share.
+    fn shareable(&self, service: &Service) -> Option<Ipv4Addr> {
+        sharing::key(service)?;
+        self.owners.keys().copied().find(|address| self.obstacle(service, *address).is_none())
     }
 
     fn next_free(&mut self, service: &Service) -> Option<Ipv4Addr> {
@@ -129,8 +147,24 @@ impl<'c> Pool<'c> {
         if self.allowed.ingress == Some(address) && !is_of_ingress(service) {
             return Some("is the setting ingress-address".to_owned());
         }
-        let owner = self.owners.get(&address)?;
-        (owner.metadata.uid != service.metadata.uid)
-            .then(|| format!("is in use by {}", describe(owner)))
+        if let Some(owner) = self.foreign.get(&address) {
+            return Some(format!("is in use by {}", describe(owner)));
+        }
+
+        let mut others: Vec<&Service> = self.owners.get(&address)?.clone();
+        others.retain(|owner| owner.metadata.uid != service.metadata.uid);
+        let first = *others.first()?;
+        let may_share = sharing::key(service).is_some()
+            && (granted(service) == Some(address) || !is_deferred(service));
+        if !may_share {
+            return Some(format!("is in use by {}", describe(first)));
+        }
+        if others.len() >= SHARERS_MAX {
+            return Some(format!("is already shared by {SHARERS_MAX} Services"));
+        }
+        others.into_iter().find_map(|owner| {
+            let why = sharing::conflict(service, owner)?;
+            Some(format!("is in use by {}, {why}", describe(owner)))
+        })
     }
 }

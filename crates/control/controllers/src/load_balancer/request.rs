@@ -1,0 +1,200 @@
+//! Reads the address that a Service requests: in `loadBalancerIP`, or in the annotations of
+//! MetalLB, kube-vip and Cilium.
+//!
+//! Earlier versions ignored these annotations. If they would move or publish a Service that such a
+//! version has decided on, they are *deferred*: they stay ignored until the user changes them.
+
+use std::fmt;
+use std::net::Ipv4Addr;
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use pontoon_model::conditions;
+use pontoon_model::load_balancer::{
+    ANNOTATION_NODE_ADDRESSES, AllowedAddresses, Grant, Placement, condition, status_addresses,
+};
+
+/// The type of the condition that has a [`Notice`].
+pub(super) const CONDITION_IGNORED: &str = "pontoon.io/AnnotationsIgnored";
+/// The reason why a Service that is left to MetalLB has no address from us.
+pub(super) const REASON_METALLB: &str = "LeftToMetalLB";
+const REASON_DEFERRED: &str = "SetBeforeUpgrade";
+
+/// Annotations with comma-separated addresses, in order of precedence.
+const ADDRESSES: [&str; 5] = [
+    "metallb.io/loadBalancerIPs",
+    "metallb.universe.tf/loadBalancerIPs",
+    "kube-vip.io/loadbalancerIPs",
+    "lbipam.cilium.io/ips",
+    "io.cilium/lb-ipam-ips",
+];
+/// Annotations with a sharing key, in order of precedence.
+pub(super) const SHARING_KEYS: [&str; 4] = [
+    "metallb.io/allow-shared-ip",
+    "metallb.universe.tf/allow-shared-ip",
+    "lbipam.cilium.io/sharing-key",
+    "io.cilium/lb-ipam-sharing-key",
+];
+/// Annotations with the comma-separated namespaces that a Service shares with, or `*` for all.
+pub(super) const SHARING_NAMESPACES: [&str; 2] =
+    ["lbipam.cilium.io/sharing-cross-namespace", "io.cilium/lb-ipam-sharing-cross-namespace"];
+
+/// The most addresses that are read from one annotation.
+const LISTED_MAX: usize = 8;
+/// The most characters of a user's text that a message repeats.
+const QUOTED_MAX: usize = 128;
+
+/// An address as the user wrote it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Request<'s> {
+    /// `None` for the field `loadBalancerIP`.
+    annotation: Option<&'static str>,
+    text: &'s str,
+}
+
+impl Request<'_> {
+    pub(super) fn address(self) -> Option<Ipv4Addr> {
+        self.text.parse().ok()
+    }
+}
+
+impl fmt::Display for Request<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = shorten(self.text);
+        match self.annotation {
+            Some(name) => write!(f, "the address {text} in {name}"),
+            None => write!(f, "the loadBalancerIP {text}"),
+        }
+    }
+}
+
+/// Tells the user which annotations have no effect, and why.
+pub(super) struct Notice {
+    pub(super) reason: &'static str,
+    pub(super) message: String,
+}
+
+fn shorten(text: &str) -> String {
+    text.chars().take(QUOTED_MAX).collect()
+}
+
+/// The value of an annotation, unless it is blank.
+pub(super) fn annotation<'s>(service: &'s Service, name: &str) -> Option<&'s str> {
+    let value = service.metadata.annotations.as_ref()?.get(name)?.trim();
+    (!value.is_empty()).then_some(value)
+}
+
+/// The Service's `loadBalancerIP`.
+pub(super) fn field(service: &Service) -> Option<&String> {
+    service.spec.as_ref()?.load_balancer_ip.as_ref().filter(|text| !text.is_empty())
+}
+
+/// Whether the Service wants the nodes' addresses even if there is a pool.
+pub(super) fn prefers_nodes(service: &Service) -> bool {
+    let annotations = service.metadata.annotations.as_ref();
+    annotations.and_then(|all| all.get(ANNOTATION_NODE_ADDRESSES)).is_some_and(|it| it == "true")
+}
+
+/// The pool address in the Service's status.
+pub(super) fn granted(service: &Service) -> Option<Ipv4Addr> {
+    let is_on_nodes = matches!(Grant::of(service)?.placement, Placement::Nodes { .. });
+    status_addresses(service).next().filter(|_| !is_on_nodes)
+}
+
+fn in_field(service: &Service) -> Option<Request<'_>> {
+    field(service).map(|text| Request { annotation: None, text: text.as_str() })
+}
+
+fn in_annotations(service: &Service) -> Vec<Request<'_>> {
+    let mut requests = Vec::new();
+    for name in ADDRESSES {
+        let list = annotation(service, name).unwrap_or_default();
+        let texts = list.split(',').map(str::trim).filter(|text| !text.is_empty());
+        for text in texts.take(LISTED_MAX) {
+            requests.push(Request { annotation: Some(name), text });
+        }
+    }
+    requests
+}
+
+/// The request that counts unless annotations are deferred. The pool has only IPv4 addresses, so
+/// a dual-stack list requests its IPv4 address.
+fn preferred(service: &Service) -> Option<Request<'_>> {
+    let field = in_field(service);
+    if field.is_some() || prefers_nodes(service) {
+        return field;
+    }
+    let listed = in_annotations(service);
+    let ipv4 = listed.iter().find(|request| request.address().is_some());
+    ipv4.or(listed.first()).copied()
+}
+
+/// The address that the Service must get. Without a pool, annotations are ignored, so that the
+/// Service is served on the nodes' addresses, as in k3s.
+pub(super) fn requested<'s>(
+    service: &'s Service,
+    allowed: &AllowedAddresses,
+) -> Option<Request<'s>> {
+    let ignores_annotations = allowed.pool.is_empty() || is_deferred(service);
+    if ignores_annotations { in_field(service) } else { preferred(service) }
+}
+
+/// The annotations about addresses, with their values. Stored in the notice about deferred
+/// annotations to detect a change, so the format must stay the same.
+fn summary(service: &Service) -> String {
+    let names = ADDRESSES.into_iter().chain(SHARING_KEYS).chain(SHARING_NAMESPACES);
+    let pairs =
+        names.filter_map(|name| Some(format!("{name}={}", shorten(annotation(service, name)?))));
+    pairs.collect::<Vec<_>>().join(" ")
+}
+
+/// The condition with the Service's last [`Notice`].
+pub(super) fn noticed(service: &Service) -> Option<&Condition> {
+    conditions::find(service.status.as_ref()?.conditions.as_ref()?, CONDITION_IGNORED)
+}
+
+/// Whether the annotations are from before the upgrade, and could move or publish the Service.
+pub(super) fn is_deferred(service: &Service) -> bool {
+    let Some(decided) = condition(service) else { return false };
+    let is_from_before = match noticed(service).filter(|it| it.reason == REASON_DEFERRED) {
+        Some(it) => it.message.ends_with(&format!(": {}", summary(service))),
+        // Earlier versions did not set this field.
+        None => decided.observed_generation.is_none(),
+    };
+    if !is_from_before || summary(service).is_empty() {
+        return false;
+    }
+
+    let annotated = preferred(service).filter(|request| request.annotation.is_some());
+    match Grant::of(service).map(|grant| grant.placement) {
+        Some(Placement::Pool { .. }) => {
+            annotated.is_some_and(|request| request.address() != granted(service))
+        }
+        // Once the user sets a pool, the Service moves anyway.
+        Some(Placement::Nodes { .. }) => false,
+        None => decided.reason != REASON_METALLB,
+    }
+}
+
+/// What the Service's annotations ask for in vain.
+pub(super) fn notice(service: &Service, allowed: &AllowedAddresses) -> Option<Notice> {
+    if is_deferred(service) {
+        let message = format!(
+            "these annotations were set before an upgrade added support for them; to apply them, \
+             change one, or remove it and add it again: {}",
+            summary(service)
+        );
+        return Some(Notice { reason: REASON_DEFERRED, message });
+    }
+
+    let used = requested(service, allowed).map(|request| request.text);
+    let unused = in_annotations(service).into_iter().find(|request| Some(request.text) != used)?;
+    let why = match used {
+        Some(_) => "a Service gets one IPv4 address from the pool, and no IPv6 address".to_owned(),
+        None if prefers_nodes(service) => {
+            format!("the Service has the annotation {ANNOTATION_NODE_ADDRESSES}")
+        }
+        None => "the cluster has no pool; add the address to the setting load-balancer-pool".into(),
+    };
+    Some(Notice { reason: "AddressIgnored", message: format!("{unused} is ignored: {why}") })
+}
