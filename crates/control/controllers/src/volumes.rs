@@ -6,6 +6,7 @@
 pub mod binds;
 mod choice;
 mod claim;
+mod classes;
 pub(crate) mod conditions;
 mod drivers;
 pub(crate) mod ephemeral;
@@ -28,12 +29,14 @@ use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVo
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
+use pontoon_model::names::{STORAGE_CLASS_K3S, STORAGE_CLASS_LOCAL};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::{resource, volumes};
 use pontoon_scheduler::{NodeInfo, PodInfo};
 
 use crate::placement::NodeConstraints;
 use crate::plan::Plan;
+pub use classes::storage_class;
 pub use drivers::missing_driver;
 pub use groups::{node_of_claim, nodes_meeting};
 pub use named::{claims_used_by, record_on, records_named, records_volumes, would_mount};
@@ -102,8 +105,11 @@ pub fn volumes_on(cache: &Cache, node: &str) -> Vec<Key> {
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     let key = &change.key;
     if key.is(resource::STORAGE_CLASSES) {
-        let of_class = Relation::Unbound(Some(key.name.clone()));
-        return claims_with(&[of_class, Relation::Unbound(None)], cache);
+        let mut waiting = vec![Relation::Unbound(Some(key.name.clone())), Relation::Unbound(None)];
+        if key.name == STORAGE_CLASS_LOCAL {
+            waiting.push(Relation::Unbound(Some(STORAGE_CLASS_K3S.to_owned())));
+        }
+        return claims_with(&waiting, cache);
     }
     if key.is(resource::NODES) {
         // Its volumes wait for a node that responds, or are lost with one that was deleted.

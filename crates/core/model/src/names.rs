@@ -169,6 +169,8 @@ pub const PROVISIONER_LOCAL: &str = "pontoon.io/local";
 pub const PROVISIONER_NONE: &str = "kubernetes.io/no-provisioner";
 /// The StorageClass that every cluster has, with [`PROVISIONER_LOCAL`].
 pub const STORAGE_CLASS_LOCAL: &str = "local";
+/// The StorageClass of k3s. It means [`STORAGE_CLASS_LOCAL`] while no class has this name.
+pub const STORAGE_CLASS_K3S: &str = "local-path";
 /// The StorageClass whose volumes have copies on two nodes, and the parameter that says so.
 pub const STORAGE_CLASS_REPLICATED: &str = "replicated";
 pub const PARAMETER_REPLICATED: &str = "replicated";

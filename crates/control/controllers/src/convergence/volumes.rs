@@ -119,6 +119,22 @@ fn a_claim_gets_a_volume_where_its_first_pod_runs() {
 }
 
 #[test]
+fn local_path_is_an_alias_until_a_class_has_that_name() {
+    let mut world = world(0, "Delete");
+    create_with_pod(&mut world, "db", Some("local-path"), "1Gi");
+    world.settle(60);
+    assert_eq!(phase(&world, CLAIMS, "db"), "Bound");
+    assert_eq!(volume(&world)["spec"]["storageClassName"], "local-path");
+
+    let class = json!({"metadata": {"name": "local-path"}, "provisioner": "rancher.io/local-path"});
+    world.create(resource::STORAGE_CLASSES, None, class);
+    world.settle(10);
+    create_with_pod(&mut world, "other", Some("local-path"), "1Gi");
+    world.settle(60);
+    assert_eq!((phase(&world, CLAIMS, "other"), count(&world, VOLUMES)), ("Pending", 1));
+}
+
+#[test]
 fn taints_and_labels_can_keep_the_pods_of_a_claim_from_a_node() {
     let mut world = world(0, "Delete");
     let create = |world: &mut SimulatedWorld, name: &str, labels: Value| {

@@ -16,7 +16,7 @@ use pontoon_model::{resource, volumes};
 use serde_json::{Value, json};
 
 use super::conditions::{self, BOUND, Finding};
-use super::{annotation, choice, claim_ref, name_of, owner_uid, provisioning, volume_key};
+use super::{annotation, choice, claim_ref, classes, name_of, owner_uid, provisioning, volume_key};
 use crate::edit;
 use crate::plan::{EventType, PatchedPart, Plan};
 
@@ -83,7 +83,7 @@ impl<'c> ClaimSync<'c> {
     }
 
     fn find_in_class(&mut self, name: &str) {
-        let class = self.cache.get::<StorageClass>(None, name);
+        let class = classes::of_unbound(self.cache, self.claim);
         let node = selected_node(self.claim);
         // A claim that will be refused says so at once.
         let is_refused = |class: &StorageClass| {

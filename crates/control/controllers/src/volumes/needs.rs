@@ -6,7 +6,6 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{
     PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, TopologySelectorTerm, Volume,
 };
-use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_cache::Cache;
 use pontoon_model::names::{
     ANNOTATION_BIND_COMPLETED, ANNOTATION_SELECTED_NODE, PROVISIONER_LOCAL, PROVISIONER_NONE,
@@ -20,7 +19,7 @@ use serde_json::json;
 
 use super::claim::{selected_node, waits_for_pod};
 use super::conditions::BOUND;
-use super::{annotation, binds, choice, claim_key, drivers, name_of, provisioning, tasks};
+use super::{annotation, binds, choice, claim_key, classes, drivers, name_of, provisioning, tasks};
 use crate::plan::{PatchedPart, PlanAction};
 use crate::{edit, replication};
 
@@ -231,8 +230,7 @@ fn add_claim(
         }
         return Ok(());
     }
-    let class = volumes::class_of_claim(claim).unwrap_or_default();
-    let class = cache.get::<StorageClass>(None, class);
+    let class = classes::of_unbound(cache, claim);
     let Some(class) = class.filter(|class| waits_for_pod(class)) else {
         return Err("pod has unbound immediate PersistentVolumeClaims".to_owned());
     };

@@ -222,7 +222,7 @@ impl<'c> ClaimSync<'c> {
                     "required": { "nodeSelectorTerms": [{ "matchExpressions": [on_host] }] },
                 },
                 "persistentVolumeReclaimPolicy": class.reclaim_policy,
-                "storageClassName": class.metadata.name,
+                "storageClassName": volumes::class_of_claim(self.claim),
                 "volumeMode": "Filesystem",
             },
         })

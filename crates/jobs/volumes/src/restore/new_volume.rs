@@ -2,11 +2,12 @@
 //! is complete on its node before any object names it, so no pod sees a part of it.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_admin_types::data::restores::RestoredVolume;
 use pontoon_apiserver::WriteOptions;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_controllers::volumes::{record_on, records_named, records_volumes, why_pods_avoid};
+use pontoon_controllers::volumes::{
+    record_on, records_named, records_volumes, storage_class, why_pods_avoid,
+};
 use pontoon_local_volumes::ClaimName;
 use pontoon_local_volumes::backup_layout::{TaggedSnapshot, node_path};
 use pontoon_local_volumes::requests::PlaceRequest;
@@ -141,7 +142,7 @@ impl Restores<'_> {
         };
 
         let class = class_of_claim(&wanted).unwrap_or_default();
-        let found = self.coordinator.view.read().get::<StorageClass>(None, class).cloned();
+        let found = storage_class(&self.coordinator.view.read(), class).cloned();
         let Some(found) = found.filter(|found| found.provisioner == PROVISIONER_LOCAL) else {
             return Err(RpcError::conflict(format!(
                 "can't restore a backup to the StorageClass {class:?} of {claim}; use a \

@@ -1,7 +1,10 @@
 //! Admission of claims and pods with volumes, as Kubernetes' DefaultStorageClass and
 //! PersistentVolumeClaimResize admission controllers.
 
-use pontoon_model::names::{ANNOTATION_STORAGE_CLASS, FINALIZER_ATTRIBUTES_PROTECTION};
+use pontoon_model::names::{
+    ANNOTATION_STORAGE_CLASS, FINALIZER_ATTRIBUTES_PROTECTION, STORAGE_CLASS_K3S,
+    STORAGE_CLASS_LOCAL,
+};
 use pontoon_model::resource::{
     Admission, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Resource, STORAGE_CLASSES,
 };
@@ -109,7 +112,11 @@ pub(crate) async fn admit_expansion(
         return Ok(());
     }
     let class = class_of(new).unwrap_or_default();
-    let can_grow = match storage.load(STORAGE_CLASSES, None, class, Read::Linearizable).await {
+    let mut found = storage.load(STORAGE_CLASSES, None, class, Read::Linearizable).await;
+    if class == STORAGE_CLASS_K3S && found.as_ref().is_err_and(Status::is_not_found) {
+        found = storage.load(STORAGE_CLASSES, None, STORAGE_CLASS_LOCAL, Read::Linearizable).await;
+    }
+    let can_grow = match found {
         Ok(class) => {
             let class = class.value().map_err(|e| object_error(&e))?;
             class["allowVolumeExpansion"] == true
