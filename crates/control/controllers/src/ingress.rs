@@ -8,6 +8,7 @@ mod gateway_summary;
 mod problems;
 mod served;
 mod summary;
+mod traefik_class;
 
 use std::sync::Arc;
 
@@ -44,6 +45,7 @@ pub use summary::{
     ANNOTATION_CERT_MANAGER, CertificateSummary, HostSummary, RouteSummary, certificates, hosts,
     hosts_of, is_admitted, unserved,
 };
+pub use traefik_class::unserved_record;
 
 /// The most addresses in a status. All nodes serve, whether they are listed or not.
 const ADDRESSES_MAX: usize = 32;

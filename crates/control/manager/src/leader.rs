@@ -17,6 +17,7 @@ mod flow_schemas;
 mod gossip_keys;
 #[cfg(test)]
 mod hanging_webhook;
+mod ingress_class;
 mod leases;
 pub mod liveness;
 mod metrics;
@@ -45,12 +46,11 @@ use pontoon_apiserver::{
 use pontoon_backoff::Schedule;
 use pontoon_model::conditions::ConditionStatus;
 use pontoon_model::names::{
-    ANNOTATIONS_DEFAULT_CLASS, INGRESS_CLASS, INGRESS_CONTROLLER, MANAGER_API_SERVER,
-    PARAMETER_REPLICATED, PROVISIONER_LOCAL, SERVICE_CIDR_NAME, STORAGE_CLASS_LOCAL,
-    STORAGE_CLASS_REPLICATED,
+    ANNOTATIONS_DEFAULT_CLASS, MANAGER_API_SERVER, PARAMETER_REPLICATED, PROVISIONER_LOCAL,
+    SERVICE_CIDR_NAME, STORAGE_CLASS_LOCAL, STORAGE_CLASS_REPLICATED,
 };
 use pontoon_model::priority::SYSTEM_CLASSES;
-use pontoon_model::resource::{INGRESS_CLASSES, PRIORITY_CLASSES, SERVICE_CIDRS, STORAGE_CLASSES};
+use pontoon_model::resource::{PRIORITY_CLASSES, SERVICE_CIDRS, STORAGE_CLASSES};
 use pontoon_model::status::Status;
 use pontoon_store::Leadership;
 use pontoon_supervisor::supervise_until;
@@ -185,9 +185,7 @@ pub async fn create_default_objects(objects: &Objects) -> Result<(), Status> {
     let classes = SYSTEM_CLASSES.iter().map(|class| (PRIORITY_CLASSES, class.object()));
     objects.ensure(&classes.collect::<Vec<_>>(), |_, _| None).await?;
     objects.ensure(&pontoon_rbac::default_objects(), pontoon_rbac::reconcile).await?;
-    let class =
-        json!({"metadata": {"name": INGRESS_CLASS}, "spec": {"controller": INGRESS_CONTROLLER}});
-    objects.ensure(&[(INGRESS_CLASSES, class)], |_, _| None).await?;
+    ingress_class::ensure(objects).await?;
     if objects.store().protocol() >= VOLUMES_PROTOCOL {
         // What users have changed in the class stays.
         objects.ensure(&[(STORAGE_CLASSES, default_class())], |_, _| None).await?;

@@ -3,7 +3,7 @@
 use pontoon_cache::{CacheChange, Key};
 use pontoon_model::names::{
     ANNOTATION_DEFAULT_INGRESS_CLASS, ANNOTATION_INGRESS_PROBLEMS, ANNOTATION_SHARE_HOSTS,
-    CONDITION_INGRESS_UNAVAILABLE, LABEL_INGRESS,
+    ANNOTATION_UNSERVED_INGRESSES, CONDITION_INGRESS_UNAVAILABLE, LABEL_INGRESS,
 };
 use pontoon_model::resource;
 use serde_json::{Value, json};
@@ -71,6 +71,26 @@ fn another_controller_keeps_the_ingresses_of_its_class() {
         set(&mut world, "ingress", "false");
         assert_eq!(addresses(&world, "pontoon"), "");
     }
+}
+
+#[test]
+fn the_class_traefik_is_served_for_new_ingresses_until_traefik_is_installed() {
+    let mut world = cluster(0);
+    let create_class = |world: &mut SimulatedWorld, meta: Value, controller: &str| {
+        let class = json!({"metadata": meta, "spec": {"controller": controller}});
+        world.create(resource::INGRESS_CLASSES, None, class);
+        world.settle(2);
+    };
+    create(&mut world, "default", "old", "/old", json!("traefik"));
+    let uid = world.api.objects[&key("default", "old")]["metadata"]["uid"].as_str().unwrap();
+    let annotations = json!({ANNOTATION_UNSERVED_INGRESSES: format!("{uid}=1")});
+    let meta = json!({"name": "pontoon", "annotations": annotations});
+    create_class(&mut world, meta, "pontoon.io/ingress");
+    create(&mut world, "default", "new", "/new", json!("traefik"));
+    assert_eq!(["old", "new"].map(|name| addresses(&world, name)), ["", ALL]);
+
+    create_class(&mut world, json!({"name": "edge"}), "traefik.io/ingress-controller");
+    assert_eq!(addresses(&world, "new"), "");
 }
 
 #[test]

@@ -20,10 +20,12 @@ use pontoon_model::settings::{INGRESS, INGRESS_CROSS_NAMESPACE};
 use pontoon_routes::claim::Claim;
 use pontoon_routes::ingress::{NGINX_CLASS, References, Site, claim_of, class_of};
 
+use super::traefik_class;
 use crate::gateway_routes::{oldest_claim, uses_secret};
 
 /// Whether nodes serve an Ingress. They do if its class has their controller; if it is `nginx`
 /// while no IngressClass has that name; and if it has none, unless the default class is another's.
+/// `traefik` is like `nginx`, except for Ingresses from before an upgrade.
 #[must_use]
 pub fn is_served(cache: &Cache, ingress: &Ingress) -> bool {
     let default = || {
@@ -36,6 +38,7 @@ pub fn is_served(cache: &Cache, ingress: &Ingress) -> bool {
             class.spec.as_ref().and_then(|spec| spec.controller.as_deref())
                 == Some(INGRESS_CONTROLLER)
         }
+        None if name == traefik_class::NAME => traefik_class::is_served(cache, ingress),
         None => [INGRESS_CLASS, NGINX_CLASS].contains(&name),
     };
     is_ours && INGRESS.is_on(cache.setting_annotations())

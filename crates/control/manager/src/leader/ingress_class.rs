@@ -1,0 +1,52 @@
+//! Creates the built-in IngressClass, and records on it once which Ingresses of the class
+//! `traefik` an upgrade must not publish.
+
+use k8s_openapi::api::networking::v1::Ingress;
+use pontoon_apiserver::{ListOptions, Objects};
+use pontoon_controllers::ingress::unserved_record;
+use pontoon_model::names::{ANNOTATION_UNSERVED_INGRESSES, INGRESS_CLASS, INGRESS_CONTROLLER};
+use pontoon_model::resource::{INGRESS_CLASSES, INGRESSES};
+use pontoon_model::status::Status;
+use serde_json::{Value, json};
+
+pub(super) async fn ensure(objects: &Objects) -> Result<(), Status> {
+    let existing = objects.get(INGRESS_CLASSES, None, INGRESS_CLASS).await;
+    if existing.is_ok_and(|one| one.meta.annotations.contains_key(ANNOTATION_UNSERVED_INGRESSES)) {
+        return Ok(());
+    }
+    // A damaged Ingress isn't served, and must not block the other default objects.
+    let options = ListOptions::default();
+    let (ingresses, _) = objects.list_intact(INGRESSES, None, &options).await?;
+    let record =
+        unserved_record(ingresses.items.iter().filter_map(|one| one.typed::<Ingress>().ok()));
+    let class = json!({
+        "metadata": {"name": INGRESS_CLASS, "annotations": {ANNOTATION_UNSERVED_INGRESSES: record}},
+        "spec": {"controller": INGRESS_CONTROLLER},
+    });
+    objects.ensure(&[(INGRESS_CLASSES, class)], add_record).await
+}
+
+/// The existing class with the record; `None` if another manager has added it meanwhile.
+fn add_record(existing: &Value, wanted: &Value) -> Option<Value> {
+    let key = ANNOTATION_UNSERVED_INGRESSES;
+    existing["metadata"]["annotations"][key].is_null().then(|| {
+        let mut class = existing.clone();
+        class["metadata"]["annotations"][key] = wanted["metadata"]["annotations"][key].clone();
+        class
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_record_is_written_only_once() {
+        let class = |record: &str| {
+            let annotations = json!({ANNOTATION_UNSERVED_INGRESSES: record});
+            json!({"metadata": {"annotations": annotations}})
+        };
+        assert_eq!(add_record(&json!({"metadata": {}}), &class("a=1")), Some(class("a=1")));
+        assert_eq!(add_record(&class(""), &class("a=1")), None);
+    }
+}
