@@ -21,6 +21,7 @@ mod discovery;
 mod driver_tokens;
 mod escalation;
 mod flow_control;
+mod foreign;
 mod gzip;
 mod impersonation;
 mod in_flight;

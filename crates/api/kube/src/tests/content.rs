@@ -246,6 +246,27 @@ async fn responses_have_caching_and_sniffing_headers() {
 }
 
 #[tokio::test]
+async fn foreign_configuration_causes_a_warning_in_a_dry_run() {
+    let cluster = TestCluster::start().await;
+    let map = json!({"metadata": {"name": "coredns-custom"}});
+    let mut installer = pod("p");
+    installer["spec"]["volumes"] = json!([{"name": "cni", "hostPath": {"path": "/opt/cni/bin"}}]);
+    for (path, object, expected) in [
+        ("/api/v1/namespaces/kube-system/configmaps", &map, Some("isn't CoreDNS")),
+        (MAPS, &map, None),
+        (PODS, &installer, Some("never calls CNI plugins")),
+    ] {
+        let path = format!("{path}?dryRun=All");
+        let response = cluster.send(with_type(&path, "application/json", object.to_string())).await;
+        assert_eq!(response.code, 201, "{}", response.text());
+        match expected {
+            Some(text) => assert!(response.header("warning").contains(text), "{path}"),
+            None => assert!(!response.headers.contains_key("warning")),
+        }
+    }
+}
+
+#[tokio::test]
 async fn ignored_fields_cause_warnings() {
     let cluster = TestCluster::start().await;
     let path = "/api/v1/namespaces/default/services";

@@ -17,6 +17,7 @@ use crate::accept;
 use crate::authorize::{self, AccessDecision, Attributes};
 use crate::call::ResourceCall;
 use crate::content::{self, APPLY, BodyFormat, DecodedBody, JSON_PATCH, STRATEGIC_PATCH};
+use crate::foreign;
 use crate::options::{self, CREATE_OPTIONS, PATCH_OPTIONS, UPDATE_OPTIONS};
 use crate::path::RequestInfo;
 use crate::respond::{self, with_warnings};
@@ -35,6 +36,7 @@ pub(super) async fn create(mut call: ResourceCall) -> Result<Response<Body>, Sta
     warnings.extend(unsupported::warnings(resource, &decoded.value));
     let object =
         call.objects().create(resource, namespace.as_deref(), decoded.value, &options).await?;
+    warnings.extend(foreign::warnings(call.objects(), resource, &object).await);
     let response = read::object_response(StatusCode::CREATED, &object, format, &call)?;
     let mut response = with_warnings(response, &warnings);
     response.extensions_mut().insert(CreatedName(object.meta.name.clone()));
@@ -60,6 +62,9 @@ pub(super) async fn update(mut call: ResourceCall) -> Result<Response<Body>, Sta
         let updated = objects.update(resource, namespace, name, decoded.value, sub, &options);
         (StatusCode::OK, updated.await?)
     };
+    if sub == WrittenPart::None {
+        warnings.extend(foreign::warnings(call.objects(), resource, &object).await);
+    }
     Ok(with_warnings(read::object_response(code, &object, format, &call)?, &warnings))
 }
 
@@ -101,6 +106,9 @@ pub(super) async fn patch(mut call: ResourceCall) -> Result<Response<Body>, Stat
         && let Ok((value, _)) = object.value_and_managed_fields()
     {
         warnings.extend(unsupported::warnings(target.resource, &value));
+    }
+    if sub == WrittenPart::None {
+        warnings.extend(foreign::warnings(call.objects(), target.resource, &object).await);
     }
     Ok(with_warnings(read::object_response(code, &object, format, &call)?, &warnings))
 }
