@@ -8,6 +8,7 @@ mod csi;
 mod devices;
 mod disks;
 mod host_networks;
+mod kubelet_logs;
 pub(crate) mod local_pods;
 mod mounted_claims;
 mod node_status;
@@ -353,6 +354,8 @@ impl Agent {
             tasks.spawn(self.clone().serve_devices(assignments.clone(), shutdown.clone()).boxed());
             let old_logs = self.clone().keep_old_logs(assignments.clone());
             tasks.spawn(shutdown.clone().run_until_cancelled_owned(old_logs).map(drop).boxed());
+            let logs = self.clone().show_logs(assignments.clone());
+            tasks.spawn(shutdown.clone().run_until_cancelled_owned(logs).map(drop).boxed());
             tasks.spawn(self.clone().sample(assignments, shutdown.clone()).boxed());
         }
         tasks.spawn(

@@ -20,6 +20,7 @@ mod handover;
 pub mod hidden_files;
 pub mod host_mounts;
 mod host_path;
+mod kubelet_logs;
 mod links;
 mod manager;
 mod mount_options;
@@ -44,6 +45,7 @@ pub use driver::csi::{
 pub use driver::nfs::HostResolver;
 pub use error::{Cause, VolumeError};
 pub use handover::LeftFiles;
+pub use kubelet_logs::{HOST_LOGS, KubeletLogs, LoggedPod};
 pub use links::users;
 pub use manager::VolumeManager;
 pub use named::{NamedVolume, NamedVolumes, is_name as is_volume_name};

@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pontoon_agent_state::{ProblemKind, lease_file};
 use pontoon_backoff::Schedule;
-use pontoon_mounts::PodDirs;
 use pontoon_mounts::host_mounts::remove_tree;
+use pontoon_mounts::{HOST_LOGS, KubeletLogs, PodDirs};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -72,6 +72,8 @@ impl Agent {
 
             let removed = DockerRoot::new(&inner.config.data_dir).remove_leftovers();
             note_failure("the logs of tasks", removed.err().map(|e| e.to_string()));
+            let removed = KubeletLogs::new(data_dir).remove(Path::new(HOST_LOGS));
+            note_failure("the links to the logs of pods", removed.err().map(|e| e.to_string()));
             let unmounted = inner.volumes.unstage_unused().await;
             note_failure("volumes in memory", unmounted.err().map(|e| e.to_string()));
             inner.config.kubelet_dir.remove();

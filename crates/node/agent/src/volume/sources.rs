@@ -9,7 +9,9 @@ use pontoon_files::is_safe_file_name;
 use pontoon_model::docker::{ComposeSettings, ContainerSettings, VolumeSettings};
 use pontoon_model::quantity::bytes;
 use pontoon_model::stack_volumes::is_system_path;
-use pontoon_mounts::{FilesSpec, MEMORY_MODE, PodVolumeSpec, Tmpfs, VolumeSource, VolumeSpec};
+use pontoon_mounts::{
+    FilesSpec, KubeletLogs, MEMORY_MODE, PodVolumeSpec, Tmpfs, VolumeSource, VolumeSpec,
+};
 
 use super::{csi, nested, persistent, tokens};
 use crate::config::AgentConfig;
@@ -35,8 +37,8 @@ pub(crate) fn resolve(context: &PodContext<'_>, copies_files: bool) -> PodVolume
     }
 }
 
-/// As [`resolve`], with the node's settings. A pod that mounts the kubelet's directory gets the
-/// node's own, whereas Docker's containers get the host's paths as they are.
+/// As [`resolve`], with the node's settings. A pod that mounts the kubelet's directory or its
+/// logs gets the node's own, whereas Docker's containers get the host's paths as they are.
 pub(crate) fn resolve_on_node(context: &PodContext<'_>, config: &AgentConfig) -> PodVolumeSpec {
     let mut spec = resolve(context, config.writable_config_volumes);
     for volume in &mut spec.volumes {
@@ -45,6 +47,12 @@ pub(crate) fn resolve_on_node(context: &PodContext<'_>, config: &AgentConfig) ->
             && docker_settings(context.pod).is_none()
         {
             let path = config.kubelet_dir.on_node(source.path.as_ref());
+            source.path = path.to_string_lossy().into_owned();
+        }
+        if let VolumeSource::HostPath { source, .. } = &mut volume.source
+            && let Some(path) = KubeletLogs::new(&config.data_dir).on_node(source.path.as_ref())
+            && docker_settings(context.pod).is_none()
+        {
             source.path = path.to_string_lossy().into_owned();
         }
         if let VolumeSource::HostPath { source, must_exist } = &mut volume.source

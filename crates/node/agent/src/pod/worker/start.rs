@@ -182,6 +182,7 @@ impl PodWorker {
         if spec.docker.is_some() && sandbox.writes_json_logs() {
             builder.use_docker_root(name, &mut spec)?;
         }
+        crate::kubelet_logs::add_mounts(&self.shared.config.data_dir, &self.pod, &mut spec);
         spec = with_devices(&self.shared, &self.recorder, &self.pod, name, spec).await?;
         bind_sub_paths(sandbox.pid(), sub_paths).await.map_err(ContainerStartError::SubPath)?;
         for mount in &spec.mounts {
