@@ -9,6 +9,7 @@ mod devices;
 mod disks;
 mod host_networks;
 mod kubelet_logs;
+mod kubelet_volumes;
 pub(crate) mod local_pods;
 mod mounted_claims;
 mod node_status;
@@ -356,6 +357,8 @@ impl Agent {
             tasks.spawn(shutdown.clone().run_until_cancelled_owned(old_logs).map(drop).boxed());
             let logs = self.clone().show_logs(assignments.clone());
             tasks.spawn(shutdown.clone().run_until_cancelled_owned(logs).map(drop).boxed());
+            let binds = self.clone().show_volumes(assignments.clone());
+            tasks.spawn(shutdown.clone().run_until_cancelled_owned(binds).map(drop).boxed());
             tasks.spawn(self.clone().sample(assignments, shutdown.clone()).boxed());
         }
         tasks.spawn(

@@ -155,6 +155,7 @@ impl PodVolumes {
         }
 
         (self.prepared, self.drivers, self.is_set_up) = (prepared, drivers, true);
+        self.manager.changes.notify_one();
         Ok(())
     }
 
@@ -376,6 +377,7 @@ impl PodVolumes {
         if is_unpublished {
             spawn_blocking(move || directories.iter().for_each(|path| delete(path))).await.ok();
         }
+        self.manager.changes.notify_one();
     }
 
     /// The paths at which drivers may have published the pod's volumes.

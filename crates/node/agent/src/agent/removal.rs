@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use pontoon_agent_state::{ProblemKind, lease_file};
 use pontoon_backoff::Schedule;
 use pontoon_mounts::host_mounts::remove_tree;
-use pontoon_mounts::{HOST_LOGS, KubeletLogs, PodDirs};
+use pontoon_mounts::{HOST_LOGS, KubeletLogs, PodDirs, ShownPods};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -47,6 +47,8 @@ impl Agent {
             };
             Box::pin(self.release_all_csi_volumes()).await;
             let spared = self.remove_sandboxes(scope, &mut note_failure).await;
+            let unbound = inner.volumes.show_in_kubelet_dir(ShownPods::new()).await;
+            note_failure("the kubelet's directory", unbound.err().map(|e| e.to_string()));
             note_failure("CSI volumes", self.csi().abandon().await.err().map(|e| e.to_string()));
             let released = inner.replicas.release_all().await;
             note_failure("replicated volumes", released.err().map(|e| e.to_string()));

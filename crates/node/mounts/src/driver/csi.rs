@@ -182,6 +182,10 @@ impl Csi {
         Some(format!("the volume {handle} of {driver} stays on this node{others}: {problem}"))
     }
 
+    pub(crate) fn kubelet_root(&self) -> &Path {
+        self.0.dir.root()
+    }
+
     /// Lets a pod's mount of this path propagate, if it is in the kubelet's directory. Blocking.
     pub(crate) fn share_if_inside(&self, path: &Path) {
         let root = self.0.dir.root();
