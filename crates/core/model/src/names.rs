@@ -69,6 +69,9 @@ pub const FINALIZER_TASK_HISTORY: &str = "pontoon.io/task-history";
 pub const FIREWALL_BLOCKS_PODS: &str = "FirewallBlocksPods";
 /// The condition of a node that cannot start a test pod. It is not ready, but its pods stay.
 pub const SELF_TEST_FAILED: &str = "SelfTestFailed";
+/// What the Ready condition of a node or pod will say after the grace period of a node that does
+/// not respond. Only the node lifecycle controller writes it, and it is never true.
+pub const CONDITION_NODE_RESPONDING: &str = "pontoon.io/NodeResponding";
 /// The condition of a manager whose copy of the store does not follow the leader's.
 pub const CONDITION_STORE_STALLED: &str = "StoreStalled";
 /// The condition of a node that gives its pods no IPv6, in a cluster with dual stack.

@@ -1,12 +1,20 @@
 //! The state of a node, as its conditions record it.
+//!
+//! A node that stops responding may get a *grace period* (decision 65), during which its `Ready`
+//! condition and its taints stay as they are for Kubernetes clients. The leader's verdict is then
+//! only in [`CONDITION_NODE_RESPONDING`]. [`NodeExt`] takes that into account, so Pontoon's own
+//! code must not read `Ready` or the taints `unreachable` and `not-ready` directly.
 
 use std::net::Ipv4Addr;
 
-use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
 
 use crate::api_enum::api_enum;
 use crate::conditions::{self, ConditionExt};
-use crate::names::{CONDITION_STORE_STALLED, FIREWALL_BLOCKS_PODS, SELF_TEST_FAILED};
+use crate::names::{
+    CONDITION_NODE_RESPONDING, CONDITION_STORE_STALLED, FIREWALL_BLOCKS_PODS, SELF_TEST_FAILED,
+    TAINT_NOT_READY, TAINT_UNREACHABLE,
+};
 
 /// The reason of a node's conditions that are Unknown because the node is lost.
 pub const LOST: &str = "NodeStatusUnknown";
@@ -14,6 +22,9 @@ pub const LOST: &str = "NodeStatusUnknown";
 pub const DAEMON_DOWN: &str = "NodeDaemonDown";
 /// The reason of a node's Ready condition when the agent does not report.
 pub const AGENT_SILENT: &str = "NodeAgentSilent";
+
+/// The reasons that the leader gives a node's conditions. The node reports all others itself.
+pub const LIVENESS_REASONS: [&str; 3] = [LOST, DAEMON_DOWN, AGENT_SILENT];
 
 /// Whether an administrator or a device plugin can add the resource to a node.
 #[must_use]
@@ -43,13 +54,32 @@ pub fn internal_address(node: &Node) -> Option<Ipv4Addr> {
 pub trait NodeExt {
     fn conditions(&self) -> &[NodeCondition];
 
+    /// The node's taints, with those that it will get at the end of its grace period.
+    fn effective_taints(&self) -> Vec<Taint>;
+
     fn condition(&self, type_: impl AsRef<str>) -> Option<&NodeCondition> {
         conditions::find(self.conditions(), type_)
     }
 
-    /// The Ready condition; `None` until the node has reported.
+    /// The condition that says whether the node is ready; `None` until the node has reported.
     fn ready_condition(&self) -> Option<&NodeCondition> {
-        self.condition(NodeConditionType::Ready)
+        ready_among(self.conditions())
+    }
+
+    /// The leader's verdict on a node that does not respond, and that has or had a grace period.
+    fn verdict(&self) -> Option<&NodeCondition> {
+        verdict_among(self.conditions())
+    }
+
+    /// Whether `Ready` tells Kubernetes clients that the node does not respond.
+    fn is_outage_published(&self) -> bool {
+        let ready = self.condition(NodeConditionType::Ready);
+        ready.is_some_and(|ready| LIVENESS_REASONS.contains(&ready.reason()))
+    }
+
+    /// Whether the node does not respond, but `Ready` does not say so yet.
+    fn is_in_grace_period(&self) -> bool {
+        self.verdict().is_some() && !self.is_outage_published()
     }
 
     fn is_ready(&self) -> bool {
@@ -85,11 +115,37 @@ impl NodeExt for Node {
     fn conditions(&self) -> &[NodeCondition] {
         self.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default()
     }
+
+    fn effective_taints(&self) -> Vec<Taint> {
+        let mut taints = self.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
+        let Some(verdict) = self.verdict() else { return taints };
+        let key = if verdict.is_unknown() { TAINT_UNREACHABLE } else { TAINT_NOT_READY };
+        for effect in ["NoSchedule", "NoExecute"] {
+            if !taints.iter().any(|taint| taint.key == key && taint.effect == effect) {
+                taints.push(Taint {
+                    key: key.to_owned(),
+                    effect: effect.to_owned(),
+                    time_added: verdict.last_transition_time.clone(),
+                    value: None,
+                });
+            }
+        }
+        taints
+    }
+}
+
+fn verdict_among(all: &[NodeCondition]) -> Option<&NodeCondition> {
+    conditions::find(all, CONDITION_NODE_RESPONDING).filter(|verdict| !verdict.is_true())
+}
+
+/// [`NodeExt::ready_condition`] for conditions that are not written yet.
+pub fn ready_among(all: &[NodeCondition]) -> Option<&NodeCondition> {
+    verdict_among(all).or_else(|| conditions::find(all, NodeConditionType::Ready))
 }
 
 /// [`NodeExt::can_run_pods`] for conditions that are not written yet.
 pub fn can_run_pods_with(conditions: &[NodeCondition]) -> bool {
-    conditions::find(conditions, NodeConditionType::Ready).is_some_and(|ready| {
+    ready_among(conditions).is_some_and(|ready| {
         ready.is_true() || [FIREWALL_BLOCKS_PODS, SELF_TEST_FAILED].contains(&ready.reason())
     })
 }
@@ -118,6 +174,24 @@ mod tests {
             let ready = json!({"type": "Ready", "status": status, "reason": reason});
             let node = json!({"metadata": {}, "status": {"conditions": [ready]}});
             assert_eq!(state(&serde_json::from_value(node).unwrap()), expected, "{reason}");
+        }
+    }
+
+    #[test]
+    fn a_node_in_its_grace_period_is_down_and_tainted() {
+        for (status, reason, taint) in
+            [("Unknown", LOST, TAINT_UNREACHABLE), ("False", DAEMON_DOWN, TAINT_NOT_READY)]
+        {
+            let conditions = json!([
+                {"type": "Ready", "status": "True"},
+                {"type": CONDITION_NODE_RESPONDING, "status": status, "reason": reason},
+            ]);
+            let node = json!({"metadata": {}, "status": {"conditions": conditions}});
+            let node: Node = serde_json::from_value(node).unwrap();
+            assert!(node.is_in_grace_period() && node.is_recorded_down(), "{reason}");
+            assert!(!node.is_ready() && !node.can_run_pods(), "{reason}");
+            let keys: Vec<String> = node.effective_taints().into_iter().map(|t| t.key).collect();
+            assert_eq!(keys, [taint; 2]);
         }
     }
 }

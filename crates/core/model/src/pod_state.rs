@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::api_enum::api_enum;
 use crate::conditions::{self, ConditionExt};
-use crate::names::ANNOTATION_RESTART;
+use crate::names::{ANNOTATION_RESTART, CONDITION_NODE_RESPONDING};
 
 /// The reason of a pod's Ready condition that was set to False because of its node.
 pub const NODE_NOT_READY: &str = "NodeNotReady";
@@ -111,13 +111,20 @@ pub trait PodExt {
         conditions::is_true(self.conditions(), type_)
     }
 
+    /// The condition that says whether the pod is ready. Use this instead of `Ready`, which stays
+    /// true during the [grace period](crate::node_state) of a node that does not respond.
+    fn ready_condition(&self) -> Option<&PodCondition> {
+        let verdict = self.condition(CONDITION_NODE_RESPONDING).filter(|it| !it.is_true());
+        verdict.or_else(|| self.condition(PodConditionType::Ready))
+    }
+
     fn is_ready(&self) -> bool {
-        self.has_true_condition(PodConditionType::Ready)
+        self.ready_condition().is_some_and(ConditionExt::is_true)
     }
 
     /// When the pod became ready; `None` if it is not ready.
     fn ready_since(&self) -> Option<Timestamp> {
-        self.condition(PodConditionType::Ready).filter(|ready| ready.is_true())?.since()
+        self.ready_condition().filter(|ready| ready.is_true())?.since()
     }
 }
 

@@ -260,6 +260,16 @@ pub const VOLUME_GUARD: Setting =
 pub const CLUSTER_CIDR: Setting =
     addresses("cluster-cidr", "wider range of pods, for more nodes; only grows", Unit::Network);
 
+/// How long a node that does not respond stays `Ready` for Kubernetes clients, if it has pods that
+/// are not replaced at once. The name and the default are those of kube-controller-manager's flag.
+pub const NODE_MONITOR_GRACE_PERIOD: Setting = Setting {
+    name: "node-monitor-grace-period",
+    help: "wait before operators see that a node is lost",
+    unit: Unit::Seconds,
+    default: "50s",
+    range: (0, HOUR),
+};
+
 /// How many Leases of nodes the leader renews in a second; 0 for no limit.
 pub const NODE_LEASE_RATE: Setting = Setting {
     name: "node-lease-rate",
@@ -279,7 +289,7 @@ pub const POD_EVENT_RATE: Setting = Setting {
 };
 
 /// All settings.
-pub const ALL: [Setting; 48] = [
+pub const ALL: [Setting; 49] = [
     CLUSTER_CIDR,
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
@@ -306,6 +316,7 @@ pub const ALL: [Setting; 48] = [
     LOG_BUDGET,
     LOG_RETENTION,
     NODE_LEASE_RATE,
+    NODE_MONITOR_GRACE_PERIOD,
     OIDC_CA,
     OIDC_CLIENT_ID,
     OIDC_GROUPS_CLAIM,
@@ -571,7 +582,7 @@ mod tests {
             2 << 30,
             1,
         ];
-        let defaults = [&[0][..], &first, &[1 << 30, 1_209_600, 10], &from_oidc_on].concat();
+        let defaults = [&[0][..], &first, &[1 << 30, 1_209_600, 10, 50], &from_oidc_on].concat();
         assert_eq!(ALL.map(|setting| setting.value(None))[..], defaults[..]);
         for (text, seconds) in [("0", 0), ("90s", 90), ("1h30m", 5_400), ("2d", 172_800)] {
             assert_eq!(FAILOVER_GRACE_PERIOD.parse(text), Ok(seconds));
