@@ -192,6 +192,12 @@ pub(crate) fn manager_by_agent(headers: &HeaderMap) -> String {
     if name.is_empty() { "unknown".to_owned() } else { name }
 }
 
+/// Whether the client gets objects with their [`pontoon_model::bookkeeping`]. Released versions of
+/// the CLI read it without asking for it.
+pub(crate) fn shows_bookkeeping(query: &KubeQuery, headers: &HeaderMap) -> bool {
+    query.flag("showBookkeeping") || headers.get(USER_AGENT).is_some_and(|agent| agent == "pontoon")
+}
+
 fn dry_run<'q>(kind: GroupKind, values: impl Iterator<Item = &'q str>) -> Result<bool, Status> {
     let mut is_dry_run = false;
     for value in values {

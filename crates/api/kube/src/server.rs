@@ -42,6 +42,7 @@ use crate::in_flight::{ClientLimits, RequestClass, RequestsInFlight};
 use crate::metrics_group::MetricsTarget;
 use crate::monitoring::{self, RequestKind};
 use crate::openapi::OpenApi;
+use crate::options;
 use crate::path::{self, ApiRoute, RequestInfo};
 use crate::query::KubeQuery;
 use crate::resource_metrics;
@@ -440,6 +441,9 @@ impl ApiServer {
             .map_or_else(|| self.shared.shutdown.clone(), |cancellation| cancellation.0);
         let objects = escalation::guarded_objects(&self.shared, &identity, &target);
         let mut objects = node_restriction::restricted(objects, &identity, &target);
+        if !options::shows_bookkeeping(&query, &parts.headers) {
+            objects = objects.hiding_bookkeeping();
+        }
         // Connections to pods, Services and nodes pass admission, too.
         let is_read = matches!(verb, "get" | "list" | "watch");
         let is_admitted = !is_read || call::is_connect(&target);

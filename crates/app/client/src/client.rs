@@ -409,7 +409,8 @@ impl DaemonClient {
 /// When the path is malformed.
 pub fn request(method: Method, path: &str, body: Body) -> anyhow::Result<Request<Body>> {
     let request = Request::builder().method(method).uri(path).header(header::HOST, "pontoon");
-    // The API server records it as the manager of what the request changes.
+    // The API server records it as the manager of what the request changes, and shows its own
+    // annotations to this program only.
     Ok(request.header(header::USER_AGENT, "pontoon").body(body)?)
 }
 

@@ -8,6 +8,7 @@ pub mod backup_hooks;
 pub mod backup_moment;
 pub mod backups;
 pub mod binds;
+pub mod bookkeeping;
 pub mod certificate_problem;
 pub mod certificate_request;
 pub mod completion_indexes;

@@ -245,10 +245,10 @@ pub struct VolumeState {
 const MAX_TEXT: usize = 1024;
 
 impl VolumeState {
-    const SIZE: &str = "pontoon.io/volume-size";
-    const UNLIMITED: &str = "pontoon.io/volume-unlimited";
-    const PROBLEM: &str = "pontoon.io/volume-problem";
-    const REMOVED: &str = "pontoon.io/volume-removed";
+    pub(crate) const SIZE: &str = "pontoon.io/volume-size";
+    pub(crate) const UNLIMITED: &str = "pontoon.io/volume-unlimited";
+    pub(crate) const PROBLEM: &str = "pontoon.io/volume-problem";
+    pub(crate) const REMOVED: &str = "pontoon.io/volume-removed";
 
     /// The last state that was reported.
     #[must_use]

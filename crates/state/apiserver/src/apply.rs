@@ -39,6 +39,7 @@ impl Objects {
                 let no_object = json!({});
                 let mut body = check_configuration(&*chain.kind, &configuration.value, &no_object)?;
                 name_missing(resource, name, &mut body)?;
+                chain.ignore_bookkeeping(&mut body);
                 let live = LiveObject { object: &no_object, managed_fields: None };
                 let applied = apply_to(&chain, live, &body, configuration.force)?;
                 let ownership = Ownership::Determined(applied.managed_fields);
@@ -56,10 +57,11 @@ pub(crate) fn applied_version(
     configuration: &Configuration,
 ) -> Result<NewVersion<'static>, Status> {
     let kind = &*chain.kind;
-    let body = match chain.sub {
+    let mut body = match chain.sub {
         WrittenPart::Scale => of_scale(kind, &configuration.value)?,
         _ => check_configuration(kind, &configuration.value, &old.value)?,
     };
+    chain.ignore_bookkeeping(&mut body);
     let live = LiveObject { object: &old.value, managed_fields: old.managed_fields.as_deref() };
     let AppliedObject { object: mut value, managed_fields } =
         apply_to(chain, live, &body, configuration.force)?;

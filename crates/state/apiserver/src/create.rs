@@ -68,6 +68,7 @@ impl Objects {
     ) -> Result<Object, Status> {
         let resource = chain.resource();
         chain.decode(&mut body, None)?;
+        chain.ignore_bookkeeping(&mut body);
         let sent = metadata_mut(&mut body).remove("managedFields");
         reset_metadata(resource, namespace, &mut body)?;
         let name = name_or_prefix(&body);

@@ -1,5 +1,6 @@
 //! Passes a new version of an object through the chain, for an update, a patch or an apply.
 
+use pontoon_model::bookkeeping;
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
@@ -29,9 +30,13 @@ pub(crate) async fn next_version(
     new: NewVersion<'_>,
 ) -> Result<ObjectWrite, Status> {
     let (resource, kind, sub) = (current.resource, &*chain.kind, chain.sub);
-    let NewVersion { old: stored, value: new, ownership } = new;
+    let NewVersion { old: stored, value: mut new, ownership } = new;
     let (old, known_owners) = (&stored.value, ownership.owners(&stored));
     check_identity(&new, current)?;
+    // Before the plugins, because the guard of stacks writes bookkeeping.
+    if chain.hides_bookkeeping() {
+        bookkeeping::keep(&mut new, old);
+    }
 
     let mut merged = kind.merge(sub, new, old, known_owners)?;
     // Nobody owns what plugins add.

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use pontoon_admission::Operation;
+use pontoon_model::bookkeeping::HIDDEN_BOOKKEEPING_PROTOCOL;
 use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
 use pontoon_store::{Allowance, Store};
@@ -113,6 +114,19 @@ impl Objects {
     pub fn with_pod_security(mut self, has_pod_security: bool) -> Self {
         self.caller.has_pod_security = has_pod_security;
         self
+    }
+
+    /// The same objects for a client that doesn't see [`pontoon_model::bookkeeping`]: its writes
+    /// leave that as it is. This has no effect while the cluster may have older managers.
+    #[must_use]
+    pub fn hiding_bookkeeping(mut self) -> Self {
+        self.caller.hides_bookkeeping = self.storage.protocol() >= HIDDEN_BOOKKEEPING_PROTOCOL;
+        self
+    }
+
+    /// Whether the caller must hide the bookkeeping in the objects that it sends to its client.
+    pub fn hides_bookkeeping(&self) -> bool {
+        self.caller.hides_bookkeeping
     }
 
     /// The store.

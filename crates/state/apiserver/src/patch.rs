@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use futures::future::BoxFuture;
 use pontoon_admission::Operation;
 use pontoon_model::object::Object;
-use pontoon_model::patch;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
+use pontoon_model::{bookkeeping, patch};
 
 use crate::admission::chain::Chain;
 use crate::admission::interception::{as_requested, in_intercepted_version};
@@ -90,6 +90,10 @@ pub(crate) fn patched_version<'c>(
         _ if changes_managed_fields(patch) => current.value().map_err(|e| object_error(&e))?,
         _ => old.value.clone(),
     };
+    if chain.hides_bookkeeping() {
+        // The patch was written for the object that the client sees.
+        bookkeeping::remove(&mut value);
+    }
     let lacked_replicas = is_scale && value["spec"]["replicas"].is_null();
     let applied = match patch {
         Patch::Json(operations) => patch::json(&mut value, operations),
@@ -120,6 +124,7 @@ pub(crate) fn patched_version<'c>(
         check_scale(&value)?;
     } else {
         chain.decode(&mut value, Some(&old.value))?;
+        chain.ignore_bookkeeping(&mut value);
     }
     if lacked_replicas && value["spec"]["replicas"].is_null() {
         return Err(Status::bad_request("the spec replicas field cannot be empty"));

@@ -62,6 +62,7 @@ impl Objects {
             check_scale(&body)?;
         } else {
             chain.decode(&mut body, None)?;
+            chain.ignore_bookkeeping(&mut body);
         }
         // They are as large as the rest, which each attempt copies.
         let sent = metadata_mut(&mut body).remove("managedFields");

@@ -5,6 +5,7 @@ use http::{Response, StatusCode};
 use jiff::Timestamp;
 use pontoon_apiserver::List;
 use pontoon_http::Body;
+use pontoon_model::bookkeeping;
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
@@ -37,6 +38,8 @@ pub(super) fn object_response(
     format: ResponseFormat,
     call: &ResourceCall,
 ) -> Result<Response<Body>, Status> {
+    let hidden = call.objects().hides_bookkeeping().then(|| bookkeeping::hide(object.clone()));
+    let object = hidden.as_ref().unwrap_or(object);
     match format {
         ResponseFormat::Json | ResponseFormat::Discovery(_) => {
             Ok(respond::json_bytes(code, object.json()))
@@ -59,15 +62,19 @@ pub(super) async fn list(call: ResourceCall) -> Result<Response<Body>, Status> {
     let resource = call.target.resource;
     let options = options::list(resource, &call.query)?;
     let list = call.objects().list(resource, call.target.namespace(), &options).await?;
-    list_response(&list, format, &call)
+    list_response(list, format, &call)
 }
 
 /// Encodes a list as the client accepts it.
 pub(super) fn list_response(
-    list: &List,
+    mut list: List,
     format: ResponseFormat,
     call: &ResourceCall,
 ) -> Result<Response<Body>, Status> {
+    if call.objects().hides_bookkeeping() {
+        list.items = list.items.into_iter().map(bookkeeping::hide).collect();
+    }
+    let list = &list;
     let resource = call.target.resource;
     match format {
         ResponseFormat::Json | ResponseFormat::Discovery(_) => {

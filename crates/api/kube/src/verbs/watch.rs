@@ -10,6 +10,7 @@ use http::{Response, StatusCode};
 use jiff::Timestamp;
 use pontoon_apiserver::{ObjectWatch, WatchEvent};
 use pontoon_http::Body;
+use pontoon_model::bookkeeping;
 use pontoon_model::object::Object;
 use pontoon_model::status::Status;
 use serde_json::json;
@@ -49,6 +50,7 @@ pub(super) async fn watch(mut call: ResourceCall) -> Result<Response<Body>, Stat
     let watch_stream = ObjectWatchStream {
         watch,
         format,
+        hides_bookkeeping: call.objects().hides_bookkeeping(),
         pending: VecDeque::new(),
         ended: false,
         shutdown: call.shared.shutdown.clone(),
@@ -73,6 +75,7 @@ enum WatchFormat {
 struct ObjectWatchStream {
     watch: ObjectWatch,
     format: WatchFormat,
+    hides_bookkeeping: bool,
     /// The rest of the current event.
     pending: VecDeque<Bytes>,
     ended: bool,
@@ -111,6 +114,8 @@ impl ObjectWatchStream {
             WatchEvent::Deleted(object) => (br#"{"type":"DELETED","object":"#, object),
             WatchEvent::Bookmark(object) => (br#"{"type":"BOOKMARK","object":"#, object),
         };
+        let hidden = self.hides_bookkeeping.then(|| bookkeeping::hide(object.clone()));
+        let object = hidden.as_ref().unwrap_or(object);
         self.pending.push_back(Bytes::from_static(head));
         match &mut self.format {
             WatchFormat::Json => self.pending.push_back(object.json()),

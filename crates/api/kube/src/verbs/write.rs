@@ -187,7 +187,7 @@ pub(super) async fn delete_collection(mut call: ResourceCall) -> Result<Response
         .objects()
         .delete_collection(resource, call.target.namespace(), &selection, &options)
         .await?;
-    read::list_response(&list, format, &call)
+    read::list_response(list, format, &call)
 }
 
 /// A patch as the client sent it.

@@ -21,11 +21,19 @@ pub(crate) struct Caller {
     /// `None` if the cluster itself writes.
     pub(crate) client: Option<Arc<ClientRequest>>,
     pub(crate) has_pod_security: bool,
+    /// Whether the caller neither sees nor writes [`pontoon_model::bookkeeping`].
+    pub(crate) hides_bookkeeping: bool,
 }
 
 impl Default for Caller {
     fn default() -> Self {
-        Self { plugins: Arc::default(), user: None, client: None, has_pod_security: true }
+        Self {
+            plugins: Arc::default(),
+            user: None,
+            client: None,
+            has_pod_security: true,
+            hides_bookkeeping: false,
+        }
     }
 }
 

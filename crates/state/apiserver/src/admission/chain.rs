@@ -16,7 +16,7 @@ use pontoon_crd::Findings;
 use pontoon_model::object::{Object, TypedSlot};
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
-use pontoon_model::validate;
+use pontoon_model::{bookkeeping, validate};
 use pontoon_store::Read;
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -91,6 +91,26 @@ impl<'c> Chain<'c> {
             FieldValidation::Strict | FieldValidation::Ignore => {}
         }
         Ok(())
+    }
+
+    /// Whether the client doesn't see the bookkeeping in what it writes. A Scale has none.
+    pub(crate) fn hides_bookkeeping(&self) -> bool {
+        self.caller.hides_bookkeeping && self.sub != WrittenPart::Scale
+    }
+
+    /// Removes the bookkeeping that such a client has sent, with a warning. It's usually from a
+    /// manifest that was exported before the API hid it.
+    pub(crate) fn ignore_bookkeeping(&self, sent: &mut Value) {
+        if !self.hides_bookkeeping() {
+            return;
+        }
+        let warning = |name: &str| {
+            format!(
+                "metadata.annotations[{name}] is ignored, because Pontoon manages it. Remove it \
+                 from your manifest"
+            )
+        };
+        self.warn(bookkeeping::remove(sent).into_iter().map(warning).collect());
     }
 
     /// Mutates a new object, which has neither a uid nor a generated name yet.

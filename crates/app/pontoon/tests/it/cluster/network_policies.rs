@@ -252,8 +252,8 @@ fn external_names_stay_in_their_namespace(pods: &Pods) {
         wait_for(name, 502);
     }
     wait_until("the Ingress names its problem", || {
-        let ingress =
-            world.api_get("a", "/apis/networking.k8s.io/v1/namespaces/y/ingresses/by-name")?;
+        let path = "/apis/networking.k8s.io/v1/namespaces/y/ingresses/by-name";
+        let ingress = world.api_get("a", &format!("{path}?showBookkeeping=true"))?;
         ingress["metadata"].to_string().contains("leads to the namespace x").then_some(())
     });
 

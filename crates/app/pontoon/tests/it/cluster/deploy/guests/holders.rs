@@ -125,7 +125,8 @@ pub(in crate::cluster::deploy) fn nobody_gives_a_grant_without_holding_it(cluste
     let forged = Value::from_iter(names.into_iter().zip(["admin", "admin", "privilege"]));
     let change = json!({"metadata": {"annotations": forged}, "spec": {"timeoutSeconds": 200}});
     patch(cluster, "dev", "climber", &change).expect_ok();
-    let annotations = cluster.stack("climber")["metadata"]["annotations"].to_string();
+    let stored = cluster.stack("climber?showBookkeeping=true");
+    let annotations = stored["metadata"]["annotations"].to_string();
     assert!(annotations.contains("dev"), "{annotations}");
     assert!(!annotations.contains("admin") && !annotations.contains("privilege"), "{annotations}");
 
