@@ -13,9 +13,12 @@ use pontoon_model::docker::{self, TaskRestartCondition, TaskRestartPolicy};
 use pontoon_model::names::{
     self, ANNOTATION_RESTART, ANNOTATION_WAIT_FOR_NODE, LABEL_HOSTNAME, NAMESPACE_SYSTEM,
 };
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
-use pontoon_model::settings::{FAILOVER_DELAY, FAILOVER_GRACE_PERIOD, VOLUME_GUARD};
+use pontoon_model::settings::{
+    FAILOVER_DELAY, FAILOVER_GRACE_PERIOD, NODE_MONITOR_GRACE_PERIOD, VOLUME_GUARD,
+};
 use pontoon_scheduler::{TaintEffect, Tolerance};
 
 use crate::fencing;
@@ -56,6 +59,21 @@ fn policy(cache: &Cache, pod: &Pod) -> Policy {
     } else {
         Policy::Replace
     }
+}
+
+/// Whether an operator may act on the pod's readiness, while the cluster itself leaves the pod on a
+/// node that does not respond. The tasks of Docker services have no operators.
+pub(crate) fn needs_grace_period(cache: &Cache, pod: &Pod) -> bool {
+    let labels = pod.metadata.labels.as_ref();
+    let is_task = labels.is_some_and(|all| all.contains_key(names::LABEL_DOCKER_SERVICE));
+    if is_task || !pod.is_active() {
+        return false;
+    }
+
+    let unreachable = Taint { key: names::TAINT_UNREACHABLE.to_owned(), ..Taint::default() };
+    let outlasts_it = |seconds: i64| seconds >= cache.setting(NODE_MONITOR_GRACE_PERIOD);
+    matches!(policy(cache, pod), Policy::Wait(_) | Policy::Stay)
+        || toleration(pod, &unreachable).is_some_and(|seconds| seconds.is_none_or(outlasts_it))
 }
 
 /// Whether the pod is one of several equal ones that run without end.
@@ -130,8 +148,13 @@ pub(crate) fn waiting_message(node: &str, volume: &str) -> String {
 /// When the taints of its node evict the pod; `None` if it may stay.
 pub(crate) fn eviction_time(now: Timestamp, cache: &Cache, pod: &Pod) -> Option<Timestamp> {
     let node = cache.node(pod.node_name()?)?;
+    // In Kubernetes, for which tolerations are written, the taint would not exist yet.
+    let is_withheld = |taint: &Taint| {
+        is_about_liveness(taint) && node.is_in_grace_period() && needs_grace_period(cache, pod)
+    };
     let time = |taint: &Taint| {
         let seconds = match toleration(pod, taint) {
+            Some(_) if is_withheld(taint) => return None,
             Some(own) => own?,
             None if !is_about_liveness(taint) => 0,
             None => {
@@ -146,15 +169,15 @@ pub(crate) fn eviction_time(now: Timestamp, cache: &Cache, pod: &Pod) -> Option<
         };
         after(now, cache, taint, seconds)
     };
-    no_execute_taints(node).filter_map(time).min()
+    no_execute_taints(node).filter_map(|taint| time(&taint)).min()
 }
 
 /// From when on a pod is stranded; `None` if its node responds, or it is not stateless.
 pub(crate) fn stranding_time(now: Timestamp, cache: &Cache, pod: &Pod) -> Option<Timestamp> {
     let node = cache.node(pod.node_name()?)?;
-    let taints = no_execute_taints(node).filter(|taint| is_about_liveness(taint));
+    let taints = no_execute_taints(node).filter(is_about_liveness);
     let taints = taints.filter(|taint| toleration(pod, taint).is_none());
-    let time = taints.filter_map(|taint| after(now, cache, taint, delay(cache, taint))).min()?;
+    let time = taints.filter_map(|taint| after(now, cache, &taint, delay(cache, &taint))).min()?;
     (pod.is_active() && policy(cache, pod) == Policy::Replace).then_some(time)
 }
 
@@ -165,9 +188,10 @@ pub(crate) fn affected_pods<'c>(change: &CacheChange, cache: &'c Cache) -> Vec<&
         change.old.as_deref().is_some_and(part) != change.new.as_deref().is_some_and(part)
     };
     let concerns_all = if key.is(resource::NODES) {
-        let taints = |state: &Option<Arc<CachedObject>>| -> Vec<Taint> {
+        let taints = |state: &Option<Arc<CachedObject>>| -> (Vec<Taint>, bool) {
             let node = state.as_ref().and_then(|state| state.get::<Node>());
-            node.into_iter().flat_map(|node| no_execute_taints(node)).cloned().collect()
+            let taints = node.into_iter().flat_map(|node| no_execute_taints(node));
+            (taints.collect(), node.is_some_and(|node| node.is_in_grace_period()))
         };
         let has_changed = change.liveness_changed || taints(&change.old) != taints(&change.new);
         return if has_changed { cache.pods_on(&key.name).collect() } else { Vec::new() };
@@ -184,9 +208,8 @@ pub(crate) fn affected_pods<'c>(change: &CacheChange, cache: &'c Cache) -> Vec<&
     cache.nodes_with_pods().filter(is_in_trouble).flat_map(|node| cache.pods_on(node)).collect()
 }
 
-pub(crate) fn no_execute_taints(node: &Node) -> impl Iterator<Item = &Taint> {
-    let taints = node.spec.iter().flat_map(|s| s.taints.iter().flatten());
-    taints.filter(|t| t.effect == "NoExecute")
+pub(crate) fn no_execute_taints(node: &Node) -> impl Iterator<Item = Taint> {
+    node.effective_taints().into_iter().filter(|t| t.effect == "NoExecute")
 }
 
 fn is_about_liveness(taint: &Taint) -> bool {

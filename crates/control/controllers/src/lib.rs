@@ -300,7 +300,7 @@ pub const ALL: &[Controller] = &[
     },
     Controller {
         name: "node-lifecycle-controller",
-        watches: &[resource::NODES, resource::PODS],
+        watches: &[resource::NODES, resource::PODS, resource::NAMESPACES],
         keys: node_lifecycle::keys,
         reconcile: node_lifecycle::reconcile,
     },

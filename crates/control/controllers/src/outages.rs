@@ -17,22 +17,31 @@ const SETTLING_TIME_MAX: SignedDuration = SignedDuration::from_hours(1);
 const MEMORY: SignedDuration = SignedDuration::from_hours(6);
 
 /// The value of [`ANNOTATION_OUTAGES`].
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Outages {
-    count: u32,
-    last: Timestamp,
+    pub count: u32,
+    /// When the node was lost last; `None` if only its daemon has been down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<Timestamp>,
+    /// When the node last returned within its grace period, which `Ready` does not show.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended: Option<Timestamp>,
 }
 
 impl Outages {
+    pub(crate) fn of(node: &Node) -> Self {
+        annotation(node.metadata.annotations.as_ref(), ANNOTATION_OUTAGES).unwrap_or_default()
+    }
+
     /// The outages of a node that is lost now.
     pub(crate) fn with_another(node: &Node, now: Timestamp) -> Self {
-        Self { count: recent(node, now).saturating_add(1), last: now }
+        Self { count: recent(node, now).saturating_add(1), last: Some(now), ended: None }
     }
 }
 
 fn recent(node: &Node, now: Timestamp) -> u32 {
-    let outages = annotation::<Outages>(node.metadata.annotations.as_ref(), ANNOTATION_OUTAGES);
-    outages.filter(|outages| time::age(outages.last, now) < MEMORY).map_or(0, |o| o.count)
+    let outages = Outages::of(node);
+    outages.last.filter(|last| time::age(*last, now) < MEMORY).map_or(0, |_| outages.count)
 }
 
 /// How long the node must have been ready before pods may move to it.

@@ -3,12 +3,13 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::{Cache, CacheChange, Key, Liveness};
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::{names, resource};
 
 use crate::failover;
 use crate::fencing;
-use crate::node_lifecycle;
+use crate::node_lifecycle::{self, NodeHealth};
 use crate::plan::{Absent, Plan, PlanAction};
 use crate::replica_set;
 
@@ -43,7 +44,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     match pod.node_name() {
         None if is_terminating => plan.push(replica_set::force_delete_pod(pod)),
         Some(node) if cache.node(node).is_none() && waits_for_node(cache, pod) => {
-            node_lifecycle::update_pod(&mut plan, now, cache, pod, false);
+            node_lifecycle::update_pod(&mut plan, now, cache, pod, NodeHealth::Down);
         }
         Some(node) if cache.node(node).is_none() && !keeps_others_away(cache, pod) => {
             // The cache may have seen the pod, but not yet its node.
@@ -78,8 +79,8 @@ fn is_left_behind(cache: &Cache, pod: &Pod, node: &str) -> bool {
 
 /// Whether the node is lost, and its taints say so, too.
 fn is_lost_and_tainted(cache: &Cache, node: &str) -> bool {
-    let taints = cache.node(node).and_then(|n| n.spec.as_ref()).and_then(|s| s.taints.as_ref());
-    let mut keys = taints.into_iter().flatten().map(|t| t.key.as_str());
+    let taints = cache.node(node).map(|node| node.effective_taints()).unwrap_or_default();
+    let mut keys = taints.iter().map(|t| t.key.as_str());
     let is_tainted =
         keys.any(|k| k == names::TAINT_UNREACHABLE || k == names::TAINT_OUT_OF_SERVICE);
     is_tainted && cache.is_lost(node)

@@ -27,7 +27,9 @@ pub fn movable_pods(now: Timestamp, cache: &Cache) -> Option<Vec<Arc<Pod>>> {
             true => outages::settling_time(node, now),
             false => outages::SETTLING_TIME,
         };
-        is_cordoned || since.is_some_and(|since| time::age(since, now) >= settling_time)
+        let is_long_ago = |since: Timestamp| time::age(since, now) >= settling_time;
+        let returned = outages::Outages::of(node).ended;
+        is_cordoned || (since.is_some_and(is_long_ago) && returned.is_none_or(is_long_ago))
     };
     if !cache.settings.rebalance || !cache.list::<Node>(None).all(is_settled) {
         return None;

@@ -81,7 +81,9 @@ pub fn of_ailment(ailment: Ailment, message: &str) -> Finding {
 
 /// The ailments among the conditions of a Node.
 pub fn ailments(node: &Node) -> impl Iterator<Item = (Ailment, &NodeCondition)> {
-    node.conditions().iter().filter(|condition| condition.is_true()).filter_map(|condition| {
+    // What a lost node has reported is unknown, also during its grace period.
+    let known = if node.is_recorded_lost() { &[][..] } else { node.conditions() };
+    known.iter().filter(|condition| condition.is_true()).filter_map(|condition| {
         let ailment = Ailment::ALL.iter().find(|ailment| condition.is(ailment.condition()))?;
         matches!(ailment.reach(), Reach::Agent | Reach::Daemon).then_some((*ailment, condition))
     })

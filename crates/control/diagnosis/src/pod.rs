@@ -91,7 +91,7 @@ impl<'c> PodCase<'c> {
 
     /// When the pod's node stopped responding.
     pub fn lost_at(&self) -> Option<i64> {
-        let ready = self.pod.condition(PodConditionType::Ready)?;
+        let ready = self.pod.ready_condition()?;
         let is_lost = ready.is_false() && ready.reason() == NODE_NOT_READY;
         is_lost.then(|| seconds(&ready.last_transition_time).unwrap_or(0))
     }
@@ -144,7 +144,7 @@ impl<'c> PodCase<'c> {
     }
 
     fn not_ready_since(&self) -> Option<i64> {
-        let ready = self.pod.condition(PodConditionType::Ready).filter(|ready| !ready.is_true());
+        let ready = self.pod.ready_condition().filter(|ready| !ready.is_true());
         ready.and_then(|ready| seconds(&ready.last_transition_time)).or(self.created())
     }
 
@@ -161,7 +161,7 @@ impl<'c> PodCase<'c> {
     }
 
     fn stranded(&self) -> Finding {
-        let ready = self.pod.condition(PodConditionType::Ready);
+        let ready = self.pod.ready_condition();
         let message = ready.map(|ready| quote(&ready.message)).unwrap_or_default();
         let cause = PodCause::NodeLost { node: self.node(), message };
         self.finding(State::Unknown, Show::Events, cause).since(self.lost_at()).problem_if(true)

@@ -4,6 +4,7 @@
 
 mod csi;
 mod limiter;
+mod verdict;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeStatus, ObjectReference, Pod, PodStatus, Service};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use pontoon_apiserver::{DeleteOptions, Objects, STORAGE_PROTOCOL, WriteOptions, WrittenPart};
 use pontoon_cache::Key;
 use pontoon_cluster::identity::NodeRole;
@@ -44,6 +45,7 @@ use crate::event_quota::EventQuota;
 use crate::events::{EventDetails, Recorder};
 use crate::view::View;
 pub use limiter::ReportLimiter;
+use verdict::{remove_verdict, with_verdict};
 
 /// How often a node's status is written if only its heartbeat times have changed.
 pub(crate) const HEARTBEAT_SECONDS: i64 = 60;
@@ -264,7 +266,9 @@ impl ReportHandler {
     async fn apply_one(&self, reporter: Reporter<'_>, report: WireReport) -> Result<(), Status> {
         let node = reporter.name;
         match report {
-            WireReport::PodStatus { namespace, name, uid, status } => {
+            WireReport::PodStatus { namespace, name, uid, mut status } => {
+                // A node repeats the conditions that others have set, even after their removal.
+                remove_verdict(&mut status.conditions);
                 let Some(pod) = self.bound_pod(node, &namespace, &name, &uid).await? else {
                     return Ok(());
                 };
@@ -398,8 +402,9 @@ impl ReportHandler {
         let own_labels = own_labels_annotation(&labels, reported_annotations);
         let key = Key::new(resource::NODES, None, node);
         let cached = self.view.read().entry(&key).cloned();
-        let is_unchanged = (cached.as_ref().and_then(|entry| entry.get::<Node>()))
-            .is_some_and(|cached| needs_no_write(cached, status));
+        let cached_node = cached.as_ref().and_then(|entry| entry.get::<Node>());
+        let (status, version) = with_verdict(status, cached_node.map(AsRef::as_ref));
+        let is_unchanged = cached_node.is_some_and(|cached| needs_no_write(cached, &status));
         let existing = match cached {
             Some(cached) => Some(cached.object.clone()),
             None => self.stored_node(node).await?,
@@ -426,7 +431,7 @@ impl ReportHandler {
                     "metadata": {
                         "name": node, "labels": labels, "annotations": annotations,
                     },
-                    "status": status_for_other_nodes(status),
+                    "status": status_for_other_nodes(&status),
                 });
                 match self.objects.create(resource::NODES, None, body, &options).await {
                     Ok(created) => created,
@@ -448,10 +453,14 @@ impl ReportHandler {
         if is_unchanged {
             return Ok(());
         }
-        let status = with_transition_times(status, existing.typed::<Node>().ok().as_ref());
-        let body = json!({
-            "apiVersion": "v1", "kind": "Node", "metadata": { "name": node }, "status": status,
-        });
+        let status = with_transition_times(&status, existing.typed::<Node>().ok().as_ref());
+        let metadata = ObjectMeta {
+            name: Some(node.to_owned()),
+            resource_version: version,
+            ..ObjectMeta::default()
+        };
+        let body =
+            json!({ "apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status });
         let updated = objects
             .update(resource::NODES, None, node, body, WrittenPart::Status, &options)
             .await?;

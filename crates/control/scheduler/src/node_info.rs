@@ -144,11 +144,11 @@ impl NodeInfo {
         self.docker = DockerNodeInfo::of(node);
         self.foreign_images = foreign_images(node);
         self.allocatable = Resources::of_node(node);
-        let taints = spec.into_iter().flat_map(|s| s.taints.iter().flatten());
+        let taints = node.effective_taints().into_iter();
         self.taints = taints
             .filter_map(|t| {
-                let value = t.value.clone().unwrap_or_default();
-                Some(Taint { key: t.key.clone(), value, effect: TaintEffect::parse(&t.effect)? })
+                let value = t.value.unwrap_or_default();
+                Some(Taint { key: t.key, value, effect: TaintEffect::parse(&t.effect)? })
             })
             // `is_cordoned_for` checks the field instead, which has another explanation.
             .filter(|t| t.key != TAINT_UNSCHEDULABLE)

@@ -261,5 +261,10 @@ mod tests {
         assert_eq!(received.status.unwrap().node_info.unwrap().boot_id, "b");
         let lost = json!([{ "type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown" }]);
         assert_eq!(sent(&lost)["status"]["conditions"], lost);
+        let in_grace_period = json!([
+            { "type": "Ready", "status": "True" },
+            { "type": "pontoon.io/NodeResponding", "status": "Unknown", "reason": "NodeStatusUnknown" },
+        ]);
+        assert_eq!(sent(&in_grace_period)["status"]["conditions"], lost);
     }
 }

@@ -25,7 +25,7 @@ mod shared_list;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus, NodeSystemInfo};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus, NodeSystemInfo};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_cache::CachedObject;
 use pontoon_cluster::gossip_keys::GossipKey;
@@ -34,7 +34,7 @@ use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};
 use pontoon_cluster::records::CaBundle;
 use pontoon_discovery::policy::PolicyChange;
 use pontoon_model::names::ANNOTATION_PATH_OFFER;
-use pontoon_model::node_state::NodeExt;
+use pontoon_model::node_state::{NodeConditionType, NodeExt};
 use pontoon_model::resource::{self, Resource};
 use pontoon_model::tunnel::{TunnelPeer, TunnelPeers};
 use serde::{Deserialize, Serialize};
@@ -168,8 +168,8 @@ impl AssignedKind {
 }
 
 /// What a node needs of another one's Node object: its name and uid, addresses and pod ranges, its
-/// offer of paths, and the boot ID of its last report. Of a lost node it also needs the conditions,
-/// which say so. The whole objects would be most of what a large cluster sends to a node.
+/// offer of paths, and the boot ID of its last report. Of a lost node it also needs the condition
+/// that says so. The whole objects would be most of what a large cluster sends to a node.
 fn other_node(node: &Node) -> Node {
     let spec = node.spec.as_ref().map(|spec| NodeSpec {
         pod_cidr: spec.pod_cidr.clone(),
@@ -180,9 +180,13 @@ fn other_node(node: &Node) -> Node {
         boot_id: info.boot_id.clone(),
         ..NodeSystemInfo::default()
     };
+    // Nodes must not wait for a grace period, and older ones only read `Ready`.
+    let lost = node.ready_condition().filter(|_| node.is_recorded_lost()).map(|ready| {
+        vec![NodeCondition { type_: NodeConditionType::Ready.to_string(), ..ready.clone() }]
+    });
     let status = node.status.as_ref().map(|status| NodeStatus {
         addresses: status.addresses.clone(),
-        conditions: status.conditions.clone().filter(|_| node.is_recorded_lost()),
+        conditions: lost,
         daemon_endpoints: status.daemon_endpoints.clone(),
         node_info: status.node_info.as_ref().map(boot),
         ..NodeStatus::default()

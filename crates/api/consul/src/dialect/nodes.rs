@@ -134,7 +134,9 @@ fn output(object: &Node, status: CheckStatus) -> String {
         return DEAD.to_owned();
     }
     // `Ready` should be true, and all others, such as `DiskPressure`, should not.
-    match object.conditions().iter().find(|c| c.is(NodeConditionType::Ready) != c.is_true()) {
+    let unexpected =
+        object.conditions().iter().find(|c| c.is(NodeConditionType::Ready) != c.is_true());
+    match object.verdict().or(unexpected) {
         None => ALIVE.to_owned(),
         Some(first) => {
             let message = first.message.as_deref().or(first.reason.as_deref()).unwrap_or_default();

@@ -11,7 +11,7 @@ use k8s_openapi::api::autoscaling::v2::{
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use pontoon_cache::time;
-use pontoon_model::pod_state::{PodConditionType, PodExt, PodPhase};
+use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_model::quantity;
 
 use super::adapter::{self, MetricAnswers};
@@ -217,7 +217,7 @@ impl Measurement<'_> {
     /// it is no longer: the load may be the cause.
     fn is_starting(&self, pod: &Pod, samples: &[&Sample]) -> bool {
         let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
-        let ready = pod.condition(PodConditionType::Ready);
+        let ready = pod.ready_condition();
         let changed = ready.and_then(|ready| ready.last_transition_time.as_ref());
         let (Some(started), Some(changed)) = (started, changed) else { return true };
         let is_ready = pod.is_ready();

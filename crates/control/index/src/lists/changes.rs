@@ -67,6 +67,15 @@ pub(crate) fn last_loss(node: &Meta) -> Option<i64> {
     Some(annotation::<Outages>(Some(&node.annotations), ANNOTATION_OUTAGES)?.last.as_second())
 }
 
+/// When a node last returned within its grace period, which its Ready condition does not show.
+fn last_quick_return(node: &Meta) -> Option<i64> {
+    #[derive(Deserialize)]
+    struct Outages {
+        ended: Timestamp,
+    }
+    Some(annotation::<Outages>(Some(&node.annotations), ANNOTATION_OUTAGES)?.ended.as_second())
+}
+
 pub(super) fn of_node(
     context: &Context,
     key: &Key,
@@ -84,9 +93,10 @@ pub(super) fn of_node(
         row("ojoined", &format!("joined as {role}"), created(entry.meta()), None),
         row("olost", "was lost", lost, Some(silent)),
     ];
+    let back = since.max(last_quick_return(entry.meta()));
     match ready {
-        Some(ready) if ready.is_true() && lost.is_some() && since >= lost => {
-            rows.push(row("oback", "came back", since, None));
+        Some(ready) if ready.is_true() && lost.is_some() && back >= lost => {
+            rows.push(row("oback", "came back", back, None));
         }
         Some(ready) if ready.is_false() => {
             let cause = Cause::Node(NodeCause::NotReady(cut(text(&ready.message))));

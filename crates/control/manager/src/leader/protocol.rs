@@ -25,6 +25,7 @@ pub(super) async fn run(leader: Leader, stop: CancellationToken) {
     let mut supported_since: Option<Instant> = None;
     let check = async {
         loop {
+            leader.view.set_protocol(store.protocol());
             tokio::time::sleep(CHECK_INTERVAL).await;
             if store.protocol() >= PROTOCOL {
                 continue;

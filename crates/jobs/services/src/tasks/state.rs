@@ -124,12 +124,12 @@ pub(crate) fn of_pod(pod: &Pod, is_job: bool) -> TaskStatus {
             status.desired = DesiredState::Shutdown;
         }
     } else if let Some(running) = &state.running {
-        status.run(running, pod.condition(PodConditionType::Ready));
+        status.run(running, pod.ready_condition());
     } else {
         status.wait(container, state.waiting.as_ref());
     }
     // The message says why the pod is not replaced yet.
-    let lost = pod.condition(PodConditionType::Ready).filter(|c| c.reason() == NODE_NOT_READY);
+    let lost = pod.ready_condition().filter(|c| c.reason() == NODE_NOT_READY);
     if let Some(message) = lost.and_then(|ready| ready.message.clone()) {
         status.error = message;
     }
