@@ -82,6 +82,7 @@ pub mod task_runs;
 pub mod task_templates;
 pub mod text;
 pub mod times;
+pub mod traefik;
 pub mod tunnel;
 pub mod unsupported;
 pub mod validate;

@@ -188,8 +188,8 @@ pub const ANNOTATION_DEFAULT_INGRESS_CLASS: &str = "ingressclass.kubernetes.io/i
 pub const ANNOTATION_INGRESS_CLASS: &str = "kubernetes.io/ingress.class";
 /// The IngressClass that every cluster has, and the controller of classes that nodes serve.
 pub const INGRESS_CLASS: &str = "pontoon";
-/// On that IngressClass: the Ingresses of the class `traefik` that existed before the cluster
-/// served that class, as `UID=GENERATION` with commas, or `*` if there were too many.
+/// On that IngressClass: the Ingresses written for Traefik that existed before the cluster could
+/// serve them, as `UID=GENERATION` with commas, or `*` if there were too many.
 pub const ANNOTATION_UNSERVED_INGRESSES: &str = "pontoon.io/unserved-ingresses";
 /// The Ingress in `kube-system` that publishes the page, and its Service.
 pub const PAGE_INGRESS: &str = "pontoon-ui";

@@ -8,6 +8,7 @@ mod header_edits;
 mod hosts;
 mod options;
 pub mod own;
+pub mod router;
 mod site;
 #[cfg(test)]
 mod tests;

@@ -7,6 +7,7 @@ use http::{HeaderName, HeaderValue};
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_model::ingress_problem::{Problem, ProblemKind};
 use pontoon_model::names::ANNOTATION_CLOSED;
+use pontoon_model::traefik::ANNOTATION_ROUTER;
 
 use super::own::names::PREFIX;
 
@@ -150,6 +151,7 @@ impl<'i> Annotations<'i> {
                 self.close(value.split_whitespace().collect::<Vec<_>>().join(" "));
             } else if !CONTROLLERS.iter().any(|controller| prefix.contains(controller))
                 || key.starts_with(PREFIX)
+                || key == ANNOTATION_ROUTER
                 || (is_nginx && (self.read.contains(name) || TUNING.contains(&name)))
                 || (name == "router.entrypoints" && value.split(',').all(is_usual))
             {

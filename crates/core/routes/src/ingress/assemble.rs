@@ -1,12 +1,18 @@
 //! Joins the Ingresses that name one host. The host belongs to the namespace of the oldest, and
 //! each path to the oldest that has it. The page has its host alone.
+//!
+//! On a host with Traefik routers, the routes are ordered by priority, as Traefik orders them. The
+//! routers that were generated from an Ingress replace its own routes.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pontoon_model::ingress_problem::{Problem, ProblemKind};
+use pontoon_model::traefik::ANNOTATION_ROUTER;
 
-use super::hosts::HostTls;
+use super::hosts::{HostTls, secret_name};
+use super::own;
 use super::site::{Rule, Site, Target};
 use crate::claim::{Claim, Rank};
 use crate::table::{ANY_HOST, Filter, Forwarding, Host, Route, WeightedBackend};
@@ -51,11 +57,31 @@ pub fn assemble<'s>(
         );
         is_admitted
     });
-    let tls =
-        sites.iter().find_map(|site| Some((*site, site.references.hosts.get(name)?.as_ref()?)));
+    let replaced: BTreeSet<(&str, &str)> = sites
+        .iter()
+        .copied()
+        .filter_map(|site| Some((site.namespace.as_str(), site.replaces()?)))
+        .collect();
+    let is_replaced = |site: &Site| {
+        let uid = site.ingress.metadata.uid.as_deref().unwrap_or_default();
+        replaced.contains(&(site.namespace.as_str(), uid))
+    };
+    let tls = sites.iter().find_map(|&site| {
+        let tls = site.references.hosts.get(name)?.as_ref()?;
+        // Its routers decide between an automatic certificate and Traefik's default certificate.
+        let yields = is_replaced(site) && tls.secret == Some(secret_name(name));
+        (!yields).then_some((site, tls))
+    });
     // Canaries need the main routes.
     sites.sort_by_key(|site| site.options.canary.is_some());
-    let chosen = choose(name, &sites, &mut conflicts);
+    let routing = Vec::from_iter(sites.iter().copied().filter(|site| !is_replaced(site)));
+    let mut chosen = choose(name, &routing, &mut conflicts);
+    if routing.iter().any(|site| site.router.is_some()) {
+        chosen.sort_by_cached_key(|&Chosen { site, rule, .. }| {
+            let conditions = Reverse(site.conditions().len());
+            (Reverse(site.priority(name, rule)), rule.rank(), conditions, site.claim(name))
+        });
+    }
     let routes = chosen.iter().flat_map(|chosen| routes(chosen, tls.is_some())).map(Arc::new);
     let passthrough = chosen.iter().rev().find(|chosen| {
         chosen.site.options.is_passthrough && !matches!(chosen.rule.target, Target::Redirect(..))
@@ -74,7 +100,7 @@ pub fn assemble<'s>(
         routes: routes.collect(),
         ..Host::default()
     };
-    let admitted = sites.iter().map(|site| site.source.as_str()).collect();
+    let admitted = routing.into_iter().map(|site| site.source.as_str()).collect();
     Some(Assembled { host, owner, tls, admitted, conflicts })
 }
 
@@ -96,11 +122,13 @@ fn choose<'s>(
             };
             let conflict = |text: String| (site, ProblemKind::PathConflict.with(text));
             let is_canary = site.options.canary.is_some();
-            let Some(main) = chosen.get_mut(&rule.rank()) else {
+            // Routers with other conditions or priorities can share a path.
+            let key = (rule.rank(), own::value(&site.ingress, ANNOTATION_ROUTER));
+            let Some(main) = chosen.get_mut(&key) else {
                 match is_canary {
                     true => conflicts
                         .push(conflict(format!("the canary of {} has no main Ingress", path()))),
-                    false => drop(chosen.insert(rule.rank(), Chosen { site, rule, canary: None })),
+                    false => drop(chosen.insert(key, Chosen { site, rule, canary: None })),
                 }
                 continue;
             };
@@ -166,7 +194,8 @@ fn routes(chosen: &Chosen<'_>, has_tls: bool) -> Vec<Route> {
     let mut routes = Vec::new();
     for (condition, is_for_canary) in &canary.conditions {
         let backends = split(if *is_for_canary { (1, 0) } else { (0, 1) }).collect();
-        routes.push(Route { conditions: vec![condition.clone()], backends, ..main.clone() });
+        let conditions = main.conditions.iter().chain([condition]).cloned().collect();
+        routes.push(Route { conditions, backends, ..main.clone() });
     }
     routes.push(Route { backends: split(canary.weights).collect(), ..main.clone() });
     routes

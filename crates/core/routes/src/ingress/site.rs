@@ -11,10 +11,11 @@ use super::ServicePort;
 use super::annotations::Annotations;
 use super::hosts::{References, auth_secret, claim_of, has_catch_all};
 use super::options::Options;
+use super::router::{RouterMatch, default_priority};
 use crate::challenge::token_of;
 use crate::claim::Claim;
 use crate::path::decode;
-use crate::table::{ANY_HOST, Filter, PathMatch, Pattern, Route, WeightedBackend};
+use crate::table::{ANY_HOST, Condition, Filter, PathMatch, Pattern, Route, WeightedBackend};
 use crate::template::{Part, Template};
 
 /// The most of an invalid expression's beginning that its closed route matches.
@@ -33,6 +34,8 @@ pub struct Site {
     pub(super) rules: BTreeMap<String, Vec<Rule>>,
     pub(super) options: Options,
     pub(super) is_closed: bool,
+    /// What it has as a Traefik router.
+    pub(super) router: Option<RouterMatch>,
 }
 
 /// A path of a host.
@@ -51,6 +54,8 @@ pub(super) struct Rule {
 pub(super) enum Target {
     Service(ServicePort),
     Redirect(u16, Template),
+    /// A router without a Service. It refuses the requests that its filters don't redirect.
+    Nothing,
     /// The rule cannot be served. It keeps its requests, since other routes may be less protected.
     Closed,
 }
@@ -67,11 +72,21 @@ impl Site {
         let has_any_host =
             references.hosts.keys().any(|host| host == ANY_HOST || host.starts_with('*'));
         let options = Options::read(&mut annotations, secret.as_deref(), has_any_host);
+        let router = RouterMatch::read(&mut annotations);
         annotations.check_others();
         let Annotations { problems, is_closed, .. } = annotations;
         let (ingress, rules) = (ingress.clone(), BTreeMap::new());
-        let mut site =
-            Self { ingress, namespace, source, references, problems, rules, options, is_closed };
+        let mut site = Self {
+            ingress,
+            namespace,
+            source,
+            references,
+            problems,
+            rules,
+            options,
+            is_closed,
+            router,
+        };
         site.add_rules();
         site
     }
@@ -102,6 +117,28 @@ impl Site {
     /// Its claim to one of its hosts.
     pub(super) fn claim(&self, host: &str) -> Claim {
         claim_of(&self.ingress, &self.references, host)
+    }
+
+    /// The uid of the object whose routes it replaces, if it was generated for a Traefik router.
+    pub(super) fn replaces(&self) -> Option<&str> {
+        self.router.as_ref()?;
+        let mut owners = self.ingress.metadata.owner_references.iter().flatten();
+        owners.find(|owner| owner.controller == Some(true)).map(|owner| owner.uid.as_str())
+    }
+
+    /// The priority of one of its rules, on a host that has Traefik routers.
+    pub(super) fn priority(&self, host: &str, rule: &Rule) -> i64 {
+        match &self.router {
+            Some(router) => router.priority,
+            // Only a router that isn't published has a lower one.
+            None if rule.is_default => i64::MIN + 1,
+            None if rule.path.is_of_challenge() => i64::MAX,
+            None if rule.text == "/" => default_priority(host, "/"),
+            None => match &rule.path {
+                PathMatch::Prefix(path) => default_priority(host, path),
+                _ => default_priority(host, &rule.text),
+            },
+        }
     }
 
     fn add_rules(&mut self) {
@@ -159,7 +196,9 @@ impl Site {
                 }
             }
             "Prefix" => prefix(&text),
-            _ if self.options.is_nginx => PathMatch::StartsWith(decode(&text)),
+            _ if self.options.is_nginx || self.router.is_some() => {
+                PathMatch::StartsWith(decode(&text))
+            }
             // Charts for the controllers of clouds end their paths in `/*`.
             _ => prefix(text.strip_suffix("/*").unwrap_or(&text)),
         };
@@ -168,6 +207,9 @@ impl Site {
 
     fn target(&mut self, backend: &IngressBackend) -> Target {
         let Some(service) = &backend.service else {
+            if self.router.is_some() {
+                return Target::Nothing;
+            }
             let problem = "a backend is closed: it is a resource; name a Service";
             self.problems.push(ProblemKind::RouteClosed.with(problem));
             return Target::Closed;
@@ -203,12 +245,20 @@ impl Site {
             Target::Redirect(status, location) if !self.is_closed => {
                 filters.push(Filter::Redirect { status: *status, location: location.clone() });
             }
+            Target::Nothing if !self.is_closed => {
+                filters.extend(options.filters.iter().cloned().chain([Filter::Closed]));
+            }
             _ => filters = vec![Filter::Closed],
         }
         let (source, path, forwarding) =
             (self.source.clone(), rule.path.clone(), options.forwarding.clone());
-        let (listener, conditions) = (None, Vec::new());
-        Route { source, listener, path, conditions, filters, backends, forwarding }
+        let conditions = self.conditions().to_vec();
+        Route { source, listener: None, path, conditions, filters, backends, forwarding }
+    }
+
+    /// What a request needs beside its host and path.
+    pub(super) fn conditions(&self) -> &[Condition] {
+        self.router.as_ref().map(|router| router.conditions.as_slice()).unwrap_or_default()
     }
 }
 

@@ -48,13 +48,30 @@ pub enum PathMatch {
 /// A condition on a request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Condition {
-    Header { name: String, value: String },
-    HeaderPattern { name: String, pattern: Pattern },
-    Cookie { name: String, value: String },
-    Parameter { name: String, value: String },
-    ParameterPattern { name: String, pattern: Pattern },
+    Header {
+        name: String,
+        value: String,
+    },
+    HeaderPattern {
+        name: String,
+        pattern: Pattern,
+    },
+    Cookie {
+        name: String,
+        value: String,
+    },
+    Parameter {
+        name: String,
+        value: String,
+    },
+    ParameterPattern {
+        name: String,
+        pattern: Pattern,
+    },
     Method(String),
     Grpc,
+    /// The connection has no TLS.
+    WithoutTls,
 }
 
 /// A regular expression.
@@ -151,6 +168,7 @@ impl Condition {
                 parameter(request.query, name).is_some_and(|value| pattern.0.is_match(&value))
             }
             Self::Method(method) => request.method.as_str() == method,
+            Self::WithoutTls => !request.is_tls,
             Self::Grpc => header(CONTENT_TYPE.as_str())
                 .is_some_and(|kind| kind.starts_with("application/grpc")),
         }
