@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES};
-use pontoon_model::settings::{DEFER_TO_CERT_MANAGER, DEFER_TO_METALLB, Setting};
+use pontoon_model::settings::{DEFER_TO_CERT_MANAGER, DEFER_TO_METALLB, DEFER_TO_TRAEFIK, Setting};
 
 use crate::cache::{Cache, CacheChange};
 use crate::entry::CachedObject;
@@ -22,6 +22,11 @@ pub const CERT_MANAGER: Operator =
     Operator { definition: "certificates.cert-manager.io", setting: DEFER_TO_CERT_MANAGER };
 pub const METALLB: Operator =
     Operator { definition: "ipaddresspools.metallb.io", setting: DEFER_TO_METALLB };
+/// Traefik, in its present and its former API group.
+pub const TRAEFIK: [Operator; 2] = [
+    Operator { definition: "ingressroutes.traefik.io", setting: DEFER_TO_TRAEFIK },
+    Operator { definition: "ingressroutes.traefik.containo.us", setting: DEFER_TO_TRAEFIK },
+];
 
 impl Operator {
     /// Whether the cluster leaves the job to this operator.

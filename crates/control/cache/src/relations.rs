@@ -16,6 +16,7 @@ use pontoon_model::node_paths::current_report;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::paths::PathFault;
 use pontoon_model::resource::{CRON_JOBS, DEPLOYMENTS, ENDPOINT_SLICES, JOBS, SECRETS};
+use pontoon_model::traefik::ANNOTATION_DEPENDS_ON;
 use pontoon_model::{csi, docker_volumes, load_balancer, networks, volumes};
 use pontoon_routes::gateway::objects::Reference;
 use pontoon_routes::ingress::References;
@@ -40,6 +41,8 @@ pub enum Relation {
     ChildOf(String, String),
     /// Gateways and routes of other namespaces that name a Secret or a Service in this one.
     RefersInto(String),
+    /// Generated Ingresses that depend on the object `PLURAL/NAMESPACE-NAME`.
+    DependsOn(String),
     /// Nodes whose label says that they serve Ingresses.
     ChosenForIngress,
     /// Ready nodes whose pods reach those of no other node.
@@ -238,7 +241,9 @@ fn of_ingress(entry: &CachedObject) -> Vec<Relation> {
     let namespace = || entry.meta().namespace.clone().unwrap_or_default();
     let secrets = secrets.into_iter().map(|name| Relation::ServedWith(namespace(), name));
     let services = services.into_iter().map(|name| Relation::RoutesTo(namespace(), name));
-    hosts.into_keys().map(Relation::Host).chain(secrets).chain(services).collect()
+    let used = entry.meta().annotations.get(ANNOTATION_DEPENDS_ON).into_iter();
+    let used = used.flat_map(|all| all.split(',')).map(|one| Relation::DependsOn(one.to_owned()));
+    hosts.into_keys().map(Relation::Host).chain(secrets).chain(services).chain(used).collect()
 }
 
 /// The relations of a Gateway or a route in the namespace `own`.

@@ -75,6 +75,10 @@ pub const DEFER_TO_CERT_MANAGER: Setting =
 pub const DEFER_TO_METALLB: Setting =
     flag("defer-to-metallb", "leave new load balancers to an installed MetalLB", "true");
 
+/// Whether Traefik counts as installed while its CustomResourceDefinitions exist.
+pub const DEFER_TO_TRAEFIK: Setting =
+    flag("defer-to-traefik", "leave routes to Traefik if its CRDs exist", "true");
+
 /// The size of keys and values at which the store refuses to grow; 0 for no limit. The default is
 /// that of etcd.
 pub const STORE_QUOTA: Setting = Setting {
@@ -289,10 +293,11 @@ pub const POD_EVENT_RATE: Setting = Setting {
 };
 
 /// All settings.
-pub const ALL: [Setting; 49] = [
+pub const ALL: [Setting; 50] = [
     CLUSTER_CIDR,
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
+    DEFER_TO_TRAEFIK,
     DIRECT_ROUTES,
     ENCRYPTION,
     ENCRYPTION_KEY_LIFETIME,

@@ -13,6 +13,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::conversion::{ConversionWebhooks, Converter};
 use crate::definitions::{Definitions, check_creation};
+use crate::provided::ProvidedDefinitions;
 
 /// The kinds that are served: the built-in ones, and those of established definitions.
 pub struct Kinds {
@@ -78,6 +79,13 @@ impl Kinds {
     /// Sets what calls conversion webhooks, for all clones. Only the first call counts.
     pub fn set_conversion_webhooks(&self, webhooks: Arc<dyn ConversionWebhooks>) {
         self.converter.webhooks.get_or_init(|| webhooks);
+    }
+
+    /// Serves the kinds of these established definitions from a protocol version on, each while no
+    /// stored definition with its name is established. Only the first call counts.
+    pub fn provide(&self, protocol: u32, definitions: impl Iterator<Item = Value>) {
+        let provided = &self.converter.definitions.provided;
+        provided.get_or_init(|| ProvidedDefinitions::new(protocol, definitions));
     }
 
     /// Converts objects from any version of a kind to this one.

@@ -3,7 +3,7 @@
 //! them itself. A refresh compares revisions, and parses only the definitions that have changed.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::read_error;
+use crate::provided::ProvidedDefinitions;
 
 /// The pause before the definitions are watched again, after a watch has failed.
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
@@ -54,14 +55,18 @@ impl StoredDefinition {
 #[derive(Default)]
 struct Snapshot {
     revision: u64,
+    /// A provided definition has the revision 0, like any key that doesn't exist.
     by_key: BTreeMap<Bytes, StoredDefinition>,
+    has_provided: bool,
 }
 
 impl Snapshot {
     /// Whether it has exactly these definitions, which are ordered by their keys.
     fn has(&self, stored: &[Arc<KeyValue>]) -> bool {
         let known = self.by_key.iter().map(|(key, definition)| (key, definition.revision));
-        known.eq(stored.iter().map(|kv| (&kv.key, kv.mod_revision)))
+        known
+            .filter(|(_, revision)| *revision != 0)
+            .eq(stored.iter().map(|kv| (&kv.key, kv.mod_revision)))
     }
 
     fn kinds(&self) -> impl Iterator<Item = &Arc<DefinedKind>> {
@@ -77,12 +82,19 @@ pub(crate) struct Definitions {
     pub(crate) registry: watch::Sender<ResourceRegistry>,
     /// Is held while the next snapshot is made.
     resources: Mutex<CustomResources>,
+    pub(crate) provided: OnceLock<ProvidedDefinitions>,
 }
 
 impl Definitions {
     pub(crate) fn new(store: Store) -> Arc<Self> {
         let registry = watch::Sender::new(ResourceRegistry::default());
-        Arc::new(Self { store, snapshot: RwLock::default(), registry, resources: Mutex::default() })
+        Arc::new(Self {
+            store,
+            snapshot: RwLock::default(),
+            registry,
+            resources: Mutex::default(),
+            provided: OnceLock::new(),
+        })
     }
 
     /// Refreshes the definitions after each change, until the store stops.
@@ -113,7 +125,10 @@ impl Definitions {
         let all = Range::prefix(CUSTOM_RESOURCE_DEFINITIONS.prefix(None));
         let stored = self.store.range(all, read).await.map_err(|e| read_error(&e))?;
         // While the lock is held, the registry may be older than the snapshot.
-        let is_current = self.snapshot().has(&stored.kvs) && self.resources.try_lock().is_some();
+        let snapshot = self.snapshot();
+        let is_current = snapshot.has(&stored.kvs)
+            && snapshot.has_provided == self.served_provided().is_some()
+            && self.resources.try_lock().is_some();
         if !is_current {
             let this = Arc::clone(self);
             // At the start there may be hundreds of megabytes to scan.
@@ -152,17 +167,32 @@ impl Definitions {
         Arc::clone(&self.snapshot.read())
     }
 
+    fn served_provided(&self) -> Option<&ProvidedDefinitions> {
+        self.provided.get().filter(|provided| self.store.protocol() >= provided.protocol)
+    }
+
     fn apply(&self, stored: &RangeResponse) {
         let mut resources = self.resources.lock();
         let old = self.snapshot();
-        if old.revision >= stored.revision {
+        let provided = self.served_provided();
+        let has_provided = provided.is_some();
+        if (old.revision, old.has_provided) >= (stored.revision, has_provided) {
             return;
         }
         let entries = stored.kvs.iter().map(|kv| match old.by_key.get(&kv.key) {
             Some(known) if known.revision == kv.mod_revision => (kv.key.clone(), known.clone()),
             known => (kv.key.clone(), read(kv, known, &mut resources)),
         });
-        let new = Arc::new(Snapshot { revision: stored.revision, by_key: entries.collect() });
+        let mut new =
+            Snapshot { revision: stored.revision, by_key: entries.collect(), has_provided };
+        for (key, json) in provided.iter().flat_map(|provided| &provided.all) {
+            let entry = new.by_key.entry(key.clone()).or_default();
+            if entry.kind.is_none() {
+                let before = old.by_key.get(key).and_then(|before| before.kind.as_ref());
+                entry.kind = provided_kind((key, json), before, stored.revision, &mut resources);
+            }
+        }
+        let new = Arc::new(new);
         *self.snapshot.write() = Arc::clone(&new);
         if old.kinds().map(Arc::as_ptr).eq(new.kinds().map(Arc::as_ptr)) {
             return;
@@ -197,7 +227,7 @@ fn read(
         match before.and_then(|before| before.kind.as_ref()) {
             _ if !definition.is_established() => Ok(None),
             Some(kind) if kind.definition.serves_like(&definition) => Ok(Some(Arc::clone(kind))),
-            _ => define(kv, definition, resources).map(Some),
+            _ => define(&kv.key, kv.mod_revision, definition, resources).map(Some),
         }
     });
     stored.kind = kind.unwrap_or_else(|error| {
@@ -208,19 +238,35 @@ fn read(
     stored
 }
 
+/// The kind of a provided definition. Only these definitions have no uid.
+fn provided_kind(
+    (key, json): (&Bytes, &Bytes),
+    before: Option<&Arc<DefinedKind>>,
+    revision: u64,
+    resources: &mut CustomResources,
+) -> Option<Arc<DefinedKind>> {
+    if let Some(kind) = before.filter(|kind| kind.definition.uid.is_empty()) {
+        return Some(Arc::clone(kind));
+    }
+    let definition = Definition::parse(json).map_err(|e| e.to_string());
+    let kind = definition.and_then(|definition| define(key, revision, definition, resources));
+    kind.inspect_err(|error| tracing::error!(%error, "cannot serve a provided custom kind")).ok()
+}
+
 fn define(
-    kv: &KeyValue,
+    key: &Bytes,
+    since: u64,
     definition: Definition,
     resources: &mut CustomResources,
 ) -> Result<Arc<DefinedKind>, String> {
     let names = names_of(&definition);
-    if kv.key != key_of(&names.group, &names.plural) {
+    if *key != key_of(&names.group, &names.plural) {
         return Err("its accepted plural name and its group are not those in its name".to_owned());
     }
     Ok(Arc::new(DefinedKind {
         resources: resources.intern(&names).map_err(|e| e.to_string())?,
         definition: Arc::new(definition),
-        since: kv.mod_revision,
+        since,
         replaced: CancellationToken::new(),
     }))
 }

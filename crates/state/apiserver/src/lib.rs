@@ -31,6 +31,7 @@ mod options;
 mod ownership;
 mod patch;
 mod pinned;
+mod provided;
 mod quota;
 mod quota_locks;
 mod read;

@@ -42,6 +42,7 @@ use pontoon_manager::view::View;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::settings::{ENCRYPTION, IPV6_PREFIX, IPV6_RELAY, Setting};
 use pontoon_model::status::Status;
+use pontoon_model::traefik;
 use pontoon_model::tunnel::{TUNNEL_PROTOCOL, is_public};
 use pontoon_store::{OpenError, Store, StoreConfig, StoreMember, StoreTuning};
 use pontoon_supervisor::essential;
@@ -341,7 +342,9 @@ fn objects(store: &Store, membership: &Membership, dialects: &Dialects) -> Objec
         listeners: listeners(membership, dialects),
         ..pontoon_apiserver::ServiceRanges::default()
     };
-    Objects::with_config(store.clone(), config)
+    let objects = Objects::with_config(store.clone(), config);
+    objects.kinds().provide(traefik::TRAEFIK_PROTOCOL, traefik::definitions());
+    objects
 }
 
 fn report_handler(objects: &Objects, view: &Arc<View>, recorder: &Arc<Recorder>) -> ReportHandler {
