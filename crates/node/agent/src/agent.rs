@@ -8,8 +8,7 @@ mod csi;
 mod devices;
 mod disks;
 mod host_networks;
-mod kubelet_logs;
-mod kubelet_volumes;
+mod kubelet_files;
 pub(crate) mod local_pods;
 mod mounted_claims;
 mod node_status;
@@ -317,6 +316,7 @@ impl Agent {
             networks: network_run.membership(),
             rehearsal: inner.networking.rehearsal(),
             report_queue: inner.report_queue.clone(),
+            kubelet_files: self.kubelet_files(assignments.clone()),
             assignments,
             pod_ports: network_run.pod_ports(),
             volumes: inner.volumes.clone(),
@@ -355,10 +355,8 @@ impl Agent {
             tasks.spawn(self.clone().serve_devices(assignments.clone(), shutdown.clone()).boxed());
             let old_logs = self.clone().keep_old_logs(assignments.clone());
             tasks.spawn(shutdown.clone().run_until_cancelled_owned(old_logs).map(drop).boxed());
-            let logs = self.clone().show_logs(assignments.clone());
-            tasks.spawn(shutdown.clone().run_until_cancelled_owned(logs).map(drop).boxed());
-            let binds = self.clone().show_volumes(assignments.clone());
-            tasks.spawn(shutdown.clone().run_until_cancelled_owned(binds).map(drop).boxed());
+            let files = shared.kubelet_files.clone().run();
+            tasks.spawn(shutdown.clone().run_until_cancelled_owned(files).map(drop).boxed());
             tasks.spawn(self.clone().sample(assignments, shutdown.clone()).boxed());
         }
         tasks.spawn(

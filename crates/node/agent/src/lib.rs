@@ -13,7 +13,7 @@ mod ended_tasks;
 mod files;
 mod images;
 mod kept;
-mod kubelet_logs;
+mod kubelet_files;
 mod local;
 mod mount_points;
 mod node;

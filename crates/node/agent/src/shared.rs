@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use crate::config::AgentConfig;
 use crate::container::PodContext;
 use crate::images::ImageManager;
+use crate::kubelet_files::KubeletFiles;
 use crate::pod::admission::ledger::Ledger;
 use crate::pod::state::PodState;
 use crate::pod::worker::WaitingClients;
@@ -41,6 +42,7 @@ pub(crate) struct WorkerContext {
     pub volumes: VolumeManager,
     pub devices: DeviceManager,
     pub log_archive: LogArchive,
+    pub kubelet_files: Arc<KubeletFiles>,
     pub report_queue: Arc<ReportQueue>,
     pub assignments: watch::Receiver<Arc<Assignments>>,
     /// Workers publish their pods' host ports here, for the service table.

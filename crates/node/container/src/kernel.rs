@@ -62,6 +62,11 @@ impl MountChange {
         Self { attributes: 0, propagation: libc::MS_PRIVATE, recursion: 0 }
     }
 
+    /// Receives the mounts of its peers, and sends none.
+    pub(crate) fn downstream() -> Self {
+        Self { attributes: 0, propagation: libc::MS_SLAVE, recursion: 0 }
+    }
+
     /// Also ignores set-uid bits and device nodes.
     pub(crate) fn nosuid_nodev(self) -> Self {
         let added = libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV;
@@ -117,6 +122,20 @@ pub(crate) fn has_mount_setattr() -> bool {
 pub(crate) fn clone_mount(path: &Path) -> io::Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     Ok(open_tree(CWD, path, flags)?)
+}
+
+/// Makes a detached bind mount of a directory, which can be attached in any mount namespace. It
+/// has no mounts below it, and receives none.
+///
+/// # Errors
+/// If the directory does not exist.
+pub fn detached_bind(directory: &Path, read_only: bool) -> io::Result<OwnedFd> {
+    let mount = clone_mount(directory)?;
+    change_mount(&mount, MountChange::private())?;
+    if read_only {
+        change_mount(&mount, MountChange::read_only())?;
+    }
+    Ok(mount)
 }
 
 /// Clones the mount at `path` with the mounts below it.

@@ -37,7 +37,7 @@ pub use exec::{
     AttachStdin, AttachedStreams, ExecExit, ExecInput, ExecOutput, ExecSession, Resizer, WindowSize,
 };
 pub use info::{ContainerInfo, ContainerPhase, ContainerUsage, ProgramExit, RuntimeEvent, Stats};
-pub use kernel::{next_signal, set_signals_blocked, unshare};
+pub use kernel::{detached_bind, next_signal, set_signals_blocked, unshare};
 pub use pause_timer::PauseTimer;
 pub use runtime::{RuntimeConfig, SandboxRuntime};
 pub use sandbox::Sandbox;

@@ -14,10 +14,10 @@ use rustix::mount::{UnmountFlags, unmount};
 
 /// A mount, as a line of `/proc/self/mountinfo` describes it.
 #[derive(Debug, PartialEq, Eq)]
-struct HostMount {
-    path: PathBuf,
+pub(crate) struct HostMount {
+    pub path: PathBuf,
     /// Mounts below it appear in other namespaces.
-    is_shared: bool,
+    pub is_shared: bool,
     /// Mounts that other namespaces make below it appear here.
     is_slave: bool,
 }
@@ -34,7 +34,13 @@ impl HostMount {
     }
 
     fn all() -> io::Result<Vec<Self>> {
-        Ok(fs::read_to_string("/proc/self/mountinfo")?.lines().filter_map(Self::parse).collect())
+        Self::of_process("self")
+    }
+
+    /// The mounts in the namespace of a process, which is given by its name in `/proc`.
+    pub(crate) fn of_process(name: &str) -> io::Result<Vec<Self>> {
+        let table = fs::read_to_string(format!("/proc/{name}/mountinfo"))?;
+        Ok(table.lines().filter_map(Self::parse).collect())
     }
 }
 

@@ -1,21 +1,23 @@
 //! A node's `/var/log/pods` and `/var/log/containers`, with the kubelet's names.
 //!
-//! Both lie in the data directory, because a host can have several nodes. The logs in them are hard
-//! links, so a reader needs no other mount, and no mount has to propagate. All functions block.
+//! Both lie in the data directory, because a host can have several nodes. Each pod's directory is
+//! an empty mount point on the host, and a read-only [bind mount](crate::sandbox_binds) of the
+//! pod's logs for the readers. So they see the real files, and a rotation needs no daemon. All
+//! functions block.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use data_encoding::HEXLOWER;
-use jiff::Timestamp;
 use sha2::{Digest, Sha256};
 
 use crate::dirs::is_real_directory;
 use crate::host_mounts::remove_tree;
-use crate::links::{paths_in, replace_link};
+use crate::links::{name_of, paths_in, replace_link};
+use crate::sandbox_binds::{Bind, bind_in_sandboxes};
 
 /// The directory in which a kubelet has the two others.
 pub const HOST_LOGS: &str = "/var/log";
@@ -69,12 +71,17 @@ impl KubeletLogs {
         PARTS.iter().any(|part| rest.starts_with(part)).then(|| self.root.join(rest))
     }
 
+    /// Whether a path of the node is in one of the two directories.
+    pub fn contains(&self, path: &Path) -> bool {
+        path.starts_with(&self.root)
+    }
+
     /// The names of the two directories, with their paths on the node.
     pub fn parts(&self) -> [(&'static str, PathBuf); 2] {
         PARTS.map(|part| (part, self.root.join(part)))
     }
 
-    /// Creates the two directories. They stay until [`Self::remove`], because pods mount them.
+    /// Creates the two directories. They stay until [`Self::release`], because pods mount them.
     ///
     /// # Errors
     /// If the disk cannot be written.
@@ -103,102 +110,96 @@ impl KubeletLogs {
         format!("{CLAIM}{}", HEXLOWER.encode(&Sha256::digest(self.root.as_os_str().as_bytes())))
     }
 
-    /// Shows the logs of exactly these pods. Files that a shipper keeps beside them stay.
+    /// Shows the logs of these pods in the sandboxes with the pids `readers`.
     ///
     /// # Errors
     /// The first error. The other pods are shown nevertheless.
-    pub fn show(&self, pods: &[LoggedPod]) -> io::Result<()> {
-        let (mut links, mut result) = (BTreeSet::new(), Ok(()));
-        for pod in pods {
-            result = result.and(self.show_pod(pod, &mut links));
+    pub fn show(&self, pods: &[LoggedPod], readers: &[u32]) -> io::Result<()> {
+        self.create()?;
+        let parent = fs::canonicalize(self.root.join(PODS))?;
+        let (mut binds, mut result) = (Vec::new(), Ok(()));
+        for pod in pods.iter().filter(|pod| pod.logs.is_dir()) {
+            let target = parent.join(pod.directory_name());
+            result = result.and(create_directory(&target));
+            binds.push(Bind { source: pod.logs.clone(), sandbox: None, target, read_only: true });
         }
+        result = result.and(bind_in_sandboxes(readers, &parent, &binds));
 
-        for link in paths_in(&self.root.join(CONTAINERS))? {
-            if !links.contains(&link) && link.is_symlink() {
-                result = result.and(fs::remove_file(&link));
-            }
-        }
-        let names: BTreeSet<String> = pods.iter().map(LoggedPod::directory_name).collect();
-        for directory in paths_in(&self.root.join(PODS))? {
-            // Any other name is that of a directory in which a pod keeps its own files.
-            let name = name_of(&directory);
-            let is_of_pod = name.split('_').count() == 3;
-            if is_of_pod && !names.contains(name) && is_real_directory(&directory) {
-                result = result.and(remove_tree(&directory));
-            }
+        // Last, because a shipper may look only once at a link that leads nowhere.
+        for (link, target) in pods.iter().flat_map(|pod| self.links(pod)) {
+            result = result.and(replace_link(&target, &link));
         }
         result
     }
 
-    /// Adds the pod's links in `containers` to `links`.
-    fn show_pod(&self, pod: &LoggedPod, links: &mut BTreeSet<PathBuf>) -> io::Result<()> {
-        let of_pod = Path::new(PODS).join(pod.directory_name());
-        for source in paths_in(&pod.logs)? {
-            let container = name_of(&source);
-            let shown = self.root.join(&of_pod).join(container);
-            create_directory(&self.root.join(&of_pod))?;
-            create_directory(&shown)?;
-
+    /// The pod's links in `containers` with their targets, one for each run that has a log.
+    fn links(&self, pod: &LoggedPod) -> BTreeMap<PathBuf, PathBuf> {
+        let shown = Path::new(HOST_LOGS).join(PODS).join(pod.directory_name());
+        let mut links = BTreeMap::new();
+        // The pod may be removed meanwhile.
+        for directory in paths_in(&pod.logs).unwrap_or_default() {
+            let container = name_of(&directory);
             // A rotated file counts, because a run has no other in the middle of a rotation.
-            let files = paths_in(&source)?;
-            let runs: BTreeSet<&str> = files.iter().map(|file| run_of(file)).collect();
-            for run in &runs {
-                let name = format!("{run}.log");
-                follow(&source.join(&name), &shown, &name)?;
+            for file in paths_in(&directory).unwrap_or_default() {
+                let run = run_of(&file);
                 let link = self.root.join(CONTAINERS).join(pod.link_name(container, run));
-                let target = Path::new(HOST_LOGS).join(&of_pod).join(container).join(&name);
-                replace_link(&target, &link)?;
-                links.insert(link);
+                links.insert(link, shown.join(container).join(format!("{run}.log")));
             }
-            for file in paths_in(&shown)? {
-                if !runs.contains(run_of(&file)) {
-                    fs::remove_file(&file)?;
-                }
+        }
+        links
+    }
+
+    /// Removes all links and mount points but those of these pods' logs. A shipper's files stay.
+    ///
+    /// # Errors
+    /// If the directories cannot be read, or a link cannot be removed.
+    pub fn retain(&self, pods: &[LoggedPod]) -> io::Result<()> {
+        let links: BTreeMap<PathBuf, PathBuf> =
+            pods.iter().flat_map(|pod| self.links(pod)).collect();
+        for link in paths_in(&self.root.join(CONTAINERS))? {
+            if !links.contains_key(&link) && link.is_symlink() {
+                fs::remove_file(&link)?;
+            }
+        }
+
+        let names: BTreeSet<String> = pods.iter().map(LoggedPod::directory_name).collect();
+        for directory in paths_in(&self.root.join(PODS))? {
+            // Any other name is that of a directory in which a pod keeps its own files.
+            let name = name_of(&directory);
+            if name.split('_').count() == 3 && !names.contains(name) {
+                fs::remove_dir(&directory).ok();
             }
         }
         Ok(())
     }
 
-    /// Removes the directories, and the mount points in `host` that no other node uses. No pod may
-    /// have them mounted.
+    /// Removes all that [`Self::show`] has created, and the mount points in `host` that no other
+    /// node uses. A shipper's own files stay for its next pod. No pod may have them mounted.
+    ///
+    /// # Errors
+    /// As [`Self::retain`].
+    pub fn release(&self, host: &Path) -> io::Result<()> {
+        if !self.root.exists() {
+            return Ok(());
+        }
+        self.retain(&[])?;
+        for part in PARTS {
+            if fs::remove_file(host.join(part).join(self.claim())).is_ok() {
+                fs::remove_dir(host.join(part)).ok();
+            }
+            fs::remove_dir(self.root.join(part)).ok();
+        }
+        fs::remove_dir(&self.root).ok();
+        Ok(())
+    }
+
+    /// As [`Self::release`], but also deletes a shipper's own files.
     ///
     /// # Errors
     /// If the directories cannot be deleted.
     pub fn remove(&self, host: &Path) -> io::Result<()> {
-        if !self.root.exists() {
-            return Ok(());
-        }
-        for directory in PARTS.map(|part| host.join(part)) {
-            if fs::remove_file(directory.join(self.claim())).is_ok() {
-                fs::remove_dir(&directory).ok();
-            }
-        }
-        remove_tree(&self.root)
-    }
-}
-
-/// Makes `name` in `directory` the same file as `source`. The file that had the name is renamed as
-/// by the kubelet, so that a shipper can finish it, and replaces the one that was rotated before.
-fn follow(source: &Path, directory: &Path, name: &str) -> io::Result<()> {
-    let Ok(current) = fs::symlink_metadata(source) else { return Ok(()) };
-    let shown = directory.join(name);
-    if let Ok(old) = fs::symlink_metadata(&shown) {
-        if old.ino() == current.ino() {
-            return Ok(());
-        }
-        let prefix = format!("{name}.");
-        for file in paths_in(directory)? {
-            if name_of(&file).starts_with(&prefix) {
-                fs::remove_file(&file)?;
-            }
-        }
-        let time = Timestamp::from_second(old.mtime()).unwrap_or(Timestamp::UNIX_EPOCH);
-        fs::rename(&shown, directory.join(format!("{prefix}{}", time.strftime("%Y%m%d-%H%M%S"))))?;
-    }
-    match fs::hard_link(source, &shown) {
-        // It was rotated or removed just now.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        linked => linked,
+        self.release(host)?;
+        if self.root.exists() { remove_tree(&self.root) } else { Ok(()) }
     }
 }
 
@@ -211,10 +212,6 @@ fn create_directory(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o755).create(path)
 }
 
-pub(crate) fn name_of(path: &Path) -> &str {
-    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
-}
-
 /// The `3` of `3.log` and `3.log.1`.
 fn run_of(file: &Path) -> &str {
     name_of(file).split('.').next().unwrap_or_default()
@@ -224,51 +221,35 @@ fn run_of(file: &Path) -> &str {
 mod tests {
     use super::*;
 
-    /// The texts of the files in a directory, in the order of their names.
-    fn texts(directory: &Path) -> Vec<String> {
-        let files: BTreeSet<PathBuf> = paths_in(directory).unwrap().into_iter().collect();
-        files.iter().map(|file| fs::read_to_string(file).unwrap()).collect()
-    }
-
     #[test]
-    fn a_log_is_followed_across_rotations_and_restarts() {
+    fn each_run_has_a_link_until_its_log_is_gone() {
         let dir = tempfile::tempdir().unwrap();
         let (logs, source) = (KubeletLogs::new(dir.path()), dir.path().join("logs/main"));
         let [namespace, name, uid] = ["shop", "web", "u-1"].map(str::to_owned);
         let pods = [LoggedPod { namespace, name, uid, logs: dir.path().join("logs") }];
-        let shown = logs.on_node(Path::new("/var/log/pods/shop_web_u-1/main")).unwrap();
+        let shown = logs.on_node(Path::new("/var/log/pods/shop_web_u-1")).unwrap();
         let links = || paths_in(&logs.root.join(CONTAINERS)).unwrap();
         fs::create_dir_all(&source).unwrap();
-
-        fs::write(source.join("0.log"), "").unwrap();
-        logs.show(&pods).unwrap();
-        fs::write(source.join("0.log"), "a").unwrap();
-        assert_eq!(texts(&shown), ["a"]);
-
-        for (new, expected) in [("b", ["b", "a"]), ("c", ["c", "b"])] {
-            fs::rename(source.join("0.log"), source.join("0.log.1")).unwrap();
-            logs.show(&pods).unwrap();
-            fs::write(source.join("0.log"), new).unwrap();
-            logs.show(&pods).unwrap();
-            assert_eq!(texts(&shown), expected);
+        for name in ["0.log", "0.log.1", "1.log.1"] {
+            fs::write(source.join(name), "").unwrap();
         }
+        logs.show(&pods, &[]).unwrap();
+        assert!(shown.is_dir() && links().len() == 2);
 
         fs::remove_file(source.join("0.log")).unwrap();
         fs::remove_file(source.join("0.log.1")).unwrap();
-        fs::write(source.join("2.log"), "d").unwrap();
-        logs.show(&pods).unwrap();
-        assert_eq!(texts(&shown), ["d"]);
+        logs.retain(&pods).unwrap();
         let [link]: [PathBuf; 1] = links().try_into().unwrap();
         let id = name_of(&link).strip_prefix("web_shop_main-").unwrap();
         assert_eq!(id.strip_suffix(".log").unwrap().len(), 64);
         let target = fs::read_link(&link).unwrap();
-        assert_eq!(target, Path::new("/var/log/pods/shop_web_u-1/main/2.log"));
+        assert_eq!(target, Path::new("/var/log/pods/shop_web_u-1/main/1.log"));
 
-        let positions = logs.root.join("pods/positions");
-        fs::create_dir(&positions).unwrap();
-        logs.show(&[]).unwrap();
-        assert!(!shown.exists() && links().is_empty() && positions.exists());
-        assert_eq!(texts(&source), ["d"]);
+        let positions = logs.root.join("containers/positions.db");
+        fs::write(&positions, "").unwrap();
+        logs.release(&dir.path().join("host")).unwrap();
+        assert!(!shown.exists() && source.join("1.log.1").exists());
+        assert_eq!(links(), [positions]);
     }
 
     #[test]

@@ -1,103 +1,138 @@
 //! The directories of pods in the kubelet's directory, where backup tools look for volumes. Those
-//! of CSI drivers are there anyway. This binds the others beside them.
+//! of CSI drivers are there anyway. This [binds](crate::sandbox_binds) the others beside them, from
+//! the sandbox of their pod to the sandboxes of the readers.
 //!
 //! Nothing here deletes a tree: only empty directories and our marks are removed. All functions
 //! block.
 
-use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use parking_lot::Mutex;
-use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
+use crate::links::{name_of, paths_in};
+use crate::sandbox_binds::{Bind, bind_in_sandboxes};
 
-use crate::host_mounts::unmount_below;
-use crate::kubelet_logs::name_of;
-use crate::links::paths_in;
-
-/// Marks a pod's directory as ours, so that the mounts of a kubelet are left alone.
+const PODS: &str = "pods";
+const VOLUMES: &str = "volumes";
+/// Marks a pod's directory as ours, so that those of a kubelet are left alone. It has the pid of
+/// the sandbox whose volumes are bound.
 const MARK: &str = "pontoon-volumes";
-const EMPTY_DIR: &str = "kubernetes.io~empty-dir";
-const LOCAL: &str = "kubernetes.io~local-volume";
 
-static CHANGING: Mutex<()> = Mutex::new(());
-
-/// A volume of a pod. Its names must be safe in a path.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ShownVolume {
-    /// An `emptyDir` on the disk.
-    EmptyDir { name: String, directory: PathBuf },
-    /// A claim on this node, with the name of its PersistentVolume and the pod's link to its data.
-    Local { name: String, link: PathBuf },
+/// The kubelet's volume plugin, which names the parent directory of a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VolumePlugin {
+    EmptyDir,
+    Local,
+    Nfs,
 }
 
-impl ShownVolume {
-    /// Its mount point in the directory of a pod, and its data. `None` unless it is set up.
-    fn bind_in(&self, pod: &Path) -> Option<(PathBuf, PathBuf)> {
-        let (kind, name, source) = match self {
-            Self::EmptyDir { name, directory } => (EMPTY_DIR, name, directory.clone()),
-            Self::Local { name, link } => (LOCAL, name, fs::read_link(link).ok()?),
-        };
-        source.is_dir().then(|| (pod.join("volumes").join(kind).join(name), source))
+impl VolumePlugin {
+    const ALL: [Self; 3] = [Self::EmptyDir, Self::Local, Self::Nfs];
+
+    fn directory_in(self, pod: &Path) -> PathBuf {
+        pod.join(VOLUMES).join(match self {
+            Self::EmptyDir => "kubernetes.io~empty-dir",
+            Self::Local => "kubernetes.io~local-volume",
+            Self::Nfs => "kubernetes.io~nfs",
+        })
     }
 }
 
-/// The volumes of each pod, by its uid.
-pub type ShownPods = BTreeMap<String, Vec<ShownVolume>>;
+/// A volume of a pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShownVolume {
+    pub plugin: VolumePlugin,
+    /// For a claim, the name of its PersistentVolume. It must be safe in a path.
+    pub name: String,
+    /// Its path in the pod's sandbox, or a link to that.
+    pub source: PathBuf,
+}
 
-/// Shows exactly these pods in the kubelet's directory `root`. Returns the first error; the other
-/// pods are shown nevertheless.
-pub(crate) fn show(root: &Path, pods: &ShownPods) -> io::Result<()> {
-    let _guard = CHANGING.lock();
-    // The kernel lists mounts by their real paths.
-    let parent = match fs::canonicalize(root.join("pods")) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        parent => parent?,
+/// A pod that gets a directory.
+#[derive(Clone, Debug)]
+pub struct ShownPod {
+    /// It must be safe in a path.
+    pub uid: String,
+    /// The pid of its sandbox; `None` if it has none, or that is not known yet.
+    pub sandbox: Option<u32>,
+    pub volumes: Vec<ShownVolume>,
+}
+
+/// Shows these pods in the kubelet's directory `root`, and their volumes in the sandboxes with the
+/// pids `readers`.
+///
+/// # Errors
+/// The first error. The other pods are shown nevertheless.
+pub fn show(root: &Path, pods: &[ShownPod], readers: &[u32]) -> io::Result<()> {
+    let parent = fs::canonicalize(root.join(PODS))?;
+    let (mut binds, mut result) = (Vec::new(), Ok(()));
+    for pod in pods {
+        result = result.and(prepare(&parent.join(&pod.uid), pod).map(|new| binds.extend(new)));
+    }
+    result.and(bind_in_sandboxes(readers, &parent, &binds))
+}
+
+/// Creates the pod's directory and mount points, and returns the mounts that they need.
+fn prepare(directory: &Path, pod: &ShownPod) -> io::Result<Vec<Bind>> {
+    let mark = directory.join(MARK);
+    if !mark.exists() {
+        fs::create_dir_all(directory)?;
+        fs::write(&mark, "")?;
+    }
+
+    let marked: Option<u32> = fs::read_to_string(&mark)?.parse().ok();
+    let Some(sandbox) = pod.sandbox else {
+        // A new daemon has not adopted the sandbox yet, and must not interrupt a backup.
+        if !marked.is_some_and(|pid| Path::new(&format!("/proc/{pid}")).exists()) {
+            remove_mount_points(directory)?;
+        }
+        return Ok(Vec::new());
     };
+    if marked != Some(sandbox) {
+        // A new sandbox has a new tmpfs, and may have restored data.
+        remove_mount_points(directory)?;
+        fs::write(&mark, sandbox.to_string())?;
+    }
 
-    let mut result = Ok(());
-    for directory in paths_in(&parent)? {
-        if !pods.contains_key(name_of(&directory)) && directory.join(MARK).exists() {
-            result = result.and(remove_pod(&directory));
+    let mut binds = Vec::new();
+    for ShownVolume { plugin, name, source } in &pod.volumes {
+        let target = plugin.directory_in(directory).join(name);
+        // A pod can have one claim under two names.
+        if !binds.iter().any(|bind: &Bind| bind.target == target) {
+            fs::create_dir_all(&target)?;
+            let source = source.clone();
+            binds.push(Bind { source, sandbox: Some(sandbox), target, read_only: false });
         }
     }
-    for (uid, volumes) in pods {
-        result = result.and(show_pod(&parent.join(uid), volumes));
+    Ok(binds)
+}
+
+/// Removes the directories of all other pods. CSI volumes are not touched.
+///
+/// # Errors
+/// The first error. The other pods are removed nevertheless.
+pub fn retain(root: &Path, pods: &[ShownPod]) -> io::Result<()> {
+    let uids: BTreeSet<&str> = pods.iter().map(|pod| pod.uid.as_str()).collect();
+    let mut result = Ok(());
+    for directory in paths_in(&root.join(PODS))? {
+        if !uids.contains(name_of(&directory)) && directory.join(MARK).exists() {
+            result = result.and(remove_pod(&directory));
+        }
     }
     result
 }
 
-fn show_pod(directory: &Path, volumes: &[ShownVolume]) -> io::Result<()> {
-    if !directory.join(MARK).exists() {
-        fs::create_dir_all(directory)?;
-        fs::write(directory.join(MARK), "")?;
-    }
-
-    let binds: BTreeMap<PathBuf, PathBuf> =
-        volumes.iter().filter_map(|volume| volume.bind_in(directory)).collect();
-    unbind_others(directory, &binds)?;
-    for (target, source) in &binds {
-        if !is_same(source, target) {
-            fs::create_dir_all(target)?;
-            mount_bind(source, target)?;
-            // Otherwise its unmount would also end the mounts that are made in the volume later.
-            mount_change(target, MountPropagationFlags::PRIVATE)?;
-        }
-    }
-    Ok(())
+/// Takes the volumes of a pod from all readers.
+pub(crate) fn hide(root: &Path, uid: &str) -> io::Result<()> {
+    let directory = root.join(PODS).join(uid);
+    if directory.join(MARK).exists() { remove_mount_points(&directory) } else { Ok(()) }
 }
 
-/// Removes the pod's binds, but for those that have the source which `kept` has for their path.
-fn unbind_others(directory: &Path, kept: &BTreeMap<PathBuf, PathBuf>) -> io::Result<()> {
-    for kind in [EMPTY_DIR, LOCAL] {
-        let parent = directory.join("volumes").join(kind);
+fn remove_mount_points(directory: &Path) -> io::Result<()> {
+    for parent in VolumePlugin::ALL.map(|plugin| plugin.directory_in(directory)) {
+        // One that is not empty has somebody else's files, which stay.
         for target in paths_in(&parent)? {
-            if !kept.get(&target).is_some_and(|source| is_same(source, &target)) {
-                unmount_below(&target)?;
-                // This also ends the copies of the mount in containers without propagation.
-                fs::remove_dir(&target).ok();
-            }
+            fs::remove_dir(&target).ok();
         }
         fs::remove_dir(&parent).ok();
     }
@@ -105,48 +140,50 @@ fn unbind_others(directory: &Path, kept: &BTreeMap<PathBuf, PathBuf>) -> io::Res
 }
 
 fn remove_pod(directory: &Path) -> io::Result<()> {
-    unbind_others(directory, &BTreeMap::new())?;
+    remove_mount_points(directory)?;
     fs::remove_file(directory.join(MARK))?;
     // They stay while a CSI volume is in them, and are then removed with its record.
-    fs::remove_dir(directory.join("volumes")).ok();
+    fs::remove_dir(directory.join(VOLUMES)).ok();
     fs::remove_dir(directory).ok();
     Ok(())
-}
-
-fn is_same(one: &Path, other: &Path) -> bool {
-    let identity = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-    identity(one).is_some_and(|one| Some(one) == identity(other))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sandbox_mounts::tests::NamespaceThread;
 
     #[test]
-    fn a_volume_is_bound_while_its_pod_is_shown_and_keeps_its_data() {
+    fn only_a_reader_sees_a_volume_and_its_data_is_never_deleted() {
         if !pontoon_test_support::is_root() {
             return;
         }
         let dir = tempfile::tempdir().unwrap();
-        let [root, data, link] = ["kubelet", "data", "link"].map(|name| dir.path().join(name));
-        let foreign = root.join("pods/other/volumes").join(LOCAL).join("pv");
+        let [root, data] = ["kubelet", "data"].map(|name| dir.path().join(name));
+        let foreign = VolumePlugin::Local.directory_in(&root.join("pods/other")).join("pv");
         fs::create_dir_all(&foreign).unwrap();
         fs::create_dir(&data).unwrap();
         fs::write(data.join("table"), "rows").unwrap();
-        let volume = ShownVolume::Local { name: "pv".to_owned(), link: link.clone() };
-        let pods = ShownPods::from([("u-1".to_owned(), vec![volume])]);
+        let (owner, reader) = (NamespaceThread::new(), NamespaceThread::new());
+        let (plugin, source) = (VolumePlugin::Local, data.clone());
+        let volumes = vec![ShownVolume { plugin, name: "pv".to_owned(), source }];
+        let mut pods = [ShownPod { uid: "u-1".to_owned(), sandbox: None, volumes }];
         let pod = root.join("pods/u-1");
+        let table = plugin.directory_in(&pod).join("pv/table");
+        let read = || fs::read_to_string(format!("/proc/{}/root{}", reader.tid(), table.display()));
 
-        show(&root, &pods).unwrap();
-        assert!(pod.exists() && !pod.join("volumes").exists(), "it is not set up yet");
+        show(&root, &pods, &[reader.tid()]).unwrap();
+        assert!(pod.exists() && !pod.join(VOLUMES).exists(), "the pod has no sandbox yet");
 
-        std::os::unix::fs::symlink(&data, &link).unwrap();
-        let shown = show(&root, &pods).and_then(|()| show(&root, &pods));
-        let read = fs::read_to_string(pod.join("volumes").join(LOCAL).join("pv/table"));
-        show(&root, &ShownPods::new()).unwrap();
+        for sandbox in [Some(owner.tid()), Some(owner.tid()), None] {
+            pods[0].sandbox = sandbox;
+            show(&root, &pods, &[reader.tid()]).unwrap();
+            assert_eq!(read().unwrap(), "rows");
+            assert!(!table.exists(), "the host has only the mount point");
+        }
 
-        shown.unwrap();
-        assert_eq!(read.unwrap(), "rows");
-        assert!(!pod.exists() && data.join("table").exists() && foreign.exists());
+        retain(&root, &[]).unwrap();
+        assert!(read().is_err() && !pod.exists());
+        assert!(data.join("table").exists() && foreign.exists());
     }
 }

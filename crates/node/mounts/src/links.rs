@@ -48,6 +48,11 @@ pub(crate) fn paths_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     }
 }
 
+/// The last part of a path; empty if that is not UTF-8.
+pub(crate) fn name_of(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,6 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 use pontoon_plugins::KubeletDir;
-use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
 use crate::dirs::PodDirs;
@@ -15,7 +14,6 @@ use crate::driver::csi::Csi;
 use crate::driver::local::LocalDriver;
 use crate::driver::nfs::{HostResolver, NfsDriver};
 use crate::host_mounts::remove_tree;
-use crate::kubelet_volumes::{self, ShownPods};
 use crate::named::NamedVolumes;
 use crate::spec::Storage;
 use crate::uploads::UploadSource;
@@ -29,8 +27,6 @@ pub struct VolumeManager {
     pub(crate) named: NamedVolumes,
     /// Set while the node is in a cluster.
     uploads: Arc<Mutex<Option<Arc<dyn UploadSource>>>>,
-    /// See [`Self::changed`].
-    pub(crate) changes: Arc<Notify>,
 }
 
 /// A volume that a driver has found in a pod's directory.
@@ -50,7 +46,6 @@ impl VolumeManager {
             csi: Arc::new(Csi::new(KubeletDir::in_data_dir(data_dir), run_dir)),
             named: NamedVolumes::new(data_dir),
             uploads: Arc::default(),
-            changes: Arc::new(Notify::new()),
         }
     }
 
@@ -71,28 +66,6 @@ impl VolumeManager {
 
     pub fn csi(&self) -> &Csi {
         &self.csi
-    }
-
-    /// Waits until the volumes of a pod have been set up or torn down. For one caller only.
-    pub async fn changed(&self) {
-        self.changes.notified().await;
-    }
-
-    /// Gives exactly these pods a directory with their volumes in the kubelet's directory. The
-    /// volumes of CSI drivers are not touched, and no data is deleted.
-    ///
-    /// # Errors
-    /// If a volume cannot be bound or unmounted.
-    pub async fn show_in_kubelet_dir(&self, pods: ShownPods) -> io::Result<()> {
-        let csi = self.csi.clone();
-        let show = move || {
-            // First, because it may bind the directory onto itself, which would hide our mounts.
-            if !pods.is_empty() {
-                csi.share_if_inside(csi.kubelet_root());
-            }
-            kubelet_volumes::show(csi.kubelet_root(), &pods)
-        };
-        spawn_blocking(show).await?
     }
 
     pub(crate) fn driver(&self, storage: &Storage) -> Arc<dyn VolumeDriver> {

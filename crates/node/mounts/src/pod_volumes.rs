@@ -21,7 +21,7 @@ use crate::ownership::set_group;
 use crate::prepared::{Medium, PreparedVolume};
 use crate::sandbox_mounts::{TmpfsMount, in_mount_namespace, mount_tmpfs};
 use crate::spec::{PodVolumeSpec, Storage, VolumeFiles, VolumeSource, VolumeSpec};
-use crate::{anonymous, disk_check, docker, ephemeral, host_path};
+use crate::{anonymous, disk_check, docker, ephemeral, host_path, kubelet_volumes};
 
 /// Renders the files of the [`VolumeSource::Files`] with this name.
 pub type RenderFiles<'a> = dyn Fn(&str) -> Result<VolumeFiles, Cause> + Sync + 'a;
@@ -155,7 +155,6 @@ impl PodVolumes {
         }
 
         (self.prepared, self.drivers, self.is_set_up) = (prepared, drivers, true);
-        self.manager.changes.notify_one();
         Ok(())
     }
 
@@ -358,6 +357,12 @@ impl PodVolumes {
     /// Deletes nothing while a volume is still published. The pod's record then stays as well, so
     /// the next daemon tries again.
     async fn tear_down(&self, spec: &PodVolumeSpec, directories: [PathBuf; 2]) {
+        // First, because a bind mount would keep a replicated volume from moving to another node.
+        let uid = self.dirs.run.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        if let Err(error) = kubelet_volumes::hide(self.manager.csi.kubelet_root(), &uid) {
+            warn!(uid, %error, "cannot remove a pod's volumes from the kubelet's directory");
+        }
+
         let targets = self.targets(spec);
         let mut is_unpublished = true;
         for target in &targets {
@@ -377,7 +382,6 @@ impl PodVolumes {
         if is_unpublished {
             spawn_blocking(move || directories.iter().for_each(|path| delete(path))).await.ok();
         }
-        self.manager.changes.notify_one();
     }
 
     /// The paths at which drivers may have published the pod's volumes.

@@ -103,22 +103,23 @@ pub(crate) async fn in_mount_namespace<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let (done, result) = tokio::sync::oneshot::channel();
-    let enter_and_work = move || -> io::Result<T> {
-        let namespace = fs::File::open(format!("/proc/{pid}/ns/mnt"))?;
-        // `setns` refuses threads that share their filesystem state with others.
-        unshare(UnshareFlags::FS)?;
-        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Mount))?;
-        work()
-    };
     thread::Builder::new().name("sandbox-mounts".to_owned()).spawn(move || {
         // The receiver was dropped if the pod was stopped meanwhile.
-        drop(done.send(enter_and_work()));
+        drop(done.send(enter_mount_namespace(pid).and_then(|()| work())));
     })?;
     result.await.unwrap_or_else(|_| Err(io::Error::other("the mounting thread panicked")))
 }
 
+/// Moves this thread to the mount namespace of `pid`. The thread must end after its work there.
+pub(crate) fn enter_mount_namespace(pid: u32) -> io::Result<()> {
+    let namespace = fs::File::open(format!("/proc/{pid}/ns/mnt"))?;
+    // `setns` refuses threads that share their filesystem state with others.
+    unshare(UnshareFlags::FS)?;
+    Ok(move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Mount))?)
+}
+
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::spec::VolumeFile;
     use pontoon_test_support::is_root;
@@ -183,14 +184,14 @@ mod tests {
     }
 
     /// A thread with its own mount namespace. The thread ends when this is dropped.
-    struct NamespaceThread {
+    pub(crate) struct NamespaceThread {
         tid: u32,
         stop: Option<mpsc::Sender<()>>,
         thread: Option<thread::JoinHandle<()>>,
     }
 
     impl NamespaceThread {
-        fn new() -> Self {
+        pub(crate) fn new() -> Self {
             let (stop, stopped) = mpsc::channel::<()>();
             let (send_tid, tid) = mpsc::channel();
             let thread = thread::spawn(move || {
@@ -204,7 +205,7 @@ mod tests {
             Self { tid, stop: Some(stop), thread: Some(thread) }
         }
 
-        fn tid(&self) -> u32 {
+        pub(crate) fn tid(&self) -> u32 {
             self.tid
         }
     }

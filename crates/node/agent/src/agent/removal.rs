@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use pontoon_agent_state::{ProblemKind, lease_file};
 use pontoon_backoff::Schedule;
 use pontoon_mounts::host_mounts::remove_tree;
-use pontoon_mounts::{HOST_LOGS, KubeletLogs, PodDirs, ShownPods};
+use pontoon_mounts::{HOST_LOGS, KubeletLogs, PodDirs, kubelet_volumes};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -47,7 +47,7 @@ impl Agent {
             };
             Box::pin(self.release_all_csi_volumes()).await;
             let spared = self.remove_sandboxes(scope, &mut note_failure).await;
-            let unbound = inner.volumes.show_in_kubelet_dir(ShownPods::new()).await;
+            let unbound = kubelet_volumes::retain(inner.config.kubelet_dir.root(), &[]);
             note_failure("the kubelet's directory", unbound.err().map(|e| e.to_string()));
             note_failure("CSI volumes", self.csi().abandon().await.err().map(|e| e.to_string()));
             let released = inner.replicas.release_all().await;
@@ -75,7 +75,7 @@ impl Agent {
             let removed = DockerRoot::new(&inner.config.data_dir).remove_leftovers();
             note_failure("the logs of tasks", removed.err().map(|e| e.to_string()));
             let removed = KubeletLogs::new(data_dir).remove(Path::new(HOST_LOGS));
-            note_failure("the links to the logs of pods", removed.err().map(|e| e.to_string()));
+            note_failure("the kubelet's log directories", removed.err().map(|e| e.to_string()));
             let unmounted = inner.volumes.unstage_unused().await;
             note_failure("volumes in memory", unmounted.err().map(|e| e.to_string()));
             inner.config.kubelet_dir.remove();

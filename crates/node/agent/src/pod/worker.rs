@@ -511,6 +511,7 @@ impl PodWorker {
             layers: self.state.images.values().flat_map(|image| image.layers.clone()).collect(),
             containers: containers.collect(),
         });
+        self.shared.kubelet_files.pod_changed();
         if self.reported_status.as_ref() != Some(&status) {
             self.reported_status = Some(status.clone());
             let status = Box::new(status);

@@ -93,6 +93,13 @@ pub(super) struct Filesystem<'a> {
     pub(super) read_only_root: bool,
 }
 
+/// The daemon may have shared a mount of the sandbox, whose plain clone would also send mounts.
+fn clone_downstream(source: &Path) -> io::Result<OwnedFd> {
+    let tree = kernel::clone_mount_tree(source)?;
+    kernel::change_mount(&tree, MountChange::downstream().recursive())?;
+    Ok(tree)
+}
+
 /// Rejects invalid mounts before a process is forked.
 pub(super) fn check(mounts: &[Mount]) -> Result<(), Refusal> {
     for Mount { target, kind, .. } in mounts {
@@ -158,7 +165,7 @@ impl Filesystem<'_> {
                 continue;
             };
             let tree = match propagation {
-                MountPropagation::HostToContainer => kernel::clone_mount_tree(source),
+                MountPropagation::HostToContainer => clone_downstream(source),
                 MountPropagation::Bidirectional => self.clone_on_host(source),
             };
             sources.insert(&*mount.target, tree.map_err(|e| mount_error(&mount.target, &e))?);

@@ -182,7 +182,6 @@ impl PodWorker {
         if spec.docker.is_some() && sandbox.writes_json_logs() {
             builder.use_docker_root(name, &mut spec)?;
         }
-        crate::kubelet_logs::add_mounts(&self.shared.config.data_dir, &self.pod, &mut spec);
         spec = with_devices(&self.shared, &self.recorder, &self.pod, name, spec).await?;
         bind_sub_paths(sandbox.pid(), sub_paths).await.map_err(ContainerStartError::SubPath)?;
         for mount in &spec.mounts {
@@ -191,6 +190,12 @@ impl PodWorker {
             {
                 check_propagation(source, *propagation)?;
             }
+        }
+        // After that check, because these files propagate from the sandbox and not from the host.
+        let kubelet_files = self.shared.kubelet_files.clone();
+        if let Err(error) = kubelet_files.provide(&self.pod, sandbox_pid, &mut spec).await {
+            let message = format!("Cannot provide all logs or volumes of other pods: {error}");
+            self.recorder.warn(&self.pod, Some(name), "FailedMount", message);
         }
         let new_volumes = find_new(filled_volumes).await?;
         spec.join_pid_namespace_at = process_owner(&self.shared, &self.pod, name).await?;

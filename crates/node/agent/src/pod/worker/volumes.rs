@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use pontoon_agent_state::lease_file;
 use pontoon_container::lease;
 use pontoon_model::pod_state::PodPhase;
-use pontoon_mounts::{Cause, KubeletLogs, NamedVolumes, PodVolumeSpec, VolumeError};
+use pontoon_mounts::{Cause, NamedVolumes, PodVolumeSpec, VolumeError};
 
 use super::PodWorker;
 use super::hostname::filled_in;
@@ -16,7 +16,6 @@ use super::next_task::present_run;
 use super::pulls::mount_volume_images;
 use super::sandbox::{SandboxError, has_lease};
 use crate::container::file_templates;
-use crate::kubelet_logs::reads_logs;
 use crate::pod::rehearsal;
 use crate::pod::state::{SandboxState, after};
 use crate::volume::{files, sources};
@@ -82,10 +81,7 @@ impl PodWorker {
             let cause = Cause::Unavailable("the node's lease on the pod has ended".to_owned());
             return Err(VolumeError { volume: volume.name.clone(), cause }.into());
         }
-        let logs = KubeletLogs::new(&shared.config.data_dir);
-        if reads_logs(&logs, &pod) {
-            logs.create().map_err(SandboxError::Mount)?;
-        }
+        shared.kubelet_files.create_directories(&pod).map_err(SandboxError::Mount)?;
         self.volumes.set_up(&spec, &|name| files::render(&context, &tokens, name)).await?;
         Ok(spec)
     }

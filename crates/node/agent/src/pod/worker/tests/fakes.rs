@@ -384,15 +384,17 @@ impl WorkerFixture {
             let elapsed = SignedDuration::from_millis(i64::try_from(elapsed.as_millis()).unwrap());
             Timestamp::UNIX_EPOCH + elapsed
         };
+        let config =
+            AgentConfig::new("n1", address, dir.path().join("data"), dir.path().join("run"));
         let shared = Arc::new(WorkerContext {
             rehearsal: watch::Sender::default().subscribe(),
             log_archive: pontoon_logs::LogArchive::new(&dir.path().join("data")),
-            config: AgentConfig::new(
-                "n1",
-                address,
-                dir.path().join("data"),
-                dir.path().join("run"),
-            ),
+            kubelet_files: Arc::new(crate::kubelet_files::KubeletFiles::new(
+                config.clone(),
+                assignments.subscribe(),
+                Box::new(Vec::new),
+            )),
+            config,
             volumes: VolumeManager::new(&dir.path().join("data"), &dir.path().join("run"), None),
             devices: pontoon_devices::DeviceManager::open(&dir.path().join("data")),
             runtime: runtime.clone(),

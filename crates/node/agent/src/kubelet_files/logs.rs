@@ -1,35 +1,40 @@
 //! Gives the node's `/var/log/pods` and `/var/log/containers` to the pods that mount them.
 
+use std::io;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent_state::pod_spec::{docker_settings, spec};
+use pontoon_agent_state::pod_spec::{PodId, docker_settings, spec};
 use pontoon_container::{ContainerSpec, Mount, MountKind, MountPropagation};
-use pontoon_mounts::{HOST_LOGS, KubeletLogs};
-use tracing::warn;
+use pontoon_mounts::{HOST_LOGS, KubeletLogs, LoggedPod, PodDirs};
+
+use crate::config::AgentConfig;
 
 /// Whether the pod gets the node's log directories. Docker's containers get the host's paths.
-pub(crate) fn reads_logs(logs: &KubeletLogs, pod: &Pod) -> bool {
+pub(super) fn reads_logs(logs: &KubeletLogs, pod: &Pod) -> bool {
     let sources = spec(pod).volumes.iter().flatten().filter_map(|it| it.host_path.as_ref());
     let mut paths = sources.map(|source| Path::new(&source.path));
     paths.any(|path| path == Path::new(HOST_LOGS) || logs.on_node(path).is_some())
         && docker_settings(pod).is_none()
 }
 
+/// The logs of Docker's containers have another format, and a place of their own.
+pub(super) fn logged_pod(config: &AgentConfig, pod: &Pod) -> Option<LoggedPod> {
+    let PodId { namespace, name, uid } = PodId::of(pod)?;
+    let logs = PodDirs::new(&config.data_dir, &config.run_dir, &uid).logs();
+    docker_settings(pod).is_none().then_some(LoggedPod { namespace, name, uid, logs })
+}
+
 /// Adds the node's log directories to a container's mounts of `/var/log`. Blocking.
-pub(crate) fn add_mounts(data_dir: &Path, pod: &Pod, container: &mut ContainerSpec) {
-    let logs = KubeletLogs::new(data_dir);
-    if !reads_logs(&logs, pod) {
-        return;
+pub(super) fn add_mounts(logs: &KubeletLogs, container: &mut ContainerSpec) -> io::Result<()> {
+    let added = missing_mounts(logs, container);
+    if !added.is_empty() {
+        logs.claim_mount_points(Path::new(HOST_LOGS)).map_err(|error| {
+            io::Error::new(error.kind(), format!("create a mount point in {HOST_LOGS}: {error}"))
+        })?;
+        container.mounts.extend(added);
     }
-    let added = missing_mounts(&logs, container);
-    if added.is_empty() {
-        return;
-    }
-    match logs.claim_mount_points(Path::new(HOST_LOGS)) {
-        Ok(()) => container.mounts.extend(added),
-        Err(error) => warn!(%error, "cannot provide the logs of pods in {HOST_LOGS}"),
-    }
+    Ok(())
 }
 
 fn missing_mounts(logs: &KubeletLogs, container: &ContainerSpec) -> Vec<Mount> {
