@@ -62,7 +62,11 @@ pub(crate) fn bind_in_sandboxes(readers: &[u32], parent: &Path, binds: &[Bind]) 
 }
 
 fn bind_in_sandbox(reader: u32, parent: &Path, binds: &[Bind]) -> io::Result<()> {
-    let mounts = HostMount::of_process(&reader.to_string())?;
+    let mounts = match HostMount::of_process(&reader.to_string()) {
+        // The process has just ended, and has no namespace any more.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(()),
+        mounts => mounts?,
+    };
     if !mounts.iter().any(|mount| mount.path.as_path() == parent && mount.is_shared) {
         // The new mount still receives the host's mounts, such as those of CSI drivers.
         in_sandbox(reader, || {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::clients::{DEADLINE, with_deadline};
-use super::{Kubectl, assert_contains, pod_problems, streams};
+use super::{Kubectl, assert_contains, kubelet_files, pod_problems, streams};
 use crate::harness::{require, scenario};
 use crate::terminal::{Size, Terminal};
 use crate::world::{binary, wait_until};
@@ -81,6 +81,7 @@ scenario!(one_node: set_up => [
     streams::a_terminal_is_hung_up_when_the_client_leaves,
     streams::clients_attach_to_a_pod,
     streams::debug_enters_a_pod_and_a_node,
+    kubelet_files::logs_and_volumes_are_at_the_kubelets_paths,
     volumes_follow_their_objects,
     run_removes_its_pod,
     logs_follow_a_pod_to_its_end,
