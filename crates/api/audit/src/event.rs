@@ -131,6 +131,9 @@ pub(super) struct AuditedObject {
     pub api_version: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub subresource: String,
+    /// Whether the path has the deprecated prefix of a watch, as in `/api/v1/watch/pods`.
+    #[serde(skip)]
+    pub is_watched: bool,
 }
 
 impl AuditedObject {
@@ -151,6 +154,8 @@ impl AuditedObject {
             ["apis", group, version, rest @ ..] => (*group, *version, rest),
             _ => return None,
         };
+        let is_watched = rest.len() > 1 && rest[0] == "watch";
+        let rest = &rest[usize::from(is_watched)..];
         let (namespace, rest) = match rest {
             // The namespace itself.
             ["namespaces", name] | ["namespaces", name, "status" | "finalize"] => (*name, rest),
@@ -166,6 +171,7 @@ impl AuditedObject {
             api_group: cut(group).to_owned(),
             api_version: cut(version).to_owned(),
             subresource: part(1),
+            is_watched,
         })
     }
 
@@ -231,6 +237,7 @@ pub(super) fn verb(
     let Some(object) = object else { return method.as_str().to_ascii_lowercase().into() };
     let is_collection = object.name.is_empty();
     let verb = match *method {
+        Method::GET | Method::HEAD if object.is_watched => "watch",
         Method::GET | Method::HEAD if !is_collection => "get",
         Method::GET | Method::HEAD if is_long(query) => "watch",
         Method::GET | Method::HEAD => "list",
@@ -249,7 +256,7 @@ pub(super) fn verb(
 pub(super) fn is_long(query: &str) -> bool {
     let is_set = |parameter: &str| {
         let value = ["watch", "follow"].iter().find_map(|name| parameter.strip_prefix(name));
-        value.is_some_and(|value| !["=false", "=0"].contains(&value))
+        value.is_some_and(|value| value != "=0" && !value.eq_ignore_ascii_case("=false"))
     };
     query.split('&').any(is_set)
 }
@@ -314,6 +321,7 @@ mod tests {
         for (method, uri, expected) in [
             ("GET", "/api/v1/pods?limit=5", "list  pods   "),
             ("GET", "/api/v1/namespaces/a/pods?watch=1", "watch  pods a  "),
+            ("GET", "/api/v1/watch/namespaces/a/pods/b", "watch  pods a b "),
             ("GET", "/api/v1/namespaces/a/pods/b", "get  pods a b "),
             ("POST", "/api/v1/namespaces/a/pods/b/exec?command=sh", "create  pods a b exec"),
             ("PATCH", "/apis/apps/v1/namespaces/a/deployments/b", "patch apps deployments a b "),
@@ -364,7 +372,7 @@ mod tests {
         for query in ["watch", "limit=5&watch=true", "follow=1"] {
             assert!(is_long(query), "{query}");
         }
-        for query in ["", "watch=false", "follow=0", "limit=5"] {
+        for query in ["", "watch=false", "watch=False", "follow=0", "limit=5"] {
             assert!(!is_long(query), "{query}");
         }
     }

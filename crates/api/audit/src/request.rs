@@ -133,7 +133,8 @@ impl RequestAudit {
             audited.last_stage = AuditStage::ResponseStarted;
             return response;
         }
-        let is_long = event::is_long(audited.uri.query().unwrap_or_default());
+        let is_long = event::is_long(audited.uri.query().unwrap_or_default())
+            || audited.object.as_ref().is_some_and(|object| object.is_watched);
         if !is_long || !response.status().is_success() {
             return response;
         }

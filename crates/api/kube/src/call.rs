@@ -16,9 +16,10 @@ use tokio_util::sync::CancellationToken;
 use crate::authorize::{self, Attributes};
 use crate::content::{self, DecodedBody, RequestBody};
 use crate::in_flight::{InFlightGuard, RequestClass};
-use crate::path::RequestInfo;
+use crate::path::{PathForm, RequestInfo};
 use crate::query::KubeQuery;
 use crate::server::ServerContext;
+use crate::stall::ManagerStall;
 
 /// A request for a resource, with everything that its handler needs.
 pub(crate) struct ResourceCall {
@@ -42,6 +43,8 @@ pub(crate) struct ResourceCall {
     pub body: Mutex<RequestBody>,
     /// Set when the client asks for an upgrade.
     pub upgrade: Option<OnUpgrade>,
+    /// Ends a watch over a WebSocket, which has no response body that could be ended.
+    pub stall: Option<ManagerStall>,
     /// Counts the request as in flight. The response of a long-running request takes it over.
     pub in_flight: Option<InFlightGuard>,
 }
@@ -58,9 +61,9 @@ impl ResourceCall {
             return attributes;
         }
         let field_selector = self.query.get("fieldSelector");
-        let name = field_selector
-            .and_then(|selector| authorize::required_value(selector, "metadata.name"))
-            .unwrap_or_default();
+        let selected = field_selector
+            .and_then(|selector| authorize::required_value(selector, "metadata.name"));
+        let name = self.target.name.as_deref().or(selected).unwrap_or_default();
         Attributes { name, field_selector, ..attributes }
     }
 
@@ -133,7 +136,12 @@ pub(crate) fn verb(
 ) -> Result<&'static str, Status> {
     let has_name = target.name.is_some();
     let has_subresource = target.subresource.is_some();
+    let is_watch_path = target.form == PathForm::Watch;
     let verb = match *method {
+        Method::GET | Method::HEAD if is_watch_path => "watch",
+        _ if is_watch_path => {
+            return Err(Status::method_not_allowed(target.resource, method.as_str()));
+        }
         Method::GET | Method::HEAD if has_name => "get",
         Method::GET | Method::HEAD if query.flag("watch") => "watch",
         Method::GET | Method::HEAD => "list",

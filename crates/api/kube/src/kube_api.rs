@@ -21,7 +21,8 @@ use pontoon_tokens::{PodToken, PodTokenRequest, TokenKeys};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::{ApiServer, BuildInfo};
+use crate::stall::ManagerStall;
+use crate::{ApiServer, BuildInfo, path};
 
 pub use node_proxy::NodeApiProxy;
 
@@ -107,13 +108,13 @@ impl KubeApi {
 
         let (head, body) = request.into_parts();
         let identity = self.server.authenticate(identity, &head.headers).await;
-        let request = Request::from_parts(head, body);
+        let mut request = Request::from_parts(head, body);
         // The error names managers, so anonymous clients do not get it. The API server rejects
         // them.
         if identity.is_anonymous() {
             return self.server.handle(identity, request).await;
         }
-        let is_watch = request.uri().query().is_some_and(|query| query.contains("watch="));
+        let is_watch = is_watch(request.uri());
         // Other managers have newer data, so clients must not settle for this one's.
         if let Some(message) = self.quorum.stall_reason().filter(|_| is_for_objects(request.uri()))
         {
@@ -126,9 +127,12 @@ impl KubeApi {
             self.server.count_unavailable(&request);
             return unavailable(&message);
         }
+        if is_watch {
+            request.extensions_mut().insert(ManagerStall(self.quorum.stall()));
+        }
         let response = self.server.handle(identity, request).await;
         if is_watch && response.status() == StatusCode::OK {
-            return response.map(|body| until_stalled(body, self.quorum.stall()));
+            return response.map(|body| until_stalled(body, ManagerStall(self.quorum.stall())));
         }
         if response.status() != StatusCode::SERVICE_UNAVAILABLE {
             return response;
@@ -167,9 +171,8 @@ impl KubernetesApi for KubeApi {
 }
 
 /// Ends a watch when this manager is stalled: no more events would come.
-fn until_stalled(body: Body, mut stall: watch::Receiver<Option<String>>) -> Body {
-    let stalled = async move { drop(stall.wait_for(Option::is_some).await) };
-    Body::new(StreamBody::new(BodyStream::new(body).take_until(stalled)))
+fn until_stalled(body: Body, stall: ManagerStall) -> Body {
+    Body::new(StreamBody::new(BodyStream::new(body).take_until(stall.begun())))
 }
 
 /// Whether the request is about objects. `/api/v1` and `/apis/apps/v1` only list resources.
@@ -182,10 +185,12 @@ fn is_for_objects(uri: &Uri) -> bool {
 
 /// Whether the request needs a linearizable read or a write of objects.
 fn needs_quorum(uri: &Uri) -> bool {
-    // Watches, and reads that accept old data.
-    let stale_read_options = ["watch=", "resourceVersion="];
-    let query = uri.query().unwrap_or_default();
-    is_for_objects(uri) && !stale_read_options.iter().any(|option| query.contains(option))
+    let accepts_old_data = uri.query().is_some_and(|query| query.contains("resourceVersion="));
+    is_for_objects(uri) && !is_watch(uri) && !accepts_old_data
+}
+
+fn is_watch(uri: &Uri) -> bool {
+    uri.query().is_some_and(|query| query.contains("watch=")) || path::has_watch_prefix(uri.path())
 }
 
 /// A Kubernetes `Status` with code 503.
@@ -209,9 +214,15 @@ mod tests {
         for uri in ["/api/v1/pods", "/apis/apps/v1/namespaces/default/deployments/a?limit=5"] {
             assert!(needs(uri), "{uri}");
         }
-        for uri in
-            ["/version", "/api", "/api/v1", "/apis/apps/v1", "/openapi/v3", "/api/v1/pods?watch=1"]
-        {
+        for uri in [
+            "/version",
+            "/api",
+            "/api/v1",
+            "/apis/apps/v1",
+            "/openapi/v3",
+            "/api/v1/pods?watch=1",
+            "/api/v1/watch/pods",
+        ] {
             assert!(!needs(uri), "{uri}");
         }
     }

@@ -45,6 +45,7 @@ mod server;
 mod shape;
 mod signers;
 mod stack_entry;
+mod stall;
 mod table;
 mod token_request;
 mod token_review;

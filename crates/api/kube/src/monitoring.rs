@@ -14,7 +14,7 @@ use pontoon_metrics::registry::{self, Endpoint};
 use pontoon_metrics::series::{self, Output};
 use pontoon_metrics::table::Table;
 
-use crate::path::{ApiRoute, RequestInfo};
+use crate::path::{ApiRoute, PathForm, RequestInfo};
 use crate::{call, respond};
 
 /// By kind and status code.
@@ -92,6 +92,9 @@ fn verb<B>(target: Option<&RequestInfo>, request: &Request<B>) -> &'static str {
     let is_apply = |kind: &HeaderValue| kind.as_bytes().starts_with(b"application/apply-patch");
     match *request.method() {
         _ if target.is_some_and(|one| call::connects_to_pod(one) || one.is_proxied()) => "CONNECT",
+        Method::GET | Method::HEAD if target.is_some_and(|one| one.form == PathForm::Watch) => {
+            "WATCH"
+        }
         Method::GET | Method::HEAD if !is_collection => "GET",
         Method::GET | Method::HEAD => {
             let query = request.uri().query().unwrap_or_default();

@@ -87,6 +87,20 @@ pub(crate) fn watch(resource: &Resource, query: &KubeQuery) -> Result<WatchOptio
     })
 }
 
+/// The selector of a watch whose path names one object.
+pub(crate) fn select_name(
+    given: Option<FieldSelector>,
+    name: &str,
+) -> Result<FieldSelector, Status> {
+    match given {
+        None => Ok(FieldSelector::name(name)),
+        Some(given) if given.required("metadata.name") == Some(name) => Ok(given),
+        Some(_) => {
+            Err(Status::bad_request("fieldSelector metadata.name doesn't match requested name"))
+        }
+    }
+}
+
 fn labels(query: &KubeQuery) -> Result<Option<ParsedLabelSelector>, Status> {
     let Some(text) = query.get("labelSelector") else { return Ok(None) };
     let selector =

@@ -18,6 +18,15 @@ pub(crate) struct RequestInfo {
     pub subresource: Option<String>,
     /// For `proxy`: the path for the pod or node, as the client sent it.
     pub proxied_path: String,
+    pub form: PathForm,
+}
+
+/// Which of Kubernetes' paths for a request the client has used. Older clients use deprecated ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PathForm {
+    Current,
+    /// `/api/v1/watch/pods` for `/api/v1/pods?watch=true`. It can also name one object.
+    Watch,
 }
 
 impl RequestInfo {
@@ -170,8 +179,32 @@ fn openapi_route(registry: &ResourceRegistry, rest: &[&str]) -> Option<ApiRoute>
     }
 }
 
+/// Whether a raw path has the form [`PathForm::Watch`].
+pub(crate) fn has_watch_prefix(path: &str) -> bool {
+    let position = if path.starts_with("/apis/") { 4 } else { 3 };
+    let segment = path.split('/').nth(position).and_then(decode_segment);
+    path.starts_with("/api") && segment.is_some_and(|segment| segment == "watch")
+}
+
 /// The route of a path in a group version. `rest` has the segments after the version.
 fn route_in_group(
+    registry: &ResourceRegistry,
+    group: &str,
+    version: &str,
+    rest: &[&str],
+) -> Option<ApiRoute> {
+    let ["watch", watched @ ..] = rest else {
+        return unprefixed_route(registry, group, version, rest);
+    };
+    match unprefixed_route(registry, group, version, watched)? {
+        ApiRoute::Objects(target) if target.subresource.is_none() => {
+            Some(ApiRoute::Objects(RequestInfo { form: PathForm::Watch, ..target }))
+        }
+        _ => None,
+    }
+}
+
+fn unprefixed_route(
     registry: &ResourceRegistry,
     group: &str,
     version: &str,
@@ -225,6 +258,7 @@ fn object_route(
         name: name.map(str::to_owned),
         subresource: subresource.map(str::to_owned),
         proxied_path: String::new(),
+        form: PathForm::Current,
     }))
 }
 
@@ -294,6 +328,23 @@ mod tests {
         check("/api/v1/nodes/n%2D1", ["nodes", "", "n-1", ""]);
         let scale = "/apis/apps/v1/namespaces/a/deployments/b/scale";
         check(scale, ["deployments.apps", "a", "b", "scale"]);
+    }
+
+    #[test]
+    fn the_watch_prefix_is_only_for_objects_and_collections() {
+        for (path, expected) in [
+            ("/api/v1/watch/pods", ["pods", "", "", ""]),
+            ("/api/v1/watch/namespaces/a", ["namespaces", "", "a", ""]),
+            ("/apis/apps/v1/watch/namespaces/a/deployments/b", ["deployments.apps", "a", "b", ""]),
+        ] {
+            check(path, expected);
+            assert!(has_watch_prefix(path), "{path}");
+        }
+        assert!(!has_watch_prefix("/api/v1/namespaces/watch"));
+        for rest in ["", "/watch/pods", "/namespaces/a/pods/b/log", "/namespaces/a/pods/b/proxy/c"]
+        {
+            assert_eq!(parse(&format!("/api/v1/watch{rest}")), None, "{rest}");
+        }
     }
 
     #[test]

@@ -465,6 +465,7 @@ impl ApiServer {
             headers: parts.headers,
             body: Mutex::new(body),
             upgrade,
+            stall: parts.extensions.remove(),
             in_flight: Some(in_flight),
         };
         // The deadline is for the beginning of the response. Proxied requests have none.

@@ -2,6 +2,7 @@
 
 mod connect;
 mod container;
+mod feed;
 mod log;
 mod node_client;
 mod node_proxy;

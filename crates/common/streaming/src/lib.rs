@@ -4,8 +4,8 @@
 //! objects.
 //!
 //! [`CommandHandshake`] is for `exec` and `attach`, [`ForwardHandshake`] for `port-forward`, and
-//! [`LogHandshake`] for logs. Each accepts the headers of a request and names the response; the
-//! caller upgrades the connection and hands it over.
+//! [`FeedHandshake`] for logs and watches. Each accepts the headers of a request and names the
+//! response; the caller upgrades the connection and hands it over.
 //!
 //! [`ByteSocketHandshake`] and [`ByteSocketOffer`] carry Pontoon's own protocols in a WebSocket.
 //!
@@ -16,8 +16,8 @@ mod byte_socket;
 mod channel;
 mod command;
 mod connection;
+mod feed;
 mod handshake;
-mod log;
 mod port_forward;
 mod spdy;
 mod terminal_size;
@@ -26,8 +26,8 @@ mod websocket;
 pub use byte_socket::{ByteSocketHandshake, ByteSocketOffer};
 pub use channel::{ChannelReader, ChannelWriter};
 pub use command::{CommandClient, CommandHandshake, CommandResult, RequestedStreams};
+pub use feed::FeedHandshake;
 pub use handshake::{HandshakeError, STREAM_PROTOCOL_VERSION};
-pub use log::LogHandshake;
 pub use port_forward::{ConnectPort, ForwardHandshake};
 pub use terminal_size::{TerminalSize, TerminalSizes};
 

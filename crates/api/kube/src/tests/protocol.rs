@@ -30,7 +30,7 @@ async fn unknown_paths_and_unsupported_methods_are_rejected() {
         "/api/v1/pods/p",
         "/apis/nosuch.io/v1",
         "/api/v1/namespaces/default/pods/p/nosuch",
-        "/api/v1/watch/pods",
+        "/api/v1/watch/nosuch",
     ] {
         let (code, reason, _) = cluster.get(path).await.error();
         assert_eq!((code, reason.as_str()), (404, "NotFound"), "{path}");
@@ -40,6 +40,7 @@ async fn unknown_paths_and_unsupported_methods_are_rejected() {
         (Method::DELETE, "/api/v1/pods"),
         (Method::POST, "/api/v1/namespaces/default/pods/p"),
         (Method::PUT, PODS),
+        (Method::DELETE, "/api/v1/watch/namespaces/default/pods"),
         (Method::DELETE, "/api/v1/namespaces"),
         (Method::POST, "/version"),
         (Method::GET, "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"),

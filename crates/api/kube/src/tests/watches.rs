@@ -1,10 +1,13 @@
 //! Tests for watches, which are streams of JSON lines.
 
+use futures::StreamExt;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Empty};
 use pontoon_http::Body;
 use pontoon_rbac::Identity;
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 use super::cluster::{TestCluster, pod};
 
@@ -145,4 +148,41 @@ async fn the_table_of_a_bookmark_marks_the_end_of_the_initial_events() {
     assert_eq!(event["type"], "BOOKMARK");
     let annotations = &event["object"]["rows"][0]["object"]["metadata"]["annotations"];
     assert_eq!(*annotations, json!({"k8s.io/initial-events-end": "true"}));
+}
+
+#[tokio::test]
+async fn the_deprecated_path_watches_a_collection_or_one_object() {
+    let cluster = TestCluster::start().await;
+    cluster.create(PODS, pod("a")).await;
+    cluster.create(PODS, pod("b")).await;
+    let path = "/api/v1/watch/namespaces/default/pods";
+    WatchLines::open(&cluster, path, "*/*").await.expect("ADDED", "a").await;
+    WatchLines::open(&cluster, &format!("{path}/b"), "*/*").await.expect("ADDED", "b").await;
+
+    let other = format!("{path}/b?fieldSelector=metadata.name%3Da");
+    assert_eq!(cluster.get(&other).await.error_code(), 400);
+    let request = Request::get(other).body(String::new()).unwrap();
+    let denied = cluster.send_as(Identity::new("eve", []), request).await.error_message();
+    assert!(denied.contains(r#"pods "b" is forbidden: User "eve" cannot watch"#), "{denied}");
+}
+
+#[tokio::test]
+async fn a_websocket_gets_each_event_as_a_text_message() {
+    let cluster = TestCluster::start().await;
+    let url = format!("ws://{}{PODS}?watch=True", cluster.address);
+    let mut request = url.into_client_request().unwrap();
+    request.headers_mut().insert("sec-websocket-protocol", "base64.binary.k8s.io".parse().unwrap());
+    let stream = TcpStream::connect(cluster.address).await.unwrap();
+    let (mut socket, response) = tokio_tungstenite::client_async(request, stream).await.unwrap();
+    assert_eq!(response.headers()["sec-websocket-protocol"], "base64.binary.k8s.io");
+
+    for name in ["a", "b"] {
+        cluster.create(PODS, pod(name)).await;
+        let message = socket.next().await.unwrap().unwrap();
+        assert!(message.is_text());
+        let event: Value = serde_json::from_slice(&message.into_data()).unwrap();
+        assert_eq!(event["object"]["metadata"]["name"], name);
+    }
+    cluster.shutdown.cancel();
+    assert!(!matches!(socket.next().await, Some(Ok(message)) if message.is_text()));
 }

@@ -1,17 +1,13 @@
 //! `kubectl logs`: streams the logs from the node to the client.
 
-use std::io;
-
 use bytes::Bytes;
-use futures::FutureExt;
 use http::header::HOST;
 use http::{HeaderValue, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
 use pontoon_http::percent::encode;
 use pontoon_http::{Body, full};
 use pontoon_model::resource::PODS;
 use pontoon_model::status::Status;
-use pontoon_streaming::LogHandshake;
+use pontoon_streaming::FeedHandshake;
 
 use crate::body;
 use crate::call::ResourceCall;
@@ -20,7 +16,7 @@ use crate::query::KubeQuery;
 use crate::respond;
 
 use super::node_client::{self, NodeResponse};
-use super::{container, read, upgrade};
+use super::{container, feed, read, upgrade};
 
 const LOG_OPTIONS: GroupKind = ("", "PodLogOptions");
 
@@ -48,33 +44,11 @@ pub(super) async fn log(mut call: ResourceCall) -> Result<Response<Body>, Status
     }
     let stream = NodeResponse::new(&mut call, response, connection);
     if upgrade::is_websocket(&call.headers) {
-        return send_over_websocket(&mut call, stream);
+        let accepted = FeedHandshake::for_log(&call.headers);
+        let cancellation = call.cancellation.clone();
+        return feed::send(accepted, call.upgrade.take(), cancellation, stream.into_stream());
     }
     Ok(plain_text(body::stream(stream.into_stream())))
-}
-
-/// Accepts the client's WebSocket, and sends the logs there.
-fn send_over_websocket(
-    call: &mut ResourceCall,
-    stream: NodeResponse,
-) -> Result<Response<Body>, Status> {
-    let (handshake, response) = LogHandshake::accept(&call.headers)
-        .map_err(|error| Status::bad_request(error.to_string()))?;
-    let upgrade = call.upgrade.take();
-    let upgrade = upgrade.ok_or_else(|| Status::bad_request("Upgrade request required"))?;
-    let sent = async move {
-        let client = upgrade.await.map_err(io::Error::other)?;
-        handshake.send(Box::new(TokioIo::new(client)), stream.into_stream()).await
-    };
-    // Revoking the client's access closes its HTTP connection, which this one outlives.
-    let cancellation = call.cancellation.clone();
-    let sending = async move {
-        if let Some(Err(error)) = cancellation.run_until_cancelled(sent).await {
-            tracing::debug!(%error, "sending logs over a WebSocket failed");
-        }
-    };
-    tokio::spawn(sending.boxed());
-    Ok(response.map(|()| full(Bytes::new())))
 }
 
 fn plain_text(body: Body) -> Response<Body> {

@@ -1,11 +1,11 @@
-//! The verb `watch`: streams events as JSON lines. All watchers share the encoded objects.
+//! The verb `watch`: streams events as JSON lines, or as messages of a WebSocket. All watchers
+//! share the encoded objects.
 
 use std::collections::VecDeque;
 use std::io;
 
 use bytes::Bytes;
-use futures::Stream;
-use futures::stream;
+use futures::{Stream, StreamExt, stream};
 use http::{Response, StatusCode};
 use jiff::Timestamp;
 use pontoon_apiserver::{ObjectWatch, WatchEvent};
@@ -13,6 +13,7 @@ use pontoon_http::Body;
 use pontoon_model::bookkeeping;
 use pontoon_model::object::Object;
 use pontoon_model::status::Status;
+use pontoon_streaming::FeedHandshake;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -24,7 +25,7 @@ use crate::options;
 use crate::respond;
 use crate::table::{self, TablePrinter};
 
-use super::read;
+use super::{feed, read, upgrade};
 
 pub(super) async fn watch(mut call: ResourceCall) -> Result<Response<Body>, Status> {
     let resource = call.target.resource;
@@ -38,12 +39,17 @@ pub(super) async fn watch(mut call: ResourceCall) -> Result<Response<Body>, Stat
             WatchFormat::Json
         }
     };
-    let options = options::watch(resource, &call.query)?;
-    let watch = match call.objects().watch(resource, call.target.namespace(), options).await {
+    let mut options = options::watch(resource, &call.query)?;
+    if let Some(name) = &call.target.name {
+        options.fields = Some(options::select_name(options.fields.take(), name)?);
+    }
+    let is_websocket = call.upgrade.is_some() && upgrade::is_websocket(&call.headers);
+    let started = call.objects().watch(resource, call.target.namespace(), options).await;
+    let watch = match started {
         // Clients list again after this event. Some, such as kopf, give up on the HTTP status 410.
         Err(status) if status.is_gone() => {
             let event = stream::iter([Ok(error_event(&status))]);
-            return Ok(respond::with_type(StatusCode::OK, respond::JSON, body::stream(event)));
+            return if is_websocket { send_messages(call, event) } else { Ok(send_lines(event)) };
         }
         watch => watch?,
     };
@@ -56,7 +62,29 @@ pub(super) async fn watch(mut call: ResourceCall) -> Result<Response<Body>, Stat
         shutdown: call.shared.shutdown.clone(),
         _in_flight: call.in_flight.take(),
     };
-    Ok(respond::with_type(StatusCode::OK, respond::JSON, body::stream(watch_stream.into_stream())))
+    if is_websocket {
+        return send_messages(call, watch_stream.into_events());
+    }
+    Ok(send_lines(watch_stream.into_stream()))
+}
+
+fn send_lines(chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Response<Body> {
+    respond::with_type(StatusCode::OK, respond::JSON, body::stream(chunks))
+}
+
+fn send_messages(
+    mut call: ResourceCall,
+    events: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+) -> Result<Response<Body>, Status> {
+    let stall = call.stall.take();
+    let stalled = async move {
+        match stall {
+            Some(stall) => stall.begun().await,
+            None => std::future::pending().await,
+        }
+    };
+    let accepted = FeedHandshake::for_watch(&call.headers);
+    feed::send(accepted, call.upgrade.take(), call.cancellation.clone(), events.take_until(stalled))
 }
 
 /// How objects in events are encoded.
@@ -88,6 +116,17 @@ impl ObjectWatchStream {
         stream::unfold(self, |mut watch_stream| async move {
             let chunk = watch_stream.next_chunk().await?;
             Some((Ok(chunk), watch_stream))
+        })
+    }
+
+    /// The same with each event in one chunk.
+    fn into_events(self) -> impl Stream<Item = io::Result<Bytes>> + Send {
+        stream::unfold(self, |mut watch_stream| async move {
+            let mut event = watch_stream.next_chunk().await?.to_vec();
+            for chunk in watch_stream.pending.drain(..) {
+                event.extend_from_slice(&chunk);
+            }
+            Some((Ok(Bytes::from(event)), watch_stream))
         })
     }
 

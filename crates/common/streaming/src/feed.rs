@@ -1,4 +1,4 @@
-//! Logs over a WebSocket, for browsers.
+//! WebSockets in which only the server sends: logs and watches.
 
 use std::io;
 
@@ -6,50 +6,68 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use http::{HeaderMap, Response};
+use http::header::SEC_WEBSOCKET_PROTOCOL;
+use http::{HeaderMap, HeaderValue, Response};
 use pontoon_http::ByteStream;
 use tokio::sync::mpsc;
-use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::{Activity, ClientConnection};
-use crate::handshake::{HandshakeError, Subprotocols, negotiate};
+use crate::handshake::{HandshakeError, Subprotocols, accept_websocket, negotiate};
 use crate::websocket::{io_error, server_socket, write};
 
 /// The maximum length of a client's message. None is expected.
 const MAX_MESSAGE_BYTES: usize = 64 * 1024;
 
-/// How chunks of a log become messages.
+/// How chunks become messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LogEncoding {
+enum FeedEncoding {
     Binary,
     Base64,
+    Text,
 }
 
-const WEBSOCKET: &Subprotocols<LogEncoding> = &[
-    ("binary.k8s.io", LogEncoding::Binary),
-    ("base64.binary.k8s.io", LogEncoding::Base64),
-    ("", LogEncoding::Binary),
+const LOG_PROTOCOLS: &Subprotocols<FeedEncoding> = &[
+    ("binary.k8s.io", FeedEncoding::Binary),
+    ("base64.binary.k8s.io", FeedEncoding::Base64),
+    ("", FeedEncoding::Binary),
 ];
 
-/// An accepted handshake for a log.
+/// An accepted handshake for a log or a watch.
 #[derive(Debug)]
-pub struct LogHandshake(LogEncoding);
+pub struct FeedHandshake(FeedEncoding);
 
-impl LogHandshake {
-    /// Accepts the headers of a request. The response has no body.
+impl FeedHandshake {
+    /// Accepts the headers of a request for a log. The response has no body.
     ///
     /// # Errors
     /// When the request is not for a WebSocket, or only for unsupported protocols.
-    pub fn accept(headers: &HeaderMap) -> Result<(Self, Response<()>), HandshakeError> {
-        let (encoding, response) = negotiate(headers, WEBSOCKET, &[])?;
+    pub fn for_log(headers: &HeaderMap) -> Result<(Self, Response<()>), HandshakeError> {
+        let (encoding, response) = negotiate(headers, LOG_PROTOCOLS, &[])?;
         Ok((Self(encoding), response))
+    }
+
+    /// Accepts the headers of a WebSocket for a watch, whose events are text. As in Kubernetes, any
+    /// subprotocol is confirmed and has no effect: browsers must offer one besides their token.
+    ///
+    /// # Errors
+    /// When the handshake is incomplete.
+    pub fn for_watch(headers: &HeaderMap) -> Result<(Self, Response<()>), HandshakeError> {
+        let mut response = accept_websocket(headers)?;
+        let offered = headers.get(SEC_WEBSOCKET_PROTOCOL).and_then(|list| list.to_str().ok());
+        let first =
+            offered.and_then(|list| list.split(',').map(str::trim).find(|name| !name.is_empty()));
+        if let Some(name) = first.and_then(|name| HeaderValue::from_str(name).ok()) {
+            response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, name);
+        }
+        Ok((Self(FeedEncoding::Text), response))
     }
 
     /// Sends each chunk as a message on the upgraded connection.
     ///
     /// # Errors
-    /// When the log cannot be read to its end.
+    /// When the chunks cannot be read to their end.
     pub async fn send(
         self,
         stream: Box<dyn ByteStream>,
@@ -74,8 +92,11 @@ impl LogHandshake {
             let mut chunks = std::pin::pin!(chunks);
             while let Some(chunk) = chunks.next().await {
                 let message = match self.0 {
-                    LogEncoding::Binary => Message::Binary(chunk?),
-                    LogEncoding::Base64 => Message::text(STANDARD.encode(chunk?)),
+                    FeedEncoding::Binary => Message::Binary(chunk?),
+                    FeedEncoding::Base64 => Message::text(STANDARD.encode(chunk?)),
+                    FeedEncoding::Text => {
+                        Message::Text(Utf8Bytes::try_from(chunk?).map_err(io::Error::other)?)
+                    }
                 };
                 if messages.send(message).await.is_err() {
                     break;
@@ -84,7 +105,7 @@ impl LogHandshake {
             Ok::<(), io::Error>(())
         };
         tokio::select! {
-            // After an error the connection is closed without the message that ends a log.
+            // After an error the connection is closed without the message that ends it normally.
             sent = sent => sent?,
             () = connection.ended() => return Ok(()),
         }
@@ -95,16 +116,13 @@ impl LogHandshake {
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderValue;
-    use http::header::{
-        CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE,
-    };
+    use http::header::{CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
     use tokio_tungstenite::WebSocketStream;
     use tokio_tungstenite::tungstenite::protocol::Role;
 
     use super::*;
 
-    fn accept(offered: Option<&'static str>) -> Option<LogEncoding> {
+    fn accept(offered: Option<&'static str>) -> Option<FeedEncoding> {
         let required = [
             (CONNECTION, "Upgrade"),
             (UPGRADE, "websocket"),
@@ -114,16 +132,16 @@ mod tests {
         let offered = offered.map(|offered| (SEC_WEBSOCKET_PROTOCOL, offered));
         let headers = required.into_iter().chain(offered);
         let headers = headers.map(|(name, value)| (name, HeaderValue::from_static(value)));
-        LogHandshake::accept(&headers.collect()).ok().map(|(handshake, _)| handshake.0)
+        FeedHandshake::for_log(&headers.collect()).ok().map(|(handshake, _)| handshake.0)
     }
 
     #[test]
     fn binary_messages_are_preferred() {
-        assert_eq!(accept(Some("x, base64.binary.k8s.io")), Some(LogEncoding::Base64));
+        assert_eq!(accept(Some("x, base64.binary.k8s.io")), Some(FeedEncoding::Base64));
         let both = accept(Some("base64.binary.k8s.io, binary.k8s.io"));
-        assert_eq!(both, Some(LogEncoding::Binary));
+        assert_eq!(both, Some(FeedEncoding::Binary));
         assert_eq!(accept(Some("v5.channel.k8s.io")), None);
-        assert_eq!(accept(None), Some(LogEncoding::Binary));
+        assert_eq!(accept(None), Some(FeedEncoding::Binary));
     }
 
     #[tokio::test]
@@ -131,7 +149,7 @@ mod tests {
         let (ours, theirs) = tokio::io::duplex(1024);
         let chunks = ["one\n", "two\n"].map(|chunk| Ok(Bytes::from_static(chunk.as_bytes())));
         let chunks = futures::stream::iter(chunks);
-        let sent = tokio::spawn(LogHandshake(LogEncoding::Base64).send(Box::new(theirs), chunks));
+        let sent = tokio::spawn(FeedHandshake(FeedEncoding::Base64).send(Box::new(theirs), chunks));
         let mut client = WebSocketStream::from_raw_socket(ours, Role::Client, None).await;
         for expected in ["b25lCg==", "dHdvCg=="] {
             assert_eq!(client.next().await.unwrap().unwrap(), Message::text(expected));
