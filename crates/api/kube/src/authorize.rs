@@ -6,7 +6,8 @@ use pontoon_model::status::Status;
 use pontoon_rbac::{AccessRequest, Identity, allows};
 
 use crate::aggregated_target::AggregatedTarget;
-use crate::path::RequestInfo;
+use crate::deprecated_kinds::{BINDINGS, COMPONENT_STATUSES};
+use crate::path::{PathForm, RequestInfo};
 use crate::server::ServerContext;
 use crate::{node_authorizer, node_restriction};
 
@@ -37,15 +38,28 @@ impl<'r> Attributes<'r> {
         // A Namespace is in itself, so that a role there can allow to read it.
         let is_namespace = *resource == NAMESPACES;
         let namespace = if is_namespace { target.name.as_deref() } else { target.namespace() };
+        let (plural, subresource) = match target.form {
+            PathForm::Bindings => (BINDINGS, ""),
+            PathForm::Current | PathForm::Watch => (resource.plural, target.subresource()),
+        };
         Attributes {
             verb,
             group: resource.group,
-            resource: resource.plural,
-            subresource: target.subresource(),
+            resource: plural,
+            subresource,
             namespace: namespace.unwrap_or_default(),
             name: target.name(),
             path: None,
             field_selector: None,
+        }
+    }
+
+    /// The attributes of a request for `componentstatuses`, or for one of them.
+    pub(crate) fn of_components(name: Option<&'r str>) -> Attributes<'r> {
+        Attributes {
+            resource: COMPONENT_STATUSES,
+            name: name.unwrap_or_default(),
+            ..Attributes::of_verb(if name.is_some() { "get" } else { "list" })
         }
     }
 

@@ -6,8 +6,22 @@ use std::collections::BTreeSet;
 use pontoon_model::resource::{Resource, ResourceRegistry, compare_versions};
 use serde_json::{Map, Value, json};
 
+use crate::deprecated_kinds;
 use crate::metrics_group as metrics;
 use crate::review_kinds::{self, Review};
+
+/// `/`: the paths of documents. `groups` is the document of `/apis`.
+pub(crate) fn root(groups: &Value) -> Value {
+    let fixed = "/.well-known/openid-configuration /api /api/v1 /apis /healthz /livez /metrics \
+                 /openapi/v2 /openapi/v3 /openid/v1/jwks /readyz /version";
+    let mut paths: BTreeSet<String> = fixed.split(' ').map(str::to_owned).collect();
+    for group in groups["groups"].as_array().into_iter().flatten() {
+        let versions = group["versions"].as_array().into_iter().flatten();
+        let names = versions.map(|version| &version["groupVersion"]).chain([&group["name"]]);
+        paths.extend(names.filter_map(Value::as_str).map(|name| format!("/apis/{name}")));
+    }
+    json!({"paths": paths})
+}
 
 /// `/api`: the versions of the core group.
 pub(crate) fn core_versions(host: &str) -> Value {
@@ -73,6 +87,7 @@ pub(crate) fn resources(registry: &ResourceRegistry, group: &str, version: &str)
     });
     let resources: Vec<Value> = match group {
         metrics::GROUP => metrics::resources().into(),
+        "" => entries.chain(deprecated_kinds::resources()).collect(),
         _ => entries.chain(reviews).collect(),
     };
     json!({
@@ -134,11 +149,14 @@ fn aggregated_group(registry: &ResourceRegistry, name: &str) -> Value {
     let versions: Vec<Value> = versions_of(registry, name)
         .into_iter()
         .map(|version| {
-            let resources: Vec<Value> = registry
+            let mut resources: Vec<Value> = registry
                 .in_version(name, version)
                 .map(aggregated_resource)
                 .chain(reviews_in(name, version).map(aggregated_review))
                 .collect();
+            if name.is_empty() {
+                resources.extend(deprecated_kinds::aggregated_resources());
+            }
             json!({"version": version, "resources": resources, "freshness": "Current"})
         })
         .collect();

@@ -232,6 +232,7 @@ fn attributes<'r, B>(route: Option<&'r ApiRoute>, request: &'r Request<B>) -> At
             namespace: target.namespace.as_deref().unwrap_or_default(),
             ..Attributes::of_verb(if target.name.is_some() { "get" } else { "list" })
         },
+        Some(ApiRoute::ComponentStatuses(name)) => Attributes::of_components(name.as_deref()),
         _ => Attributes { path: Some(request.uri().path()), ..Attributes::of_verb("get") },
     }
 }

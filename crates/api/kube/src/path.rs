@@ -5,6 +5,7 @@ use pontoon_metrics::registry::Endpoint;
 use pontoon_model::resource::{NAMESPACES, NODES, PODS, Resource, ResourceRegistry};
 
 use crate::aggregated_target::AggregatedTarget;
+use crate::deprecated_kinds::{BINDINGS, COMPONENT_STATUSES};
 use crate::discovery;
 use crate::metrics_group::{self, GROUP as METRICS, MetricsTarget};
 use crate::review_kinds::{self, Review};
@@ -27,6 +28,8 @@ pub(crate) enum PathForm {
     Current,
     /// `/api/v1/watch/pods` for `/api/v1/pods?watch=true`. It can also name one object.
     Watch,
+    /// `/api/v1/namespaces/a/bindings` for a pod's `binding`. The body names the pod.
+    Bindings,
 }
 
 impl RequestInfo {
@@ -55,6 +58,8 @@ pub(crate) enum ApiRoute {
     Liveness,
     /// `/readyz`: the store can be read.
     Readiness,
+    /// `/`: the list of paths.
+    Root,
     Version,
     /// `/api`: the versions of the core group.
     CoreVersions,
@@ -84,6 +89,8 @@ pub(crate) enum ApiRoute {
     Aggregated(Box<AggregatedTarget>),
     /// What nodes or pods use, in `metrics.k8s.io`.
     ResourceMetrics(MetricsTarget),
+    /// `componentstatuses`, or the one with this name.
+    ComponentStatuses(Option<String>),
     Review {
         review: Review,
         namespace: Option<String>,
@@ -103,6 +110,7 @@ impl ApiRoute {
                 | ApiRoute::Objects(_)
                 | ApiRoute::Review { .. }
                 | ApiRoute::ResourceMetrics(_)
+                | ApiRoute::ComponentStatuses(_)
         )
     }
 }
@@ -147,11 +155,26 @@ fn parse_segments(registry: &ResourceRegistry, path: &str) -> Option<ApiRoute> {
         ["metrics"] => Some(ApiRoute::Scrape(Endpoint::Manager)),
         ["metrics", "state"] => Some(ApiRoute::Scrape(Endpoint::Objects)),
         ["metrics", "slis"] => Some(ApiRoute::HealthMetrics),
+        [""] if path == "/" => Some(ApiRoute::Root),
         ["version"] => Some(ApiRoute::Version),
         ["openapi", rest @ ..] => openapi_route(registry, rest),
         [".well-known", "openid-configuration"] => Some(ApiRoute::Issuer),
         ["openid", "v1", "jwks"] => Some(ApiRoute::TokenKeys),
         ["api"] => Some(ApiRoute::CoreVersions),
+        ["api", "v1", COMPONENT_STATUSES] => Some(ApiRoute::ComponentStatuses(None)),
+        ["api", "v1", COMPONENT_STATUSES, name] => {
+            Some(ApiRoute::ComponentStatuses(Some((*name).to_owned())))
+        }
+        ["api", "v1", "namespaces", namespace, BINDINGS] if !namespace.is_empty() => {
+            Some(ApiRoute::Objects(RequestInfo {
+                resource: PODS,
+                namespace: Some((*namespace).to_owned()),
+                name: None,
+                subresource: Some("binding".to_owned()),
+                proxied_path: String::new(),
+                form: PathForm::Bindings,
+            }))
+        }
         ["api", version, rest @ ..] => route_in_group(registry, "", version, rest),
         ["apis"] => Some(ApiRoute::Groups),
         ["apis", METRICS, rest @ ..] => metrics_route(rest),
@@ -246,6 +269,8 @@ fn object_route(
     rest: &[&str],
 ) -> Option<ApiRoute> {
     let (name, subresource) = (rest.first().copied(), rest.get(1).copied());
+    // Generated clients list all namespaces by passing an empty one.
+    let namespace = namespace.filter(|text| !(text.is_empty() && resource.namespaced));
     let is_in_all_namespaces = namespace.is_none() && name.is_none();
     let has_right_scope = namespace.is_some() == resource.namespaced || is_in_all_namespaces;
     let has_empty_part = [namespace, name, subresource].into_iter().flatten().any(str::is_empty);
@@ -319,6 +344,7 @@ mod tests {
     #[test]
     fn paths_of_objects_are_parsed() {
         check("/api/v1/pods", ["pods", "", "", ""]);
+        check("/api/v1/namespaces//pods", ["pods", "", "", ""]);
         check("/api/v1/namespaces/a/pods", ["pods", "a", "", ""]);
         check("/api/v1/namespaces/a/pods/b/", ["pods", "a", "b", ""]);
         check("/api/v1/namespaces/a/pods/b/log", ["pods", "a", "b", "log"]);
@@ -382,7 +408,7 @@ mod tests {
     fn invalid_paths_have_no_route() {
         for path in [
             "",
-            "/",
+            "//",
             "//api/v1/pods",
             "/api/v1/namespaces/%2e%2e/pods",
             "/api/v1/namespaces/../pods",
@@ -392,7 +418,8 @@ mod tests {
             "/api/v1/namespaces/a/pods/%",
             "/api/v1/namespaces/a/pods/%zz",
             "/api/v1/namespaces/a/pods/%ff",
-            "/api/v1/namespaces//pods",
+            "/api/v1/namespaces//pods/b",
+            "/api/v1/namespaces//nodes",
             "/api/v1/namespaces/a/pods/b/log/c",
             "/api/v2/pods",
             "/apis/apps/v1beta1/deployments",

@@ -18,12 +18,12 @@ use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
-use pontoon_apiserver::{ClientRequest, ListOptions, Objects};
+use pontoon_apiserver::{ClientRequest, Objects};
 use pontoon_audit::RequestUser;
 use pontoon_dialect::{ClientAddress, ConnectionCancellation};
 use pontoon_http::{Body, NodeProxy};
 use pontoon_metrics::usage::UsageSource;
-use pontoon_model::resource::{NAMESPACES, ResourceRegistry};
+use pontoon_model::resource::ResourceRegistry;
 use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
 use pontoon_tokens::{PodToken, PodTokenRequest};
@@ -35,6 +35,7 @@ use crate::authenticate::{self, TokenIssuer, TokenVerifier};
 use crate::authorize::{self, AccessDecision, Attributes};
 use crate::build_info::BuildInfo;
 use crate::call::{self, ResourceCall};
+use crate::component_status;
 use crate::content::{self, RequestBody};
 use crate::custom_version::CustomVersion;
 use crate::flow_control::FlowControl;
@@ -281,6 +282,9 @@ impl ApiServer {
             ApiRoute::ResourceMetrics(target) => {
                 self.resource_metrics(&identity, &target, &query, request).await
             }
+            ApiRoute::ComponentStatuses(name) => {
+                self.component_statuses(&identity, name.as_deref(), &query, request).await
+            }
             ApiRoute::Scrape(endpoint)
                 if matches!(*request.method(), Method::GET | Method::HEAD) =>
             {
@@ -319,14 +323,9 @@ impl ApiServer {
 
     /// Readiness: a linearizable read, which needs a leader.
     async fn readiness(&self) -> Response<Body> {
-        let one_object = ListOptions { limit: 1, ..ListOptions::default() };
-        let read = self.shared.objects.list(NAMESPACES, None, &one_object);
-        match tokio::time::timeout(Duration::from_secs(5), read).await {
-            Ok(Ok(_)) => respond::text(StatusCode::OK, "ok"),
-            Ok(Err(_)) | Err(_) => respond::text(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "the store cannot be read: there is no leader",
-            ),
+        match component_status::has_leader(&self.shared.objects).await {
+            true => respond::text(StatusCode::OK, "ok"),
+            false => respond::text(StatusCode::SERVICE_UNAVAILABLE, component_status::NO_LEADER),
         }
     }
 
@@ -367,6 +366,29 @@ impl ApiServer {
         let headers = request.into_parts().0.headers;
         let serving = resource_metrics::serve(&self.shared, identity, target, query, &headers);
         with_deadline(query.deadline(DEADLINE)?, serving).await
+    }
+
+    /// Requests for the health of the control plane.
+    async fn component_statuses(
+        &self,
+        identity: &Identity,
+        name: Option<&str>,
+        query: &KubeQuery,
+        request: Request<RequestBody>,
+    ) -> Result<Response<Body>, Status> {
+        if !matches!(*request.method(), Method::GET | Method::HEAD) {
+            return Err(method_not_allowed(request.method()));
+        }
+        let client = address(&request);
+        let headers = request.into_parts().0.headers;
+        let _in_flight =
+            self.shared.in_flight.enter(&identity.user, client, RequestClass::Short)?;
+        let attributes = Attributes::of_components(name);
+        let decision = authorize::authorize(&self.shared, identity, &attributes).await;
+        if decision != AccessDecision::Allowed {
+            return Err(authorize::denial(identity, &attributes, None, ""));
+        }
+        component_status::serve(&self.shared.objects, name, query, &headers).await
     }
 
     /// Access reviews.

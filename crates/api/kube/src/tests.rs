@@ -26,6 +26,7 @@ mod limits;
 mod nulls;
 mod objects;
 mod oidc;
+mod older_clients;
 mod permissions;
 mod pod_security;
 mod protocol;

@@ -24,6 +24,11 @@ pub(super) async fn serve(
 ) -> Result<Response<Body>, Status> {
     let (objects, openapi) = (&shared.objects, &shared.openapi);
     let value = match route {
+        ApiRoute::Root => {
+            let mut groups = discovery::groups(registry);
+            shared.aggregator.remotes().await?.add_to_groups(&mut groups);
+            discovery::root(&groups)
+        }
         ApiRoute::Version => shared.build.to_json(),
         ApiRoute::CoreVersions | ApiRoute::Groups => {
             return groups(shared, registry, route, headers).await;
@@ -68,6 +73,7 @@ pub(super) async fn serve(
         | ApiRoute::Objects(_)
         | ApiRoute::Aggregated(_)
         | ApiRoute::ResourceMetrics(_)
+        | ApiRoute::ComponentStatuses(_)
         | ApiRoute::Review { .. } => return Err(Status::no_such_path()),
     };
     respond::value(StatusCode::OK, &value, accept::document_format(headers)?)

@@ -87,7 +87,8 @@ impl Routed {
             ) => !group.is_empty(),
             Some(route) => matches!(
                 route,
-                ApiRoute::Groups
+                ApiRoute::Root
+                    | ApiRoute::Groups
                     | ApiRoute::Group(_)
                     | ApiRoute::OpenApiV2
                     | ApiRoute::OpenApiIndex

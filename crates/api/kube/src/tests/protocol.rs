@@ -22,7 +22,7 @@ fn request(method: Method, path: &str) -> Request<String> {
 async fn unknown_paths_and_unsupported_methods_are_rejected() {
     let cluster = TestCluster::start().await;
     for path in [
-        "/",
+        "/nosuch",
         "/metrics/nosuch",
         "/api/v1/nosuch",
         "/api/v1/namespaces/default/nodes",

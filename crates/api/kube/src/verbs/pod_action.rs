@@ -14,8 +14,12 @@ use crate::respond;
 
 pub(super) async fn bind(mut call: ResourceCall) -> Result<Response<Body>, Status> {
     let binding = call.decode_body().await?.value;
-    check_kind(&binding, "Binding", "v1", call.target.name())?;
     let text = |pointer: &str| binding.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
+    let name = call.target.name.as_deref().unwrap_or_else(|| text("/metadata/name"));
+    check_kind(&binding, "Binding", &["v1"], name)?;
+    if name.is_empty() || name.contains('/') {
+        return Err(Status::bad_request("metadata.name must be the name of a pod"));
+    }
     let (node, kind) = (text("/target/name"), text("/target/kind"));
     if !matches!(kind, "" | "Node") {
         return Err(options::invalid_option(("", "Binding"), "target.kind", |errors, at| {
@@ -28,7 +32,7 @@ pub(super) async fn bind(mut call: ResourceCall) -> Result<Response<Body>, Statu
         }));
     }
     let uid = Some(text("/metadata/uid")).filter(|uid| !uid.is_empty());
-    let (namespace, name) = (call.target.namespace().unwrap_or_default(), call.target.name());
+    let namespace = call.target.namespace().unwrap_or_default();
     let dry_run = options::write(CREATE_OPTIONS, &call.query)?.dry_run;
     let binding = PodBinding { node, uid, metadata: &binding["metadata"] };
     call.objects().create_binding(namespace, name, &binding, dry_run).await?;
@@ -37,7 +41,7 @@ pub(super) async fn bind(mut call: ResourceCall) -> Result<Response<Body>, Statu
 
 pub(super) async fn evict(mut call: ResourceCall) -> Result<Response<Body>, Status> {
     let mut eviction = call.decode_body().await?.value;
-    check_kind(&eviction, "Eviction", "policy/v1", call.target.name())?;
+    check_kind(&eviction, "Eviction", &["policy/v1", "policy/v1beta1"], call.target.name())?;
     let options_body = eviction
         .get_mut("deleteOptions")
         .map(Value::take)
@@ -57,16 +61,18 @@ fn created_status(name: &str) -> Result<Response<Body>, Status> {
     Ok(respond::json_bytes(StatusCode::CREATED, respond::to_json(&status)?))
 }
 
-/// Checks that the body is of this kind, and about the pod with this name.
-fn check_kind(body: &Value, kind: &str, version: &str, name: &str) -> Result<(), Status> {
+/// Checks that the body is of this kind in one of the versions, and about the pod with this name.
+fn check_kind(body: &Value, kind: &str, versions: &[&str], name: &str) -> Result<(), Status> {
     let is_absent_or = |pointer: &str, expected: &str| {
         let given = body.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
         given.is_empty() || given == expected
     };
-    let has_kind = is_absent_or("/kind", kind) && is_absent_or("/apiVersion", version);
+    let has_kind = is_absent_or("/kind", kind)
+        && versions.iter().any(|version| is_absent_or("/apiVersion", version));
     if !body.is_object() || !has_kind {
         return Err(Status::bad_request(format!(
-            "the object provided is not a {kind} of {version}"
+            "the object provided is not a {kind} of {}",
+            versions[0]
         )));
     }
     if !is_absent_or("/metadata/name", name) {
