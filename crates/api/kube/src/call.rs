@@ -95,6 +95,7 @@ impl ResourceCall {
         let bytes = content::read(self.take_body()).await?;
         let mut decoded = content::decode(format, &bytes)?;
         defaults::remove_nulls(self.target.resource, &mut decoded.value);
+        content::base64_lines::join(self.target.resource, &mut decoded.value);
         Ok(decoded)
     }
 

@@ -1,6 +1,7 @@
 //! Decodes request bodies in JSON, YAML and Kubernetes' protobuf, with limits on size, depth and
 //! YAML aliases.
 
+pub(crate) mod base64_lines;
 mod protobuf;
 mod strict;
 mod words;

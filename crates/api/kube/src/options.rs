@@ -41,7 +41,7 @@ pub(crate) fn list(resource: &Resource, query: &KubeQuery) -> Result<ListOptions
     let mut options = ListOptions {
         labels: labels(query)?,
         fields: fields(resource, query)?,
-        limit: query.number("limit")?.unwrap_or(0),
+        limit: limit(query)?,
         resource_version: version,
         resource_version_match: version_match(query, version)?,
         continue_token: query.get("continue").map(str::to_owned),
@@ -60,6 +60,14 @@ pub(crate) fn list(resource: &Resource, query: &KubeQuery) -> Result<ListOptions
         options.resource_version_match.get_or_insert(VersionMatch::Exact);
     }
     Ok(options)
+}
+
+/// The page size of a list, or 0 for no limit. Some clients send a negative number for that.
+fn limit(query: &KubeQuery) -> Result<u64, Status> {
+    match query.get("limit").map(str::parse::<i64>) {
+        Some(Ok(..0)) => Ok(0),
+        _ => Ok(query.number("limit")?.unwrap_or(0)),
+    }
 }
 
 /// The options of a watch.
@@ -250,15 +258,17 @@ struct Preconditions {
 
 /// The options of a delete request. The body takes precedence over the query. The body is optional.
 pub(crate) fn delete(body: Option<Value>, query: &KubeQuery) -> Result<DeleteOptions, Status> {
-    let body: DeleteBody = match body {
+    let body: DeleteBody = match body.filter(|body| !body.is_null()) {
         Some(value) => validate::read_with(&value, |value| DeleteBody::deserialize(value))
             .map_err(|wrong| Status::bad_request(format!("DeleteOptions: {wrong}")))?,
         None => DeleteBody::default(),
     };
-    if body.kind.as_deref().is_some_and(|kind| kind != "DeleteOptions") {
+    if body.kind.as_deref().is_some_and(|kind| !matches!(kind, "" | "DeleteOptions")) {
         return Err(Status::bad_request("the body of a DELETE must be DeleteOptions"));
     }
     let grace_seconds = body.grace_period_seconds.or(grace_seconds_in(query)?);
+    // As in Kubernetes, a negative period is the shortest one that does not force the deletion.
+    let grace_seconds = grace_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
     let is_valid = |seconds: &i64| (0..=MAX_GRACE_SECONDS).contains(seconds);
     if let Some(seconds) = grace_seconds.filter(|seconds| !is_valid(seconds)) {
         return Err(invalid_option(DELETE_OPTIONS, "gracePeriodSeconds", |errors, at| {
@@ -266,10 +276,14 @@ pub(crate) fn delete(body: Option<Value>, query: &KubeQuery) -> Result<DeleteOpt
             errors.invalid(at, seconds, &why);
         }));
     }
-    let policy = body.propagation_policy.as_deref().or_else(|| query.get("propagationPolicy"));
-    // The deprecated form of `propagationPolicy`.
-    let orphan = query.get("orphanDependents").map(|_| query.flag("orphanDependents"));
-    let orphan = body.orphan_dependents.or(orphan);
+    // `orphanDependents` is the deprecated form of `propagationPolicy`.
+    let (policy, orphan) = match (body.propagation_policy.as_deref(), body.orphan_dependents) {
+        (None, None) => {
+            let orphan = query.get("orphanDependents").map(|_| query.flag("orphanDependents"));
+            (query.get("propagationPolicy"), orphan)
+        }
+        in_body => in_body,
+    };
     if body.ignore_store_read_error_with_cluster_breaking_potential == Some(true) {
         return Err(unsupported::unsupported_parameter(
             "ignoreStoreReadErrorWithClusterBreakingPotential",
@@ -350,7 +364,7 @@ mod tests {
             assert_eq!(list(PODS, &query(bad)).unwrap_err().code, 422, "{bad}");
         }
         for bad in [
-            "limit=-1",
+            "limit=x",
             "labelSelector=a%3D%3D%3Db",
             "fieldSelector=spec.nosuch%3D1",
             "resourceVersion=1&continue=x",
@@ -406,6 +420,16 @@ mod tests {
     }
 
     #[test]
+    fn loose_options_of_generated_clients_are_accepted() {
+        assert_eq!(list(PODS, &query("limit=-1")).unwrap().limit, 0);
+        assert!(delete(Some(Value::Null), &query("")).is_ok());
+        let body = json!({"kind": "", "gracePeriodSeconds": -1, "orphanDependents": true});
+        let options = delete(Some(body), &query("propagationPolicy=Background")).unwrap();
+        assert_eq!(options.grace_seconds, Some(1));
+        assert_eq!(options.propagation, Some(Propagation::Orphan));
+    }
+
+    #[test]
     fn delete_options_come_from_body_and_query() {
         let body = json!({"kind": "DeleteOptions", "gracePeriodSeconds": 0,
             "preconditions": {"uid": "u", "resourceVersion": "7"}, "dryRun": ["All"]});
@@ -416,7 +440,6 @@ mod tests {
         let options = delete(None, &query("propagationPolicy=Orphan")).unwrap();
         assert_eq!(options.propagation, Some(Propagation::Orphan));
         for bad in [
-            json!({"gracePeriodSeconds": -1}),
             json!({"gracePeriodSeconds": i64::MAX}),
             json!({"propagationPolicy": "Maybe"}),
             json!({"propagationPolicy": "Orphan", "orphanDependents": true}),

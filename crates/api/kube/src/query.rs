@@ -29,7 +29,7 @@ impl KubeQuery {
     /// A boolean as Kubernetes parses it: true unless absent, `false` or `0`.
     pub(crate) fn flag(&self, name: &str) -> bool {
         let value = self.values(name).next();
-        value.is_some_and(|value| !matches!(value, "false" | "0" | "False" | "FALSE"))
+        value.is_some_and(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
     }
 
     /// A non-negative number.

@@ -233,6 +233,7 @@ pub(super) async fn read_patch(call: &mut ResourceCall) -> Result<SentPatch, Sta
     if is_apply && !call.target.resource.is_custom {
         pontoon_model::defaults::replace_null_entries(call.target.resource, &mut decoded.value);
     }
+    content::base64_lines::join(call.target.resource, &mut decoded.value);
     if decoded.value.as_array().is_some_and(|operations| operations.len() > MAX_OPERATIONS) {
         return Err(Status::too_large(format!(
             "the allowed maximum operations in a JSON patch is {MAX_OPERATIONS}"
