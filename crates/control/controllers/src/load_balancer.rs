@@ -81,15 +81,18 @@ pub(crate) fn reconcile(now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
     served.sort_by_key(|service| age(service));
     let has_metallb = METALLB.is_in_charge(cache);
     for service in served.extract_if(.., |service| has_metallb && is_unclaimed(service)) {
-        let refusal = Refusal { reason: REASON_METALLB, message: LEFT_TO_METALLB.to_owned() };
-        report(&mut plan, now, cache, service, Err(refusal), None);
+        report(&mut plan, now, cache, service, Err(left_to_metallb()), None);
     }
     let others: Vec<&Service> = related(Relation::Exposed).collect();
     for service in switched_off {
         write_status(&mut plan, service, Some(&[]), None, None);
     }
     for service in &others {
-        write_status(&mut plan, service, None, None, None);
+        let notice = request::left_by_metallb(service).filter(|_| is_on && !has_metallb);
+        let notice = notice.map(|notice| notice_condition(now, notice, request::noticed(service)));
+        if write_status(&mut plan, service, None, None, notice.clone()) {
+            notice_event(&mut plan, cache, service, notice);
+        }
     }
     let mut nodes = Candidates::new(now, cache, &served);
     let mut ports = NodePorts::new(cache, served.iter().chain(&others).copied());
@@ -109,8 +112,12 @@ pub(crate) fn reconcile(now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
             ports.map(|ports| (nodes.addresses(service), Placement::Nodes { ports }))
         };
         let granted = |(addresses, placement)| (addresses, Grant { placement, masquerades });
-        let notice = request::notice(service, &allowed);
-        report(&mut plan, now, cache, service, decision.map(granted), notice);
+        let (decision, notice) = match decision {
+            // The Service loses its address, and MetalLB may have the one that it requests.
+            Err(_) if has_metallb && has_no_class(service) => (Err(left_to_metallb()), None),
+            decision => (decision.map(granted), request::notice(service, &allowed)),
+        };
+        report(&mut plan, now, cache, service, decision, notice);
     }
     if let Some(after) = nodes.next_expiry() {
         plan.requeue_in(after);
@@ -122,8 +129,15 @@ pub(crate) fn reconcile(now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
 /// Whether a Service has neither a class nor an address. One with an address keeps it until MetalLB
 /// replaces or removes it: MetalLB may serve only a class of its own.
 fn is_unclaimed(service: &Service) -> bool {
+    has_no_class(service) && status_addresses(service).next().is_none()
+}
+
+fn has_no_class(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| spec.load_balancer_class.is_none())
-        && status_addresses(service).next().is_none()
+}
+
+fn left_to_metallb() -> Refusal {
+    Refusal { reason: REASON_METALLB, message: LEFT_TO_METALLB.to_owned() }
 }
 
 /// Whether the Service needs an address of its own.
@@ -184,15 +198,12 @@ fn report(
     let is_moved = matches!(&decision, Ok((_, Grant { placement: Placement::Pool { .. }, .. })))
         && request::granted(service).is_none_or(|old| old.to_string() != addresses.concat());
     let condition = conditions::keep_transition_time(condition, old.filter(|_| !is_moved));
-    let old_notice = request::noticed(service);
-    let notice = notice.map(|notice| notice_condition(now, notice, old_notice));
+    let notice = notice.map(|notice| notice_condition(now, notice, request::noticed(service)));
     if !write_status(plan, service, Some(addresses), Some(condition), notice.clone()) {
         return;
     }
     let regarding = edit::object_reference(cache, &key_of(service));
-    if let Some(new) = notice.filter(|new| old_notice.is_none_or(|it| it.message != new.message)) {
-        plan.event(&regarding, EventType::Warning, "AnnotationsIgnored", new.message);
-    }
+    notice_event(plan, cache, service, notice);
     let has_new_text = old.is_none_or(|old| old.message != message);
     let event = match &decision {
         Err(_) if reason == REASON_METALLB => has_new_text.then_some((EventType::Normal, message)),
@@ -204,6 +215,15 @@ fn report(
     };
     if let Some((kind, message)) = event {
         plan.event(&regarding, kind, reason, message);
+    }
+}
+
+/// Adds an Event if the notice is news.
+fn notice_event(plan: &mut Plan, cache: &Cache, service: &Service, notice: Option<Condition>) {
+    let old = request::noticed(service);
+    if let Some(new) = notice.filter(|new| old.is_none_or(|old| old.message != new.message)) {
+        let regarding = edit::object_reference(cache, &key_of(service));
+        plan.event(&regarding, EventType::Warning, "AnnotationsIgnored", new.message);
     }
 }
 

@@ -1,6 +1,8 @@
 //! What the controller and the nodes agree on for Services of the type LoadBalancer: which
 //! addresses the settings allow, and the condition in which the controller grants them.
 
+pub mod foreign;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};

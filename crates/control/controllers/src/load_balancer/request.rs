@@ -10,8 +10,12 @@ use std::net::Ipv4Addr;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use pontoon_model::conditions;
+use pontoon_model::load_balancer::foreign::{
+    self, ADDRESSES, ALLOCATED_BY_METALLB, SHARING_KEYS, SHARING_NAMESPACES, annotation,
+};
 use pontoon_model::load_balancer::{
-    ANNOTATION_NODE_ADDRESSES, AllowedAddresses, Grant, Placement, condition, status_addresses,
+    ANNOTATION_NODE_ADDRESSES, AllowedAddresses, Grant, Placement, condition, is_served,
+    status_addresses,
 };
 
 /// The type of the condition that has a [`Notice`].
@@ -19,25 +23,6 @@ pub(super) const CONDITION_IGNORED: &str = "pontoon.io/AnnotationsIgnored";
 /// The reason why a Service that is left to MetalLB has no address from us.
 pub(super) const REASON_METALLB: &str = "LeftToMetalLB";
 const REASON_DEFERRED: &str = "SetBeforeUpgrade";
-
-/// Annotations with comma-separated addresses, in order of precedence.
-const ADDRESSES: [&str; 5] = [
-    "metallb.io/loadBalancerIPs",
-    "metallb.universe.tf/loadBalancerIPs",
-    "kube-vip.io/loadbalancerIPs",
-    "lbipam.cilium.io/ips",
-    "io.cilium/lb-ipam-ips",
-];
-/// Annotations with a sharing key, in order of precedence.
-pub(super) const SHARING_KEYS: [&str; 4] = [
-    "metallb.io/allow-shared-ip",
-    "metallb.universe.tf/allow-shared-ip",
-    "lbipam.cilium.io/sharing-key",
-    "io.cilium/lb-ipam-sharing-key",
-];
-/// Annotations with the comma-separated namespaces that a Service shares with, or `*` for all.
-pub(super) const SHARING_NAMESPACES: [&str; 2] =
-    ["lbipam.cilium.io/sharing-cross-namespace", "io.cilium/lb-ipam-sharing-cross-namespace"];
 
 /// The most addresses that are read from one annotation.
 const LISTED_MAX: usize = 8;
@@ -76,12 +61,6 @@ pub(super) struct Notice {
 
 fn shorten(text: &str) -> String {
     text.chars().take(QUOTED_MAX).collect()
-}
-
-/// The value of an annotation, unless it is blank.
-pub(super) fn annotation<'s>(service: &'s Service, name: &str) -> Option<&'s str> {
-    let value = service.metadata.annotations.as_ref()?.get(name)?.trim();
-    (!value.is_empty()).then_some(value)
 }
 
 /// The Service's `loadBalancerIP`.
@@ -187,6 +166,30 @@ pub(super) fn notice(service: &Service, allowed: &AllowedAddresses) -> Option<No
         return Some(Notice { reason: REASON_DEFERRED, message });
     }
 
+    let address = unused_address(service, allowed);
+    let reason = if address.is_some() { "AddressIgnored" } else { "Unsupported" };
+    let messages = Vec::from_iter(address.into_iter().chain(foreign::unsupported(service)));
+    (!messages.is_empty()).then(|| Notice { reason, message: messages.join(". ") })
+}
+
+/// For a Service that another controller has given an address, while MetalLB isn't in charge. Only
+/// the user knows whether anything still announces that address.
+pub(super) fn left_by_metallb(service: &Service) -> Option<Notice> {
+    ALLOCATED_BY_METALLB.iter().find_map(|name| annotation(service, name))?;
+    let address = status_addresses(service).next().filter(|_| is_served(service))?;
+    let namespace = service.metadata.namespace.as_deref()?;
+    let name = service.metadata.name.as_deref()?;
+    let patch = r#"{"status":{"loadBalancer":{"ingress":null}}}"#;
+    let message = format!(
+        "MetalLB assigned {address}, so Pontoon doesn't announce it; if you removed MetalLB, hand \
+         the Service to Pontoon with `kubectl -n {namespace} patch service {name} --subresource \
+         status --type merge -p '{patch}'`"
+    );
+    Some(Notice { reason: "AssignedByMetalLB", message })
+}
+
+/// Why an address in the annotations isn't used.
+fn unused_address(service: &Service, allowed: &AllowedAddresses) -> Option<String> {
     let used = requested(service, allowed).map(|request| request.text);
     let unused = in_annotations(service).into_iter().find(|request| Some(request.text) != used)?;
     let why = match used {
@@ -196,5 +199,5 @@ pub(super) fn notice(service: &Service, allowed: &AllowedAddresses) -> Option<No
         }
         None => "the cluster has no pool; add the address to the setting load-balancer-pool".into(),
     };
-    Some(Notice { reason: "AddressIgnored", message: format!("{unused} is ignored: {why}") })
+    Some(format!("{unused} is ignored: {why}"))
 }

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Service;
+use pontoon_model::load_balancer::foreign::{SHARING_KEYS, SHARING_NAMESPACES, annotation};
 use pontoon_model::load_balancer::{is_of_ingress, port_name};
 use pontoon_routes::gateway::is_of_gateway;
 
 use super::nodes::is_local;
-use super::request::{SHARING_KEYS, SHARING_NAMESPACES, annotation};
 use crate::service_backends::selector;
 
 /// The Service's sharing key. The proxy's Services have none, because they need particular holders.
