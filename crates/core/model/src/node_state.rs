@@ -50,6 +50,12 @@ pub fn internal_address(node: &Node) -> Option<Ipv4Addr> {
     addresses.iter().find(|a| a.type_ == "InternalIP")?.address.parse().ok()
 }
 
+/// Whether the node reports that its proxy doesn't run, or lacks port 80 or 443.
+#[must_use]
+pub fn lacks_proxy(node: &Node) -> bool {
+    node.condition(crate::names::CONDITION_INGRESS_UNAVAILABLE).is_some_and(ConditionExt::is_true)
+}
+
 /// Questions about the state of a node.
 pub trait NodeExt {
     fn conditions(&self) -> &[NodeCondition];

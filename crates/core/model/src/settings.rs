@@ -1,6 +1,7 @@
 //! The settings of a cluster that administrators can change while it runs. Each is an annotation of
 //! the namespace `kube-system`, so that all managers have the same value.
 
+pub mod dns;
 mod syntax;
 
 use std::collections::BTreeMap;
@@ -121,6 +122,14 @@ pub const ROUND_ROBIN_SERVICES: Setting = Setting {
 /// Whether the cluster keeps a Service `kube-dns`.
 pub const KUBE_DNS: Setting =
     flag("kube-dns", "keep a Service kube-dns for the built-in DNS", "true");
+
+/// The zones that the cluster's DNS forwards to other servers than the node's.
+pub const DNS_FORWARD: Setting =
+    text("dns-forward", "ZONE=SERVER entries for cluster DNS to forward", Unit::DnsZones, "");
+
+/// The custom records of the cluster's DNS.
+pub const DNS_RECORDS: Setting =
+    text("dns-records", "NAME=ADDRESS, NAME=NAME or NAME=@proxy entries", Unit::DnsRecords, "");
 
 /// Whether nodes serve Ingresses.
 pub const INGRESS: Setting = flag("ingress", "serve Ingresses on ports 80 and 443", "true");
@@ -293,12 +302,14 @@ pub const POD_EVENT_RATE: Setting = Setting {
 };
 
 /// All settings.
-pub const ALL: [Setting; 50] = [
+pub const ALL: [Setting; 52] = [
     CLUSTER_CIDR,
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
     DEFER_TO_TRAEFIK,
     DIRECT_ROUTES,
+    DNS_FORWARD,
+    DNS_RECORDS,
     ENCRYPTION,
     ENCRYPTION_KEY_LIFETIME,
     EXTERNAL_IP_RANGES,
@@ -414,6 +425,10 @@ enum Unit {
     Certificates,
     /// See [`pairs`].
     Pairs,
+    /// See [`dns::Records`], which has its own limits.
+    DnsRecords,
+    /// See [`dns::ForwardedZones`], which has its own limits.
+    DnsZones,
 }
 
 impl Setting {
@@ -498,6 +513,8 @@ impl Setting {
             Unit::HttpsUrl => length(text.is_empty() || is_https_url(text)),
             Unit::Certificates => length(text.is_empty() || has_only_certificates(text)),
             Unit::Pairs => length(is_line && pairs(text).is_some()),
+            Unit::DnsRecords => return dns::count::<dns::Records>(text),
+            Unit::DnsZones => return dns::count::<dns::ForwardedZones>(text),
         };
         value.filter(|value| (least..=most).contains(value)).ok_or_else(|| match self.unit {
             Unit::Seconds => format!(
@@ -524,7 +541,9 @@ impl Setting {
                  192.0.2.0/28,192.0.2.40-192.0.2.49",
                 if matches!(self.unit, Unit::Ipv4Ranges) { "IPv4 " } else { "" }
             ),
-            Unit::Text | Unit::Name => format!("must be one line of {least} to {most} bytes"),
+            Unit::Text | Unit::Name | Unit::DnsRecords | Unit::DnsZones => {
+                format!("must be one line of {least} to {most} bytes")
+            }
             Unit::Prefix => format!("must have up to {most} bytes, and not begin with system:"),
             Unit::HttpsUrl => "must be a URL with https://, and without a query".to_owned(),
             Unit::Certificates => format!("must be up to {most} bytes of certificates in PEM"),
@@ -561,8 +580,10 @@ mod tests {
 
     #[test]
     fn values_are_parsed_and_checked() {
-        let first =
-            [1, 1, 1, 0, 2_592_000, 0, 0, 300, 2_592_000, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0];
+        let first = [
+            1, 1, 1, 1, 0, 0, 0, 2_592_000, 0, 0, 300, 2_592_000, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1,
+            1, 0,
+        ];
         let from_oidc_on = [
             0,
             0,

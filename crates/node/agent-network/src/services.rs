@@ -5,6 +5,7 @@
 pub(crate) mod dns;
 mod ipv6;
 mod overlay;
+mod proxies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
@@ -108,6 +109,8 @@ struct AppliedState {
     overlay: AppliedOverlay,
     /// The pod ranges of all nodes, for DNS.
     pod_ranges: NodeSet<IpNet>,
+    /// The nodes that may serve sites. Only kept up to date while a DNS record needs them.
+    proxies: NodeSet<proxies::Candidate>,
     lost_ranges: NodeSet<Ipv4Net>,
     /// The host's own routes in the cluster's ranges.
     route_conflicts: Vec<HostRoute>,
@@ -429,6 +432,7 @@ impl AppliedState {
             published_ports: PublishedPorts::default(),
             overlay: AppliedOverlay::default(),
             pod_ranges: NodeSet::default(),
+            proxies: NodeSet::default(),
             lost_ranges: NodeSet::default(),
             route_conflicts: Vec::new(),
             unreachable: OrdSet::new(),
@@ -479,6 +483,7 @@ impl AppliedState {
                 || !same_pod_addresses(applied, assignments)
                 || !same_nodes(applied, assignments)
                 || applied.settings() != assignments.settings()
+                || applied.serves_ingress != assignments.serves_ingress
                 || applied_ports != pod_ports
         })
     }
@@ -513,6 +518,7 @@ impl AppliedState {
             }
             self.zone.send_replace(Arc::new(zone));
         }
+        self.update_custom_dns(&config.node_name, assignments);
         self.computed_from = Some(assignments.clone());
     }
 }

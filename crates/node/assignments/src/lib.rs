@@ -33,8 +33,9 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};
 use pontoon_cluster::records::CaBundle;
 use pontoon_discovery::policy::PolicyChange;
-use pontoon_model::names::ANNOTATION_PATH_OFFER;
-use pontoon_model::node_state::{NodeConditionType, NodeExt};
+use pontoon_model::conditions::ConditionStatus;
+use pontoon_model::names::{ANNOTATION_PATH_OFFER, CONDITION_INGRESS_UNAVAILABLE, LABEL_INGRESS};
+use pontoon_model::node_state::{NodeConditionType, NodeExt, lacks_proxy};
 use pontoon_model::resource::{self, Resource};
 use pontoon_model::tunnel::{TunnelPeer, TunnelPeers};
 use serde::{Deserialize, Serialize};
@@ -169,7 +170,8 @@ impl AssignedKind {
 
 /// What a node needs of another one's Node object: its name and uid, addresses and pod ranges, its
 /// offer of paths, and the boot ID of its last report. Of a lost node it also needs the condition
-/// that says so. The whole objects would be most of what a large cluster sends to a node.
+/// that says so. DNS records that lead to the proxy need to know whether the node serves sites. The
+/// whole objects would be most of what a large cluster sends to a node.
 fn other_node(node: &Node) -> Node {
     let spec = node.spec.as_ref().map(|spec| NodeSpec {
         pod_cidr: spec.pod_cidr.clone(),
@@ -184,9 +186,14 @@ fn other_node(node: &Node) -> Node {
     let lost = node.ready_condition().filter(|_| node.is_recorded_lost()).map(|ready| {
         vec![NodeCondition { type_: NodeConditionType::Ready.to_string(), ..ready.clone() }]
     });
+    let proxy_condition = lacks_proxy(node).then(|| {
+        let type_ = CONDITION_INGRESS_UNAVAILABLE.to_owned();
+        let status = ConditionStatus::True.to_string();
+        vec![NodeCondition { type_, status, ..NodeCondition::default() }]
+    });
     let status = node.status.as_ref().map(|status| NodeStatus {
         addresses: status.addresses.clone(),
-        conditions: lost,
+        conditions: lost.or(proxy_condition),
         daemon_endpoints: status.daemon_endpoints.clone(),
         node_info: status.node_info.as_ref().map(boot),
         ..NodeStatus::default()
@@ -194,6 +201,8 @@ fn other_node(node: &Node) -> Node {
     let (name, uid) = (node.metadata.name.clone(), node.metadata.uid.clone());
     let offer = node.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_PATH_OFFER));
     let annotations = offer.map(|offer| [(ANNOTATION_PATH_OFFER.to_owned(), offer.clone())].into());
-    let metadata = ObjectMeta { name, uid, annotations, ..ObjectMeta::default() };
+    let label = node.metadata.labels.as_ref().and_then(|all| all.get(LABEL_INGRESS));
+    let labels = label.map(|value| [(LABEL_INGRESS.to_owned(), value.clone())].into());
+    let metadata = ObjectMeta { name, uid, labels, annotations, ..ObjectMeta::default() };
     Node { metadata, spec, status }
 }

@@ -7,6 +7,7 @@ pub(crate) mod caller;
 pub(crate) mod chain;
 pub(crate) mod classes;
 pub(crate) mod client;
+pub(crate) mod dns_settings;
 pub(crate) mod interception;
 pub(crate) mod namespace;
 pub(crate) mod node_network;

@@ -2,7 +2,7 @@
 
 use pontoon_admin_types::cluster::nodes::TunnelVerdict;
 use pontoon_model::names::NAMESPACE_SYSTEM;
-use pontoon_model::settings::{ALL, ENCRYPTION, RELAYS, Setting};
+use pontoon_model::settings::{ALL, DNS_FORWARD, DNS_RECORDS, ENCRYPTION, RELAYS, Setting, dns};
 use serde_json::{Map, Value, json};
 
 use crate::cli::{OutputFormat, SettingsCommand};
@@ -11,6 +11,8 @@ use crate::output::{self, TextTable};
 
 /// The most findings of each kind that a refusal lists.
 const FINDINGS_MAX: usize = 10;
+/// The longest list of DNS entries that the table shows in full.
+const LIST_WIDTH_MAX: usize = 60;
 
 /// Changes settings if asked to, and lists all.
 ///
@@ -63,8 +65,9 @@ pub(super) async fn run(
     output::print(output, &json!({"settings": ALL.map(describe)[..]}), |_| {
         let mut table = TextTable::new(&["NAME", "VALUE", "DEFAULT", "DESCRIPTION"]);
         for setting in ALL {
-            let cells = [setting.name, value(setting), setting.default, setting.help];
-            table.row(cells.map(|cell| summarize(cell.to_owned())).into());
+            let shown = summarize(setting, value(setting));
+            let cells = [setting.name, shown.as_str(), setting.default, setting.help];
+            table.row(cells.map(str::to_owned).into());
         }
         table
     })
@@ -109,10 +112,16 @@ async fn try_tunnel(client: &DaemonClient, allows_relays: bool) -> anyhow::Resul
     Ok(())
 }
 
-/// PEM does not fit into a table. JSON and YAML have all of it.
-fn summarize(value: String) -> String {
+/// PEM and long DNS lists do not fit into a table. JSON and YAML have all of it.
+fn summarize(setting: Setting, value: &str) -> String {
+    if [DNS_FORWARD.name, DNS_RECORDS.name].contains(&setting.name) {
+        let entries = Vec::from_iter(dns::entries(value));
+        let line = entries.join(",");
+        let fits = entries.len() == 1 || line.len() <= LIST_WIDTH_MAX;
+        return if fits { line } else { format!("({} entries)", entries.len()) };
+    }
     match value.matches("-----BEGIN CERTIFICATE-----").count() {
-        0 => value,
+        0 => value.to_owned(),
         1 => "(1 certificate)".to_owned(),
         count => format!("({count} certificates)"),
     }

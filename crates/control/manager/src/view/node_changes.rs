@@ -13,7 +13,7 @@ use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_controllers::{gateway_routes, ingress};
 use pontoon_model::names::{LABEL_SERVICE_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::node_paths::current_offer;
-use pontoon_model::node_state::NodeExt;
+use pontoon_model::node_state::{NodeExt, lacks_proxy};
 use pontoon_model::resource::{self, Resource};
 use pontoon_model::volumes::nodes_with_data;
 use tokio::sync::broadcast::error::TryRecvError;
@@ -291,8 +291,8 @@ fn node_of(pod: &CachedObject) -> Option<&str> {
 }
 
 /// Whether a Node was created or deleted, or something has changed that other nodes use: its
-/// UID, its addresses, its pod range, its boot ID, its offer of paths, or whether it is lost. Most
-/// changes are only heartbeats, and each would go to all nodes.
+/// UID, its addresses, its pod range, its boot ID, its offer of paths, whether it is lost, or whether
+/// it lacks a proxy. Most changes are only heartbeats, and each would go to all nodes.
 fn concerns_other_nodes(change: &CacheChange) -> bool {
     let (Some(old), Some(new)) = (&change.old, &change.new) else { return true };
     let [old, new] = [old, new].map(|entry| {
@@ -302,7 +302,8 @@ fn concerns_other_nodes(change: &CacheChange) -> bool {
         let endpoint = status.map(|status| (&status.addresses, &status.daemon_endpoints));
         let ranges = spec.map(|spec| (&spec.pod_cidr, &spec.pod_cidrs));
         let offer = current_offer(node);
-        Some((&node.metadata.uid, ranges, endpoint, boot_id, offer, node.is_recorded_lost()))
+        let health = (node.is_recorded_lost(), lacks_proxy(node));
+        Some((&node.metadata.uid, ranges, endpoint, boot_id, offer, health))
     });
     old != new
 }

@@ -27,9 +27,14 @@ pub enum DnsOutcome {
     Reply(Box<Message>),
     /// Forward the query to the upstream servers.
     Forward,
+    /// The same for a name with a custom record, which exists even if the servers deny it.
+    ForwardExisting,
     /// Send this reply, which has a CNAME, after adding the addresses that the upstream servers
     /// have for its target.
     FollowCname { reply: Box<Message>, target: Name },
+    /// Send this reply after adding the addresses that the upstream servers have for `target`,
+    /// under the name `owner`.
+    Rewrite { reply: Box<Message>, owner: Name, target: Name },
     /// Send no reply: the packet was itself a response.
     Ignore,
 }
@@ -51,9 +56,9 @@ impl Default for Rotation {
 }
 
 impl Rotation {
-    /// The next value of the counter for this name.
-    fn next(&self, entry: &NameRecords, query: &Query) -> usize {
-        let slot = self.hasher.hash_one(&entry.addresses) % (self.counters.len() / 2) as u64;
+    /// The next value of the counter for the name with these addresses.
+    pub(super) fn next(&self, addresses: &[IpAddr], query: &Query) -> usize {
+        let slot = self.hasher.hash_one(addresses) % (self.counters.len() / 2) as u64;
         let is_ipv6 = query.query_type() == RecordType::AAAA;
         let slot = usize::try_from(slot).unwrap_or_default() * 2 + usize::from(is_ipv6);
         self.counters[slot].fetch_add(1, Ordering::Relaxed)
@@ -153,7 +158,7 @@ pub(super) fn failure(request: &Message) -> Message {
 }
 
 /// A reply with recursion available.
-fn recursive_reply_to(request: &Message) -> Message {
+pub(super) fn recursive_reply_to(request: &Message) -> Message {
     let mut reply = reply_to(request);
     reply.metadata.recursion_available = true;
     reply
@@ -199,7 +204,7 @@ fn answer_from_entry(
         return follow_alias(zone, reply, query, target, rotation);
     }
     if asks_for(query, RecordType::A) || asks_for(query, RecordType::AAAA) {
-        add_addresses(&mut reply, query, &entry.addresses, rotation.next(entry, query));
+        add_addresses(&mut reply, query, &entry.addresses, rotation.next(&entry.addresses, query));
     }
     if asks_for(query, RecordType::SRV) {
         add_ports(&mut reply, query, &entry.ports);
@@ -224,7 +229,7 @@ fn follow_alias(
             DnsOutcome::FollowCname { reply: Box::new(reply), target: target.clone() }
         }
         ZoneLookup::Name(entry) => {
-            let turn = rotation.next(entry, query);
+            let turn = rotation.next(&entry.addresses, query);
             let query = Query::query(target.clone(), query.query_type());
             add_addresses(&mut reply, &query, &entry.addresses, turn);
             finish(zone, reply)
@@ -243,7 +248,7 @@ fn add_answer(reply: &mut Message, name: &Name, data: RData) {
 }
 
 /// Adds the addresses that the query asks for, rotated by `turn`.
-fn add_addresses(reply: &mut Message, query: &Query, addresses: &[IpAddr], turn: usize) {
+pub(super) fn add_addresses(reply: &mut Message, query: &Query, addresses: &[IpAddr], turn: usize) {
     let records = addresses.iter().copied().map(address_record);
     let mut records: Vec<_> = records.filter(|data| asks_for(query, data.record_type())).collect();
     let first = turn.checked_rem(records.len()).unwrap_or_default();

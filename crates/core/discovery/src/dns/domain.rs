@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 
-use super::resolver::OtherDomain;
+use super::forward::OtherDomain;
 
 /// An additional DNS domain, such as Consul's. Managers derive its records from the state, and send
 /// them to all nodes.

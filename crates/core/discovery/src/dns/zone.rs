@@ -2,16 +2,18 @@
 //! Services are cheap.
 
 use std::collections::{BTreeSet, HashSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use hickory_proto::rr::Name;
 use imbl::{OrdMap, OrdSet};
 use ipnet::{IpNet, Ipv4Net};
 use k8s_openapi::api::core::v1::{Node, Pod};
+use pontoon_model::settings::dns::Target;
 
 use super::question::{Question, classify, lower_case};
 use super::records::{NameRecords, ServiceRecords, absolute_name};
+use super::settings::DnsSettings;
 use crate::services::{ObjectKey, ServiceIndex};
 
 /// `namespace.service`, in lower case, so that the Services of a namespace are next to each other.
@@ -34,6 +36,9 @@ pub struct ClusterZone {
     /// Address and namespace of the known pods.
     pods: Arc<HashSet<(IpAddr, Box<str>)>>,
     pod_ranges: OrdSet<IpNet>,
+    settings: Arc<DnsSettings>,
+    /// The addresses of the built-in proxy, if a custom record needs them.
+    proxies: Vec<IpAddr>,
 }
 
 /// The result of a lookup.
@@ -67,6 +72,8 @@ impl ClusterZone {
             by_address: OrdSet::new(),
             pods: Arc::default(),
             pod_ranges: OrdSet::new(),
+            settings: Arc::default(),
+            proxies: Vec::new(),
         }
     }
 
@@ -98,6 +105,39 @@ impl ClusterZone {
     pub fn set_pods<'a>(&mut self, pods: impl IntoIterator<Item = &'a Pod>, ranges: OrdSet<IpNet>) {
         self.pods = Arc::new(pods.into_iter().flat_map(pod_addresses).collect());
         self.pod_ranges = ranges;
+    }
+
+    /// Replaces the custom records and the forwarded zones.
+    pub fn set_settings(&mut self, settings: DnsSettings) {
+        self.settings = Arc::new(settings);
+    }
+
+    pub fn settings(&self) -> &DnsSettings {
+        &self.settings
+    }
+
+    /// Replaces the addresses of the records that lead to the built-in proxy.
+    pub fn set_proxies(&mut self, addresses: Vec<IpAddr>) {
+        self.proxies = addresses;
+    }
+
+    pub fn proxies(&self) -> &[IpAddr] {
+        &self.proxies
+    }
+
+    /// Where the custom records lead a name.
+    pub(super) fn custom_target(&self, name: &Name) -> Option<Target> {
+        let records = Some(&self.settings.records).filter(|records| !records.is_empty())?;
+        records.resolve(&lower_case(name)?)
+    }
+
+    /// The forwarded zone that contains a name, and its servers.
+    pub(super) fn forwarded_zone(&self, name: &Name) -> Option<(&str, &[SocketAddr])> {
+        let zones = Some(&self.settings.zones).filter(|zones| !zones.is_empty())?;
+        // Labels may have any bytes, as in DNS-SD, but those of a zone don't.
+        let mut suffixes = (0..name.iter().count()).rev().map(|labels| name.trim_to(labels));
+        let text = lower_case(name).or_else(|| suffixes.find_map(|suffix| lower_case(&suffix)))?;
+        zones.find(&text)
     }
 
     /// The pod ranges of a node, without host bits.

@@ -1,13 +1,13 @@
-//! Starts the node's DNS server, on a spare port if a program of the host has port 53, and
-//! leads the Service `kube-dns` to it.
+//! Starts the node's DNS server, on a spare port if a program of the host has port 53, gives it
+//! the cluster's DNS settings, and leads the Service `kube-dns` to it.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
 use futures::FutureExt;
 use imbl::OrdMap;
-use pontoon_agent_state::ProblemKind;
-use pontoon_discovery::dns::{DnsServer, Resolver};
+use pontoon_agent_state::{Assignments, ProblemKind};
+use pontoon_discovery::dns::{DnsServer, DnsSettings, Resolver};
 use pontoon_discovery::services::ServiceIndex;
 use pontoon_model::dns_service;
 use pontoon_model::names::{DNS_SERVICE, NAMESPACE_SYSTEM};
@@ -15,7 +15,8 @@ use pontoon_network::{ExternalAccess, ServicePortKey, TransportProtocol, Virtual
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::{AppliedState, ServiceUpdater};
+use super::{AppliedState, ServiceUpdater, is_lost, proxies};
+use crate::cures::unreachable_nodes;
 use crate::resolv_conf;
 
 pub(crate) const DNS_PORT: u16 = 53;
@@ -77,6 +78,27 @@ impl ServiceUpdater {
                 );
                 self.problems.set(ProblemKind::Dns, Some(problem));
             }
+        }
+    }
+}
+
+impl AppliedState {
+    /// Updates the zone's custom records and forwarded zones. `node` is this node's name.
+    pub(super) fn update_custom_dns(&mut self, node: &str, assignments: &Assignments) {
+        let settings = assignments.settings();
+        if self.computed_from.as_ref().is_none_or(|old| old.settings() != settings) {
+            self.zone
+                .send_modify(|zone| Arc::make_mut(zone).set_settings(DnsSettings::of(settings)));
+        }
+        if !self.zone.borrow().settings().records.uses_proxy() {
+            return;
+        }
+        let unreachable = unreachable_nodes(assignments, &self.choices);
+        let is_unreachable = |name: &str| unreachable.contains_key(name);
+        let addresses =
+            proxies::addresses(&mut self.proxies, assignments, node, is_lost, is_unreachable);
+        if self.zone.borrow().proxies() != addresses.as_slice() {
+            self.zone.send_modify(|zone| Arc::make_mut(zone).set_proxies(addresses));
         }
     }
 }

@@ -12,7 +12,9 @@ use serde_json::Value;
 use crate::admission::caller::Caller;
 use crate::admission::classes::TRAFFIC_PROTOCOL;
 use crate::admission::pod_security::PodSecurity;
-use crate::admission::{account, classes, node_network, sign_in_settings, time_zone, volumes};
+use crate::admission::{
+    account, classes, dns_settings, node_network, sign_in_settings, time_zone, volumes,
+};
 use crate::allocation::networks;
 use crate::clock;
 use crate::error::reject_invalid;
@@ -125,6 +127,10 @@ const CHECKS: &[Step<Check>] = &[
         run: |write, new| {
             Box::pin(sign_in_settings::check(write.storage, write.caller.user(), new, write.old))
         },
+    },
+    Step {
+        applies: |write| dns_settings::applies_to(write.resource, write.name),
+        run: |write, new| Box::pin(dns_settings::check(write.storage, new, write.old)),
     },
     Step {
         applies: |write| node_network::applies_to(write.resource, write.name),

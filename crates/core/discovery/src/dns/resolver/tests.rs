@@ -1,11 +1,13 @@
 //! Tests of the resolver in a server on loopback: both transports, upstream servers, and invalid
 //! packets.
 
+mod custom;
+
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use hickory_proto::op::{Query, ResponseCode};
+use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::rdata::A;
-use hickory_proto::rr::{Name, RData, Record, RecordType};
+use hickory_proto::rr::{RData, Record, RecordType};
 use proptest::prelude::{any, proptest};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -13,6 +15,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::dns::request::UNFRAGMENTED_BYTES;
 use crate::dns::server::bind_both;
 use crate::dns::zone::tests::zone as zone_of;
 use crate::dns::{DnsClient, DnsServer};
