@@ -11,6 +11,7 @@ mod csi;
 mod daemons;
 mod failover;
 mod generations;
+mod grace_periods;
 mod histories;
 mod ingresses;
 mod jobs;

@@ -18,6 +18,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
 
+use pontoon_model::names::CONDITION_NODE_RESPONDING;
 use rustix::fd::AsFd;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
@@ -614,9 +615,10 @@ pub(crate) fn text(value: &Value) -> String {
     value.as_str().unwrap_or_else(|| panic!("{value} is not a string")).to_owned()
 }
 
-/// Whether a pod is ready and not terminating.
+/// Whether a pod is ready and not terminating. Does not wait for the grace period of a lost node.
 pub(crate) fn is_ready(pod: &Value) -> bool {
-    let conditions = pod["status"]["conditions"].as_array();
+    let conditions = || pod["status"]["conditions"].as_array().into_iter().flatten();
     pod["metadata"]["deletionTimestamp"].is_null()
-        && conditions.into_iter().flatten().any(|c| c["type"] == "Ready" && c["status"] == "True")
+        && conditions().any(|c| c["type"] == "Ready" && c["status"] == "True")
+        && conditions().all(|c| c["type"] != CONDITION_NODE_RESPONDING)
 }

@@ -16,7 +16,7 @@ use crate::{failover, fencing};
 
 /// The first protocol version with grace periods. Older managers only read `Ready`, and would send
 /// traffic and pods to a lost node.
-const GRACE_PROTOCOL: u32 = 10;
+pub(crate) const GRACE_PROTOCOL: u32 = 10;
 
 /// What is left of a grace period.
 pub(super) struct GracePeriod {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_cache::Key;
+use pontoon_model::names::CONDITION_NODE_RESPONDING;
 use pontoon_model::object::{Object, timestamp};
 use pontoon_model::volumes::{self, VolumeState};
 use serde_json::{Value, json};
@@ -34,9 +35,10 @@ pub(super) fn is_unbound(pod: &Value) -> bool {
 
 /// Whether the pod is ready and not terminating.
 pub(super) fn is_ready(pod: &Value) -> bool {
-    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+    let conditions = || pod["status"]["conditions"].as_array().into_iter().flatten();
     pod["metadata"]["deletionTimestamp"].is_null()
-        && conditions.any(|c| c["type"] == "Ready" && c["status"] == "True")
+        && conditions().any(|c| c["type"] == "Ready" && c["status"] == "True")
+        && conditions().all(|c| c["type"] != CONDITION_NODE_RESPONDING)
 }
 
 /// The next step for a pod; `None` if there is nothing to do or the node is down.

@@ -13,7 +13,7 @@ struct Seam {
 
 const ADD_A_JOB: &str = "add a job to the daemon's list, or implement Dialect::leader_tasks";
 
-const SEAMS: [Seam; 9] = [
+const SEAMS: [Seam; 10] = [
     Seam {
         marks: &["tls.connect("],
         homes: &["state/cluster"],
@@ -39,6 +39,11 @@ const SEAMS: [Seam; 9] = [
         marks: &[r#".status == "True""#, r#".status != "True""#, r#".status == "False""#],
         homes: &["core/model"],
         advice: "use ConditionExt",
+    },
+    Seam {
+        marks: &["condition(PodConditionType::Ready)", "condition(NodeConditionType::Ready)"],
+        homes: &["core/model", "control/controllers/src/node_lifecycle"],
+        advice: "use is_ready or ready_condition, because Ready lags during a grace period",
     },
     Seam {
         marks: &[".is_me).await", ".is_me) =>", ".is_me ||"],

@@ -130,14 +130,20 @@ fn a_short_outage_destroys_nothing(kubectl: &Kubectl) {
     kubectl.wait_for_field("job batch", ".status.ready", "1");
     let since = r#".status.conditions[?(@.type=="Ready")].lastTransitionTime"#;
     let (before, ready_since) = (starts(kubectl), kubectl.field("node w", since));
+    // The Job's pod gives the node a grace period, which even a slow test must not outlast.
+    kubectl.world.pontoon("a", &["settings", "set", "node-monitor-grace-period=1h"]).expect_ok();
     while_lost(kubectl, || {
+        kubectl.wait_for_field("job batch", ".status.ready", "0");
+        let ready = r#".items[*].status.conditions[?(@.type=="Ready")].status"#;
+        assert_eq!(kubectl.field("pods -l job-name=batch", ready), "True");
         wait_for_tasks(kubectl, "db", "waiting for node w, which has the volume db");
         // The replacement has no node, so the Service keeps its last endpoint.
         kubectl.wait_for_event_with("reason=FailedScheduling");
         assert_ne!(kubectl.field("endpoints web", ".subsets[0].addresses[0].ip"), "");
     });
     wait_until("the same containers run", || (starts(kubectl) == before).then_some(()));
-    assert!(kubectl.field("node w", since) > ready_since);
+    assert_eq!(kubectl.field("node w", since), ready_since, "the node has stayed Ready");
+    kubectl.world.pontoon("a", &["settings", "unset", "node-monitor-grace-period"]).expect_ok();
     kubectl.run("uncordon a");
     // a has more room.
     docker(kubectl, "service update --force db");

@@ -269,7 +269,7 @@ fn a_silent_home_is_lost_and_returns(sites: &Sites) {
     sites.routers[1].run("ip link set lan down");
     wait_until("the node is lost", || {
         let node = world.api_get(MANAGER, "/api/v1/nodes/home2")?;
-        node["spec"]["taints"].to_string().contains("unreachable").then_some(())
+        node["status"]["conditions"].to_string().contains("NodeStatusUnknown").then_some(())
     });
     world.wait_for_nodes(MANAGER, NODES.len() - 1);
 

@@ -143,6 +143,8 @@ pub(super) fn partition_and_reconnect(kubectl: &Kubectl, node: &str) {
     let [fixed, moving] = ["fixed", "moving"].map(|set| pod_on(kubectl, set, node));
     let uid = |pod: &str| kubectl.field(&format!("pod {pod}"), ".metadata.uid");
     let uids_before = [uid(&fixed), uid(&moving)];
+    // The events below come at the end of the grace period.
+    world.pontoon(SERVER, &["settings", "set", "node-monitor-grace-period=2s"]).expect_ok();
     world.pontoon_on_host(&["machine", "disconnect", node]).expect_ok();
     wait_until("ordinary pods run elsewhere", || runs_without(kubectl, "blog", node));
     // Earlier pods of the same names may have such events, too.
