@@ -123,14 +123,14 @@ impl Typed for Ingress {
 
     fn validate_new(&self, errors: &mut ErrorList) {
         let annotations = self.metadata.annotations.as_ref();
-        let has_former_class =
-            annotations.is_some_and(|all| all.contains_key(ANNOTATION_INGRESS_CLASS));
+        let annotated = annotations.and_then(|all| all.get(ANNOTATION_INGRESS_CLASS));
         let class = self.spec.as_ref().and_then(|spec| spec.ingress_class_name.as_ref());
-        if let Some(class) = class.filter(|_| has_former_class) {
+        if let Some(annotated) = annotated.filter(|&name| class.is_some_and(|class| class != name))
+        {
             let at = FieldPath::root("metadata");
             let at = at.child("annotations");
-            let why = "can not be set when the class field is also set";
-            errors.invalid(&at.key(ANNOTATION_INGRESS_CLASS), class, why);
+            let why = "must match `ingressClassName` when both are specified";
+            errors.invalid(&at.key(ANNOTATION_INGRESS_CLASS), annotated, why);
         }
     }
 }
