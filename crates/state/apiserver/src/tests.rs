@@ -2,6 +2,7 @@
 
 mod admitting;
 mod applying;
+mod bookkeeping;
 mod cached;
 mod custom_patches;
 mod custom_writes;

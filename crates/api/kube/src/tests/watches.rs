@@ -186,3 +186,28 @@ async fn a_websocket_gets_each_event_as_a_text_message() {
     cluster.shutdown.cancel();
     assert!(!matches!(socket.next().await, Some(Ok(message)) if message.is_text()));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bookkeeping_is_only_shown_on_request_and_to_the_cli() {
+    let cluster = TestCluster::start().await;
+    let record = pontoon_model::names::ANNOTATION_CONFIG_HASH;
+    let map = json!({"metadata": {"name": "a", "annotations": {record: "1"}}});
+    let created = cluster.create(&format!("{MAPS}?showBookkeeping=true"), map).await;
+    assert_eq!(created["metadata"]["annotations"][record], "1");
+
+    let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
+    for accept in ["application/json", table] {
+        for (agent, is_shown) in [("kubectl/v1.37.0", false), ("pontoon", true)] {
+            for path in [MAPS.to_owned(), format!("{MAPS}/a")] {
+                let request = Request::get(path).header("accept", accept);
+                let request = request.header("user-agent", agent).body(String::new()).unwrap();
+                // `managedFields` has the name too, after `f:`.
+                let text = cluster.send(request).await.text();
+                assert_eq!(text.contains(&format!("\"{record}\"")), is_shown, "{text}");
+            }
+        }
+    }
+    let path = format!("{MAPS}?watch=true");
+    let mut watch = WatchLines::open(&cluster, &path, "application/json").await;
+    assert_eq!(watch.expect("ADDED", "a").await["metadata"]["annotations"], Value::Null);
+}

@@ -9,6 +9,7 @@ pub(super) mod clients;
 mod csi;
 mod kubelet_files;
 mod lifecycle;
+mod metadata;
 mod nodes;
 mod pod_problems;
 mod pods;

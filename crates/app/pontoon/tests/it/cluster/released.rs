@@ -9,10 +9,13 @@ mod protocol_8;
 mod protocol_9;
 mod upgrade;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
+use std::{fs, io};
 
+use futures::future::BoxFuture;
+use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
 use serde_json::{Value, json};
 
 use super::consul::get;
@@ -104,6 +107,39 @@ fn start_with_private_data_dir(world: &World) {
     let mut command = Command::new(require("unshare"));
     command.args(["--mount", "--propagation", "private", "sh", "-ec", &script]).arg(binary());
     run(command.args(start.get_args()).envs(LOCAL_ETCD).current_dir(dir));
+}
+
+/// Does what the leader does an hour after the upgrade, while the daemon is down.
+fn raise_protocol(world: &World, protocol: u32) {
+    struct NoPeers;
+    impl Transport for NoPeers {
+        fn connect<'a>(&'a self, _: &'a StoreMember) -> BoxFuture<'a, io::Result<BoxedStream>> {
+            Box::pin(async { Err(io::ErrorKind::NotConnected.into()) })
+        }
+    }
+
+    let data_dir = world.data_dir(NODE);
+    let node: Value =
+        serde_json::from_slice(&fs::read(data_dir.join("node.json")).unwrap()).unwrap();
+    let config = StoreConfig::new(data_dir.join("store"), node["store"].as_u64().unwrap());
+    world.keep_daemon_down(NODE);
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let store = wait_until("the daemon has left its store", || {
+        runtime.block_on(Store::open(config.clone(), Arc::new(NoPeers))).ok()
+    });
+    wait_until("the store has the next protocol", || {
+        runtime.block_on(store.upgrade(protocol)).then_some(())
+    });
+    runtime.block_on(store.shutdown());
+    drop((store, runtime));
+
+    world.let_daemon_restart(NODE);
+    wait_until("the daemon uses the next protocol", || {
+        let status = world.json_or_null(NODE, &["status"]);
+        (status["clusterProtocol"] == protocol).then_some(())
+    });
+    world.wait_for_nodes(NODE, 1);
 }
 
 /// Reads an object or a list of Kubernetes' API.

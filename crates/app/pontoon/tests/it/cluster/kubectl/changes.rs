@@ -3,7 +3,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use super::{Kubectl, assert_contains, reads};
+use super::{Kubectl, assert_contains, metadata, reads};
 use crate::harness::scenario;
 use crate::world::{CommandOutput, wait_until};
 
@@ -56,6 +56,7 @@ scenario!(objects: set_up => [
     labels_and_annotations_change (after apply_creates_and_updates),
     scale_set_and_expose_work (after apply_creates_and_updates),
     delete_removes_objects_and_namespaces (after apply_creates_and_updates),
+    metadata::users_objects_gain_no_labels_or_annotations,
 ]);
 
 fn set_up() -> Option<Kubectl> {

@@ -1,6 +1,8 @@
 //! The data of version 0.5.0, which has protocol 9: the objects of 0.4.0, a stack in two
 //! namespaces, a preview and registry credentials.
 
+use pontoon_model::bookkeeping::HIDDEN_BOOKKEEPING_PROTOCOL;
+use pontoon_model::names::{ANNOTATION_ADDED_HOSTS, ANNOTATION_QUOTA_COUNTED};
 use serde_json::{Value, json};
 
 use super::protocol_6::{
@@ -13,7 +15,9 @@ use super::protocol_8::{
     archived_log, deployments_of_the_stack, open_data_directory, restore_repository,
     settings_and_channel,
 };
-use super::{NODE, secret_and_consul_key, the_store_is_intact_and_writable};
+use super::{
+    NODE, object, raise_protocol, secret_and_consul_key, the_store_is_intact_and_writable,
+};
 use crate::harness::scenario;
 use crate::world::{World, wait_until};
 
@@ -57,6 +61,7 @@ scenario!(data_directory: || open_data_directory(&RELEASE, ARCHIVED_LOG) => [
     the_stacks_run_with_their_data,
     a_stack_rolls_back (after stacks_of_two_namespaces),
     the_store_is_intact_and_writable,
+    the_next_protocol_hides_bookkeeping_and_keeps_host_ownership,
 ]);
 
 scenario!(backup: || restore_backup(&RELEASE) => [
@@ -159,4 +164,29 @@ fn assert_runs_with_its_data(world: &World, namespace: &str) {
         });
         assert_eq!(result.out, expected, "{service} in {namespace}: {}", result.err);
     }
+}
+
+fn the_next_protocol_hides_bookkeeping_and_keeps_host_ownership(world: &World) {
+    const INGRESS: &str = "/apis/networking.k8s.io/v1/namespaces/shop/ingresses/shop";
+    const QUOTA: &str = "/api/v1/namespaces/shop/resourcequotas/small";
+    let annotation =
+        |path: &str, name: &str| object(world, path)["metadata"]["annotations"][name].clone();
+    // The host belongs to the younger Ingress `site`, as long as this one's record is kept.
+    let replace_ingress = || {
+        let mut spec = object(world, INGRESS)["spec"].clone();
+        spec["rules"][0]["host"] = json!("site.example");
+        let body = json!({"metadata": {"name": "shop"}, "spec": spec});
+        let (code, response) = world.api_request(NODE, "PUT", INGRESS, &body).unwrap();
+        assert_eq!(code, 200, "{response}");
+    };
+    replace_ingress();
+    let added_hosts = annotation(INGRESS, ANNOTATION_ADDED_HOSTS);
+    assert!(added_hosts.is_string() && annotation(QUOTA, ANNOTATION_QUOTA_COUNTED).is_string());
+
+    raise_protocol(world, HIDDEN_BOOKKEEPING_PROTOCOL);
+    assert_eq!(annotation(INGRESS, ANNOTATION_ADDED_HOSTS), Value::Null);
+    assert_eq!(annotation(QUOTA, ANNOTATION_QUOTA_COUNTED), Value::Null);
+    replace_ingress();
+    let stored = format!("{INGRESS}?showBookkeeping=true");
+    assert_eq!(annotation(&stored, ANNOTATION_ADDED_HOSTS), added_hosts);
 }

@@ -1,15 +1,10 @@
 //! The stack `notes`, which is older than grants, and has its variable in plain text.
 
-use std::io;
-use std::sync::Arc;
-
-use futures::future::BoxFuture;
 use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
-use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
 use serde_json::{Value, json};
 
 use crate::cluster::released::protocol_6::docker_json;
-use crate::cluster::released::{NODE, object};
+use crate::cluster::released::{NODE, object, raise_protocol};
 use crate::harness::require;
 use crate::world::{World, is_ready, text, wait_until};
 
@@ -69,39 +64,6 @@ fn has_plain_value(world: &World) -> bool {
         .any(|value| all.contains(value))
 }
 
-/// Does what the leader does an hour after the upgrade, while the daemon is down.
-fn raise_protocol(world: &World) {
-    struct NoPeers;
-    impl Transport for NoPeers {
-        fn connect<'a>(&'a self, _: &'a StoreMember) -> BoxFuture<'a, io::Result<BoxedStream>> {
-            Box::pin(async { Err(io::ErrorKind::NotConnected.into()) })
-        }
-    }
-
-    let data_dir = world.data_dir(NODE);
-    let node: Value =
-        serde_json::from_slice(&std::fs::read(data_dir.join("node.json")).unwrap()).unwrap();
-    let config = StoreConfig::new(data_dir.join("store"), node["store"].as_u64().unwrap());
-    world.keep_daemon_down(NODE);
-
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let store = wait_until("the daemon has left its store", || {
-        runtime.block_on(Store::open(config.clone(), Arc::new(NoPeers))).ok()
-    });
-    wait_until("the store has the next protocol", || {
-        runtime.block_on(store.upgrade(STACK_SECRETS_PROTOCOL)).then_some(())
-    });
-    runtime.block_on(store.shutdown());
-    drop((store, runtime));
-
-    world.let_daemon_restart(NODE);
-    wait_until("the daemon uses the next protocol", || {
-        let status = world.json_or_null(NODE, &["status"]);
-        (status["clusterProtocol"] == STACK_SECRETS_PROTOCOL).then_some(())
-    });
-    world.wait_for_nodes(NODE, 1);
-}
-
 pub(super) fn it_keeps_its_task_and_its_names(world: &World) {
     // With its grants, the leader has done all that it does to an old stack.
     it_gets_grants_for_what_it_uses(world);
@@ -130,7 +92,7 @@ pub(super) fn it_gets_grants_for_what_it_uses(world: &World) {
 }
 
 pub(super) fn the_next_protocol_only_warns(world: &World) {
-    raise_protocol(world);
+    raise_protocol(world, STACK_SECRETS_PROTOCOL);
     wait_until("the plain variable is a problem", || {
         let listed = problems(world);
         (listed.contains("notes") && listed.contains(WARNING)).then_some(())
