@@ -8,7 +8,7 @@ mod gateway_summary;
 mod problems;
 mod served;
 mod summary;
-mod traefik_class;
+pub(crate) mod traefik_class;
 
 use std::sync::Arc;
 
@@ -30,17 +30,19 @@ use crate::external_addresses::node_address;
 use crate::gateway_routes::contested_hosts;
 use crate::plan::{EventType, PatchedPart, Plan};
 pub use backends::BackendPod;
-pub(crate) use certificates::is_of_preview;
 pub use certificates::{
     WantedCertificate, certificate_keys, is_for_previews, is_left_to_cert_manager,
     wanted_certificate,
 };
+pub(crate) use certificates::{is_of_preview, names_secret};
 pub use problems::closed_route_on;
 pub use served::{
     changes_classes, changes_node_labels, expected_nodes, has_same_routes, is_port_served,
     is_secret_used, is_served, may_serve, secrets_of, serving_nodes,
 };
-pub(crate) use served::{owner_of, port_problem, port_problems, proxy_problem};
+pub(crate) use served::{
+    owner_of, port_problem, port_problems, proxy_problem, reads_annotations, site,
+};
 pub use summary::{
     ANNOTATION_CERT_MANAGER, CertificateSummary, HostSummary, RouteSummary, certificates, hosts,
     hosts_of, is_admitted, unserved,

@@ -7,10 +7,10 @@ mod named;
 mod neighbours;
 mod objects;
 mod options;
-mod site;
+pub(crate) mod site;
 #[cfg(test)]
 mod tests;
-mod traefik;
+pub(crate) mod traefik;
 mod unread;
 mod wildcards;
 mod workload;

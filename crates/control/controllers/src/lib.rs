@@ -66,6 +66,7 @@ mod stateful_set;
 mod swarm_update;
 mod taint_eviction;
 mod task_history;
+pub mod traefik_routes;
 pub mod volumes;
 
 use jiff::Timestamp;
@@ -188,6 +189,13 @@ pub const ALL: &[Controller] = &[
         ],
         keys: label_routes::keys,
         reconcile: label_routes::reconcile,
+    },
+    Controller {
+        name: "traefik-routes-controller",
+        // Traefik's kinds are custom ones.
+        watches: &[],
+        keys: traefik_routes::keys,
+        reconcile: traefik_routes::reconcile,
     },
     Controller {
         name: "label-autoscalers-controller",

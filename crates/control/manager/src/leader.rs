@@ -52,6 +52,7 @@ use pontoon_model::names::{
 use pontoon_model::priority::SYSTEM_CLASSES;
 use pontoon_model::resource::{PRIORITY_CLASSES, SERVICE_CIDRS, STORAGE_CLASSES};
 use pontoon_model::status::Status;
+use pontoon_model::traefik::TRAEFIK_PROTOCOL;
 use pontoon_store::Leadership;
 use pontoon_supervisor::supervise_until;
 use serde_json::{Value, json};
@@ -243,7 +244,7 @@ async fn bootstrap(objects: Objects, term_end: CancellationToken) {
         loop {
             let protocol = objects.store().protocol();
             retry_default_objects(&objects).await;
-            if protocol >= STORAGE_PROTOCOL {
+            if protocol >= TRAEFIK_PROTOCOL {
                 return;
             }
             while objects.store().protocol() == protocol {

@@ -96,7 +96,7 @@ pub fn is_left_to_cert_manager(cache: &Cache, secret: &Key) -> bool {
 }
 
 /// Whether an Ingress has a Secret as a `secretName`.
-pub(super) fn names_secret(ingress: &Ingress, name: &str) -> bool {
+pub(crate) fn names_secret(ingress: &Ingress, name: &str) -> bool {
     let mut entries = ingress.spec.iter().flat_map(|spec| spec.tls.iter().flatten());
     entries.any(|entry| entry.secret_name.as_deref() == Some(name))
 }

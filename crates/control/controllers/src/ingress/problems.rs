@@ -14,12 +14,15 @@ use pontoon_model::ingress_problem::{self, Problem, ProblemKind};
 use pontoon_model::names::{CLUSTER_DOMAIN, LABEL_INGRESS};
 use pontoon_model::resource::SECRETS;
 use pontoon_model::settings::INGRESS_CROSS_NAMESPACE;
+use pontoon_model::traefik::ANNOTATION_PREFIX;
 use pontoon_routes::certificate::inspect;
 use pontoon_routes::ingress::{HostTls, Site, age_on, assemble};
 use pontoon_routes::table::ANY_HOST;
 
 use super::certificates::{is_left_to_cert_manager, names_secret};
-use super::served::{expected_nodes, is_up, may_serve, proxy_problem, secret, served, site};
+use super::served::{
+    expected_nodes, is_up, may_serve, proxy_problem, reads_annotations, secret, served, site,
+};
 use crate::gateway_routes::oldest_claim;
 use crate::plan::Plan;
 
@@ -70,7 +73,11 @@ pub(super) fn find(
     plan: &mut Plan,
 ) -> Vec<Problem> {
     let own = site(cache, ingress);
-    let mut problems = own.problems.clone();
+    // The Ingresses that replace its routes report the problems of those routes.
+    let mut annotations = ingress.metadata.annotations.iter().flatten();
+    let is_replaced = annotations.any(|(name, _)| name.starts_with(ANNOTATION_PREFIX))
+        && reads_annotations(cache, ingress);
+    let mut problems = if is_replaced { Vec::new() } else { own.problems.clone() };
     // What closes a route matters most.
     problems.sort_by_key(|problem| !problem.kind.closes_a_route());
     for (host, tls) in &own.references.hosts {
@@ -78,6 +85,8 @@ pub(super) fn find(
         let assembled =
             assemble(host, rivals.iter().chain([&own]).collect(), oldest_claim(cache, host, None));
         let conflicts = assembled.into_iter().flat_map(|assembled| assembled.conflicts);
+        let conflicts =
+            conflicts.filter(|(_, why)| !is_replaced || why.kind == ProblemKind::HostConflict);
         problems
             .extend(conflicts.filter(|(site, _)| site.source == own.source).map(|(_, why)| why));
         problems.extend(
@@ -85,7 +94,7 @@ pub(super) fn find(
         );
     }
 
-    for port in own.backends() {
+    for port in own.backends().filter(|_| !is_replaced) {
         let (namespace, name) = &port.service;
         let is_external = |service: &Service| {
             service.spec.as_ref().is_some_and(|spec| spec.external_name.is_some())

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Secret};
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
+use pontoon_cache::operators::TRAEFIK;
 use pontoon_cache::relations::{Relation, ingress_label};
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_model::conditions::ConditionExt;
@@ -15,8 +16,8 @@ use pontoon_model::names::{
 };
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::newest_marked;
-use pontoon_model::resource;
 use pontoon_model::settings::{INGRESS, INGRESS_CROSS_NAMESPACE};
+use pontoon_model::{resource, traefik};
 use pontoon_routes::claim::Claim;
 use pontoon_routes::ingress::{NGINX_CLASS, References, Site, claim_of, class_of};
 
@@ -38,10 +39,15 @@ pub fn is_served(cache: &Cache, ingress: &Ingress) -> bool {
             class.spec.as_ref().and_then(|spec| spec.controller.as_deref())
                 == Some(INGRESS_CONTROLLER)
         }
-        None if name == traefik_class::NAME => traefik_class::is_served(cache, ingress),
+        None if name == traefik::CLASS => traefik_class::stands_in(cache, ingress),
         None => [INGRESS_CLASS, NGINX_CLASS].contains(&name),
     };
     is_ours && INGRESS.is_on(cache.setting_annotations())
+}
+
+/// Whether Traefik's annotations on an Ingress are translated to routers.
+pub(crate) fn reads_annotations(cache: &Cache, ingress: &Ingress) -> bool {
+    traefik_class::stands_in(cache, ingress) && is_served(cache, ingress)
 }
 
 /// Whether a change may alter [`is_served`] for any Ingress.
@@ -54,6 +60,7 @@ pub fn changes_classes(change: &CacheChange) -> bool {
     let is_system = change.key.is(resource::NAMESPACES) && change.key.name == NAMESPACE_SYSTEM;
     change.key.is(resource::INGRESS_CLASSES)
         || (is_system && is_on(&change.old) != is_on(&change.new))
+        || TRAEFIK.iter().any(|traefik| traefik.is_changed_by(change))
 }
 
 /// Whether the labels let a node serve: never with `false`, and only with `true` once any has that.
@@ -180,7 +187,7 @@ pub(super) fn secret(cache: &Cache, namespace: &str, name: &str) -> Option<Arc<S
 }
 
 /// An Ingress as nodes translate it.
-pub(super) fn site(cache: &Cache, ingress: &Arc<Ingress>) -> Site {
+pub(crate) fn site(cache: &Cache, ingress: &Arc<Ingress>) -> Site {
     Site::read(ingress, |name| {
         secret(cache, ingress.metadata.namespace.as_deref().unwrap_or_default(), name)
     })

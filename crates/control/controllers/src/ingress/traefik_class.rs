@@ -1,26 +1,33 @@
-//! The ingress class `traefik`, which manifests written for k3s use.
+//! Ingresses that were written for Traefik: those of the class `traefik`, and those that name its
+//! middlewares.
 //!
-//! Earlier versions didn't serve this class, and an upgrade must not publish a site. So the first
-//! leader that knows the class records the existing Ingresses on the built-in IngressClass. Each
-//! stays unserved until its `spec` changes. Without the record, none is served.
+//! Earlier versions served neither, and an upgrade must not publish a site. So once no manager can
+//! be downgraded, the leader records the existing Ingresses on the built-in IngressClass. Each stays
+//! as it was until its `spec` changes. Without the record, all do.
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use pontoon_cache::Cache;
+use pontoon_cache::operators::TRAEFIK;
 use pontoon_model::names::{ANNOTATION_UNSERVED_INGRESSES, INGRESS_CLASS};
+use pontoon_model::traefik::{ANNOTATION_MIDDLEWARES, CLASS, CONTROLLER};
 use pontoon_routes::ingress::class_of;
 
-pub(super) const NAME: &str = "traefik";
-/// Traefik also serves the class while its own IngressClass has another name.
-const CONTROLLER: &str = "traefik.io/ingress-controller";
 /// The most Ingresses in the record. With more, the record is [`ALL`].
 const RECORDED_MAX: usize = 1_000;
 const ALL: &str = "*";
+
+/// Whether an Ingress was written for Traefik.
+pub(crate) fn is_for_traefik(ingress: &Ingress) -> bool {
+    let annotations = ingress.metadata.annotations.as_ref();
+    class_of(ingress) == Some(CLASS)
+        || annotations.is_some_and(|all| all.contains_key(ANNOTATION_MIDDLEWARES))
+}
 
 /// The value of [`ANNOTATION_UNSERVED_INGRESSES`] for a cluster that has these Ingresses.
 #[must_use]
 pub fn unserved_record(ingresses: impl Iterator<Item = Ingress>) -> String {
     let entries: Vec<String> = ingresses
-        .filter(|ingress| class_of(ingress) == Some(NAME))
+        .filter(is_for_traefik)
         .map(|ingress| {
             let uid = ingress.metadata.uid.unwrap_or_default();
             format!("{uid}={}", ingress.metadata.generation.unwrap_or_default())
@@ -30,15 +37,30 @@ pub fn unserved_record(ingresses: impl Iterator<Item = Ingress>) -> String {
     if entries.len() > RECORDED_MAX { ALL.to_owned() } else { entries.join(",") }
 }
 
-/// Whether nodes serve an Ingress of this class, given that no IngressClass has the name.
-pub(super) fn is_served(cache: &Cache, ingress: &Ingress) -> bool {
-    let has_traefik = cache.list::<IngressClass>(None).any(|class| {
+/// Whether an IngressClass of any name has Traefik's controller.
+pub(crate) fn has_own_class(cache: &Cache) -> bool {
+    cache.list::<IngressClass>(None).any(|class| {
         class.spec.as_ref().and_then(|spec| spec.controller.as_deref()) == Some(CONTROLLER)
-    });
+    })
+}
+
+/// Whether a real Traefik counts as installed. IngressRoutes from before an upgrade need no record:
+/// they had their CRD, which counts.
+pub(crate) fn is_installed(cache: &Cache) -> bool {
+    has_own_class(cache) || TRAEFIK.iter().any(|traefik| traefik.is_in_charge(cache))
+}
+
+/// Whether the record keeps an Ingress as it was before the upgrade.
+pub(crate) fn predates_upgrade(cache: &Cache, ingress: &Ingress) -> bool {
     let record = cache
         .get::<IngressClass>(None, INGRESS_CLASS)
         .and_then(|class| class.metadata.annotations.as_ref()?.get(ANNOTATION_UNSERVED_INGRESSES));
-    !has_traefik && record.is_some_and(|record| !is_recorded(record, ingress))
+    record.is_none_or(|record| is_recorded(record, ingress))
+}
+
+/// Whether Pontoon stands in for Traefik for this Ingress.
+pub(super) fn stands_in(cache: &Cache, ingress: &Ingress) -> bool {
+    is_for_traefik(ingress) && !is_installed(cache) && !predates_upgrade(cache, ingress)
 }
 
 fn is_recorded(record: &str, ingress: &Ingress) -> bool {
@@ -68,16 +90,17 @@ mod tests {
 
     #[test]
     fn an_ingress_stays_in_the_record_until_it_changes() {
-        let record = unserved_record([ingress("a", 2, NAME), ingress("b", 1, "nginx")].into_iter());
+        let record =
+            unserved_record([ingress("a", 2, CLASS), ingress("b", 1, "nginx")].into_iter());
         assert_eq!(record, "a=2");
-        assert!(is_recorded(&record, &ingress("a", 2, NAME)));
-        assert!(!is_recorded(&record, &ingress("a", 3, NAME)));
-        assert!(!is_recorded(&record, &ingress("c", 2, NAME)));
+        assert!(is_recorded(&record, &ingress("a", 2, CLASS)));
+        assert!(!is_recorded(&record, &ingress("a", 3, CLASS)));
+        assert!(!is_recorded(&record, &ingress("c", 2, CLASS)));
     }
 
     #[test]
     fn a_record_that_would_be_too_long_covers_all_ingresses() {
-        let record = unserved_record(std::iter::repeat_n(ingress("a", 1, NAME), RECORDED_MAX + 1));
-        assert!(is_recorded(&record, &ingress("b", 1, NAME)));
+        let record = unserved_record(std::iter::repeat_n(ingress("a", 1, CLASS), RECORDED_MAX + 1));
+        assert!(is_recorded(&record, &ingress("b", 1, CLASS)));
     }
 }

@@ -6,22 +6,22 @@ use pontoon_model::ingress_label::Scheme;
 use pontoon_model::names::ANNOTATION_CLOSED;
 use pontoon_routes::ingress::own::names::GUARDS;
 
-pub(super) const AFFINITY: &str = "nginx.ingress.kubernetes.io/affinity";
-pub(super) const BACKEND_PROTOCOL: &str = "nginx.ingress.kubernetes.io/backend-protocol";
-pub(super) const COOKIE_NAME: &str = "nginx.ingress.kubernetes.io/session-cookie-name";
-pub(super) const FORCE_SSL_REDIRECT: &str = "nginx.ingress.kubernetes.io/force-ssl-redirect";
-pub(super) const REWRITE_TARGET: &str = "nginx.ingress.kubernetes.io/rewrite-target";
-pub(super) const SOURCE_RANGES: &str = "nginx.ingress.kubernetes.io/whitelist-source-range";
-pub(super) const SSL_REDIRECT: &str = "nginx.ingress.kubernetes.io/ssl-redirect";
-pub(super) const USE_REGEX: &str = "nginx.ingress.kubernetes.io/use-regex";
+pub(crate) const AFFINITY: &str = "nginx.ingress.kubernetes.io/affinity";
+pub(crate) const BACKEND_PROTOCOL: &str = "nginx.ingress.kubernetes.io/backend-protocol";
+pub(crate) const COOKIE_NAME: &str = "nginx.ingress.kubernetes.io/session-cookie-name";
+pub(crate) const FORCE_SSL_REDIRECT: &str = "nginx.ingress.kubernetes.io/force-ssl-redirect";
+pub(crate) const REWRITE_TARGET: &str = "nginx.ingress.kubernetes.io/rewrite-target";
+pub(crate) const SOURCE_RANGES: &str = "nginx.ingress.kubernetes.io/whitelist-source-range";
+pub(crate) const SSL_REDIRECT: &str = "nginx.ingress.kubernetes.io/ssl-redirect";
+pub(crate) const USE_REGEX: &str = "nginx.ingress.kubernetes.io/use-regex";
 
 /// The annotations that make routes refuse some clients, or all.
-pub(super) fn restrictions() -> impl Iterator<Item = &'static str> {
+pub(crate) fn restrictions() -> impl Iterator<Item = &'static str> {
     [ANNOTATION_CLOSED, SOURCE_RANGES].into_iter().chain(GUARDS)
 }
 
 /// Annotations of an Ingress.
-pub(super) type SiteOptions = BTreeMap<&'static str, String>;
+pub(crate) type SiteOptions = BTreeMap<&'static str, String>;
 
 /// All that the labels of a workload ask for.
 #[derive(Debug, Default)]

@@ -5,9 +5,9 @@
 //! routers with the same host and path become one route.
 
 mod headers;
-mod middleware;
+pub(crate) mod middleware;
 mod router;
-mod rule;
+pub(crate) mod rule;
 mod shared;
 #[cfg(test)]
 mod tests;
@@ -134,7 +134,10 @@ fn candidates_of<'l>(router: &Router<'l>) -> Vec<Candidate<'l>> {
 
 /// What the path becomes; `None` if it stays. `$1` is what follows a prefix, and `$2` the same
 /// without its leading slash.
-fn rewrite_target(path: &RulePath, edits: &[PathEdit<'_>]) -> Result<Option<String>, String> {
+pub(crate) fn rewrite_target(
+    path: &RulePath,
+    edits: &[PathEdit<'_>],
+) -> Result<Option<String>, String> {
     let (RulePath::Exact(original) | RulePath::Prefix(original)) = path;
     let mut start = original.clone();
     let mut rest = if matches!(path, RulePath::Exact(_)) { "" } else { "$1" };
@@ -159,6 +162,11 @@ fn rewrite_target(path: &RulePath, edits: &[PathEdit<'_>]) -> Result<Option<Stri
         start = format!("/{}", left.strip_prefix('/').unwrap_or(left));
     }
     Ok((start != *original).then(|| format!("{start}{rest}")))
+}
+
+/// The expression for a plain prefix, with the groups of [`rewrite_target`].
+pub(crate) fn prefix_pattern(prefix: &str) -> String {
+    format!("{}(/?(.*))", prefix.replace('.', "\\.").replace('+', "\\+"))
 }
 
 /// Lets a restricted route without a host restrict the hosts of the service's other routers. If it
@@ -247,8 +255,7 @@ fn group<'l>(routes: impl Iterator<Item = Candidate<'l>>) -> Vec<Site> {
             // The longest expression wins, so that all must have the same end.
             RulePath::Prefix(path) => {
                 options.insert(USE_REGEX, "true".to_owned());
-                let escaped = path.replace('.', "\\.").replace('+', "\\+");
-                (format!("{escaped}(/?(.*))"), "ImplementationSpecific")
+                (prefix_pattern(&path), "ImplementationSpecific")
             }
         };
         if host.is_empty() && scheme == Scheme::Https {

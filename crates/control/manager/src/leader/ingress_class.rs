@@ -1,5 +1,5 @@
-//! Creates the built-in IngressClass, and records on it once which Ingresses of the class
-//! `traefik` an upgrade must not publish.
+//! Creates the built-in IngressClass, and records on it once which Ingresses written for Traefik
+//! an upgrade must not publish.
 
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_apiserver::{ListOptions, Objects};
@@ -7,9 +7,18 @@ use pontoon_controllers::ingress::unserved_record;
 use pontoon_model::names::{ANNOTATION_UNSERVED_INGRESSES, INGRESS_CLASS, INGRESS_CONTROLLER};
 use pontoon_model::resource::{INGRESS_CLASSES, INGRESSES};
 use pontoon_model::status::Status;
+use pontoon_model::traefik::TRAEFIK_PROTOCOL;
 use serde_json::{Value, json};
 
 pub(super) async fn ensure(objects: &Objects) -> Result<(), Status> {
+    let mut class =
+        json!({"metadata": {"name": INGRESS_CLASS}, "spec": {"controller": INGRESS_CONTROLLER}});
+    // After a downgrade, an earlier record would miss the Ingresses that were created meanwhile.
+    if objects.store().protocol() < TRAEFIK_PROTOCOL {
+        return objects.ensure(&[(INGRESS_CLASSES, class)], |_, _| None).await;
+    }
+    // The protocol version adds Traefik's kinds, but no watch reports that.
+    objects.kinds().loaded_registry().await?;
     let existing = objects.get(INGRESS_CLASSES, None, INGRESS_CLASS).await;
     if existing.is_ok_and(|one| one.meta.annotations.contains_key(ANNOTATION_UNSERVED_INGRESSES)) {
         return Ok(());
@@ -19,10 +28,7 @@ pub(super) async fn ensure(objects: &Objects) -> Result<(), Status> {
     let (ingresses, _) = objects.list_intact(INGRESSES, None, &options).await?;
     let record =
         unserved_record(ingresses.items.iter().filter_map(|one| one.typed::<Ingress>().ok()));
-    let class = json!({
-        "metadata": {"name": INGRESS_CLASS, "annotations": {ANNOTATION_UNSERVED_INGRESSES: record}},
-        "spec": {"controller": INGRESS_CONTROLLER},
-    });
+    class["metadata"]["annotations"] = json!({ANNOTATION_UNSERVED_INGRESSES: record});
     objects.ensure(&[(INGRESS_CLASSES, class)], add_record).await
 }
 

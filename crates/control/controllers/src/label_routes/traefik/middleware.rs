@@ -11,7 +11,10 @@ use super::headers;
 use crate::label_routes::site::{SOURCE_RANGES, SiteOptions};
 
 /// The most middlewares of a router, and the most values in the option of one.
-pub(super) const LIST_MAX: usize = 100;
+pub(crate) const LIST_MAX: usize = 100;
+/// The option of `basicauth` with the Secret of a Middleware object. Labels can't have it, because
+/// their options are read in lower case.
+pub(crate) const USERS_SECRET: &str = "Secret";
 /// The options of `compress`, and ours for them.
 const COMPRESS: [(&str, &str); 4] = [
     ("encodings", names::COMPRESS),
@@ -21,10 +24,10 @@ const COMPRESS: [(&str, &str); 4] = [
 ];
 
 /// The options of a router, service or middleware, with their names in lower case.
-pub(super) type Options<'l> = BTreeMap<String, &'l str>;
+pub(crate) type Options<'l> = BTreeMap<String, &'l str>;
 
 /// A change of the path.
-pub(super) enum PathEdit<'l> {
+pub(crate) enum PathEdit<'l> {
     /// Removes the first of these prefixes that the path has.
     Strip(Vec<&'l str>),
     Add(&'l str),
@@ -32,7 +35,7 @@ pub(super) enum PathEdit<'l> {
 
 /// What a middleware does.
 #[derive(Default)]
-pub(super) struct Effect<'l> {
+pub(crate) struct Effect<'l> {
     pub options: SiteOptions,
     pub edit: Option<PathEdit<'l>>,
     pub redirects_to_https: bool,
@@ -90,7 +93,7 @@ impl<'l> Unread<'l> {
 }
 
 /// What the middleware with these options does. An error completes "the middleware NAME".
-pub(super) fn translate<'l>(options: &Options<'l>) -> Result<Effect<'l>, String> {
+pub(crate) fn translate<'l>(options: &Options<'l>) -> Result<Effect<'l>, String> {
     let split = |option: &str| {
         let (kind, name) = option.split_once('.').unwrap_or((option, ""));
         (kind.to_owned(), name.to_owned())
@@ -186,7 +189,10 @@ fn basic_auth(unread: &mut Unread<'_>, options: &mut SiteOptions) -> Result<(), 
     if unread.take("usersfile").is_some() {
         return Err("is not supported with \"basicauth.usersfile\"; list the users".to_owned());
     }
-    options.insert(names::BASIC_AUTH, unread.required("users")?.to_owned());
+    match unread.take(USERS_SECRET) {
+        Some(secret) => options.insert(names::BASIC_AUTH_SECRET, secret.to_owned()),
+        None => options.insert(names::BASIC_AUTH, unread.required("users")?.to_owned()),
+    };
     let keeps_header = !unread.flag("removeheader");
     options.insert(names::BASIC_AUTH_KEEP_HEADER, keeps_header.to_string());
     // Browsers remember passwords by the realm.
@@ -266,7 +272,7 @@ fn errors(unread: &mut Unread<'_>, options: &mut SiteOptions) -> Result<(), Stri
 }
 
 /// Whether this is an option of a middleware that is not served, and keeps no client out.
-pub(super) fn is_skipped(option: &str) -> bool {
+pub(crate) fn is_skipped(option: &str) -> bool {
     match option.split_once('.').unwrap_or((option, "")) {
         ("buffering", _) | ("forwardauth", "headerfield") => true,
         ("compress", name) => !name.is_empty() && COMPRESS.iter().all(|(known, _)| *known != name),
@@ -275,9 +281,11 @@ pub(super) fn is_skipped(option: &str) -> bool {
 }
 
 /// Adds the options of a router's next middleware to those of its earlier ones.
-pub(super) fn join(all: &mut SiteOptions, next: SiteOptions) -> Result<(), String> {
+pub(crate) fn join(all: &mut SiteOptions, next: SiteOptions) -> Result<(), String> {
     let has_auth = |options: &SiteOptions| {
-        options.contains_key(names::BASIC_AUTH) || options.contains_key(names::FORWARD_AUTH)
+        [names::BASIC_AUTH, names::BASIC_AUTH_SECRET, names::FORWARD_AUTH]
+            .into_iter()
+            .any(|name| options.contains_key(name))
     };
     if has_auth(&next) && !has_auth(all) {
         let earlier = all.remove(names::REQUEST_HEADERS);
@@ -310,15 +318,15 @@ pub(super) fn local_name(name: &str) -> &str {
     name.strip_suffix("@swarm").or_else(|| name.strip_suffix("@docker")).unwrap_or(name)
 }
 
-pub(super) fn list(value: &str) -> Vec<&str> {
+pub(crate) fn list(value: &str) -> Vec<&str> {
     value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 
 /// Reads a flag as Go does.
-pub(super) fn is_true(value: &str) -> bool {
+pub(crate) fn is_true(value: &str) -> bool {
     ["true", "t", "1"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
-pub(super) fn is_false(value: &str) -> bool {
+pub(crate) fn is_false(value: &str) -> bool {
     ["false", "f", "0"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }
