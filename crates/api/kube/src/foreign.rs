@@ -3,26 +3,41 @@
 //!
 //! This is part of the Kubernetes API rather than of admission, so stacks don't get these warnings.
 
-use std::path::Path;
+mod events;
+mod host_paths;
+mod kinds;
+mod metallb;
+mod services;
+mod site_ports;
 
-use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::api::networking::v1::Ingress;
-use pontoon_apiserver::{ListOptions, Objects};
-use pontoon_model::load_balancer::{self, ANNOTATION_NODE_ADDRESSES, Grant};
+use pontoon_apiserver::Objects;
+use pontoon_model::load_balancer::foreign::SERVICE_LB_PREFIX;
 use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK, NAMESPACE_SYSTEM};
 use pontoon_model::object::Object;
-use pontoon_model::resource::{
-    CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, INGRESSES, NAMESPACES, Resource, SERVICES,
-};
-use pontoon_model::settings::{DEFER_TO_METALLB, INGRESS, LOAD_BALANCER, LOAD_BALANCER_POOL};
+use pontoon_model::resource::{CONFIG_MAPS, NODES, Resource};
 
-/// What a warning is about.
+pub use kinds::k3s_definitions;
+use kinds::{ADDON, HELM_CHART, HELM_CHART_CONFIG, L2_ADVERTISEMENT, ProvidedKind};
+use metallb::PoolProblem;
+
+/// What a warning is about. Some triggers provide the text for `{}` in the warning.
 enum Trigger {
     /// The ConfigMap with this name in `kube-system`.
     ConfigMap(&'static str),
     /// A pod or a pod template with a `hostPath` volume at or below one of these paths.
     HostPath(&'static [&'static str]),
-    /// A load balancer that takes port 80 or 443 from the proxy while there are sites.
+    /// An object of this kind, while its controller's CustomResourceDefinition isn't installed.
+    /// For a HelmChart, provides the equivalent command.
+    WithoutController(&'static ProvidedKind),
+    /// An object of one of these kinds of Cilium.
+    Cilium(&'static [&'static str]),
+    /// An IPAddressPool with this problem. Provides the value for the setting that fixes it.
+    AddressPool(PoolProblem),
+    /// A Node with a label of ServiceLB. Provides the label.
+    ServiceLbNode,
+    /// A pending load balancer with the class of MetalLB, kube-vip or Cilium. Provides the class.
+    LoadBalancerClass,
+    /// A load balancer that takes ports from the proxy while it has sites there. Provides the ports.
     SitePorts,
 }
 
@@ -31,8 +46,18 @@ const TABLE: &[(Trigger, &str)] = &[
     (
         Trigger::ConfigMap("coredns-custom"),
         "the ConfigMap coredns-custom has no effect, because Pontoon's DNS server isn't CoreDNS. \
-         Set hostAliases or dnsConfig on the pods that need these names, or add the names to the \
-         DNS server that your nodes use",
+         Replace its hosts, rewrite and template rules with `pontoon settings set \
+         dns-records='nas.lan=192.0.2.5,db.lan=db.default.svc,*.example.com=@proxy'` (@proxy is \
+         the built-in Traefik replacement), and its forward rules with `pontoon settings set \
+         dns-forward=corp.example=192.0.2.53`. In Git, annotate the namespace kube-system with \
+         settings.pontoon.io/dns-records and settings.pontoon.io/dns-forward",
+    ),
+    (
+        Trigger::ConfigMap("coredns"),
+        "the ConfigMap coredns doesn't change how pods resolve names, because they use Pontoon's \
+         DNS server even if CoreDNS is installed. Add names with `pontoon settings set \
+         dns-records=nas.lan=192.0.2.5`, and forward zones with `pontoon settings set \
+         dns-forward=corp.example=192.0.2.53`",
     ),
     (
         Trigger::HostPath(&[
@@ -65,149 +90,154 @@ const TABLE: &[(Trigger, &str)] = &[
          /run/pontoon/docker.sock instead",
     ),
     (
+        Trigger::WithoutController(&HELM_CHART),
+        "this HelmChart installs nothing, because Pontoon doesn't include k3s's Helm controller. \
+         Save its values to values.yaml and run `{}`, or deploy the chart with Argo CD or Flux",
+    ),
+    (
+        Trigger::WithoutController(&HELM_CHART_CONFIG),
+        "this HelmChartConfig has no effect, because Pontoon doesn't install k3s's packaged \
+         charts. The built-in proxy replaces Traefik: get certificates with `pontoon acme enable`, \
+         and see the ingress-* settings in `pontoon settings ls`. Middlewares and redirects on \
+         entry points no longer apply, so add them to each route. For any other option, install \
+         the chart yourself with these values",
+    ),
+    (
+        Trigger::WithoutController(&ADDON),
+        "this Addon has no effect, because Pontoon has no manifests directory. Apply the file in \
+         spec.source with `kubectl apply -f`, and remove the Addon",
+    ),
+    (
+        Trigger::WithoutController(&L2_ADVERTISEMENT),
+        "this L2Advertisement has no effect, because MetalLB isn't installed. Pontoon announces \
+         the addresses in the setting load-balancer-pool by itself, so you can remove it. To keep \
+         a node from announcing them, label it with \
+         node.kubernetes.io/exclude-from-external-load-balancers",
+    ),
+    (
+        Trigger::AddressPool(PoolProblem::Unused),
+        "this IPAddressPool has no effect, because Pontoon assigns load balancer addresses instead \
+         of MetalLB. To use its IPv4 addresses, run `pontoon settings set load-balancer-pool={}`",
+    ),
+    (
+        Trigger::AddressPool(PoolProblem::NotForwarded),
+        "nodes don't forward traffic for this IPAddressPool's addresses yet, so Services that get \
+         one from MetalLB won't respond. Run `pontoon settings set external-ip-ranges={}`",
+    ),
+    (
+        Trigger::AddressPool(PoolProblem::Overlaps),
+        "this IPAddressPool overlaps the setting load-balancer-pool ({}), so Services that get \
+         such an address from MetalLB won't respond. Remove the overlap from that setting, or \
+         uninstall MetalLB and its CRDs",
+    ),
+    (
+        Trigger::Cilium(&["CiliumNetworkPolicy", "CiliumClusterwideNetworkPolicy"]),
+        "this policy isn't enforced, because Cilium can't manage Pontoon's pod network. Rewrite it \
+         as a NetworkPolicy",
+    ),
+    (
+        Trigger::Cilium(&["CiliumLoadBalancerIPPool", "CiliumL2AnnouncementPolicy"]),
+        "Cilium can't serve load balancers on Pontoon. Remove this object, and list the addresses \
+         with `pontoon settings set load-balancer-pool=FIRST-LAST`; Pontoon announces them itself",
+    ),
+    (
+        Trigger::ServiceLbNode,
+        "the label {} has no effect, because load balancers open their ports on every node. To \
+         limit that, label the other nodes with \
+         node.kubernetes.io/exclude-from-external-load-balancers",
+    ),
+    (
+        Trigger::LoadBalancerClass,
+        "this Service stays pending unless a controller for the loadBalancerClass {} is running. \
+         To use the built-in load balancer, remove the class and create the Service again",
+    ),
+    (
         Trigger::SitePorts,
-        "this load balancer takes port 80 or 443 on the nodes from the built-in proxy, so the \
-         sites that the proxy serves will stop responding on that port. Use an Ingress or another \
-         port, or give the Service its own address from the load-balancer-pool setting",
+        "this load balancer takes port {} on the nodes from the built-in proxy, so the sites that \
+         the proxy serves will stop responding there. Use an Ingress or another port, or give the \
+         Service its own address from the load-balancer-pool setting",
     ),
 ];
 
-/// MetalLB counts as installed while this CustomResourceDefinition exists.
-const METALLB_DEFINITION: &str = "ipaddresspools.metallb.io";
-
-/// The warnings for an object that a client has written, perhaps in a dry run.
+/// The warnings for an object that a client has written. Unless that was a dry run, they are also
+/// recorded as events, because GitOps tools don't show warnings.
 pub(crate) async fn warnings(
     objects: &Objects,
     resource: &Resource,
     object: &Object,
+    is_dry_run: bool,
 ) -> Vec<String> {
-    let meta = &object.meta;
+    let labels = &object.meta.labels;
     // In a stack, Docker's socket does lead to Pontoon.
-    if meta.labels.contains_key(LABEL_DOCKER_STACK)
-        || meta.labels.contains_key(LABEL_DOCKER_SERVICE)
-    {
+    if labels.contains_key(LABEL_DOCKER_STACK) || labels.contains_key(LABEL_DOCKER_SERVICE) {
         return Vec::new();
     }
-    let mounted = host_paths(resource, object).unwrap_or_default();
-    let takes_ports = resource == SERVICES && takes_site_ports(objects, object).await == Some(true);
-    let applies = |trigger: &Trigger| match trigger {
-        Trigger::ConfigMap(name) => {
-            resource == CONFIG_MAPS
-                && meta.name == *name
-                && meta.namespace.as_deref() == Some(NAMESPACE_SYSTEM)
-        }
-        Trigger::HostPath(roots) => mounted.iter().any(|path| is_below(path, roots)),
-        Trigger::SitePorts => takes_ports,
+    let balancer = services::LoadBalancer::read(objects, resource, object).await;
+    let subject = Subject {
+        objects,
+        resource,
+        object,
+        host_paths: host_paths::of(resource, object).unwrap_or_default(),
+        balancer,
     };
-    let rows = TABLE.iter().filter(|(trigger, _)| applies(trigger));
-    rows.map(|(_, warning)| (*warning).to_owned()).collect()
-}
-
-/// The paths of the `hostPath` volumes in a pod or a pod template.
-fn host_paths(resource: &Resource, object: &Object) -> Option<Vec<String>> {
-    let spec_path = resource.pod_spec?;
-    // Most pods have none, and needn't be decoded.
-    if !String::from_utf8_lossy(&object.stored()).contains("\"hostPath\"") {
-        return None;
-    }
-    let (value, _) = object.value_and_managed_fields().ok()?;
-    let spec = spec_path.split('.').try_fold(&value, |value, field| value.get(field))?;
-    let volumes = spec["volumes"].as_array()?;
-    let paths = volumes.iter().filter_map(|volume| volume["hostPath"]["path"].as_str());
-    Some(paths.map(str::to_owned).collect())
-}
-
-fn is_below(path: &str, roots: &[&str]) -> bool {
-    // `/var/run` is a link to `/run`.
-    let path = path.strip_prefix("/var").filter(|rest| rest.starts_with("/run/")).unwrap_or(path);
-    roots.iter().any(|root| Path::new(path).starts_with(root))
-}
-
-/// Predicts the load balancer controller's decision. `None` if something can't be read: a warning
-/// is no reason to fail a write that has already happened.
-async fn takes_site_ports(objects: &Objects, object: &Object) -> Option<bool> {
-    let service = object.typed::<Service>().ok()?;
-    if !asks_for_site_port(&service) {
-        return Some(false);
-    }
-    let system = objects.get_local(NAMESPACES, None, NAMESPACE_SYSTEM).await.ok()?;
-    let settings = Some(&system.meta.annotations);
-    let annotation = object.meta.annotations.get(ANNOTATION_NODE_ADDRESSES);
-    let is_on_nodes = LOAD_BALANCER_POOL.ranges(settings).is_empty()
-        || annotation.is_some_and(|value| value == "true");
-    if !is_on_nodes || !LOAD_BALANCER.is_on(settings) || !INGRESS.is_on(settings) {
-        return Some(false);
-    }
-    if service.spec.as_ref()?.load_balancer_class.is_none()
-        && DEFER_TO_METALLB.is_on(settings)
-        && objects.get_local(CUSTOM_RESOURCE_DEFINITIONS, None, METALLB_DEFINITION).await.is_ok()
-    {
-        return Some(false);
-    }
-    let local = ListOptions { resource_version: Some(0), ..ListOptions::default() };
-    let ingresses = objects.list(INGRESSES, None, &local).await.ok()?;
-    Some(ingresses.items.iter().any(has_address))
-}
-
-/// Whether a load balancer without an address of its own wants 80/tcp or 443/tcp, and doesn't have
-/// that port yet.
-fn asks_for_site_port(service: &Service) -> bool {
-    let Some(spec) = &service.spec else { return false };
-    let mut annotations = service.metadata.annotations.iter().flatten();
-    let names_address = spec.load_balancer_ip.as_ref().is_some_and(|ip| !ip.is_empty())
-        || annotations.any(|(key, _)| is_address_annotation(key));
-    let grant = Grant::of(service);
-    let wants_port = spec.ports.iter().flatten().any(|port| {
-        matches!(load_balancer::port_name(port).as_str(), "80/TCP" | "443/TCP")
-            && !grant.as_ref().is_some_and(|grant| grant.opens(port))
-    });
-    wants_port
-        && !names_address
-        && load_balancer::is_served(service)
-        && !load_balancer::is_of_ingress(service)
-}
-
-/// Whether MetalLB, kube-vip or Cilium reads a Service's address from this annotation.
-fn is_address_annotation(key: &str) -> bool {
-    key.to_ascii_lowercase().ends_with("/loadbalancerips") || key.ends_with("cilium.io/ips")
-}
-
-/// Whether an Ingress is being served.
-fn has_address(ingress: &Object) -> bool {
-    let status = ingress.typed::<Ingress>().ok().and_then(|ingress| ingress.status);
-    let addresses = status.and_then(|status| status.load_balancer?.ingress);
-    addresses.is_some_and(|addresses| !addresses.is_empty())
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    #[test]
-    fn paths_match_by_whole_components() {
-        let roots = ["/etc/cni", "/run/containerd"];
-        for path in ["/etc/cni", "/etc/cni/net.d/", "/var/run/containerd/containerd.sock"] {
-            assert!(is_below(path, &roots), "{path}");
-        }
-        for path in ["/", "/etc", "/etc/cni-notes", "/var/etc/cni"] {
-            assert!(!is_below(path, &roots), "{path}");
+    let mut warnings = Vec::new();
+    for (trigger, warning) in TABLE {
+        if let Some(detail) = subject.matches(trigger).await {
+            warnings.push(warning.replace("{}", &detail));
         }
     }
+    if !is_dry_run {
+        events::record(objects, object, &warnings).await;
+    }
+    // The load balancer controller records its own events about these.
+    warnings.extend(subject.balancer.iter().flat_map(services::LoadBalancer::ignored_requests));
+    warnings
+}
 
-    #[test]
-    fn only_a_load_balancer_on_the_nodes_asks_for_the_ports_of_sites() {
-        let asks = |field: &str, value: Value| {
-            let mut spec = json!({"type": "LoadBalancer", "ports": [{"port": 443}]});
-            spec[field] = value;
-            let service = json!({"metadata": {}, "spec": spec});
-            asks_for_site_port(&serde_json::from_value(service).unwrap())
-        };
-        assert!(asks("ports", json!([{"port": 53}, {"port": 80}])));
-        assert!(!asks("ports", json!([{"port": 443, "protocol": "UDP"}, {"port": 8080}])));
-        assert!(!asks("type", json!("NodePort")));
-        assert!(!asks("loadBalancerIP", json!("192.0.2.9")));
-        assert!(!asks("loadBalancerClass", json!("example.com/other")));
+/// A written object, with what several triggers need.
+struct Subject<'s> {
+    objects: &'s Objects,
+    resource: &'s Resource,
+    object: &'s Object,
+    host_paths: Vec<String>,
+    balancer: Option<services::LoadBalancer>,
+}
+
+impl Subject<'_> {
+    /// The text for `{}` if the trigger applies. `None` also if something can't be read: a warning
+    /// is no reason to fail a write that has already happened.
+    async fn matches(&self, trigger: &Trigger) -> Option<String> {
+        let (resource, meta) = (self.resource, &self.object.meta);
+        match trigger {
+            Trigger::ConfigMap(name) => {
+                let is_in_system = meta.namespace.as_deref() == Some(NAMESPACE_SYSTEM);
+                (resource == CONFIG_MAPS && is_in_system && meta.name == *name).then(String::new)
+            }
+            Trigger::HostPath(roots) => {
+                self.host_paths.iter().find(|path| host_paths::is_below(path, roots)).cloned()
+            }
+            Trigger::WithoutController(kind) if kind.is(resource) => {
+                let is_installed = kind.is_installed(self.objects).await;
+                (!is_installed).then(|| kinds::helm_command(self.object))
+            }
+            Trigger::Cilium(kinds) => {
+                (resource.group == "cilium.io" && kinds.contains(&resource.kind)).then(String::new)
+            }
+            Trigger::AddressPool(problem) if kinds::IP_ADDRESS_POOL.is(resource) => {
+                let (found, value) = metallb::check_pool(self.objects, self.object).await?;
+                (found == *problem).then_some(value)
+            }
+            Trigger::ServiceLbNode if resource == NODES => {
+                meta.labels.keys().find(|label| label.starts_with(SERVICE_LB_PREFIX)).cloned()
+            }
+            Trigger::LoadBalancerClass => self.balancer.as_ref()?.replaced_class(),
+            Trigger::SitePorts => {
+                let ports = self.balancer.as_ref()?.new_node_ports();
+                site_ports::taken(self.objects, ports).await
+            }
+            Trigger::WithoutController(_) | Trigger::AddressPool(_) | Trigger::ServiceLbNode => {
+                None
+            }
+        }
     }
 }

@@ -36,7 +36,7 @@ pub(super) async fn create(mut call: ResourceCall) -> Result<Response<Body>, Sta
     warnings.extend(unsupported::warnings(resource, &decoded.value));
     let object =
         call.objects().create(resource, namespace.as_deref(), decoded.value, &options).await?;
-    warnings.extend(foreign::warnings(call.objects(), resource, &object).await);
+    warnings.extend(foreign_warnings(&call, &object, &options).await);
     let response = read::object_response(StatusCode::CREATED, &object, format, &call)?;
     let mut response = with_warnings(response, &warnings);
     response.extensions_mut().insert(CreatedName(object.meta.name.clone()));
@@ -63,9 +63,18 @@ pub(super) async fn update(mut call: ResourceCall) -> Result<Response<Body>, Sta
         (StatusCode::OK, updated.await?)
     };
     if sub == WrittenPart::None {
-        warnings.extend(foreign::warnings(call.objects(), resource, &object).await);
+        warnings.extend(foreign_warnings(&call, &object, &options).await);
     }
     Ok(with_warnings(read::object_response(code, &object, format, &call)?, &warnings))
+}
+
+/// The server records their events as itself, since the client may not be allowed to.
+async fn foreign_warnings(
+    call: &ResourceCall,
+    object: &Object,
+    options: &WriteOptions,
+) -> Vec<String> {
+    foreign::warnings(&call.shared.objects, call.target.resource, object, options.dry_run).await
 }
 
 /// Replaces an object, or creates it if it does not exist.
@@ -108,7 +117,7 @@ pub(super) async fn patch(mut call: ResourceCall) -> Result<Response<Body>, Stat
         warnings.extend(unsupported::warnings(target.resource, &value));
     }
     if sub == WrittenPart::None {
-        warnings.extend(foreign::warnings(call.objects(), target.resource, &object).await);
+        warnings.extend(foreign_warnings(&call, &object, &options).await);
     }
     Ok(with_warnings(read::object_response(code, &object, format, &call)?, &warnings))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Namespace;
-use pontoon_api_kube::{KubeApi, NodeApiProxy};
+use pontoon_api_kube::{KubeApi, NodeApiProxy, k3s_definitions};
 use pontoon_apiserver::Objects;
 use pontoon_assignments::dispatch::AssignmentSource;
 use pontoon_backup::recovery::Recovery;
@@ -343,7 +343,8 @@ fn objects(store: &Store, membership: &Membership, dialects: &Dialects) -> Objec
         ..pontoon_apiserver::ServiceRanges::default()
     };
     let objects = Objects::with_config(store.clone(), config);
-    objects.kinds().provide(traefik::TRAEFIK_PROTOCOL, traefik::definitions());
+    let provided = traefik::definitions().chain(k3s_definitions());
+    objects.kinds().provide(traefik::TRAEFIK_PROTOCOL, provided);
     objects
 }
 
