@@ -264,6 +264,14 @@ async fn foreign_configuration_causes_a_warning_in_a_dry_run() {
             None => assert!(!response.headers.contains_key("warning")),
         }
     }
+
+    // Only a real write has an event.
+    let system = "/api/v1/namespaces/kube-system";
+    let events = async || cluster.get(&format!("{system}/events")).await.text();
+    assert!(!events().await.contains("UnsupportedConfiguration"));
+    let request = with_type(&format!("{system}/configmaps"), "application/json", map.to_string());
+    assert_eq!(cluster.send(request).await.code, 201);
+    assert!(events().await.contains("UnsupportedConfiguration"));
 }
 
 #[tokio::test]

@@ -207,6 +207,17 @@ fn annotate_before_upgrade(world: &mut SimulatedWorld, name: &str, annotations: 
 }
 
 #[test]
+fn unsupported_annotations_are_reported_until_they_are_removed() {
+    let mut world = cluster(0);
+    set(&mut world, "load-balancer-pool", "192.0.2.10");
+    create(&mut world, "web", annotated(&json!({"metallb.io/address-pool": "lan"}), 80));
+    assert_eq!(state(&world, "web"), "192.0.2.10");
+    assert!(ignored(&world, "web").starts_with("metallb.io/address-pool is ignored"));
+    annotate(&mut world, "web", &json!({"metallb.io/address-pool": null}));
+    assert_eq!(ignored(&world, "web"), "");
+}
+
+#[test]
 fn annotations_request_an_address() {
     let mut world = cluster(0);
     create(&mut world, "web", annotated(&json!({"metallb.io/loadBalancerIPs": "192.0.2.15"}), 80));

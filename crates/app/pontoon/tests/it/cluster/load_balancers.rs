@@ -26,6 +26,7 @@ scenario!(three_nodes: start_cluster => [
     external_ips_need_a_setting,
     nodes_serve_the_address_of_another_controller,
     an_address_of_the_pool_has_only_its_own_ports_and_clients,
+    services_share_an_address_that_a_custom_name_leads_to,
     the_address_of_ingresses_leads_to_its_holder,
     a_restart_of_the_holder_breaks_no_connection,
     one_node_holds_an_address_after_a_partition,
@@ -146,6 +147,35 @@ fn an_address_of_the_pool_has_only_its_own_ports_and_clients(world: &World) {
     wait_until("the client is admitted", || get(at).ok());
     delete(world, "web");
     wait_until("it is removed", || holders(world, &NAMES, at).is_empty().then_some(()));
+}
+
+fn services_share_an_address_that_a_custom_name_leads_to(world: &World) {
+    let first = neighbour(world, 204);
+    let second = SocketAddr::from((first.ip(), 85));
+    set(world, &format!("load-balancer-pool={}", first.ip()));
+    set(world, &format!("dns-records=*.shared.test={}", first.ip()));
+    for (name, port) in [("first", first.port()), ("second", second.port())] {
+        let mut service = service(name, port, &json!({}));
+        service["metadata"]["annotations"] = json!({"metallb.io/allow-shared-ip": "hello"});
+        world.api_create("a", SERVICES, &service);
+    }
+    for at in [first, second] {
+        wait_until(&format!("{at} responds"), || get(at).ok());
+    }
+    let holder = wait_for_one_holder(world, &NAMES, first);
+    let (pod, _) = &world.wait_for_pods("a", "hello", 6)[0];
+    wait_until("a pod reaches it by name", || {
+        world.responding_pod("a", pod, "http://www.shared.test:85/")
+    });
+
+    // The address stays with the Service that remains.
+    delete(world, "first");
+    wait_until_refused(first);
+    wait_until("the other still responds", || get(second).ok());
+    assert_eq!(holders(world, &NAMES, first), [holder]);
+    delete(world, "second");
+    wait_until("it is removed", || holders(world, &NAMES, first).is_empty().then_some(()));
+    set(world, "dns-records=");
 }
 
 fn the_address_of_ingresses_leads_to_its_holder(world: &World) {
