@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use pontoon_model::resource::{Resource, ResourceRegistry, compare_versions};
+use pontoon_model::traefik::LEGACY_GROUP;
 use serde_json::{Map, Value, json};
 
 use crate::deprecated_kinds;
@@ -213,9 +214,11 @@ fn scope(namespaced: bool) -> &'static str {
 pub(crate) fn group_names(registry: &ResourceRegistry) -> Vec<&'static str> {
     let of_resources = registry.iter().map(|resource| (resource.is_custom, resource.group));
     let of_reviews = review_kinds::ALL.iter().map(|review| (false, review.group));
-    let ordered: BTreeSet<(bool, &'static str)> = of_resources.chain(of_reviews).collect();
+    // `kubectl get ingressroutes` must find those of Traefik's present group.
+    let rank = |(is_custom, name): (bool, &'static str)| (is_custom, name == LEGACY_GROUP, name);
+    let ordered: BTreeSet<_> = of_resources.chain(of_reviews).map(rank).collect();
     let mut seen = BTreeSet::from([metrics::GROUP]);
-    ordered.into_iter().map(|(_, name)| name).filter(|name| seen.insert(name)).collect()
+    ordered.into_iter().map(|(.., name)| name).filter(|name| seen.insert(name)).collect()
 }
 
 /// The versions of a group, the preferred one first.

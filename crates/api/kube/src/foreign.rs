@@ -9,6 +9,7 @@ mod kinds;
 mod metallb;
 mod services;
 mod site_ports;
+pub(crate) mod traefik;
 
 use pontoon_apiserver::Objects;
 use pontoon_model::load_balancer::foreign::SERVICE_LB_PREFIX;
@@ -166,6 +167,7 @@ pub(crate) async fn warnings(
     resource: &Resource,
     object: &Object,
     is_dry_run: bool,
+    of_traefik: &traefik::TraefikWarnings,
 ) -> Vec<String> {
     let labels = &object.meta.labels;
     // In a stack, Docker's socket does lead to Pontoon.
@@ -180,7 +182,7 @@ pub(crate) async fn warnings(
         host_paths: host_paths::of(resource, object).unwrap_or_default(),
         balancer,
     };
-    let mut warnings = Vec::new();
+    let mut warnings = of_traefik.of(object);
     for (trigger, warning) in TABLE {
         if let Some(detail) = subject.matches(trigger).await {
             warnings.push(warning.replace("{}", &detail));

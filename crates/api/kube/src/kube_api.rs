@@ -16,6 +16,7 @@ use pontoon_cluster::rpc::{RpcError, json};
 use pontoon_dialect::{KubernetesApi, MountedApi};
 use pontoon_http::Body;
 use pontoon_metrics::usage::UsageSource;
+use pontoon_model::object::Object;
 use pontoon_rbac::{AccessRequest, Identity};
 use pontoon_tokens::{PodToken, PodTokenRequest, TokenKeys};
 use tokio::sync::watch;
@@ -69,6 +70,14 @@ impl KubeApi {
         request: PodTokenRequest,
     ) -> Result<PodToken, RpcError> {
         self.server.pod_token(node, request).await.map_err(RpcError::from)
+    }
+
+    /// Sets what finds the warnings about Traefik's objects and annotations. It sees every write.
+    pub fn set_traefik_check(
+        &self,
+        check: impl Fn(&Object) -> Vec<String> + Send + Sync + 'static,
+    ) {
+        self.server.set_traefik_check(Box::new(check));
     }
 
     /// Serves `metrics.k8s.io` from these samples.

@@ -39,6 +39,7 @@ use crate::component_status;
 use crate::content::{self, RequestBody};
 use crate::custom_version::CustomVersion;
 use crate::flow_control::FlowControl;
+use crate::foreign::traefik::{Check, TraefikWarnings};
 use crate::in_flight::{ClientLimits, RequestClass, RequestsInFlight};
 use crate::metrics_group::MetricsTarget;
 use crate::monitoring::{self, RequestKind};
@@ -71,6 +72,7 @@ pub(crate) struct ServerContext {
     pub shutdown: CancellationToken,
     pub tokens: TokenVerifier,
     pub usage: OnceLock<Arc<dyn UsageSource>>,
+    pub traefik: TraefikWarnings,
     aggregator: Arc<Aggregator>,
     build: BuildInfo,
     flow_control: Arc<FlowControl>,
@@ -112,6 +114,7 @@ impl ApiServer {
             shutdown,
             tokens,
             usage,
+            traefik: TraefikWarnings::default(),
             aggregator,
             build,
             flow_control,
@@ -131,6 +134,10 @@ impl ApiServer {
     /// The leader's work of one term.
     pub(crate) fn lead(&self) -> BoxFuture<'static, ()> {
         self.shared.aggregator.lead()
+    }
+
+    pub(crate) fn set_traefik_check(&self, check: Check) {
+        self.shared.traefik.set(check);
     }
 
     /// Serves `metrics.k8s.io` from these samples. Only the first call has an effect.

@@ -30,7 +30,7 @@ use crate::ingress::{changes_classes, has_same_routes, reads_annotations};
 use crate::plan::Plan;
 use lookup::Lookup;
 use router::Translation;
-pub use warnings::warnings;
+pub use warnings::{may_warn, warnings};
 
 /// Whether the resource is one of Traefik's kinds, in either group.
 fn is_of_traefik(resource: &Resource) -> bool {

@@ -74,7 +74,8 @@ async fn foreign_warnings(
     object: &Object,
     options: &WriteOptions,
 ) -> Vec<String> {
-    foreign::warnings(&call.shared.objects, call.target.resource, object, options.dry_run).await
+    let (shared, resource) = (&call.shared, call.target.resource);
+    foreign::warnings(&shared.objects, resource, object, options.dry_run, &shared.traefik).await
 }
 
 /// Replaces an object, or creates it if it does not exist.

@@ -25,6 +25,7 @@ use pontoon_cluster::signing::{RenewResponse, sign};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_STORE, Tls};
 use pontoon_cluster::transport::RaftTransport;
 use pontoon_config::DaemonConfig;
+use pontoon_controllers::traefik_routes;
 use pontoon_deploy::StackGuard;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_dialect::{DialectContext, Dialects, ManagerContext};
@@ -201,6 +202,11 @@ impl Manager {
         context.spawn(self.records.clone().monitor_leader_contact(leader_contact, stop.clone()));
         context.supervise("store-stalls", self.quorum.clone(), |quorum| quorum.detect_stalls());
         self.kube.set_usage(self.usage.clone());
+        let view = self.view.clone();
+        self.kube.set_traefik_check(move |object| match traefik_routes::may_warn(object) {
+            true => traefik_routes::warnings(&view.read(), object),
+            false => Vec::new(),
+        });
         context.supervise("usage", self.usage.clone(), |usage| usage.run());
         let contact = self.assignment_source.leader_contact.clone();
         let (store, view) = (self.store.clone(), self.view.clone());

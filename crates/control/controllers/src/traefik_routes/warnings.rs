@@ -27,8 +27,16 @@ const NO_TCP: &str = "this object has no effect, because Pontoon's proxy only ro
     Ingress with the annotation nginx.ingress.kubernetes.io/ssl-passthrough";
 const NO_SERVICES: &str = "a TraefikService has no effect, and the routes that use it are closed. \
     To split or mirror traffic, use an HTTPRoute";
+const NO_CLIENT_CERTIFICATES: &str = "Ingresses that have neither the class traefik nor Traefik's \
+    annotations stay open to clients without a certificate. Give them that class to close them";
 const PREDATES_UPGRADE: &str = "this Ingress isn't published, because an upgrade never publishes \
     an existing site. Once the upgrade has finished, change its spec or recreate it";
+
+/// Whether objects of this one's kind can have warnings. Other writes needn't lock the cache.
+#[must_use]
+pub fn may_warn(object: &Object) -> bool {
+    object.resource == INGRESSES || is_of_traefik(object.resource)
+}
 
 /// The warnings for an object that a client has written, perhaps in a dry run.
 #[must_use]
@@ -97,6 +105,10 @@ fn of_options(cache: &Cache, object: &Object) -> Vec<String> {
         SERVERS_TRANSPORTS => backend::check_transport(&found.spec, &mut lookup),
         _ => tls::check_options(&found.spec, &mut lookup),
     };
+    let is_default = object.resource.plural == TLS_OPTIONS && object.meta.name == tls::DEFAULT;
+    if is_default && checked.is_err() {
+        lookup.note(NO_CLIENT_CERTIFICATES);
+    }
     let closed = checked.err().map(|why| {
         format!(
             "this {} {why}. The routes that use it are closed until you change it, remove it from \
