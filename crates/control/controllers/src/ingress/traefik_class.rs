@@ -1,15 +1,15 @@
-//! Ingresses that were written for Traefik: those of the class `traefik`, and those that name its
-//! middlewares.
+//! Ingresses that were written for Traefik: those of the class `traefik`, those that name its
+//! middlewares, and those that configure its routers and rely on the default class of k3s.
 //!
-//! Earlier versions served neither, and an upgrade must not publish a site. So once no manager can
-//! be downgraded, the leader records the existing Ingresses on the built-in IngressClass. Each stays
-//! as it was until its `spec` changes. Without the record, all do.
+//! Earlier versions left many of them unserved or closed, and an upgrade must not publish a site.
+//! So once no manager can be downgraded, the leader records the existing ones on the built-in
+//! IngressClass. Each stays as it was until its `spec` changes. Without the record, all do.
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use pontoon_cache::Cache;
 use pontoon_cache::operators::TRAEFIK;
 use pontoon_model::names::{ANNOTATION_UNSERVED_INGRESSES, INGRESS_CLASS};
-use pontoon_model::traefik::{ANNOTATION_MIDDLEWARES, CLASS, CONTROLLER};
+use pontoon_model::traefik::{ANNOTATION_MIDDLEWARES, ANNOTATION_PREFIX, CLASS, CONTROLLER};
 use pontoon_routes::ingress::class_of;
 
 /// The most Ingresses in the record. With more, the record is [`ALL`].
@@ -18,9 +18,12 @@ const ALL: &str = "*";
 
 /// Whether an Ingress was written for Traefik.
 pub(crate) fn is_for_traefik(ingress: &Ingress) -> bool {
-    let annotations = ingress.metadata.annotations.as_ref();
-    class_of(ingress) == Some(CLASS)
-        || annotations.is_some_and(|all| all.contains_key(ANNOTATION_MIDDLEWARES))
+    let mut names = ingress.metadata.annotations.iter().flatten().map(|(name, _)| name.as_str());
+    match class_of(ingress) {
+        Some(CLASS) => true,
+        Some(_) => names.any(|name| name == ANNOTATION_MIDDLEWARES),
+        None => names.any(|name| name.starts_with(ANNOTATION_PREFIX)),
+    }
 }
 
 /// The value of [`ANNOTATION_UNSERVED_INGRESSES`] for a cluster that has these Ingresses.

@@ -44,7 +44,53 @@ fn add_record(existing: &Value, wanted: &Value) -> Option<Value> {
 
 #[cfg(test)]
 mod tests {
+    use pontoon_apiserver::WriteOptions;
+    use pontoon_store::StoreConfig;
+
     use super::*;
+
+    /// Ensures the class, creates an Ingress of the class `traefik`, and returns its uid and the
+    /// record from before it.
+    async fn ensure_and_create(objects: &Objects, name: &str) -> (String, Option<String>) {
+        ensure(objects).await.unwrap();
+        let class = objects.get(INGRESS_CLASSES, None, INGRESS_CLASS).await.unwrap();
+        let spec = json!({"ingressClassName": "traefik", "rules": [{"host": "a.test"}]});
+        let body = json!({"metadata": {"name": name}, "spec": spec});
+        let options = WriteOptions::default();
+        let ingress = objects.create(INGRESSES, Some("default"), body, &options).await.unwrap();
+        (
+            ingress.meta.uid.clone(),
+            class.meta.annotations.get(ANNOTATION_UNSERVED_INGRESSES).cloned(),
+        )
+    }
+
+    async fn objects_at(protocol: u32, dir: &std::path::Path) -> Objects {
+        let config = StoreConfig { protocol, ..StoreConfig::new(dir, 1) };
+        let objects = Objects::new(pontoon_cluster::testing::store(config).await);
+        objects.bootstrap().await.unwrap();
+        objects
+    }
+
+    #[tokio::test]
+    async fn nothing_is_recorded_while_managers_can_be_downgraded() {
+        let dir = tempfile::tempdir().unwrap();
+        let objects = objects_at(TRAEFIK_PROTOCOL - 1, dir.path()).await;
+        assert_eq!(ensure_and_create(&objects, "old").await.1, None);
+    }
+
+    #[tokio::test]
+    async fn the_record_has_exactly_the_ingresses_from_before_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let objects = objects_at(TRAEFIK_PROTOCOL, dir.path()).await;
+        let (old, record) = ensure_and_create(&objects, "old").await;
+        assert_eq!(record.as_deref(), Some(""));
+        // An upgraded cluster has the Ingress, but no record.
+        let options = pontoon_apiserver::DeleteOptions::default();
+        objects.delete(INGRESS_CLASSES, None, INGRESS_CLASS, &options).await.unwrap();
+        for name in ["new", "newer"] {
+            assert_eq!(ensure_and_create(&objects, name).await.1, Some(format!("{old}=1")));
+        }
+    }
 
     #[test]
     fn the_record_is_written_only_once() {
