@@ -21,7 +21,8 @@ impl StackGuard {
         let (subresource, name) = (request.subresource, request.name);
         let (verb, group, resource) = ("create", "", PODS.plural);
         let access = AccessRequest::Resource { verb, group, resource, subresource, name };
-        let pod = self.objects.get_as::<Pod>(request.namespace, name).await?;
+        let pod_name = if subresource == "proxy" { proxied_pod(name) } else { name };
+        let pod = self.objects.get_as::<Pod>(request.namespace, pod_name).await?;
         if STREAMS.contains(&subresource) && !self.caller(request)?.may(&access) {
             return self.check_entry_by_stack(request, &pod).await.map(drop);
         }
@@ -73,5 +74,22 @@ impl StackGuard {
         let stack = self.objects.get_as::<Stack>(Some(&name.namespace), &name.name).await?;
         self.check_parent(caller, &stack).await?;
         caller.check_holds(name, &self.granted(name, &stack).await, ACTION)
+    }
+}
+
+/// The pod in the target of a proxied request: `NAME`, `NAME:PORT` or `SCHEME:NAME:PORT`.
+fn proxied_pod(target: &str) -> &str {
+    target.rsplit(':').nth(1).unwrap_or(target)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proxied_pod_is_named_without_its_scheme_and_port() {
+        for target in ["web", "web:80", "https:web:443", "http:web:"] {
+            assert_eq!(proxied_pod(target), "web", "{target}");
+        }
     }
 }
