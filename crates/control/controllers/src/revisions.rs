@@ -22,6 +22,10 @@ use crate::pod_template;
 /// strategic merge patch, replace the current template and not merge both.
 const PATCH_DIRECTIVE: &str = "$patch";
 
+/// The generation of the DaemonSet that first had a revision's template. Ansible's `k8s_rollback`
+/// finds the previous revision by it.
+const ANNOTATION_TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
+
 /// The revisions of a workload.
 pub(crate) struct RevisionHistory {
     /// The latest revision with the current template; `None` until it is recorded.
@@ -120,6 +124,13 @@ impl RevisionHistory {
         pod_template::add_labels(&mut labelled_template, &hash_label);
         let mut stored_template = template.clone();
         stored_template[PATCH_DIRECTIVE] = json!("replace");
+        let mut annotations = meta.annotations.clone();
+        if workload.is(resource::DAEMON_SETS) {
+            let generation = meta.generation.unwrap_or(1).to_string();
+            annotations
+                .get_or_insert_default()
+                .insert(ANNOTATION_TEMPLATE_GENERATION.to_owned(), generation);
+        }
         let uid = meta.uid.as_deref().unwrap_or_default();
         json!({
             "apiVersion": "apps/v1",
@@ -128,7 +139,7 @@ impl RevisionHistory {
                 "namespace": workload.namespace,
                 "labels": labelled_template["metadata"]["labels"],
                 // `kubectl rollout history` shows one of them, the change cause.
-                "annotations": meta.annotations,
+                "annotations": annotations,
                 "ownerReferences": [edit::controller_reference(workload, uid)],
             },
             "data": {"spec": {"template": stored_template}},

@@ -26,7 +26,7 @@
 - why: A Node is created when its node joins, and has its condition from the start.
   docs: the taint `node.kubernetes.io/not-ready`
   lines: [".spec.taints[]"]
-- why: Nothing reads the annotation.
+- why: Clients read the annotation from ControllerRevisions, which have it.
   docs: "`deprecated.daemonset.template.generation`"
   lines: [deprecated.daemonset.template.generation]
 - why: Kubernetes counts the changes of this kind alone from none, and nothing observes the count.

@@ -184,6 +184,8 @@ fn revisions(world: &SimulatedWorld) -> BTreeMap<i64, String> {
         // `kubectl rollout undo` applies the data as a strategic merge patch, which must not merge
         // the two templates.
         assert_eq!(template["$patch"], "replace");
+        let annotations = &revision["metadata"]["annotations"];
+        assert!(annotations["deprecated.daemonset.template.generation"].is_string());
         template["spec"]["containers"][0]["image"].as_str().unwrap().to_owned()
     };
     all.map(|(_, revision)| (revision["revision"].as_i64().unwrap(), image_of(revision))).collect()
