@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use pontoon_cache::{Cache, CachedObject, Key};
+use pontoon_model::resource;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -54,8 +55,35 @@ pub(crate) fn status_patch<T: Serialize>(
     new: &T,
 ) -> Option<PlanAction> {
     let old = old.map_or(Value::Null, to_json);
-    let change = difference(&old, &to_json(new))?;
+    let mut new = to_json(new);
+    if let Some(fields) = new.as_object_mut() {
+        let optional = optional_counts(key);
+        fields.retain(|name, value| *value != 0 || !optional.contains(&name.as_str()));
+    }
+    let change = difference(&old, &new)?;
     Some(conditional_patch(key, meta, PatchedPart::Status, json!({ "status": change })))
+}
+
+/// The counts in a workload's status that Kubernetes omits when they are 0. Scripts wait for them to
+/// appear or disappear, as in Ansible's `until: status.readyReplicas is defined`.
+fn optional_counts(key: &Key) -> &'static [&'static str] {
+    if key.is(resource::DEPLOYMENTS) {
+        &[
+            "availableReplicas",
+            "readyReplicas",
+            "replicas",
+            "unavailableReplicas",
+            "updatedReplicas",
+        ]
+    } else if key.is(resource::STATEFUL_SETS) {
+        &["currentReplicas", "readyReplicas", "updatedReplicas"]
+    } else if key.is(resource::DAEMON_SETS) {
+        &["numberAvailable", "numberUnavailable", "updatedNumberScheduled"]
+    } else if key.is(resource::REPLICA_SETS) || key.is(resource::REPLICATION_CONTROLLERS) {
+        &["availableReplicas", "fullyLabeledReplicas", "readyReplicas"]
+    } else {
+        &[]
+    }
 }
 
 /// The merge patch that sets annotations; an empty object if they are set already.
@@ -128,6 +156,16 @@ mod tests {
 
     fn check_patch(old: Value, new: Value, expected: Value) {
         assert_eq!(difference(&old, &new), Some(expected), "{old} -> {new}");
+    }
+
+    #[test]
+    fn optional_counts_of_zero_are_omitted() {
+        let (key, meta) =
+            (Key::new(resource::STATEFUL_SETS, Some("a"), "b"), ObjectMeta::default());
+        let stored = json!({"replicas": 0});
+        let counted = json!({"replicas": 0, "readyReplicas": 0});
+        assert!(status_patch(&key, &meta, Some(&stored), &counted).is_none());
+        assert!(status_patch(&key, &meta, Some(&counted), &counted).is_some());
     }
 
     #[test]

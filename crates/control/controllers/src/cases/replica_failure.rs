@@ -34,15 +34,15 @@ fn report(kind: &'static Resource, workload: &Value) -> Option<Value> {
     Some(change.patch["status"].clone())
 }
 
-/// The change of the status in the next plan.
+/// The change of the status in the next plan, or null if there is none.
 fn next_status(kind: &'static Resource, workload: &Value) -> Value {
     let reconcile = match kind == resource::REPLICA_SETS {
         true => replica_set::reconcile,
         false => replication_controller::reconcile,
     };
     let plan = reconcile(now(), &key(kind), &cache_with(kind, workload));
-    let change = plan.actions.into_iter().find_map(PlanAction::into_patch).unwrap();
-    change.patch["status"].clone()
+    let change = plan.actions.into_iter().find_map(PlanAction::into_patch);
+    change.map_or(Value::Null, |change| change.patch["status"].clone())
 }
 
 #[test]

@@ -63,11 +63,7 @@ fn min_ready_seconds_can_change_without_a_rollout() {
         |world: &SimulatedWorld| read_deployment(world, "web").status.unwrap().available_replicas;
     world.patch(&deployment_key("web"), json!({"spec": {"minReadySeconds": 300}}));
     world.settle(30);
-    assert_eq!(
-        available(&world),
-        Some(0),
-        "the pods have been ready for less than minReadySeconds"
-    );
+    assert_eq!(available(&world), None, "the pods have been ready for less than minReadySeconds");
     world.settle(300);
     assert_eq!((available(&world), world.api.created["pods"]), (Some(2), 2));
 }

@@ -298,7 +298,7 @@ fn min_ready_seconds_delays_availability() {
     body["spec"]["minReadySeconds"] = json!(20);
     world.create(resource::DEPLOYMENTS, Some("default"), body);
     world.settle(10);
-    assert_eq!(read_deployment(&world, "web").status.unwrap().available_replicas, Some(0));
+    assert_eq!(read_deployment(&world, "web").status.unwrap().available_replicas, None);
     world.settle(20);
     assert_eq!(read_deployment(&world, "web").status.unwrap().available_replicas, Some(2));
 }
