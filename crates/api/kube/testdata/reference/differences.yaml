@@ -30,7 +30,7 @@
   docs: "`deprecated.daemonset.template.generation`"
   lines: [deprecated.daemonset.template.generation]
 - why: Kubernetes counts the changes of this kind alone from none, and nothing observes the count.
-  docs: the `generation` of a CSIDriver
+  docs: The `generation` of a CSIDriver
   lines: ["CSIDriver/example.test step 1 .metadata.generation: 1, here none"]
 - why: The cluster has one family of addresses.
   docs: headless Service without a selector
