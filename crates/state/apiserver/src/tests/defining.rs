@@ -401,3 +401,31 @@ async fn an_informer_follows_custom_kinds_but_not_their_schemas() {
     fixture.remove_widgets_by_force().await;
     assert_eq!(until("[]").await, ["[]"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_definition_takes_over_the_objects_of_a_provided_one() {
+    let fixture = fixture().await;
+    let names = json!({"plural": "widgets", "singular": "widget", "kind": "Widget", "listKind": "WidgetList"});
+    let versions = [version("v1", "color", true)];
+    let provided = json!({
+        "metadata": {"name": NAME},
+        "spec": {"group": GROUP, "scope": "Namespaced", "names": names, "versions": versions},
+        "status": {"acceptedNames": names, "conditions": [{"type": "Established", "status": "True"}]},
+    });
+    fixture.kinds().provide(0, [provided].into_iter());
+    fixture.kinds().loaded_registry().await.unwrap();
+    let widget = json!({"metadata": {"name": "w"}, "spec": {"color": "red"}});
+    let created = fixture.make(fixture.widgets_in("v1"), widget).await.unwrap();
+
+    let is_stored =
+        || !fixture.kinds().definition(fixture.widgets_in("v1")).unwrap().uid.is_empty();
+    assert!(!is_stored());
+    fixture.define_widgets(&versions, json!({"strategy": "None"})).await;
+    assert!(is_stored());
+    let kept = fixture.get(fixture.widgets_in("v1"), Some("default"), "w").await.unwrap();
+    assert_eq!(kept.meta.uid, created.meta.uid);
+
+    fixture.remove_widgets_by_force().await;
+    fixture.kinds().newest_registry().await.unwrap();
+    assert!(!is_stored());
+}

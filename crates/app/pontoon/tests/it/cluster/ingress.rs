@@ -5,6 +5,7 @@ mod conformance;
 mod continuity;
 mod gateways;
 mod hosting;
+mod traefik;
 
 use serde_json::{Value, json};
 
@@ -27,6 +28,7 @@ use hosting::{
     others_keep_the_ports_that_they_have, problems_are_shown_and_closed_routes_refuse,
     the_proxy_leaves_with_its_node,
 };
+use traefik::an_ingress_route_opens_once_its_middleware_exists;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const INGRESSES: &str = "/apis/networking.k8s.io/v1/namespaces/default/ingresses";
@@ -35,6 +37,7 @@ const SERVICES: &str = "/api/v1/namespaces/default/services";
 scenario!(routing: start_cluster => [
     a_proxy_runs_only_while_there_are_routes,
     a_gateway_serves_a_route_by_a_grant,
+    an_ingress_route_opens_once_its_middleware_exists,
     a_default_backend_gets_all_requests,
     hosts_match_exactly_or_by_one_label,
     paths_match_by_their_type (after hosts_match_exactly_or_by_one_label),
