@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connection::{Activity, ClientConnection};
 use crate::handshake::{HandshakeError, Subprotocols, accept_websocket, negotiate};
-use crate::websocket::{io_error, server_socket, write};
+use crate::websocket::{io_error, split_socket, write};
 
 /// The maximum length of a client's message. None is expected.
 const MAX_MESSAGE_BYTES: usize = 64 * 1024;
@@ -73,7 +73,7 @@ impl FeedHandshake {
         stream: Box<dyn ByteStream>,
         chunks: impl Stream<Item = io::Result<Bytes>> + Send,
     ) -> io::Result<()> {
-        let (sink, client) = server_socket(stream, MAX_MESSAGE_BYTES).await.split();
+        let (sink, client) = split_socket(stream, MAX_MESSAGE_BYTES).await;
         let (messages, queue) = mpsc::channel(1);
         let (ending, activity) = (CancellationToken::new(), Activity::begin());
         // The client's messages, such as pings, only show that it is there.

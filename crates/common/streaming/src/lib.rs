@@ -19,6 +19,7 @@ mod connection;
 mod feed;
 mod handshake;
 mod port_forward;
+mod shared_stream;
 mod spdy;
 mod terminal_size;
 mod websocket;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, StreamExt};
 use pontoon_http::ByteStream;
+use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
@@ -18,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::channel::{ChannelReader, ChannelSink, ChannelWriter};
 use crate::connection::{Activity, ClientConnection};
+use crate::shared_stream::SharedStream;
 
 /// In `v5.channel.k8s.io`, the client closes a channel by a message on this one, with the number of
 /// that channel.
@@ -80,7 +82,7 @@ impl WebSocketChannels {
         inputs: impl IntoIterator<Item = u8>,
         max_message_bytes: usize,
     ) -> Self {
-        let (sink, stream) = server_socket(stream, max_message_bytes).await.split();
+        let (sink, stream) = split_socket(stream, max_message_bytes).await;
         let (messages, queue) = mpsc::channel(MESSAGES_BUFFERED);
         let (mut senders, mut readers) = (BTreeMap::new(), BTreeMap::new());
         for channel in inputs {
@@ -118,6 +120,23 @@ pub(crate) async fn server_socket(
     WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await
 }
 
+/// The sending half of a WebSocket, with its connection.
+pub(crate) struct MessageSink {
+    sink: SplitSink<WebSocket, Message>,
+    connection: SharedStream,
+}
+
+/// The halves of a [`server_socket`].
+pub(crate) async fn split_socket(
+    stream: Box<dyn ByteStream>,
+    max_message_bytes: usize,
+) -> (MessageSink, SplitStream<WebSocket>) {
+    let connection = SharedStream::new(stream);
+    let socket = server_socket(Box::new(connection.clone()), max_message_bytes).await;
+    let (sink, stream) = socket.split();
+    (MessageSink { sink, connection }, stream)
+}
+
 /// Hands the client's messages to the readers of their channels until it disconnects.
 async fn read(
     mut stream: SplitStream<WebSocket>,
@@ -151,7 +170,7 @@ async fn read(
 
 /// Sends the messages in the queue, and closes the WebSocket after the last one.
 pub(crate) async fn write(
-    mut sink: SplitSink<WebSocket, Message>,
+    MessageSink { mut sink, mut connection }: MessageSink,
     mut queue: mpsc::Receiver<Message>,
     ending: CancellationToken,
     activity: Activity,
@@ -168,7 +187,10 @@ pub(crate) async fn write(
         }
     }
     let end = CloseFrame { code: CloseCode::Normal, reason: Utf8Bytes::default() };
-    send_message(&mut sink, Message::Close(Some(end)), &activity).await
+    send_message(&mut sink, Message::Close(Some(end)), &activity).await?;
+    // Ansible's `k8s_cp` only reads while its socket is readable. Without the end of the stream, it
+    // never gets to the messages that its TLS library has buffered.
+    connection.shutdown().await
 }
 
 async fn send_message(
@@ -191,6 +213,7 @@ pub(crate) fn io_error(error: Error) -> io::Error {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use tokio::io::AsyncReadExt;
 
     use super::*;
 
@@ -208,6 +231,17 @@ mod tests {
         assert_eq!(received, Some((0, Bytes::from_static(b"hi"))), "as the Python client sends it");
         assert_eq!(binary.decode(Message::binary("")), None);
         assert_eq!(binary.decode(Message::Ping(Bytes::from_static(b"\0hi"))), None);
+    }
+
+    #[tokio::test]
+    async fn the_stream_ends_without_waiting_for_the_client() {
+        let (ours, mut theirs) = tokio::io::duplex(1024);
+        let channels =
+            WebSocketChannels::open(Box::new(ours), ChannelEncoding::Binary, [], 100).await;
+        let _finishing = tokio::spawn(channels.connection.finish());
+        let mut received = Vec::new();
+        theirs.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, b"\x88\x02\x03\xe8", "a Close frame with the code 1000");
     }
 
     proptest! {
