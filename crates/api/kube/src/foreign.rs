@@ -15,7 +15,7 @@ use pontoon_apiserver::Objects;
 use pontoon_model::load_balancer::foreign::SERVICE_LB_PREFIX;
 use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK, NAMESPACE_SYSTEM};
 use pontoon_model::object::Object;
-use pontoon_model::resource::{CONFIG_MAPS, NODES, Resource};
+use pontoon_model::resource::{CONFIG_MAPS, DEPLOYMENTS, NODES, Resource};
 
 pub use kinds::k3s_definitions;
 use kinds::{ADDON, HELM_CHART, HELM_CHART_CONFIG, L2_ADVERTISEMENT, ProvidedKind};
@@ -27,6 +27,8 @@ enum Trigger {
     ConfigMap(&'static str),
     /// A pod or a pod template with a `hostPath` volume at or below one of these paths.
     HostPath(&'static [&'static str]),
+    /// Longhorn's driver deployer, unless it is given the kubelet directory.
+    LonghornDeployer,
     /// An object of this kind, while its controller's CustomResourceDefinition isn't installed.
     /// For a HelmChart, provides the equivalent command.
     WithoutController(&'static ProvidedKind),
@@ -89,6 +91,12 @@ const TABLE: &[(Trigger, &str)] = &[
         "a hostPath volume mounts Docker's socket, which only leads to Pontoon on nodes installed \
          with --docker-symlink. To use Pontoon's Docker API on any node, mount \
          /run/pontoon/docker.sock instead",
+    ),
+    (
+        Trigger::LonghornDeployer,
+        "Longhorn won't install its CSI driver, because it looks for a kubelet process and \
+         Pontoon has none. Set the Helm value csi.kubeletRootDir=/var/lib/kubelet, or set this \
+         Deployment's environment variable KUBELET_ROOT_DIR to that path",
     ),
     (
         Trigger::WithoutController(&HELM_CHART),
@@ -218,6 +226,11 @@ impl Subject<'_> {
             Trigger::HostPath(roots) => {
                 self.host_paths.iter().find(|path| host_paths::is_below(path, roots)).cloned()
             }
+            Trigger::LonghornDeployer => {
+                let is_deployer =
+                    resource == DEPLOYMENTS && meta.name == "longhorn-driver-deployer";
+                (is_deployer && !names_kubelet_directory(self.object)).then(String::new)
+            }
             Trigger::WithoutController(kind) if kind.is(resource) => {
                 let is_installed = kind.is_installed(self.objects).await;
                 (!is_installed).then(|| kinds::helm_command(self.object))
@@ -242,4 +255,11 @@ impl Subject<'_> {
             }
         }
     }
+}
+
+/// Whether Longhorn's driver deployer has the environment variable or the flag for that directory.
+fn names_kubelet_directory(deployer: &Object) -> bool {
+    let stored = deployer.stored();
+    let text = String::from_utf8_lossy(&stored);
+    text.contains("KUBELET_ROOT_DIR") || text.contains("--kubelet-root-dir")
 }

@@ -251,7 +251,17 @@ async fn foreign_configuration_causes_a_warning_in_a_dry_run() {
     let map = json!({"metadata": {"name": "coredns-custom"}});
     let mut installer = pod("p");
     installer["spec"]["volumes"] = json!([{"name": "cni", "hostPath": {"path": "/opt/cni/bin"}}]);
+    let deployments = "/apis/apps/v1/namespaces/default/deployments";
+    let longhorn = |variable: &str| {
+        let labels = json!({"app": "deployer"});
+        let container = json!({"name": "c", "image": "i", "env": [{"name": variable}]});
+        let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [container]}});
+        let spec = json!({"selector": {"matchLabels": labels}, "template": template});
+        json!({"metadata": {"name": "longhorn-driver-deployer"}, "spec": spec})
+    };
     for (path, object, expected) in [
+        (deployments, &longhorn("NODE_NAME"), Some("csi.kubeletRootDir")),
+        (deployments, &longhorn("KUBELET_ROOT_DIR"), None),
         ("/api/v1/namespaces/kube-system/configmaps", &map, Some("isn't CoreDNS")),
         (MAPS, &map, None),
         (PODS, &installer, Some("never calls CNI plugins")),
