@@ -16,6 +16,7 @@ use pontoon_model::names::{
 };
 use pontoon_model::node_paths::current_offer;
 use pontoon_model::runtime_class::HANDLERS;
+use pontoon_model::traefik::ANNOTATION_ROUTER;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -174,7 +175,11 @@ fn other_node_json(node: &Node) -> Option<Arc<RawValue>> {
 fn ingress_json(entry: &CachedObject) -> Option<Arc<RawValue>> {
     let mut ingress = Ingress { status: None, ..Ingress::clone(entry.get::<Ingress>()?) };
     let meta = &mut ingress.metadata;
-    (meta.labels, meta.managed_fields, meta.owner_references) = (None, None, None);
+    (meta.labels, meta.managed_fields) = (None, None);
+    // The routes of a Traefik router replace those of its owner.
+    if !entry.meta().annotations.contains_key(ANNOTATION_ROUTER) {
+        meta.owner_references = None;
+    }
     meta.annotations.as_mut().map(|all| all.remove(ANNOTATION_LAST_APPLIED));
     Some(ingress.to_json_text().into())
 }
