@@ -36,6 +36,8 @@ enum Trigger {
     Cilium(&'static [&'static str]),
     /// An IPAddressPool with this problem. Provides the value for the setting that fixes it.
     AddressPool(PoolProblem),
+    /// An IPAddressPool that is reserved for certain Services. Provides the field.
+    ReservedPool,
     /// A Node with a label of ServiceLB. Provides the label.
     ServiceLbNode,
     /// A pending load balancer with the class of MetalLB, kube-vip or Cilium. Provides the class.
@@ -101,7 +103,8 @@ const TABLE: &[(Trigger, &str)] = &[
     (
         Trigger::WithoutController(&HELM_CHART),
         "this HelmChart installs nothing, because Pontoon doesn't include k3s's Helm controller. \
-         Save its values to values.yaml and run `{}`, or deploy the chart with Argo CD or Flux",
+         Merge spec.valuesContent and spec.set into values.yaml and run `{}`, or deploy the chart \
+         with Argo CD or Flux",
     ),
     (
         Trigger::WithoutController(&HELM_CHART_CONFIG),
@@ -138,6 +141,12 @@ const TABLE: &[(Trigger, &str)] = &[
         "this IPAddressPool overlaps the setting load-balancer-pool ({}), so Services that get \
          such an address from MetalLB won't respond. Remove the overlap from that setting, or \
          uninstall MetalLB and its CRDs",
+    ),
+    (
+        Trigger::ReservedPool,
+        "spec.{} has no effect, because Pontoon can give any free address in load-balancer-pool \
+         to any Service. Create the Services that request these addresses before the others, or \
+         install MetalLB",
     ),
     (
         Trigger::Cilium(&["CiliumNetworkPolicy", "CiliumClusterwideNetworkPolicy"]),
@@ -242,6 +251,9 @@ impl Subject<'_> {
                 let (found, value) = metallb::check_pool(self.objects, self.object).await?;
                 (found == *problem).then_some(value)
             }
+            Trigger::ReservedPool if kinds::IP_ADDRESS_POOL.is(resource) => {
+                metallb::ignored_reservation(self.objects, self.object).await
+            }
             Trigger::ServiceLbNode if resource == NODES => {
                 meta.labels.keys().find(|label| label.starts_with(SERVICE_LB_PREFIX)).cloned()
             }
@@ -250,9 +262,10 @@ impl Subject<'_> {
                 let ports = self.balancer.as_ref()?.new_node_ports();
                 site_ports::taken(self.objects, ports).await
             }
-            Trigger::WithoutController(_) | Trigger::AddressPool(_) | Trigger::ServiceLbNode => {
-                None
-            }
+            Trigger::WithoutController(_)
+            | Trigger::AddressPool(_)
+            | Trigger::ReservedPool
+            | Trigger::ServiceLbNode => None,
         }
     }
 }

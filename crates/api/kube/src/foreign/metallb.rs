@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pontoon_apiserver::Objects;
+use pontoon_apiserver::{ListOptions, Objects};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::object::Object;
 use pontoon_model::resource::NAMESPACES;
@@ -11,10 +11,11 @@ use pontoon_model::settings::{
     address_ranges,
 };
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::kinds::IP_ADDRESS_POOL;
 
-/// The most ranges of a pool that are compared.
+/// The most ranges that are compared.
 const RANGES_MAX: usize = 16;
 
 /// The annotations of `kube-system`.
@@ -32,8 +33,25 @@ pub(super) enum PoolProblem {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct PoolSpec {
     addresses: Vec<String>,
+    auto_assign: Option<bool>,
+    service_allocation: Option<IgnoredAny>,
+}
+
+impl PoolSpec {
+    fn of(pool: &Object) -> Option<Self> {
+        Self::deserialize(&pool.value().ok()?["spec"]).ok()
+    }
+
+    /// The field that reserves the addresses for certain Services.
+    fn reservation(&self) -> Option<&'static str> {
+        if self.auto_assign == Some(false) {
+            return Some("autoAssign");
+        }
+        self.service_allocation.map(|_| "serviceAllocation")
+    }
 }
 
 pub(super) async fn settings(objects: &Objects) -> Option<Settings> {
@@ -45,8 +63,22 @@ pub(super) async fn settings(objects: &Objects) -> Option<Settings> {
 pub(super) async fn check_pool(objects: &Objects, pool: &Object) -> Option<(PoolProblem, String)> {
     let is_installed = IP_ADDRESS_POOL.is_installed(objects).await;
     let settings = settings(objects).await?;
-    let spec = PoolSpec::deserialize(&pool.value().ok()?["spec"]).ok()?;
-    problem(&spec.addresses, &settings, is_installed)
+    let mut addresses = PoolSpec::of(pool)?.addresses;
+    let (found, value) = problem(&addresses, &settings, is_installed)?;
+
+    // The suggested command replaces the setting, so it must cover the other pools too.
+    let local = ListOptions { resource_version: Some(0), ..ListOptions::default() };
+    let pools = objects.list(pool.resource, None, &local).await.ok()?;
+    let others = pools.items.iter().filter(|other| other.meta.name != pool.meta.name);
+    addresses.extend(others.filter_map(PoolSpec::of).flat_map(|spec| spec.addresses));
+    let for_all = problem(&addresses, &settings, is_installed).filter(|(same, _)| *same == found);
+    Some(for_all.unwrap_or((found, value)))
+}
+
+/// The field of an IPAddressPool that reserves its addresses, if MetalLB isn't there to honor it.
+pub(super) async fn ignored_reservation(objects: &Objects, pool: &Object) -> Option<String> {
+    let field = PoolSpec::of(pool)?.reservation()?;
+    (!IP_ADDRESS_POOL.is_installed(objects).await).then(|| field.to_owned())
 }
 
 fn problem(
@@ -100,7 +132,20 @@ fn text(ranges: &[AddressRange]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
+
+    #[test]
+    fn two_fields_reserve_a_pool() {
+        let reservation = |field: &str, value: Value| {
+            PoolSpec::deserialize(&json!({"addresses": [], field: value})).unwrap().reservation()
+        };
+        assert_eq!(reservation("autoAssign", json!(true)), None);
+        assert_eq!(reservation("autoAssign", json!(false)), Some("autoAssign"));
+        let allocation = json!({"namespaces": ["shop"]});
+        assert_eq!(reservation("serviceAllocation", allocation), Some("serviceAllocation"));
+    }
 
     #[test]
     fn a_pool_must_be_in_the_setting_of_whoever_assigns_addresses() {
