@@ -116,6 +116,9 @@ impl<'c> Lookup<'c> {
         }
         match (found.pop(), found.pop()) {
             (Some(one), None) => Ok(one),
+            (None, _) if qualified.is_some() && self.get(plural, from, &id).is_some() => {
+                Err(format!("lacks its namespace; write {from}-{id}{PROVIDER}"))
+            }
             (None, _) => Err("doesn't exist; create it".to_owned()),
             (Some(one), Some(other)) => Err(format!(
                 "matches objects in the namespaces {} and {}; rename one",

@@ -97,6 +97,9 @@ impl Effects {
                 return Vec::<Reference>::deserialize(&options["middlewares"])
                     .map_err(|_| "needs a list of names in chain.middlewares".to_owned());
             }
+            "basicAuth" if options["secret"].is_null() && options["users"].is_null() => {
+                return Err("needs the name of a Secret in basicAuth.secret".to_owned());
+            }
             "plugin" => return Err("is a plugin, which needs a real Traefik".to_owned()),
             _ => {}
         }
@@ -155,7 +158,8 @@ fn resolve(flat: &mut Flat, namespace: &str, lookup: &mut Lookup<'_>) -> Result<
     if let Some(secret) = flat.remove("basicauth.secret") {
         if !is_local {
             return Err(format!(
-                "uses a Secret in another namespace; copy both to {}",
+                "uses a Secret in another namespace; copy the Middleware and its Secret to {}, \
+                 and refer to the copy",
                 lookup.namespace
             ));
         }
