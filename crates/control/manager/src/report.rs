@@ -37,7 +37,7 @@ use pontoon_model::paths::{OFFER_BYTES_MAX, REPORT_BYTES_MAX};
 use pontoon_model::replicated::CopyReport;
 use pontoon_model::status::Status;
 use pontoon_model::volumes::VolumeState;
-use pontoon_model::{load_balancer, quantity, resource};
+use pontoon_model::{load_balancer, node_images, quantity, resource};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -123,7 +123,11 @@ pub struct OwnAnnotation {
 }
 
 /// Those that every node may set, whatever its dialects.
-const BUILT_IN: [OwnAnnotation; 11] = [
+const BUILT_IN: [OwnAnnotation; 12] = [
+    OwnAnnotation {
+        key: node_images::ANNOTATION,
+        accept: |images| (images.len() <= node_images::BYTES_MAX).then(|| images.to_owned()),
+    },
     OwnAnnotation {
         key: ANNOTATION_HOST_NETWORKS,
         accept: |networks| {

@@ -37,6 +37,7 @@ pub mod managed_fields;
 pub mod mounted_paths;
 pub mod names;
 pub mod networks;
+pub mod node_images;
 pub mod node_paths;
 pub mod node_state;
 pub mod object;

@@ -22,6 +22,7 @@ use super::devices::Amounts;
 use super::host_networks::HostNetworksReport;
 use super::{Agent, CHECK_INTERVAL};
 use crate::config::AgentConfig;
+use crate::node::images::images_annotation;
 use crate::node::status::{
     ReportedProblems, add_ipv6_address, condition_events, equals_without_heartbeat, labels,
     node_status,
@@ -47,7 +48,8 @@ impl Agent {
         let config = &self.inner.config;
         let mut problems = self.inner.problems.subscribe();
         let mut reported: Option<(NodeStatus, Timestamp)> = None;
-        let mut cgroups_checked_at: Option<Instant> = None;
+        let mut host_checked_at: Option<Instant> = None;
+        let mut images = None;
         let mut devices = Amounts::new();
         let (mut offer, mut bad_paths) = (self.paths().offer(), self.paths().report());
         let mut found = BTreeMap::new();
@@ -57,14 +59,10 @@ impl Agent {
             let networks = host_networks.annotation(&self.inner.networking).await;
             let now = Timestamp::now();
             let facts = self.facts();
-            if cgroups_checked_at.is_none_or(|at| at.elapsed() >= HEARTBEAT) {
-                cgroups_checked_at = Some(Instant::now());
-                self.inner.problems.set(ProblemKind::Cgroups, self.cgroup_problem().await);
-                self.check_drbd_module().await;
-                if config.apparmor && !apparmor::is_loaded() {
-                    let problem = tokio::task::spawn_blocking(load_apparmor_profile).await;
-                    self.inner.problems.set(ProblemKind::AppArmor, problem.ok().flatten());
-                }
+            if host_checked_at.is_none_or(|at| at.elapsed() >= HEARTBEAT) {
+                host_checked_at = Some(Instant::now());
+                self.check_host().await;
+                images = images_annotation(self.images());
             }
             let mut health = ReportedProblems::of(&problems.borrow_and_update());
             if health.not_ready.is_empty() && std::mem::take(&mut awaits_self_test) {
@@ -84,6 +82,7 @@ impl Agent {
             let mut current =
                 finding_annotations(&foreign_images, latest(&mut offer), latest(&mut bad_paths));
             current.extend(networks);
+            current.extend(images.clone());
             let before = std::mem::replace(&mut found, current);
             if is_due || found != before || csi.has_changed().unwrap_or(false) {
                 self.inner.report_queue.csi().forget_written(&assignments.borrow());
@@ -107,6 +106,16 @@ impl Agent {
                 Ok(()) = bad_paths.changed() => {}
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
+        }
+    }
+
+    /// Updates the problems with cgroups, DRBD and AppArmor.
+    async fn check_host(&self) {
+        self.inner.problems.set(ProblemKind::Cgroups, self.cgroup_problem().await);
+        self.check_drbd_module().await;
+        if self.inner.config.apparmor && !apparmor::is_loaded() {
+            let problem = tokio::task::spawn_blocking(load_apparmor_profile).await;
+            self.inner.problems.set(ProblemKind::AppArmor, problem.ok().flatten());
         }
     }
 
