@@ -27,7 +27,8 @@
 //! of the controller, and `port=` a host port), `key:value` a label, `!key=value:effect` a
 //! taint, and a `{…}` at the end has fields that replace those of the pod's spec. A node can be
 //! `cordoned` or `unready`, a pod `terminating` or `finished`.
-//! A pod can also be `running`, and have an `image=`. A node lists images in `foreign=A,B`.
+//! A pod can also be `running`, and have an `image=`. A node lists images that it can't run in
+//! `foreign=A,B`, and has an image with `image=MEGABYTES,NAME,NAME`.
 //!
 //! For Docker, `task=SERVICE` makes a pod a task, whose placement is in the field `placement`, and
 //! the settings of its container in `settings`. A node can have `ip=`, `arch=`, and labels that
@@ -42,6 +43,7 @@ use pontoon_model::names::{
     ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS, ANNOTATION_FOREIGN_IMAGES,
     ANNOTATION_PLACEMENT, ANNOTATION_VOLUMES_DIRECTORY, LABEL_DOCKER_SERVICE,
 };
+use pontoon_model::node_images::{self, ImageKey, NodeImage};
 use serde_json::{Value, json};
 
 use crate::{ClusterSnapshot, Placement, Preemption, SchedulingOutcome, preempt, schedule};
@@ -92,6 +94,19 @@ fn tasks() {
 #[test]
 fn platforms() {
     run_cases("platforms");
+}
+
+#[test]
+fn images() {
+    run_cases("images");
+}
+
+#[test]
+fn a_failover_finds_the_only_copy_in_a_large_cluster() {
+    let mut case = String::from("node lost unready image=500,web@sha256:1\nplaced old lost\n");
+    case.extend((0..1000).map(|number| format!("node n{number}\n")));
+    case.push_str("node spare image=500,web@sha256:1\npod x image=web@sha256:1\non x spare");
+    SchedulingCase::run(&case, 0);
 }
 
 /// A case while it runs.
@@ -266,6 +281,12 @@ fn node(description: &str) -> Node {
         } else if let Some(images) = word.strip_prefix("foreign=") {
             node["metadata"]["annotations"][ANNOTATION_FOREIGN_IMAGES] =
                 json!(images.replace(',', " "));
+        } else if let Some(image) = word.strip_prefix("image=") {
+            let (megabytes, names) = image.split_once(',').unwrap();
+            let keys = names.split(',').map(ImageKey::of).collect();
+            let image = NodeImage { megabytes: megabytes.parse().unwrap(), keys };
+            node["metadata"]["annotations"][node_images::ANNOTATION] =
+                json!(node_images::encode(&[image]));
         } else if let Some(taint) = word.strip_prefix('!') {
             let (key, value_and_effect) = taint.split_once('=').unwrap();
             let (value, effect) = value_and_effect.split_once(':').unwrap();

@@ -10,6 +10,7 @@ mod driver_use;
 mod explanation;
 mod filter;
 pub mod fnv;
+mod image_locality;
 mod no_room;
 mod node_info;
 mod pod_info;

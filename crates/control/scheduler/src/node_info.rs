@@ -7,6 +7,7 @@ use pontoon_model::names::{
     ANNOTATION_VOLUMES_DIRECTORY, RESOURCE_VOLUMES, TAINT_DISK_PRESSURE, TAINT_NOT_READY,
     TAINT_UNREACHABLE, TAINT_UNSCHEDULABLE,
 };
+use pontoon_model::node_images::{self, NodeImage};
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::pod_resources::lasting_containers;
 
@@ -117,6 +118,8 @@ pub struct NodeInfo {
     pub docker: DockerNodeInfo,
     /// The images that have no version for the node's platform, as far as it has tried them.
     pub(crate) foreign_images: BTreeSet<String>,
+    /// The images that the node has unpacked.
+    pub(crate) images: Vec<NodeImage>,
     pub allocatable: Resources,
     /// The sum of the requests of the node's pods.
     pub requested: Resources,
@@ -143,6 +146,7 @@ impl NodeInfo {
         self.has_csi = pontoon_model::csi::is_served_on(node);
         self.docker = DockerNodeInfo::of(node);
         self.foreign_images = foreign_images(node);
+        self.images = node_images::of_node(node);
         self.allocatable = Resources::of_node(node);
         let taints = node.effective_taints().into_iter();
         self.taints = taints

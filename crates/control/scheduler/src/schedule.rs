@@ -16,6 +16,7 @@ use crate::class::{SelectedLabels, classify};
 use crate::explanation::Explanation;
 use crate::filter::{self, Rejection};
 use crate::fnv::{FnvMap, hash_of};
+use crate::image_locality::FailoverImages;
 use crate::no_room::NoRoom;
 use crate::pod_info::PodInfo;
 use crate::score;
@@ -61,7 +62,8 @@ pub fn schedule(snapshot: &mut ClusterSnapshot, pods: &[Arc<Pod>], seed: u64) ->
     let mut outcomes: Vec<Option<SchedulingOutcome>> = vec![None; pods.len()];
     for class in &classes {
         let lifted = snapshot.lift_nominations(&class.info, &labels);
-        let mut search = NodeSearch::new(snapshot, &class.info, class.pods.len(), seed);
+        let images = FailoverImages::of(snapshot, &class.info, &pods[class.pods[0]]);
+        let mut search = NodeSearch::new(snapshot, &class.info, class.pods.len(), images, seed);
         for pod_index in &class.pods {
             let outcome = search.schedule_next(&pods[*pod_index], &infos[*pod_index]);
             outcomes[*pod_index] = Some(outcome);
@@ -127,6 +129,7 @@ struct NodeSearch<'a> {
     failing_nodes: Vec<usize>,
     /// The tasks of that service which an update replaces.
     outgoing: PodCounts,
+    images: FailoverImages,
     seed: u64,
     /// The nodes to filter: all, or those that the pods name.
     nodes: Vec<usize>,
@@ -151,6 +154,7 @@ impl<'a> NodeSearch<'a> {
         snapshot: &'a mut ClusterSnapshot,
         info: &'a Arc<PodInfo>,
         class_size: usize,
+        images: FailoverImages,
         seed: u64,
     ) -> Self {
         let unschedulable = if info.gated {
@@ -173,6 +177,7 @@ impl<'a> NodeSearch<'a> {
             task_spread: TaskSpread::of(snapshot, info),
             failing_nodes: snapshot.failing_nodes_of(info),
             outgoing: snapshot.outgoing_tasks_of(info),
+            images,
             seed: hash_of(&(seed, &info.namespace, &info.workload)),
             nodes,
             candidates: BinaryHeap::new(),
@@ -304,8 +309,12 @@ impl<'a> NodeSearch<'a> {
 
     /// How many feasible nodes to compare: as in kube-scheduler, a share of all. If the workload
     /// has fewer pods than that, one of these nodes has none of them, so that the pods are still
-    /// spread evenly. Otherwise all nodes are compared.
+    /// spread evenly. Otherwise all nodes are compared. They also are for a failover, because only a
+    /// few nodes may have the image.
     fn sample_size(&self) -> usize {
+        if !self.images.is_empty() {
+            return usize::MAX;
+        }
         let nodes = self.nodes.len();
         // From 50% of a few nodes down to 5% of 5,625 or more.
         let percent = (50usize.saturating_sub(nodes / 125)).max(5);
@@ -358,7 +367,8 @@ impl<'a> NodeSearch<'a> {
         let outgoing = self.outgoing.get(&node_index).copied().unwrap_or(0);
         let is_failing = self.failing_nodes.contains(&node_index);
         Candidate {
-            cost: score::cost(self.info, node, workload_pods, outgoing, is_failing),
+            cost: score::cost(self.info, node, workload_pods, outgoing, is_failing)
+                + score::download(self.images.missing_megabytes(node)),
             tie_breaker: hash_of(&(self.seed, node_index)),
             node_index,
         }

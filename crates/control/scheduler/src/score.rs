@@ -21,6 +21,9 @@ const DISK_PRESSURE: i64 = FAILING_NODE / 2;
 const VOLUME_MOVE: i64 = FAILING_NODE / 10;
 /// Cost of a fully allocated node; always less than one pod of the workload.
 const FULL_NODE: i64 = WORKLOAD_POD / 10;
+/// In a failover, a node that lacks images of this size costs as much as a fully allocated one.
+/// Smaller images cost proportionally less.
+const LARGE_IMAGE_MEGABYTES: i64 = 100;
 
 /// The cost of a node that already has this number of pods of the same workload, of which some are
 /// `outgoing`. An even spread comes first, then node preferences, then the least allocated node.
@@ -47,6 +50,11 @@ pub(crate) fn cost(
         + soft_taints * SOFT_TAINT
         - preference(pod, node) * PREFERENCE_POINT
         + utilization(pod, node)
+}
+
+/// The cost of a node on which a failover would wait for images, from 0 to [`FULL_NODE`].
+pub(crate) fn download(megabytes: i64) -> i64 {
+    megabytes.min(LARGE_IMAGE_MEGABYTES) * FULL_NODE / LARGE_IMAGE_MEGABYTES
 }
 
 /// The sum of the weights of the matching node preferences.

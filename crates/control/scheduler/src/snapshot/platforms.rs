@@ -23,7 +23,7 @@ pub(crate) fn foreign_images(node: &Node) -> BTreeSet<String> {
     names.into_iter().flat_map(|names| names.split_whitespace()).map(str::to_owned).collect()
 }
 
-fn images(pod: &Pod) -> impl Iterator<Item = &str> {
+pub(crate) fn images(pod: &Pod) -> impl Iterator<Item = &str> {
     let specs = pod.spec.iter();
     let containers =
         specs.flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
