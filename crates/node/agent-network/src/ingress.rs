@@ -172,9 +172,8 @@ impl Proxies {
             proxy.check().await?;
             self.check_at = Instant::now() + CHECK_INTERVAL;
         }
-        // A proxy that runs may know more than the assignments from the disk.
         let is_running = self.current.is_some() || !self.former.is_empty();
-        if !assignments.complete && is_running && !self.has_served {
+        if !assignments.replaces_earlier_routes() && is_running && !self.has_served {
             return Ok(PortProblems::default());
         }
         self.loops.retain(table);

@@ -262,10 +262,9 @@ impl ServiceUpdater {
         // DNS comes first: it is cheap, and a name without a working service is better than a
         // service without a name.
         applied.update_zone_and_ports(&self.config, assignments);
-        // The table in the kernel may be newer than assignments that were restored from disk. The
-        // table is not changed then.
-        let keeps_table =
-            !assignments.complete && applied.table.is_none() && self.service_rules.exists().await?;
+        let keeps_table = !assignments.replaces_earlier_routes()
+            && applied.table.is_none()
+            && self.service_rules.exists().await?;
 
         let peers = applied.overlay.source.update(assignments, &self.config.node_name);
         let mut must_set_peers = !keeps_table && (resync || !applied.overlay.has(&peers));
@@ -478,6 +477,7 @@ impl AppliedState {
     fn must_change_for(&self, assignments: &Assignments, pod_ports: &PodPorts) -> bool {
         self.applied_from.as_ref().is_none_or(|(applied, applied_ports)| {
             applied.complete != assignments.complete
+                || applied.skips_failed_nodes != assignments.skips_failed_nodes
                 || !same_objects(&applied.services, &assignments.services)
                 || !same_objects(&applied.slices, &assignments.slices)
                 || !same_pod_addresses(applied, assignments)

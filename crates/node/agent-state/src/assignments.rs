@@ -35,6 +35,8 @@ pub struct Assignments {
     /// enough for DNS and networking until a manager sends newer ones, but not to start or stop
     /// pods.
     pub remembered: bool,
+    /// Whether the node has removed the endpoints of failed nodes from the state that it restored.
+    pub skips_failed_nodes: bool,
     /// The node's own object, for its labels and its pod range.
     pub node: Option<Arc<Node>>,
     /// The pods bound to this node.
@@ -76,6 +78,12 @@ impl Assignments {
     /// Whether there is any state, from a manager or from disk.
     pub fn is_known(&self) -> bool {
         self.complete || self.remembered
+    }
+
+    /// Whether these routes replace those that an earlier daemon left in the kernel and the proxy.
+    /// Those may be newer than the state from disk, so they stay unless they lead to a failed node.
+    pub fn replaces_earlier_routes(&self) -> bool {
+        self.complete || self.skips_failed_nodes
     }
 
     /// Whether the node's proxy has anything to serve.

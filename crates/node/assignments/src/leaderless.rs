@@ -43,6 +43,8 @@ struct Findings {
     dead: NodeNames,
     /// The nodes whose daemons have been down for [`HOLDER_GRACE`]. Their pods still run.
     abandoned: NodeNames,
+    /// Whether the nodes that gossip doesn't know have yet to be probed.
+    is_partial: bool,
 }
 
 /// Since when the daemon of each node is down.
@@ -94,7 +96,8 @@ impl FailureDetector {
     /// Forwards the assignments without the endpoints that this node found dead. Returns when the
     /// sender of the assignments is dropped.
     pub async fn run(self, out: watch::Sender<Arc<Assignments>>) {
-        let (findings_sender, findings) = watch::channel(Findings::default());
+        let (findings_sender, findings) =
+            watch::channel(Findings { is_partial: true, ..Findings::default() });
         let (rebooted_sender, rebooted) = watch::channel(NodeNames::new());
         let (assignments, gossip_members) = (self.assignments.clone(), self.gossip_members.clone());
         let dialer = self.dialer();
@@ -126,29 +129,19 @@ impl FailureDetector {
             leader_since = if has_leader { leader_since.or(Some(Instant::now())) } else { None };
             // After this time the leader has removed the endpoints of dead nodes itself.
             let has_settled_leader = leader_since.is_some_and(|since| since.elapsed() >= HANDOVER);
+            let is_starting = began.elapsed() < UNKNOWN_GRACE;
             let suspects = match has_settled_leader {
                 true => Vec::new(),
-                false => {
-                    let is_starting = began.elapsed() < UNKNOWN_GRACE;
-                    suspects(&self.this_node, &nodes, &gossip_members, is_starting)
-                }
+                false => suspects(&self.this_node, &nodes, &gossip_members, is_starting),
             };
             // Nothing needs to be probed again until gossip or the contact with the leader changes.
             let is_idle = has_settled_leader || (has_leader && suspects.is_empty());
             let known = findings.borrow().clone();
-            let new =
-                down_times.judge(probe_all(dialer, suspects).await, &known.dead, Instant::now());
+            let probed = probe_all(dialer, suspects).await;
+            let judged = down_times.judge(probed, &known.dead, Instant::now());
+            let new = Findings { is_partial: is_starting, ..judged };
             if new != known {
-                if new == Findings::default() {
-                    tracing::info!("services route to all nodes again");
-                } else {
-                    let Findings { dead, abandoned } = &new;
-                    tracing::warn!(
-                        ?dead,
-                        ?abandoned,
-                        "no leader: services skip nodes that do not answer"
-                    );
-                }
+                log_change(&known, &new);
                 findings.send_replace(new);
             }
             tokio::select! {
@@ -157,6 +150,18 @@ impl FailureDetector {
                 () = tokio::time::sleep(PROBE_INTERVAL), if !is_idle => {}
             }
         }
+    }
+}
+
+fn log_change(old: &Findings, new: &Findings) {
+    let Findings { dead, abandoned, .. } = new;
+    if *dead == old.dead && *abandoned == old.abandoned {
+        return;
+    }
+    if dead.is_empty() && abandoned.is_empty() {
+        tracing::info!("services route to all nodes again");
+    } else {
+        tracing::warn!(?dead, ?abandoned, "no leader: services skip nodes that do not answer");
     }
 }
 
@@ -183,9 +188,14 @@ async fn forward_assignments(
     let mut filter = FailureFilter::default();
     loop {
         let all = assignments.borrow_and_update().clone();
-        let Findings { dead, abandoned } = findings.borrow_and_update().clone();
+        let Findings { dead, abandoned, is_partial } = findings.borrow_and_update().clone();
         let failed = FailedNodes::new(&all, &dead, &abandoned, &rebooted.borrow_and_update());
-        out.send_replace(filter.apply(all, failed));
+        let mut filtered = filter.apply(Arc::clone(&all), failed);
+        // Partial findings could bring back endpoints that the earlier daemon had removed.
+        if !all.complete && !is_partial && !filtered.slices.ptr_eq(&all.slices) {
+            Arc::make_mut(&mut filtered).skips_failed_nodes = true;
+        }
+        out.send_replace(filtered);
         tokio::select! {
             changed = assignments.changed() => if changed.is_err() { return },
             changed = findings.changed() => if changed.is_err() { return },
@@ -335,6 +345,32 @@ mod tests {
         let endpoints = filtered.slices.values().next().unwrap().endpoints.clone().unwrap();
         assert_eq!(endpoints.len(), 1);
         assert_eq!(endpoints[0].addresses, ["192.0.2.1"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn restored_routes_replace_earlier_ones_once_all_failed_nodes_are_known() {
+        let restored = Assignments { remembered: true, ..assignments(&[(&["http"], &["a", "b"])]) };
+        let (_assignments, all) = watch::channel(Arc::new(restored));
+        let (_rebooted, rebooted) = watch::channel(NodeNames::new());
+        let (findings, found) = watch::channel(Findings::default());
+        let (out, forwarded) = watch::channel(Arc::<Assignments>::default());
+        tokio::spawn(forward_assignments(all, found, rebooted, out));
+
+        for (dead, is_partial, replaces) in
+            [("c", false, false), ("b", true, false), ("b", false, true)]
+        {
+            findings.send_replace(Findings {
+                dead: names(&[dead]),
+                is_partial,
+                ..Findings::default()
+            });
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            assert_eq!(
+                forwarded.borrow().replaces_earlier_routes(),
+                replaces,
+                "{dead} {is_partial}"
+            );
+        }
     }
 
     #[test]

@@ -226,8 +226,8 @@ impl NetworkKeeper {
                 continue;
             }
             let settings = SegmentSettings::of(attachment, config, assignments, choices, mtu);
-            // Assignments from disk may be older than what an earlier daemon has written.
-            let content = index.get(&key).filter(|_| assignments.complete);
+            let may_write = assignments.replaces_earlier_routes() || segment.is_written();
+            let content = index.get(&key).filter(|_| may_write);
             tasks.push(async move {
                 let ensured = segment.ensure(driver, id, config, settings, checks).await;
                 let result = match (ensured, content) {

@@ -97,8 +97,9 @@ fn all_requests_succeed(world: &World, machine: &str, url: &str) -> bool {
     result.out.lines().filter_map(pod_in_response).count() == 6
 }
 
-/// Of the managers a and b, a is lost, so that there is no leader. Then the worker c reboots. Its
-/// pods are not started again without a manager, though gossip finds the node alive.
+/// Of the managers a and b, a is lost, so that there is no leader, and the daemon of b restarts. Then
+/// the worker c reboots. Its pods are not started again without a manager, though gossip finds the
+/// node alive.
 fn a_worker_rebooted_without_a_leader_leaves_the_services() {
     let Some(world) = machines(&NAMES) else { return };
     world.pontoon("a", &["init"]).expect_ok();
@@ -116,6 +117,8 @@ fn a_worker_rebooted_without_a_leader_leaves_the_services() {
     wait_until("only running pods get requests", || {
         all_requests_succeed(&world, "b", &url).then_some(())
     });
+    world.kill_daemon("b");
+    wait_until("the daemon is back", || world.is_up("b").then_some(()));
     world.kill("c");
     world.start("c");
     wait_until("gossip finds c alive", || {
