@@ -94,7 +94,9 @@ impl FlowControl {
                     None => stored.remove(change.resource == FLOW_SCHEMAS, &change.name),
                 },
                 InformerUpdate::Synced => is_synced = true,
-                InformerUpdate::Registry(_) | InformerUpdate::Listed(_) => {}
+                InformerUpdate::Registry(_)
+                | InformerUpdate::Progress(..)
+                | InformerUpdate::Listed(_) => {}
             }
             if is_synced {
                 self.configure(&stored);

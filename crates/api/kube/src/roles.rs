@@ -102,7 +102,9 @@ async fn follow(
 ) {
     while let Some(update) = informer.next().await {
         match update {
-            InformerUpdate::Registry(_) | InformerUpdate::Listed(_) => {}
+            InformerUpdate::Registry(_)
+            | InformerUpdate::Progress(..)
+            | InformerUpdate::Listed(_) => {}
             InformerUpdate::Change(change) => {
                 apply(&index, &change);
                 let ObjectChange { resource, namespace, name, object, .. } = change;

@@ -249,6 +249,9 @@ impl View {
         while let Some(update) = informer.next().await {
             match update {
                 InformerUpdate::Registry(registry) => self.set_registry(registry),
+                InformerUpdate::Progress(resource, revision) => {
+                    self.write().mark_delivered(resource, revision);
+                }
                 InformerUpdate::Listed(resource) => {
                     self.change(|cache| cache.mark_listed(resource))
                 }

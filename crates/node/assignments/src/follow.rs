@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
     ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_agent_state::{Assignments, ObjectKey, ObjectMap};
 use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::NodeRole;
@@ -26,6 +27,8 @@ pub struct AssignmentReceiver {
     this_node: String,
     assignments: watch::Sender<Arc<Assignments>>,
     digests: ReceivedDigests,
+    /// The newest revision of the pods that were removed since the last full list.
+    removed_revision: u64,
     /// The full list that is being received, between `Begin` and `Complete`.
     incoming: Option<(Assignments, ReceivedDigests)>,
 }
@@ -51,6 +54,7 @@ impl AssignmentReceiver {
             this_node: this_node.to_owned(),
             assignments,
             digests: ReceivedDigests::default(),
+            removed_revision: 0,
             incoming: None,
         }
     }
@@ -65,6 +69,15 @@ impl AssignmentReceiver {
     #[must_use]
     pub fn digests(&self) -> BucketDigests {
         self.digests.sums()
+    }
+
+    /// The newest revision of this node's pods, for the [request](crate::freshness) of its next
+    /// stream.
+    #[must_use]
+    pub fn pods_revision(&self) -> u64 {
+        let all = self.assignments.borrow();
+        let revisions = all.pods.values().map(|pod| revision_of(&pod.metadata));
+        revisions.fold(self.removed_revision, u64::max)
     }
 
     /// Drops an incomplete list: the stream broke off, and the next one starts with a full list.
@@ -84,6 +97,7 @@ impl AssignmentReceiver {
             AssignmentEvent::Complete => {
                 if let Some((mut complete, digests)) = self.incoming.take() {
                     self.digests = digests;
+                    self.removed_revision = 0;
                     complete.complete = true;
                     self.assignments.send_replace(Arc::new(complete));
                 }
@@ -98,6 +112,9 @@ impl AssignmentReceiver {
             }
             AssignmentEvent::Gone { kind, namespace, name } => {
                 let key = (namespace.unwrap_or_default(), name);
+                if kind == AssignedKind::Pod {
+                    self.note_removed_pod(&key);
+                }
                 self.change(|all, this_node| remove(all, this_node, kind, &key));
                 self.digests_mut().set(kind, key, None);
             }
@@ -128,6 +145,12 @@ impl AssignmentReceiver {
             AssignmentEvent::Ping | AssignmentEvent::Compressed(_) => {}
         }
         None
+    }
+
+    fn note_removed_pod(&mut self, key: &ObjectKey) {
+        let revision =
+            self.assignments.borrow().pods.get(key).map(|pod| revision_of(&pod.metadata));
+        self.removed_revision = self.removed_revision.max(revision.unwrap_or_default());
     }
 
     /// Takes buckets over into the incomplete list. Its maps then share their unchanged parts with
@@ -187,6 +210,11 @@ impl AssignmentReceiver {
     }
 }
 
+/// The resource version; 0 if there is none.
+pub(crate) fn revision_of(meta: &ObjectMeta) -> u64 {
+    meta.resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or_default()
+}
+
 /// Adds or replaces an object. Returns its key, if the object is valid and kept in a map.
 fn put(
     all: &mut Assignments,
@@ -230,7 +258,7 @@ fn put(
 
 fn insert<K>(map: &mut ObjectMap<K>, object: Option<Arc<K>>) -> Option<ObjectKey>
 where
-    K: k8s_openapi::Metadata<Ty = k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta>,
+    K: k8s_openapi::Metadata<Ty = ObjectMeta>,
 {
     let object = object?;
     let meta = object.metadata();
@@ -306,6 +334,21 @@ mod tests {
         receiver.apply(AssignmentEvent::Complete);
         assert!(receiver.assignments.borrow().complete);
         assert_eq!(names(&receiver), ["a"]);
+    }
+
+    #[test]
+    fn the_revision_of_the_pods_includes_a_removed_pod() {
+        let mut receiver = AssignmentReceiver::new("n", Assignments::default());
+        for (name, revision) in [("old", 3), ("new", 7)] {
+            let text =
+                format!(r#"{{"metadata":{{"name":"{name}","resourceVersion":"{revision}"}}}}"#);
+            let object = RawValue::from_string(text).unwrap().into();
+            receiver.apply(AssignmentEvent::Put { kind: AssignedKind::Pod, object });
+        }
+        assert_eq!(receiver.pods_revision(), 7);
+        let name = "new".to_owned();
+        receiver.apply(AssignmentEvent::Gone { kind: AssignedKind::Pod, namespace: None, name });
+        assert_eq!(receiver.pods_revision(), 7);
     }
 
     #[test]

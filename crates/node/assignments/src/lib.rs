@@ -9,6 +9,7 @@ pub mod disk_cache;
 pub mod dispatch;
 pub mod encode;
 pub mod follow;
+pub mod freshness;
 mod ingresses;
 pub mod leaderless;
 mod node_list;

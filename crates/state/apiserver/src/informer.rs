@@ -40,6 +40,8 @@ pub enum InformerUpdate {
     /// no longer has are not reported as deleted: the receiver forgets them.
     Registry(ResourceRegistry),
     Change(ObjectChange),
+    /// A list has ended, so all changes of the resource up to this revision were reported.
+    Progress(&'static Resource, u64),
     /// All objects of this unversioned resource were reported.
     Listed(&'static Resource),
     /// Sent once, when all resources were listed: the receiver has the complete state.
@@ -266,6 +268,8 @@ impl Reflector {
         for name in deleted {
             self.report(name, None, list.revision).await?;
         }
+        let progress = InformerUpdate::Progress(self.resource, list.revision);
+        self.updates.send(progress).await.map_err(|_| ReceiverDropped)?;
         if self.resource.is_unversioned() {
             let listed = InformerUpdate::Listed(self.resource);
             self.updates.send(listed).await.map_err(|_| ReceiverDropped)?;

@@ -11,7 +11,7 @@ use pontoon_assignments::compressed::decompress;
 use pontoon_assignments::dispatch::StreamReader;
 use pontoon_assignments::follow::{AssignmentReceiver, NodeUpdate};
 use pontoon_assignments::leaderless::FailureDetector;
-use pontoon_assignments::{AssignmentEvent, digests};
+use pontoon_assignments::{AssignmentEvent, digests, freshness};
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::lines::{ACCEPT_COMPRESSED, JsonLines};
@@ -174,6 +174,7 @@ impl AssignmentStream {
     async fn receive_from_other(&mut self) -> Result<usize, RpcError> {
         let client = self.member.inner.client.accepting(ACCEPT_COMPRESSED);
         let client = client.with_header(digests::HEADER, self.receiver.digests().to_header());
+        let client = client.with_header(freshness::HEADER, self.receiver.pods_revision().into());
         let path = format!("/v1/assignments?protocol={PROTOCOL}");
         let response = client.send_checked(Method::GET, &path, bytes::Bytes::new()).await?;
         self.set_ahead(self.member.inner.manager.is_some());

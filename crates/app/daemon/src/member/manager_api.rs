@@ -15,6 +15,7 @@ use pontoon_api_kube::KubeApi;
 use pontoon_assignments::digests::{self, BucketDigests};
 use pontoon_assignments::dispatch::{AssignmentSource, StreamReader};
 use pontoon_assignments::encode::put_json;
+use pontoon_assignments::freshness;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::quorum::LeaderContact;
@@ -157,7 +158,7 @@ impl ManagerService {
         let node = self.authorize(peer).await?;
         match (&parts.method, parts.uri.path()) {
             (&Method::GET, "/v1/managers") => Ok(json(&self.records.managers(Read::Local).await?)),
-            (&Method::GET, "/v1/assignments") => self.assignments(&node, &parts),
+            (&Method::GET, "/v1/assignments") => self.assignments(&node, &parts).await,
             (&Method::POST, POD_TOKEN_PATH) => {
                 Ok(json(&self.kube.pod_token(&node.name, read_json(body).await?).await?))
             }
@@ -426,8 +427,14 @@ impl ManagerService {
     }
 
     /// The node's assignment stream.
-    fn assignments(&self, node: &NodeRecord, request: &Parts) -> Result<Response<Body>, RpcError> {
+    async fn assignments(
+        &self,
+        node: &NodeRecord,
+        request: &Parts,
+    ) -> Result<Response<Body>, RpcError> {
         self.leader_contact.check()?;
+        freshness::wait_for_view(&self.assignment_source.view, &self.store, &request.headers)
+            .await?;
         let decompresses =
             request.headers.get(ACCEPT).is_some_and(|accept| accept == lines::ACCEPT_COMPRESSED);
         let reader =

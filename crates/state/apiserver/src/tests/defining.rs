@@ -386,7 +386,7 @@ async fn an_informer_follows_custom_kinds_but_not_their_schemas() {
             seen.push(match informer.next().await.unwrap() {
                 InformerUpdate::Registry(new) => format!("{:?}", new.versions(GROUP)),
                 InformerUpdate::Change(change) if change.resource.is_unversioned() => change.name,
-                InformerUpdate::Change(_) => continue,
+                InformerUpdate::Change(_) | InformerUpdate::Progress(..) => continue,
                 InformerUpdate::Listed(resource) => format!("listed {resource}"),
                 InformerUpdate::Synced => "synced".to_owned(),
             });

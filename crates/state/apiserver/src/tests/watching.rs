@@ -232,7 +232,9 @@ async fn an_informer_reports_all_objects_and_then_the_changes() {
     let mut names = BTreeSet::new();
     loop {
         match informer.next().await.expect("updates") {
-            InformerUpdate::Registry(_) | InformerUpdate::Listed(_) => {}
+            InformerUpdate::Registry(_)
+            | InformerUpdate::Progress(..)
+            | InformerUpdate::Listed(_) => {}
             InformerUpdate::Synced => break,
             InformerUpdate::Change(change) => {
                 names.insert(change.name);
@@ -266,6 +268,10 @@ async fn an_informer_skips_a_damaged_object() {
     let mut informer = Informer::of(&fixture, &[CONFIG_MAPS], &CancellationToken::new());
     let Some(InformerUpdate::Change(change)) = informer.next().await else { panic!("a change") };
     assert_eq!(change.name, "a");
+    let Some(InformerUpdate::Progress(_, listed)) = informer.next().await else {
+        panic!("progress")
+    };
+    assert!(listed > change.revision, "the damaged object was written later");
     assert!(matches!(informer.next().await, Some(InformerUpdate::Synced)));
 }
 
