@@ -65,7 +65,7 @@ use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::known_nodes::{KnownNodes, ManagerAddress};
 use pontoon_cluster::membership::{Membership, MembershipError};
 use pontoon_cluster::rpc::client::ManagerClient;
-use pontoon_cluster::rpc::{RpcError, error_chain};
+use pontoon_cluster::rpc::{RpcError, error_chain, spread};
 use pontoon_cluster::tls::Tls;
 use pontoon_config::DaemonConfig;
 use pontoon_diagnosis::node::Conditions;
@@ -607,10 +607,11 @@ fn known_managers(membership: &Membership) -> KnownNodes {
     known
 }
 
-/// The last known managers without this node.
+/// The last known managers without this node, in the order in which it tries them.
 fn other_managers(membership: &Membership) -> Vec<ManagerAddress> {
     let managers = membership.managers.iter();
-    managers.filter(|manager| manager.name != membership.node).cloned().collect()
+    let others = managers.filter(|manager| manager.name != membership.node);
+    spread::by_preference(&membership.node, others.cloned().collect())
 }
 
 #[cfg(test)]

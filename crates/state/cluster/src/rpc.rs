@@ -4,6 +4,7 @@
 pub mod client;
 pub mod lines;
 mod reason;
+pub mod spread;
 
 use bytes::Bytes;
 use http::{Response, StatusCode, header};

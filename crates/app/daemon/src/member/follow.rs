@@ -1,5 +1,5 @@
 //! Receives this node's assignments: on a manager from its own watch cache, on a worker as a stream
-//! from any manager. A manager whose store is stalled does as a worker.
+//! from its [preferred](spread) manager. A manager whose store is stalled does as a worker.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use pontoon_assignments::follow::{AssignmentReceiver, NodeUpdate};
 use pontoon_assignments::leaderless::FailureDetector;
 use pontoon_assignments::{AssignmentEvent, digests, freshness};
 use pontoon_backoff::Schedule;
-use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::lines::{ACCEPT_COMPRESSED, JsonLines};
+use pontoon_cluster::rpc::{RpcError, spread};
 use pontoon_store::PROTOCOL;
 use tokio::sync::watch;
 
@@ -101,8 +101,9 @@ impl AssignmentStream {
                 }
             }
             self.receiver.discard_incomplete_list();
+            let delay = backoff.next_delay() + spread::reconnect_delay(node_count(&self.member));
             tokio::select! {
-                () = tokio::time::sleep(backoff.next_delay()) => {}
+                () = tokio::time::sleep(delay) => {}
                 () = stop.cancelled() => return,
             }
         }
@@ -172,13 +173,29 @@ impl AssignmentStream {
     }
 
     async fn receive_from_other(&mut self) -> Result<usize, RpcError> {
+        let member = self.member.clone();
+        loop {
+            let lines = self.open_stream().await?;
+            tokio::select! {
+                result = self.read(lines) => return result,
+                () = spread::move_to_preferred(&member.inner.client, || node_count(&member)) => {}
+            }
+            self.receiver.discard_incomplete_list();
+        }
+    }
+
+    async fn open_stream(&mut self) -> Result<JsonLines, RpcError> {
         let client = self.member.inner.client.accepting(ACCEPT_COMPRESSED);
         let client = client.with_header(digests::HEADER, self.receiver.digests().to_header());
         let client = client.with_header(freshness::HEADER, self.receiver.pods_revision().into());
         let path = format!("/v1/assignments?protocol={PROTOCOL}");
         let response = client.send_checked(Method::GET, &path, bytes::Bytes::new()).await?;
         self.set_ahead(self.member.inner.manager.is_some());
-        let mut lines = JsonLines::new(response.into_body());
+        Ok(JsonLines::new(response.into_body()))
+    }
+
+    /// Applies another manager's events until they end. Returns their number.
+    async fn read(&mut self, mut lines: JsonLines) -> Result<usize, RpcError> {
         let mut count = 0;
         while let Some(event) = lines.next().await? {
             count += 1;
@@ -228,6 +245,10 @@ impl AssignmentStream {
             self.member.mark_joined();
         }
     }
+}
+
+fn node_count(member: &ClusterMember) -> usize {
+    member.inner.assignments.borrow().nodes.len()
 }
 
 /// Returns when a manager has had contact with the leader for [`CATCH_UP_TIME`] without a break.

@@ -20,6 +20,7 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::quorum::LeaderContact;
 use pontoon_cluster::records::{ClusterRecords, NodeEndpoint, NodeRecord};
+use pontoon_cluster::rpc::client::READY_PATH;
 use pontoon_cluster::rpc::{RpcError, decode_json, error_chain, json, lines, read_body, read_json};
 use pontoon_cluster::signing::{RenewRequest, RenewResponse, sign};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_STORE, Tls};
@@ -159,6 +160,7 @@ impl ManagerService {
         match (&parts.method, parts.uri.path()) {
             (&Method::GET, "/v1/managers") => Ok(json(&self.records.managers(Read::Local).await?)),
             (&Method::GET, "/v1/assignments") => self.assignments(&node, &parts).await,
+            (&Method::GET, READY_PATH) => self.readiness(),
             (&Method::POST, POD_TOKEN_PATH) => {
                 Ok(json(&self.kube.pod_token(&node.name, read_json(body).await?).await?))
             }
@@ -424,6 +426,15 @@ impl ManagerService {
         let request = tokio::time::timeout(JOIN_BODY_TIMEOUT, body).await;
         let timed_out = |_| RpcError::bad_request("the request was not received in time");
         Ok((permit, request.map_err(timed_out)??))
+    }
+
+    /// A node asks whether it can move to this manager.
+    fn readiness(&self) -> Result<Response<Body>, RpcError> {
+        self.leader_contact.check()?;
+        match self.assignment_source.view.is_synced() {
+            true => Ok(json(&())),
+            false => Err(RpcError::unavailable("this manager is still starting")),
+        }
     }
 
     /// The node's assignment stream.

@@ -50,7 +50,13 @@ pub(crate) const UNKNOWN_CA_ADVICE: &str = "if the cluster's certificate authori
 /// How long callers get the same error after all managers failed, instead of trying them all again.
 const ERROR_CACHE_DURATION: Duration = Duration::from_millis(200);
 
-/// Sends requests to any manager that answers. Clones share the connection.
+/// A manager responds with success at this path if it can serve assignments. Managers before
+/// protocol version 10 don't have it, so no worker moves to them.
+pub const READY_PATH: &str = "/v1/ready";
+/// How long a manager has to say that it is ready for this node to move there.
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Sends requests to the first manager in its list that answers. Clones share the connection.
 #[derive(Clone)]
 pub struct ManagerClient {
     shared: Arc<ManagerClientInner>,
@@ -74,6 +80,14 @@ struct ConnectionState {
     sender: Option<Sender>,
     /// When all managers failed, and the error.
     failed: Option<(Instant, RpcError)>,
+}
+
+/// The result of [`ManagerClient::move_ahead_of`].
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum ManagerMove {
+    Moved(SocketAddr),
+    NotNeeded,
+    NoneReady,
 }
 
 impl ManagerClient {
@@ -222,6 +236,36 @@ impl ManagerClient {
         if connection.address == Some(address) {
             connection.sender = None;
         }
+    }
+
+    /// The manager of the current connection or, without one, of the last.
+    pub(super) async fn current_manager(&self) -> Option<SocketAddr> {
+        self.shared.connection.lock().await.address
+    }
+
+    /// Connects to the first ready manager that the list has before `serving`, the manager of a
+    /// stream. If other requests have left `serving`, they may return to it. Requests in progress
+    /// finish on the old connection.
+    pub(super) async fn move_ahead_of(&self, serving: Option<SocketAddr>) -> ManagerMove {
+        let mut candidates = self.managers();
+        if let Some(position) = candidates.iter().position(|one| Some(one.address) == serving) {
+            let has_left = self.current_manager().await != serving;
+            candidates.truncate(position + usize::from(has_left));
+        }
+        if candidates.is_empty() {
+            return ManagerMove::NotNeeded;
+        }
+
+        for manager in candidates {
+            let (address, other) = (manager.address, self.for_manager(manager));
+            let readiness = other.probe(Method::GET, READY_PATH);
+            if let Ok(Ok(())) = tokio::time::timeout(READY_TIMEOUT, readiness).await {
+                let connection = std::mem::take(&mut *other.shared.connection.lock().await);
+                *self.shared.connection.lock().await = connection;
+                return ManagerMove::Moved(address);
+            }
+        }
+        ManagerMove::NoneReady
     }
 
     /// The current connection, or a new one to the first manager that answers, with the manager's

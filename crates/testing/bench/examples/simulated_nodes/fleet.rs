@@ -15,6 +15,7 @@ use pontoon_cluster::identity::certificate::{CertificateRequest, NodeCredentials
 use pontoon_cluster::identity::token::JoinToken;
 use pontoon_cluster::ports::{GOSSIP_PORT, NODE_PORT, Ports};
 use pontoon_cluster::rpc::client::{ManagerClient, call_without_certificate};
+use pontoon_cluster::rpc::spread;
 use pontoon_cluster::tls::Tls;
 use pontoon_cluster::{listen, tags};
 use pontoon_gossip::MemberMeta;
@@ -124,7 +125,7 @@ impl Fleet {
 
         let node = Arc::new(SimulatedNode {
             reporter: Reporter { name: name.clone(), address, options: self.options },
-            client: ManagerClient::new(tls, managers),
+            client: ManagerClient::new(tls, spread::by_preference(&name, managers)),
             pods: Mutex::default(),
             sending: tokio::sync::Mutex::default(),
             shared: Arc::clone(&self.shared),

@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use pontoon_assignments::compressed::decompress;
 use pontoon_assignments::follow::AssignmentReceiver;
 use pontoon_assignments::{AssignmentEvent, digests};
-use pontoon_backoff::Schedule;
+use pontoon_backoff::{Backoff, Schedule};
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_cluster::rpc::lines::{ACCEPT_COMPRESSED, JsonLines, decode_line};
-use pontoon_cluster::rpc::{RpcError, read_json};
+use pontoon_cluster::rpc::{RpcError, read_json, spread};
 use pontoon_manager::usage;
 use pontoon_metrics::usage::NodeUsage;
 use pontoon_store::PROTOCOL;
@@ -113,23 +113,43 @@ impl SimulatedNode {
     async fn follow_assignments(&self, due_pods: mpsc::UnboundedSender<DuePod>) -> Res<()> {
         let (mut backoff, mut has_list) = (BACKOFF.start(), false);
         loop {
-            if let Ok(mut lines) = self.open_stream(has_list).await {
-                while let Ok(Some(line)) = lines.next_line().await {
-                    backoff.reset();
-                    if self.updates_shared {
-                        self.update_shared(&line)?;
-                    }
-                    if let Some(pod) = self.pods.lock().apply(&line)? {
-                        due_pods.send((Instant::now() + POD_TIME, pod))?;
-                    }
-                }
+            if let Ok(lines) = self.open_stream(has_list).await {
+                let has_moved = tokio::select! {
+                    result = self.read_stream(lines, &due_pods, &mut backoff) => result.map(|()| false)?,
+                    () = spread::move_to_preferred(&self.client, || self.node_count()) => true,
+                };
 
                 let status = &mut self.pods.lock().status;
                 has_list |= std::mem::take(&mut status.connected) > 0;
+                if has_moved {
+                    continue;
+                }
                 status.lost_streams += 1;
             }
-            sleep(backoff.next_delay()).await;
+            sleep(backoff.next_delay() + spread::reconnect_delay(self.node_count())).await;
         }
+    }
+
+    async fn read_stream(
+        &self,
+        mut lines: JsonLines,
+        due_pods: &mpsc::UnboundedSender<DuePod>,
+        backoff: &mut Backoff,
+    ) -> Res<()> {
+        while let Ok(Some(line)) = lines.next_line().await {
+            backoff.reset();
+            if self.updates_shared {
+                self.update_shared(&line)?;
+            }
+            if let Some(pod) = self.pods.lock().apply(&line)? {
+                due_pods.send((Instant::now() + POD_TIME, pod))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn node_count(&self) -> usize {
+        self.shared.lock().assignments().borrow().nodes.len()
     }
 
     async fn open_stream(&self, has_list: bool) -> Result<JsonLines, RpcError> {
