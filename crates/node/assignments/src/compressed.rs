@@ -17,6 +17,7 @@ use pontoon_cluster::rpc::lines::{LINE_BYTES_MAX, decode_line};
 use serde_json::value::RawValue;
 
 use crate::AssignmentEvent;
+use crate::encode::put_json;
 
 /// The average number of events in a chunk. Shorter lists are not compressed.
 pub(crate) const CHUNK_EVENTS: usize = 128;
@@ -40,6 +41,16 @@ pub(crate) fn compress(mut events: &[AssignmentEvent]) -> Vec<AssignmentEvent> {
         events = later;
     }
     chunks
+}
+
+/// Compresses an [`AssignmentEvent::Encoded`], unless it is small.
+pub(crate) fn compress_one(event: AssignmentEvent) -> AssignmentEvent {
+    match &event {
+        AssignmentEvent::Encoded(json) if json.len() >= BYTES_MIN => {
+            AssignmentEvent::Compressed(CompressedChunk::new(&[event]).compressed)
+        }
+        _ => event,
+    }
 }
 
 /// Compresses a large object that all nodes get, such as a full EndpointSlice, once for all.
@@ -101,7 +112,7 @@ impl CompressedChunk {
     fn new(events: &[AssignmentEvent]) -> Self {
         let mut lines = Vec::new();
         for event in events {
-            serde_json::to_writer(&mut lines, event).expect("plain data becomes JSON");
+            put_json(event, &mut lines);
             lines.push(b'\n');
         }
         let mut encoder = DeflateEncoder::new(Vec::new(), Compression::new(3));

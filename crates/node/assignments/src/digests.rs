@@ -78,13 +78,15 @@ pub(crate) struct ReceivedDigests(BTreeMap<(u8, AssignedKind, ObjectKey), u64>);
 impl ReceivedDigests {
     /// Notes an object, or without JSON its removal, if all nodes receive its kind.
     pub(crate) fn set(&mut self, kind: AssignedKind, key: ObjectKey, json: Option<&RawValue>) {
-        if !kind.is_for_all_nodes() {
-            return;
+        if kind.is_for_all_nodes() {
+            self.set_digest(kind, key, json.map(digest_of));
         }
+    }
 
+    pub(crate) fn set_digest(&mut self, kind: AssignedKind, key: ObjectKey, digest: Option<u64>) {
         let id = (bucket_of(&key.0, &key.1), kind, key);
-        match json {
-            Some(json) => self.0.insert(id, digest_of(json)),
+        match digest {
+            Some(digest) => self.0.insert(id, digest),
             None => self.0.remove(&id),
         };
     }

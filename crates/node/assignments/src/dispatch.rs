@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::compressed::{ChangeCompressor, ListCompressor};
 use crate::digests::BucketDigests;
 use crate::encode::{ServedFeatures, put_event};
+use crate::endpoint_changes::SharedEndpointChanges;
 use crate::ingresses::IngressFeed;
 use crate::node_list::NodeList;
 use crate::pacing::{StreamPacing, not_before};
@@ -61,6 +62,7 @@ pub struct SharedByStreams {
     /// The DNS records that were listed last, and their compressed events.
     dns_list: Mutex<(LatestDnsRecords, Vec<AssignmentEvent>)>,
     slices: ChangeCompressor,
+    endpoints: SharedEndpointChanges,
 }
 
 impl SharedByStreams {
@@ -238,7 +240,10 @@ impl NodeWatch {
 
     async fn list(&mut self) -> Result<NodeChanges, Ended> {
         // Subscribed before the full list is read: a change in between is sent twice, never lost.
-        let changes = self.source.view.subscribe_node(&self.node);
+        let mut changes = self.source.view.subscribe_node(&self.node);
+        if self.serves.endpoint_changes {
+            changes.keep_all_slice_states();
+        }
         self.send_full_list().await?;
         self.send_dns_changes().await?;
         Ok(changes)
@@ -307,7 +312,7 @@ impl NodeWatch {
     }
 
     /// Sends a change of an object, if the node needs the object or has it.
-    async fn send_change(&mut self, change: &CacheChange) -> Result<(), Ended> {
+    async fn send_change(&mut self, change: &Arc<CacheChange>) -> Result<(), Ended> {
         let key = &change.key;
         let events = self.ingresses.change(change, &self.source.view.read());
         self.send_all(events).await?;
@@ -316,6 +321,7 @@ impl NodeWatch {
             None => return Ok(()),
             // Others matter only for the routes in them.
             Some(AssignedKind::Namespace) if key.name != NAMESPACE_SYSTEM => return Ok(()),
+            Some(AssignedKind::Slice) => return self.send_slice(change).await,
             Some(kind) if kind.is_for_all_nodes() || kind == AssignedKind::Namespace => {
                 return self.send_object(key, change.new.as_ref()).await;
             }
@@ -323,6 +329,16 @@ impl NodeWatch {
             Some(_) => self.references.change(&self.source.view.read(), key),
         };
         self.send_updates(updates).await
+    }
+
+    /// Sends only the changed endpoints, if that is possible.
+    async fn send_slice(&mut self, change: &Arc<CacheChange>) -> Result<(), Ended> {
+        if self.serves.endpoint_changes
+            && let Some(event) = self.source.shared.endpoints.event(change, self.decompresses)
+        {
+            return self.send(event).await;
+        }
+        self.send_object(&change.key, change.new.as_ref()).await
     }
 
     /// Sends a pod after the objects that it references, or its removal before theirs.

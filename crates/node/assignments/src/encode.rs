@@ -25,6 +25,8 @@ use crate::{AssignedKind, AssignmentEvent, other_node};
 
 /// The first protocol version with [`AssignmentEvent::NodesChanged`].
 const NODE_CHANGES_PROTOCOL: u32 = 9;
+/// The same for [`AssignmentEvent::Endpoints`].
+const ENDPOINT_CHANGES_PROTOCOL: u32 = 10;
 
 /// What the version of a node can serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +43,8 @@ pub(crate) struct ServedFeatures {
     pub csi: bool,
     /// Differences of the list of nodes.
     pub node_changes: bool,
+    /// Differences of EndpointSlices.
+    pub endpoint_changes: bool,
 }
 
 impl ServedFeatures {
@@ -53,6 +57,7 @@ impl ServedFeatures {
             traffic: protocol >= TRAFFIC_PROTOCOL,
             csi: protocol >= STORAGE_PROTOCOL,
             node_changes: protocol >= NODE_CHANGES_PROTOCOL,
+            endpoint_changes: protocol >= ENDPOINT_CHANGES_PROTOCOL,
         }
     }
 
@@ -144,7 +149,8 @@ fn assigned_json(
     match kind {
         AssignedKind::Pod if !serves.tokens => raw(&without_token(entry)),
         AssignedKind::Service if !serves.networks => raw(&without_other_ports(entry)),
-        AssignedKind::Service | AssignedKind::Slice => entry.shared_json(whole),
+        AssignedKind::Service => entry.shared_json(whole),
+        AssignedKind::Slice => slice_json(entry),
         AssignedKind::Ingress => entry.shared_json(ingress_json),
         AssignedKind::Node if entry.meta().name != receiver => {
             entry.shared_json(|entry| match entry.get::<Node>() {
@@ -154,6 +160,11 @@ fn assigned_json(
         }
         _ => whole(entry),
     }
+}
+
+/// An EndpointSlice as all nodes get it.
+pub(crate) fn slice_json(entry: &CachedObject) -> Option<Arc<RawValue>> {
+    entry.shared_json(whole)
 }
 
 /// The JSON of [`other_node`], without the fields that its type requires but that have no content.

@@ -19,6 +19,7 @@ use serde_json::value::RawValue;
 use tokio::sync::watch;
 
 use crate::digests::{BucketDigests, ReceivedDigests};
+use crate::endpoint_changes::{EndpointChange, MissedChange};
 use crate::{AssignedKind, AssignmentEvent, NodeListChange};
 
 /// Applies events and publishes the resulting [`Assignments`].
@@ -29,6 +30,7 @@ pub struct AssignmentReceiver {
     digests: ReceivedDigests,
     /// The newest revision of the pods that were removed since the last full list.
     removed_revision: u64,
+    has_missed_change: bool,
     /// The full list that is being received, between `Begin` and `Complete`.
     incoming: Option<(Assignments, ReceivedDigests)>,
 }
@@ -55,6 +57,7 @@ impl AssignmentReceiver {
             assignments,
             digests: ReceivedDigests::default(),
             removed_revision: 0,
+            has_missed_change: false,
             incoming: None,
         }
     }
@@ -80,9 +83,16 @@ impl AssignmentReceiver {
         revisions.fold(self.removed_revision, u64::max)
     }
 
+    /// Whether a change didn't follow from the node's state. Only a new stream repairs that.
+    #[must_use]
+    pub fn has_missed_change(&self) -> bool {
+        self.has_missed_change
+    }
+
     /// Drops an incomplete list: the stream broke off, and the next one starts with a full list.
     pub fn discard_incomplete_list(&mut self) {
         self.incoming = None;
+        self.has_missed_change = false;
     }
 
     /// Applies one event. Returns what is not for the agent.
@@ -110,6 +120,7 @@ impl AssignmentReceiver {
             AssignmentEvent::PutPod(pod) => {
                 self.change(|all, _| drop(insert(&mut all.pods, pod.get::<Pod>().cloned())));
             }
+            AssignmentEvent::Endpoints(change) => self.change_endpoints(&change),
             AssignmentEvent::Gone { kind, namespace, name } => {
                 let key = (namespace.unwrap_or_default(), name);
                 if kind == AssignedKind::Pod {
@@ -145,6 +156,23 @@ impl AssignmentReceiver {
             AssignmentEvent::Ping | AssignmentEvent::Compressed(_) => {}
         }
         None
+    }
+
+    fn change_endpoints(&mut self, change: &EndpointChange) {
+        let key = change.key();
+        // A slice is missing if it was deleted before the full list. Its removal follows.
+        let Some(old) = self.assignments.borrow().slices.get(&key).cloned() else { return };
+        match change.apply(&old) {
+            Ok(Some(new)) => {
+                self.change(|all, _| drop(all.slices.insert(key.clone(), Arc::new(new))));
+                self.digests_mut().set_digest(AssignedKind::Slice, key, Some(change.digest));
+            }
+            Ok(None) => {}
+            Err(MissedChange) => {
+                tracing::warn!(slice = ?key, "missed a change of endpoints; listing them again");
+                self.has_missed_change = true;
+            }
+        }
     }
 
     fn note_removed_pod(&mut self, key: &ObjectKey) {
@@ -349,6 +377,24 @@ mod tests {
         let name = "new".to_owned();
         receiver.apply(AssignmentEvent::Gone { kind: AssignedKind::Pod, namespace: None, name });
         assert_eq!(receiver.pods_revision(), 7);
+    }
+
+    #[test]
+    fn a_gap_in_the_changes_of_endpoints_needs_a_new_stream() {
+        let mut receiver = AssignmentReceiver::new("n", Assignments::default());
+        let slice = r#"{"metadata":{"name":"s","resourceVersion":"3"},"addressType":"IPv4"}"#;
+        let object = RawValue::from_string(slice.to_owned()).unwrap().into();
+        receiver.apply(AssignmentEvent::Put { kind: AssignedKind::Slice, object });
+
+        for (from, is_missed) in [(2, false), (3, false), (5, true)] {
+            let change = serde_json::json!({"endpoints": {
+                "namespace": "", "name": "s", "from": from, "to": from + 1, "digest": 1, "parts": [],
+            }});
+            receiver.apply(serde_json::from_str(&change.to_string()).unwrap());
+            assert_eq!(receiver.has_missed_change(), is_missed, "from {from}");
+        }
+        receiver.discard_incomplete_list();
+        assert!(!receiver.has_missed_change());
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub mod digests;
 pub mod disk_cache;
 pub mod dispatch;
 pub mod encode;
+mod endpoint_changes;
 pub mod follow;
 pub mod freshness;
 mod ingresses;
@@ -42,6 +43,8 @@ use pontoon_model::tunnel::{TunnelPeer, TunnelPeers};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+pub use self::endpoint_changes::EndpointChange;
+
 /// One event of the stream, a line of JSON.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -58,6 +61,8 @@ pub enum AssignmentEvent {
     /// [`encode::put_json`] makes it a `Put`.
     #[serde(skip)]
     PutPod(Arc<CachedObject>),
+    /// Some endpoints of a slice have changed. Nodes before protocol version 10 get a `Put`.
+    Endpoints(Box<EndpointChange>),
     /// An object was deleted, or the node does not need it any more.
     Gone { kind: AssignedKind, namespace: Option<String>, name: String },
     /// A change of the NetworkPolicies or their sets. Nodes before protocol version 7 get none.

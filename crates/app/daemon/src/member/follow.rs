@@ -150,7 +150,9 @@ impl AssignmentStream {
         let _ends_stream = stop.clone().drop_guard();
         let mut events = manager.assignment_source.events(&node, StreamReader::OwnNode, None, stop);
         let mut count = 0;
-        while let Some(event) = events.recv().await {
+        while !self.receiver.has_missed_change()
+            && let Some(event) = events.recv().await
+        {
             count += 1;
             self.apply(event);
         }
@@ -197,7 +199,9 @@ impl AssignmentStream {
     /// Applies another manager's events until they end. Returns their number.
     async fn read(&mut self, mut lines: JsonLines) -> Result<usize, RpcError> {
         let mut count = 0;
-        while let Some(event) = lines.next().await? {
+        while !self.receiver.has_missed_change()
+            && let Some(event) = lines.next().await?
+        {
             count += 1;
             match event {
                 AssignmentEvent::Compressed(compressed) => {

@@ -86,6 +86,7 @@ pub struct NodeChanges {
     /// Until this time, Nodes begin no batch. Anything `urgent` takes them along.
     long_pause_end: Instant,
     urgent: watch::Receiver<()>,
+    keeps_slice_states: bool,
 }
 
 /// The receiver was too slow, and changes were lost.
@@ -93,6 +94,11 @@ pub struct NodeChanges {
 pub struct Lagged;
 
 impl NodeChanges {
+    /// Never skips an outdated state of an EndpointSlice, for a node that gets differences.
+    pub fn keep_all_slice_states(&mut self) {
+        self.keeps_slice_states = true;
+    }
+
     /// The next change. Cancel safe.
     ///
     /// # Errors
@@ -162,7 +168,9 @@ impl NodeChanges {
             let key = &change.key;
             // It comes with the node's own changes. In two channels, an older state could be last.
             let is_own = key.is(resource::NODES) && key.name == self.node;
-            let next = sequence(change).and_then(|sequence| next_in_sequence.insert(sequence, key));
+            let may_skip = !(self.keeps_slice_states && key.is(resource::ENDPOINT_SLICES));
+            let sequence = may_skip.then(|| sequence(change)).flatten();
+            let next = sequence.and_then(|sequence| next_in_sequence.insert(sequence, key));
             let is_outdated = next == Some(key);
             if !is_own && !is_outdated {
                 self.batch.push(Arc::clone(change));
@@ -202,6 +210,7 @@ impl NodeSenders {
             next_batch: Instant::now(),
             long_pause_end: Instant::now(),
             urgent: self.urgent.subscribe(),
+            keeps_slice_states: false,
         }
     }
 

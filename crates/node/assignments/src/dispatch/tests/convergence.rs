@@ -32,7 +32,11 @@ impl ChangingCluster {
         let object = target.map(|target| {
             let metadata = json!({"name": name, "namespace": namespace, "uid": name,
                 "generation": self.revision});
-            let body = json!({"metadata": metadata, "spec": spec(resource, name, target)});
+            let mut body = json!({"metadata": metadata, "spec": spec(resource, name, target)});
+            if resource == resource::ENDPOINT_SLICES {
+                body["addressType"] = json!("IPv4");
+                body["endpoints"] = endpoints(self.revision);
+            }
             Object::from_value(resource, body, self.revision).unwrap()
         });
         let view = &self.fixture.source.view;
@@ -54,6 +58,15 @@ impl ChangingCluster {
         records.sort_by_key(|record| record.name.clone());
         self.fixture.node_records.send_replace(Arc::new(records));
     }
+}
+
+/// Some of twelve endpoints, which differ from revision to revision.
+fn endpoints(revision: u64) -> Value {
+    let endpoint = |n: u64| {
+        json!({"addresses": [format!("10.0.0.{n}")], "nodeName": "x".repeat(200),
+        "conditions": {"ready": n != revision % 12}})
+    };
+    (0..12).filter(|n| n % 4 >= revision % 5).map(endpoint).collect()
 }
 
 fn spec(resource: &Resource, name: &str, target: &str) -> Value {
@@ -122,6 +135,7 @@ impl FollowingNode {
                     }
                     _ => {}
                 }
+                assert!(!self.receiver.has_missed_change());
             }
         }
         objects
@@ -150,6 +164,7 @@ fn step() -> impl Strategy<Value = StreamStep> {
     let record = (prop::sample::select(vec!["a", "b", "z"]), state);
     prop_oneof![
         20 => object.prop_map(|(kind, name, target)| StreamStep::Object(kind, name, target)),
+        8 => Just(StreamStep::Object(resource::ENDPOINT_SLICES, NAMES[0], Some(""))),
         4 => record.prop_map(|(name, state)| StreamStep::Record(name, state)),
         8 => (1..20_usize).prop_map(StreamStep::Read),
         1 => Just(StreamStep::Reconnect),
@@ -233,4 +248,19 @@ async fn a_node_that_lags_reconnects_if_it_has_digests() {
     assert!(newer.events.is_closed());
     newer.connect(&cluster);
     assert_eq!(newer.settled().await.services.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_older_nodes_get_a_whole_slice_again() {
+    let mut cluster = ChangingCluster::new();
+    cluster.set(resource::ENDPOINT_SLICES, "web", Some(""));
+    let mut nodes = [9, PROTOCOL].map(|protocol| FollowingNode::new(&cluster, protocol, true));
+    for node in &mut nodes {
+        node.settled().await;
+    }
+
+    (0..2).for_each(|_| cluster.set(resource::ENDPOINT_SLICES, "web", Some("")));
+    let [older, newer] = &mut nodes;
+    assert_eq!((older.read(usize::MAX).await, newer.read(usize::MAX).await), (1, 0));
+    assert_eq!(older.settled().await.slices, newer.settled().await.slices);
 }
