@@ -8,44 +8,7 @@ cd "$dir"
 exec >> log 2>&1
 PATH=$packages/root/usr/bin:$packages/root/usr/sbin:$packages/kubernetes/bin:$PATH
 
-# kubelet takes all cgroups that it sees for its own, so a new one becomes the root of its namespace.
-if [ $# = 3 ]; then
-    awk '$3 ~ /^cgroup2?$/ { print $2, $3, $4 }' /proc/mounts > hierarchies
-    while read -r path _; do
-        own=$path/pontoon-record-kubelet
-        mkdir -p "$own"
-        for file in cpuset.cpus cpuset.mems; do
-            [ ! -e "$path/$file" ] || cat "$path/$file" > "$own/$file"
-        done
-        echo $$ > "$own/cgroup.procs"
-    done < hierarchies
-    exec unshare --cgroup sh "$0" "$@" confined
-fi
-while read -r path type options; do
-    umount "$path"
-    mount -t "$type" -o "$options" "$type" "$path"
-    mkdir -p "$path/daemons"
-    [ "$type" = cgroup ] || echo $$ > "$path/daemons/cgroup.procs"
-done < hierarchies
-
-# Nor can it change the kernel's settings: it finds the values that it wants, and only those of the network are writable.
-mount --bind /proc/sys/net /proc/sys/net
-mount --rbind /proc/sys /proc/sys
-mount -o remount,bind,ro /proc/sys
-for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
-    kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
-    name=${setting%=*}
-    echo "${setting#*=}" > "sysctl-${name##*/}"
-    mount --bind "sysctl-${name##*/}" "/proc/sys/$name"
-done
-for name in etc opt var; do
-    mkdir -p "$name/upper" "$name/work"
-    mount -t overlay overlay -o "lowerdir=/$name,upperdir=$dir/$name/upper,workdir=$dir/$name/work" "/$name"
-done
-mount -t tmpfs tmpfs /run
-mount --make-rshared /
-# As under systemd.
-prlimit --pid $$ --nofile=1024:
+[ $# = 4 ] || exec "${0%/*}/confine-kubelet" pontoon-record-kubelet sh "$0" "$@" confined
 
 address=$(ip -o -4 address show eth0 | awk '{ sub("/.*", "", $4); print $4 }')
 mkdir -p cni
