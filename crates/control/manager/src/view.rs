@@ -4,6 +4,7 @@
 mod node_changes;
 mod node_interests;
 mod policies;
+mod shared_changes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,8 +21,11 @@ use tokio::sync::{broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
 use node_changes::NodeSenders;
-pub use node_changes::{LISTED_FOR_ALL, Lagged, NodeChanges, SHARED_RESOURCES, USED_RESOURCES};
+pub use node_changes::{
+    LISTED_FOR_ALL, Lagged, NodeChanges, SHARED_RESOURCES, USED_RESOURCES, is_of_node,
+};
 pub use node_interests::NodeInterests;
+pub use shared_changes::{ChangeBatch, NodeChange};
 
 /// Changes buffered for a slow subscriber. One that falls further behind must list everything
 /// again.

@@ -17,7 +17,6 @@ use pontoon_cluster::rpc::lines::{LINE_BYTES_MAX, decode_line};
 use serde_json::value::RawValue;
 
 use crate::AssignmentEvent;
-use crate::encode::put_json;
 
 /// The average number of events in a chunk. Shorter lists are not compressed.
 pub(crate) const CHUNK_EVENTS: usize = 128;
@@ -43,14 +42,36 @@ pub(crate) fn compress(mut events: &[AssignmentEvent]) -> Vec<AssignmentEvent> {
     chunks
 }
 
-/// Compresses an [`AssignmentEvent::Encoded`], unless it is small.
-pub(crate) fn compress_one(event: AssignmentEvent) -> AssignmentEvent {
-    match &event {
-        AssignmentEvent::Encoded(json) if json.len() >= BYTES_MIN => {
-            AssignmentEvent::Compressed(CompressedChunk::new(&[event]).compressed)
+/// The lines with these changes, for many streams. They are compressed unless they are small.
+pub(crate) fn shared_lines(events: &[AssignmentEvent]) -> Vec<Arc<str>> {
+    let (mut lines, mut chunk, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for (index, event) in events.iter().enumerate() {
+        let line = json_line(event);
+        bytes += line.len();
+        chunk.push(line);
+        if bytes < CHUNK_BYTES && index + 1 < events.len() {
+            continue;
         }
-        _ => event,
+
+        if bytes >= CHANGE_BYTES_MIN {
+            let text = chunk.join("\n") + "\n";
+            chunk = vec![json_line(&AssignmentEvent::Compressed(deflate(text.as_bytes())))];
+        }
+        lines.append(&mut chunk);
+        bytes = 0;
     }
+    lines
+}
+
+fn json_line(event: &AssignmentEvent) -> Arc<str> {
+    serde_json::to_string(event).expect("plain data becomes JSON").into()
+}
+
+/// Compresses lines, and encodes the result in base64.
+fn deflate(lines: &[u8]) -> Arc<str> {
+    let mut encoder = DeflateEncoder::new(Vec::new(), Compression::new(3));
+    let compressed = encoder.write_all(lines).and_then(|()| encoder.finish());
+    BASE64_STANDARD.encode(compressed.expect("writing to memory cannot fail")).into()
 }
 
 /// Compresses a large object that all nodes get, such as a full EndpointSlice, once for all.
@@ -112,13 +133,10 @@ impl CompressedChunk {
     fn new(events: &[AssignmentEvent]) -> Self {
         let mut lines = Vec::new();
         for event in events {
-            put_json(event, &mut lines);
+            serde_json::to_writer(&mut lines, event).expect("plain data becomes JSON");
             lines.push(b'\n');
         }
-        let mut encoder = DeflateEncoder::new(Vec::new(), Compression::new(3));
-        let compressed = encoder.write_all(&lines).and_then(|()| encoder.finish());
-        let compressed = BASE64_STANDARD.encode(compressed.expect("writing to memory cannot fail"));
-        Self { events: events.to_vec(), compressed: compressed.into() }
+        Self { events: events.to_vec(), compressed: deflate(&lines) }
     }
 
     /// Whether the chunk has exactly these events.
@@ -213,6 +231,19 @@ mod tests {
         let received = decompress(&first).unwrap();
         assert_eq!(content(&received[0]).unwrap().get(), content(&large).unwrap().get());
         assert!(matches!(compressor.compress(slice(10)), AssignmentEvent::Put { .. }));
+    }
+
+    #[test]
+    fn shared_lines_are_compressed_in_bounded_chunks_unless_they_are_small() {
+        let is_compressed = |texts: &[String]| -> Vec<bool> {
+            let lines = shared_lines(&events(texts));
+            lines.iter().map(|line| line.starts_with(r#"{"compressed""#)).collect()
+        };
+        let (small, half) = ("x".to_owned(), "x".repeat(CHUNK_BYTES / 2));
+
+        assert_eq!(is_compressed(&[small.clone(), small.clone()]), [false, false]);
+        assert_eq!(is_compressed(&[half.clone(), half.clone(), half.clone()]), [true, true]);
+        assert_eq!(is_compressed(&[half.clone(), half, small]), [true, false]);
     }
 
     #[test]

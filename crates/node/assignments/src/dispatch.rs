@@ -10,7 +10,7 @@ use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_cluster::gossip_keys::GossipKeys;
 use pontoon_cluster::records::{CaBundle, NodeRecord};
 use pontoon_discovery::dns::{DnsRecords, LatestDnsRecords};
-use pontoon_manager::view::{Lagged, NodeChanges, View};
+use pontoon_manager::view::{ChangeBatch, Lagged, NodeChange, NodeChanges, View, is_of_node};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource;
 use pontoon_store::PROTOCOL;
@@ -19,10 +19,10 @@ use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::batches::shared_events;
 use crate::compressed::{ChangeCompressor, ListCompressor};
 use crate::digests::BucketDigests;
 use crate::encode::{ServedFeatures, put_event};
-use crate::endpoint_changes::SharedEndpointChanges;
 use crate::ingresses::IngressFeed;
 use crate::node_list::NodeList;
 use crate::pacing::{StreamPacing, not_before};
@@ -62,7 +62,6 @@ pub struct SharedByStreams {
     /// The DNS records that were listed last, and their compressed events.
     dns_list: Mutex<(LatestDnsRecords, Vec<AssignmentEvent>)>,
     slices: ChangeCompressor,
-    endpoints: SharedEndpointChanges,
 }
 
 impl SharedByStreams {
@@ -186,7 +185,8 @@ impl NodeWatch {
                 tokio::select! {
                     biased;
                     change = changes.next() => match change {
-                        Ok(change) => self.send_change(&change).await?,
+                        Ok(NodeChange::Single(change)) => self.send_change(&change).await?,
+                        Ok(NodeChange::Batch(batch)) => self.send_batch(&batch).await?,
                         // Changes were lost. A node with digests reconnects, and so gets only what
                         // it lacks. The others get a new full list.
                         Err(Lagged) if self.digests.is_some() => return Err(Ended),
@@ -240,10 +240,7 @@ impl NodeWatch {
 
     async fn list(&mut self) -> Result<NodeChanges, Ended> {
         // Subscribed before the full list is read: a change in between is sent twice, never lost.
-        let mut changes = self.source.view.subscribe_node(&self.node);
-        if self.serves.endpoint_changes {
-            changes.keep_all_slice_states();
-        }
+        let changes = self.source.view.subscribe_node(&self.node);
         self.send_full_list().await?;
         self.send_dns_changes().await?;
         Ok(changes)
@@ -312,7 +309,7 @@ impl NodeWatch {
     }
 
     /// Sends a change of an object, if the node needs the object or has it.
-    async fn send_change(&mut self, change: &Arc<CacheChange>) -> Result<(), Ended> {
+    async fn send_change(&mut self, change: &CacheChange) -> Result<(), Ended> {
         let key = &change.key;
         let events = self.ingresses.change(change, &self.source.view.read());
         self.send_all(events).await?;
@@ -321,7 +318,6 @@ impl NodeWatch {
             None => return Ok(()),
             // Others matter only for the routes in them.
             Some(AssignedKind::Namespace) if key.name != NAMESPACE_SYSTEM => return Ok(()),
-            Some(AssignedKind::Slice) => return self.send_slice(change).await,
             Some(kind) if kind.is_for_all_nodes() || kind == AssignedKind::Namespace => {
                 return self.send_object(key, change.new.as_ref()).await;
             }
@@ -331,14 +327,17 @@ impl NodeWatch {
         self.send_updates(updates).await
     }
 
-    /// Sends only the changed endpoints, if that is possible.
-    async fn send_slice(&mut self, change: &Arc<CacheChange>) -> Result<(), Ended> {
-        if self.serves.endpoint_changes
-            && let Some(event) = self.source.shared.endpoints.event(change, self.decompresses)
-        {
-            return self.send(event).await;
+    /// Sends the lines that all streams share, or else the whole objects.
+    async fn send_batch(&mut self, batch: &ChangeBatch) -> Result<(), Ended> {
+        if self.serves.endpoint_changes && self.decompresses && !batch.has_node(&self.node) {
+            return self.send_all(shared_events(batch)).await;
         }
-        self.send_object(&change.key, change.new.as_ref()).await
+        for change in batch.latest() {
+            if !is_of_node(change, &self.node) {
+                self.send_change(change).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Sends a pod after the objects that it references, or its removal before theirs.

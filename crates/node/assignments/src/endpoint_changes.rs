@@ -5,23 +5,16 @@
 //! node has. It encodes each change once for all streams.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
 
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use parking_lot::Mutex;
 use pontoon_agent_state::ObjectKey;
 use pontoon_cache::CacheChange;
 use serde::{Deserialize, Serialize};
 
-use crate::AssignmentEvent;
-use crate::compressed::compress_one;
 use crate::digests::digest_of;
-use crate::encode::{encoded, slice_json};
+use crate::encode::slice_json;
 use crate::follow::revision_of;
-
-/// Below this number, sent changes aren't worth removing from [`SharedEndpointChanges`].
-const PRUNE_MIN: usize = 64;
 
 /// The difference between two consecutive states of a slice.
 #[derive(Clone, Serialize, Deserialize)]
@@ -53,7 +46,7 @@ pub(crate) struct MissedChange;
 impl EndpointChange {
     /// `None` if the whole slice should be sent: it is new, keeps none of its endpoints, or differs
     /// in something else.
-    fn of(change: &CacheChange) -> Option<Self> {
+    pub(crate) fn of(change: &CacheChange) -> Option<Self> {
         let (old_entry, new_entry) = change.old.as_ref().zip(change.new.as_ref())?;
         let (old, new) = old_entry.get::<EndpointSlice>().zip(new_entry.get::<EndpointSlice>())?;
         if !differs_only_in_endpoints(old, new) {
@@ -141,41 +134,6 @@ fn difference(old: &[Endpoint], new: &[Endpoint]) -> Vec<EndpointPart> {
     parts
 }
 
-/// The events for the changes that some stream has yet to send.
-#[derive(Default)]
-pub(crate) struct SharedEndpointChanges(Mutex<EncodedChanges>);
-
-#[derive(Default)]
-struct EncodedChanges {
-    /// By the address of the change, and whether the event may be compressed. The weak reference
-    /// keeps the address from being reused.
-    events: HashMap<(usize, bool), (Weak<CacheChange>, Option<AssignmentEvent>)>,
-    prune_at: usize,
-}
-
-impl SharedEndpointChanges {
-    /// The event for a slice's change; `None` if the whole slice should be sent.
-    pub(crate) fn event(
-        &self,
-        change: &Arc<CacheChange>,
-        compresses: bool,
-    ) -> Option<AssignmentEvent> {
-        let EncodedChanges { events, prune_at } = &mut *self.0.lock();
-        if events.len() >= *prune_at {
-            events.retain(|_, (change, _)| change.strong_count() > 0);
-            *prune_at = PRUNE_MIN.max(2 * events.len());
-        }
-
-        let (_, event) =
-            events.entry((Arc::as_ptr(change).addr(), compresses)).or_insert_with(|| {
-                let plain = EndpointChange::of(change)
-                    .map(|change| encoded(&AssignmentEvent::Endpoints(Box::new(change))));
-                (Arc::downgrade(change), if compresses { plain.map(compress_one) } else { plain })
-            });
-        event.clone()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use pontoon_cache::Cache;
@@ -184,10 +142,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::encode::put_json;
 
     /// Writes a slice with 100 endpoints, of which one isn't ready.
-    fn write(cache: &mut Cache, revision: u64, unready: usize, port: u16) -> Arc<CacheChange> {
+    fn write(cache: &mut Cache, revision: u64, unready: usize, port: u16) -> CacheChange {
         let endpoint = |n: usize| json!({"addresses": [format!("10.0.0.{n}")], "conditions": {"ready": n != unready}});
         let slice = json!({
             "metadata": {"name": "web", "namespace": "n", "uid": "u"},
@@ -196,7 +153,7 @@ mod tests {
             "endpoints": Vec::from_iter((0..100).map(endpoint)),
         });
         let object = Object::from_value(ENDPOINT_SLICES, slice, revision).unwrap();
-        Arc::new(cache.apply(ENDPOINT_SLICES, Some("n"), "web", Some(object)).unwrap().unwrap())
+        cache.apply(ENDPOINT_SLICES, Some("n"), "web", Some(object)).unwrap().unwrap()
     }
 
     fn new_state(change: &CacheChange) -> EndpointSlice {
@@ -204,41 +161,25 @@ mod tests {
     }
 
     #[test]
-    fn a_change_has_only_the_changed_endpoints_and_is_encoded_once() {
-        let (mut cache, shared) = (Cache::default(), SharedEndpointChanges::default());
-        assert!(shared.event(&write(&mut cache, 1, 10, 80), true).is_none(), "it is new");
-        let change = write(&mut cache, 2, 20, 80);
+    fn a_change_has_only_the_changed_endpoints() {
+        let mut cache = Cache::default();
+        assert!(EndpointChange::of(&write(&mut cache, 1, 10, 80)).is_none(), "it is new");
 
-        let events = [(); 2].map(|()| shared.event(&change, true).unwrap());
+        let change = EndpointChange::of(&write(&mut cache, 2, 20, 80)).unwrap();
 
-        let mut line = Vec::new();
-        put_json(&events[0], &mut line);
-        assert_eq!(String::from_utf8(line).unwrap().matches("addresses").count(), 2);
-        let [AssignmentEvent::Encoded(first), AssignmentEvent::Encoded(second)] = events else {
-            panic!("a small change isn't compressed");
-        };
-        assert!(Arc::ptr_eq(&first, &second));
-        assert!(shared.event(&write(&mut cache, 3, 20, 81), true).is_none(), "its port is new");
+        assert_eq!(json!(change).to_string().matches("addresses").count(), 2);
+        assert!(EndpointChange::of(&write(&mut cache, 3, 20, 81)).is_none(), "its port is new");
     }
 
     #[test]
     fn a_change_applies_only_to_the_state_before_it() {
         let mut cache = Cache::default();
         let changes = [1, 2, 3].map(|n: u8| write(&mut cache, n.into(), n.into(), 80));
-        let [first, second, third] = changes.each_ref().map(|change| new_state(change));
+        let [first, second, third] = changes.each_ref().map(new_state);
         let last = EndpointChange::of(&changes[2]).unwrap();
 
         assert_eq!(last.apply(&first), Err(MissedChange));
         assert_eq!(last.apply(&third), Ok(None));
         assert_eq!(last.apply(&second), Ok(Some(third)));
-    }
-
-    #[test]
-    fn changes_that_all_streams_have_sent_are_forgotten() {
-        let (mut cache, shared) = (Cache::default(), SharedEndpointChanges::default());
-        for revision in 1..=3 * PRUNE_MIN {
-            shared.event(&write(&mut cache, revision as u64, revision % 2, 80), false);
-        }
-        assert!(shared.0.lock().events.len() <= PRUNE_MIN);
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! In the other direction, the node sends its agent's `reports`, which renew its `pod_lease`.
 
+mod batches;
 pub mod compressed;
 pub mod digests;
 pub mod disk_cache;

@@ -1,6 +1,6 @@
 //! The changes of the watch cache that a node may need. Each node gets those of its own pods, of
 //! its Node object and of what it uses, so that they cost the same however many nodes there are.
-//! The changes that all nodes need come in batches.
+//! The changes that all nodes need come in [batches](super::shared_changes).
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -11,31 +11,22 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use parking_lot::Mutex;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_controllers::{gateway_routes, ingress};
-use pontoon_model::names::{LABEL_SERVICE_NAME, NAMESPACE_SYSTEM};
+use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::node_paths::current_offer;
 use pontoon_model::node_state::{NodeExt, lacks_proxy};
 use pontoon_model::resource::{self, Resource};
 use pontoon_model::volumes::nodes_with_data;
-use tokio::sync::broadcast::error::TryRecvError;
-use tokio::sync::{broadcast, mpsc, watch};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::sync::{broadcast, mpsc};
+use tokio::time::Instant;
 
 use super::node_interests::InterestIndex;
+use super::shared_changes::{Batcher, NodeChange, NumberedChange};
 
-/// Changes buffered for a slow node, of its own objects and of shared ones. One that falls further
-/// behind must list everything again.
+/// Changes of its own objects that are buffered for a slow node. One that falls further behind must
+/// list everything again.
 const OWN_BUFFERED: usize = 1024;
-const SHARED_BUFFERED: usize = 4096;
 /// How many changes of [`LISTED_FOR_ALL`] are remembered by their keys.
 const KEYS_KEPT: usize = 1024;
-
-/// After a batch, a stream pauses for a millisecond per this many streams. So a manager sends about
-/// 10,000 batches a second at most, however many nodes join or endpoints change.
-const STREAMS_PER_MILLISECOND: usize = 10;
-/// Agents allow for this before they stop a pod that has left its Services.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// What a join changes waits this many pauses, or thousands of joins would leave no time for pods.
-const LONG_PAUSE_FACTOR: u32 = 5;
 
 /// The resources whose objects all nodes may need. A change of any other must not wake the
 /// streams of all nodes.
@@ -60,12 +51,11 @@ pub const LISTED_FOR_ALL: [&Resource; 3] =
     [resource::NODES, resource::SERVICES, resource::ENDPOINT_SLICES];
 
 /// The senders of the changes.
+#[derive(Default)]
 pub(super) struct NodeSenders {
     /// By the node's name. A node that connects again may have two for a while.
     own: Mutex<HashMap<String, Vec<mpsc::Sender<Arc<CacheChange>>>>>,
-    shared: broadcast::Sender<Arc<CacheChange>>,
-    /// Changes after `shared` got anything but a Node.
-    urgent: watch::Sender<()>,
+    shared: Arc<Batcher>,
     /// How many changes of [`LISTED_FOR_ALL`] were sent to `shared`, and the keys of the last ones.
     listed_changes: Mutex<(u64, VecDeque<Key>)>,
     pub(super) interests: InterestIndex,
@@ -77,16 +67,10 @@ pub struct NodeChanges {
     /// Changes of the node's pods, its Node object, and what it uses.
     own: mpsc::Receiver<Arc<CacheChange>>,
     /// Changes of objects that all nodes may need.
-    shared: broadcast::Receiver<Arc<CacheChange>>,
-    /// Counts the streams.
-    shared_sender: broadcast::Sender<Arc<CacheChange>>,
-    /// The rest of the present batch, with the next change last.
-    batch: Vec<Arc<CacheChange>>,
-    next_batch: Instant,
-    /// Until this time, Nodes begin no batch. Anything `urgent` takes them along.
-    long_pause_end: Instant,
-    urgent: watch::Receiver<()>,
-    keeps_slice_states: bool,
+    shared: broadcast::Receiver<NumberedChange>,
+    batcher: Arc<Batcher>,
+    /// What was received from both, in order.
+    received: VecDeque<NodeChange>,
 }
 
 /// The receiver was too slow, and changes were lost.
@@ -94,103 +78,64 @@ pub struct NodeChanges {
 pub struct Lagged;
 
 impl NodeChanges {
-    /// Never skips an outdated state of an EndpointSlice, for a node that gets differences.
-    pub fn keep_all_slice_states(&mut self) {
-        self.keeps_slice_states = true;
-    }
-
-    /// The next change. Cancel safe.
+    /// The next change. A batch may have an outdated state of this node's own object, which the
+    /// caller must skip. Cancel safe.
     ///
     /// # Errors
     /// When changes were lost. Subscribe again, and then read the whole cache.
-    pub async fn next(&mut self) -> Result<Arc<CacheChange>, Lagged> {
+    pub async fn next(&mut self) -> Result<NodeChange, Lagged> {
         loop {
-            if let Some(change) = self.batch.pop() {
+            if let Some(change) = self.received.pop_front() {
                 return Ok(change);
             }
 
-            let shared = async {
-                if Instant::now() < self.long_pause_end {
-                    // The clone keeps the signal unread if this future is dropped.
-                    drop(timeout_at(self.long_pause_end, self.urgent.clone().changed()).await);
-                }
-                if Instant::now() < self.next_batch {
-                    sleep_until(self.next_batch).await;
-                }
-                self.shared.recv().await
-            };
             tokio::select! {
                 // A pod does not wait, and must not overtake the Services in its environment.
                 own = self.own.recv() => {
-                    self.batch.push(own.ok_or(Lagged)?);
-                    self.prepend_shared(Vec::new())?;
+                    let own = own.ok_or(Lagged)?;
+                    if is_new_pod(&own, &self.node) {
+                        self.batcher.send_before_pod();
+                    }
+                    for _ in 0..self.shared.len() {
+                        let shared = self.shared.try_recv().map_err(|_| Lagged)?;
+                        self.receive_shared(shared)?;
+                    }
+                    self.received.push_back(NodeChange::Single(own));
                 }
-                first = shared => {
-                    self.prepend_shared(vec![first.map_err(|_| Lagged)?])?;
-                    self.next_batch = Instant::now() + self.pause();
-                    self.long_pause();
-                }
+                shared = self.shared.recv() => self.receive_shared(shared.map_err(|_| Lagged)?)?,
             }
         }
+    }
+
+    fn receive_shared(&mut self, (number, shared): NumberedChange) -> Result<(), Lagged> {
+        if self.batcher.is_too_far_behind(number) {
+            return Err(Lagged);
+        }
+        if !matches!(&shared, NodeChange::Single(change) if is_of_node(change, &self.node)) {
+            self.received.push_back(shared);
+        }
+        Ok(())
     }
 
     /// How long a stream collects what all nodes need, after it has sent some of that.
     #[must_use]
     pub fn pause(&self) -> Duration {
-        let milliseconds = self.shared_sender.receiver_count() / STREAMS_PER_MILLISECOND;
-        Duration::from_millis(milliseconds as u64).min(PAUSE_MAX)
+        self.batcher.pause()
     }
 
     /// Begins a long pause unless one is running, and returns its end. All that waits for this
     /// shares one message.
-    pub fn long_pause(&mut self) -> Instant {
-        let now = Instant::now();
-        if self.long_pause_end <= now {
-            self.long_pause_end = now + self.pause() * LONG_PAUSE_FACTOR;
-        }
-        self.long_pause_end
-    }
-
-    /// Begins the batch with these shared changes and those that wait. Of consecutive states of an
-    /// object in a [`sequence`] it gets only the last.
-    fn prepend_shared(&mut self, mut changes: Vec<Arc<CacheChange>>) -> Result<(), Lagged> {
-        self.urgent.mark_unchanged();
-        while changes.len() < SHARED_BUFFERED {
-            match self.shared.try_recv() {
-                Ok(change) => changes.push(change),
-                Err(TryRecvError::Empty) => break,
-                Err(_) => return Err(Lagged),
-            }
-        }
-
-        let mut next_in_sequence = HashMap::with_capacity(changes.len());
-        for change in changes.iter().rev() {
-            let key = &change.key;
-            // It comes with the node's own changes. In two channels, an older state could be last.
-            let is_own = key.is(resource::NODES) && key.name == self.node;
-            let may_skip = !(self.keeps_slice_states && key.is(resource::ENDPOINT_SLICES));
-            let sequence = may_skip.then(|| sequence(change)).flatten();
-            let next = sequence.and_then(|sequence| next_in_sequence.insert(sequence, key));
-            let is_outdated = next == Some(key);
-            if !is_own && !is_outdated {
-                self.batch.push(Arc::clone(change));
-            }
-        }
-        Ok(())
+    #[must_use]
+    pub fn long_pause(&self) -> Instant {
+        self.batcher.long_pause()
     }
 }
 
-impl Default for NodeSenders {
-    fn default() -> Self {
-        let shared = broadcast::Sender::new(SHARED_BUFFERED);
-        Self {
-            own: Mutex::default(),
-            shared,
-            urgent: watch::Sender::default(),
-            listed_changes: Mutex::default(),
-            interests: InterestIndex::default(),
-        }
-    }
+/// Whether the change is that of this Node. It comes with the node's own changes too, and from two
+/// channels, an older state could be last.
+#[must_use]
+pub fn is_of_node(change: &CacheChange, node: &str) -> bool {
+    change.key.is(resource::NODES) && change.key.name == node
 }
 
 impl NodeSenders {
@@ -205,12 +150,8 @@ impl NodeSenders {
             node: node.to_owned(),
             own,
             shared,
-            shared_sender: self.shared.clone(),
-            batch: Vec::new(),
-            next_batch: Instant::now(),
-            long_pause_end: Instant::now(),
-            urgent: self.urgent.subscribe(),
-            keeps_slice_states: false,
+            batcher: Arc::clone(&self.shared),
+            received: VecDeque::new(),
         }
     }
 
@@ -261,11 +202,7 @@ impl NodeSenders {
                 }
                 keys.push_back(key.clone());
             }
-            // Fails without subscribers, which is not an error.
-            drop(self.shared.send(Arc::clone(change)));
-            if !key.is(resource::NODES) {
-                self.urgent.send_replace(());
-            }
+            self.shared.add(change);
         }
     }
 
@@ -280,17 +217,13 @@ impl NodeSenders {
     }
 }
 
-/// The namespace and name of the Node or Service whose changes must keep their order: an endpoint
-/// may move between a Service's slices. `None` for a change that is never skipped.
-fn sequence(change: &CacheChange) -> Option<(&str, &str)> {
-    let key = &change.key;
-    if key.is(resource::ENDPOINT_SLICES) {
-        let service = change.states().last()?.meta().labels.get(LABEL_SERVICE_NAME);
-        return Some((key.namespace(), service.map_or("", String::as_str)));
-    }
-
-    let is_skippable = key.is(resource::NODES) && !ingress::changes_node_labels(change);
-    is_skippable.then_some(("", &key.name))
+/// Whether the change brings a pod to this node.
+fn is_new_pod(change: &CacheChange, node: &str) -> bool {
+    let [before, after] = [&change.old, &change.new].map(|state| {
+        let pod = state.as_ref().filter(|pod| node_of(pod) == Some(node))?;
+        Some(&pod.meta().uid)
+    });
+    after.is_some() && after != before
 }
 
 /// The node that a pod is bound to.

@@ -188,7 +188,7 @@ async fn a_secret_is_removed_with_the_last_pod_that_references_it() {
     }
     for (name, secret) in [("p1", "both"), ("p2", "both"), ("p3", "one")] {
         let change = apply(&view, resource::PODS, pod(name, secret), name);
-        stream.send_change(&Arc::new(change)).await.ok().unwrap();
+        stream.send_change(&change).await.ok().unwrap();
     }
     let all = ["Secret both", "Pod p1", "Pod p2", "Secret one", "Pod p3"];
     assert_eq!(received(&mut events), all);
@@ -196,13 +196,13 @@ async fn a_secret_is_removed_with_the_last_pod_that_references_it() {
     for (name, expected) in [("p1", vec!["no Pod p1"]), ("p2", vec!["no Pod p2", "no Secret both"])]
     {
         let change = apply(&view, resource::PODS, None, name);
-        stream.send_change(&Arc::new(change)).await.ok().unwrap();
+        stream.send_change(&change).await.ok().unwrap();
         assert_eq!(received(&mut events), expected);
     }
     // The node sees changes only of the secret that it still uses.
     for (name, expected) in [("both", vec![]), ("one", vec!["Secret one"])] {
         let change = apply(&view, resource::SECRETS, secret(name), name);
-        stream.send_change(&Arc::new(change)).await.ok().unwrap();
+        stream.send_change(&change).await.ok().unwrap();
         assert_eq!(received(&mut events), expected, "{name} is changed");
     }
 }
@@ -216,7 +216,7 @@ async fn a_managers_own_node_shares_the_pods_of_the_watch_cache() {
         let (out, mut events) = mpsc::channel(EVENTS_BUFFERED);
         let source = fixture.source.clone();
         let mut stream = NodeWatch::new(source, &record("here"), reader, out);
-        stream.send_change(&Arc::new(change.clone())).await.ok().unwrap();
+        stream.send_change(&change).await.ok().unwrap();
         let mut receiver = AssignmentReceiver::new("here", Assignments::default());
         while let Ok(event) = events.try_recv() {
             receiver.apply(if reader == OTHER_NODE { transmit(&event) } else { event });
@@ -288,7 +288,7 @@ async fn a_node_gets_only_the_secrets_with_which_it_mounts_its_own_volumes() {
         ),
     ];
     for (change, expected) in changes {
-        assert!(stream.send_change(&Arc::new(change())).await.is_ok());
+        assert!(stream.send_change(&change()).await.is_ok());
         assert_eq!(received(&mut events), expected);
     }
 }

@@ -6,6 +6,7 @@ use pontoon_model::object::Object;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::view::shared_changes::{BUFFERED, LONG_PAUSE_FACTOR, PAUSE_MAX};
 
 /// A watch cache whose changes are sent to nodes.
 struct NodeChangesFixture {
@@ -33,16 +34,38 @@ fn fixture() -> NodeChangesFixture {
     NodeChangesFixture { cache, senders: NodeSenders::default(), revision: 0 }
 }
 
-/// The names of the changed objects since the last call.
-async fn received(changes: &mut NodeChanges) -> Vec<String> {
+/// The changes that are ready now.
+async fn ready(changes: &mut NodeChanges) -> Vec<NodeChange> {
+    // Lets a timer that is due send its batch.
+    tokio::task::yield_now().await;
+    let next = || tokio::task::unconstrained(changes.next()).now_or_never();
+    std::iter::from_fn(next).map(Result::unwrap).collect()
+}
+
+/// The names of the changed objects that the node's stream would send now.
+async fn in_order(changes: &mut NodeChanges) -> Vec<String> {
     let mut names = Vec::new();
-    while !changes.own.is_empty() || !changes.shared.is_empty() || !changes.batch.is_empty() {
-        // Nothing comes after a change that is skipped.
-        let next = tokio::time::timeout(Duration::from_millis(1), changes.next());
-        names.extend(next.await.map(|change| change.unwrap().key.name.clone()));
+    for change in ready(changes).await {
+        match change {
+            NodeChange::Single(change) => names.push(change.key.name.clone()),
+            NodeChange::Batch(batch) => {
+                let of_others = batch.latest().filter(|change| !is_of_node(change, &changes.node));
+                names.extend(of_others.map(|change| change.key.name.clone()));
+            }
+        }
     }
+    names
+}
+
+async fn received(changes: &mut NodeChanges) -> Vec<String> {
+    let mut names = in_order(changes).await;
     names.sort();
     names
+}
+
+/// Enough streams for a pause.
+fn many_streams(fixture: &NodeChangesFixture) -> Vec<NodeChanges> {
+    (0..100).map(|number| fixture.senders.subscribe(&number.to_string())).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -99,54 +122,61 @@ async fn a_used_object_wakes_only_the_nodes_that_use_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn among_many_streams_shared_changes_wait_for_a_pause_or_a_pod() {
+async fn among_many_streams_shared_changes_wait_for_a_pause_or_a_pod_that_needs_them() {
     let mut fixture = fixture();
-    let mut streams = Vec::from_iter((0..100).map(|n| fixture.senders.subscribe(&n.to_string())));
-    let mut at_once = || {
-        let ready = std::iter::from_fn(|| streams[0].next().now_or_never());
-        Vec::from_iter(ready.map(|change| change.unwrap().key.name.clone()))
-    };
+    let mut streams = many_streams(&fixture);
     fixture.put(resource::SERVICES, "first", json!({}));
-    assert_eq!(at_once(), ["first"]);
+    assert_eq!(in_order(&mut streams[0]).await, ["first"]);
 
     for _ in 0..3 {
         fixture.put(resource::ENDPOINT_SLICES, "slice", json!({"addressType": "IPv4"}));
     }
-    assert!(at_once().is_empty());
-    fixture.bind("pod", "0");
-    assert_eq!(at_once(), ["slice", "pod"]);
+    fixture.bind("early", "0");
+    assert_eq!(in_order(&mut streams[0]).await, ["early"]);
+    fixture.put(resource::SERVICES, "second", json!({}));
+    fixture.bind("early", "0");
+    assert_eq!(in_order(&mut streams[0]).await, ["early"], "it isn't new");
+    fixture.bind("late", "0");
+    assert_eq!(in_order(&mut streams[0]).await, ["slice", "second", "late"]);
 
     fixture.put(resource::SERVICES, "last", json!({}));
-    tokio::time::advance(PAUSE_MAX).await;
-    assert_eq!(at_once(), ["last"]);
+    tokio::time::sleep(PAUSE_MAX).await;
+    assert_eq!(in_order(&mut streams[0]).await, ["last"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_has_the_last_state_of_each_node_and_keeps_the_order_of_a_services_slices() {
+async fn all_streams_share_a_batch_with_the_last_state_of_each_node_and_the_slices_in_order() {
     let mut fixture = fixture();
-    let mut changes = fixture.senders.subscribe("a");
+    let mut streams = many_streams(&fixture);
+    fixture.put(resource::SERVICES, "first", json!({}));
 
     for (number, slice) in ["s1", "s2", "s1", "s1"].into_iter().enumerate() {
         let range = format!("10.0.{number}.0/24");
         fixture.put(resource::NODES, "b", json!({"spec": {"podCIDR": range}}));
         fixture.put(resource::ENDPOINT_SLICES, slice, json!({"addressType": "IPv4"}));
     }
+    tokio::time::sleep(PAUSE_MAX).await;
 
-    let ready = std::iter::from_fn(|| changes.next().now_or_never());
-    let names = Vec::from_iter(ready.map(|change| change.unwrap().key.name.clone()));
-    assert_eq!(names, ["s1", "s2", "b", "s1"]);
+    assert_eq!(in_order(&mut streams[0]).await, ["first", "s1", "s2", "b", "s1"]);
+    let (first, second) = (ready(&mut streams[1]).await, ready(&mut streams[2]).await);
+    let ([_, NodeChange::Batch(first)], [_, NodeChange::Batch(second)]) = (&first[..], &second[..])
+    else {
+        panic!("the Service and one batch");
+    };
+    assert!(Arc::ptr_eq(first, second));
+    let names = Vec::from_iter(first.with_all_slices().map(|change| change.key.name.as_str()));
+    assert_eq!(names, ["s1", "s2", "s1", "b", "s1"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn nodes_wait_for_a_long_pause_or_another_change() {
     let mut fixture = fixture();
-    let mut streams = Vec::from_iter((0..100).map(|n| fixture.senders.subscribe(&n.to_string())));
+    let mut streams = many_streams(&fixture);
     let pause = streams[0].pause();
     let mut after = async |resource, name, pauses| {
         fixture.put(resource, name, json!({}));
-        tokio::time::advance(pause * pauses).await;
-        let ready = std::iter::from_fn(|| streams[0].next().now_or_never());
-        Vec::from_iter(ready.map(|change| change.unwrap().key.name.clone()))
+        tokio::time::sleep(pause * pauses).await;
+        in_order(&mut streams[0]).await
     };
 
     assert_eq!(after(resource::NODES, "a", 0).await, ["a"]);
@@ -170,10 +200,33 @@ async fn a_node_that_is_too_slow_must_list_again() {
     let count = OWN_BUFFERED + 1;
     (0..count).for_each(|number| fixture.bind(&number.to_string(), "a"));
     for _ in 0..OWN_BUFFERED {
-        slow.next().await.unwrap();
+        assert!(slow.next().await.is_ok());
     }
     assert!(slow.next().await.is_err());
     let mut again = fixture.senders.subscribe("a");
     fixture.bind("last", "a");
-    assert_eq!(again.next().await.unwrap().key.name, "last");
+    assert_eq!(in_order(&mut again).await, ["last"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_lags_by_the_changes_in_its_batches() {
+    let mut fixture = fixture();
+    let mut streams = many_streams(&fixture);
+    for _ in 0..2 * BUFFERED {
+        fixture.put(resource::ENDPOINT_SLICES, "busy", json!({"addressType": "IPv4"}));
+    }
+    assert!(streams[0].next().await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_that_waited_for_streams_that_have_ended_is_dropped() {
+    let mut fixture = fixture();
+    let streams = many_streams(&fixture);
+    (0..2).for_each(|_| fixture.put(resource::SERVICES, "s", json!({})));
+    drop(streams);
+    fixture.put(resource::SERVICES, "s", json!({}));
+
+    let mut later = fixture.senders.subscribe("a");
+    tokio::time::sleep(PAUSE_MAX).await;
+    assert!(in_order(&mut later).await.is_empty());
 }

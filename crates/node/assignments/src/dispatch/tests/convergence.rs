@@ -175,8 +175,11 @@ fn includes<K: PartialEq>(all: &ObjectMap<K>, part: &ObjectMap<K>) -> bool {
     part.iter().all(|(key, object)| all.get(key) == Some(object))
 }
 
-async fn check_steps(steps: Vec<StreamStep>, protocol: u32) {
+/// With ten or more `other_streams`, changes come in batches.
+async fn check_steps(steps: Vec<StreamStep>, protocol: u32, other_streams: usize) {
     let mut cluster = ChangingCluster::new();
+    let view = &cluster.fixture.source.view;
+    let _others = Vec::from_iter((0..other_streams).map(|_| view.subscribe_node("other")));
     let mut node = FollowingNode::new(&cluster, protocol, true);
     for step in steps {
         match step {
@@ -208,10 +211,11 @@ proptest! {
     fn changes_add_up_to_a_full_list(
         steps in prop::collection::vec(step(), 0..100),
         protocol in 8..=PROTOCOL,
+        other_streams in 0..30_usize,
     ) {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
-        runtime.block_on(check_steps(steps, protocol));
+        runtime.block_on(check_steps(steps, protocol, other_streams));
     }
 }
 
@@ -261,6 +265,6 @@ async fn only_older_nodes_get_a_whole_slice_again() {
 
     (0..2).for_each(|_| cluster.set(resource::ENDPOINT_SLICES, "web", Some("")));
     let [older, newer] = &mut nodes;
-    assert_eq!((older.read(usize::MAX).await, newer.read(usize::MAX).await), (1, 0));
+    assert_eq!((older.read(usize::MAX).await, newer.read(usize::MAX).await), (2, 0));
     assert_eq!(older.settled().await.slices, newer.settled().await.slices);
 }
