@@ -7,9 +7,9 @@ use pontoon_codec::Codec;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::snapshot::{cached_service, cached_slice};
+use super::snapshot::{cached_node, cached_service, cached_slice};
 use crate::follow::{AssignmentReceiver, NodeUpdate};
-use crate::{AssignedKind, AssignmentEvent, NodeListChange, other_node};
+use crate::{AssignedKind, AssignmentEvent, NodeListChange};
 
 /// Whether a change needs a new snapshot, above all because a Secret must leave the disk.
 pub(super) fn needs_snapshot(old: &Assignments, new: &Assignments) -> bool {
@@ -23,7 +23,7 @@ pub(super) fn needs_snapshot(old: &Assignments, new: &Assignments) -> bool {
 pub(super) fn changes(old: &Assignments, new: &Assignments) -> Vec<AssignmentEvent> {
     let mut batch = JournalBatch::default();
     for (name, old, new) in old.nodes.diff(&new.nodes).map(old_and_new) {
-        let states = [old, new].map(|node| Some(other_node(node?).to_json_text()));
+        let states = [old, new].map(|node| Some(cached_node(node?).to_json_text()));
         batch.add(AssignedKind::Node, ("", name), states);
     }
     batch.add_map(AssignedKind::Service, &old.services, &new.services, |service| {

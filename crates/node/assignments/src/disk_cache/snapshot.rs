@@ -97,7 +97,7 @@ impl CachedAssignments {
     /// Keeps only what DNS and service routing need.
     fn of(all: &Assignments) -> Self {
         Self {
-            nodes: all.nodes.values().map(|node| Arc::new(other_node(node))).collect(),
+            nodes: all.nodes.values().map(|node| Arc::new(cached_node(node))).collect(),
             services: all
                 .services
                 .values()
@@ -154,6 +154,18 @@ impl CachedAssignments {
     }
 }
 
+/// This node's own object also says whether it must keep the ports of load balancers closed.
+pub(super) fn cached_node(node: &Node) -> Node {
+    let mut cached = other_node(node);
+    let labels = node.metadata.labels.as_ref();
+    if let Some((name, value)) =
+        labels.and_then(|all| all.get_key_value(load_balancer::LABEL_EXCLUDED))
+    {
+        cached.metadata.labels.get_or_insert_default().insert(name.clone(), value.clone());
+    }
+    cached
+}
+
 pub(super) fn cached_service(service: &Service) -> Service {
     Service {
         metadata: ObjectMeta {
@@ -190,5 +202,22 @@ fn object_name(meta: &ObjectMeta) -> ObjectMeta {
         name: meta.name.clone(),
         annotations: Some(kept).filter(|kept| !kept.is_empty()),
         ..ObjectMeta::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_node_stays_excluded_from_load_balancers() {
+        let labels = json!({load_balancer::LABEL_EXCLUDED: "", "disk": "fast"});
+        let node = serde_json::from_value(json!({"metadata": {"labels": labels}})).unwrap();
+        assert_eq!(
+            json!(cached_node(&node).metadata.labels),
+            json!({load_balancer::LABEL_EXCLUDED: ""})
+        );
     }
 }
