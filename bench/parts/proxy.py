@@ -43,6 +43,19 @@ NEW_ROUTES = 20
 PORTS = {"Pontoon": (80, 443), "nginx": (8080, 8443), "haproxy": (9080, 9443)}
 BROWSER, LARGE = "a browser's headers", "bodies of 256 KiB"
 LOADS = ("plain", BROWSER, LARGE, "TLS", "HTTP/2", "a connection each", "a TLS connection each")
+# These loads are also measured with access logs, as by default. nginx has a port for that.
+LOGGED_LOADS = ("plain", BROWSER)
+NGINX_LOGGED_PORT = 8082
+# A system's settings can make OpenSSL prefer a group whose key exchange takes most of a handshake.
+TLS_GROUP = "X25519"
+OPENSSL_CONFIG = f"""openssl_conf = init
+[init]
+ssl_conf = ssl
+[ssl]
+system_default = defaults
+[defaults]
+Groups = {TLS_GROUP}
+"""
 # The backend's files for these loads, with their sizes. All other responses have five bytes.
 FILES = {BROWSER: ("page", 2048), LARGE: ("large", 256 << 10)}
 BROWSER_HEADERS = (
@@ -95,6 +108,10 @@ NGINX_PROXY = """
         ssl_certificate {dir}/site.pem; ssl_certificate_key {dir}/site.pem;
         location / {{ proxy_pass http://web; }}
     }}
+    server {{
+        listen 8082 backlog=4096; access_log {dir}/access.log combined buffer=64k flush=1s;
+        location / {{ proxy_pass http://web; }}
+    }}
 """
 NGINX_ROUTE = (
     "server {{ listen 8080; server_name {host}; location / {{ proxy_pass http://web; }} }}\n"
@@ -135,7 +152,21 @@ class Site:
 
     def command(self, core: int, *args: str) -> list[str]:
         init = str(self.cluster.machine(self.cluster.names[0])["pid"])
-        return ["nsenter", "-t", init, "-n", "taskset", "-c", str(core), *args]
+        openssl = ["env", f"OPENSSL_CONF={self.dir}/openssl.cnf"]
+        return ["nsenter", "-t", init, "-n", "taskset", "-c", str(core), *openssl, *args]
+
+    def describe_tls(self, port: int) -> str:
+        """What a client negotiates with the proxy at this port. It must be the pinned group."""
+        client = ["openssl", "s_client", "-brief", "-connect", f"{self.address}:{port}"]
+        result = subprocess.run(
+            self.command(1, *client), input="", capture_output=True, text=True, check=False
+        )
+        found = re.findall(
+            r"^(?:Protocol version|Ciphersuite|.* Temp Key): (.*)", result.stderr, re.M
+        )
+        if not any(text.startswith(TLS_GROUP) for text in found):
+            raise RuntimeError(f"port {port} does not use {TLS_GROUP}: {result.stderr}")
+        return ", ".join(found)
 
     def spawn(self, core: int, *args: str) -> int:
         process = self.stack.enter_context(subprocess.Popen(self.command(core, *args)))
@@ -180,6 +211,13 @@ class Site:
     def wait_for(self, host: str, port: int, names: list[str] | None = None) -> None:
         for address in [addresses(self.cluster)[name] for name in names or self.cluster.names[:1]]:
             self.cluster.wait_until(Answers(address, port, host), f"{host} answers", pause=0.001)
+
+    def start_access_log(self) -> None:
+        node = self.cluster.names[0]
+        self.cluster.on(node, "settings", "set", "ingress-access-log=true")
+        request = Answers(addresses(self.cluster)[node], 80, HOST)
+        log = self.cluster.dir / "machines" / node / "data/ingress/access.log"
+        self.cluster.wait_until(lambda: request() and log.stat().st_size, "requests are logged")
 
     def proxy(self) -> int:
         return next(
@@ -247,6 +285,7 @@ def site(options: argparse.Namespace, workers: int, cores: set[int]) -> Iterator
         request += ["-nodes", "-subj", f"/CN={HOST}", "-keyout", str(key), "-out", str(certificate)]
         subprocess.run(request, check=True, capture_output=True)
         (directory / "site.pem").write_text(certificate.read_text() + key.read_text())
+        (directory / "openssl.cnf").write_text(OPENSSL_CONFIG)
         made.spawn(1, "nginx", "-e", "stderr", "-c", made.write_backend())
         cluster.on(first, "settings", "set", "ingress-access-log=false")
         core = "/api/v1/namespaces/default"
@@ -297,6 +336,42 @@ def run_load(made: Site, load: str, ports: tuple[int, int], seconds: int) -> tup
     return float(found[3]), float(found[1]) * {"us": 1e-3, "ms": 1, "s": 1e3}[found[2]]
 
 
+@dataclasses.dataclass
+class Comparison:
+    """Runs loads on the proxies in turn. `pids` has each proxy's worker process."""
+
+    options: argparse.Namespace
+    rows: Table
+    group: Cgroup
+    made: Site
+    pids: dict[str, int]
+
+    def run(self, name: str, load: str, ports: tuple[int, int]) -> tuple[float, float, float]:
+        """Returns the requests per second, their p99 in ms, and the CPU time of each in µs."""
+        seconds, before = math.ceil(self.options.seconds), cpu_seconds(self.pids[name])
+        rate, p99 = run_load(self.made, load, ports, seconds)
+        return rate, p99, (cpu_seconds(self.pids[name]) - before) / (rate * seconds) * 1e6
+
+    def add_rows(self, title: str, load: str, ports: dict[str, tuple[int, int]]) -> None:
+        """Compares Pontoon with the fastest of the other proxies in `ports`."""
+        runs: dict[str, list[tuple[float, ...]]] = {name: [] for name in ports}
+        with CpuOfOthers(self.group) as others:
+            for name in list(ports) * self.options.repeats:
+                runs[name].append(self.run(name, load, ports[name]))
+        medians = {
+            name: list(map(statistics.median, zip(*runs[name], strict=True))) for name in ports
+        }
+        print(f"   {title}: requests/s, p99 in ms, CPU in µs: {medians}", flush=True)
+
+        peer = max(ports.keys() - {"Pontoon"}, key=medians.__getitem__)
+        sides, what = ("Pontoon", peer), f"proxy on one core: {title}"
+        ours, theirs = (summary([run[0] for run in runs[name]], "req/s", others) for name in sides)
+        self.rows.add(what, ours, peer, theirs, more_is_better=True)
+        for column, detail, unit in ((1, "p99", "ms"), (2, "CPU time per request", "µs")):
+            ours, theirs = (series([medians[name][column]], unit, others) for name in sides)
+            self.rows.add(f"{what}: {detail}", ours, peer, theirs)
+
+
 def throughput(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
     with site(options, 0, {0}) as made:
         (made.dir / "haproxy.cfg").write_text(made.fill(HAPROXY))
@@ -305,37 +380,19 @@ def throughput(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
             "Pontoon": made.proxy(),
             "haproxy": made.spawn(0, "haproxy", "-db", "-f", str(made.dir / "haproxy.cfg")),
         }
-        for ports in PORTS.values():
+        for name, ports in PORTS.items():
             made.wait_for(HOST, ports[0])
+            print(f"   {name} negotiates {made.describe_tls(ports[1])}", flush=True)
         pids["nginx"] = children(master)[0]
-        seconds = math.ceil(options.seconds)
+
+        comparison = Comparison(options, rows, group, made, pids)
         for load in LOADS:
-            runs: dict[str, list[tuple[float, ...]]] = {name: [] for name in PORTS}
-            with CpuOfOthers(group) as others:
-                for name in list(PORTS) * options.repeats:
-                    before = cpu_seconds(pids[name])
-                    rate, p99 = run_load(made, load, PORTS[name], seconds)
-                    runs[name].append(
-                        (rate, p99, (cpu_seconds(pids[name]) - before) / (rate * seconds) * 1e6)
-                    )
-            medians = {
-                name: list(map(statistics.median, zip(*runs[name], strict=True))) for name in PORTS
-            }
-            print(f"   {load}: requests/s, p99 in ms, CPU in µs: {medians}", flush=True)
-            peer = max(("nginx", "haproxy"), key=medians.__getitem__)
-            ours, theirs = ([run[0] for run in runs[name]] for name in ("Pontoon", peer))
-            rows.add(
-                f"proxy on one core: {load}",
-                summary(ours, "req/s", others),
-                peer,
-                summary(theirs, "req/s", others),
-                True,
-            )
-            for column, what, unit in ((1, "p99", "ms"), (2, "CPU time per request", "µs")):
-                own, other = (
-                    series([medians[name][column]], unit, others) for name in ("Pontoon", peer)
-                )
-                rows.add(f"proxy on one core: {load}: {what}", own, peer, other)
+            comparison.add_rows(load, load, PORTS)
+
+        made.start_access_log()
+        logged_ports = {"Pontoon": PORTS["Pontoon"], "nginx": (NGINX_LOGGED_PORT, 0)}
+        for load in LOGGED_LOADS:
+            comparison.add_rows(f"{load}, with access logs", load, logged_ports)
 
 
 def routes(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
