@@ -30,7 +30,7 @@ from simulator import POD_RANGE, Simulator, Status, allow_open_files
 from table import Table, format_number
 
 SERVICES = "/api/v1/namespaces/default/services"
-REPLICAS = 100
+REPLICAS_MAX = 100
 SINGLE_LOSSES = 5
 STORE_QUOTA = "8Gi"
 # Rebalancing stops pods on purpose, which could not be told from a fault.
@@ -40,9 +40,9 @@ GIB = 1 << 30
 RESERVE_BYTES = 2 * GIB
 OPTIONS = {
     "nodes": (5000, "simulated nodes"),
-    "pods": (50_000, f"pods, in Deployments of {REPLICAS}"),
+    "pods": (50_000, f"pods, in Deployments of at most {REPLICAS_MAX}"),
     "containers": (10, "containers in each pod"),
-    "services": (10, "Deployments with a Service; they are rolled out first"),
+    "services": (1000, "Deployments with a Service; they are rolled out first"),
     "managers": (3, "managers; with 1, the leader is not lost"),
     "memory-gb": (20, "the memory in GiB at which the run is ended"),
     "seconds": (900, "the time for each phase"),
@@ -113,7 +113,7 @@ class Watchdog:
         return None
 
 
-def deployment(number: int, containers: int, version: int) -> Json:
+def deployment(number: int, replicas: int, containers: int, version: int) -> Json:
     labels = {"app": f"app-{number}"}
     container = {
         "image": f"pontoon.local/app:{version}",
@@ -125,7 +125,7 @@ def deployment(number: int, containers: int, version: int) -> Json:
         "kind": "Deployment",
         "metadata": {"name": labels["app"]},
         "spec": {
-            "replicas": REPLICAS,
+            "replicas": replicas,
             "selector": {"matchLabels": labels},
             "template": {"metadata": {"labels": labels}, "spec": pod},
         },
@@ -137,22 +137,25 @@ class Phases:
 
     def __init__(self, options: Namespace, cluster: Cluster, nodes: Simulator) -> None:
         self.options, self.cluster, self.nodes = options, cluster, nodes
-        self.deployments: int = max(1, options.scale_pods // REPLICAS)
+        self.deployments: int = max(1, options.scale_pods // REPLICAS_MAX, options.scale_services)
+        self.replicas: int = max(1, options.scale_pods // self.deployments)
         self.updated = max(1, self.deployments // 10)
-        self.services: int = min(options.scale_services, self.deployments)
+        self.services: int = options.scale_services
         self.lost_nodes: int = max(1, options.scale_nodes // 10)
         self.manager = cluster.names[0]
         # How many pods should have gone from the nodes that have power.
         self.deleted = 0
         self.began = time.monotonic()
+        # How many nodes each manager served once the pods ran.
+        self.served: list[int] = []
 
     def by_title(self) -> dict[str, Callable[[], Outcome]]:
-        pods, containers = self.deployments * REPLICAS, self.options.scale_containers
-        load = f"{pods:,} pods with {containers} containers each and {self.services} Services"
+        pods, containers = self.deployments * self.replicas, self.options.scale_containers
+        load = f"{pods:,} pods with {containers} containers each and {self.services:,} Services"
         phases = {
             "all have joined": self.join,
             f"{load} run": self.start,
-            f"{self.updated * REPLICAS:,} pods are rolled out": self.roll_out,
+            f"{self.updated * self.replicas:,} pods are rolled out": self.roll_out,
             "one powered off → its pods run elsewhere (modelled gossip)": self.lose_single_nodes,
             "a tenth powered off → their pods run elsewhere (modelled gossip)": self.lose_a_tenth,
         }
@@ -168,13 +171,14 @@ class Phases:
             self.create(number)
 
         seconds = self.wait_for_pods()
-        containers = self.deployments * REPLICAS * self.options.scale_containers
+        self.served = [self.nodes.connections_to(name) for name in self.cluster.managers]
+        containers = self.deployments * self.replicas * self.options.scale_containers
         return seconds, f"{containers / seconds:,.0f} containers /s"
 
     def roll_out(self) -> Outcome:
-        self.deleted += self.updated * REPLICAS
+        self.deleted += self.updated * self.replicas
         for number in range(self.updated):
-            body = deployment(number, self.options.scale_containers, version=2)
+            body = deployment(number, self.replicas, self.options.scale_containers, version=2)
             self.request("PUT", f"{DEPLOYMENTS}/app-{number}", body)
 
         return self.wait_for_pods(lambda status: status["deleted"] >= self.deleted), ""
@@ -190,7 +194,7 @@ class Phases:
         self.began = time.monotonic()
         status = self.nodes.power_off(count)
         self.deleted = status["deleted"]
-        lost_pods = self.deployments * REPLICAS - status["running"]
+        lost_pods = self.deployments * self.replicas - status["running"]
         if lost_pods <= 0:
             raise RuntimeError("the lost nodes had no pods; raise --scale-pods")
         return self.wait_for_pods(), f"{lost_pods:,} pods"
@@ -211,7 +215,7 @@ class Phases:
         return self.wait_for_pods(has_moved), f"it served {served:,} nodes"
 
     def create(self, number: int) -> None:
-        body = deployment(number, self.options.scale_containers, version=1)
+        body = deployment(number, self.replicas, self.options.scale_containers, version=1)
         self.request("POST", DEPLOYMENTS, body)
         if number < self.services:
             spec = {"selector": body["spec"]["selector"]["matchLabels"], "ports": [{"port": 80}]}
@@ -230,7 +234,7 @@ class Phases:
 
     def wait_for_pods(self, also: Callable[[Status], bool] = lambda _: True) -> float:
         """Returns the seconds from the start of the phase until all pods ran, and no others."""
-        pods = self.deployments * REPLICAS
+        pods = self.deployments * self.replicas
         self.nodes.wait_until(
             lambda status: status["running"] == status["pods"] == pods and also(status),
             self.seconds_left(),
@@ -246,7 +250,7 @@ class Phases:
     def unready_deployments(self) -> int:
         statuses = (item["status"] for item in self.request("GET", DEPLOYMENTS)["items"])
         counts = ((each.get("readyReplicas"), each.get("updatedReplicas")) for each in statuses)
-        return self.deployments - sum(count == (REPLICAS, REPLICAS) for count in counts)
+        return self.deployments - sum(count == (self.replicas, self.replicas) for count in counts)
 
     def seconds_left(self) -> float:
         return float(self.began + self.options.scale_seconds - time.monotonic())
@@ -301,8 +305,13 @@ def measure(options: Namespace, rows: Table, group: Cgroup) -> None:
             Watchdog(options, [*daemons, nodes.process.pid]) as watchdog,
             CpuOfOthers(group) as others,
         ):
-            run_phases(Phases(options, cluster, nodes), watchdog, rows, group, label)
+            phases = Phases(options, cluster, nodes)
+            run_phases(phases, watchdog, rows, group, label)
 
+    if phases.served:
+        share = max(phases.served) / options.scale_nodes * 100
+        text = f"{share:.1f} % ({' · '.join(f'{count:,}' for count in phases.served)} nodes)"
+        rows.add(f"{label}: workers served by the busiest manager", (share, text, others))
     peaks = [watchdog.peaks[pid] / (1 << 20) for pid in daemons]
     text = f"{max(peaks):,.0f} MB (the smallest of {len(peaks)}: {min(peaks):,.0f})"
     rows.add(f"{label}: peak RSS of the largest manager", (max(peaks), text, others))
