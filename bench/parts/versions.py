@@ -18,6 +18,7 @@ PEERS = {
     "failover": DOCKER,
     "memory": DOCKER,
     "scheduling": ("kube-scheduler", *KUBERNETES),
+    "kubernetes": ("kubelet", *KUBERNETES, "containerd", "runc"),
     "docker": (*DOCKER, "Docker CLI"),
     "build": (*DOCKER, "Docker CLI", "docker-buildx"),
     "overlay": DOCKER,
@@ -52,6 +53,7 @@ PUBLISHED = {
     "haproxy": "3.3",
     "kube-apiserver": "1.35",
     "kube-scheduler": "1.35",
+    "kubelet": "1.35",
 }
 VERSION = re.compile(r"\d+\.\d+(?:\.\d+)*")
 
