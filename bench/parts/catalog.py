@@ -2,7 +2,17 @@
 
 # The benchmarks, as the table groups them. Each is a module in `parts`.
 GROUPS: dict[str, tuple[str, ...]] = {
-    "Containers and nodes": ("start", "replicas", "failover", "memory", "sampler", "scheduling"),
+    "Containers and nodes": (
+        "start",
+        "replicas",
+        "failover",
+        "visitors",
+        "memory",
+        "apps",
+        "sampler",
+        "scheduling",
+    ),
+    "Beside a Kubernetes cluster, 3 nodes": ("kubernetes",),
     "Large clusters": ("growth", "scale"),
     "Docker's API": ("docker", "build", "seed", "overlay"),
     "Services": ("proxy", "services", "connect", "policies", "tunnel", "takeover"),
@@ -20,6 +30,7 @@ LABELS = {
     "replicas": "starting replicas: Swarm",
     "failover": "failover: Swarm",
     "memory": "memory: dockerd",
+    "kubernetes": "a whole cluster: Kubernetes",
     "docker": "Docker's API: dockerd",
     "build": "builds: BuildKit",
     "seed": "seeding a volume: cp -a",
@@ -40,6 +51,17 @@ LABELS = {
     "dns": "DNS: Consul",
 }
 # Only run if they are named or with --slow.
-SLOW = {"growth", "scale", "replication", "etcd", "consul", "seed", "archiving"}
+SLOW = {
+    "growth",
+    "scale",
+    "replication",
+    "etcd",
+    "consul",
+    "seed",
+    "archiving",
+    "visitors",
+    "apps",
+    "kubernetes",
+}
 # What the measured programs are made of.
 SOURCES = ("crates", ".cargo", "Cargo.toml", "Cargo.lock")

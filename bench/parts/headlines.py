@@ -6,13 +6,14 @@ README_ROWS = {
     "follower powered off → its pods run elsewhere": "Failover after a node loses power",
     "50 replicas created → running, 1 node": "Start 50 replicas on one node",
     "worker, idle, no pods: RSS": "Memory of an idle worker (RSS)",
+    "an idle manager's daemons: RSS": "Memory of an idle manager (RSS)",
     "create a pod; 16 clients": "Pods created through the API, 16 clients",
-    "proxy on one core: a browser's headers": "Proxy throughput with browser headers, one core",
+    "proxy on one core: a browser's headers, with access logs": "Proxy throughput, one core",
     "TCP between two nodes, pod network": "TCP between two nodes, pod network on one link",
     "TCP between two nodes, overlay network": "TCP between two nodes, overlay network",
 }
 # The benchmarks whose rows are all shown.
-SHOWN_WHOLE = {"growth", "scale", "build", "replication"}
+SHOWN_WHOLE = {"growth", "scale", "build", "replication", "visitors", "apps", "kubernetes"}
 HEADLINES = {
     *README_ROWS,
     # Containers and nodes
@@ -29,6 +30,7 @@ HEADLINES = {
     # Services
     "TCP between two nodes, encrypted",
     "proxy on one core: plain",
+    "proxy on one core: a browser's headers",
     "proxy on one core: TLS",
     "proxy on one core: a connection each",
     "a new route answers on 3 nodes, beside 3,000 others",

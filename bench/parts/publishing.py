@@ -19,6 +19,7 @@ from catalog import BENCHMARKS, SOURCES
 from results import Refusal, Results, build_info
 
 ROOT = Path(__file__).resolve().parents[2]
+IMAGES = ROOT / "target/tools/images"
 OPTIONS = ("--slow", "--require-peers", "--runs=3", "--seconds=1")
 # The proxy is close to its peers, so it needs more turns.
 OWN_OPTIONS = {"proxy": ("--seconds=2", "--repeats=5")}
@@ -69,6 +70,9 @@ def get_programs(options: argparse.Namespace, results: Results) -> None:
 def get_peers() -> None:
     """Downloads what the benchmarks cannot get in their namespaces."""
     os.environ["PATH"] = f"{output_of(ROOT / 'bench/peers/newest')}:{os.environ['PATH']}"
+    output_of(ROOT / "crates/app/pontoon/tests/images/make", IMAGES)
+    os.environ.setdefault("PONTOON_IMAGES", str(IMAGES / "archives"))
+    os.environ.setdefault("PONTOON_POSTGRES_IMAGE", str(IMAGES / "archives/postgres.tar"))
     output_of("cargo", "fetch", "--quiet", "--locked", directory=ROOT / "bench/peers/etcd-bench")
 
 
