@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::{Agent, AgentError, ContainerAccess};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::events::EventLog;
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 
 use crate::containers::ContainerTable;
 use crate::events::StoppingContainers;
@@ -30,6 +30,8 @@ pub struct Engine {
     pub(crate) cluster: Arc<dyn ClusterView>,
     /// Whether the records of the containers follow a running agent.
     pub(crate) is_following: watch::Sender<bool>,
+    /// Locked for writing from the events of a report until the records have changed accordingly.
+    pub(crate) applying_report: Arc<RwLock<()>>,
     pub(crate) stopping: StoppingContainers,
     /// Whether the daemon has started the containers that it starts again.
     pub(crate) has_restarted: Arc<AtomicBool>,
@@ -45,6 +47,7 @@ impl Engine {
             host,
             cluster,
             is_following: watch::Sender::new(false),
+            applying_report: Arc::default(),
             stopping: StoppingContainers::default(),
             has_restarted: Arc::default(),
         }

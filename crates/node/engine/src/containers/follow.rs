@@ -65,12 +65,14 @@ async fn follow_reports(engine: Engine, agent: Agent) {
     let _restarts = AbortOnDropHandle::new(tokio::spawn(restart_all(engine.clone()).boxed()));
     loop {
         let report = reports.recv().await;
-        // Before the records change, so that a container dies before it is removed or restarted.
-        match &report {
-            Ok(report) => events.record(report).await,
+        let found = match &report {
+            Ok(report) => events.of_report(report).await,
             Err(RecvError::Lagged(_)) => events.catch_up(),
-            Err(RecvError::Closed) => {}
-        }
+            Err(RecvError::Closed) => Vec::new(),
+        };
+        let _applying = engine.applying_report.write().await;
+        // Before the records change, so that a container dies before it is removed or restarted.
+        found.into_iter().for_each(|event| engine.events.record(event));
         match report {
             Ok(Report::PodStatus { namespace, name, uid, status }) => {
                 if let Some(container) = engine.containers.of_pod(&namespace, &name) {
@@ -114,12 +116,14 @@ impl Drop for Following {
 }
 
 /// Waits until the records of running containers are true. Those that a daemon has read at its
-/// start may be from before a power failure.
+/// start may be from before a power failure. Afterwards, the records are at least as new as every
+/// event that a client has received.
 pub async fn wait_for_records(engine: &Engine) {
     if !*engine.is_following.borrow() && engine.containers.is_any_active() {
         // Without an agent, they are all that is known.
         drop(engine.agent().await);
     }
+    drop(engine.applying_report.read().await);
 }
 
 /// Compares all containers with the local pods. Returns the IDs of those whose run has ended

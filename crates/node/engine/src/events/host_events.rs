@@ -32,14 +32,15 @@ impl ContainerEvents {
         Self { engine, agent, observer }
     }
 
-    pub(crate) async fn record(&mut self, report: &Report) {
+    /// The events that a report stands for.
+    pub(crate) async fn of_report(&mut self, report: &Report) -> Vec<DockerEvent> {
         let Self { engine, agent, observer } = self;
         // A node that has just joined does not know its id yet.
         if observer.runs.node_id.is_empty() {
             observer.runs.node_id = engine.cluster.membership().node_id;
         }
 
-        let found = match report {
+        match report {
             Report::PodStatus { uid, status, .. } => {
                 let pod = agent.pod(uid);
                 if let Some(pod) = &pod {
@@ -59,16 +60,13 @@ impl ContainerEvents {
             }
             Report::Event(event) => observer.translate(event).into_iter().collect(),
             _ => Vec::new(),
-        };
-        found.into_iter().for_each(|event| engine.events.record(event));
+        }
     }
 
-    /// Records what has changed while reports were lost.
-    pub(crate) fn catch_up(&mut self) {
+    /// The events of what has changed while reports were lost.
+    pub(crate) fn catch_up(&mut self) -> Vec<DockerEvent> {
         tracing::debug!("too many reports: some are missing in Docker's events");
-        for event in self.observer.compare(self.agent.pods()) {
-            self.engine.events.record(event);
-        }
+        self.observer.compare(self.agent.pods())
     }
 }
 
