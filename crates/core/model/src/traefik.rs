@@ -49,7 +49,7 @@ pub const ANNOTATION_DEPENDS_ON: &str = "pontoon.io/depends-on";
 /// `true` on the generated Ingresses.
 pub const LABEL_GENERATED: &str = "pontoon.io/from-traefik";
 
-/// The established CustomResourceDefinitions that stand in for Traefik's own.
+/// The established CustomResourceDefinitions that Pontoon provides for Traefik's kinds.
 pub fn definitions() -> impl Iterator<Item = Value> {
     let all =
         GROUPS.into_iter().flat_map(|group| KINDS.map(|(kind, plural)| (group, kind, plural)));

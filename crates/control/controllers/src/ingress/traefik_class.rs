@@ -61,7 +61,7 @@ pub(crate) fn predates_upgrade(cache: &Cache, ingress: &Ingress) -> bool {
     record.is_none_or(|record| is_recorded(record, ingress))
 }
 
-/// Whether Pontoon stands in for Traefik for this Ingress.
+/// Whether Pontoon serves this Ingress instead of Traefik.
 pub(super) fn stands_in(cache: &Cache, ingress: &Ingress) -> bool {
     is_for_traefik(ingress) && !is_installed(cache) && !predates_upgrade(cache, ingress)
 }

@@ -57,7 +57,7 @@ pub(super) fn desired(
     if !is_in_grace_period {
         publish(&mut all, &verdict, now);
     }
-    // The verdict outlasts the grace period, because it says when the outage began.
+    // The verdict is kept after the grace period, because it says when the outage began.
     if is_in_grace_period || node.verdict().is_some() {
         conditions::replace(&mut all, verdict);
     }

@@ -130,7 +130,7 @@ fn a_short_outage_destroys_nothing(kubectl: &Kubectl) {
     kubectl.wait_for_field("job batch", ".status.ready", "1");
     let since = r#".status.conditions[?(@.type=="Ready")].lastTransitionTime"#;
     let (before, ready_since) = (starts(kubectl), kubectl.field("node w", since));
-    // The Job's pod gives the node a grace period, which even a slow test must not outlast.
+    // The Job's pod gives the node a grace period, which even a slow test must not exceed.
     kubectl.world.pontoon("a", &["settings", "set", "node-monitor-grace-period=1h"]).expect_ok();
     while_lost(kubectl, || {
         kubectl.wait_for_field("job batch", ".status.ready", "0");
