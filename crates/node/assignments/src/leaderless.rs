@@ -139,7 +139,8 @@ impl FailureDetector {
             let known = findings.borrow().clone();
             let probed = probe_all(dialer, suspects).await;
             let judged = down_times.judge(probed, &known.dead, Instant::now());
-            let new = Findings { is_partial: is_starting, ..judged };
+            let is_partial = is_starting && !knows_all(&nodes, &gossip_members);
+            let new = Findings { is_partial, ..judged };
             if new != known {
                 log_change(&known, &new);
                 findings.send_replace(new);
@@ -211,6 +212,12 @@ fn has_majority(nodes: &NodeMap, gossip_members: &[GossipMember]) -> bool {
     let managers = gossip_members.iter().filter(|m| is_manager(m) && nodes.contains_key(&m.name));
     let (alive, dead): (Vec<_>, Vec<_>) = managers.partition(|m| is_alive(m));
     alive.len() > dead.len()
+}
+
+/// Whether gossip has learned of all these nodes, alive or not.
+fn knows_all(nodes: &NodeMap, gossip_members: &[GossipMember]) -> bool {
+    let known = gossip_members.iter().filter(|member| nodes.contains_key(&member.name));
+    known.count() == nodes.len()
 }
 
 /// The nodes that gossip does not see alive. With `is_starting`, nodes that gossip does not know
@@ -388,6 +395,17 @@ mod tests {
         assert_eq!(names(runs_for_a_while), ["b", "d"], "gossip has had time to learn of d");
         let suspects_of_b = suspects("b", &all, &members, is_starting);
         assert!(suspects_of_b.is_empty(), "a node does not suspect itself");
+    }
+
+    #[test]
+    fn gossip_must_know_each_node_in_any_state() {
+        let members = [
+            member("a", NodeRole::Manager, GossipStatus::Alive),
+            member("b", NodeRole::Manager, GossipStatus::Failed),
+            member("removed", NodeRole::Worker, GossipStatus::Alive),
+        ];
+        assert!(knows_all(&nodes(&["a", "b"]), &members));
+        assert!(!knows_all(&nodes(&["a", "b", "c"]), &members));
     }
 
     #[test]
