@@ -54,6 +54,9 @@ pub trait RunningMember: Send + Sync {
     /// The node's view of the tunnel, if it uses that.
     fn tunnel(&self) -> Option<TunnelStatus>;
 
+    /// The name of the other manager from which this node gets its assignments.
+    fn served_by(&self) -> Option<String>;
+
     /// The node's paths to all others, and its report of the bad ones.
     fn paths(&self) -> PathStatuses;
     fn path_report(&self) -> Option<PathReport>;

@@ -130,6 +130,7 @@ async fn add_member(status: &mut Status, member: &Member) -> Result<(), RpcError
     let readiness = member.running.readiness();
     status.ready = readiness.ready.into();
     status.waits_for = Some(readiness.waits_for);
+    status.served_by = member.running.served_by();
     status.tunnel = member.running.tunnel().into();
     let paths = member.running.paths().into_iter();
     status.paths = Some(paths.map(|(peer, path)| (peer, json!(path))).collect());

@@ -47,6 +47,7 @@ mod tunnel;
 mod usage;
 mod volumes;
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -101,6 +102,8 @@ struct MemberInner {
     tls: Tls,
     /// Sends requests to any other manager.
     client: ManagerClient,
+    /// The other manager from which the assignments are arriving.
+    serving_manager: Mutex<Option<SocketAddr>>,
     gossip: Gossip,
     agent: Agent,
     images: Images,
@@ -194,7 +197,6 @@ impl ClusterMember {
         let node_api = node_api.await.map_err(|e| RpcError::conflict(e.to_string()))?;
         let tls = Tls::new(membership.credentials.clone()).map_err(|e| RpcError::internal(&e))?;
         let client = ManagerClient::new(tls.clone(), other_managers(&membership));
-        let tasks = TaskTracker::new();
         let (cached_assignments, cached_records, dns_changes) =
             disk_cache::load(&config.names_file(), &membership.node).unwrap_or_default();
         let dialects = dialects::open(config, &membership, cached_records, &dns_changes).await;
@@ -210,7 +212,7 @@ impl ClusterMember {
             leave: LeaveRequests::new(commands.clone(), MemberCommand::Leave, stop.clone()),
             manager: None,
             stop: stop.clone(),
-            tasks: tasks.clone(),
+            tasks: TaskTracker::new(),
         };
         let (known_nodes, nodes) = watch::channel(Arc::new(known_managers(&membership)));
         let manager = match membership.role {
@@ -236,6 +238,7 @@ impl ClusterMember {
             config: config.clone(),
             dialects,
             domain,
+            tasks: context.tasks.clone(),
             context,
             membership: Mutex::new(membership),
             tls,
@@ -248,12 +251,12 @@ impl ClusterMember {
             manager,
             commands,
             joined: watch::Sender::new(false),
+            serving_manager: Mutex::default(),
             pod_lease,
             docker: OnceLock::new(),
             problems: MemberProblems::default(),
             ca_bundle_changed: Notify::new(),
             stop: stop.clone(),
-            tasks,
         };
         let member = Self { inner: Arc::new(inner) };
         member.spawn(receiver, images, node_api);

@@ -55,6 +55,7 @@ fn lines(status: &Status) -> Vec<(&'static str, Option<String>)> {
         ("Leader", status.leader.clone()),
         ("Revision", status.revision.map(|revision| revision.to_string())),
         ("Managers", status.managers.as_deref().map(manager_names)),
+        ("Served by", status.served_by.clone()),
         ("Snapshot", snapshot_text(&status.last_snapshot)),
         ("Backups", status.backups.as_ref().map(|backups| backup::summary(&backups.summary))),
         ("Secrets", encryption.map(str::to_owned)),

@@ -67,6 +67,12 @@ impl RunningMember for ClusterMember {
         self.agent().paths().tunnel()
     }
 
+    fn served_by(&self) -> Option<String> {
+        let address = (*self.inner.serving_manager.lock())?;
+        let mut managers = self.membership().managers.into_iter();
+        managers.find(|manager| manager.address == address).map(|manager| manager.name)
+    }
+
     fn paths(&self) -> PathStatuses {
         self.agent().paths().statuses()
     }

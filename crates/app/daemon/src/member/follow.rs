@@ -178,9 +178,12 @@ impl AssignmentStream {
         let member = self.member.clone();
         loop {
             let lines = self.open_stream().await?;
+            let client = &member.inner.client;
+            *member.inner.serving_manager.lock() = client.current_manager().await;
+            let _serving = ServingGuard(&member);
             tokio::select! {
                 result = self.read(lines) => return result,
-                () = spread::move_to_preferred(&member.inner.client, || node_count(&member)) => {}
+                () = spread::move_to_preferred(client, || node_count(&member)) => {}
             }
             self.receiver.discard_incomplete_list();
         }
@@ -248,6 +251,15 @@ impl AssignmentStream {
             self.leader_contact.send_replace(true);
             self.member.mark_joined();
         }
+    }
+}
+
+/// Forgets the serving manager when its stream ends or is cancelled.
+struct ServingGuard<'m>(&'m ClusterMember);
+
+impl Drop for ServingGuard<'_> {
+    fn drop(&mut self) {
+        *self.0.inner.serving_manager.lock() = None;
     }
 }
 

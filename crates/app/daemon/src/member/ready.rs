@@ -11,7 +11,7 @@ impl ClusterMember {
         let mut waits_for = self.agent().waits_for();
         waits_for.extend(self.problem());
         if !*self.inner.joined.borrow() {
-            waits_for.push("this node is not a full member of the cluster yet".to_owned());
+            waits_for.push("this node hasn't loaded the cluster's state yet".to_owned());
         }
         if let Some(manager) = &self.inner.manager
             && !*manager.assignment_source.leader_contact.borrow()

@@ -47,6 +47,9 @@ pub struct Status {
     pub service_cidr: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "or_default")]
     pub managers: Option<Vec<KnownManager>>,
+    /// The manager that sends this node its pods and Services, if that's another node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub served_by: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ports: Option<NodePorts>,
     #[serde(skip_serializing_if = "is_omitted")]

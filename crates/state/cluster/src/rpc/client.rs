@@ -239,7 +239,7 @@ impl ManagerClient {
     }
 
     /// The manager of the current connection or, without one, of the last.
-    pub(super) async fn current_manager(&self) -> Option<SocketAddr> {
+    pub async fn current_manager(&self) -> Option<SocketAddr> {
         self.shared.connection.lock().await.address
     }
 

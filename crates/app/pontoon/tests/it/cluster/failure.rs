@@ -71,6 +71,11 @@ fn the_pods_of_a_lost_worker_are_replaced(world: &World) {
         (world.json_or_null(lost, &["status"])["role"] == "worker").then_some(())
     });
     world.wait_for_nodes(remaining, 3);
+    wait_until("the worker names the manager that serves it", || {
+        let status = world.json_or_null(lost, &["status"]);
+        other_names(lost).contains(&status["servedBy"].as_str()?).then_some(())
+    });
+    assert!(world.json_or_null(remaining, &["status"])["servedBy"].is_null());
     let pods = spread_hello(world, remaining);
     cut_power_and_recover(world, lost, &pods, || {});
 }
