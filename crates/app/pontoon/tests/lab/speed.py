@@ -21,6 +21,8 @@ LOAD_SECONDS = 5
 POWER_CUTS = 3
 MORE_VOLUMES = 10
 REST_SECONDS = 20
+# What a filled volume leaves for its database.
+SPARE_MIB = 32
 BY_HAND_PORT = DATABASE_PORT + 1
 BY_HAND_MOUNT = "/mnt/by-hand"
 BY_HAND_RESOURCE = """
@@ -73,9 +75,16 @@ def transactions(lab: Lab, server: Server, port: int, clients: int) -> float:
 
 def writes(server: Server, directory: str, count: int, options: str) -> float:
     """The blocks that dd writes to a new file in a second."""
-    file = f"{directory}/filling"
-    report = server.sh(f"dd if=/dev/zero of={file} count={count} {options} 2>&1; rm {file}; sync")
+    file = f"$(mktemp {directory}/filling.XXXXXX)"
+    report = server.sh(f"dd if=/dev/zero of={file} count={count} {options} 2>&1; sync")
     return count / float(re.findall(r"copied, ([\d.]+) s", report)[0])
+
+
+def fill_and_empty(server: Server, directory: str) -> None:
+    """Writes nearly all free blocks once, and removes the benchmark's files."""
+    free_mib = int(server.sh(f"df --block-size=1M --output=avail {directory}").split()[1])
+    writes(server, directory, free_mib - SPARE_MIB, "bs=1M conv=fsync")
+    server.sh(f"rm {directory}/filling.*; sync")
 
 
 def compare(what: str, ours: Callable[[], float], peer: Callable[[], float]) -> None:
@@ -84,7 +93,22 @@ def compare(what: str, ours: Callable[[], float], peer: Callable[[], float]) -> 
     say(f"{what}: {first:.0f}, by hand {second:.0f}, ratio {first / second:.2f}")
 
 
-def measure_throughput(cluster: Cluster) -> None:
+def measure_files(cluster: Cluster) -> None:
+    """The first write to a block of an image also changes the node's own file system. So the files
+    stay until the end, and each gets new blocks."""
+    writer = cluster.roles()[0]
+    directories = (cluster.image().replace("/image", "/mount"), BY_HAND_MOUNT)
+    appends = [partial(writes, writer, it, 500, "bs=8k oflag=dsync") for it in directories]
+    large_files = [partial(writes, writer, it, 32, "bs=1M conv=fsync") for it in directories]
+    compare("synchronous appends of 8 KiB, /s", *appends)
+    compare("a large file, MiB/s", *large_files)
+
+    for directory in directories:
+        fill_and_empty(writer, directory)
+    compare("synchronous appends of 8 KiB to reused blocks, /s", *appends)
+
+
+def measure_database(cluster: Cluster) -> None:
     lab, writer = cluster.lab, cluster.roles()[0]
     ports = (DATABASE_PORT, BY_HAND_PORT)
     for port in ports:
@@ -92,13 +116,6 @@ def measure_throughput(cluster: Cluster) -> None:
     for clients in (1, 4):
         loads = (partial(transactions, lab, writer, port, clients) for port in ports)
         compare(f"pgbench with {clients} clients, transactions/s", *loads)
-
-    directories = (cluster.image().replace("/image", "/mount"), BY_HAND_MOUNT)
-    for what, count, options in [
-        ("synchronous appends of 8 KiB, /s", 500, "bs=8k oflag=dsync"),
-        ("a large file, MiB/s", 64, "bs=1M conv=fsync"),
-    ]:
-        compare(what, *(partial(writes, writer, it, count, options) for it in directories))
 
 
 def cost_at_rest(server: Server) -> tuple[float, float]:
@@ -156,7 +173,8 @@ def speed(lab: Lab) -> None:
             run("fallocate", "--length=1G", server.second_disk)
         measure_failover(cluster)
         set_up_by_hand(cluster)
-        measure_throughput(cluster)
+        measure_database(cluster)
+        measure_files(cluster)
         measure_rest(cluster)
     finally:
         for server in cluster.workers:
