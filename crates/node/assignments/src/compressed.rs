@@ -53,7 +53,7 @@ pub(crate) fn shared_lines(events: &[AssignmentEvent]) -> Vec<Arc<str>> {
             continue;
         }
 
-        if bytes >= CHANGE_BYTES_MIN {
+        if bytes >= BYTES_MIN {
             let text = chunk.join("\n") + "\n";
             chunk = vec![json_line(&AssignmentEvent::Compressed(deflate(text.as_bytes())))];
         }

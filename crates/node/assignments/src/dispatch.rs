@@ -210,9 +210,9 @@ impl NodeWatch {
                     // is not ready, as changes may then only seem to be absent.
                     () = consume_budget(), if is_first_ping => {
                         is_first_ping = false;
-                        self.send_keepalive().await?;
+                        self.send_keepalive(&changes).await?;
                     }
-                    _ = ping.tick() => self.send_keepalive().await?,
+                    _ = ping.tick() => self.send_keepalive(&changes).await?,
                 }
             }
         }
@@ -267,8 +267,10 @@ impl NodeWatch {
         self.send_all(events).await
     }
 
-    async fn send_keepalive(&self) -> Result<(), Ended> {
-        let is_current = self.serves.volumes && *self.source.leader_contact.borrow();
+    async fn send_keepalive(&self, changes: &NodeChanges) -> Result<(), Ended> {
+        let is_current = self.serves.volumes
+            && *self.source.leader_contact.borrow()
+            && !changes.is_holding_back();
         self.send(if is_current { AssignmentEvent::Current } else { AssignmentEvent::Ping }).await
     }
 

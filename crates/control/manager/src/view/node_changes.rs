@@ -54,22 +54,33 @@ pub const LISTED_FOR_ALL: [&Resource; 3] =
 #[derive(Default)]
 pub(super) struct NodeSenders {
     /// By the node's name. A node that connects again may have two for a while.
-    own: Mutex<HashMap<String, Vec<mpsc::Sender<Arc<CacheChange>>>>>,
+    own: Mutex<HashMap<String, Vec<mpsc::Sender<OwnChange>>>>,
     shared: Arc<Batcher>,
     /// How many changes of [`LISTED_FOR_ALL`] were sent to `shared`, and the keys of the last ones.
     listed_changes: Mutex<(u64, VecDeque<Key>)>,
     pub(super) interests: InterestIndex,
 }
 
+/// A change for one node.
+struct OwnChange {
+    change: Arc<CacheChange>,
+    /// The number of a shared change that must come first.
+    follows: usize,
+}
+
 /// The changes that one node may need.
 pub struct NodeChanges {
     node: String,
     /// Changes of the node's pods, its Node object, and what it uses.
-    own: mpsc::Receiver<Arc<CacheChange>>,
+    own: mpsc::Receiver<OwnChange>,
+    /// The next of them, until the shared changes before it have arrived.
+    waiting: Option<OwnChange>,
     /// Changes of objects that all nodes may need.
     shared: broadcast::Receiver<NumberedChange>,
+    /// The number of the last one that has arrived.
+    shared_number: usize,
     batcher: Arc<Batcher>,
-    /// What was received from both, in order.
+    /// The shared changes that haven't been returned yet.
     received: VecDeque<NodeChange>,
 }
 
@@ -88,29 +99,34 @@ impl NodeChanges {
             if let Some(change) = self.received.pop_front() {
                 return Ok(change);
             }
+            if let Some(own) = self.waiting.take_if(|own| own.follows <= self.shared_number) {
+                return Ok(NodeChange::Single(own.change));
+            }
 
             tokio::select! {
-                // A pod does not wait, and must not overtake the Services in its environment.
-                own = self.own.recv() => {
-                    let own = own.ok_or(Lagged)?;
-                    if is_new_pod(&own, &self.node) {
-                        self.batcher.send_before_pod();
-                    }
+                own = self.own.recv(), if self.waiting.is_none() => {
+                    self.waiting = Some(own.ok_or(Lagged)?);
                     for _ in 0..self.shared.len() {
                         let shared = self.shared.try_recv().map_err(|_| Lagged)?;
                         self.receive_shared(shared)?;
                     }
-                    self.received.push_back(NodeChange::Single(own));
                 }
                 shared = self.shared.recv() => self.receive_shared(shared.map_err(|_| Lagged)?)?,
             }
         }
     }
 
+    /// Whether a change for this node waits for a batch, so that the node isn't up to date.
+    #[must_use]
+    pub fn is_holding_back(&self) -> bool {
+        self.waiting.is_some()
+    }
+
     fn receive_shared(&mut self, (number, shared): NumberedChange) -> Result<(), Lagged> {
         if self.batcher.is_too_far_behind(number) {
             return Err(Lagged);
         }
+        self.shared_number = number;
         if !matches!(&shared, NodeChange::Single(change) if is_of_node(change, &self.node)) {
             self.received.push_back(shared);
         }
@@ -141,7 +157,7 @@ pub fn is_of_node(change: &CacheChange, node: &str) -> bool {
 impl NodeSenders {
     pub(super) fn subscribe(&self, node: &str) -> NodeChanges {
         let (sender, own) = mpsc::channel(OWN_BUFFERED);
-        let shared = self.shared.subscribe();
+        let (shared_number, shared) = self.shared.subscribe();
         let mut senders = self.own.lock();
         let senders = senders.entry(node.to_owned()).or_default();
         senders.retain(|sender| !sender.is_closed());
@@ -149,7 +165,9 @@ impl NodeSenders {
         NodeChanges {
             node: node.to_owned(),
             own,
+            waiting: None,
             shared,
+            shared_number,
             batcher: Arc::clone(&self.shared),
             received: VecDeque::new(),
         }
@@ -209,8 +227,10 @@ impl NodeSenders {
     fn send_to(&self, node: &str, change: &Arc<CacheChange>) {
         let mut all = self.own.lock();
         let Some(senders) = all.get_mut(node) else { return };
+        let follows = if is_new_pod(change, node) { self.shared.needed_by_new_pod() } else { 0 };
+        let own = || OwnChange { change: Arc::clone(change), follows };
         // The channel of a node that has disconnected or is too slow closes.
-        senders.retain(|sender| sender.try_send(Arc::clone(change)).is_ok());
+        senders.retain(|sender| sender.try_send(own()).is_ok());
         if senders.is_empty() {
             all.remove(node);
         }

@@ -20,9 +20,9 @@ use tokio::time::{Instant, sleep_until};
 pub(super) const BUFFERED: usize = 4096;
 /// This many changes end a pause early.
 const PENDING_MAX: usize = 512;
-/// After a batch, the next one waits a millisecond per this many streams. So a manager wakes its
-/// streams about 10,000 times a second while nodes join or endpoints change.
-const STREAMS_PER_MILLISECOND: usize = 10;
+/// After a batch, the next one waits this long for every ten streams. So a manager wakes its streams
+/// about 3,000 times a second while nodes join or endpoints change, and has time for other work.
+const PAUSE_PER_TEN_STREAMS: Duration = Duration::from_millis(3);
 /// Agents allow for this before they stop a pod that has left its Services.
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// What a join changes waits this many pauses, or thousands of joins would leave no time for pods.
@@ -108,8 +108,8 @@ pub(super) struct Batcher {
 
 struct BatcherState {
     pending: Vec<Arc<CacheChange>>,
-    /// Whether a pod may depend on a pending change, such as that of a Service in its environment.
-    precedes_pods: bool,
+    /// See [`Batcher::needed_by_new_pod`].
+    needed_by_pods: usize,
     /// When a timer sends the pending changes.
     due: Option<Instant>,
     pause_end: Instant,
@@ -122,7 +122,7 @@ impl Default for Batcher {
         let now = Instant::now();
         let state = BatcherState {
             pending: Vec::new(),
-            precedes_pods: false,
+            needed_by_pods: 0,
             due: None,
             pause_end: now,
             long_pause_end: now,
@@ -136,8 +136,16 @@ impl Default for Batcher {
 }
 
 impl Batcher {
-    pub(super) fn subscribe(&self) -> broadcast::Receiver<NumberedChange> {
-        self.sender.subscribe()
+    /// Also returns the number of the last change that the receiver won't get.
+    pub(super) fn subscribe(&self) -> (usize, broadcast::Receiver<NumberedChange>) {
+        let _no_sending = self.state.lock();
+        (self.sent.load(Ordering::Relaxed), self.sender.subscribe())
+    }
+
+    /// The number of the last change that a pod may depend on, such as that of a Service in its
+    /// environment. A new pod waits for it: ending the pause instead would wake all streams.
+    pub(super) fn needed_by_new_pod(&self) -> usize {
+        self.state.lock().needed_by_pods
     }
 
     /// Whether a node that has only got this far is too slow. The channel's own limit counts
@@ -147,8 +155,8 @@ impl Batcher {
     }
 
     pub(super) fn pause(&self) -> Duration {
-        let milliseconds = self.sender.receiver_count() / STREAMS_PER_MILLISECOND;
-        Duration::from_millis(milliseconds as u64).min(PAUSE_MAX)
+        let tens = u32::try_from(self.sender.receiver_count() / 10).unwrap_or(u32::MAX);
+        (PAUSE_PER_TEN_STREAMS * tens).min(PAUSE_MAX)
     }
 
     /// Begins a long pause unless one is running, and returns its end.
@@ -168,12 +176,16 @@ impl Batcher {
         let state = &mut *self.state.lock();
         if self.sender.receiver_count() == 0 {
             // They would be outdated for the next subscriber.
+            state.needed_by_pods = 0;
             return state.pending.clear();
         }
         state.pending.push(Arc::clone(change));
-        state.precedes_pods |= sequence(change).is_none();
+        let is_node = change.key.is(resource::NODES);
+        if !is_node && sequence(change).is_none() {
+            state.needed_by_pods = self.sent.load(Ordering::Relaxed) + state.pending.len();
+        }
 
-        let due = match change.key.is(resource::NODES) {
+        let due = match is_node {
             true => state.pause_end.max(state.long_pause_end),
             false => state.pause_end,
         };
@@ -194,14 +206,6 @@ impl Batcher {
         }
     }
 
-    /// Ends the pause if a new pod must not overtake a pending change.
-    pub(super) fn send_before_pod(&self) {
-        let state = &mut *self.state.lock();
-        if state.precedes_pods {
-            self.send_pending(state);
-        }
-    }
-
     fn send_pending(&self, state: &mut BatcherState) {
         let pending = std::mem::take(&mut state.pending);
         let is_batched = |change: &CacheChange| sequence(change).is_some();
@@ -210,12 +214,11 @@ impl Batcher {
                 [single] if !is_batched(single) => NodeChange::Single(Arc::clone(single)),
                 _ => NodeChange::Batch(Arc::new(ChangeBatch::new(run))),
             };
-            let number = self.sent.fetch_add(run.len(), Ordering::Relaxed).wrapping_add(run.len());
+            let number = self.sent.fetch_add(run.len(), Ordering::Relaxed) + run.len();
             // Fails without subscribers, which is not an error.
             drop(self.sender.send((number, change)));
         }
 
-        state.precedes_pods = false;
         state.due = None;
         state.pause_end = Instant::now() + self.pause();
         self.begin_long_pause(state);

@@ -122,7 +122,7 @@ async fn a_used_object_wakes_only_the_nodes_that_use_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn among_many_streams_shared_changes_wait_for_a_pause_or_a_pod_that_needs_them() {
+async fn among_many_streams_a_new_pod_waits_for_the_services_before_it() {
     let mut fixture = fixture();
     let mut streams = many_streams(&fixture);
     fixture.put(resource::SERVICES, "first", json!({}));
@@ -137,9 +137,16 @@ async fn among_many_streams_shared_changes_wait_for_a_pause_or_a_pod_that_needs_
     fixture.bind("early", "0");
     assert_eq!(in_order(&mut streams[0]).await, ["early"], "it isn't new");
     fixture.bind("late", "0");
-    assert_eq!(in_order(&mut streams[0]).await, ["slice", "second", "late"]);
+    assert!(in_order(&mut streams[0]).await.is_empty());
+    assert!(streams[0].is_holding_back());
+    assert_eq!(in_order(&mut streams[1]).await, ["first"], "the pod wakes no other stream");
 
+    // A later Service doesn't make it wait again.
+    tokio::time::sleep(streams[0].pause()).await;
+    tokio::task::yield_now().await;
     fixture.put(resource::SERVICES, "last", json!({}));
+    assert_eq!(in_order(&mut streams[0]).await, ["slice", "second", "late"]);
+    assert!(!streams[0].is_holding_back());
     tokio::time::sleep(PAUSE_MAX).await;
     assert_eq!(in_order(&mut streams[0]).await, ["last"]);
 }
@@ -227,6 +234,7 @@ async fn a_change_that_waited_for_streams_that_have_ended_is_dropped() {
     fixture.put(resource::SERVICES, "s", json!({}));
 
     let mut later = fixture.senders.subscribe("a");
+    fixture.bind("pod", "a");
     tokio::time::sleep(PAUSE_MAX).await;
-    assert!(in_order(&mut later).await.is_empty());
+    assert_eq!(in_order(&mut later).await, ["pod"]);
 }

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that other nodes get to apply the change. Busy ones take more than half a second.
 const PROPAGATION: Duration = Duration::from_secs(1);
 /// Managers of many nodes send endpoints in batches, which delays them by up to this much.
-const BATCH_DELAY_PER_NODE: Duration = Duration::from_micros(100);
+const BATCH_DELAY_PER_NODE: Duration = Duration::from_micros(300);
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Follows a pod in the EndpointSlices, and reads only those that change.
