@@ -24,8 +24,8 @@ pub(crate) const CHUNK_EVENTS: usize = 128;
 const CHUNK_BYTES: usize = 1 << 20;
 /// Less than this is not worth compressing.
 const BYTES_MIN: usize = 1 << 10;
-/// The same for a single change.
-const CHANGE_BYTES_MIN: usize = 8 << 10;
+/// How many encoded changes are kept for other streams.
+const CHANGES_KEPT: usize = 1024;
 
 /// The events as [`AssignmentEvent::Compressed`], unless they are small.
 pub(crate) fn compress(mut events: &[AssignmentEvent]) -> Vec<AssignmentEvent> {
@@ -74,25 +74,37 @@ fn deflate(lines: &[u8]) -> Arc<str> {
     BASE64_STANDARD.encode(compressed.expect("writing to memory cannot fail")).into()
 }
 
-/// Compresses a large object that all nodes get, such as a full EndpointSlice, once for all.
+/// Encodes changes that many nodes get once for all, such as a whole EndpointSlice, or the
+/// difference between two versions of the DNS records.
 #[derive(Default)]
-pub(crate) struct ChangeCompressor(Mutex<VecDeque<(Weak<RawValue>, AssignmentEvent)>>);
+pub(crate) struct ChangeEncoder(Mutex<VecDeque<EncodedChange>>);
 
-impl ChangeCompressor {
-    /// All streams must pass the same allocation of an object's JSON.
-    pub(crate) fn compress(&self, event: AssignmentEvent) -> AssignmentEvent {
-        let large = content(&event).filter(|json| json.get().len() >= CHANGE_BYTES_MIN);
-        let Some(json) = large.map(Arc::downgrade) else { return event };
+struct EncodedChange {
+    /// The JSON of its events, which lives as long as a stream has yet to send it.
+    sources: Vec<Weak<RawValue>>,
+    lines: Vec<Arc<str>>,
+}
+
+impl ChangeEncoder {
+    /// Streams share the result if they pass the same allocations of JSON.
+    pub(crate) fn encode(&self, events: Vec<AssignmentEvent>) -> Vec<AssignmentEvent> {
+        let sources: Option<Vec<_>> = events.iter().map(content).collect();
+        let Some(sources) = sources.filter(|sources| !sources.is_empty()) else { return events };
+        let is_same = |change: &EncodedChange| {
+            let known = change.sources.iter().map(|json| json.as_ptr().cast::<u8>());
+            known.eq(sources.iter().map(|json| Arc::as_ptr(json).cast::<u8>()))
+        };
+
         let mut recent = self.0.lock();
-        if let Some((_, compressed)) = recent.iter().find(|(known, _)| known.ptr_eq(&json)) {
-            return compressed.clone();
+        let position = recent.iter().position(is_same);
+        if position.is_none() {
+            recent.retain(|change| change.sources[0].strong_count() > 0);
+            recent.truncate(CHANGES_KEPT - 1);
+            let sources = sources.into_iter().map(Arc::downgrade).collect();
+            recent.push_front(EncodedChange { sources, lines: shared_lines(&events) });
         }
-
-        let compressed = AssignmentEvent::Compressed(CompressedChunk::new(&[event]).compressed);
-        // An outdated object lives as long as a stream has yet to send it.
-        recent.retain(|(known, _)| known.strong_count() > 0);
-        recent.push_front((json, compressed.clone()));
-        compressed
+        let lines = &recent[position.unwrap_or(0)].lines;
+        lines.iter().cloned().map(AssignmentEvent::Encoded).collect()
     }
 }
 
@@ -214,23 +226,29 @@ mod tests {
     }
 
     #[test]
-    fn a_large_change_is_compressed_once() {
-        let slice = |bytes| AssignmentEvent::Put {
-            kind: crate::AssignedKind::Slice,
-            object: serde_json::value::to_raw_value(&"x".repeat(bytes)).unwrap().into(),
-        };
-        let (compressor, large) = (ChangeCompressor::default(), slice(CHANGE_BYTES_MIN));
+    fn a_change_is_compressed_once_and_kept_only_while_it_exists() {
+        let encoder = ChangeEncoder::default();
+        let texts = ["a".repeat(BYTES_MIN), "b".to_owned()];
+        let change = events(&texts);
 
-        let twice = [(); 2].map(|()| compressor.compress(large.clone()));
+        let [first, second] = [(); 2].map(|()| encoder.encode(change.clone()));
 
-        let [AssignmentEvent::Compressed(first), AssignmentEvent::Compressed(second)] = twice
+        let ([AssignmentEvent::Encoded(first)], [AssignmentEvent::Encoded(second)]) =
+            (&first[..], &second[..])
         else {
+            panic!("it is not one line");
+        };
+        assert!(Arc::ptr_eq(first, second));
+        let AssignmentEvent::Compressed(chunk) = serde_json::from_str(first).unwrap() else {
             panic!("it is not compressed");
         };
-        assert!(Arc::ptr_eq(&first, &second));
-        let received = decompress(&first).unwrap();
-        assert_eq!(content(&received[0]).unwrap().get(), content(&large).unwrap().get());
-        assert!(matches!(compressor.compress(slice(10)), AssignmentEvent::Put { .. }));
+        let text = |event| serde_json::from_str::<String>(content(event).unwrap().get()).unwrap();
+        let received = decompress(&chunk).unwrap();
+        assert!(received.iter().map(text).eq(texts.clone()));
+
+        drop(change);
+        assert_eq!(encoder.encode(events(&texts[1..])).len(), 1);
+        assert_eq!(encoder.0.lock().len(), 1);
     }
 
     #[test]

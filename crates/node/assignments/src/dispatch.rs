@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::batches::shared_events;
-use crate::compressed::{ChangeCompressor, ListCompressor};
+use crate::compressed::{ChangeEncoder, ListCompressor};
 use crate::digests::BucketDigests;
 use crate::encode::{ServedFeatures, put_event};
 use crate::ingresses::IngressFeed;
@@ -61,7 +61,8 @@ pub struct SharedByStreams {
     dns_records: ListCompressor,
     /// The DNS records that were listed last, and their compressed events.
     dns_list: Mutex<(LatestDnsRecords, Vec<AssignmentEvent>)>,
-    slices: ChangeCompressor,
+    dns_changes: ChangeEncoder,
+    slices: ChangeEncoder,
 }
 
 impl SharedByStreams {
@@ -362,10 +363,13 @@ impl NodeWatch {
         let Some(domain) = &mut self.source.domain else { return Ok(()) };
         let Some(records) = domain.borrow_and_update().clone() else { return Ok(()) };
         let earlier = self.dns_records.replace(Arc::clone(&records));
-        let changes = if earlier.is_none() && self.decompresses {
-            self.source.shared.compressed_dns_list(&records)
-        } else {
+        let plain = || {
             records.since(earlier.as_deref()).into_iter().map(AssignmentEvent::DnsChange).collect()
+        };
+        let changes = match &earlier {
+            _ if !self.decompresses => plain(),
+            None => self.source.shared.compressed_dns_list(&records),
+            Some(_) => self.source.shared.dns_changes.encode(plain()),
         };
         self.send_all(changes).await
     }
@@ -398,7 +402,7 @@ impl NodeWatch {
 
         let Some(event) = put_event(kind, entry, &self.node, self.serves) else { return Ok(()) };
         if kind == AssignedKind::Slice && self.decompresses {
-            return self.send(self.source.shared.slices.compress(event)).await;
+            return self.send_all(self.source.shared.slices.encode(vec![event])).await;
         }
         if kind == AssignedKind::Pod {
             self.policies.set_pod(entry);

@@ -24,7 +24,8 @@ use crate::dns::{DOMAIN, DnsResponder, DnsRows, DnsServer};
 /// The key of the rows in the node's cache.
 const KEY: &str = "consul";
 /// The pause between two versions of the rows, so that the streams of many nodes share a difference.
-const PAUSE_PER_HUNDRED_STREAMS: Duration = Duration::from_millis(5);
+const PAUSE_PER_HUNDRED_STREAMS: Duration = Duration::from_millis(30);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The DNS rows, the responder and its listener.
 pub(super) struct ConsulDns {
@@ -81,7 +82,7 @@ impl ConsulDns {
             let newest = rows.borrow_and_update().clone();
             self.shared.send_replace(newest.map(SharedRows::share));
             if let Ok(hundreds @ 1..) = u32::try_from(self.shared.receiver_count() / 100) {
-                tokio::time::sleep(PAUSE_PER_HUNDRED_STREAMS * hundreds).await;
+                tokio::time::sleep(PAUSE_MAX.min(PAUSE_PER_HUNDRED_STREAMS * hundreds)).await;
             }
             // This cannot fail: `self` has the sender.
             drop(rows.changed().await);
