@@ -5,7 +5,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
@@ -202,9 +202,12 @@ impl<'c> Workloads<'c> {
                 it.spec.as_ref()?.template.as_ref()?.spec.as_ref()
             }),
         ];
-        let pods = specs.into_iter().flatten();
-        pods.flat_map(|(namespace, pod)| pod_images(pod).map(move |image| (namespace, image)))
-            .collect()
+        // `collect` would first sort the images of all containers, and the cache is locked.
+        let mut images = BTreeSet::new();
+        for (namespace, pod) in specs.into_iter().flatten() {
+            images.extend(pod_images(pod).map(|image| (namespace, image)));
+        }
+        images
     }
 
     fn specs<K: Cached + 'c>(
@@ -212,23 +215,35 @@ impl<'c> Workloads<'c> {
         spec: fn(&K) -> Option<&PodSpec>,
     ) -> Vec<(&'c str, &'c PodSpec)> {
         let entries = self.cache.entries(K::RESOURCE, None);
-        let live = entries.filter(|(_, entry)| !is_revision(entry) && !self.is_going_away(entry));
+        // Many pods have the same owner.
+        let mut owners = HashMap::new();
+        let mut has_live_owners = |entry: &'c CachedObject| {
+            let known = owners.entry(entry.controller());
+            *known.or_insert_with(|| !self.has_deleted_owner(entry))
+        };
+        let live = entries.filter(|&(_, entry)| {
+            !is_revision(entry) && !self.is_going_away(entry) && has_live_owners(entry)
+        });
         live.filter_map(|(key, entry)| Some((key.namespace(), spec(entry.get::<K>()?)?))).collect()
     }
 
-    /// Whether the object is being deleted, by itself or with an owner or its stack.
+    /// Whether the object is being deleted, by itself or with its stack.
     fn is_going_away(&self, entry: &CachedObject) -> bool {
+        let meta = entry.meta();
+        let label = meta.namespace.as_deref().zip(meta.labels.get(LABEL_DOCKER_STACK));
+        let stack = label.and_then(|(namespace, label)| StackName::of_label(namespace, label));
+        meta.is_terminating() || stack.is_some_and(|stack| self.removed.contains(&stack))
+    }
+
+    /// Whether the object's owner, or one further up, is gone or being deleted.
+    fn has_deleted_owner(&self, entry: &CachedObject) -> bool {
         let mut entry = entry;
-        for _ in 0..OWNERS_MAX {
-            let meta = entry.meta();
-            let label = meta.namespace.as_deref().zip(meta.labels.get(LABEL_DOCKER_STACK));
-            let stack = label.and_then(|(namespace, label)| StackName::of_label(namespace, label));
-            if meta.is_terminating() || stack.is_some_and(|stack| self.removed.contains(&stack)) {
-                return true;
-            }
+        for _ in 1..OWNERS_MAX {
             let Some(uid) = entry.controller() else { break };
-            let Some((_, owner)) = self.cache.by_uid(uid) else { return true };
-            entry = owner;
+            match self.cache.by_uid(uid) {
+                Some((_, owner)) if !self.is_going_away(owner) => entry = owner,
+                _ => return true,
+            }
         }
         false
     }
