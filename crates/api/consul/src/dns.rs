@@ -28,6 +28,7 @@ use tokio::time::Instant;
 
 use name::{ConsulZone, QueryTarget};
 pub use pontoon_discovery::dns::{DnsServer, ServeError};
+pub(crate) use rows::EncodedRows;
 pub use rows::{DnsRowChange, DnsRows};
 use size_limit::{SizeLimit, encode};
 use table::DnsTable;

@@ -8,18 +8,36 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use http::{HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use pontoon_agent_state::ObjectKey;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
-use crate::AssignedKind;
+use crate::{AssignedKind, dns};
 
 /// The request header with a node's [`BucketDigests`]. Managers before protocol version 9 ignore
 /// it, while they would misread a further parameter in the query.
 pub const HEADER: HeaderName = HeaderName::from_static("pontoon-digests");
 
 const BUCKETS: usize = 1 << u8::BITS;
+
+/// What a node says that it has from an earlier stream.
+#[derive(Default)]
+pub struct NodeDigests {
+    pub(crate) buckets: Option<BucketDigests>,
+    pub(crate) dns: Option<u64>,
+}
+
+impl NodeDigests {
+    /// An invalid header counts as missing, so the node gets a full list.
+    #[must_use]
+    pub fn from_headers(headers: &HeaderMap) -> Self {
+        Self {
+            buckets: headers.get(HEADER).and_then(BucketDigests::from_header),
+            dns: headers.get(dns::HEADER).and_then(|value| value.to_str().ok()?.parse().ok()),
+        }
+    }
+}
 
 /// For each bucket, the sum of the digests of its objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,8 +51,7 @@ impl Default for BucketDigests {
 
 impl BucketDigests {
     /// `None` if the header is not valid.
-    #[must_use]
-    pub fn from_header(header: &HeaderValue) -> Option<Self> {
+    fn from_header(header: &HeaderValue) -> Option<Self> {
         let bytes = BASE64_STANDARD.decode(header.as_bytes()).ok()?;
         let (digests, []) = bytes.as_chunks() else { return None };
         let digests: Vec<u64> = digests.iter().copied().map(u64::from_be_bytes).collect();

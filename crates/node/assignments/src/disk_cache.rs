@@ -123,7 +123,8 @@ struct CacheContent {
 impl CacheContent {
     /// `None` if the change needs a new snapshot.
     fn changes_since(&self, old: &Self) -> Option<Vec<AssignmentEvent>> {
-        if journal::needs_snapshot(&old.assignments, &self.assignments) {
+        let has_first_records = old.records.is_none() && self.records.is_some();
+        if has_first_records || journal::needs_snapshot(&old.assignments, &self.assignments) {
             return None;
         }
 

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_cluster::gossip_keys::GossipKeys;
 use pontoon_cluster::records::{CaBundle, NodeRecord};
-use pontoon_discovery::dns::{DnsRecords, LatestDnsRecords};
+use pontoon_discovery::dns::LatestDnsRecords;
 use pontoon_manager::view::{ChangeBatch, Lagged, NodeChange, NodeChanges, View, is_of_node};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource;
@@ -20,8 +20,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::batches::shared_events;
-use crate::compressed::{ChangeEncoder, ListCompressor};
-use crate::digests::BucketDigests;
+use crate::compressed::ChangeEncoder;
+use crate::digests::{BucketDigests, NodeDigests};
+use crate::dns::{DnsFeed, SharedDns};
 use crate::encode::{ServedFeatures, put_event};
 use crate::ingresses::IngressFeed;
 use crate::node_list::NodeList;
@@ -58,22 +59,8 @@ pub struct SharedByStreams {
     pacing: StreamPacing,
     objects: SharedList,
     nodes: Mutex<NodeList>,
-    dns_records: ListCompressor,
-    /// The DNS records that were listed last, and their compressed events.
-    dns_list: Mutex<(LatestDnsRecords, Vec<AssignmentEvent>)>,
-    dns_changes: ChangeEncoder,
+    dns: SharedDns,
     slices: ChangeEncoder,
-}
-
-impl SharedByStreams {
-    fn compressed_dns_list(&self, records: &Arc<dyn DnsRecords>) -> Vec<AssignmentEvent> {
-        let (listed, events) = &mut *self.dns_list.lock();
-        if !listed.replace(Arc::clone(records)).is_some_and(|last| Arc::ptr_eq(&last, records)) {
-            let changes = records.since(None).into_iter().map(AssignmentEvent::DnsChange);
-            *events = self.dns_records.compress(changes.collect());
-        }
-        events.clone()
-    }
 }
 
 /// Who reads a stream.
@@ -91,17 +78,18 @@ pub enum StreamReader {
 
 impl AssignmentSource {
     /// Starts a node's stream. It ends when the node disconnects or is removed, or with `stop`.
-    /// `digests` are those of the objects that the node has from an earlier stream.
     #[must_use]
     pub fn events(
         &self,
         node: &NodeRecord,
         reader: StreamReader,
-        digests: Option<BucketDigests>,
+        digests: NodeDigests,
         stop: CancellationToken,
     ) -> mpsc::Receiver<AssignmentEvent> {
         let (out, events) = mpsc::channel(EVENTS_BUFFERED);
-        let stream = NodeWatch { digests, ..NodeWatch::new(self.clone(), node, reader, out) };
+        let mut stream = NodeWatch::new(self.clone(), node, reader, out);
+        stream.digests = digests.buckets;
+        stream.dns.first_digest = digests.dns;
         let streaming = async move {
             tokio::select! {
                 _ = stream.run() => {}
@@ -128,8 +116,7 @@ struct NodeWatch {
     ingresses: IngressFeed,
     records: RecordFeed,
     references: ReferenceFeed,
-    /// The DNS records that the node has; `None` before the first were sent.
-    dns_records: LatestDnsRecords,
+    dns: DnsFeed,
     policies: PolicyStream,
 }
 
@@ -166,7 +153,11 @@ impl NodeWatch {
             serves,
             digests: None,
             out,
-            dns_records: None,
+            dns: DnsFeed {
+                decompresses,
+                keeps_digest: serves.endpoint_changes,
+                ..DnsFeed::default()
+            },
         }
     }
 
@@ -362,16 +353,8 @@ impl NodeWatch {
     async fn send_dns_changes(&mut self) -> Result<(), Ended> {
         let Some(domain) = &mut self.source.domain else { return Ok(()) };
         let Some(records) = domain.borrow_and_update().clone() else { return Ok(()) };
-        let earlier = self.dns_records.replace(Arc::clone(&records));
-        let plain = || {
-            records.since(earlier.as_deref()).into_iter().map(AssignmentEvent::DnsChange).collect()
-        };
-        let changes = match &earlier {
-            _ if !self.decompresses => plain(),
-            None => self.source.shared.compressed_dns_list(&records),
-            Some(_) => self.source.shared.dns_changes.encode(plain()),
-        };
-        self.send_all(changes).await
+        let events = self.dns.events(&self.source.shared.dns, &records);
+        self.send_all(events).await
     }
 
     async fn send_updates(&mut self, updates: Vec<ObjectUpdate>) -> Result<(), Ended> {

@@ -43,7 +43,7 @@ pub(crate) struct ServedFeatures {
     pub csi: bool,
     /// Differences of the list of nodes.
     pub node_changes: bool,
-    /// Differences of EndpointSlices.
+    /// Differences of EndpointSlices, and digests of DNS records.
     pub endpoint_changes: bool,
 }
 

@@ -28,6 +28,8 @@ pub struct AssignmentReceiver {
     this_node: String,
     assignments: watch::Sender<Arc<Assignments>>,
     digests: ReceivedDigests,
+    /// `None` in the middle of a batch of changes.
+    dns_digest: Option<u64>,
     /// The newest revision of the pods that were removed since the last full list.
     removed_revision: u64,
     has_missed_change: bool,
@@ -56,6 +58,7 @@ impl AssignmentReceiver {
             this_node: this_node.to_owned(),
             assignments,
             digests: ReceivedDigests::default(),
+            dns_digest: None,
             removed_revision: 0,
             has_missed_change: false,
             incoming: None,
@@ -72,6 +75,12 @@ impl AssignmentReceiver {
     #[must_use]
     pub fn digests(&self) -> BucketDigests {
         self.digests.sums()
+    }
+
+    /// The digest of the node's [DNS records](crate::dns), for the request of its next stream.
+    #[must_use]
+    pub fn dns_digest(&self) -> Option<u64> {
+        self.dns_digest
     }
 
     /// The newest revision of this node's pods, for the [request](crate::freshness) of its next
@@ -150,7 +159,11 @@ impl AssignmentReceiver {
             AssignmentEvent::Encoded(json) => return self.apply(serde_json::from_str(&json).ok()?),
             AssignmentEvent::Role { role } => return Some(NodeUpdate::Role(role)),
             AssignmentEvent::Gossip { keys } => return Some(NodeUpdate::Gossip(keys)),
-            AssignmentEvent::DnsChange(change) => return Some(NodeUpdate::DnsChange(change)),
+            AssignmentEvent::DnsChange(change) => {
+                self.dns_digest = None;
+                return Some(NodeUpdate::DnsChange(change));
+            }
+            AssignmentEvent::DnsDigest(digest) => self.dns_digest = Some(digest),
             AssignmentEvent::Current => return Some(NodeUpdate::Current),
             // The reader of the stream decompresses events, and they do not nest.
             AssignmentEvent::Ping | AssignmentEvent::Compressed(_) => {}

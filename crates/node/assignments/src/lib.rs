@@ -8,6 +8,7 @@ pub mod compressed;
 pub mod digests;
 pub mod disk_cache;
 pub mod dispatch;
+pub mod dns;
 pub mod encode;
 mod endpoint_changes;
 pub mod follow;
@@ -97,6 +98,9 @@ pub enum AssignmentEvent {
     /// A change of the DNS records of a dialect's domain.
     #[serde(rename = "name")]
     DnsChange(Arc<RawValue>),
+    /// The digest of the DNS records after the changes so far, for the node's [next stream](dns).
+    /// Nodes before protocol version 10 get none.
+    DnsDigest(u64),
     /// Many events, compressed. Only nodes that ask for it with the `Accept` header get it.
     Compressed(Arc<str>),
     /// A keepalive.

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::names::DATACENTER;
-use crate::dns::{DOMAIN, DnsResponder, DnsRows, DnsServer};
+use crate::dns::{DOMAIN, DnsResponder, DnsRows, DnsServer, EncodedRows};
 
 /// The key of the rows in the node's cache.
 const KEY: &str = "consul";
@@ -34,6 +34,8 @@ pub(super) struct ConsulDns {
     pub(super) rows: watch::Sender<Option<Arc<DnsRows>>>,
     /// The same rows for the rest of the node, see [`DnsDomain::records`].
     shared: watch::Sender<LatestDnsRecords>,
+    /// Empty until a stream needs it, which never happens on a worker.
+    encoded: Arc<Mutex<EncodedRows>>,
     responder: Arc<DnsResponder>,
     /// The cached rows with all changes since, also those of an incomplete batch.
     pending: Mutex<DnsRows>,
@@ -45,8 +47,11 @@ impl ConsulDns {
     pub(super) fn new(listen: Option<SocketAddr>, cached: &CachedDnsRecords) -> ConsulDns {
         let cached_rows = cached.get(KEY).and_then(|rows| read::<Option<Arc<DnsRows>>>(rows));
         let cached_rows = cached_rows.flatten();
+        let encoded = Arc::default();
+        let shared = cached_rows.clone().map(|rows| SharedRows::share(rows, &encoded));
         ConsulDns {
-            shared: watch::Sender::new(cached_rows.clone().map(SharedRows::share)),
+            shared: watch::Sender::new(shared),
+            encoded,
             listener: RetryingListener::new(
                 "Consul's DNS",
                 "Use --consul-dns-port for another port (0 disables it) or --client-addr for another address",
@@ -80,7 +85,13 @@ impl ConsulDns {
         let mut rows = self.rows.subscribe();
         loop {
             let newest = rows.borrow_and_update().clone();
-            self.shared.send_replace(newest.map(SharedRows::share));
+            let newest = newest.map(|rows| SharedRows::share(rows, &self.encoded));
+            let replaced = self.shared.send_replace(newest);
+            // Managers remember old versions, but streams ask only for changes up to the newest.
+            if let Some(replaced) = replaced.as_deref().and_then(SharedRows::of) {
+                replaced.differences.lock().clear();
+            }
+            drop(replaced);
             if let Ok(hundreds @ 1..) = u32::try_from(self.shared.receiver_count() / 100) {
                 tokio::time::sleep(PAUSE_MAX.min(PAUSE_PER_HUNDRED_STREAMS * hundreds)).await;
             }
@@ -116,8 +127,9 @@ impl DnsDomain for ConsulDns {
 /// One version of the rows, for the streams of all nodes.
 struct SharedRows {
     rows: Arc<DnsRows>,
-    /// The changes for a node without rows, encoded on first use.
-    all: OnceLock<EncodedChanges>,
+    /// All versions share it.
+    encoded: Arc<Mutex<EncodedRows>>,
+    digest: OnceLock<u64>,
     /// The changes since each earlier version that a stream had.
     differences: Mutex<Vec<(Weak<DnsRows>, EncodedChanges)>>,
 }
@@ -125,26 +137,37 @@ struct SharedRows {
 type EncodedChanges = Vec<Arc<RawValue>>;
 
 impl SharedRows {
-    fn share(rows: Arc<DnsRows>) -> Arc<dyn DnsRecords> {
-        Arc::new(Self { rows, all: OnceLock::new(), differences: Mutex::default() })
+    fn of(records: &dyn DnsRecords) -> Option<&Self> {
+        (records as &dyn Any).downcast_ref()
+    }
+
+    fn share(rows: Arc<DnsRows>, encoded: &Arc<Mutex<EncodedRows>>) -> Arc<dyn DnsRecords> {
+        Arc::new(Self {
+            rows,
+            encoded: Arc::clone(encoded),
+            digest: OnceLock::new(),
+            differences: Mutex::default(),
+        })
     }
 }
 
 impl DnsRecords for SharedRows {
     fn since(&self, earlier: Option<&dyn DnsRecords>) -> Vec<Arc<RawValue>> {
-        let encode = |earlier| -> Vec<Arc<RawValue>> {
-            self.rows.since(earlier).iter().map(|change| to_json(change).into()).collect()
-        };
-        let earlier = earlier.and_then(|earlier| (earlier as &dyn Any).downcast_ref::<Self>());
-        let Some(earlier) = earlier else { return self.all.get_or_init(|| encode(None)).clone() };
+        let earlier = earlier.and_then(Self::of);
+        let Some(earlier) = earlier else { return self.encoded.lock().update(&self.rows).list() };
 
         let (version, mut differences) = (Arc::downgrade(&earlier.rows), self.differences.lock());
         if let Some((_, changes)) = differences.iter().find(|(known, _)| known.ptr_eq(&version)) {
             return changes.clone();
         }
-        let changes = encode(Some(&*earlier.rows));
+        let changes = self.rows.since(Some(&earlier.rows));
+        let changes: EncodedChanges = changes.iter().map(|change| to_json(change).into()).collect();
         differences.push((version, changes.clone()));
         changes
+    }
+
+    fn digest(&self) -> u64 {
+        *self.digest.get_or_init(|| self.encoded.lock().update(&self.rows).digest())
     }
 
     fn to_json(&self) -> Box<RawValue> {

@@ -1,6 +1,8 @@
 //! The data for DNS as rows: the part of the catalog that the anonymous token can read, and the
 //! results of prepared queries. Managers send the rows to workers, and then their changes.
 
+mod encoded;
+
 use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
@@ -9,6 +11,7 @@ use imbl::OrdMap;
 use pontoon_discovery::services::old_and_new;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::encoded::EncodedRows;
 use super::queries::{DnsQueries, PermittedQuery};
 use crate::catalog::node::CatalogNode;
 use crate::catalog::record::{CheckStatus, ConsulNode, ServiceInstance, StringMap};
@@ -469,7 +472,7 @@ impl DnsRows {
 mod tests {
     use super::*;
 
-    fn service(id: &str, port: u16) -> Arc<DnsRow> {
+    pub(super) fn service(id: &str, port: u16) -> Arc<DnsRow> {
         let service = ServiceInstance { id: id.to_owned(), port, ..ServiceInstance::default() };
         Arc::new(DnsRow::Service { node: "N".to_owned(), service, health: CheckStatus::Passing })
     }

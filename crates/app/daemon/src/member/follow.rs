@@ -8,10 +8,11 @@ use std::time::Duration;
 use http::Method;
 use pontoon_agent_state::Assignments;
 use pontoon_assignments::compressed::decompress;
+use pontoon_assignments::digests::NodeDigests;
 use pontoon_assignments::dispatch::StreamReader;
 use pontoon_assignments::follow::{AssignmentReceiver, NodeUpdate};
 use pontoon_assignments::leaderless::FailureDetector;
-use pontoon_assignments::{AssignmentEvent, digests, freshness};
+use pontoon_assignments::{AssignmentEvent, digests, dns, freshness};
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::lines::{ACCEPT_COMPRESSED, JsonLines};
 use pontoon_cluster::rpc::{RpcError, spread};
@@ -148,7 +149,8 @@ impl AssignmentStream {
         let node = self.member.membership().record();
         let stop = self.member.inner.stop.child_token();
         let _ends_stream = stop.clone().drop_guard();
-        let mut events = manager.assignment_source.events(&node, StreamReader::OwnNode, None, stop);
+        let (source, nothing) = (&manager.assignment_source, NodeDigests::default());
+        let mut events = source.events(&node, StreamReader::OwnNode, nothing, stop);
         let mut count = 0;
         while !self.receiver.has_missed_change()
             && let Some(event) = events.recv().await
@@ -192,7 +194,11 @@ impl AssignmentStream {
     async fn open_stream(&mut self) -> Result<JsonLines, RpcError> {
         let client = self.member.inner.client.accepting(ACCEPT_COMPRESSED);
         let client = client.with_header(digests::HEADER, self.receiver.digests().to_header());
-        let client = client.with_header(freshness::HEADER, self.receiver.pods_revision().into());
+        let mut client =
+            client.with_header(freshness::HEADER, self.receiver.pods_revision().into());
+        if let Some(digest) = self.receiver.dns_digest() {
+            client = client.with_header(dns::HEADER, digest.into());
+        }
         let path = format!("/v1/assignments?protocol={PROTOCOL}");
         let response = client.send_checked(Method::GET, &path, bytes::Bytes::new()).await?;
         self.set_ahead(self.member.inner.manager.is_some());

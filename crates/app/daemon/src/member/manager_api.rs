@@ -12,7 +12,7 @@ use http::{Method, Request, Response, Uri};
 use http_body_util::Limited;
 use hyper::body::Incoming;
 use pontoon_api_kube::KubeApi;
-use pontoon_assignments::digests::{self, BucketDigests};
+use pontoon_assignments::digests::NodeDigests;
 use pontoon_assignments::dispatch::{AssignmentSource, StreamReader};
 use pontoon_assignments::encode::put_json;
 use pontoon_assignments::freshness;
@@ -450,7 +450,7 @@ impl ManagerService {
             request.headers.get(ACCEPT).is_some_and(|accept| accept == lines::ACCEPT_COMPRESSED);
         let reader =
             StreamReader::OtherNode { protocol: supported_protocol(&request.uri), decompresses };
-        let digests = request.headers.get(digests::HEADER).and_then(BucketDigests::from_header);
+        let digests = NodeDigests::from_headers(&request.headers);
         let events = self.assignment_source.events(node, reader, digests, self.stop.child_token());
         Ok(lines::stream_encoded(events, put_json, self.leader_contact.wait_until_lost()))
     }

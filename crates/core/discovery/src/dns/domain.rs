@@ -30,6 +30,9 @@ pub trait DnsRecords: Any + Send + Sync {
     /// The changes since earlier records, for [`DnsDomain::apply`]. Without these, all records.
     fn since(&self, earlier: Option<&dyn DnsRecords>) -> Vec<Arc<RawValue>>;
 
+    /// Depends only on the content, so managers with the same records have the same digest.
+    fn digest(&self) -> u64;
+
     /// The records for the cache on disk.
     fn to_json(&self) -> Box<RawValue>;
 }

@@ -216,6 +216,10 @@ fn changes_of_dns_records_are_appended() {
             vec![to_raw_value(earlier.map_or("all", |_| "change")).unwrap().into()]
         }
 
+        fn digest(&self) -> u64 {
+            0
+        }
+
         fn to_json(&self) -> Box<RawValue> {
             to_raw_value("snapshot").unwrap()
         }

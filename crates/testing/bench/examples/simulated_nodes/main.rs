@@ -21,6 +21,7 @@
 //! - Gossip among the simulated nodes: [`pontoon_gossip::simulated`] computes its delays. A joining
 //!   node exchanges states with one manager instead of all.
 //! - Reading what all nodes receive. Only node 0 does that, so it must keep its power.
+//! - A full list of DNS records after a stream has broken in the middle of their changes.
 //! - The silence of open connections: a node without power closes its own. Managers conclude
 //!   nothing from that.
 

@@ -8,7 +8,7 @@ use http::Method;
 use parking_lot::Mutex;
 use pontoon_assignments::compressed::decompress;
 use pontoon_assignments::follow::AssignmentReceiver;
-use pontoon_assignments::{AssignmentEvent, digests};
+use pontoon_assignments::{AssignmentEvent, digests, dns};
 use pontoon_backoff::{Backoff, Schedule};
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_cluster::rpc::lines::{ACCEPT_COMPRESSED, JsonLines, decode_line};
@@ -159,6 +159,10 @@ impl SimulatedNode {
         let mut client = self.client.accepting(ACCEPT_COMPRESSED);
         if has_list {
             client = client.with_header(digests::HEADER, self.shared.lock().digests().to_header());
+        }
+
+        if let Some(digest) = self.pods.lock().dns_digest {
+            client = client.with_header(dns::HEADER, digest.into());
         }
 
         let path = format!("/v1/assignments?protocol={PROTOCOL}");

@@ -12,6 +12,7 @@ use crate::status::Status;
 /// How the events about pods begin. Other objects are skipped without decoding them.
 const PUT_POD: &[u8] = br#"{"put":{"kind":"pod","object":"#;
 const POD_GONE: &[u8] = br#"{"gone":{"kind":"pod","#;
+const DNS_DIGEST: &[u8] = br#"{"dnsdigest":"#;
 /// How a pod begins, up to its metadata.
 const BEFORE_METADATA: &[u8] = br#"{"apiVersion":"v1","kind":"Pod","metadata":"#;
 
@@ -68,6 +69,8 @@ enum Phase {
 #[derive(Default)]
 pub(crate) struct NodePods {
     pub status: Status,
+    /// The digest of the DNS records, which the node receives but doesn't decode.
+    pub dns_digest: Option<u64>,
     phases: HashMap<PodKey, Phase>,
     /// The pods that the current full list has not named yet.
     unlisted: HashSet<PodKey>,
@@ -79,6 +82,9 @@ impl NodePods {
         self.status.stream_bytes += line.len();
         if let Some(pod) = line.strip_prefix(PUT_POD) {
             return self.put(pod);
+        }
+        if let Some(digest) = line.strip_prefix(DNS_DIGEST) {
+            self.dns_digest = Some(decode_first(digest)?);
         }
 
         match line.trim_ascii_end() {
