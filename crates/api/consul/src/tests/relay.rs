@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Wake, Waker};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -19,7 +20,7 @@ use tokio::task::yield_now;
 use super::caller::{NOBODY, ROOT, request_as};
 use super::{ConsulFixture, fixture};
 use crate::caller::Caller;
-use crate::cluster::CheckStatus;
+use crate::cluster::{CheckStatus, StatusSource};
 use crate::probe::{CheckResult, ProbeSet};
 use crate::relay::{ManagerUpstream, Relay, StreamedBody};
 use crate::server::ConsulServer;
@@ -239,4 +240,38 @@ async fn workers_receive_their_probes_and_report_the_results() {
     let probes = published.wait_for(|probes| probes.status("tcp").is_none()).await.unwrap().clone();
     probes.since(&worker_probes).into_iter().for_each(|change| worker_probes.apply(change));
     assert_eq!(worker_probes, ProbeSet::default());
+}
+
+#[derive(Default)]
+struct Woken(AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[tokio::test]
+async fn cluster_changes_wake_only_the_probe_streams_of_nodes_with_registrations() {
+    let fixture = fixture().await;
+    let body = r#"{"Name":"web","Check":{"TCP":"127.0.0.1:1","Interval":"10s"}}"#;
+    request(&fixture, "PUT", "/v1/agent/service/register", body).await;
+
+    for (node, has_registrations) in [("one", false), ("two", true)] {
+        // The first publication replaces this with something else, whatever the node has.
+        let stale = ("stale", StatusSource::Client, CheckStatus::Passing);
+        let (sender, mut published) = watch::channel([stale].into_iter().collect());
+        let mut publishing = Box::pin(fixture.server.publish_probes(node, &sender));
+        tokio::select! {
+            () = &mut publishing => panic!("the store has stopped"),
+            changed = published.changed() => changed.unwrap(),
+        }
+
+        let woken = Arc::<Woken>::default();
+        let waker = Waker::from(Arc::clone(&woken));
+        assert!(publishing.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        fixture.cluster.set_second_node(CheckStatus::Passing, fixture.store.revision());
+
+        assert_eq!(woken.0.load(Ordering::Relaxed), has_registrations, "{node}");
+    }
 }

@@ -17,6 +17,7 @@
 //! Not simulated:
 //!
 //! - Containers, volumes, the pod network, its probes, and the trial of the network before a join.
+//! - The stream of Consul's checks, which is idle on a node without registered services.
 //! - The tokens of pods, and the statuses before a pod runs and after it has stopped.
 //! - Gossip among the simulated nodes: [`pontoon_gossip::simulated`] computes its delays. A joining
 //!   node exchanges states with one manager instead of all.

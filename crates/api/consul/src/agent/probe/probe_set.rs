@@ -131,6 +131,8 @@ impl ConsulServer {
             let probed = all.filter(|check| matches!(check.source, StatusSource::Probe { .. }));
             let latest: ProbeSet =
                 probed.map(|check| (&check.id, check.source.clone(), check.status)).collect();
+            // Every node has this stream, and most have no registrations. Any endpoint would wake all.
+            let depends_on_cluster = catalog.has_registrations(node);
             drop(catalog);
             probes.send_if_modified(|published| {
                 let has_changed = *published != latest;
@@ -142,7 +144,7 @@ impl ConsulServer {
                     Some(batch) => drop(batch.map_err(|error| ApiError::Failed(error.to_string()))?),
                     None => return Ok(()),
                 },
-                Ok(()) = cluster_changes.changed() => {}
+                Ok(()) = cluster_changes.changed(), if depends_on_cluster => {}
             }
         }
     }
