@@ -74,8 +74,13 @@ use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::resource::{self, Resource};
 
 pub use edit::object_reference;
-pub use plan::{Absent, EventType, ObjectPatch, PatchedPart, Plan, PlanAction, Propagation};
+pub use plan::{
+    Absent, EventType, MAX_BATCH, ObjectPatch, PatchedPart, Plan, PlanAction, Propagation,
+};
 pub use replica_set::failure::report_replica_failure;
+
+const NODE_LIFECYCLE: &str = "node-lifecycle-controller";
+const REPLICA_SET: &str = "replicaset-controller";
 
 /// A controller.
 #[derive(Clone, Copy, Debug)]
@@ -97,6 +102,14 @@ impl Controller {
     pub fn watches(&self, resource: &'static Resource) -> bool {
         self.watches.is_empty() || self.watches.contains(&resource)
     }
+
+    /// Whether failover waits for this controller's writes. It should then work on many keys at
+    /// once, so that the writes share commits. The controllers that follow, such as those of
+    /// endpoints, should not: while a key waits, its changes add up to one write.
+    #[must_use]
+    pub fn drives_failover(&self) -> bool {
+        [NODE_LIFECYCLE, REPLICA_SET].contains(&self.name)
+    }
 }
 
 /// All controllers.
@@ -108,7 +121,7 @@ pub const ALL: &[Controller] = &[
         reconcile: deployment::reconcile,
     },
     Controller {
-        name: "replicaset-controller",
+        name: REPLICA_SET,
         watches: &[
             resource::REPLICA_SETS,
             resource::PODS,
@@ -307,7 +320,7 @@ pub const ALL: &[Controller] = &[
         reconcile: definition_cleanup::reconcile,
     },
     Controller {
-        name: "node-lifecycle-controller",
+        name: NODE_LIFECYCLE,
         watches: &[resource::NODES, resource::PODS, resource::NAMESPACES],
         keys: node_lifecycle::keys,
         reconcile: node_lifecycle::reconcile,

@@ -9,7 +9,7 @@ use pontoon_model::resource::{PODS, Resource};
 use serde_json::Value;
 
 /// The most actions that run concurrently. Each of them may call webhooks.
-const MAX_BATCH: usize = 64;
+pub const MAX_BATCH: usize = 64;
 
 /// The part of an object that a patch changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -283,6 +283,14 @@ impl Plan {
         batches
     }
 
+    /// The most actions that run at once, without Events.
+    #[must_use]
+    pub fn concurrency(&self) -> usize {
+        let is_write = |action: &&PlanAction| !matches!(action, PlanAction::Event { .. });
+        let writes = |batch: Range<usize>| self.actions[batch].iter().filter(is_write).count();
+        self.batches().into_iter().map(writes).max().unwrap_or(0)
+    }
+
     /// The group of actions that may run concurrently with the action at `index`.
     fn group(&self, index: usize) -> Option<ConcurrentGroup> {
         match &self.actions[index] {
@@ -367,6 +375,14 @@ mod tests {
             vec![create(), event(), create(), event(), patch(NODES), event()],
             &[0..2, 2..4, 4..6],
         );
+    }
+
+    #[test]
+    fn concurrency_is_the_largest_batch_without_events() {
+        for (creations, expected) in [(0, 0), (1, 1), (5, 2), (7, 4), (500, MAX_BATCH)] {
+            let actions = (0..creations).flat_map(|_| [create(), event()]).collect();
+            assert_eq!(Plan { actions, ..Plan::default() }.concurrency(), expected);
+        }
     }
 
     #[test]

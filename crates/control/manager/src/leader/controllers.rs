@@ -13,7 +13,8 @@ use parking_lot::{Mutex, MutexGuard};
 use pontoon_apiserver::{DeleteOptions, EvictOptions, Patch, WriteOptions};
 use pontoon_cache::Key;
 use pontoon_controllers::{
-    Absent, Controller, PatchedPart, Plan, PlanAction, Propagation, report_replica_failure,
+    Absent, Controller, MAX_BATCH, PatchedPart, Plan, PlanAction, Propagation,
+    report_replica_failure,
 };
 use pontoon_model::names::MANAGER_CONTROLLERS;
 use pontoon_model::object::Object;
@@ -84,7 +85,11 @@ impl Runner {
         loop {
             let now = Instant::now();
             for key in queue.get(workers.free(), now) {
-                workers.start(key.clone(), Box::pin(reconcile(leader, self.controller, key)));
+                let planned = plan(leader, self.controller, &key);
+                let writes = concurrent_writes(self.controller, planned.plan.as_ref());
+                let reconciliation =
+                    Box::pin(carry_out(leader, self.controller, key.clone(), planned));
+                workers.start(key, writes, reconciliation);
             }
             if workers.free() > 0 {
                 depth.set(0);
@@ -152,26 +157,48 @@ async fn sleep_until(when: Option<Instant>) {
     }
 }
 
-/// Reconciles one key. Returns how long the planning took, and after which time to do it again
-/// without a change, if the plan says so. A panic counts as a failure of this key alone.
-async fn reconcile(
+/// What a controller wants to do about a key.
+struct Planned {
+    /// `None` after a panic, which counts as a failure of this key alone.
+    plan: Option<Plan>,
+    /// When the key was taken from the queue.
+    taken: Instant,
+    /// How long the planning took.
+    planning: Duration,
+}
+
+fn plan(leader: &Leader, controller: &Controller, key: &Key) -> Planned {
+    let taken = Instant::now();
+    leader.view.set_skipped_time(pontoon_clock::skipped());
+
+    let cache = leader.view.read();
+    let began = Instant::now();
+    let reconcile = || (controller.reconcile)(Timestamp::now(), key, &cache);
+    let plan = std::panic::catch_unwind(std::panic::AssertUnwindSafe(reconcile)).ok();
+    Planned { plan, taken, planning: began.elapsed() }
+}
+
+/// How many writes to reserve for a plan. The fewer it is, the more keys are worked on at once.
+fn concurrent_writes(controller: &Controller, plan: Option<&Plan>) -> usize {
+    match plan {
+        Some(plan) if controller.drives_failover() => plan.concurrency(),
+        _ => MAX_BATCH,
+    }
+}
+
+/// Executes the plan for one key. Returns how long the planning took, and after which time to plan
+/// again without a change, if the plan says so.
+async fn carry_out(
     leader: &Leader,
     controller: &'static Controller,
     key: Key,
+    Planned { plan, taken, planning }: Planned,
 ) -> (Key, (Duration, Result<Option<Duration>, Status>)) {
-    let taken = Instant::now();
-    leader.view.set_skipped_time(pontoon_clock::skipped());
-    let (planned, planning) = {
-        let cache = leader.view.read();
-        let began = Instant::now();
-        let plan = || (controller.reconcile)(Timestamp::now(), &key, &cache);
-        (std::panic::catch_unwind(std::panic::AssertUnwindSafe(plan)), began.elapsed())
-    };
-    let outcome = match planned {
-        Ok(plan) => {
+    let outcome = match plan {
+        Some(plan) => {
             execute(leader, controller.name, &key, &plan).await.map(|()| plan.requeue_after)
         }
-        Err(_) => Err(Status::internal(format!("the controller {} panicked", controller.name))),
+        None => Err(Status::internal(format!("the controller {} panicked", controller.name))),
     };
     let queue = metrics::queue(controller.name);
     queue.work.observe(taken.elapsed());

@@ -6,9 +6,14 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use pontoon_apiserver::unless_held;
 use pontoon_cache::Key;
+use pontoon_controllers::MAX_BATCH;
 
-/// Keys that one controller reconciles concurrently.
+/// Keys that one controller reconciles concurrently, however many writes each makes at once.
 const WORKERS: usize = 16;
+/// The concurrent writes of one controller. Reconciliations with few leave room for more keys.
+const WRITES_MAX: usize = WORKERS * MAX_BATCH;
+/// The fewest writes that a reconciliation counts as, which limits a controller to about 120 keys.
+const WRITES_MIN: usize = 8;
 /// Reconciliations that may wait for webhooks besides those.
 const HELD_MAX: usize = 256;
 
@@ -31,33 +36,53 @@ pub(super) enum Progress<T> {
 }
 
 pub(super) struct Workers<'w, T> {
-    working: FuturesUnordered<BoxFuture<'w, Left<'w, T>>>,
+    /// Each also returns its part of `writes`.
+    working: FuturesUnordered<BoxFuture<'w, (usize, Left<'w, T>)>>,
+    /// The writes that those in `working` may make at once.
+    writes: usize,
     held: FuturesUnordered<Reconciliation<'w, T>>,
 }
 
 impl<'w, T: Send + 'w> Workers<'w, T> {
     pub(super) fn new() -> Self {
-        Self { working: FuturesUnordered::new(), held: FuturesUnordered::new() }
+        Self { working: FuturesUnordered::new(), writes: 0, held: FuturesUnordered::new() }
     }
 
-    /// How many reconciliations can start.
+    /// How many reconciliations of any size can start.
     pub(super) fn free(&self) -> usize {
-        WORKERS.saturating_sub(self.working.len())
+        if self.held.is_empty() {
+            WRITES_MAX.saturating_sub(self.writes) / MAX_BATCH
+        } else {
+            // More keys at once would only reach `HELD_MAX` sooner.
+            WORKERS.saturating_sub(self.working.len())
+        }
     }
 
-    pub(super) fn start(&mut self, key: Key, mut reconciliation: Reconciliation<'w, T>) {
+    /// Starts a reconciliation that makes at most so many `writes` at once.
+    pub(super) fn start(
+        &mut self,
+        key: Key,
+        writes: usize,
+        mut reconciliation: Reconciliation<'w, T>,
+    ) {
+        let writes = writes.max(WRITES_MIN);
+        self.writes += writes;
         self.working.push(Box::pin(async move {
-            match unless_held(&mut reconciliation).await {
+            let left = match unless_held(&mut reconciliation).await {
                 Some((key, outcome)) => Left::Ended(key, outcome),
                 None => Left::Held(key, reconciliation),
-            }
+            };
+            (writes, left)
         }));
     }
 
     /// Runs the reconciliations until something happens to one. Cancelling it loses nothing.
     pub(super) async fn next(&mut self) -> Progress<T> {
         let left = tokio::select! {
-            Some(left) = self.working.next() => left,
+            Some((writes, left)) = self.working.next() => {
+                self.writes -= writes;
+                left
+            }
             Some((key, outcome)) = self.held.next() => Left::Ended(key, outcome),
             else => std::future::pending().await,
         };
@@ -85,6 +110,29 @@ mod tests {
     use super::*;
     use crate::leader::hanging_webhook::HangingWebhook;
 
+    /// Starts reconciliations with so many writes until no more can start.
+    fn fill(workers: &mut Workers<'_, ()>, writes: usize) -> usize {
+        let mut started = 0;
+        while workers.free() > 0 {
+            let key = Key::new(CONFIG_MAPS, Some("default"), &started.to_string());
+            workers.start(key.clone(), writes, Box::pin(async { (key, ()) }));
+            started += 1;
+        }
+        started
+    }
+
+    #[tokio::test]
+    async fn more_keys_run_at_once_if_they_make_fewer_writes() {
+        let mut workers = Workers::new();
+        for (writes, keys) in [(MAX_BATCH, 16), (32, 31), (1, 121), (0, 121), (MAX_BATCH, 16)] {
+            assert_eq!(fill(&mut workers, writes), keys, "{writes} writes");
+
+            for _ in 0..keys {
+                assert!(matches!(workers.next().await, Progress::Ended(..)));
+            }
+        }
+    }
+
     #[tokio::test]
     async fn keys_behind_a_webhook_that_hangs_stop_no_others() {
         let dir = tempfile::tempdir().unwrap();
@@ -103,7 +151,7 @@ mod tests {
         };
         let mut workers = Workers::new();
         for name in (0..=HELD_MAX).map(|number| format!("hangs-{number}")) {
-            workers.start(key(&name), create(key(&name)));
+            workers.start(key(&name), 1, create(key(&name)));
         }
         for _ in 0..HELD_MAX {
             assert_eq!(workers.next().await, Progress::Held);
@@ -114,7 +162,7 @@ mod tests {
         for _ in 0..HELD_MAX {
             assert!(matches!(workers.next().await, Progress::Ended(_, false)));
         }
-        workers.start(key("other"), create(key("other")));
+        workers.start(key("other"), 1, create(key("other")));
         assert_eq!(workers.next().await, Progress::Ended(key("other"), true));
     }
 }
