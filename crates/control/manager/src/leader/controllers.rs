@@ -423,3 +423,19 @@ fn record(leader: &Leader, controller: &'static str, event: &PlanAction) {
         leader.recorder.record((**regarding).clone(), details);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_controllers_of_failover_reserve_less_for_a_small_plan() {
+        let plan = Plan::none();
+        let reserves_less = |it: &&Controller| concurrent_writes(it, Some(&plan)) < MAX_BATCH;
+
+        let names: Vec<_> =
+            pontoon_controllers::ALL.iter().filter(reserves_less).map(|it| it.name).collect();
+
+        assert_eq!(names, ["replicaset-controller", "node-lifecycle-controller"]);
+    }
+}

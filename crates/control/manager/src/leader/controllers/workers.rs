@@ -111,11 +111,11 @@ mod tests {
     use crate::leader::hanging_webhook::HangingWebhook;
 
     /// Starts reconciliations with so many writes until no more can start.
-    fn fill(workers: &mut Workers<'_, ()>, writes: usize) -> usize {
+    fn fill(workers: &mut Workers<'_, bool>, writes: usize) -> usize {
         let mut started = 0;
         while workers.free() > 0 {
             let key = Key::new(CONFIG_MAPS, Some("default"), &started.to_string());
-            workers.start(key.clone(), writes, Box::pin(async { (key, ()) }));
+            workers.start(key.clone(), writes, Box::pin(async { (key, true) }));
             started += 1;
         }
         started
@@ -157,7 +157,10 @@ mod tests {
             assert_eq!(workers.next().await, Progress::Held);
         }
         assert!(matches!(workers.next().await, Progress::Dropped(_)));
-        assert_eq!(workers.free(), WORKERS);
+        assert_eq!(fill(&mut workers, 1), WORKERS, "small plans get no more workers now");
+        for _ in 0..WORKERS {
+            assert!(matches!(workers.next().await, Progress::Ended(_, true)));
+        }
         webhook.end();
         for _ in 0..HELD_MAX {
             assert!(matches!(workers.next().await, Progress::Ended(_, false)));
