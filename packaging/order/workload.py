@@ -1,7 +1,8 @@
 """What a cluster does while its functions are recorded: it forms, rests, restarts, and runs a site.
 
 A function that does not run here still works, but brings its neighbours into memory. `link.py`
-runs this script under the tracer, in namespaces of its own.
+runs this script under the tracer, and `train.py` runs it with an instrumented program. Both use
+namespaces of their own.
 """
 
 import http.client
@@ -26,6 +27,8 @@ HOST = "site.test"
 # Long enough for what daemons do once a minute, and for their reports and samples.
 LONG_REST_SECONDS, SHORT_REST_SECONDS = 70, 20
 TIMEOUT_SECONDS = 300
+# Enough for a profile to show the proxy and the access log as hot code.
+VISITS = 500
 COMPOSE = f"""name: site
 services:
   web:
@@ -156,6 +159,8 @@ def run_site(cluster: Cluster) -> None:
 
     address = cluster.machine("ip", WORKER).strip()
     wait_until("the site answers", partial(site_answers, address))
+    for _ in range(VISITS):
+        wait_until("the site answers again", partial(site_answers, address))
     fetch = ("exec", "database", "--", "wget", "-qO-", "http://web:8080")
     wait_until("a task reaches another", partial(manager, *fetch))
     time.sleep(SHORT_REST_SECONDS)
