@@ -54,11 +54,11 @@ jobs:
       - run: cargo demo --once
 
   # A release build takes too long for `.ci/run`, which prints the size of the tests' build.
-  # It is packaged, so that the recording of the functions' order is tried before a release needs it.
+  # It is packaged, so that a release isn't the first to record the link order and the profile.
   size:
     if: github.event_name != 'schedule' && github.ref_type != 'tag'
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 150
     container:
       image: rust:1.95-bookworm
       options: --privileged --cgroupns=host --init --volume /tmp
@@ -67,7 +67,8 @@ jobs:
         with:
           persist-credentials: false
       - run: apt-get update && apt-get install --yes --no-install-recommends busybox-static iproute2 python3
-      - run: packaging/build --order record
+      - run: rustup component add llvm-tools
+      - run: packaging/build --order record --profile record
       - run: cargo xtask size target/*/release/pontoon | tee -a "$GITHUB_STEP_SUMMARY"
         shell: bash
 

@@ -18,8 +18,8 @@ jobs:
           # Rust links with GNU ld there, which cannot order functions by name.
           - { runner: ubuntu-24.04-arm, order: none }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 90
-    # The order of the functions is recorded in a cluster, which needs what the tests in ci.yml need.
+    timeout-minutes: 150
+    # The link order and the profile are recorded in a cluster, which needs what the tests in ci.yml need.
     container:
       image: rust:1.95-bookworm
       options: --privileged --cgroupns=host --init --volume /tmp
@@ -33,7 +33,8 @@ jobs:
       # The checkout belongs to the runner's user.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update && apt-get install --yes --no-install-recommends busybox-static iproute2 python3 rpm
-      - run: packaging/build --order ${{ matrix.order }} packages
+      - run: rustup component add llvm-tools
+      - run: packaging/build --order ${{ matrix.order }} --profile ${{ matrix.order }} packages
       - run: packaging/client linux packages
       - uses: actions/upload-artifact@v4
         with:

@@ -31,9 +31,11 @@ def header(results: Results) -> list[str]:
     rows, origin, info = results.rows(), results.origin(), build_info(results.bin)
     dates = " and ".join(sorted({row["started"][:10] for row in rows}))
     peers = results.peer_versions()
+    guided = "with" if info.get("profile-guided") == "yes" else "without"
     lines = [
-        f"- **Build:** the package of commit {info['commit']}, with its functions"
-        f" {info['functions']}. The binary's SHA-256 begins with {origin['pontoon'][:12]}.",
+        f"- **Build:** the package of commit {info['commit']}, {guided} profile-guided"
+        f" optimization, and with its functions {info['functions']}."
+        f" The binary's SHA-256 begins with {origin['pontoon'][:12]}.",
         f"- **Machine:** {origin['machine']}, on {dates}.",
         f"- **Peers:** {', '.join(peers)}.",
     ]

@@ -39,7 +39,7 @@ def obstacle(records: bool) -> str | None:
     if not records:
         return None
     if os.geteuid() != 0:
-        return "the order is recorded in a cluster of local machines, which needs root"
+        return "recording starts a cluster of local machines, which needs root"
     if not all(map(shutil.which, ("busybox", "ip", "unshare"))):
         return "recording needs the Debian packages busybox-static, iproute2 and util-linux"
 
@@ -118,7 +118,8 @@ def check_order(program: Program, names: set[str]) -> None:
     if missing or not names:
         raise Failure(
             f"the order is not of this build, which has {len(names) - len(missing):,} of its "
-            f"{len(names):,} functions; build its commit with its compiler, or record a new order"
+            f"{len(names):,} functions; build its commit with its compiler and profile, "
+            "or record a new order"
         )
 
     # The largest gap is that before `.init` and `.fini`, which follow all other code.

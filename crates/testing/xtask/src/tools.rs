@@ -22,7 +22,7 @@ use crate::workspace::Workspace;
 const KUBECTL: conda::Package = conda::Package { name: "kubernetes-client", version: "1.32.3" };
 
 /// Programs from conda-forge, which Debian lacks or has in too old a version.
-const CONDA_PROGRAMS: [(&str, conda::Package); 13] = [
+const CONDA_PROGRAMS: [(&str, conda::Package); 14] = [
     ("crane", conda::Package { name: "crane", version: "0.21.6" }),
     ("docker", conda::Package { name: "docker-cli", version: "28.3.1" }),
     ("docker-buildx", conda::Package { name: "docker-buildx", version: "0.34.1" }),
@@ -31,6 +31,8 @@ const CONDA_PROGRAMS: [(&str, conda::Package); 13] = [
     // The newest that conda-forge has.
     ("kube-apiserver", conda::Package { name: "kubernetes-server", version: "1.34.3" }),
     ("kubectl", KUBECTL),
+    // The major version must be that of rustc's LLVM.
+    ("llvm-profdata", conda::Package { name: "llvm-tools", version: "22.1.2" }),
     ("ntfy", conda::Package { name: "ntfy", version: "2.21.0" }),
     // Debian's cannot discover the targets of Kubernetes, and this one has no promtool.
     ("prometheus", conda::Package { name: "prometheus", version: "2.34.0" }),

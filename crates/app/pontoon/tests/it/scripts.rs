@@ -6,10 +6,18 @@ use std::process::Command;
 use crate::harness::{require, tests};
 use crate::world::CommandOutput;
 
-tests![functions_are_linked_in_the_order_of_use, benchmarks_of_one_build_are_published];
+tests![
+    functions_are_linked_in_the_order_of_use,
+    profiles_guide_the_compiler,
+    benchmarks_of_one_build_are_published,
+];
 
 fn functions_are_linked_in_the_order_of_use() {
     run_unit_tests("packaging/order/test_link.py");
+}
+
+fn profiles_guide_the_compiler() {
+    run_unit_tests("packaging/order/test_train.py");
 }
 
 fn benchmarks_of_one_build_are_published() {
