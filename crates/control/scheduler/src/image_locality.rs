@@ -1,6 +1,6 @@
 //! Fails a pod over to a node that has its images, so that nothing is downloaded or unpacked.
 //!
-//! Images only count while the pod's workload has a pod on a node that isn't ready. If they always
+//! Images only count while the pod's workload has a pod on a node that has failed. If they always
 //! did, every new app would start on the node that built it. The failed node's list also tells which
 //! image a tag stood for, so a spare copy, which has no tag, is found too.
 
@@ -20,7 +20,7 @@ impl FailoverImages {
     pub(crate) fn of(snapshot: &ClusterSnapshot, info: &PodInfo, pod: &Pod) -> Self {
         let workload = snapshot.workload(info).into_iter();
         let nodes = workload.flat_map(|workload| workload.pods_by_node.keys());
-        let failed = nodes.map(|index| &snapshot.nodes[*index]).filter(|node| !node.ready);
+        let failed = nodes.map(|index| &snapshot.nodes[*index]).filter(|node| node.has_failed());
         let Some(failed) = failed.min_by_key(|node| &node.name) else { return Self::default() };
 
         let keys = Vec::from_iter(images(pod).map(ImageKey::of));

@@ -108,7 +108,6 @@ pub struct NodeInfo {
     pub taints: Vec<Taint>,
     /// The node is cordoned.
     pub unschedulable: bool,
-    pub ready: bool,
     /// The node can use claims, NFS volumes and mount propagation, and has a lease on pods that
     /// must not run on two nodes. Older versions do not support that.
     pub has_volumes: bool,
@@ -139,7 +138,6 @@ impl NodeInfo {
         self.present = true;
         self.labels = node.metadata.labels.clone().unwrap_or_default();
         self.unschedulable = spec.and_then(|s| s.unschedulable).unwrap_or(false);
-        self.ready = node.is_ready();
         let annotations = node.metadata.annotations.as_ref();
         self.has_volumes =
             annotations.is_some_and(|a| a.contains_key(ANNOTATION_VOLUMES_DIRECTORY));
@@ -157,11 +155,16 @@ impl NodeInfo {
             // `is_cordoned_for` checks the field instead, which has another explanation.
             .filter(|t| t.key != TAINT_UNSCHEDULABLE)
             .collect();
-        let is_lifecycle_taint = |t: &Taint| t.key == TAINT_NOT_READY || t.key == TAINT_UNREACHABLE;
-        if !self.ready && !self.taints.iter().any(is_lifecycle_taint) {
+        if !node.is_ready() && !self.has_failed() {
             // The node lifecycle controller will add this taint.
             self.taints.push(no_schedule_taint(TAINT_NOT_READY));
         }
+    }
+
+    /// Whether the node is unreachable or not ready. This reads the taints, because a lost node is
+    /// tainted, and its pods are replaced, before its Ready condition changes.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.taints.iter().any(|t| t.key == TAINT_NOT_READY || t.key == TAINT_UNREACHABLE)
     }
 
     /// Counts the requests and ports of a pod on the node.

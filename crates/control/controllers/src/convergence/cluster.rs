@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use pontoon_cache::{Key, Liveness};
+use pontoon_model::node_images::{self, ImageKey, NodeImage};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use serde_json::json;
@@ -39,6 +40,26 @@ fn pods_of_a_lost_node_are_replaced_in_seconds() {
         let returned_node = &world.api.objects[&node_key("c")];
         assert_eq!(returned_node["spec"]["taints"], json!([]));
         assert_eq!(returned_node["status"]["conditions"][0]["status"], "True");
+    }
+}
+
+#[test]
+fn a_replacement_goes_to_the_node_with_its_image() {
+    let image = NodeImage { megabytes: 500, keys: vec![ImageKey::of("one")] };
+    let annotations = json!({node_images::ANNOTATION: node_images::encode(&[image])});
+    for seed in 0..SEEDS {
+        let mut world = SimulatedWorld::with_nodes(seed, 5);
+        deploy(&mut world, "web", 1);
+        let (lost, _) = world.ready_by_node().pop_first().unwrap();
+        let spare = if lost == "a" { "b" } else { "a" };
+        for node in [lost.as_str(), spare] {
+            world.patch(&node_key(node), json!({"metadata": {"annotations": annotations}}));
+        }
+        world.settle(1);
+
+        world.stop_node(&lost);
+        world.settle(3);
+        assert_eq!(Vec::from_iter(world.ready_by_node()), [(spare.to_owned(), 1)], "seed {seed}");
     }
 }
 
