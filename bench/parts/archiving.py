@@ -9,7 +9,6 @@
 import json
 import os
 import re
-import shutil
 import statistics
 import time
 from argparse import Namespace
@@ -18,7 +17,8 @@ from pathlib import Path
 
 from cluster import Cluster
 from load import Cgroup, CpuOfOthers
-from pgbackrest import PgBackRest
+from peers import has_peer
+from pgbackrest import PROGRAMS, PgBackRest
 from table import Table
 
 STACK = ("--stack", "bench")
@@ -87,6 +87,7 @@ def measure(options: Namespace, rows: Table, group: Cgroup) -> None:
     image = os.environ.get("PONTOON_POSTGRES_IMAGE")
     if not image:
         raise FileNotFoundError("set PONTOON_POSTGRES_IMAGE to an archive with postgres:17")
+    with_peer = has_peer(options, "pgBackRest", PROGRAMS)
 
     password = {"RESTIC_PASSWORD": "a password for the benchmark"}
     with Cluster(options, managers=1, environment=password) as cluster:
@@ -120,9 +121,8 @@ def measure(options: Namespace, rows: Table, group: Cgroup) -> None:
         (without, f"{without:,.0f}/s", others),
         more_is_better=True,
     )
-    has_peer = shutil.which("pgbackrest") and not options.no_peers
     with CpuOfOthers(group) as peers_others:
-        peer_backup, peer_restore = measure_peer() if has_peer else (None, None)
+        peer_backup, peer_restore = measure_peer() if with_peer else (None, None)
     for what, seconds, peer in (
         ("first base backup", base_seconds[0], peer_backup),
         (f"restore with {LOAD_SECONDS} s of pgbench's WAL", restore_seconds, peer_restore),

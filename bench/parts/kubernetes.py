@@ -8,7 +8,6 @@ The sides run one after the other. Kubernetes runs no add-ons, so it has no DNS,
 # mypy: allow-untyped-calls
 
 import json
-import shutil
 import statistics
 import time
 from argparse import Namespace
@@ -21,6 +20,7 @@ from cluster import DEPLOYMENTS, IDLE, PODS, Cluster, is_ready
 from kubernetes_cluster import PAUSE_IMAGE, PROGRAMS, KubernetesCluster
 from load import Cgroup, CpuOfOthers
 from memory import cpu_seconds, memory_mb
+from peers import has_peer
 from table import Table, summary
 
 APP, IMAGE = "web", "web:1"
@@ -150,15 +150,6 @@ def cell(samples: Samples, others: CpuOfOthers) -> object:
     return value, f"{value:,.{0 if value >= 100 else 1}f} {samples.unit}", others
 
 
-def has_peer(options: Namespace) -> bool:
-    missing = ", ".join(program for program in PROGRAMS if not shutil.which(program))
-    if missing and not options.no_peers:
-        if options.require_peers:
-            raise FileNotFoundError(f"Kubernetes needs {missing}; see `bench/peers/newest`")
-        print(f"   peer Kubernetes: skipped; it needs {missing}")
-    return not (missing or options.no_peers)
-
-
 def measure(options: Namespace, rows: Table, group: Cgroup) -> None:
     archive = options.scratch / "web.tar"
     images.write_archive(archive, {IMAGE: images.WEB_SERVER, PAUSE_IMAGE: IDLE})
@@ -169,7 +160,7 @@ def measure(options: Namespace, rows: Table, group: Cgroup) -> None:
         ours = measure_side(options, pontoon, lambda name: [pontoon.daemon(name)])
 
     theirs = {}
-    if has_peer(options):
+    if has_peer(options, "Kubernetes", PROGRAMS):
         with KubernetesCluster(options, WORKERS, archive) as peer, CpuOfOthers(group) as beside:
             measured = measure_side(options, peer, peer.daemons)
         theirs = {what: cell(samples, beside) for what, samples in measured.items()}

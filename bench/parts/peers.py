@@ -5,6 +5,8 @@ import pathlib
 import re
 import shutil
 import subprocess
+from argparse import Namespace
+from collections.abc import Iterable
 
 from table import format_number
 
@@ -13,6 +15,16 @@ SWARM_ONE = {"REPS": "3", "COUNTS": "1 10 50 100"}
 # dockerd sets these, and leaves them: packets between local machines would then pass through the host's rules.
 BRIDGE_FILTERS = pathlib.Path("/proc/sys/net/bridge")
 RESULT = re.compile(r"^(.*?)\s+median ([\d.]+) (\S+)\s+\(min ([\d.]+), max ([\d.]+), n=(\d+)\)", re.M)
+
+
+def has_peer(options: Namespace, name: str, programs: Iterable[str]) -> bool:
+    """Whether to measure a peer that needs these programs. Fails if it's required but missing."""
+    missing = ", ".join(program for program in programs if not shutil.which(program))
+    if missing and not options.no_peers:
+        if options.require_peers:
+            raise FileNotFoundError(f"{name} needs {missing}; see `bench/peers/newest`")
+        print(f"   peer {name}: skipped; it needs {missing}")
+    return not (missing or options.no_peers)
 
 
 class Peers:

@@ -7,6 +7,7 @@ import tempfile
 import time
 from pathlib import Path
 
+PROGRAMS = ("pgbackrest", "initdb", "pg_ctl", "pgbench", "psql")
 # PostgreSQL refuses to run as root.
 USER = "nobody"
 # Like Pontoon, it compresses with zstd, encrypts, and may use every core.
