@@ -116,6 +116,8 @@ def keepalived(cluster: Cluster, program: str, master: str, address: str) -> Ite
         vrrp_pid.unlink(missing_ok=True)
         options = ["--dont-fork", "--vrrp", f"--use-file={config}", f"--pid={pid}"]
         options += [f"--vrrp_pid={vrrp_pid}", "--log-console"]
+        # It also locks the files of the parts that don't run, and the machines share /run.
+        options += [f"--{part}_pid={directory}/keepalived.{part}" for part in ("bfd", "checkers")]
         command = inside(cluster, name, program, *options)
         with pid.with_suffix(".log").open("w") as log:
             processes.append(subprocess.Popen(command, stderr=log))
