@@ -1,15 +1,21 @@
 """The rows that `bench/run --print` shows, besides those in which a peer is ahead. They are chosen
 by what a user does most, not by their ratio."""
 
+SITE_DOWNTIME = "a site with 1 replica and a 500 MB image loses a node: downtime"
+MEMORY_WITH_APPS = "one server with 10 apps and backups, idle: the daemon's RSS"
+# The README's other rows must have a peer.
+WITHOUT_PEER = {SITE_DOWNTIME, MEMORY_WITH_APPS}
 # The rows of the project's README, with their names there.
 README_ROWS = {
-    "follower powered off → its pods run elsewhere": "Failover after a node loses power",
+    "follower powered off → its pods run elsewhere": "Failover after a power loss, image preloaded",
+    SITE_DOWNTIME: "Downtime when a one-replica site (500 MB image) loses its node",
     "50 replicas created → running, 1 node": "Start 50 replicas on one node",
-    "worker, idle, no pods: RSS": "Memory of an idle worker (RSS)",
+    "an idle worker's daemons: RSS": "Memory of an idle worker (RSS)",
     "an idle manager's daemons: RSS": "Memory of an idle manager (RSS)",
+    MEMORY_WITH_APPS: "Memory of the daemon with ten apps and backups (RSS)",
     "create a pod; 16 clients": "Pods created through the API, 16 clients",
     "proxy on one core: a browser's headers, with access logs": "Proxy throughput, one core",
-    "TCP between two nodes, pod network": "TCP between two nodes, pod network on one link",
+    "TCP between two nodes, pod network": "TCP between two nodes, pod network on one LAN",
     "TCP between two nodes, overlay network": "TCP between two nodes, overlay network",
 }
 # The benchmarks whose rows are all shown.
@@ -22,11 +28,13 @@ HEADLINES = {
     "30 replicas created → running, 3 nodes",
     "leader powered off → its pods run elsewhere",
     "leader, idle, no pods: RSS",
+    "worker, idle, no pods: RSS",
     "a pod's shim: PSS",
     "5,000 pods on 1,000 simulated nodes: scheduled",
     # Docker's API
     "`service create` → 50 tasks run, 1 node",
     "`docker run --rm` of `true`, network bridge",
+    "daemon after these tests, with 50 tasks: RSS",
     # Services
     "TCP between two nodes, encrypted",
     "proxy on one core: plain",

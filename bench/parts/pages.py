@@ -7,7 +7,7 @@ import data
 import report
 import versions
 from catalog import GROUPS, LABELS
-from headlines import README_ROWS
+from headlines import README_ROWS, WITHOUT_PEER
 from report import Row
 from results import Refusal, Results, build_info
 
@@ -62,27 +62,28 @@ def main_figure(cell: str) -> str:
 
 def readme(rows: list[Row], results: Results) -> list[str]:
     compared = [row for row in rows if row.ratios()]
-    lines = ["| | Pontoon | peer | ratio |", "|---|---|---|---|"]
+    eligible = compared + [row for row in rows if row.what in WITHOUT_PEER]
+    lines = ["| | Pontoon | Compared with | Ratio |", "|---|---|---|---|"]
     for what, name in README_ROWS.items():
-        if row := next((row for row in compared if row.what == what), None):
+        if row := next((row for row in eligible if row.what == what), None):
             peer = re.sub(r" (?=\d)", ": ", main_figure(row.peer), count=1)
             lines.append(f"| {name}{row.mark()} | {main_figure(row.ours)} | {peer} | {row.ratio} |")
         elif results.missing():
             lines.append(f"| {name} | not measured | | |")
         else:
-            raise Refusal(f"no benchmark has the README's row `{what}` with a peer")
+            raise Refusal(f"no benchmark has the README's row `{what}`, or its peer is missing")
 
     behind = sum(row.is_behind() for row in compared)
     lines += [
         "",
         f"All rows were measured with one build on one machine ({results.origin()['machine']}).",
-        f"A ratio below 1 means that the peer wins, which happens in {behind} of all"
+        f"A ratio below 1 means that the other program wins, which happens in {behind} of all"
         f" {len(compared)} comparisons.",
         f"See [Benchmarks]({PAGE}) for those results and how to reproduce them.",
     ]
     if any(map(versions.newer_release, results.peer_versions())):
-        lines.append("That page also lists the peers that weren't tested at their latest release.")
-    if any(row.mark() for row in compared if row.what in README_ROWS):
+        lines.append("That page also lists programs that weren't tested at their latest release.")
+    if any(row.mark() for row in eligible if row.what in README_ROWS):
         lines.append("† Measured while the machine was running other work.")
     return lines
 

@@ -12,9 +12,10 @@ from unittest import mock
 import pages
 import publishing
 from catalog import BENCHMARKS
+from headlines import MEMORY_WITH_APPS
 from results import EXAMPLES, Refusal, Results
 
-WORKER = "worker, idle, no pods: RSS"
+WORKER = "an idle worker's daemons: RSS"
 
 
 def row(benchmark, what, ratio="2.00", peer="restic 40 MB (n=3)", versions=()):
@@ -103,6 +104,16 @@ class Publishing(unittest.TestCase):
         self.measure(BENCHMARKS[0], row(BENCHMARKS[0], "renamed"))
         with self.assertRaisesRegex(Refusal, "no benchmark has the README's row"):
             self.written(pages.README)
+
+    def test_only_the_listed_rows_of_the_readme_may_lack_a_peer(self):
+        network = "TCP between two nodes, overlay network"
+        self.measure("apps", row("apps", MEMORY_WITH_APPS, "–", "–"), row("apps", WORKER, "–", "–"))
+        self.measure("policies", row("policies", network, peer="a bare VXLAN 40 MB"))
+        readme = self.written(pages.README)
+
+        self.assertIn("ten apps and backups (RSS) | 20 MB | – | – |", readme)
+        self.assertIn("idle worker (RSS) | not measured |", readme)
+        self.assertIn("overlay network | not measured |", readme)
 
     def test_the_text_around_the_results_stays(self):
         before = (self.root / pages.README).read_text()

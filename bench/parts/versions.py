@@ -51,9 +51,9 @@ PUBLISHED = {
     "Docker": "29",
     "etcd": "3.6",
     "haproxy": "3.3",
-    "kube-apiserver": "1.35",
-    "kube-scheduler": "1.35",
-    "kubelet": "1.35",
+    "kube-apiserver": "1.36",
+    "kube-scheduler": "1.36",
+    "kubelet": "1.36",
 }
 VERSION = re.compile(r"\d+\.\d+(?:\.\d+)*")
 
