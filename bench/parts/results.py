@@ -42,6 +42,14 @@ def build_info(programs: Path) -> dict[str, str]:
     return info
 
 
+def commit_of(programs: Path) -> str:
+    """Only an unpacked package records which commit it was built from."""
+    try:
+        return build_info(programs)["commit"]
+    except (FileNotFoundError, Refusal):
+        return "unknown"
+
+
 class Results:
     def __init__(self, directory: Path) -> None:
         self.dir, self.bin = directory, directory / "bin"

@@ -13,7 +13,7 @@ import pages
 import publishing
 from catalog import BENCHMARKS
 from headlines import MEMORY_WITH_APPS
-from results import EXAMPLES, Refusal, Results
+from results import EXAMPLES, Refusal, Results, commit_of
 
 WORKER = "an idle worker's daemons: RSS"
 
@@ -65,6 +65,13 @@ class Publishing(unittest.TestCase):
         self.assertTrue(self.measure("memory", row("memory", WORKER)))
         (self.results.bin / "pontoon").write_text("second")
         self.assertFalse(self.measure("memory", row("memory", WORKER)))
+
+    def test_only_a_package_names_its_commit(self):
+        self.assertEqual(commit_of(self.results.bin), "abc1234")
+        (self.results.bin / "BUILD-INFO").write_text("Made from an existing binary.")
+        self.assertEqual(commit_of(self.results.bin), "unknown")
+        (self.results.bin / "BUILD-INFO").unlink()
+        self.assertEqual(commit_of(self.results.bin), "unknown")
 
     def test_only_a_complete_attempt_replaces_results(self):
         self.assertTrue(self.measure("backup", row("backup", "first")))
