@@ -20,7 +20,7 @@ fi
 random() { od -An -N16 -tx1 /dev/urandom | tr -d ' '; }
 
 initialise() {
-    local server health_password user=
+    local server health_password script user=
     if [ -n "${MARIADB_RANDOM_ROOT_PASSWORD:-}" ]; then MARIADB_ROOT_PASSWORD=$(random); fi
     : "${MARIADB_ROOT_PASSWORD:?a new database needs a password}"
     mariadb-install-db --datadir="$data" --auth-root-authentication-method=normal --skip-test-db --cross-bootstrap
@@ -32,12 +32,12 @@ initialise() {
         sleep 0.2
     done
     health_password=$(random)
-    (umask 077 && printf '[client]\nuser=healthcheck\npassword=%s\n' "$health_password" > "$data/.my-healthcheck.cnf")
+    (umask 077 && printf '[mariadb-client]\nuser=healthcheck\npassword=%s\n' "$health_password" > "$data/.my-healthcheck.cnf")
     if [ -n "${MARIADB_USER:-}" ]; then
         user="GRANT ALL ON \`$MARIADB_DATABASE\`.* TO '$MARIADB_USER'@'%' IDENTIFIED BY '$MARIADB_PASSWORD';"
     fi
     mariadb --user root <<EOF
-CREATE USER healthcheck@'127.0.0.1' IDENTIFIED BY '$health_password';
+CREATE USER healthcheck@localhost IDENTIFIED BY '$health_password', healthcheck@'127.0.0.1' IDENTIFIED BY '$health_password';
 CREATE DATABASE \`$MARIADB_DATABASE\`;
 $user
 CREATE USER root@'%' IDENTIFIED BY '$MARIADB_ROOT_PASSWORD';
@@ -45,9 +45,18 @@ GRANT ALL ON *.* TO root@'%' WITH GRANT OPTION;
 DROP USER IF EXISTS root@'127.0.0.1', root@'::1';
 ALTER USER root@localhost IDENTIFIED BY '$MARIADB_ROOT_PASSWORD';
 EOF
+    shopt -s nullglob
+    for script in /docker-entrypoint-initdb.d/*; do
+        case $script in
+            *.sh) bash "$script" ;;
+            *.sql) MYSQL_PWD=$MARIADB_ROOT_PASSWORD mariadb --user root "$MARIADB_DATABASE" < "$script" ;;
+        esac
+    done
     kill "$server"
     wait "$server"
 }
 
 if [ ! -d "$data/mysql" ]; then initialise "$@"; fi
+# Only commands that run in the container get the passwords, not the server.
+unset MARIADB_PASSWORD MARIADB_ROOT_PASSWORD
 exec "$@"

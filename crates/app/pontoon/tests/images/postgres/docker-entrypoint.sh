@@ -18,6 +18,7 @@ if [ "$(id -u)" = 0 ]; then
     exec gosu postgres "$0" "$@"
 fi
 
+# initialise OPTION...: takes the server's options.
 initialise() {
     local script
     local -x PGUSER=${POSTGRES_USER:-postgres}
@@ -27,7 +28,7 @@ initialise() {
     initdb --username "$PGUSER" --pwfile <(echo "$POSTGRES_PASSWORD")
     echo "host all all all scram-sha-256" >> "$PGDATA/pg_hba.conf"
     # Until the scripts have run, the server has only its socket.
-    pg_ctl --wait --options "-c listen_addresses=''" start
+    pg_ctl --wait --options "${*@Q} -c listen_addresses=''" start
     if [ "$PGDATABASE" != postgres ]; then
         psql --set ON_ERROR_STOP=1 --set name="$PGDATABASE" postgres <<< 'CREATE DATABASE :"name"'
     fi
@@ -48,6 +49,6 @@ if [ ! -s "$PGDATA/PG_VERSION" ]; then
             if [ -s "$old/PG_VERSION" ]; then echo "Error: there is older data in $old" >&2 && exit 1; fi
         done
     fi
-    initialise
+    initialise "${@:2}"
 fi
 exec "$@"
