@@ -20,6 +20,7 @@ mod devices;
 mod disaster;
 mod docker_node;
 mod docker_run;
+mod dockerd;
 mod doctor;
 mod dual_stack;
 mod durability;

@@ -3,7 +3,7 @@
 set -eu
 packages=$1 dir=$2
 mkdir -p "$dir"
-exec > "$dir/log" 2>&1
+exec >> "$dir/log" 2>&1
 # The programs need the libraries of their release.
 mount -t overlay overlay -o "lowerdir=$packages/usr:/usr" /usr
 for name in etc opt var; do
@@ -13,4 +13,6 @@ done
 mount -t tmpfs tmpfs /run
 # Today's Docker leaves containers the soft limit that systemd gives to services.
 prlimit --pid $$ --nofile=1024:
-exec dockerd --host "unix://$dir/docker.sock" --data-root "$dir/data" --cgroup-parent /pontoon-record-docker
+# After a power loss, another process may have the old ID.
+rm -f "$dir/pid"
+exec dockerd --pidfile "$dir/pid" --host "unix://$dir/docker.sock" --data-root "$dir/data" --cgroup-parent /pontoon-record-docker

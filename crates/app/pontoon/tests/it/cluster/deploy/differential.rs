@@ -1,13 +1,18 @@
-//! Runs small projects with Docker Compose and with `pontoon deploy`, and compares what their
-//! containers see.
+//! Runs small projects with `pontoon deploy`, and compares them with Docker Compose on dockerd:
+//! what their containers see, and their lives. `tests/probe/record-docker` records dockerd's side,
+//! by running the same checks in the scenario `dockerd`.
+
+mod life;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::{Cluster, QUICK, build_box, semantics};
+use crate::cluster::dockerd;
+use crate::cluster::kubectl::{box_archive, split_words};
 use crate::harness::{require, scenario};
-use crate::world::{machines, wait_until};
+use crate::world::{CommandOutput, machines, wait_until};
 
 scenario!(one_node: set_up => [
     mounts_are_the_same,
@@ -20,18 +25,86 @@ scenario!(one_node: set_up => [
     semantics::a_failed_hook_is_named,
 ]);
 
-fn set_up() -> Option<Cluster> {
-    require("busybox");
-    require("docker");
-    let world = machines(&["a"])?;
-    world.form_cluster(&["a"]);
-    let cluster = Cluster { world };
-    build_box(&cluster);
+scenario!(lives: set_up => [
+    life::restart_policies_are_the_same,
+    life::restarts_keep_the_same_files,
+    life::unhealthy_services_are_the_same,
+    life::stop_signals_are_the_same,
+]);
 
-    let plugins = cluster.world.machine_dir("a").join("docker/cli-plugins");
+scenario!(dockerd: set_up_dockerd => [
+    mounts_are_the_same,
+    processes_are_the_same,
+    names_and_addresses_are_the_same,
+    the_start_order_is_the_same,
+    life::restart_policies_are_the_same,
+    life::restarts_keep_the_same_files,
+    life::unhealthy_services_are_the_same,
+    life::stop_signals_are_the_same,
+], if dockerd::is_available());
+
+/// The Dockerfile of the image `quit:1`.
+const QUIT: &str = "FROM box:1\nSTOPSIGNAL SIGQUIT";
+
+fn machine_with_compose() -> Option<Cluster> {
+    for program in ["busybox", "curl", "docker"] {
+        require(program);
+    }
+    let world = machines(&["a"])?;
+    let plugins = world.machine_dir("a").join("docker/cli-plugins");
     fs::create_dir_all(&plugins).unwrap();
     symlink(require("docker-compose"), plugins.join("docker-compose")).unwrap();
+    Some(Cluster { world })
+}
+
+fn set_up() -> Option<Cluster> {
+    let cluster = machine_with_compose()?;
+    cluster.world.form_cluster(&["a"]);
+    build_box(&cluster);
+    let directory = cluster.write("quit", &[("Dockerfile", QUIT)]);
+    cluster.root(&format!("build --tag quit:1 {}", directory.display()));
     Some(cluster)
+}
+
+fn set_up_dockerd() -> Option<Cluster> {
+    let cluster = machine_with_compose()?;
+    dockerd::start(&cluster.world);
+    docker(&cluster, &format!("import {} bare:1", box_archive(&cluster.world)));
+    let base = "FROM bare:1\nRUN busybox --install -s /bin\nENV PATH=/bin";
+    for (name, dockerfile) in [("box", base), ("quit", QUIT)] {
+        let directory = cluster.write(name, &[("Dockerfile", dockerfile)]);
+        docker(&cluster, &format!("build --tag {name}:1 {}", directory.display()));
+    }
+    Some(cluster)
+}
+
+/// Runs `docker` as a client of dockerd if the test has started it, and of Pontoon otherwise.
+fn run_docker(cluster: &Cluster, args: &[&str]) -> CommandOutput {
+    let world = &cluster.world;
+    if dockerd::is_used(world) { dockerd::docker(world, args) } else { world.docker("a", args) }
+}
+
+fn docker(cluster: &Cluster, line: &str) -> String {
+    run_docker(cluster, &split_words(line)).expect_ok().out
+}
+
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/probe/compose").join(name)
+}
+
+fn read_recording(project: &str) -> String {
+    let text = fs::read_to_string(fixture(&format!("recorded/{project}.txt")));
+    let text = text.expect("tests/probe/record-docker has recorded the project");
+    let (_header, recording) = text.split_once('\n').unwrap();
+    recording.to_owned()
+}
+
+fn write_recording(cluster: &Cluster, project: &str, recording: &str) {
+    let [compose, engine] = ["compose version --short", "version --format {{.Server.Version}}"]
+        .map(|line| docker(cluster, line).trim().to_owned());
+    let text = format!("# Docker Compose {compose} on dockerd {engine}, by record-docker.\n");
+    fs::create_dir_all(fixture("recorded")).unwrap();
+    fs::write(fixture(&format!("recorded/{project}.txt")), text + recording).unwrap();
 }
 
 struct Project {
@@ -40,7 +113,7 @@ struct Project {
     compose: &'static str,
     /// Paths, modes and contents.
     files: &'static [(&'static str, u32, &'static str)],
-    /// Services, and commands that must succeed and print the same under both.
+    /// Services, and commands that must succeed and print the same as under dockerd.
     probes: &'static [(&'static str, &'static str)],
 }
 
@@ -59,23 +132,44 @@ impl Project {
         directory
     }
 
+    /// Runs the probes with a function of their service and command, and returns their output.
+    fn probe(&self, cluster: &Cluster, exec: impl Fn(&str, &str) -> CommandOutput) -> String {
+        let output = |(service, command): &(&str, &str)| {
+            format!(
+                "\n$ {service}: {command}\n{}\n",
+                exec(service, command).expect_ok().out.trim_end()
+            )
+        };
+        let outputs = String::from_iter(self.probes.iter().map(output));
+
+        // The numbers of the host's namespaces differ in each run.
+        let readlink = ["readlink", "/proc/self/ns/pid", "/proc/self/ns/ipc"];
+        let namespaces = cluster.world.run_inside("a", &readlink).expect_ok().out;
+        namespaces.lines().fold(outputs, |text, namespace| text.replace(namespace, "$HOST"))
+    }
+
+    /// Compares both `pontoon deploy` and Docker Compose on Pontoon's socket with the recording.
     fn compare(&self, cluster: &Cluster) {
-        let Self { name, probes, .. } = self;
+        let name = self.name;
         let directory = self.write(cluster, "compose");
         let compose = format!("compose --project-directory {}", directory.display());
-        cluster.docker(&format!("{compose} up --detach"));
-        let expected = Vec::from_iter(probes.iter().map(|(service, command)| {
-            let container = format!("{name}-{service}-1");
-            cluster.world.docker("a", &["exec", &container, "sh", "-c", command]).expect_ok().out
-        }));
-        cluster.docker(&format!("{compose} down --volumes"));
+        docker(cluster, &format!("{compose} up --detach"));
+        let with_compose = self.probe(cluster, |service, command| {
+            run_docker(cluster, &["exec", &format!("{name}-{service}-1"), "sh", "-c", command])
+        });
+        docker(cluster, &format!("{compose} down --volumes"));
+        if dockerd::is_used(&cluster.world) {
+            return write_recording(cluster, name, &with_compose);
+        }
+        let expected = read_recording(name);
+        assert_eq!(with_compose, expected, "after changing a project, run record-docker");
 
         cluster.root(&format!("deploy {}", self.write(cluster, "stack").display()));
-        for ((service, command), expected) in probes.iter().zip(expected) {
+        let deployed = self.probe(cluster, |service, command| {
             let service = format!("{name}_{service}");
-            let seen = cluster.world.pontoon("a", &["exec", &service, "--", "sh", "-c", command]);
-            assert_eq!(seen.expect_ok().out, expected, "{service}: {command}");
-        }
+            cluster.world.pontoon("a", &["exec", &service, "--", "sh", "-c", command])
+        });
+        assert_eq!(deployed, expected);
     }
 }
 

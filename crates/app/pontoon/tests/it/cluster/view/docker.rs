@@ -15,13 +15,12 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
 use super::{View, differences, install_probe, probe_file, record};
+use crate::cluster::dockerd;
 use crate::cluster::kubectl::clients::{DEADLINE, with_deadline};
 use crate::cluster::kubectl::split_words;
 use crate::harness::{require, scenario};
 use crate::world::{CommandOutput, World, cluster_of_managers, machines, run, wait_until};
 
-/// The directory to which dockerd's packages are unpacked. It is set to record.
-const PACKAGES_VARIABLE: &str = "PONTOON_RECORD_DOCKER";
 const RECORD: &str = "docker.txt";
 const SEED: u64 = 1;
 /// The number of cases with options, and in how many of them each option is.
@@ -41,7 +40,7 @@ scenario!(one_node: start_pontoon => [
     host::a_group_can_use_the_socket,
 ]);
 
-scenario!(dockerd: start_dockerd => [life::lives_are_recorded, is_recorded], if std::env::var_os(PACKAGES_VARIABLE).is_some());
+scenario!(dockerd: start_dockerd => [life::lives_are_recorded, is_recorded], if dockerd::is_available());
 
 /// An engine in the machine a, with the image `probe:1`, the network `back`, and files to mount.
 struct Engine {
@@ -107,12 +106,10 @@ fn containers_see_what_they_see_under_dockerd(engine: &Engine) {
 }
 
 fn start_dockerd() -> Option<Engine> {
-    let packages = std::env::var(PACKAGES_VARIABLE).ok()?;
     let world = machines(&["a"])?;
-    let (script, dir) = (probe_file("dockerd.sh"), world.machine_dir("a").join("dockerd"));
-    let [script_text, dir_text] = [&script, &dir].map(|path| path.to_str().unwrap());
-    drop(world.spawn_inside("a", &["unshare", "--mount", "sh", script_text, &packages, dir_text]));
-    Some(Engine::new(world, dir.join("docker.sock")))
+    dockerd::start(&world);
+    let socket = dockerd::socket(&world);
+    Some(Engine::new(world, socket))
 }
 
 fn is_recorded(engine: &Engine) {
