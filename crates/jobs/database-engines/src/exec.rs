@@ -68,7 +68,7 @@ pub(crate) struct Streams {
     pub output: mpsc::Sender<Bytes>,
 }
 
-/// Runs a command. If this is dropped, the command's input ends and it runs on by itself.
+/// Runs a command. If this is dropped, the node kills the command and all of its processes.
 pub(crate) async fn exec(
     dialer: &NodeDialer,
     target: &ExecTarget,
@@ -107,7 +107,8 @@ async fn open(
     let path = [&target.namespace, &target.pod, &target.container].map(encode).join("/");
     let words: Vec<String> = command.iter().map(encode).collect();
     let words = words.join("&command=");
-    let url = format!("ws://node/exec/{path}?stdin=true&stdout=true&stderr=true&command={words}");
+    let options = "stdin=true&stdout=true&stderr=true&killOnDisconnect=true";
+    let url = format!("ws://node/exec/{path}?{options}&command={words}");
     let mut request = url.into_client_request().map_err(disconnected)?;
     let protocol = HeaderValue::from_static("v5.channel.k8s.io");
     request.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, protocol);

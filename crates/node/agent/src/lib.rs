@@ -10,6 +10,7 @@ mod config;
 mod container;
 mod docker_root;
 mod ended_tasks;
+mod exec_output;
 mod files;
 mod images;
 mod kept;

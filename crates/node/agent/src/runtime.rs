@@ -8,10 +8,8 @@ use pontoon_container::{
     AttachStdin, AttachedStreams, ContainerInfo, ContainerSpec, ExecSession, ExecSpec,
     ResourceLimits, Result, Sandbox, SandboxRuntime, SandboxSpec, SwapLimit, WindowSize,
 };
-use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// The maximum size of a command's output in an event.
-const MAX_OUTPUT_BYTES: u64 = 10 * 1024;
+use crate::exec_output::collect;
 
 /// The result of a command in a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +85,7 @@ pub(crate) trait SandboxHandle: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(ContainerInfo, Vec<Result<AttachedStreams>>)>>;
     /// Resizes the terminal of a container.
     fn resize<'a>(&'a self, container: &'a str, size: WindowSize) -> BoxFuture<'a, Result<()>>;
-    /// Runs a command to its end. Dropping the future kills it.
+    /// Runs a command to its end. Dropping the future kills it and its descendants.
     fn run<'a>(&'a self, container: &'a str, spec: ExecSpec) -> BoxFuture<'a, Result<ExecResult>>;
     /// Changes the limits of a running container; with `None`, those of the whole sandbox. Limits
     /// that are `None` stay as they are.
@@ -205,14 +203,7 @@ impl SandboxHandle for Sandbox {
     }
 
     fn run<'a>(&'a self, container: &'a str, spec: ExecSpec) -> BoxFuture<'a, Result<ExecResult>> {
-        Box::pin(async move {
-            let ExecSession { stdout, stderr, exit, .. } =
-                Self::exec(self, container, spec).await?;
-            // The output is read while waiting: a full pipe would block the command.
-            let (output, errors, exit) =
-                tokio::join!(read_beginning(stdout), read_beginning(stderr), exit.wait());
-            Ok(ExecResult { code: exit?.code, output: output + &errors })
-        })
+        Box::pin(async move { collect(Self::exec(self, container, spec).await?).await })
     }
 
     fn set_limits<'a>(
@@ -227,16 +218,4 @@ impl SandboxHandle for Sandbox {
     fn remove(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move { Self::remove(self.clone()).await })
     }
-}
-
-/// The beginning of a stream as text; the rest is discarded.
-pub(crate) async fn read_beginning(stream: Option<impl AsyncRead + Unpin>) -> String {
-    let Some(mut stream) = stream else { return String::new() };
-    let mut bytes = Vec::new();
-    // After a read error, what was read so far is used.
-    let read = (&mut stream).take(MAX_OUTPUT_BYTES).read_to_end(&mut bytes).await;
-    if read.is_ok() {
-        drop(tokio::io::copy(&mut stream, &mut tokio::io::sink()).await);
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }

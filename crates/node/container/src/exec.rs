@@ -15,7 +15,8 @@ use crate::info::ProgramExit;
 pub use crate::kernel::has_unread_output;
 
 /// A running exec. Its fields can be moved to separate tasks. Dropping `exit` before the command
-/// has exited kills it.
+/// has exited kills it and its descendants, and so does the daemon's exit. A command with a terminal
+/// only gets SIGHUP when the terminal is closed, as over SSH.
 #[derive(Debug)]
 pub struct ExecSession {
     /// Writes to stdin. Dropping it closes stdin (with a terminal, write 0x04 instead). Present if
@@ -68,12 +69,17 @@ pub struct WindowSize {
 #[derive(Debug)]
 pub struct ExecExit {
     pub(crate) connection: crate::sandbox::ShimConnection,
+    pub(crate) cancellation: Option<crate::sandbox::CancellationGuard>,
 }
 
 impl ExecExit {
     /// Waits until the command has exited. The streams may still hold unread output then.
     pub async fn wait(mut self) -> Result<ProgramExit> {
-        self.connection.wait_exit().await
+        let exit = self.connection.wait_exit().await;
+        if let Some(guard) = self.cancellation.take() {
+            guard.disarm();
+        }
+        exit
     }
 }
 
@@ -109,6 +115,10 @@ pub struct ExecInput(AsyncFd<OwnedFd>);
 impl ExecOutput {
     pub(crate) fn new(fd: OwnedFd) -> io::Result<Self> {
         crate::kernel::async_fd(fd).map(Self)
+    }
+
+    pub(crate) fn duplicate(&self) -> io::Result<OwnedFd> {
+        self.0.get_ref().try_clone()
     }
 }
 

@@ -441,6 +441,15 @@ pub(crate) fn close_all_except(keep: &[RawFd]) -> io::Result<()> {
     Ok(())
 }
 
+/// Closes standard streams. Nothing may use them afterwards.
+pub(crate) fn close_standard_streams(streams: &[RawFd]) {
+    for stream in streams {
+        assert!((0..=2).contains(stream), "other descriptors have an owner");
+        // SAFETY: no `OwnedFd` refers to a standard stream, and the callers don't use it again.
+        unsafe { libc::close(*stream) };
+    }
+}
+
 /// Sets whether the kernel reaps exited children by itself, or leaves them for `waitpid`.
 pub(crate) fn set_auto_reap(enabled: bool) {
     let action = if enabled { libc::SIG_IGN } else { libc::SIG_DFL };
@@ -493,6 +502,14 @@ pub(crate) fn async_fd(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
 pub(crate) fn set_controlling_terminal(fd: impl AsFd) -> io::Result<()> {
     // SAFETY: TIOCSCTTY takes a plain number.
     let result = unsafe { libc::ioctl(fd.as_fd().as_raw_fd(), libc::TIOCSCTTY, 0) };
+    check(result.into()).map(drop)
+}
+
+/// Detaches the terminal `fd` from the session that the caller leads, so that another session can
+/// take it. The caller gets a SIGHUP.
+pub(crate) fn give_up_controlling_terminal(fd: impl AsFd) -> io::Result<()> {
+    // SAFETY: TIOCNOTTY takes no argument.
+    let result = unsafe { libc::ioctl(fd.as_fd().as_raw_fd(), libc::TIOCNOTTY) };
     check(result.into()).map(drop)
 }
 

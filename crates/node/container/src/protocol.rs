@@ -29,7 +29,7 @@ const MISSING_FIELDS: usize = 64;
 pub(crate) const HEADER: usize = 5;
 /// What this binary's shims support, as [`SandboxInfo::revision`]. Increased by each new request,
 /// and each new field that an older shim must not ignore.
-pub(crate) const REVISION: u32 = 7;
+pub(crate) const REVISION: u32 = 8;
 /// The first revision that gives attached clients the output of a container.
 pub(crate) const ATTACH_REVISION: u32 = 1;
 /// The first revision with [`ContainerSpec::join_pid_namespace_of`].
@@ -52,6 +52,8 @@ pub(crate) const OPTIONS_REVISION: u32 = 5;
 pub(crate) const JSON_LOG_REVISION: u32 = 6;
 /// The first revision with [`ContainerSpec::edits`].
 pub(crate) const EDITS_REVISION: u32 = 7;
+/// The first revision that supervises execs.
+pub(crate) const SUPERVISOR_REVISION: u32 = 8;
 /// The file in a container's runtime directory to which the shim writes the name of its cgroup, if
 /// that is not its id.
 pub(crate) const CGROUP_NAME_FILE: &str = "cgroup";

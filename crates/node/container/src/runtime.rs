@@ -85,6 +85,11 @@ impl SandboxRuntime {
         &self.inner.config.cgroup_parent
     }
 
+    /// The binary that shims run.
+    pub(crate) fn binary(&self) -> &Path {
+        &self.inner.config.exe
+    }
+
     /// Whether the machine's cgroups can limit the number of processes. A few kernels lack that.
     pub fn can_limit_pids(&self) -> bool {
         hierarchies().is_ok_and(|hierarchies| hierarchies.with_controller("pids").is_some())

@@ -1,27 +1,29 @@
 //! A handle on one sandbox. Each call is one request to its shim.
 
+mod cancelled;
 mod connection;
+mod exec;
 mod start;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
 
+pub(crate) use cancelled::CancellationGuard;
+use cancelled::CancelledCommands;
 pub(crate) use connection::{RESPONSE_TIMEOUT, SOCKET, ShimConnection};
 
 use crate::error::{ContainerError, Result};
-use crate::exec::{
-    AttachStdin, AttachedStreams, ExecExit, ExecInput, ExecOutput, ExecSession, Resizer, WindowSize,
-};
+use crate::exec::{AttachStdin, AttachedStreams, ExecInput, ExecOutput, Resizer, WindowSize};
 use crate::info::{ContainerInfo, Stats};
 use crate::protocol::{
     ATTACH_REVISION, DOCKER_REVISION, EDITS_REVISION, JOIN_REVISION, JSON_LOG_REVISION,
-    LAYER_REVISION, LIMITS_REVISION, OPTIONS_REVISION, PROPAGATION_REVISION, SWAP_REVISION,
-    SandboxInfo, ShimRequest, ShimResponse, StreamSet,
+    LAYER_REVISION, LIMITS_REVISION, PROPAGATION_REVISION, SWAP_REVISION, SandboxInfo, ShimRequest,
+    ShimResponse, StreamSet,
 };
 use crate::runtime::SandboxRuntime;
-use crate::spec::{ContainerSpec, DeviceEdits, ExecSpec, ResourceLimits, SwapLimit, check_id};
+use crate::spec::{ContainerSpec, DeviceEdits, ResourceLimits, SwapLimit, check_id};
 
 /// A running sandbox. Clones share it. Dropping them does not stop it.
 #[derive(Clone, Debug)]
@@ -37,6 +39,9 @@ struct SandboxInner {
     runtime: SandboxRuntime,
     /// `remove` was called, so the end of the shim is expected.
     removed: AtomicBool,
+    cancelled: CancelledCommands,
+    /// Logs once that the commands of an outdated shim can't be supervised.
+    unsupervised_warning: Once,
 }
 
 impl Sandbox {
@@ -46,9 +51,16 @@ impl Sandbox {
         info: SandboxInfo,
         runtime: SandboxRuntime,
     ) -> Self {
-        let id = id.to_owned();
-        let removed = AtomicBool::new(false);
-        Self { inner: Arc::new(SandboxInner { id, run_dir, info, runtime, removed }) }
+        let inner = SandboxInner {
+            id: id.to_owned(),
+            run_dir,
+            info,
+            runtime,
+            removed: AtomicBool::new(false),
+            cancelled: CancelledCommands::default(),
+            unsupervised_warning: Once::new(),
+        };
+        Self { inner: Arc::new(inner) }
     }
 
     /// The id given at creation.
@@ -157,21 +169,6 @@ impl Sandbox {
             ShimResponse::Containers(containers) => Ok(containers),
             _ => Err(self.unexpected_response()),
         }
-    }
-
-    /// Runs a command in a running container, in its namespaces, cgroup and limits.
-    pub async fn exec(&self, container: &str, spec: ExecSpec) -> Result<ExecSession> {
-        if spec.privileged {
-            self.require(OPTIONS_REVISION, "run a privileged command")?;
-        }
-        let mut connection = self.connect().await?;
-        let request = ShimRequest::Exec { id: container.to_owned(), spec };
-        let ShimResponse::Streams(set) = connection.request(&request).await? else {
-            return Err(self.unexpected_response());
-        };
-        let AttachedStreams { stdin, stdout, stderr, resize } =
-            self.take_streams(&mut connection, set)?;
-        Ok(ExecSession { stdin, stdout, stderr, resize, exit: ExecExit { connection } })
     }
 
     /// Attaches a client to a running container: it gets a copy of the output from now on, and can

@@ -9,6 +9,7 @@ mod cgroupfs;
 mod client;
 mod container;
 mod device;
+mod exec;
 mod filesystem;
 mod hooks;
 mod init;
@@ -21,6 +22,7 @@ mod mounts;
 mod output;
 mod passwd;
 mod pause;
+mod process_tree;
 mod program;
 mod requests;
 mod rootfs;
@@ -29,7 +31,9 @@ mod setup;
 mod spawner;
 mod stopped;
 mod streams;
+mod supervisor;
 mod volumes;
+pub(crate) mod wrapper;
 
 use std::io::Write as _;
 
@@ -44,12 +48,13 @@ pub const NAME: &str = "pontoon-shim";
 /// What a shim sends once it listens. Anything else is an error message.
 pub(crate) const READY: &str = "ready\n";
 
-/// If this process was started as the shim spawner or as the timer of a pause, does that job and
-/// never returns. Call it first in `main`, before any thread is started.
+/// If this process was started as the shim spawner, a pause timer or an exec wrapper, does that job
+/// and never returns. Call it first in `main`, before any thread is started.
 pub fn run_if_shim() {
     let (role, result) = match std::env::args_os().next() {
         Some(name) if name == NAME => ("shim spawner", spawner::run()),
         Some(name) if name == pause_timer::NAME => ("timer of a pause", pause_timer::run()),
+        Some(name) if name == wrapper::PATH => ("exec wrapper", wrapper::run()),
         _ => return,
     };
     std::process::exit(match result {

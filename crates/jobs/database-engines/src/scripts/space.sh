@@ -25,7 +25,5 @@ watch_space() {
                 kill -USR1 $$ && "$@" || true
             fi
         done
-        # PostgreSQL inherits this process, and restarts if a child of its own fails.
-        exit 0
     ) < /dev/null > /dev/null 2>&1 &
 }

@@ -17,9 +17,9 @@ use tracing::warn;
 
 use super::program::{BUILT_FILE, NO_ANSWER, Task};
 use crate::config::AgentConfig;
+use crate::exec_output::read_beginning;
 use crate::mount_points;
 use crate::pod::sysctls::sysctls;
-use crate::runtime::read_beginning;
 
 pub(super) const OWN_BINARY: &str = "/proc/self/exe";
 /// The sandbox has no pod record, so the next daemon removes it if this one is killed.

@@ -9,6 +9,7 @@ use std::os::unix::net::UnixStream;
 
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 
+use super::exec::ShimExec;
 use crate::protocol::{HEADER, MAX_FRAME, ShimRequest, ShimResponse, decode, encode};
 
 /// A client with more unread bytes than this is disconnected.
@@ -23,8 +24,6 @@ pub(super) enum ShimClientRole {
     Requester,
     /// Subscribed to events.
     Subscriber,
-    /// Owns the exec with this process id, which is killed when the connection closes.
-    ExecOwner(i32),
 }
 
 /// A client connection with its buffers.
@@ -37,6 +36,8 @@ pub(super) struct ShimClient {
     /// The number of bytes in `outgoing`.
     unsent: usize,
     pub(super) role: ShimClientRole,
+    /// The exec that it has started, until that exits. It is cancelled when the connection closes.
+    pub(super) exec: Option<ShimExec>,
     /// Close the connection once everything is sent.
     pub(super) close_when_sent: bool,
 }
@@ -50,6 +51,7 @@ impl ShimClient {
             outgoing: VecDeque::new(),
             unsent: 0,
             role: ShimClientRole::Requester,
+            exec: None,
             close_when_sent: false,
         })
     }

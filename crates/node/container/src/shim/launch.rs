@@ -27,6 +27,7 @@ use super::program::{Program, die_with_shim};
 use super::requests::EXIT_TIMEOUT;
 use super::setup::system_error;
 use super::streams::{self, ProcessStartup, Streams};
+use super::supervisor;
 use crate::cgroup::CgroupHandle;
 use crate::error::Refusal;
 use crate::{apparmor, kernel};
@@ -43,6 +44,8 @@ pub(super) struct ContainerProcess<'a> {
     pub(super) streams: &'a Streams,
     /// The container's cgroup.
     pub(super) cgroup_handle: &'a CgroupHandle,
+    /// For an exec: the supervisor's end of its socket to the shim.
+    pub(super) supervisor_socket: Option<&'a UnixStream>,
 }
 
 /// The pid namespace in which a process is created.
@@ -114,7 +117,8 @@ pub(super) fn create(
     Err(Refusal::Create(reason))
 }
 
-/// Starts an exec in the running container of `first_process`.
+/// Starts an exec in the running container of `first_process`. Returns its supervisor, and the
+/// socket that reports the start of the command.
 pub(super) fn exec(
     process: &ContainerProcess<'_>,
     first_process: Pid,
@@ -224,9 +228,10 @@ impl ContainerProcess<'_> {
     }
 
     /// In the child: closes the descriptors inherited from the shim, such as the pipes of other
-    /// containers, except these sockets and the terminal's.
+    /// containers, except these sockets, the supervisor's and the terminal's.
     fn close_inherited(&self, open_sockets: &[&UnixStream]) -> io::Result<()> {
-        let open_sockets = open_sockets.iter().map(|socket| socket.as_raw_fd());
+        let open_sockets = open_sockets.iter().chain(&self.supervisor_socket);
+        let open_sockets = open_sockets.map(|socket| socket.as_raw_fd());
         let terminal_socket = self.streams.terminal_socket().map(|socket| socket.as_raw_fd());
         let descriptors: Vec<RawFd> = open_sockets.chain(terminal_socket).collect();
         kernel::close_all_except(&descriptors)
@@ -236,21 +241,26 @@ impl ContainerProcess<'_> {
     /// either fails.
     fn run(&self, socket: &UnixStream, before_exec: impl FnOnce() -> io::Result<()>) -> i32 {
         let terminal_socket = self.streams.terminal_socket();
-        let (code, error) = match before_exec() {
-            Ok(()) if self.program.has_init => (1, self.run_init(socket, terminal_socket)),
-            Ok(()) => self.program.execute(terminal_socket),
-            Err(error) => (1, error),
+        let execute = || self.execute(socket, terminal_socket);
+        let error = match (before_exec(), self.supervisor_socket) {
+            (Err(error), _) => error,
+            (Ok(()), Some(shim)) => supervisor::run(shim, execute),
+            (Ok(()), None) if self.program.has_init => self.run_init(socket, terminal_socket),
+            (Ok(()), None) => return execute(),
         };
+        report_failure(socket, &error, 1)
+    }
+
+    /// In the child: executes the program. Returns the exit code if that fails.
+    fn execute(&self, socket: &UnixStream, terminal_socket: Option<BorrowedFd<'_>>) -> i32 {
+        let (code, error) = self.program.execute(terminal_socket);
         report_failure(socket, &error, code)
     }
 
     /// Becomes the init of the program. Returns only on failure. The terminal is the init's: only
     /// the first process of a session can have one.
     fn run_init(&self, socket: &UnixStream, terminal_socket: Option<BorrowedFd<'_>>) -> io::Error {
-        let execute = || {
-            let (code, error) = self.program.execute(None);
-            report_failure(socket, &error, code)
-        };
+        let execute = || self.execute(socket, None);
         match self.program.prepare(terminal_socket) {
             Ok(()) => init::run(self.program.account.uid == 0, execute),
             Err(error) => error,

@@ -12,10 +12,11 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, WaitOptions, WaitStatus};
 
 use super::container::ShimContainer;
+use super::exec::ShimExec;
 use super::setup::{ShimSandbox, system_error};
 use crate::error::Refusal;
 use crate::exec::{AttachStdin, WindowSize};
-use crate::info::{ContainerPhase, ProgramExit};
+use crate::info::ContainerPhase;
 use crate::kernel;
 use crate::protocol::{ContainerEvent, REVISION, SandboxInfo, ShimRequest, ShimResponse};
 use crate::spec::{ResourceLimits, SwapLimit};
@@ -32,12 +33,12 @@ pub(super) struct ShimReply {
     pub(super) response: ShimResponse,
     pub(super) descriptors: Vec<OwnedFd>,
     /// The exec that the requesting connection owns from now on.
-    pub(super) exec_pid: Option<Pid>,
+    pub(super) exec: Option<ShimExec>,
 }
 
 impl From<ShimResponse> for ShimReply {
     fn from(response: ShimResponse) -> Self {
-        Self { response, descriptors: Vec::new(), exec_pid: None }
+        Self { response, descriptors: Vec::new(), exec: None }
     }
 }
 
@@ -53,8 +54,6 @@ pub(super) struct ShimContainers {
     pub(super) pause_pid: Option<Pid>,
     /// Events that have not been sent yet.
     pub(super) pending_events: Vec<ContainerEvent>,
-    /// Exit statuses that have not been sent yet, by the exec's process id.
-    pub(super) exec_exits: Vec<(Pid, ProgramExit)>,
     /// When the end of the node's lease on the containers is read again ([`crate::lease::now`]).
     pub(super) next_lease_check: Duration,
 }
@@ -159,8 +158,6 @@ impl ShimContainers {
             let exit = container.record_exit(status);
             self.pending_events
                 .push(ContainerEvent::Exited { container: container.id.clone(), exit });
-        } else {
-            self.exec_exits.push((pid, super::container::exit_from_status(status)));
         }
     }
 
@@ -169,7 +166,7 @@ impl ShimContainers {
         container.require(ContainerPhase::Running, "attached to")?;
         let (set, descriptors) =
             container.attach(stdin).map_err(|e| system_error("attach a client", e))?;
-        Ok(ShimReply { response: ShimResponse::Streams(set), descriptors, exec_pid: None })
+        Ok(ShimReply { response: ShimResponse::Streams(set), descriptors, exec: None })
     }
 
     fn resize(&mut self, id: &str, size: WindowSize) -> Result<ShimResponse, Refusal> {

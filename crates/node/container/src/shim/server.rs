@@ -9,6 +9,7 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::client::{ShimClient, ShimClientRole};
+use super::exec::ShimExec;
 use super::log_error;
 use super::requests::{LEASE_CHECK_INTERVAL, ShimContainers, ShimReply};
 use super::setup::ShimSandbox;
@@ -32,6 +33,8 @@ enum PollSource {
     Signals,
     /// A client by number.
     Client(u64),
+    /// The exec of this client.
+    Exec(u64),
     /// An output of this container, by its descriptor.
     Output(String, i32),
     /// The pipe to a client that is attached to this container, by its descriptor.
@@ -63,7 +66,6 @@ impl ShimServer {
             signals,
             pause_pid: None,
             pending_events: Vec::new(),
-            exec_exits: Vec::new(),
             next_lease_check: Duration::ZERO,
         };
         Ok(Self {
@@ -105,6 +107,9 @@ impl ShimServer {
             let mut events = PollFlags::IN;
             events.set(PollFlags::OUT, client.has_unsent());
             sources.push((PollSource::Client(*number), client.descriptor(), events));
+            if let Some(exec) = &client.exec {
+                sources.push((PollSource::Exec(*number), exec.descriptor(), PollFlags::IN));
+            }
         }
         for container in self.containers.by_id.values() {
             for output in &container.outputs {
@@ -132,6 +137,11 @@ impl ShimServer {
             PollSource::Listener => self.accept(),
             PollSource::Client(number) => {
                 if let Err(error) = self.serve(number, events) {
+                    self.disconnect(number, &error);
+                }
+            }
+            PollSource::Exec(number) => {
+                if let Err(error) = self.send_exit(number) {
                     self.disconnect(number, &error);
                 }
             }
@@ -188,13 +198,26 @@ impl ShimServer {
             .handle(request)
             .unwrap_or_else(|refusal| ShimReply::from(ShimResponse::Refused(refusal)));
         let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
-        let owner = reply.exec_pid.map(|pid| ShimClientRole::ExecOwner(pid.as_raw_nonzero().get()));
-        client.role = owner.or(subscriber).unwrap_or(client.role);
+        client.role = subscriber.unwrap_or(client.role);
+        client.exec = reply.exec.or(client.exec.take());
         client.send(&reply.response, reply.descriptors)
     }
 
-    /// Sends events to subscribers, and the exit status of each exec to the connection that owns
-    /// it.
+    /// Sends a client the exit status of its exec. The processes that the command has left behind
+    /// only run on if the client is still there. Otherwise the command has probably died of its
+    /// closed pipes, before the shim has noticed the cancellation.
+    fn send_exit(&mut self, number: u64) -> io::Result<()> {
+        let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
+        let Some(exit) = client.exec.as_ref().and_then(ShimExec::read_exit) else { return Ok(()) };
+        client.close_when_sent = true;
+        client.send(&ShimResponse::Exited(exit), Vec::new())?;
+        if let Some(mut exec) = client.exec.take() {
+            exec.release();
+        }
+        Ok(())
+    }
+
+    /// Sends events to subscribers.
     fn send_events(&mut self) {
         let mut failed_clients = Vec::new();
         for event in std::mem::take(&mut self.containers.pending_events) {
@@ -207,30 +230,15 @@ impl ShimServer {
                 }
             }
         }
-        for (pid, exit) in std::mem::take(&mut self.containers.exec_exits) {
-            let role = ShimClientRole::ExecOwner(pid.as_raw_nonzero().get());
-            let owner = self.clients.iter_mut().find(|(_, client)| client.role == role);
-            if let Some((number, client)) = owner {
-                client.role = ShimClientRole::Requester;
-                client.close_when_sent = true;
-                if let Err(error) = client.send(&ShimResponse::Exited(exit), Vec::new()) {
-                    failed_clients.push((*number, error));
-                }
-            }
-        }
         for (number, error) in failed_clients {
             self.disconnect(number, &error);
         }
     }
 
-    /// Closes a connection, and kills the exec that it owns.
+    /// Closes a connection, which cancels its exec.
     fn disconnect(&mut self, number: u64, error: &io::Error) {
-        let Some(client) = self.clients.remove(&number) else { return };
-        if let ShimClientRole::ExecOwner(pid) = client.role
-            && let Some(pid) = rustix::process::Pid::from_raw(pid)
-            && let Err(error) = kernel::kill(pid, libc::SIGKILL)
-        {
-            log_error(&format!("cannot kill an exec after its connection was closed: {error}"));
+        if self.clients.remove(&number).is_none() {
+            return;
         }
         if error.kind() != io::ErrorKind::UnexpectedEof {
             log_error(&format!("a connection was closed: {error}"));

@@ -17,6 +17,7 @@ mod life;
 mod limits;
 mod payload;
 mod streams;
+mod supervision;
 
 use arguments::Arguments;
 
@@ -42,8 +43,11 @@ const TESTS: &[NamedTest] = tests! {
         spawner_runs_in_its_own_session spare_shims_start_sandboxes
         shims_close_inherited_descriptors
         containers_end_with_their_lease paused_sandboxes_continue;
-    streams: output_is_logged log_rotates exec_streams exec_terminal exec_is_killed_with_its_session
+    streams: output_is_logged log_rotates exec_streams exec_terminal
         host_dev_null_cannot_be_changed container_terminal attached_stdin attached_output;
+    supervision: a_cancelled_command_loses_its_whole_tree the_wrapper_kills_the_tree_without_the_shim
+        another_users_processes_are_killed background_processes_outlive_their_command
+        a_terminal_is_hung_up the_supervisor_has_nothing_of_the_host the_wrapper_is_transparent;
     isolation: namespaces_and_host_name shared_pid_namespace joined_pid_namespace
         shared_pid_namespace_does_not_expose_the_host seccomp_and_capabilities
         seccomp_without_no_new_privileges unconfined_and_privileged users_and_homes

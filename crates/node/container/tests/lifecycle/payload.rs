@@ -58,6 +58,9 @@ fn run(command: &[&str]) -> i32 {
         ["orphan"] => wait_for_orphan(),
         // Prints the id of a child that it does not wait for.
         ["leave_child"] => println!("{}", start(&["exit", "0"]).id()),
+        ["tree", rest @ ..] => return run_with_tree(rest),
+        ["daemonize"] => daemonize(),
+        ["as_nobody", rest @ ..] => return run_as_nobody(rest),
         ["allocate", bytes] => allocate(bytes.parse().unwrap()),
         ["spawn"] => spawn_processes(),
         ["use_cpu"] => use_cpu(),
@@ -65,14 +68,7 @@ fn run(command: &[&str]) -> i32 {
         ["syscalls"] => print!("{}", call_restricted()),
         ["mknod", major, minor] => mknod(major.parse().unwrap(), minor.parse().unwrap()),
         ["tty"] => tty(),
-        // Sets the current mode, so nothing changes if it is permitted.
-        ["chmod_stdin"] => {
-            let mode = rustix::fs::fstat(std::io::stdin()).unwrap().st_mode;
-            match rustix::fs::fchmod(std::io::stdin(), mode.into()) {
-                Ok(()) => println!("changed"),
-                Err(error) => println!("{error}"),
-            }
-        }
+        ["chmod_stdin"] => chmod_stdin(),
         ["env", name] => println!("{}", std::env::var(name).unwrap_or_default()),
         ["owner", path] => {
             let stat = rustix::fs::stat(*path).unwrap();
@@ -82,6 +78,35 @@ fn run(command: &[&str]) -> i32 {
         other => panic!("unknown command {other:?}"),
     }
     0
+}
+
+/// Starts a child and an orphan, and then runs another command.
+fn run_with_tree(command: &[&str]) -> i32 {
+    let _child = start(&["sleep"]).id();
+    start(&["daemonize"]).wait().unwrap();
+    println!("started");
+    run(command)
+}
+
+/// Leaves a child in a new session.
+fn daemonize() {
+    rustix::process::setsid().unwrap();
+    let _child = start(&["sleep"]).id();
+}
+
+fn run_as_nobody(command: &[&str]) -> i32 {
+    let nobody = rustix::fs::Uid::from_raw(65534);
+    rustix::thread::set_thread_res_uid(nobody, nobody, nobody).unwrap();
+    run(command)
+}
+
+/// Sets the current mode, so nothing changes if it is permitted.
+fn chmod_stdin() {
+    let mode = rustix::fs::fstat(std::io::stdin()).unwrap().st_mode;
+    match rustix::fs::fchmod(std::io::stdin(), mode.into()) {
+        Ok(()) => println!("changed"),
+        Err(error) => println!("{error}"),
+    }
 }
 
 fn list(path: &str) {

@@ -104,20 +104,6 @@ pub(crate) async fn exec_terminal() {
     fixture.finish(vec![sandbox]).await;
 }
 
-pub(crate) async fn exec_is_killed_with_its_session() {
-    let fixture = RuntimeFixture::new();
-    let sandbox = fixture.sandbox("s").await;
-    fixture.start(&sandbox, fixture.container("c", &["sleep"])).await;
-    let spec = ExecSpec { argv: argv(&["sleep"]), ..ExecSpec::default() };
-    let mut session = sandbox.exec("c", spec).await.unwrap();
-    assert_eq!(sandbox.stats("c").await.unwrap().pids, 2);
-    let mut stdout = session.stdout.take().unwrap();
-    drop(session);
-    // Killed, so its stdout is closed.
-    assert_eq!(stdout.read(&mut [0; 1]).await.unwrap(), 0);
-    fixture.finish(vec![sandbox]).await;
-}
-
 /// Attaches to a container's stdin.
 async fn attach_stdin(sandbox: &Sandbox, container: &str) -> ExecInput {
     let streams = sandbox.attach(container, AttachStdin::Shared).await.unwrap();

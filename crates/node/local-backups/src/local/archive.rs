@@ -83,7 +83,8 @@ impl LocalBackups {
         body: Incoming,
     ) -> Result<Response<Body>, RpcError> {
         let container: DatabaseContainer = read_json(body).await?;
-        self.output_of(&container, command(&container, "release")).await?;
+        let argv = command(&container, "release");
+        self.output_of(&container, ExecSpec { argv, ..ExecSpec::default() }).await?;
         Ok(json(&()))
     }
 
@@ -93,14 +94,19 @@ impl LocalBackups {
     ) -> Result<Option<ServerState>, JobError> {
         let volume = self.path_of_server(&server).await?;
         let container = &server.container;
-        let mut argv = command(container, if keeps_slot { "keep" } else { "observe" });
+        let argv = command(container, if keeps_slot { "keep" } else { "observe" });
         let path = volume.clone();
         let disk = self.block("measure the disk", move |_| Ok(rustix::fs::statvfs(path)?)).await?;
         let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
         let last_archived = Lsn(archived.unwrap_or_default().0.saturating_sub(1));
-        argv.extend([free_bytes.to_string(), last_archived.to_string()]);
+        // With the same arguments each time, a check waits until a cancelled one is gone.
+        let env = vec![
+            ("FREE_BYTES".to_owned(), free_bytes.to_string()),
+            ("ARCHIVED_POSITION".to_owned(), last_archived.to_string()),
+        ];
 
-        let output = self.output_of(container, argv).await?;
+        let output =
+            self.output_of(container, ExecSpec { argv, env, ..ExecSpec::default() }).await?;
         let malformed = |_| failure(container, "printed an invalid status");
         let reported: Option<Reported> = serde_json::from_slice(&output).map_err(malformed)?;
         let Some(reported) = reported else { return Ok(None) };
@@ -189,10 +195,9 @@ impl LocalBackups {
     async fn output_of(
         &self,
         container: &DatabaseContainer,
-        argv: Vec<String>,
+        spec: ExecSpec,
     ) -> Result<Vec<u8>, JobError> {
         let running = async {
-            let spec = ExecSpec { argv, ..ExecSpec::default() };
             let session = self.agent.containers().exec_in(&key_of(container), spec).await;
             let mut session = session.map_err(|error| format!("can't run psql: {error}"))?;
             let stdout = session.stdout.take();

@@ -1,6 +1,7 @@
 //! `pontoon db` with real servers, while an app writes all the time.
 
 mod engines;
+mod supervision;
 mod transfer;
 
 use std::collections::BTreeSet;
@@ -48,6 +49,7 @@ scenario!(with_an_app_that_writes: set_up => [
     an_upgrade_loses_no_write,
     engines::mariadb_rotates_and_imports,
     engines::redis_rotates_and_imports,
+    supervision::a_hook_leaves_a_background_process,
 ]);
 
 struct Shop {

@@ -189,6 +189,7 @@ impl ShimContainers {
             program: &program,
             streams: &streams,
             cgroup_handle: &cgroup_handle,
+            supervisor_socket: None,
         };
         let uts = docker.is_some_and(|docker| docker.host_uts).then_some(&self.sandbox.host_uts);
         let hooks = Hooks::prepare(spec, &container.env, &container.dirs)?;

@@ -1,15 +1,16 @@
 //! Starts a container's program, and execs in a running container.
 
 use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::time::SystemTime;
 
 use super::create::{check_cwd, cwd_or_root, env_strings, invalid_spec, merge_env, search_path};
 use super::{ShimContainers, ShimReply};
 use crate::error::Refusal;
 use crate::info::{ContainerInfo, ContainerPhase};
-use crate::kernel;
 use crate::protocol::{ShimResponse, StreamSet};
 use crate::shim::container::ShimContainer;
+use crate::shim::exec::ShimExec;
 use crate::shim::launch::{self, ContainerProcess};
 use crate::shim::passwd::{self, Account};
 use crate::shim::program::{Program, c_strings};
@@ -67,20 +68,27 @@ impl ShimContainers {
             return Err(system_error("run the command", "the container has just exited"));
         };
         let cgroup_handle = container.group.open_handle_beside(first_process)?;
+        let (socket, supervisor_end) = UnixStream::pair()
+            .and_then(|pair| pair.0.set_nonblocking(true).map(|()| pair))
+            .map_err(|e| system_error("create a socket pair", e))?;
         let process = ContainerProcess {
             program: &program,
             streams: &streams,
             cgroup_handle: &cgroup_handle,
+            supervisor_socket: Some(&supervisor_end),
         };
-        let (pid, socket) = launch::exec(&process, first_process)?;
-        if let Err(reason) = streams::wait_for_startup(&socket) {
-            // The command may only be slow to start. But after this error no connection owns it,
-            // and so nothing would kill it later.
-            kernel::kill(pid, libc::SIGKILL).map_err(|e| system_error("kill the command", e))?;
-            return Err(Refusal::Program { program: name.clone(), reason });
-        }
+        let (supervisor, startup) = launch::exec(&process, first_process)?;
+        drop(supervisor_end);
+        // An error from here on cancels the command, which may only be slow to start.
+        let mut exec = ShimExec::new(supervisor, socket, container.group.clone());
+        streams::wait_for_startup(&startup)
+            .map_err(|reason| Refusal::Program { program: name.clone(), reason })?;
         let (set, descriptors) = stream_descriptors(streams.ends, spec.stdin)?;
-        Ok(ShimReply { response: ShimResponse::Streams(set), descriptors, exec_pid: Some(pid) })
+        // Closing the terminal ends a shell, and spares what it has started with `nohup`.
+        if spec.tty {
+            exec.release();
+        }
+        Ok(ShimReply { response: ShimResponse::Streams(set), descriptors, exec: Some(exec) })
     }
 }
 

@@ -2,10 +2,10 @@
 # The commands for point-in-time recovery. They run in the database's container, after the functions
 # of postgres.sh and setting.sh.
 #
-#   observe VOLUME              prints the server's WAL position as JSON, or null for a standby
-#   keep VOLUME FREE POSITION   the same, after it has limited, advanced or created the slot
-#   release VOLUME              drops the slot, and removes its limit
-#   base VOLUME                 writes a base backup to standard output
+#   observe VOLUME   prints the server's WAL position as JSON, or null for a standby
+#   keep VOLUME      the same, after it has updated the slot for FREE_BYTES and ARCHIVED_POSITION
+#   release VOLUME   drops the slot, and removes its limit
+#   base VOLUME      writes a base backup to standard output
 set -euo pipefail
 action=$1
 volume=$2
@@ -160,7 +160,7 @@ slot=(--set slot=pontoon_archive)
 case $action in
     observe | keep)
         check_layout
-        inspect | run "${slot[@]}" --set "free=$3" --set "archived=$4"
+        inspect | run "${slot[@]}" --set "free=${FREE_BYTES:?}" --set "archived=${ARCHIVED_POSITION:?}"
         ;;
     release) release | run "${slot[@]}" ;;
     base)
