@@ -43,7 +43,7 @@ use pontoon_http::Body;
 use serde_json::{Map, Value};
 
 use crate::server::DockerServer;
-pub(crate) use attach::{WantedStreams, copy_input, copy_output, discard_output};
+pub(crate) use attach::{WantedStreams, copy_input, copy_output};
 pub(crate) use commit::commit;
 pub(crate) use detach::DetachKeys;
 pub(crate) use mounts::check_volume_name;

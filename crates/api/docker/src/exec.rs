@@ -1,6 +1,7 @@
 //! `docker exec`: additional programs in running containers. Only the container's node knows the ID
 //! of an exec, and the manager that forwarded the request to create it.
 
+mod outputs;
 mod request;
 mod sessions;
 
@@ -10,8 +11,10 @@ use std::time::Duration;
 use futures::FutureExt;
 use http::{Method, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use pontoon_agent::AccessError;
-use pontoon_container::{ContainerError, ExecExit, ExecSpec, User, WindowSize};
+use pontoon_agent::{AccessError, ContainerAccess};
+use pontoon_container::{
+    ContainerError, ExecExit, ExecInput, ExecOutput, ExecSpec, User, WindowSize,
+};
 use pontoon_docker_types::call::{DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::respond;
@@ -22,10 +25,9 @@ use pontoon_http::Body;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::containers::{
-    WantedStreams, copy_input, copy_output, discard_output, node_of, window_size,
-};
+use crate::containers::{WantedStreams, copy_input, copy_output, node_of, window_size};
 use crate::server::DockerServer;
+use outputs::ProgramOutputs;
 use request::ExecRequest;
 pub(crate) use sessions::ExecSessions;
 use sessions::{DockerExec, ExecLocation, ExecState, KILLED};
@@ -139,17 +141,17 @@ async fn start(
 ) -> DockerResult<Response<Body>> {
     let options: ExecStart = call.json_or_default().await?;
     let agent = server.engine.access().await?;
-    let starting = exec.begin()?;
+    exec.begin()?;
     note(server, &exec, "exec_start");
     let request = &exec.request;
     let format = StreamFormat::of_terminal(options.tty);
-    let session = agent.exec_in(&exec.key, spec(request)).await;
-    starting.finish();
-    let mut session = match session {
-        Ok(session) => session,
+    let size = options.console_size.or(request.console_size);
+    // This request is cancelled if its client disconnects, which would kill the program.
+    let launching = tokio::spawn(launch(server.clone(), agent, exec.clone(), size).boxed());
+    let (stdin, mut outputs) = match launching.await.map_err(DockerError::internal)? {
+        Ok(streams) => streams,
         Err(error) => {
-            let (code, why) = exec_failure(&error);
-            exec.end(code);
+            let (_, why) = exec_failure(&error);
             let is_refused = matches!(error, AccessError::Runtime(ContainerError::Refused(_)));
             if options.detach || !is_refused {
                 return Err(access_error(error));
@@ -157,17 +159,7 @@ async fn start(
             return Ok(tell(call, format, why));
         }
     };
-    exec.set_terminal(session.resize.take());
-    if let Some([rows, columns]) = options.console_size.or(request.console_size)
-        && let Err(error) = exec.resize(WindowSize { rows, columns })
-    {
-        tracing::debug!(%error, "cannot set the size of a terminal");
-    }
-    let (stdin, mut outputs) = (session.stdin, [session.stdout, session.stderr]);
-    tokio::spawn(watch(server.clone(), exec.clone(), session.exit).boxed());
     if options.detach {
-        let discarding = async move { discard_output(&mut outputs).await };
-        tokio::spawn(discarding.boxed());
         return Ok(respond::empty(StatusCode::OK));
     }
     let keys = request.tty.then(|| request.keys()).transpose()?;
@@ -177,25 +169,37 @@ async fn start(
         let RawConnection { mut input, mut output } = connection;
         let is_over = exec.ended_for(OUTPUT_TIMEOUT);
         let has_left = tokio::select! {
-            () = copy_output(&mut output, &mut outputs, wanted, is_over) => false,
+            () = copy_output(&mut output, &mut outputs.0, wanted, is_over) => false,
             () = copy_input(&mut input, stdin, keys) => true,
         };
-        let finishing = async {
-            if has_left {
-                record_event(
-                    &server.engine,
-                    &exec.container,
-                    "exec_detach",
-                    &[("execID", &exec.id)],
-                );
-            } else {
-                // Clients ask for the exit code as soon as their connection ends.
-                exec.ended_for(Duration::ZERO).await;
-            }
-            output.finish(input).await;
-        };
-        tokio::join!(discard_output(&mut outputs), finishing);
+        drop(outputs);
+        if has_left {
+            record_event(&server.engine, &exec.container, "exec_detach", &[("execID", &exec.id)]);
+        } else {
+            // Clients ask for the exit code as soon as their connection ends.
+            exec.ended_for(Duration::ZERO).await;
+        }
+        output.finish(input).await;
     }))
+}
+
+/// Starts the program, which runs to its end whatever happens to the returned streams.
+async fn launch(
+    server: DockerServer,
+    agent: ContainerAccess,
+    exec: Arc<DockerExec>,
+    size: Option<[u16; 2]>,
+) -> Result<(Option<ExecInput>, ProgramOutputs<ExecOutput>), AccessError> {
+    let session = agent.exec_in(&exec.key, spec(&exec.request)).await;
+    let session = session.inspect_err(|error| exec.end(exec_failure(error).0))?;
+    exec.set_terminal(session.resize);
+    if let Some([rows, columns]) = size
+        && let Err(error) = exec.resize(WindowSize { rows, columns })
+    {
+        tracing::debug!(%error, "cannot set the size of a terminal");
+    }
+    tokio::spawn(watch(server, exec, session.exit).boxed());
+    Ok((session.stdin, ProgramOutputs([session.stdout, session.stderr])))
 }
 
 /// Sends the client the reason why its program did not run, as the program's output.
@@ -286,12 +290,9 @@ mod tests {
         let key = ContainerKey { pod: "u".to_owned(), container: "web".to_owned() };
         let cmd = Some(vec!["echo".to_owned(), "hello".to_owned()]);
         let request = ExecRequest { cmd, ..ExecRequest::default() };
-        let left = DockerExec::new(container.clone(), key.clone(), request.clone());
-        drop(left.begin().unwrap());
-        assert_eq!(view(&left)["ExitCode"], KILLED, "its client has disconnected");
         let exec = DockerExec::new(container, key, request);
         assert_eq!(view(&exec)["ExitCode"], Value::Null);
-        exec.begin().unwrap().finish();
+        exec.begin().unwrap();
         assert!(view(&exec)["Running"] == true && exec.begin().is_err());
         exec.resize(WindowSize { rows: 24, columns: 80 }).unwrap();
         exec.end(6);

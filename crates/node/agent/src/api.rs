@@ -63,7 +63,7 @@ pub async fn handle<B>(agent: &Agent, request: Request<B>) -> Response<Body> {
         _ if path == SEARCH_PATH => search_logs(agent, request.uri().query().unwrap_or_default()),
         ["logs", namespace, pod, container] => logs(agent, [namespace, pod, container], &query),
         ["exec", namespace, pod, container] => {
-            command::exec(agent, [namespace, pod, container], &query, request).await
+            command::exec(agent, [namespace, pod, container], &query, request)
         }
         ["attach", namespace, pod, container] => {
             command::attach(agent, [namespace, pod, container], &query, request).await

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use http::Response;
-use pontoon_container::{AttachStdin, AttachedStreams, ExecOutput};
+use pontoon_container::{AttachStdin, AttachedStreams};
 use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::stream::{FrameKind, RawConnection, RawOutput, StreamFormat, hijack};
@@ -228,17 +228,6 @@ pub(crate) async fn copy_output(
         rest = rest.map(|rest| rest.saturating_sub(text.len()));
         if is_wanted && !text.is_empty() && output.send(kind, text).await.is_err() {
             return;
-        }
-    }
-}
-
-/// Reads and discards what a program writes, so that it does not block.
-pub(crate) async fn discard_output([stdout, stderr]: &mut [Option<ExecOutput>; 2]) {
-    let [mut first, mut second] = [(); 2].map(|()| vec![0; BUFFER]);
-    while stdout.is_some() || stderr.is_some() {
-        tokio::select! {
-            _ = read(stdout, &mut first) => {}
-            _ = read(stderr, &mut second) => {}
         }
     }
 }

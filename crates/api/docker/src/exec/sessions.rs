@@ -49,7 +49,7 @@ impl DockerExec {
     }
 
     /// Marks the program as started. Fails if it was started before.
-    pub(super) fn begin(&self) -> DockerResult<StartGuard<'_>> {
+    pub(super) fn begin(&self) -> DockerResult<()> {
         let is_new = self.state.send_if_modified(|state| {
             let is_new = *state == ExecState::Created;
             if is_new {
@@ -59,7 +59,7 @@ impl DockerExec {
         });
         let id = &self.id;
         match self.state() {
-            _ if is_new => Ok(StartGuard { exec: self, has_answer: false }),
+            _ if is_new => Ok(()),
             ExecState::Ended(_) => {
                 Err(DockerError::conflict(format!("Error: Exec command {id} has already run")))
             }
@@ -94,28 +94,6 @@ impl DockerExec {
 
     fn terminal(&self) -> MutexGuard<'_, Option<Resizer>> {
         self.terminal.lock()
-    }
-}
-
-/// A start that waits for the runtime. If it is dropped meanwhile, because the client has
-/// disconnected, the runtime kills the program.
-pub(super) struct StartGuard<'e> {
-    exec: &'e DockerExec,
-    has_answer: bool,
-}
-
-impl StartGuard<'_> {
-    /// The runtime has answered: the caller knows the state of the program.
-    pub(super) fn finish(mut self) {
-        self.has_answer = true;
-    }
-}
-
-impl Drop for StartGuard<'_> {
-    fn drop(&mut self) {
-        if !self.has_answer {
-            self.exec.end(KILLED);
-        }
     }
 }
 

@@ -91,7 +91,7 @@ impl From<(OneOffRun, AttachedStreams)> for CommandSession {
 }
 
 /// Runs a command for a client.
-pub(super) async fn exec<B>(
+pub(super) fn exec<B>(
     agent: &Agent,
     [namespace, pod, container]: [&str; 3],
     query: &NodeApiQuery,
@@ -101,11 +101,20 @@ pub(super) async fn exec<B>(
         Ok(options) => options,
         Err(problem) => return refuse(StatusCode::BAD_REQUEST, "BadRequest", &problem),
     };
-    let session = async {
-        let session = agent.exec(namespace, pod, container, options).await;
+    let accepted = match CommandHandshake::accept(request.headers()) {
+        Ok(accepted) => accepted,
+        Err(error) => return refuse(StatusCode::BAD_REQUEST, "BadRequest", &error.to_string()),
+    };
+
+    let agent = agent.clone();
+    let [namespace, pod, container] = [namespace, pod, container].map(str::to_owned);
+    // Dropping a session kills its command. So the command starts only after the client has opened
+    // its streams, in a task that nothing cancels.
+    let session = async move {
+        let session = agent.exec(&namespace, &pod, &container, options).await;
         session.map(CommandSession::from).map_err(|error| start_failure(&error))
     };
-    handle(session, query, request).await
+    handle(accepted, session.boxed(), query, request)
 }
 
 /// Attaches a client to a running container, or runs a one-off task for it.
@@ -115,6 +124,10 @@ pub(super) async fn attach<B>(
     query: &NodeApiQuery,
     request: Request<B>,
 ) -> Response<Body> {
+    let accepted = match CommandHandshake::accept(request.headers()) {
+        Ok(accepted) => accepted,
+        Err(error) => return refuse(StatusCode::BAD_REQUEST, "BadRequest", &error.to_string()),
+    };
     let stdin = query.streams().stdin;
     let session = async {
         let [namespace, pod, _] = container;
@@ -125,35 +138,36 @@ pub(super) async fn attach<B>(
         let client = agent.attach(container, stdin).await;
         client.map(CommandSession::from).map_err(|error| start_failure(&error))
     };
-    handle(session, query, request).await
+    // The client gets all output from the moment of the response.
+    handle(accepted, std::future::ready(session.await).boxed(), query, request)
 }
 
-/// Accepts the client's upgrade, and begins the session. A failure is sent as a `Status`.
-async fn handle<B>(
-    session: impl Future<Output = Result<CommandSession, Value>>,
+/// Upgrades the client's connection, and begins the session when the client has opened its streams. A
+/// failure is sent as a `Status`.
+fn handle<B>(
+    (handshake, response): (CommandHandshake, Response<()>),
+    session: BoxFuture<'static, Result<CommandSession, Value>>,
     query: &NodeApiQuery,
     mut request: Request<B>,
 ) -> Response<Body> {
-    let (handshake, response) = match CommandHandshake::accept(request.headers()) {
-        Ok(accepted) => accepted,
-        Err(error) => return refuse(StatusCode::BAD_REQUEST, "BadRequest", &error.to_string()),
-    };
-    // Errors are sent over the upgraded connection, too: kubectl takes any other response as a
-    // server without WebSockets, retries with an older protocol, and reports that instead.
-    let session = session.await;
     let upgrade = hyper::upgrade::on(&mut request);
     let requested = query.streams();
     let serving = async move {
         let Some(stream) = upgraded(upgrade).await else { return };
-        match (handshake.open(stream, requested).await, session) {
-            (Ok(client), Ok(session)) => serve(client, session).await,
-            (Ok(client), Err(status)) => {
+        let client = match handshake.open(stream, requested).await {
+            Ok(client) => client,
+            Err(error) => return debug!(%error, "a client has not opened the streams of a command"),
+        };
+        match session.await {
+            Ok(session) => serve(client, session).await,
+            // Errors are sent over the upgraded connection, too: kubectl takes any other response
+            // as a server without WebSockets, retries with an older protocol, and reports that.
+            Err(status) => {
                 let CommandClient { stdin, stdout, stderr, sizes, result } = client;
                 // What the client sends is discarded.
                 drop((stdin, sizes));
                 finish([stdout, stderr], result, &status).await;
             }
-            (Err(error), _) => debug!(%error, "a client has not opened the streams of a command"),
         }
     };
     tokio::spawn(serving.boxed());

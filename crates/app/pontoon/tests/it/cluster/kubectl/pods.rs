@@ -78,6 +78,7 @@ scenario!(one_node: set_up => [
     streams::exec_works_over_spdy,
     streams::port_forward_works_over_both_protocols (after any_user_listens_on_port_80),
     streams::a_command_gets_its_input_after_the_client_has_left,
+    streams::a_command_that_has_begun_runs_to_its_end,
     streams::a_terminal_is_hung_up_when_the_client_leaves,
     streams::clients_attach_to_a_pod,
     streams::debug_enters_a_pod_and_a_node,

@@ -67,6 +67,14 @@ pub(super) fn exec_works_over_spdy(kubectl: &Kubectl) {
 
 /// Runs a script in the pod `box`, over a WebSocket that the test writes itself.
 fn open_exec(kubectl: &Kubectl, script: &str, has_terminal: bool) -> UnixStream {
+    let headers = "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+                   Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
+                   Sec-WebSocket-Protocol: v4.channel.k8s.io";
+    upgrade_exec(kubectl, script, has_terminal, headers)
+}
+
+/// Requests a script in the pod `box` with the headers of a protocol, and waits for the upgrade.
+fn upgrade_exec(kubectl: &Kubectl, script: &str, has_terminal: bool, headers: &str) -> UnixStream {
     let script = pontoon_http::percent::encode(script);
     let mut socket = UnixStream::connect(kubectl.world.run_dir("a").join("pontoon.sock")).unwrap();
     socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
@@ -74,9 +82,7 @@ fn open_exec(kubectl: &Kubectl, script: &str, has_terminal: bool) -> UnixStream 
     let request = format!(
         "GET /api/v1/namespaces/default/pods/box/exec?container=main&command=sh&command=-c\
          &command={script}&stdin=true&stdout=true&tty={has_terminal} HTTP/1.1\r\nHost: a\r\n\
-         Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
-         Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
-         Sec-WebSocket-Protocol: v4.channel.k8s.io\r\n\r\n"
+         Connection: Upgrade\r\n{headers}\r\n\r\n"
     );
     socket.write_all(request.as_bytes()).unwrap();
 
@@ -104,6 +110,30 @@ pub(super) fn a_command_gets_its_input_after_the_client_has_left(kubectl: &Kubec
 
     kubectl.run("exec box -c main -- sh -c ': >/go'");
     assert_eq!(wait_for_file(kubectl, "/count"), "150000\n");
+}
+
+pub(super) fn a_command_that_has_begun_runs_to_its_end(kubectl: &Kubectl) {
+    let script = |name: &str| {
+        format!(
+            "echo >/{name}.begun; until [ -e /resume ]; do sleep 0.1; done; busybox seq 99999 && \
+             echo >/{name}.done"
+        )
+    };
+    // Like a slow kubectl, this client leaves before it has opened its streams.
+    let headers = "Upgrade: SPDY/3.1\r\nX-Stream-Protocol-Version: v4.channel.k8s.io";
+    let slow_client = upgrade_exec(kubectl, &script("slow"), false, headers);
+    for (name, protocol) in [("ws", StreamProtocol::WebSocket), ("spdy", StreamProtocol::Spdy)] {
+        let line = format!("exec box -c main -- sh -c '{}'", script(name));
+        let _client = Background::start(command(kubectl, &line, protocol));
+        wait_for_file(kubectl, &format!("/{name}.begun"));
+    }
+    drop(slow_client);
+
+    kubectl.run("exec box -c main -- sh -c ': >/resume'");
+    wait_for_file(kubectl, "/ws.done");
+    wait_for_file(kubectl, "/spdy.done");
+    let begun = kubectl.run("exec box -c main -- sh -c 'echo /*.begun'");
+    assert_eq!(begun.trim(), "/spdy.begun /ws.begun");
 }
 
 pub(super) fn a_terminal_is_hung_up_when_the_client_leaves(kubectl: &Kubectl) {
