@@ -5,6 +5,7 @@
 mod deleted_volumes;
 mod eviction;
 mod filling;
+mod growth;
 mod images;
 mod limits;
 mod losses;
@@ -18,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::agent::Agent;
+use crate::node::facts::Facts;
+use growth::MemoryBaseline;
 use images::ImageGc;
 use signals::{Conditions, Resource};
 
@@ -32,12 +35,16 @@ const NO_VICTIM_PAUSE: Duration = Duration::from_secs(3);
 pub(crate) async fn run(agent: Agent, shutdown: CancellationToken) {
     let (low, is_low) = tokio::sync::watch::channel(Vec::new());
     let images = Mutex::new(ImageGc::default());
+    let baseline = parking_lot::Mutex::new(memory_baseline(&agent, &agent.facts()));
     let report = async {
         let mut conditions = Conditions::new(agent.config().pressure_transition_period);
         loop {
             let facts = agent.facts();
             for (kind, problem) in conditions.update(Instant::now(), &facts, agent.config()) {
                 agent.set_problem(kind, problem);
+            }
+            if baseline.lock().is_outdated(Instant::now(), &facts) {
+                *baseline.lock() = memory_baseline(&agent, &facts);
             }
             let now: Vec<Resource> = Resource::low(&facts).collect();
             low.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
@@ -53,7 +60,7 @@ pub(crate) async fn run(agent: Agent, shutdown: CancellationToken) {
                 agent.shrink_old_logs().await;
                 deleted_volumes::relieve(&agent).await;
             }
-            if !eviction::relieve(&agent, resources).await {
+            if !eviction::relieve(&agent, resources, &baseline).await {
                 tokio::time::sleep(NO_VICTIM_PAUSE).await;
             }
         }
@@ -72,6 +79,21 @@ pub(crate) async fn run(agent: Agent, shutdown: CancellationToken) {
         () = serve_writers(&agent, &images) => {}
         () = keep_house(&agent, &images) => {}
         () = shutdown.cancelled() => {}
+    }
+}
+
+fn memory_baseline(agent: &Agent, facts: &Facts) -> MemoryBaseline {
+    let working_set = |uid: String| {
+        let bytes = agent.working_set(&uid);
+        (uid, bytes)
+    };
+    // A pod that was recovered a moment ago may have no snapshot yet. It must not count as new.
+    let pods = agent.recovering_pods().into_iter();
+    let pods = pods.chain(agent.pod_snapshots().into_iter().map(|snapshot| snapshot.pod));
+    MemoryBaseline {
+        taken_at: Instant::now(),
+        available: Resource::Memory.available(facts),
+        pods: pods.filter_map(|pod| pod.metadata.uid.clone()).map(working_set).collect(),
     }
 }
 

@@ -1,20 +1,25 @@
-//! Evicts pods while a resource of the node is low: one at a time, in kubelet's order, and the next
-//! only when the last has given back what it had.
+//! Evicts pods while a resource of the node is low: one at a time, and the next only when the last
+//! has given back what it had. The order is the kubelet's, except that the pod which has caused a
+//! memory shortage goes before a larger one.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent_state::pod_spec::spec;
+use k8s_openapi::api::core::v1::{Pod, Volume};
+use parking_lot::Mutex;
+use pontoon_agent_state::pod_spec::{containers, docker_settings, spec};
 use pontoon_model::pod_resources::{self, RequestsOrLimits};
+use pontoon_model::pod_state::PodPhase;
 use pontoon_model::priority::MAX_USER_PRIORITY;
 use tracing::warn;
 
+use super::growth::MemoryBaseline;
 use super::limits::{evicted, measure, pod_paths};
 use super::signals::Resource;
 use crate::agent::Agent;
 use crate::node::facts::Facts;
+use crate::pod::worker::PodSnapshot;
 
 /// The grace period of a victim, as in kubelet. The resource may run out meanwhile.
 const GRACE: Duration = Duration::from_secs(1);
@@ -26,21 +31,33 @@ const CLEANUP_INTERVAL: Duration = Duration::from_millis(500);
 struct Usage {
     pod: Arc<Pod>,
     amount: u64,
+    /// Its share in a memory shortage; see [`MemoryBaseline::growth`].
+    growth: u64,
 }
 
 /// Evicts one pod if one of these resources is low, and waits until it has freed something.
 /// Returns whether there was one.
-pub(super) async fn relieve(agent: &Agent, resources: &[Resource]) -> bool {
+pub(super) async fn relieve(
+    agent: &Agent,
+    resources: &[Resource],
+    baseline: &Mutex<MemoryBaseline>,
+) -> bool {
     let facts = agent.facts();
     let low: Vec<Resource> = Resource::low(&facts).filter(|low| resources.contains(low)).collect();
     for resource in low {
         let mut usages = Vec::new();
-        for pod in agent.running_pods() {
-            usages.push(Usage { amount: used(agent, &pod, resource).await, pod });
+        for pod in candidates(agent, resource) {
+            let amount = used(agent, &pod, resource).await;
+            let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+            let growth = match resource {
+                Resource::Memory => baseline.lock().growth(uid, amount, &facts),
+                Resource::Space | Resource::Inodes => 0,
+            };
+            usages.push(Usage { pod, amount, growth });
         }
         // Measuring takes time.
         let facts = agent.facts();
-        let Some(Usage { pod, amount }) = victim(&usages, resource, &facts) else { continue };
+        let Some(Usage { pod, amount, .. }) = victim(&usages, resource, &facts) else { continue };
         let [available, using, request] =
             [resource.available(&facts), *amount, request(pod, resource)]
                 .map(|n| resource.format(n));
@@ -66,6 +83,18 @@ pub(super) async fn relieve(agent: &Agent, resources: &[Resource]) -> bool {
     false
 }
 
+fn candidates(agent: &Agent, resource: Resource) -> Vec<Arc<Pod>> {
+    if resource != Resource::Memory {
+        return agent.running_pods();
+    }
+    // A deleted pod can keep growing during its grace period, and others must not pay for that.
+    let mut pods = agent.pod_snapshots();
+    pods.retain(|PodSnapshot { sandbox, status, .. }| {
+        sandbox.is_some() && status.reason.is_none() && !PodPhase::of(status).is_finished()
+    });
+    pods.into_iter().map(|snapshot| snapshot.pod).collect()
+}
+
 async fn used(agent: &Agent, pod: &Pod, resource: Resource) -> u64 {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     match resource {
@@ -75,9 +104,12 @@ async fn used(agent: &Agent, pod: &Pod, resource: Resource) -> u64 {
     }
 }
 
-/// The pod to evict: those that exceed their requests first, then those of a lower priority, then
-/// those that use most above their requests. Critical pods are spared. So are all if they use too
-/// little to help, as when a volume or a program of the host has taken the resource.
+/// The pod to evict: those that exceed their requests first, then those of a lower priority. For
+/// memory, those that have grown come next, and then those without data. Last, it's the one that
+/// uses most above its request.
+///
+/// Critical pods are spared. So are all if they use too little to help, as when a volume or a
+/// program of the host has taken the resource.
 fn victim<'u>(usages: &'u [Usage], resource: Resource, facts: &Facts) -> Option<&'u Usage> {
     let threshold = resource.threshold(facts);
     let available = Some(resource.available(facts)).filter(|n| *n < threshold)?;
@@ -91,9 +123,27 @@ fn victim<'u>(usages: &'u [Usage], resource: Resource, facts: &Facts) -> Option<
     let small = total / 10 / candidates.clone().count() as u64;
     let rank = |usage: &&Usage| {
         let excess = i128::from(usage.amount) - i128::from(request(&usage.pod, resource));
-        (excess > 0, Reverse(priority(usage)), excess)
+        let has_grown = usage.growth > 0;
+        let is_stateless = resource == Resource::Memory && !writes_data(&usage.pod);
+        (excess > 0, Reverse(priority(usage)), has_grown, is_stateless, usage.growth, excess)
     };
-    candidates.filter(|usage| usage.amount > small).max_by_key(rank)
+    candidates.filter(|usage| usage.amount > small || usage.growth > 0).max_by_key(rank)
+}
+
+/// Whether the pod can write to a volume that outlasts it.
+fn writes_data(pod: &Pod) -> bool {
+    let docker_volumes = docker_settings(pod).unwrap_or_default().volumes;
+    let is_lasting = |volume: &&Volume| {
+        volume.persistent_volume_claim.is_some()
+            || volume.host_path.is_some()
+            || volume.nfs.is_some()
+            || docker_volumes.get(&volume.name).is_some_and(|it| !it.name.is_empty())
+    };
+    let is_written = |volume: &Volume| {
+        let mut mounts = containers(pod).iter().flat_map(|it| it.volume_mounts.iter().flatten());
+        mounts.any(|mount| mount.name == volume.name && mount.read_only != Some(true))
+    };
+    spec(pod).volumes.iter().flatten().filter(is_lasting).any(is_written)
 }
 
 /// What a pod has requested of a resource.
@@ -105,6 +155,7 @@ fn request(pod: &Pod, resource: Resource) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::names::ANNOTATION_CONTAINER;
     use serde_json::json;
 
     use super::*;
@@ -118,6 +169,7 @@ mod tests {
             Usage {
                 pod: serde_json::from_value(json!({"spec": spec})).unwrap(),
                 amount: used << 20,
+                growth: 0,
             }
         };
         let usages: Vec<Usage> = pods.iter().map(usage).collect();
@@ -125,6 +177,47 @@ mod tests {
             Facts { disk_bytes: 8 << 30, disk_available_bytes: free << 20, ..Facts::default() };
         let victim = victim(&usages, Resource::Space, &facts)?;
         usages.iter().position(|usage| std::ptr::eq(usage, victim))
+    }
+
+    /// A task with a named volume, which uses and has grown by this many MiB.
+    fn task(name: &str, writes: bool, used: u64, growth: u64) -> Usage {
+        let settings = json!({"volumes": {"v": {"name": "data"}}}).to_string();
+        let mount = json!({"name": "v", "mountPath": "/data", "readOnly": !writes});
+        let pod = json!({
+            "metadata": {"name": name, "annotations": {ANNOTATION_CONTAINER: settings}},
+            "spec": {"containers": [{"name": "c", "volumeMounts": [mount]}],
+                     "volumes": [{"name": "v", "emptyDir": {}}]},
+        });
+        Usage {
+            pod: serde_json::from_value(pod).unwrap(),
+            amount: used << 20,
+            growth: growth << 20,
+        }
+    }
+
+    #[test]
+    fn the_pod_that_grew_is_evicted_before_a_steady_database() {
+        let db = |used, growth| task("db", true, used, growth);
+        let app = |used, growth| task("app", false, used, growth);
+        for (usages, expected) in [
+            ([db(900, 0), app(300, 200)], "app"),
+            // It's tiny beside the database.
+            ([db(8000, 0), app(120, 100)], "app"),
+            ([db(900, 0), task("uploads", true, 300, 200)], "uploads"),
+            ([db(300, 200), app(900, 0)], "db"),
+            ([db(900, 70), app(300, 50)], "app"),
+            // A program of the host has taken the memory.
+            ([db(900, 0), app(300, 0)], "app"),
+            ([db(900, 0), app(5, 0)], "db"),
+        ] {
+            let facts = Facts {
+                memory_bytes: 16 << 30,
+                memory_available_bytes: 90 << 20,
+                ..Facts::default()
+            };
+            let victim = victim(&usages, Resource::Memory, &facts).unwrap();
+            assert_eq!(victim.pod.metadata.name.as_deref(), Some(expected));
+        }
     }
 
     #[test]

@@ -260,8 +260,9 @@ impl PodWorker {
         }
         self.recorder.warn(&self.pod, None, "Evicted", failure.message.clone());
         self.state.failure = Some(failure);
-        if let Some(grace) = grace.filter(|_| self.state.stop.is_none()) {
-            self.request_stop(&StopRequest { grace, delete: false });
+        if let Some(grace) = grace {
+            let delete = self.state.stop.as_ref().is_some_and(|request| request.delete);
+            self.request_stop(&StopRequest { grace, delete });
         }
     }
 
