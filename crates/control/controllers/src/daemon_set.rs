@@ -21,6 +21,7 @@ use crate::availability;
 use crate::claim::ControllerRefManager;
 use crate::edit;
 use crate::generated_name;
+use crate::placement::pressure::is_evicted_by_pressure;
 use crate::plan::{EventType, Plan};
 use crate::pod_template;
 use crate::replica_set::{clamp_to_i32, delete_pod};
@@ -94,6 +95,9 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         }
     }
     let swarm_update = SwarmUpdate::of(&set.metadata, &template);
+    if let Some(update) = &swarm_update {
+        pod_template::set_update_order(&mut template, update.stops_first());
+    }
     if swarm::is_job(set) {
         // By this the node knows that a pod is not repeated when it has done its work.
         template["metadata"]["annotations"][ANNOTATION_RUN_TO_COMPLETION] = json!("true");
@@ -134,7 +138,12 @@ impl Daemons<'_> {
                     // Those that have ended for good stay.
                     let (finished, others): (Vec<_>, Vec<_>) =
                         pods.iter().partition(|p| p.is_finished() && !p.has_ended_for_good());
-                    self.delete_pods(finished.into_iter(), plan);
+                    // The next task would tolerate the pressure, and cause the same shortage again.
+                    let must_wait = |pod: &Pod| {
+                        self.daemon_template.is_current(pod)
+                            && is_evicted_by_pressure(self.cache, pod)
+                    };
+                    self.delete_pods(finished.into_iter().filter(|pod| !must_wait(pod)), plan);
                     self.delete_duplicates(others, plan);
                 }
             }

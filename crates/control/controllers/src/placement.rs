@@ -1,7 +1,7 @@
 //! The placement of Docker's tasks: constraints that nodes must also meet while tasks run, nodes
 //! that the scheduler avoids because tasks have failed there, and the spread during an update.
 
-mod disk_pressure;
+pub(crate) mod pressure;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use pontoon_scheduler::fnv::FnvMap;
 use pontoon_scheduler::{ClusterSnapshot, NodeInfo, PodInfo};
 use serde_json::{Value, json};
 
-pub use self::disk_pressure::pressure_exemptions;
+pub use self::pressure::pressure_exemptions;
 use crate::plan::{PatchedPart, PlanAction};
 use crate::{edit, task_history};
 
@@ -92,7 +92,7 @@ pub(crate) fn is_of_kept_stack(
 }
 
 /// Tells the scheduler about the Docker services of these pods: on which nodes their tasks have
-/// failed too often, which tasks the pods replace, and where they may start despite disk pressure.
+/// failed too often, which tasks the pods replace, and where they may start despite pressure.
 pub fn describe_services(
     now: Timestamp,
     cache: &Cache,

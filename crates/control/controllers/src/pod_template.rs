@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use pontoon_cache::{CachedObject, Key};
 use pontoon_model::names::{
-    ANNOTATION_PLACEMENT, ANNOTATION_SERVICE_UID, ANNOTATION_SLOT, FINALIZER_TASK_HISTORY,
-    LABEL_DOCKER_SERVICE, LABEL_POD_TEMPLATE_HASH,
+    ANNOTATION_PLACEMENT, ANNOTATION_SERVICE_UID, ANNOTATION_SLOT, ANNOTATION_STOP_FIRST,
+    FINALIZER_TASK_HISTORY, LABEL_DOCKER_SERVICE, LABEL_POD_TEMPLATE_HASH,
 };
 use pontoon_model::{defaults, quantity, resource};
 use serde_json::{Map, Value, json};
@@ -34,6 +34,14 @@ pub(crate) fn of_controlled(entry: &CachedObject) -> Value {
         template["metadata"]["annotations"][ANNOTATION_SERVICE_UID] = json!(uid);
     }
     template
+}
+
+/// Tells the nodes whether the tasks of this template wait for their predecessors. The stored
+/// template doesn't say so, because a new update order must not replace the tasks.
+pub(crate) fn set_update_order(template: &mut Value, stops_first: bool) {
+    if is_of_docker(template) {
+        template["metadata"]["annotations"][ANNOTATION_STOP_FIRST] = json!(stops_first.to_string());
+    }
 }
 
 /// Whether the pods of a template are the tasks of a service that Docker has created.

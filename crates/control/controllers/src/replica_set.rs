@@ -166,7 +166,10 @@ pub(crate) fn sync_pods(
 /// Creates a pod in each of these slots.
 fn create_pods(key: &Key, meta: &ObjectMeta, slots: &[u32], cache: &Cache, plan: &mut Plan) {
     let Some(entry) = cache.entry(key) else { return };
-    let template = pod_template::of_controlled(entry);
+    let mut template = pod_template::of_controlled(entry);
+    if entry.meta().annotations.contains_key(ANNOTATION_SLOTS) {
+        pod_template::set_update_order(&mut template, slot_sync::stops_first(meta));
+    }
     let uid = meta.uid.as_deref().unwrap_or_default();
     let regarding = edit::object_reference(cache, key);
     let any_node = "";

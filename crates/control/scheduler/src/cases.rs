@@ -20,7 +20,7 @@
 //!   `preempts POD nothing` that it gets none
 //! - `gone POD` removes a pod, and `retry POD` makes one pending again
 //! - `failing SERVICE NODE …` says where the tasks of a Docker service have failed too often
-//! - `exempt POD NODE` lets a pod start on a node despite disk pressure
+//! - `exempt POD NODE` lets a pod start on a node despite its pressure
 //! - `leaves POD` and `stays POD` check whether a placed pod goes because of its image's platform
 //!
 //! The other words describe the node or pod: `name=amount` is a resource (but `owner=` the uid

@@ -72,7 +72,7 @@ pub(crate) fn blocking_taints<'n>(
     node: &'n NodeInfo,
 ) -> impl Iterator<Item = &'n Taint> {
     node.taints.iter().filter(|taint| {
-        let is_exempt = taint.is_disk_pressure() && pod.pressure_exemptions.contains(&node.name);
+        let is_exempt = taint.is_pressure() && pod.pressure_exemptions.contains(&node.name);
         !is_exempt && taint.blocks(&pod.tolerances)
     })
 }

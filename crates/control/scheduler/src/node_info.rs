@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{ContainerPort, Node, Pod};
 use pontoon_model::names::{
-    ANNOTATION_VOLUMES_DIRECTORY, RESOURCE_VOLUMES, TAINT_DISK_PRESSURE, TAINT_NOT_READY,
-    TAINT_UNREACHABLE, TAINT_UNSCHEDULABLE,
+    ANNOTATION_VOLUMES_DIRECTORY, RESOURCE_VOLUMES, TAINT_DISK_PRESSURE, TAINT_MEMORY_PRESSURE,
+    TAINT_NOT_READY, TAINT_PID_PRESSURE, TAINT_UNREACHABLE, TAINT_UNSCHEDULABLE,
 };
 use pontoon_model::node_images::{self, NodeImage};
 use pontoon_model::node_state::NodeExt;
@@ -27,8 +27,10 @@ pub struct Taint {
 }
 
 impl Taint {
-    pub(crate) fn is_disk_pressure(&self) -> bool {
-        self.key == TAINT_DISK_PRESSURE && self.effect == TaintEffect::NoSchedule
+    /// Whether the taint says that the node is low on a resource.
+    pub(crate) fn is_pressure(&self) -> bool {
+        let keys = [TAINT_DISK_PRESSURE, TAINT_MEMORY_PRESSURE, TAINT_PID_PRESSURE];
+        keys.contains(&self.key.as_str()) && self.effect == TaintEffect::NoSchedule
     }
 
     /// Whether the taint keeps a new pod with these tolerations off its node.

@@ -154,7 +154,7 @@ pub struct PodInfo {
     pub volumes: Option<Box<VolumeNeeds>>,
     /// The nodes that it avoids because they cannot run its images; none once the pod is bound.
     pub(crate) foreign_nodes: BTreeSet<String>,
-    /// The nodes that take it despite disk pressure; none once the pod is bound.
+    /// The nodes that take it despite their pressure; none once the pod is bound.
     pub(crate) pressure_exemptions: BTreeSet<String>,
     /// The rules of the Docker service that the pod belongs to.
     pub(crate) task_rules: Option<Box<TaskRules>>,

@@ -15,8 +15,8 @@ const PREFERENCE_POINT: i64 = WORKLOAD_POD / 50;
 /// Cost of a node on which tasks of the pod's Docker service have failed too often: more than that
 /// of all pods that a node can have.
 const FAILING_NODE: i64 = 1_000_000 * WORKLOAD_POD;
-/// Cost of a node under disk pressure: more than that of moving a replicated volume.
-const DISK_PRESSURE: i64 = FAILING_NODE / 2;
+/// Cost of a node under pressure: more than that of moving a replicated volume.
+const PRESSURE: i64 = FAILING_NODE / 2;
 /// Cost of a node to which a volume would have to move: more than that of any preference.
 const VOLUME_MOVE: i64 = FAILING_NODE / 10;
 /// Cost of a fully allocated node; always less than one pod of the workload.
@@ -43,7 +43,7 @@ pub(crate) fn cost(
     let home = pod.volumes.as_ref().and_then(|needs| needs.home.as_ref());
 
     i64::from(is_failing) * FAILING_NODE
-        + i64::from(pod.pressure_exemptions.contains(&node.name)) * DISK_PRESSURE
+        + i64::from(pod.pressure_exemptions.contains(&node.name)) * PRESSURE
         + i64::from(home.is_some_and(|home| *home != node.name)) * VOLUME_MOVE
         + i64::from(workload_pods.saturating_sub(outgoing)) * WORKLOAD_POD
         + i64::from(outgoing > 0) * OUTGOING_PODS

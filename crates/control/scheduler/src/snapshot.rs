@@ -97,7 +97,7 @@ pub struct ClusterSnapshot {
     failing_nodes: FnvMap<(String, String), Vec<String>>,
     /// The names of the tasks that an update replaces, by the namespace and name of their service.
     outgoing_tasks: FnvMap<(String, String), Vec<String>>,
-    /// The nodes that take a pending pod despite disk pressure, by the pod's uid.
+    /// The nodes that take a pending pod despite their pressure, by the pod's uid.
     pressure_exemptions: FnvMap<String, BTreeSet<String>>,
     /// The pending pods for which others were evicted, counted on their nodes.
     nominations: BTreeMap<(String, String), PlacedPod>,
@@ -236,7 +236,7 @@ impl ClusterSnapshot {
         counts
     }
 
-    /// Sets which nodes take the next pods despite disk pressure, by the pods' uids. The pods still
+    /// Sets which nodes take the next pods despite pressure, by the pods' uids. The pods still
     /// get another node if there is one.
     pub fn set_pressure_exemptions(&mut self, nodes: FnvMap<String, BTreeSet<String>>) {
         self.pressure_exemptions = nodes;

@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use pontoon_model::names::{TAINT_MEMORY_PRESSURE, TAINT_PID_PRESSURE};
+
 use crate::explanation::Explanation;
 use crate::filter;
 use crate::pod_info::PodInfo;
@@ -13,8 +15,10 @@ use crate::topology::Topology;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TaskRefusal {
     Unavailable,
-    /// Swarm doesn't have this reason.
+    /// Swarm doesn't have the three kinds of pressure.
     DiskPressure,
+    MemoryPressure,
+    PidPressure,
     Resources,
     Constraints,
     Platform,
@@ -37,6 +41,8 @@ impl TaskRefusal {
         match self {
             Self::Unavailable => format!("{nodes} not available for new tasks"),
             Self::DiskPressure => format!("disk almost full or not writable on {nodes}"),
+            Self::MemoryPressure => format!("low on memory on {nodes}"),
+            Self::PidPressure => format!("low on process IDs on {nodes}"),
             Self::Resources => format!("insufficient resources on {nodes}"),
             Self::Constraints => format!("scheduling constraints not satisfied on {nodes}"),
             Self::Platform => format!("unsupported platform on {nodes}"),
@@ -78,11 +84,15 @@ pub(crate) fn refusal(
     let meets_constraints =
         || pod.matches_node(&node.name, &node.labels) && pod.meets_constraints(node);
     let is_closed = node.is_cordoned_for(&pod.tolerances)
-        || filter::blocking_taints(pod, node).any(|taint| !taint.is_disk_pressure());
+        || filter::blocking_taints(pod, node).any(|taint| !taint.is_pressure());
     if is_closed || !pod.is_known_to(node) {
         Some(TaskRefusal::Unavailable)
-    } else if !filter::tolerates_node(pod, node) {
-        Some(TaskRefusal::DiskPressure)
+    } else if let Some(pressure) = filter::blocking_taints(pod, node).next() {
+        Some(match pressure.key.as_str() {
+            TAINT_MEMORY_PRESSURE => TaskRefusal::MemoryPressure,
+            TAINT_PID_PRESSURE => TaskRefusal::PidPressure,
+            _ => TaskRefusal::DiskPressure,
+        })
     } else if !node.allocatable.has_room(&node.requested, &pod.requests) {
         Some(TaskRefusal::Resources)
     } else if !meets_constraints() {

@@ -456,6 +456,7 @@ pub const ANNOTATION_SLOTS: &str = "pontoon.io/slots";
 /// The slots in which the current update has replaced a pod of another ReplicaSet.
 pub const ANNOTATION_REPLACED_SLOTS: &str = "pontoon.io/replaced-slots";
 /// `true` on such a ReplicaSet: its pods start only after those that they replace have stopped.
+/// A task has `true` or `false`, so that its node can enforce this.
 pub const ANNOTATION_STOP_FIRST: &str = "pontoon.io/stop-first";
 /// How long a deleted pod may [finish its requests](crate::drain) before its grace period begins.
 pub const ANNOTATION_DRAIN_TIMEOUT: &str = "pontoon.io/drain-timeout";

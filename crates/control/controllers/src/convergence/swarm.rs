@@ -10,8 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use pontoon_cache::Key;
 use pontoon_model::docker::{ObjectContent, PreviousService, previous_revision};
 use pontoon_model::names::{
-    ANNOTATION_PLACEMENT, ANNOTATION_RESTART, ANNOTATION_SLOT, ANNOTATION_UPDATE,
-    ANNOTATION_UPDATE_STATUS, LABEL_CONTROL_PLANE, LABEL_DOCKER_SERVICE,
+    ANNOTATION_CONTAINER, ANNOTATION_PLACEMENT, ANNOTATION_RESTART, ANNOTATION_SLOT,
+    ANNOTATION_STOP_FIRST, ANNOTATION_UPDATE, ANNOTATION_UPDATE_STATUS, CONDITION_DISK_UNWRITABLE,
+    LABEL_CONTROL_PLANE, LABEL_DOCKER_SERVICE,
 };
 use pontoon_model::resource;
 use proptest::prelude::*;
@@ -121,6 +122,108 @@ fn a_task_stops_before_its_replacement_starts() {
         );
         assert_eq!(world.api.created["pods"], 10);
     }
+}
+
+/// A global service with these settings of its updates.
+fn global_service(update: &Value) -> Value {
+    let mut service = service(0, update);
+    service["spec"] = spec("one");
+    service
+}
+
+/// A replicated service with one task, which writes to a volume with these options.
+fn service_with_volume(options: &Value) -> Value {
+    let mut service = service(1, &json!({}));
+    let template = &mut service["spec"]["template"];
+    let settings = json!({"volumes": {"v": {"name": "data", "options": options}}});
+    template["metadata"]["annotations"][ANNOTATION_CONTAINER] = json!(settings.to_string());
+    template["spec"]["volumes"] = json!([{"name": "v", "emptyDir": {}}]);
+    template["spec"]["containers"][0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
+    service
+}
+
+fn only_pod(world: &SimulatedWorld) -> Key {
+    let pods: Vec<Key> = world.api.pods().map(|(key, _)| key.clone()).collect();
+    assert_eq!(pods.len(), 1, "{pods:?}");
+    pods[0].clone()
+}
+
+/// Sets or clears a condition of the node `a`.
+fn set_condition(world: &mut SimulatedWorld, name: &str, status: &str) {
+    let node = Key::new(resource::NODES, None, "a");
+    let mut conditions = world.api.objects[&node]["status"]["conditions"].clone();
+    let all = conditions.as_array_mut().unwrap();
+    all.retain(|condition| condition["type"] != name);
+    all.push(json!({"type": name, "status": status}));
+    world.report(&node, json!({"conditions": conditions}));
+    world.settle(30);
+}
+
+#[test]
+fn tasks_tell_their_node_the_update_order() {
+    for (order, expected) in [("stop-first", "true"), ("start-first", "false")] {
+        let update = json!({"Order": order});
+        for (kind, body) in [
+            (resource::DEPLOYMENTS, service(1, &update)),
+            (resource::DAEMON_SETS, global_service(&update)),
+        ] {
+            let mut world = SimulatedWorld::with_nodes(0, 1);
+            world.create(kind, Some("default"), body);
+            world.settle(30);
+            let pod = &world.api.objects[&only_pod(&world)];
+            assert_eq!(pod["metadata"]["annotations"][ANNOTATION_STOP_FIRST], expected);
+        }
+    }
+}
+
+#[test]
+fn a_deleted_task_on_shared_storage_stops_before_any_node_gets_its_replacement() {
+    for seed in 0..SEEDS {
+        let mut world = SimulatedWorld::with_nodes(seed, NODES.len());
+        let service = service_with_volume(&json!({"type": "nfs", "device": ":/data"}));
+        world.create(resource::DEPLOYMENTS, Some("default"), service);
+        world.settle(30);
+
+        forbid_two_tasks_in_a_slot(&mut world);
+        for _ in 0..5 {
+            world.delete(&only_pod(&world), Propagation::Background);
+            world.settle(30);
+        }
+        assert_eq!((world.count_ready(), world.api.created["pods"]), (1, 6));
+    }
+}
+
+#[test]
+fn a_task_keeps_running_while_its_successor_could_not_start() {
+    let mut world = SimulatedWorld::with_nodes(0, 1);
+    world.create(resource::DEPLOYMENTS, Some("default"), service_with_volume(&json!({})));
+    world.settle(30);
+    set_condition(&mut world, CONDITION_DISK_UNWRITABLE, "True");
+
+    let annotations = json!({"changed": "yes"});
+    let change = json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
+    world.patch(&deployment_key("web"), change);
+    world.settle(60);
+    assert_eq!((world.count_ready(), world.api.created["pods"]), (1, 1));
+
+    set_condition(&mut world, CONDITION_DISK_UNWRITABLE, "False");
+    assert_eq!((world.count_ready(), world.api.created["pods"]), (1, 2));
+}
+
+#[test]
+fn an_evicted_global_task_returns_when_the_pressure_has_ended() {
+    let mut world = SimulatedWorld::with_nodes(0, 1);
+    world.create(resource::DAEMON_SETS, Some("default"), global_service(&json!({})));
+    world.settle(30);
+    set_condition(&mut world, "MemoryPressure", "True");
+
+    let evicted = json!({"phase": "Failed", "reason": "Evicted", "conditions": []});
+    world.report(&only_pod(&world), evicted);
+    world.settle(60);
+    assert_eq!((world.count_ready(), world.api.created["pods"]), (0, 1));
+
+    set_condition(&mut world, "MemoryPressure", "False");
+    assert_eq!((world.count_ready(), world.api.created["pods"]), (1, 2));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_cache::Cache;
@@ -23,6 +24,9 @@ use crate::slots::{self, Slots};
 use crate::swarm_update::{
     SwarmUpdate, UpdateFailureAction, UpdateProgress, can_take_over, is_starting, status_annotation,
 };
+
+/// The pause between two checks whether a node can start the successors of its pods again.
+const BLOCKED_PAUSE: Duration = Duration::from_secs(10);
 
 /// A ReplicaSet with its slots.
 struct SlottedSet {
@@ -217,7 +221,12 @@ impl<'r, 'a> SlottedRollout<'r, 'a> {
         let action = self.update.action_after(progress.failed.len(), total);
         if action.is_none() && !self.is_paused() {
             let count = self.update.parallelism(total).saturating_sub(progress.busy);
-            outdated.iter().take(count).for_each(|slot| self.replace(*slot));
+            let (blocked, free): (Vec<u32>, Vec<u32>) =
+                outdated.iter().partition(|slot| self.is_blocked(**slot));
+            free.into_iter().take(count).for_each(|slot| self.replace(slot));
+            if !blocked.is_empty() {
+                self.rollout.plan.requeue_in(BLOCKED_PAUSE);
+            }
         }
         self.write();
         // Put these actions last: they can conflict with status updates of nodes, and a conflict
@@ -231,6 +240,14 @@ impl<'r, 'a> SlottedRollout<'r, 'a> {
         } else if outdated.is_empty() && progress.busy == 0 && !self.rollout.patches_deployment {
             self.set_status(&self.update.completed(now));
         }
+    }
+
+    /// Whether the old pod in a slot would be stopped for a successor that can't start.
+    fn is_blocked(&self, slot: u32) -> bool {
+        let (cache, template) = (self.rollout.cache, &self.rollout.spec.template);
+        let mut old = self.old.iter().filter_map(|set| set.pods.get(&slot));
+        self.update.stops_first()
+            && old.any(|pod| placement::pressure::blocks_successor(cache, pod, template))
     }
 
     /// Moves a slot to the new ReplicaSet.

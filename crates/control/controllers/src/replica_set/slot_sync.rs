@@ -7,12 +7,16 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ReplicaSet;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
-use pontoon_model::names::{ANNOTATION_SLOT, ANNOTATION_SLOTS, ANNOTATION_STOP_FIRST};
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key, Liveness};
+use pontoon_model::docker::{self, ContainerSettings};
+use pontoon_model::names::{
+    ANNOTATION_CONTAINER, ANNOTATION_SLOT, ANNOTATION_SLOTS, ANNOTATION_STOP_FIRST,
+};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
+use pontoon_model::volumes::Sharing;
 use serde_json::json;
 
 use super::{MAX_BURST, create_pods, delete_pods};
@@ -92,12 +96,16 @@ fn assign_slot(pod: &Pod, slot: u32) -> PlanAction {
     edit::conditional_patch(&key, meta, PatchedPart::Whole, patch)
 }
 
-/// The slots in which this ReplicaSet must not start pods, because another one has them. Its pods
-/// have to stop first: a port of the host or a volume may be free only then. While an update moves
-/// a slot, two ReplicaSets have it, and it belongs to the newer one.
+/// Whether the pods of a ReplicaSet start only after their predecessors have stopped.
+pub(super) fn stops_first(meta: &ObjectMeta) -> bool {
+    meta.annotations.as_ref().is_some_and(|all| all.contains_key(ANNOTATION_STOP_FIRST))
+}
+
+/// The slots in which this ReplicaSet must not start pods yet, mostly because another one has them.
+/// Its pods have to stop first: a port of the host or a volume may be free only then. While an
+/// update moves a slot, two ReplicaSets have it, and it belongs to the newer one.
 fn taken_slots(meta: &ObjectMeta, cache: &Cache) -> Slots {
-    let annotations = meta.annotations.as_ref();
-    if annotations.is_none_or(|all| !all.contains_key(ANNOTATION_STOP_FIRST)) {
+    if !stops_first(meta) {
         return Slots::new();
     }
     let mut owners = meta.owner_references.iter().flatten();
@@ -105,7 +113,9 @@ fn taken_slots(meta: &ObjectMeta, cache: &Cache) -> Slots {
         return Slots::new();
     };
     let sets = cache.controlled::<ReplicaSet>(&deployment.uid);
-    let mut taken = Slots::new();
+    let own = cache.controlled::<Pod>(meta.uid.as_deref().unwrap_or_default());
+    let writing = own.filter(|pod| is_stopping(pod, cache) && writes_to_shared_storage(pod, cache));
+    let mut taken: Slots = writing.filter_map(|pod| slots::of_pod(pod)).collect();
     for other in sets.map(|set| &set.metadata).filter(|other| other.uid != meta.uid) {
         let pods = cache.controlled::<Pod>(other.uid.as_deref().unwrap_or_default());
         let running = pods.filter(|pod| pod.may_run());
@@ -115,6 +125,40 @@ fn taken_slots(meta: &ObjectMeta, cache: &Cache) -> Slots {
         }
     }
     taken
+}
+
+/// Whether the pod is deleted, and its node will report its exit. Pods on other nodes are left to
+/// the rules of [`crate::failover`].
+fn is_stopping(pod: &Pod, cache: &Cache) -> bool {
+    let responds = |node: &str| matches!(cache.liveness(node), None | Some(Liveness::Alive));
+    pod.is_terminating() && pod.may_run() && pod.node_name().is_some_and(responds)
+}
+
+/// Whether a successor on another node would write to the same files, as on NFS. A node can only
+/// make a task wait for a predecessor that runs on the same node.
+fn writes_to_shared_storage(pod: &Pod, cache: &Cache) -> bool {
+    let Some(spec) = &pod.spec else { return false };
+    let settings: ContainerSettings =
+        docker::annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER)
+            .unwrap_or_default();
+
+    let is_shared = |volume: &&Volume| match &volume.persistent_volume_claim {
+        Some(source) => {
+            let namespace = pod.metadata.namespace.as_deref();
+            let claim = cache.get::<PersistentVolumeClaim>(namespace, &source.claim_name);
+            let modes = claim.and_then(|claim| claim.spec.as_ref()?.access_modes.as_ref());
+            Sharing::of(modes) == Sharing::Cluster
+        }
+        None => {
+            let device = settings.volumes.get(&volume.name).and_then(|it| it.options.get("device"));
+            device.is_some_and(|device| !device.starts_with("/dev/"))
+        }
+    };
+    let is_written = |volume: &Volume| {
+        let mut mounts = spec.containers.iter().flat_map(|it| it.volume_mounts.iter().flatten());
+        mounts.any(|mount| mount.name == volume.name && mount.read_only != Some(true))
+    };
+    spec.volumes.iter().flatten().filter(is_shared).any(is_written)
 }
 
 /// The ReplicaSets that may have waited for a pod of another one to stop.

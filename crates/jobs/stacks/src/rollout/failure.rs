@@ -55,16 +55,17 @@ pub(super) async fn describe(
 }
 
 /// A line for each node whose disk may explain why these tasks don't run. If a task hasn't been
-/// scheduled, that can be any node.
+/// scheduled, that can be any node. An unwritable disk also delays an update before it has new tasks.
 pub(super) fn disk_problems(cache: &Cache, tasks: &[&Task]) -> String {
     let describe = |node: &Node| {
         node.condition(NodeConditionType::DiskPressure).filter(|it| it.is_true())?;
         let name = node.metadata.name.as_ref()?;
-        tasks.iter().find(|task| task.node.as_ref().is_none_or(|own| own == name))?;
+        let has_task = tasks.iter().any(|task| task.node.as_ref().is_none_or(|own| own == name));
 
         let problem = match node.condition(CONDITION_DISK_UNWRITABLE) {
             Some(condition) if condition.is_true() => "is not writable",
-            _ => "is almost full, or was in the last few minutes",
+            _ if has_task => "is almost full, or was in the last few minutes",
+            _ => return None,
         };
         Some(format!("\nThe disk of node {name} {problem}. For details, run `pontoon problems`."))
     };

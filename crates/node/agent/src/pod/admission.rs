@@ -2,6 +2,7 @@
 //! its node has passed no scheduler, and the scheduler may have known an older state of the node.
 
 pub(crate) mod ledger;
+mod succession;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_agent_state::pod_spec::{is_docker_container, spec};
@@ -57,7 +58,8 @@ pub(crate) enum Verdict {
     Reject(PodFailure),
 }
 
-/// Whether the pod is admitted without a check. Docker's and Swarm's nodes refuse no container.
+/// Whether the pod is admitted whatever the node's resources and pressure are. Docker's and Swarm's
+/// nodes refuse no container.
 pub(crate) fn is_exempt(pod: &Pod) -> bool {
     let labels = pod.metadata.labels.as_ref();
     let is_task = labels.is_some_and(|all| all.contains_key(LABEL_DOCKER_SERVICE));
@@ -87,6 +89,9 @@ fn pressure_against<'n>(pod: &Pod, node: &'n Node) -> Option<&'n str> {
 
 /// The verdict on a new pod. `node` is the node's own object.
 pub(crate) fn judge(pod: &Pod, node: Option<&Node>, usage: &Usage) -> Verdict {
+    if is_exempt(pod) {
+        return Verdict::Admit;
+    }
     if let Some(failure) = wrong_system(pod) {
         return Verdict::Reject(failure);
     }

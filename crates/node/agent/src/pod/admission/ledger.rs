@@ -12,6 +12,7 @@ use pontoon_backoff::Schedule;
 use pontoon_metrics::maps::Entries;
 use pontoon_model::pod_state::{PodConditionType, PodExt};
 
+use super::succession::{Slot, waits_for_predecessor};
 use super::{Demand, Usage, Verdict, has_started, judge};
 use crate::pod::state::{KUBELET_BACKOFF, after};
 
@@ -34,6 +35,8 @@ pub(crate) enum Tenure {
 
 #[derive(Debug, PartialEq)]
 struct Entry {
+    name: String,
+    slot: Option<Slot>,
     demand: Demand,
     tenure: Tenure,
     /// Whether the pod stays without an assignment.
@@ -73,7 +76,13 @@ impl Entries for Ledger {
 impl Ledger {
     /// Enters what the pod has now. Returns whether that is a change.
     pub(crate) fn set(&mut self, pod: &Pod, tenure: Tenure) -> bool {
-        let entry = Entry { demand: Demand::of(pod), tenure, is_local: is_docker_container(pod) };
+        let entry = Entry {
+            name: name(pod).to_owned(),
+            slot: Slot::of(pod),
+            demand: Demand::of(pod),
+            tenure,
+            is_local: is_docker_container(pod),
+        };
         let is_changed = self.pods.get(uid(pod)) != Some(&entry);
         if is_changed {
             self.pods.insert(uid(pod).to_owned(), entry);
@@ -99,13 +108,45 @@ impl Ledger {
 
     /// Judges a new pod and enters the result. Also returns whether the ledger has changed.
     pub(crate) fn decide(&mut self, pod: &Pod, assignments: &Assignments) -> (Verdict, bool) {
-        let verdict = judge(pod, assignments.node.as_deref(), &self.usage(pod, assignments));
+        let verdict = match self.predecessor(pod, assignments) {
+            Some(name) => Verdict::Wait(format!("The previous replica {name} has not exited yet")),
+            None => judge(pod, assignments.node.as_deref(), &self.usage(pod, assignments)),
+        };
         let is_changed = match verdict {
             Verdict::Admit => self.set(pod, Tenure::Staying),
             Verdict::Wait(_) => self.remove(pod),
             Verdict::Reject(_) => self.set(pod, Tenure::Out),
         };
         (verdict, is_changed)
+    }
+
+    /// The name of a pod that has to exit before this new one may start.
+    pub(crate) fn predecessor<'a>(
+        &'a self,
+        new: &Pod,
+        assignments: &'a Assignments,
+    ) -> Option<&'a str> {
+        let slot = Slot::of(new)?;
+        let active = || assignments.pods.values().filter(|pod| pod.is_active());
+        for (other, entry) in self.pods.iter().filter(|(other, _)| *other != uid(new)) {
+            if entry.tenure == Tenure::Out || entry.slot.as_ref() != Some(&slot) {
+                continue;
+            }
+            // The assignments tell of a deletion sooner than the pod's worker.
+            let is_leaving =
+                entry.tenure == Tenure::Terminating || active().all(|pod| uid(pod) != other);
+            if waits_for_predecessor(new, is_leaving) {
+                return Some(&entry.name);
+            }
+        }
+
+        // After a reboot, the pods that ran before get their workers one by one.
+        let mut resuming = active().filter(|pod| {
+            has_started(pod) && uid(pod) != uid(new) && !self.pods.contains_key(uid(pod))
+        });
+        let in_slot = resuming.find(|pod| Slot::of(pod).as_ref() == Some(&slot))?;
+        let is_leaving = false;
+        waits_for_predecessor(new, is_leaving).then(|| name(in_slot))
     }
 
     /// Counts a rejection for the pod's controller.
@@ -155,6 +196,10 @@ impl Rejections {
 
 fn uid(pod: &Pod) -> &str {
     pod.metadata.uid.as_deref().unwrap_or_default()
+}
+
+fn name(pod: &Pod) -> &str {
+    pod.metadata.name.as_deref().unwrap_or_default()
 }
 
 /// The uid of the pod's controller.

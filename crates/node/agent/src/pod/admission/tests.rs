@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use pontoon_agent_state::Assignments;
-use pontoon_model::names::LABEL_DOCKER_CONTAINER;
+use pontoon_model::names::{ANNOTATION_SLOT, ANNOTATION_STOP_FIRST, LABEL_DOCKER_CONTAINER};
 use serde_json::{Value, json};
 
 use super::ledger::{Ledger, Tenure};
@@ -240,4 +240,86 @@ fn each_successor_of_a_rejected_pod_waits_twice_as_long() {
     let scheduled = json!({"conditions": [{"type": "PodScheduled", "status": "True"}]});
     replica.status = serde_json::from_value(scheduled).unwrap();
     assert_eq!(wait(&ledger, now, &replica), 5);
+}
+
+/// A task of the service `db`. `kind` is that of its controller.
+fn task(name: &str, kind: &str, slot: Option<&str>, stop_first: Option<&str>) -> Pod {
+    let mut task = labelled(pod(name, json!({})), LABEL_DOCKER_SERVICE, "db");
+    let owner =
+        json!({"apiVersion": "v1", "kind": kind, "name": name, "uid": name, "controller": true});
+    task.metadata.owner_references = serde_json::from_value(json!([owner])).unwrap();
+    for (key, value) in [(ANNOTATION_SLOT, slot), (ANNOTATION_STOP_FIRST, stop_first)] {
+        let annotation = value.map(|value| (key.to_owned(), value.to_owned()));
+        task.metadata.annotations.get_or_insert_default().extend(annotation);
+    }
+    task
+}
+
+#[test]
+fn a_task_waits_for_its_predecessor_unless_its_service_starts_first() {
+    for (kind, slot) in [("ReplicaSet", Some("1")), ("DaemonSet", None)] {
+        // The answers for a stop-first task, a start-first task, and one that doesn't say.
+        for (tenure, is_assigned, expected) in [
+            (Tenure::Staying, true, ["Wait", "Admit", "Admit"]),
+            (Tenure::Staying, false, ["Wait", "Admit", "Wait"]),
+            (Tenure::Terminating, true, ["Wait", "Admit", "Wait"]),
+            (Tenure::Terminating, false, ["Wait", "Admit", "Wait"]),
+            (Tenure::Out, true, ["Admit"; 3]),
+        ] {
+            let answers = [Some("true"), Some("false"), None].map(|stop_first| {
+                let mut node = Fixture::new();
+                let old = task("old", kind, slot, None);
+                node.ledger.set(&old, tenure);
+                if is_assigned {
+                    node.assign(&old);
+                }
+                node.answer(&task("new", kind, slot, stop_first))
+            });
+            assert_eq!(answers, expected, "{kind} {tenure:?} {is_assigned}");
+        }
+    }
+}
+
+#[test]
+fn only_a_task_in_the_same_slot_is_a_predecessor() {
+    let replica = |name: &str, slot: &str| task(name, "ReplicaSet", Some(slot), Some("true"));
+    let mut elsewhere = replica("new", "1");
+    elsewhere.metadata.namespace = Some("staging".to_owned());
+    let of_kubernetes = |name: &str| labelled(replica(name, "1"), "app", "db");
+
+    for (old, new, expected) in [
+        (replica("old", "1"), replica("new", "1"), "Wait"),
+        (replica("old", "1"), replica("new", "2"), "Admit"),
+        (replica("old", "1"), labelled(replica("new", "1"), LABEL_DOCKER_SERVICE, "web"), "Admit"),
+        (replica("old", "1"), elsewhere, "Admit"),
+        (task("old", "Job", None, None), task("new", "Job", None, None), "Admit"),
+        (of_kubernetes("old"), of_kubernetes("new"), "Admit"),
+    ] {
+        let mut node = Fixture::new();
+        node.ledger.set(&old, Tenure::Terminating);
+        assert_eq!(node.answer(&new), expected, "{:?}", new.metadata);
+    }
+}
+
+#[test]
+fn a_predecessor_that_resumes_after_a_reboot_counts() {
+    let mut node = Fixture::new();
+    let mut old = task("old", "ReplicaSet", Some("1"), None);
+    old.status = serde_json::from_value(json!({"startTime": "2026-01-01T00:00:00Z"})).unwrap();
+    node.assign(&old);
+
+    let verdict = node.verdict(&task("new", "ReplicaSet", Some("1"), Some("true")));
+    assert_eq!(verdict, Verdict::Wait("The previous replica old has not exited yet".to_owned()));
+}
+
+#[test]
+fn tasks_are_admitted_under_pressure() {
+    let mut node = Fixture::new();
+    let object = Arc::make_mut(node.assignments.node.as_mut().unwrap());
+    let conditions = ["MemoryPressure", "DiskPressure", "PIDPressure"]
+        .map(|name| json!({"type": name, "status": "True"}));
+    object.status.as_mut().unwrap().conditions = serde_json::from_value(json!(conditions)).unwrap();
+
+    assert_eq!(node.answer(&task("new", "ReplicaSet", Some("1"), Some("true"))), "Admit");
+    assert_eq!(node.answer(&pod("other", json!({}))), "Wait");
 }

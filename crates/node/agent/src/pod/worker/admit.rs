@@ -59,7 +59,7 @@ impl Admission {
         if !has_run && !is_ending(pod, state) {
             continue_runs(pod, state);
         }
-        if has_run || has_started(pod) || is_exempt(pod) || is_ending(pod, state) {
+        if has_run || has_started(pod) || is_ending(pod, state) || self.needs_no_verdict(pod) {
             return self.update_ledger(pod, state, has_sandbox);
         }
         let (now, ledger) = (self.shared.now(), self.shared.ledger.subscribe());
@@ -67,6 +67,11 @@ impl Admission {
         let explain_at = Some(after(now, EXPLAIN_AFTER));
         let assignments = self.shared.assignments.clone();
         self.candidate = Some(Candidate { application, explain_at, ledger, assignments });
+    }
+
+    fn needs_no_verdict(&self, pod: &Pod) -> bool {
+        let assignments = self.shared.assignments.borrow().clone();
+        is_exempt(pod) && self.shared.ledger.borrow().predecessor(pod, &assignments).is_none()
     }
 
     /// Admits or rejects a candidate, if it is time for that. Returns when to try again.

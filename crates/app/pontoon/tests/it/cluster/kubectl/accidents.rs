@@ -4,6 +4,7 @@
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
+use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use serde_json::{Value, json};
 
 use super::super::small_disk;
@@ -15,6 +16,7 @@ use crate::world::{World, disk_with_room, machines, run, small_machines, text, w
 scenario!(with_a_small_worker: set_up => [
     a_short_outage_destroys_nothing,
     a_label_lets_a_task_leave_its_volume,
+    a_deleted_task_exits_before_its_successor_starts,
     the_grace_period_is_a_setting,
     only_the_pod_that_fills_the_disk_is_evicted,
     a_task_is_replaced_under_disk_pressure,
@@ -161,6 +163,34 @@ fn a_label_lets_a_task_leave_its_volume(kubectl: &Kubectl) {
         wait_for_tasks(kubectl, "cache", "a Running");
     });
     docker(kubectl, "service rm cache");
+}
+
+fn a_deleted_task_exits_before_its_successor_starts(kubectl: &Kubectl) {
+    let script = "stop() { until [ -e /data/go ]; do sleep 0.1; done; echo stop >>/data/log; exit; }; \
+                  trap stop TERM; echo start >>/data/log; while :; do sleep 0.1; done";
+    let options = "--name writer --stop-grace-period 10m --mount src=writer,dst=/data";
+    let placement = "--constraint node.hostname==a";
+    docker(
+        kubectl,
+        &format!("service create --detach {options} {placement} box:1 sh -c '{script}'"),
+    );
+    let wait_for_log = |expected: &str| {
+        wait_until(&format!("the log is {expected:?}"), || {
+            (kubectl.try_run("exec deployment/writer -- cat /data/log").out == expected)
+                .then_some(())
+        });
+    };
+    wait_for_log("start\n");
+
+    let old =
+        kubectl.field(&format!("pods -l {LABEL_DOCKER_SERVICE}=writer"), ".items[0].metadata.name");
+    kubectl.run(&format!("delete pod {old} --wait=false"));
+    let event = kubectl.wait_for_event_with("reason=WaitingForAdmission");
+    assert!(event.contains(&old), "{event}");
+    // The container may exit before this command does.
+    kubectl.try_run(&format!("exec {old} -- sh -c ': >/data/go'"));
+    wait_for_log("start\nstop\nstart\n");
+    docker(kubectl, "service rm writer");
 }
 
 fn the_grace_period_is_a_setting(kubectl: &Kubectl) {

@@ -1,4 +1,4 @@
-//! Decides which tasks may start on a node under disk pressure.
+//! Decides which tasks may start on a node that is low on disk space, memory or process IDs.
 //!
 //! Such a node takes no new load, but replacing a task adds none. Without this exemption, an update
 //! would stop a working task, and neither the new version nor the rollback could start.
@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodTemplateSpec};
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, Key};
 use pontoon_model::conditions::ConditionExt;
+use pontoon_model::docker::local_volume;
 use pontoon_model::docker_volumes::slot_of;
 use pontoon_model::names::{
     CONDITION_DISK_UNWRITABLE, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK, NAMESPACE_DEFAULT,
@@ -24,16 +25,19 @@ use pontoon_model::task_record::TaskRecord;
 use pontoon_model::volumes::only_node;
 use pontoon_scheduler::fnv::FnvMap;
 
-use crate::slots;
 use crate::task_history::workload_of;
+use crate::{failover, slots};
 
 /// A node may evict a pod this long before it reports the pressure.
 const REPORT_DELAY: SignedDuration = SignedDuration::from_mins(1);
 
-/// The nodes under disk pressure, each with the time when the pressure began.
-type Pressure<'c> = BTreeMap<&'c str, Timestamp>;
+const PRESSURE: [NodeConditionType; 3] = [
+    NodeConditionType::DiskPressure,
+    NodeConditionType::MemoryPressure,
+    NodeConditionType::PidPressure,
+];
 
-/// The nodes under disk pressure on which these pending pods may start, by the pods' uids.
+/// The nodes under pressure on which these pending pods may start, by the pods' uids.
 #[must_use]
 pub fn pressure_exemptions(cache: &Cache, pods: &[Arc<Pod>]) -> FnvMap<String, BTreeSet<String>> {
     let mut exemptions = FnvMap::default();
@@ -46,83 +50,113 @@ pub fn pressure_exemptions(cache: &Cache, pods: &[Arc<Pod>]) -> FnvMap<String, B
     if tasks_by_owner.is_empty() {
         return exemptions;
     }
-    let pressure: Pressure<'_> =
-        cache.list::<Node>(None).filter_map(|node| pressure_of(node)).collect();
-    if pressure.is_empty() {
+    let nodes = cache.list::<Node>(None);
+    let nodes = nodes.filter(|node| pressure_since(node).is_some() && !is_unwritable(node));
+    let open = BTreeSet::from_iter(nodes.filter_map(|node| node.metadata.name.as_deref()));
+    if open.is_empty() {
         return exemptions;
     }
 
     for (owner, tasks) in tasks_by_owner {
         let Some((key, workload)) = workload_of(tasks[0], cache) else { continue };
-        let open = without_evictions(cache, owner, pressure.clone());
-        let last_nodes = last_nodes(cache, &workload.meta().uid);
+        let of_version = cache.controlled::<Pod>(owner);
+        let evicted = Vec::from_iter(of_version.filter(|pod| is_evicted_by_pressure(cache, pod)));
+        let last_tasks = last_tasks(cache, &workload.meta().uid);
         let job_nodes =
-            Vec::from_iter(open.keys().copied().filter(|node| is_deploy_job_for(cache, key, node)));
+            Vec::from_iter(open.iter().copied().filter(|node| is_deploy_job_for(cache, key, node)));
 
         for task in tasks {
-            let last = slots::of_pod(task).and_then(|slot| last_nodes.get(&slot).copied());
-            let nodes =
-                last.into_iter().chain(volume_nodes(cache, task)).chain(job_nodes.iter().copied());
-            let nodes = nodes.filter(|node| open.contains_key(node)).map(str::to_owned);
-            exemptions.insert(task.metadata.uid.clone().unwrap_or_default(), nodes.collect());
+            let slot = slots::of_pod(task);
+            let last = slot.and_then(|slot| last_tasks.get(&slot).copied());
+            // An evicted task would cause the same shortage again. Another version may start, so
+            // that a rollback or a fix works, and so may the successor of a task that has run since.
+            let has_evicted = |node: &str| {
+                evicted.iter().any(|pod| {
+                    pod.node_name() == Some(node)
+                        && slots::of_pod(pod) == slot
+                        && last.is_none_or(|last| last.created <= created(pod))
+                })
+            };
+
+            let nodes = last.map(|last| last.node).into_iter();
+            let nodes = nodes.chain(volume_nodes(cache, task)).chain(job_nodes.iter().copied());
+            let nodes = nodes.filter(|node| open.contains(node) && !has_evicted(node));
+            let uid = task.metadata.uid.clone().unwrap_or_default();
+            exemptions.insert(uid, nodes.map(str::to_owned).collect());
         }
     }
     exemptions
 }
 
-/// The uid of the ReplicaSet or Job that stands for a task's version.
+/// The uid of a task's controller. A ReplicaSet or Job stands for the task's version.
 fn owner_of_task(pod: &Pod) -> Option<&str> {
     pod.metadata.labels.as_ref()?.get(LABEL_DOCKER_SERVICE)?;
     let mut owners = pod.metadata.owner_references.iter().flatten();
     owners.find(|owner| owner.controller == Some(true)).map(|owner| owner.uid.as_str())
 }
 
+/// Whether an update must leave this working task alone for now: its successor needs the same data,
+/// and nothing can start on that node.
+pub(crate) fn blocks_successor(cache: &Cache, task: &Pod, template: &PodTemplateSpec) -> bool {
+    let node = task.node_name().and_then(|name| cache.node(name));
+    node.is_some_and(|node| is_unwritable(node))
+        && task.is_ready()
+        && failover::volume_left_behind(cache, task).is_some()
+        && local_volume(&task.metadata) == template.metadata.as_ref().and_then(local_volume)
+}
+
+/// Whether the pod is a task that its node has evicted during the pressure that it's still under.
+pub(crate) fn is_evicted_by_pressure(cache: &Cache, pod: &Pod) -> bool {
+    let status = pod.status.as_ref().filter(|status| status.reason.as_deref() == Some("Evicted"));
+    let since = pod.node_name().and_then(|name| pressure_since(cache.node(name)?));
+    let Some((status, since)) = status.zip(since) else { return false };
+
+    let containers = status.container_statuses.iter().flatten();
+    let ends = containers.filter_map(|it| it.state.as_ref()?.terminated.as_ref());
+    let ended = ends.filter_map(|end| Some(end.finished_at.as_ref()?.0)).max();
+    owner_of_task(pod).is_some()
+        && ended.is_none_or(|ended| since.duration_since(ended) <= REPORT_DELAY)
+}
+
+/// When the node came under pressure; `None` if it has none.
+fn pressure_since(node: &Node) -> Option<Timestamp> {
+    let conditions = PRESSURE.into_iter().filter_map(|kind| node.condition(kind));
+    let present = conditions.filter(|condition| condition.is_true());
+    present.map(|condition| condition.since().unwrap_or(Timestamp::UNIX_EPOCH)).min()
+}
+
 /// A node with an unwritable disk reports pressure too, but nothing can start there.
-fn pressure_of(node: &Node) -> Option<(&str, Timestamp)> {
-    let condition = node.condition(NodeConditionType::DiskPressure).filter(|it| it.is_true())?;
-    if node.condition(CONDITION_DISK_UNWRITABLE).is_some_and(ConditionExt::is_true) {
-        return None;
-    }
-    let since =
-        condition.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
-    Some((node.metadata.name.as_deref()?, since))
+fn is_unwritable(node: &Node) -> bool {
+    node.condition(CONDITION_DISK_UNWRITABLE).is_some_and(ConditionExt::is_true)
 }
 
-/// Leaves out the nodes that have evicted a task of this version during their current pressure. It
-/// would fill the disk again. Other versions may start, so that a rollback or a fix works.
-fn without_evictions<'c>(cache: &Cache, owner: &str, mut pressure: Pressure<'c>) -> Pressure<'c> {
-    for pod in cache.controlled::<Pod>(owner) {
-        let status =
-            pod.status.as_ref().filter(|status| status.reason.as_deref() == Some("Evicted"));
-        let Some((status, node)) = status.zip(pod.node_name()) else { continue };
-        let Some(since) = pressure.get(node) else { continue };
-
-        let containers = status.container_statuses.iter().flatten();
-        let ends = containers.filter_map(|it| it.state.as_ref()?.terminated.as_ref());
-        let ended = ends.filter_map(|end| Some(end.finished_at.as_ref()?.0)).max();
-        if ended.is_none_or(|ended| since.duration_since(ended) <= REPORT_DELAY) {
-            pressure.remove(node);
-        }
-    }
-    pressure
+/// The newest scheduled task in a slot, whether or not it still exists.
+#[derive(Clone, Copy)]
+struct LastTask<'c> {
+    created: Option<Timestamp>,
+    node: &'c str,
 }
 
-/// The node of the newest scheduled task in each slot of a service, whether or not it still exists.
-fn last_nodes<'c>(cache: &'c Cache, workload: &'c str) -> BTreeMap<u32, &'c str> {
+/// The last task in each slot of a service.
+fn last_tasks<'c>(cache: &'c Cache, workload: &'c str) -> BTreeMap<u32, LastTask<'c>> {
     let records = cache.controlled::<TaskRecord>(workload).map(|record| &record.spec);
-    let ended =
-        records.filter_map(|task| Some((task.created_at, task.slot?, task.node_name.as_deref()?)));
+    let ended = records.filter_map(|task| {
+        Some((task.slot?, LastTask { created: task.created_at, node: task.node_name.as_deref()? }))
+    });
 
     let sets =
         cache.controlled::<ReplicaSet>(workload).filter_map(|set| set.metadata.uid.as_deref());
     let existing = sets.flat_map(|set| cache.controlled::<Pod>(set)).filter_map(|pod| {
-        let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
-        Some((created, slots::of_pod(pod)?, pod.node_name()?))
+        Some((slots::of_pod(pod)?, LastTask { created: created(pod), node: pod.node_name()? }))
     });
 
     let mut tasks = Vec::from_iter(ended.chain(existing));
-    tasks.sort_by_key(|(created, ..)| *created);
-    tasks.into_iter().map(|(_, slot, node)| (slot, node)).collect()
+    tasks.sort_by_key(|(_, task)| task.created);
+    tasks.into_iter().collect()
+}
+
+fn created(pod: &Pod) -> Option<Timestamp> {
+    pod.metadata.creation_timestamp.as_ref().map(|time| time.0)
 }
 
 /// The nodes with named volumes that the task's slot has used. These outlast the task history.
@@ -197,15 +231,18 @@ mod tests {
 
     #[test]
     fn a_replacement_is_exempt_but_an_added_replica_is_not() {
-        let mut cache = cluster(&["DiskPressure"]);
-        add_object(&mut cache, PODS, task("running", "old", 1, Some("a")));
-        let mut record = object("stopped", Some("web"));
-        record["spec"] = json!({"slot": 2, "nodeName": "a"});
-        add_object(&mut cache, TASK_RECORDS, record);
-        assert_eq!([1, 2, 3].map(|slot| is_exempt(&cache, "new", slot)), [true, true, false]);
+        for pressure in ["DiskPressure", "MemoryPressure", "PIDPressure"] {
+            let mut cache = cluster(&[pressure]);
+            add_object(&mut cache, PODS, task("running", "old", 1, Some("a")));
+            let mut record = object("stopped", Some("web"));
+            record["spec"] = json!({"slot": 2, "nodeName": "a"});
+            add_object(&mut cache, TASK_RECORDS, record);
+            let exempt = [1, 2, 3].map(|slot| is_exempt(&cache, "new", slot));
+            assert_eq!(exempt, [true, true, false], "{pressure}");
 
-        add_object(&mut cache, PODS, task("moved", "old", 2, Some("b")));
-        assert!(!is_exempt(&cache, "new", 2));
+            add_object(&mut cache, PODS, task("moved", "old", 2, Some("b")));
+            assert!(!is_exempt(&cache, "new", 2), "{pressure}");
+        }
     }
 
     #[test]
@@ -228,6 +265,22 @@ mod tests {
             assert_eq!(is_exempt(&cache, "new", 1), may_return, "{time}");
             assert!(is_exempt(&cache, "old", 1), "a rollback may start");
         }
+    }
+
+    #[test]
+    fn an_eviction_does_not_keep_out_the_successor_of_a_running_task() {
+        let mut cache = cluster(&["MemoryPressure"]);
+        let mut evicted = task("evicted", "new", 1, Some("a"));
+        evicted["metadata"]["creationTimestamp"] = json!("2026-01-01T11:00:00Z");
+        evicted["status"] = json!({"phase": "Failed", "reason": "Evicted"});
+        add_object(&mut cache, PODS, evicted);
+        add_object(&mut cache, PODS, task("running", "old", 2, Some("a")));
+        assert_eq!([1, 2].map(|slot| is_exempt(&cache, "new", slot)), [false, true]);
+
+        let mut rolled_back = task("rolled-back", "old", 1, Some("a"));
+        rolled_back["metadata"]["creationTimestamp"] = json!("2026-01-01T12:01:00Z");
+        add_object(&mut cache, PODS, rolled_back);
+        assert!(is_exempt(&cache, "new", 1));
     }
 
     #[test]
