@@ -10,7 +10,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_ip_family::IpFamily;
-use pontoon_model::docker::{self, ContainerSettings};
+use pontoon_model::docker::{self, ComposeSettings, ContainerSettings};
 use pontoon_model::names::{
     ANNOTATION_ALIASES, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE,
     LABEL_NETWORK,
@@ -72,10 +72,12 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let uid = network.meta().uid.as_str();
     let relation = Relation::MemberOf(uid.to_owned());
     let pods = cache.related::<Pod>(&relation);
-    let members: Vec<(ServiceBackend, BTreeSet<String>)> =
-        pods.filter_map(|pod| member(pod, uid, cache)).collect();
+    let (backends, mut members): (Vec<ServiceBackend>, Vec<MemberNames>) =
+        pods.filter_map(|pod| member(pod, uid, cache)).unzip();
+    add_default_names(&mut members);
+    let addresses = backends.iter().map(|backend| backend.address.as_str());
     let names: BTreeMap<&str, &BTreeSet<String>> =
-        members.iter().map(|(member, names)| (member.address.as_str(), names)).collect();
+        addresses.zip(members.iter().map(|member| &member.all)).collect();
     let docker_name = network.meta().annotations.get(ANNOTATION_DOCKER_NAME);
     let annotate = |endpoints: &[Endpoint], annotations: &mut Annotations| {
         let addresses = endpoints.iter().flat_map(|endpoint| &endpoint.addresses);
@@ -100,9 +102,8 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         plan: &mut plan,
         created: 0,
     };
-    let backends = members.iter().map(|(member, _)| member.clone()).collect();
     let no_ports: &[EndpointPort] = &[];
-    writer.write(no_ports, slices(uid, cache), backends);
+    writer.write(no_ports, slices(uid, cache), backends.clone());
     plan
 }
 
@@ -112,12 +113,48 @@ fn slices(uid: &str, cache: &Cache) -> Vec<Arc<EndpointSlice>> {
     slices.filter(|slice| slice.metadata.deletion_timestamp.is_none()).cloned().collect()
 }
 
+/// The names of a pod in a network.
+struct MemberNames {
+    all: BTreeSet<String>,
+    default: Option<DefaultName>,
+}
+
+/// A name such as `shop-db-1`, in lower case. Nobody has chosen it, so other names come first.
+struct DefaultName {
+    name: String,
+    /// The namespace and the stack. A replica shares the name with the one that replaces it.
+    owner: (Option<String>, String),
+}
+
+/// Gives each member its default name, unless that would lead to another container too.
+fn add_default_names(members: &mut [MemberNames]) {
+    let mut owners = BTreeMap::new();
+    let mut taken = BTreeSet::new();
+    for DefaultName { name, owner } in members.iter().flat_map(|member| &member.default) {
+        if *owners.entry(name).or_insert(owner) != owner {
+            taken.insert(name.clone());
+        }
+    }
+    for member in members.iter() {
+        let own = member.default.as_ref().map(|default| &default.name);
+        let chosen = member.all.iter().map(|name| name.to_ascii_lowercase());
+        taken.extend(chosen.filter(|name| owners.contains_key(name) && Some(name) != own));
+    }
+    for member in members {
+        let name = member.default.take().map(|default| default.name);
+        member.all.extend(name.filter(|name| !taken.contains(name)));
+    }
+}
+
+fn default_name(pod: &Pod) -> Option<DefaultName> {
+    let compose = ComposeSettings::of(&pod.metadata)?;
+    let name = compose.default_name(&pod.metadata).filter(|name| name.len() <= NAME_MAX)?;
+    let owner = (pod.metadata.namespace.clone(), compose.stack);
+    Some(DefaultName { name: name.to_ascii_lowercase(), owner })
+}
+
 /// A pod in the network, with its names there. `None` if it has no node yet, or has ended.
-fn member(
-    pod: &Arc<Pod>,
-    network: &str,
-    cache: &Cache,
-) -> Option<(ServiceBackend, BTreeSet<String>)> {
+fn member(pod: &Arc<Pod>, network: &str, cache: &Cache) -> Option<(ServiceBackend, MemberNames)> {
     if pod.node_name().is_none() || pod.is_finished() {
         return None;
     }
@@ -131,7 +168,8 @@ fn member(
     let own_names = pod.metadata.name.iter().chain(docker_name).cloned();
     let node = pod.node_name().and_then(|name| cache.get::<Node>(None, name));
     let own_names = own_names.chain(container_names(pod, node.map(AsRef::as_ref)));
-    Some((member, own_names.chain(attachment.aliases).collect()))
+    let all = own_names.chain(attachment.aliases).collect();
+    Some((member, MemberNames { all, default: default_name(pod) }))
 }
 
 /// The names by which Docker's containers find each other, in addition to their aliases: the host
@@ -182,6 +220,29 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    #[test]
+    fn a_default_name_never_leads_to_two_containers() {
+        let replica = |stack: &str, service: &str, slot: &str| {
+            let settings = json!({"compose": {"stack": stack, "service": service}}).to_string();
+            let annotations = json!({ANNOTATION_CONTAINER: settings, ANNOTATION_SLOT: slot});
+            let pod = serde_json::from_value(json!({"metadata": {"annotations": annotations}}));
+            MemberNames { all: BTreeSet::new(), default: default_name(&pod.unwrap()) }
+        };
+        let mut members = [
+            replica("shop", "web", "1"),
+            // Its successor in a rolling update.
+            replica("shop", "web", "1"),
+            replica("shop", "web", "2"),
+            replica("shop", "db", "1"),
+            MemberNames { all: ["Shop-DB-1".to_owned()].into(), default: None },
+            replica("a-b", "c", "1"),
+            replica("a", "b-c", "1"),
+        ];
+        add_default_names(&mut members);
+        let names = members.map(|member| String::from_iter(member.all));
+        assert_eq!(names, ["shop-web-1", "shop-web-1", "shop-web-2", "", "Shop-DB-1", "", ""]);
+    }
 
     #[test]
     fn containers_of_docker_have_the_names_that_they_have_there() {

@@ -4,6 +4,7 @@
 
 pub mod app;
 pub mod call;
+pub mod compose_names;
 pub mod contents;
 pub mod described_pod;
 pub mod engine;

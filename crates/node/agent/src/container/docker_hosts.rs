@@ -38,7 +38,8 @@ pub(crate) fn hosts(
     let short = full.split_once('.').map_or("", |(short, _)| short);
     // In DNS, a service's name leads only to its ready tasks, and no program can listen on it.
     let compose = docker_settings(pod).unwrap_or_default().compose.unwrap_or_default();
-    let names = format!("{} {}", compose.service, compose.container_name.unwrap_or_default());
+    let container = compose.default_name(&pod.metadata).or(compose.container_name);
+    let names = format!("{} {}", compose.service, container.unwrap_or_default());
     let own = addresses.iter().map(|address| format!("{address} {full} {short} {names}"));
     text.extend(own.filter_map(|words| line(&words, node_address)));
     text

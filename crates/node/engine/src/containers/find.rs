@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
+use pontoon_docker_types::compose_names;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::local::{self, LocalContainer, is_docker_container};
 use pontoon_docker_types::lookup::{self, LookupCandidate};
-use pontoon_model::docker::{ContainerSettings, annotation};
-use pontoon_model::names::ANNOTATION_CONTAINER;
-use pontoon_model::pod_state::PodExt;
 
 use super::found::FoundContainer;
 use crate::engine::Engine;
@@ -28,10 +26,9 @@ pub async fn find(engine: &Engine, wanted: &str) -> DockerResult<FoundContainer>
         object: FoundContainer::Own(container),
     });
     let mut others = others(engine).await;
-    let is_meant = |other: &LocalContainer| container_name(other).as_deref() == Some(wanted);
     let is_taken =
         engine.containers.all().iter().any(|own| own.read(|record| record.name == wanted));
-    if let Some(index) = others.iter().position(is_meant).filter(|_| !is_taken) {
+    if !is_taken && let Some(index) = compose_names::position(&others, wanted)? {
         return Ok(FoundContainer::Other(Box::new(others.swap_remove(index))));
     }
 
@@ -48,14 +45,6 @@ pub async fn find(engine: &Engine, wanted: &str) -> DockerResult<FoundContainer>
 
 pub fn no_such_container(wanted: &str) -> DockerError {
     DockerError::not_found(format!("No such container: {wanted}"))
-}
-
-/// The `container_name` in the Compose file of a current task.
-fn container_name(container: &LocalContainer) -> Option<String> {
-    let pod = Some(&container.pod).filter(|pod| !pod.is_terminating() && !pod.is_finished())?;
-    let mut settings: ContainerSettings =
-        annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER)?;
-    settings.sidecars.remove(&container.container).unwrap_or(settings).compose?.container_name
 }
 
 /// The containers on this node that `docker run` has not created.
