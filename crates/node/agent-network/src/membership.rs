@@ -55,13 +55,16 @@ impl NetworkPod {
         address: Option<Ipv4Addr>,
         interfaces: &mut InterfaceNames,
     ) -> Option<Self> {
-        let LocalNetworking { mut bridges, links, shares } =
+        let LocalNetworking { mut bridges, mut links, shares } =
             LocalNetworking::of(pod).unwrap_or_default();
         let settings = docker_settings(pod);
+        let compose = settings.as_ref().and_then(|settings| settings.compose.as_deref());
+        let is_guest = shares.is_some() || compose.is_some_and(|it| it.network_of.is_some());
         let needs_address = !settings.as_ref().is_some_and(|settings| settings.no_network);
-        if uses_host_network(pod) || shares.is_some() || (needs_address && address.is_none()) {
+        if uses_host_network(pod) || is_guest || (needs_address && address.is_none()) {
             return None;
         }
+        links.extend(compose.into_iter().flat_map(|compose| compose.links.clone()));
         let annotations = pod.metadata.annotations.as_ref();
         let mut attachments = annotations.map(attachments).unwrap_or_default();
         let of_bridges = bridges.iter_mut().map(|one| (&one.network, &mut one.interface));
@@ -79,7 +82,7 @@ impl NetworkPod {
             attachments,
             is_isolated: isolated.is_some_and(|value| value == "true"),
             name_servers: name_servers(pod),
-            stack: pontoon_model::docker::ComposeSettings::of(&pod.metadata).map(|it| it.stack),
+            stack: compose.map(|compose| compose.stack.clone()),
             docker: settings.map(|_| DockerNetworking { bridges, ports, links, has_name_server }),
         };
         (joined.docker.is_some() || joined.concerns_cluster()).then_some(joined)

@@ -63,7 +63,7 @@ use draft::{TemplateDraft, TemplateSource};
 use endpoint::ServiceOwner;
 pub use endpoint::{INGRESS, published_ports, task_host_ports};
 pub(crate) use files::CONTENT_KEY;
-pub use placement::placement_warnings;
+pub use placement::{placement_warnings, restart_policy};
 use references::NoReferences;
 pub use references::{InNamespace, ReferenceKind, ReferencedObject, References};
 pub use refused::{Refused, RefusedOption, check_options, refuse};

@@ -228,11 +228,11 @@ impl NetworkZones {
             }
             _ => text.as_str(),
         };
-        let name = client.links.get(name).map_or(name, String::as_str);
         let find = |name: &str| networks.clone().find_map(|network| network.find(name));
         let in_stack = || find(&format!("{}_{name}", client.stack.as_ref()?));
-        let found = find(name).map(|any| NetworkLookup::Addresses(in_stack().unwrap_or(any)));
-        found.or_else(|| {
+        let linked = client.links.get(name).and_then(|target| find(target));
+        let found = linked.or_else(|| find(name).map(|any| in_stack().unwrap_or(any)));
+        found.map(NetworkLookup::Addresses).or_else(|| {
             let is_missing = client.networks.iter().any(|key| !self.networks.contains_key(key));
             is_missing.then_some(NetworkLookup::Unknown)
         })
@@ -295,6 +295,17 @@ mod tests {
         assert_eq!(find(&zones, 4, "db."), None, "an unknown client");
         for name in ["db.back.", "db.other.svc.cluster.local.", "other.", "."] {
             assert_eq!(find(&zones, 1, name), None, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_link_only_hides_a_name_while_its_target_exists() {
+        let name = Name::from_ascii("db.").unwrap();
+        for (target, last) in [("p", 3), ("missing", 2)] {
+            let links = [("db".to_owned(), target.to_owned())].into();
+            let client = DnsClient { networks: vec![key("front")], links, ..DnsClient::default() };
+            let found = zones().find(&client, &name, "cluster.local");
+            assert_eq!(found, addresses(&[[10, 0, 1, last]]));
         }
     }
 

@@ -82,7 +82,7 @@ pub(crate) fn pod_limits(pod: &Pod, pids: Option<u64>) -> Result<ResourceLimits,
         // Docker's containers can also have swap, which a limit of the pod would not allow.
         memory_limit: sum(|one| one.memory_limit).filter(|_| docker_settings(pod).is_none()),
     });
-    let cpu_shares = docker_settings(pod).as_ref().map(docker_shares).or(limits.cpu_shares);
+    let cpu_shares = docker_settings(pod).as_ref().map(pod_shares).or(limits.cpu_shares);
     Ok(ResourceLimits { pids, cpu_shares, ..limits })
 }
 
@@ -99,9 +99,15 @@ pub(crate) fn apply_docker(settings: &ContainerSettings, limits: &mut ResourceLi
     }
 }
 
-/// The shares of a container with these settings, and of its pod.
+/// The shares of a container with these settings.
 fn docker_shares(settings: &ContainerSettings) -> u64 {
-    settings.run.cpu_shares.unwrap_or(DOCKER_SHARES).clamp(MIN_SHARES, MAX_SHARES)
+    let of_compose = settings.compose.as_ref().and_then(|compose| compose.cpu_shares);
+    settings.run.cpu_shares.or(of_compose).unwrap_or(DOCKER_SHARES).clamp(MIN_SHARES, MAX_SHARES)
+}
+
+/// The highest shares among a pod's containers, so that one with few doesn't starve the others.
+fn pod_shares(settings: &ContainerSettings) -> u64 {
+    settings.sidecars.values().map(docker_shares).fold(docker_shares(settings), u64::max)
 }
 
 /// For each resource the higher of two limits; no limit is the highest.
@@ -212,6 +218,8 @@ mod tests {
             (json!({}), limited.clone(), 1024, Some(200_000)),
             (too_small, limited.clone(), 1024, Some(200_000)),
             (exact, limited, 256, Some(5000)),
+            (json!({"compose": {"cpuShares": 90}}), json!({}), 90, None),
+            (json!({"compose": {"cpuShares": 1}}), json!({}), 2, None),
         ] {
             let metadata = json!({"annotations": {"pontoon.io/container": settings.to_string()}});
             let spec = json!({"containers": [{"name": "c", "resources": resources}]});
@@ -221,6 +229,12 @@ mod tests {
             apply_docker(&docker_settings(&pod).unwrap(), &mut limits);
             assert_eq!((limits.cpu_shares, limits.cpu_quota_us), (Some(shares), quota));
         }
+    }
+
+    #[test]
+    fn a_pod_weighs_as_much_as_its_heaviest_container() {
+        let settings = json!({"compose": {"cpuShares": 2}, "sidecars": {"side": {}}});
+        assert_eq!(pod_shares(&serde_json::from_value(settings).unwrap()), 1024);
     }
 
     #[test]

@@ -80,8 +80,11 @@ pub(crate) struct DockerRestart {
 impl DockerRestart {
     /// The policy in the pod's annotation.
     pub(super) fn of(pod: &Pod) -> Option<Self> {
+        Some(Self::new(pod, &annotation(pod.metadata.annotations.as_ref(), ANNOTATION_RESTART)?))
+    }
+
+    fn new(pod: &Pod, policy: &TaskRestartPolicy) -> Self {
         let (labels, annotations) = (&pod.metadata.labels, &pod.metadata.annotations);
-        let policy: TaskRestartPolicy = annotation(annotations.as_ref(), ANNOTATION_RESTART)?;
         let has_label =
             |name: &str| labels.as_ref().is_some_and(|labels| labels.contains_key(name));
         let runs_once = annotations.as_ref().and_then(|all| all.get(ANNOTATION_RUN_TO_COMPLETION));
@@ -91,13 +94,13 @@ impl DockerRestart {
             TaskRestartCondition::Any if is_job => TaskRestartCondition::OnFailure,
             condition => condition,
         };
-        Some(Self {
+        Self {
             condition,
             delay: policy.delay.map_or(DOCKER_DELAY, Duration::from_nanos).max(SHORTEST_DELAY),
             doubles: has_label(LABEL_DOCKER_CONTAINER),
             max_attempts: policy.max_attempts.unwrap_or(0),
             window: Duration::from_nanos(policy.window.unwrap_or(0)),
-        })
+        }
     }
 
     fn restarts_after(self, exit: &ContainerExit, state: &TrackedContainer) -> bool {
@@ -152,6 +155,11 @@ pub(crate) fn pod_restart_policy(pod: &Pod) -> RestartPolicy {
 
 /// The restart policy of one of `containers`.
 pub(crate) fn container_restart_policy(pod: &Pod, container: &Container) -> RestartPolicy {
+    if containers(pod).len() > 1
+        && let Some(own) = super::compose::settings(pod, &container.name).and_then(|it| it.restart)
+    {
+        return RestartPolicy::Docker(DockerRestart::new(pod, &own));
+    }
     if let Some(restart) = DockerRestart::of(pod) {
         return RestartPolicy::Docker(restart);
     }

@@ -117,6 +117,11 @@ impl AppService {
         self.container.compose.iter().flat_map(|compose| &compose.bound_ports)
     }
 
+    /// The container of another stack whose network it shares.
+    pub fn network_owner(&self) -> Option<&str> {
+        self.container.compose.as_ref()?.network_of.as_deref()
+    }
+
     /// Whether its settings let all its tasks run on one node.
     pub fn fits_one_node(&self) -> bool {
         let spreads = self.endpoint.ports.iter().any(|port| port.publish_mode == "host")

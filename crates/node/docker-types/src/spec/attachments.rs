@@ -1,6 +1,8 @@
 //! The networks of a service's tasks. They are stored in an annotation of the pods and the Service.
 
-use pontoon_model::names::{ANNOTATION_ISOLATED, ANNOTATION_NETWORKS};
+use pontoon_model::names::{
+    ANNOTATION_ISOLATED, ANNOTATION_NETWORKS, LABEL_DOCKER_SERVICE, LABEL_HOSTNAME,
+};
 use pontoon_model::networks::{NETWORKS_MAX, NetworkRequest, parse_requests};
 use serde_json::json;
 
@@ -17,6 +19,17 @@ pub(super) fn write(
     references: &dyn References,
     draft: &mut TemplateDraft,
 ) -> DockerResult<Option<String>> {
+    if let Some(compose) = draft.settings.compose.as_ref().filter(|it| it.network_of.is_some()) {
+        if !networks.is_empty() {
+            return Err(invalid("a service in the network of a container cannot be in others"));
+        }
+        let selector = json!({"matchLabels": {LABEL_DOCKER_SERVICE: compose.network_workload}});
+        let term = json!({"labelSelector": selector, "topologyKey": LABEL_HOSTNAME});
+        let beside = json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]});
+        draft.pod.insert("affinity".to_owned(), json!({"podAffinity": beside}));
+        // A node that doesn't know the setting must not let traffic bypass a VPN container.
+        draft.settings.no_network = true;
+    }
     let mut requests = Vec::new();
     for network in networks {
         let target = network.target.as_str();

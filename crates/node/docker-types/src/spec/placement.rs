@@ -81,7 +81,11 @@ pub(super) fn read(source: &TemplateSource<'_>, task: &mut DockerTaskSpec) {
     task.force_update = forced.and_then(|count| count.parse().ok()).unwrap_or(0);
 }
 
-fn restart_policy(settings: &RestartSettings) -> DockerResult<TaskRestartPolicy> {
+/// The form in which nodes get a restart policy.
+///
+/// # Errors
+/// 400 for an unknown condition.
+pub fn restart_policy(settings: &RestartSettings) -> DockerResult<TaskRestartPolicy> {
     let condition = match settings.condition.as_str() {
         "" | "any" => TaskRestartCondition::Any,
         "on-failure" => TaskRestartCondition::OnFailure,

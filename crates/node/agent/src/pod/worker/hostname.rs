@@ -97,9 +97,13 @@ impl EtcFiles<'_> {
     /// Makes `hosts` and `resolv.conf` those of the pod whose network namespace this one shares: a
     /// VPN client changes them while it runs. Returns false if there is no such pod.
     fn share_etc_files(&self) -> io::Result<bool> {
-        let (config, Some(uid)) = (&self.shared.config, shared_pod(self.pod)) else {
-            return Ok(false);
+        let uid = match shared_pod(self.shared, self.pod) {
+            Ok(Some(uid)) => uid,
+            Ok(None) => return Ok(false),
+            // The pod can't start without that pod, and must not write its own files meanwhile.
+            Err(_) => return Ok(true),
         };
+        let config = &self.shared.config;
         let owner = PodDirs::new(&config.data_dir, &config.run_dir, &uid);
         for name in ["etc/hosts", "etc/resolv.conf"] {
             let own = self.dirs.data.join(name);

@@ -2,6 +2,8 @@
 //! networks: before its containers start, when its annotations change, and after a restart of the
 //! daemon.
 
+mod owner;
+
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +11,11 @@ use std::time::Duration;
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent_network::{LocalNetworking, NetworkPod, PodNetworkError};
+use pontoon_agent_network::{NetworkPod, PodNetworkError};
 use pontoon_backoff::Schedule;
-use pontoon_network::Netns;
 use tokio_util::task::AbortOnDropHandle;
 
+pub(super) use self::owner::{shared_namespace, shared_pod};
 use super::PodWorker;
 use super::registration::PodRegistration;
 use crate::pod::state::{PodState, SandboxState, after};
@@ -142,7 +144,7 @@ impl PodWorker {
 
     /// Connects the running pod if its networks have changed. Returns when to try again.
     pub(super) async fn update_networks(&mut self) -> Option<Timestamp> {
-        let due = self.networks.due?;
+        let Some(due) = self.networks.due else { return self.follow_network_owner() };
         let sandbox = self.sandbox.clone()?;
         if crate::pod::plan::is_pending(due, self.shared.now()) {
             return Some(due);
@@ -164,18 +166,4 @@ impl PodWorker {
         }
         self.networks.due
     }
-}
-
-/// The network namespace of another pod, if this pod shares it.
-pub(super) fn shared_namespace(
-    shared: &WorkerContext,
-    pod: &Pod,
-) -> Result<Option<Arc<Netns>>, PodNetworkError> {
-    let find = |uid: String| shared.networks.namespace_of(&uid);
-    shared_pod(pod).map(|uid| find(uid).ok_or(PodNetworkError::SharedIsGone)).transpose()
-}
-
-/// The uid of the pod whose network namespace this pod shares.
-pub(super) fn shared_pod(pod: &Pod) -> Option<String> {
-    LocalNetworking::of(pod)?.shares
 }
