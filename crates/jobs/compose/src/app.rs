@@ -165,6 +165,7 @@ pub(crate) fn translate(
     let active = active_services(&services, profiles)?;
     let names = services.entries()?.into_iter().map(|(name, _)| name.to_owned()).collect();
     objects.aliases = aliases(&active)?;
+    objects.containers = container_names(&active, name)?;
     add_lone_networks(&active, &scope, &mut objects.networks)?;
     let mut services = translate_services(&active, &scope, &objects, &mut notices)?;
     let placed = semantics::place_binds(&mut services, &scope, &objects, &mut notices)?;
@@ -172,8 +173,9 @@ pub(crate) fn translate(
     let bound_files = Vec::from_iter(services.iter().flat_map(|one| one.bound_files.clone()));
     let hidden = objects.configs.extract_if(.., |_, config| config.is_hidden(&scope));
     let hidden = BTreeMap::from_iter(hidden);
-    let sidecars = sidecars::separate(&mut services, &mut notices)?;
+    let mut sidecars = sidecars::separate(&mut services, &mut notices)?;
     lifetime::mark_ending(&mut services);
+    sidecars::set_restart_policies(&services, &mut sidecars, &mut notices);
     if loader.kept.is_none() {
         services.iter_mut().for_each(|service| lifetime::allow_end(service, &["none"]));
     }
@@ -267,7 +269,14 @@ fn declared(
     };
     let secrets = contents("secrets", ReferenceKind::Secret)?;
     let configs = contents("configs", ReferenceKind::Config)?;
-    Ok(DeclaredObjects { networks, volumes, secrets, configs, aliases: BTreeMap::new() })
+    Ok(DeclaredObjects {
+        networks,
+        volumes,
+        secrets,
+        configs,
+        aliases: BTreeMap::new(),
+        containers: BTreeMap::new(),
+    })
 }
 
 /// Declares a network for each service with `network_mode: none`, which Swarm does not have.
@@ -338,6 +347,22 @@ fn aliases(
         }
     }
     Ok(aliases)
+}
+
+/// The services by the names that Compose gives to their first containers.
+fn container_names(
+    services: &[(&str, ComposeField<'_>)],
+    project: &str,
+) -> ComposeResult<BTreeMap<String, String>> {
+    let mut names = BTreeMap::new();
+    for (name, field) in services {
+        let container = match field.reader()?.take_filled("container_name") {
+            Some(chosen) => chosen.text()?,
+            None => format!("{project}-{name}-1"),
+        };
+        names.insert(container, (*name).to_owned());
+    }
+    Ok(names)
 }
 
 /// Sorts the services, so that each comes after those that it depends on.

@@ -9,6 +9,7 @@ mod directories;
 mod domains;
 mod env_changes;
 mod env_files;
+mod former;
 mod notices;
 mod outline;
 mod prepare;
@@ -424,6 +425,13 @@ impl App {
         self.add_databases(name, version, hides_variables)?;
         for service in &mut self.services {
             defaults::leave_no_gap(service, &self.sidecars);
+            if let Some(compose) = &mut service.spec.container.compose {
+                // The deployment fills in the digests once it knows the images.
+                let followed = service.dependencies.iter().filter(|needed| needed.restarts);
+                compose
+                    .restarts_with
+                    .extend(followed.map(|it| (it.service.clone(), String::new())));
+            }
         }
         // Older managers don't know that option, and a version that they have deployed lacks it.
         if hides_variables {

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod binds;
+mod links;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -15,6 +16,7 @@ use pontoon_model::docker::{ComposeSettings, Hook};
 pub use self::addresses::range_without;
 pub(crate) use self::addresses::{bind_ports, read_address, reserve_addresses};
 pub(crate) use self::binds::{RelativeBind, place_binds};
+pub(crate) use self::links::read_external_links;
 pub use self::volumes::ProjectPath;
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::{ComposeField, FieldReader};
@@ -46,8 +48,16 @@ pub(crate) fn read_fields(
         host_ipc: fields.value("ipc", is_host)?,
         post_start: fields.value("post_start", |field| read_hooks(field, context))?,
         pre_stop: fields.value("pre_stop", |field| read_hooks(field, context))?,
+        cpu_shares: read_cpu_shares(fields, context.notices),
         ..ComposeSettings::default()
     })))
+}
+
+/// As in Docker, 0 means the default. Stored files can have any value, so none is an error.
+fn read_cpu_shares(fields: &mut FieldReader<'_>, notices: &mut Vec<String>) -> Option<u64> {
+    let shares = fields.take_filled("cpu_shares")?.count();
+    let shares = shares.inspect_err(|why| notices.push(format!("{why}; it has no effect")));
+    shares.ok().filter(|shares| *shares > 0)
 }
 
 fn read_hooks(
@@ -98,9 +108,9 @@ pub(crate) fn order_sidecars(services: &mut [StackService]) -> ComposeResult<()>
             it.service != service.name && tasks.get(&it.service) == Some(&task)
         });
         for needed in service.host.clone().into_iter().chain(inside) {
-            if needed.condition == DependencyCondition::Completed {
-                let why = "can't wait for this service to complete, because services that share a \
-                    network keep running";
+            if needed.condition == DependencyCondition::Completed && needed.service == task {
+                let why = "can't wait for this service to complete, because its network ends with \
+                    it";
                 return Err(ComposeError::new(format!("{}: {why}", needed.place)));
             }
             compose

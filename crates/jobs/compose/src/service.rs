@@ -42,6 +42,7 @@ pub(crate) use reach::{DEFAULT_NETWORK, NO_NETWORK, lone_network};
 pub(crate) const NO_SOURCE: &str =
     "a pasted file has no source to build; run `pontoon compose up --build` in its directory";
 const ONLY_FOR_STACKS: &str = "it only applies to stacks, which `pontoon deploy` creates";
+const ONLY_WITH_COMPOSE: &str = "it only applies to stacks with Compose semantics";
 const NO_TUNING: &str = "use `deploy.resources`";
 const OWN_NAMESPACE: &str = "each replica always gets Linux namespaces of its own";
 
@@ -71,12 +72,12 @@ const WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("cpu_quota", NO_TUNING),
     ("cpu_rt_period", NO_TUNING),
     ("cpu_rt_runtime", NO_TUNING),
-    ("cpu_shares", NO_TUNING),
+    ("cpu_shares", ONLY_WITH_COMPOSE),
     ("cpuset", NO_TUNING),
     ("develop", ""),
     ("device_cgroup_rules", "name the devices in `devices`"),
     ("domainname", "put the fully qualified name in `hostname`"),
-    ("external_links", "put both services into one network"),
+    ("external_links", ONLY_WITH_COMPOSE),
     ("ipc", OWN_NAMESPACE),
     ("isolation", "only Windows has it"),
     ("mac_address", "the cluster chooses addresses"),
@@ -111,6 +112,8 @@ pub(crate) struct DeclaredObjects {
     pub configs: BTreeMap<String, DeclaredObject<AppContent>>,
     /// Further names of services in their networks.
     pub aliases: BTreeMap<String, BTreeSet<String>>,
+    /// The services by the names of their first containers.
+    pub containers: BTreeMap<String, String>,
 }
 
 /// What a service waits for before it starts.
@@ -132,6 +135,9 @@ pub struct ServiceDependency {
     pub condition: DependencyCondition,
     /// Whether it is an error if the file does not have the other service.
     pub is_required: bool,
+    /// Whether a restart or update of the other service restarts this one.
+    #[serde(default)]
+    pub restarts: bool,
     /// Its file, line and path.
     pub place: String,
 }
@@ -279,6 +285,7 @@ fn read(
     reach::read(&mut fields, &mut context, &mut draft)?;
     deploy::read(&mut fields, &mut context, &mut draft)?;
     x_ports::read(&mut fields, &mut context, &mut draft)?;
+    reach::check_guest(field, &mut draft)?;
     draft.exposed_port = fields.take("expose").as_ref().and_then(ports::only_exposed);
     if let Some(compose) = &mut draft.spec.container.compose {
         compose.default_port = draft.exposed_port;
@@ -287,7 +294,7 @@ fn read(
     if scope.loader.kept.is_some() {
         draft.pull_policy = pull_policy::read(&mut fields, context.notices);
     }
-    draft.dependencies = read_dependencies(&mut fields, context.notices)?;
+    draft.dependencies = read_dependencies(&mut fields, &mut context)?;
     // These fields were read before.
     for known in ["container_name", "links", "profiles"] {
         fields.take(known);
@@ -306,7 +313,7 @@ fn read(
 /// Reads `depends_on`.
 fn read_dependencies(
     fields: &mut FieldReader<'_>,
-    notices: &mut Vec<String>,
+    context: &mut ServiceContext<'_>,
 ) -> ComposeResult<Vec<ServiceDependency>> {
     let Some(field) = fields.take("depends_on") else { return Ok(Vec::new()) };
     if field.node.map().is_none() {
@@ -316,6 +323,7 @@ fn read_dependencies(
             service,
             condition,
             is_required: true,
+            restarts: false,
             place: field.place(),
         };
         return Ok(names.map(started).collect());
@@ -336,18 +344,23 @@ fn read_dependencies(
             },
         };
         let is_required = fields.read("required", ComposeField::flag)?.unwrap_or(true);
+        let mut restarts = false;
         if let Some(restart) = fields.take("restart")
             && restart.flag()?
         {
-            let why = "has no effect: use `pontoon restart` for a stack, or `docker service \
-                       update --force` for other services";
-            notices.push(restart.message(why));
+            restarts = context.scope.loader.has_compose_semantics();
+            if !restarts {
+                context
+                    .notices
+                    .push(restart.message(format!("has no effect: {ONLY_WITH_COMPOSE}")));
+            }
         }
-        fields.finish(&[], notices)?;
+        fields.finish(&[], context.notices)?;
         dependencies.push(ServiceDependency {
             service: service.to_owned(),
             condition,
             is_required,
+            restarts,
             place: field.place(),
         });
     }

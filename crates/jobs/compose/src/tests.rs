@@ -1,6 +1,7 @@
 //! Tests of whole projects: against recorded requests of Docker's client, against engines in
 //! memory, and with files as they are found in public.
 
+mod compose_fields;
 mod deployment;
 mod fields;
 mod fuzz;

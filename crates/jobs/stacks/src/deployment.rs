@@ -38,7 +38,7 @@ use crate::site::{self, RunningService, SiteCheck};
 use crate::store::patch_status;
 use crate::takeover::{self, Handoff};
 use crate::volumes::{Copies, SnapshotScope, present_specs, undelete_warnings};
-use crate::{drift, history, images, log, uploads};
+use crate::{deferred, dependents, drift, history, images, log, uploads};
 
 /// How long a node may take to measure the volumes that are copied before the steps.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -290,6 +290,10 @@ impl Run<'_> {
         }
         let is_way_back = self.status.borrow().phase == DeploymentPhase::RollingBack;
         self.pin(&mut desired, has_run.then_some(deployment), is_way_back, report).await?;
+        let restored = deployment.status.services.as_deref().filter(|_| is_way_back);
+        let notices =
+            deferred::choose_forms(&mut desired, restored.unwrap_or_default(), &host.view.read());
+        notices.into_iter().for_each(|notice| report(StackEvent::Notice(notice)));
         if is_way_back && let Some(Ok(failed)) = self.desired.get() {
             let present = present_specs(&desired, &host.view.read());
             uploads::number(&mut desired, &present, Some(failed));
@@ -302,6 +306,7 @@ impl Run<'_> {
             let adjustment = version.controls.adjustment.as_ref().filter(|_| !is_way_back);
             rollout::leave_out_ended(&mut desired, adjustment, &host.view.read());
         }
+        dependents::follow_dependencies(&mut desired, &host.view.read());
         Ok(Arc::new(desired))
     }
 

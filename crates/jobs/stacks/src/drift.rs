@@ -36,13 +36,15 @@ fn record_of_spec(mut spec: AppService) -> ServiceRecord {
     let image = std::mem::take(&mut spec.container.config.image);
     // A restart changes nothing.
     spec.force_update = 0;
+    // Older managers don't see the revision, and must get the same digest.
+    let revision = spec.container.compose.as_mut().map_or(0, |it| std::mem::take(&mut it.revision));
 
     // Earlier deployments have stored digests of this form, which is the one that Docker's API
     // shows.
     let mut shown = spec.to_docker();
     "container".clone_into(&mut shown.task_template.runtime);
     let digest = Digest::of(json!(shown).to_string().as_bytes()).short();
-    ServiceRecord { name: spec.name, image, replicas, digest }
+    ServiceRecord { name: spec.name, image, replicas, digest, revision }
 }
 
 /// A clause for each service that differs from its record.

@@ -26,8 +26,8 @@ pub(crate) use self::details::has_health_check;
 use self::details::{FactReader, ImageFacts};
 use self::registry::DigestSource;
 pub(crate) use self::registry::{LOOKUPS_AT_ONCE, Lookup, Registries};
-use crate::StackHost;
 use crate::volumes::{self, ImageConfigs};
+use crate::{StackHost, network_owners};
 
 /// The timeout of a deployment. It includes the copy of a built image from another node.
 const DEPLOYMENT_TIMEOUT: Duration = Duration::from_mins(10);
@@ -115,9 +115,13 @@ pub(crate) async fn pin(
     }
 
     let cache = host.view.read();
-    set_images(desired, &pins, &facts, &cache);
-    let mut notices = Vec::from_iter(set_default_ports(desired, &facts.configs, &cache));
-    notices.extend(volumes::complete(desired, &facts.configs, is_way_back, &cache)?);
+    let notices = desired.change_forms(|form| {
+        set_images(form, &pins, &facts, &cache);
+        network_owners::resolve(form, &cache)?;
+        let mut notices = Vec::from_iter(set_default_ports(form, &facts.configs, &cache));
+        notices.extend(volumes::complete(form, &facts.configs, is_way_back, &cache)?);
+        Ok::<_, String>(notices)
+    })?;
     drop(cache);
     notices.into_iter().for_each(|text| report(StackEvent::Notice(text)));
 

@@ -23,7 +23,7 @@ use pontoon_docker_types::spec::{
     self, InNamespace, ReferenceKind, ReferencedObject, References, ServiceTarget,
 };
 use pontoon_image::{DefaultRegistry, ImageReference};
-use pontoon_model::docker::docker_name;
+use pontoon_model::docker::{ComposeSettings, docker_name};
 use pontoon_model::grant::{self, ANY, Grant, GrantKind, Grants};
 use pontoon_model::image_namespace::registry_namespace;
 use pontoon_model::names::{ANNOTATION_NETWORKS, LABEL_DOCKER_STACK};
@@ -222,6 +222,9 @@ impl Scope {
         for network in networks.unwrap_or_default() {
             needs.extend(self.of_object(ReferenceKind::Network, &network.name, cache));
         }
+        let compose = template.metadata.as_ref().and_then(ComposeSettings::of);
+        let owner = compose.and_then(|compose| compose.network_of);
+        needs.extend(owner.map(|name| GrantKind::Network.of(format!("container:{name}"))));
     }
 
     fn add_sites(&self, workload: &CachedObject, cache: &Cache, needs: &mut Grants) {

@@ -19,7 +19,7 @@ use crate::images::{KnownImages, PLAN_TIMEOUT, Pinning, Purpose};
 use crate::plan::Transition;
 use crate::reader::StackReader;
 use crate::volumes::{Copies, SnapshotScope, undelete_warnings};
-use crate::{StackHost, databases, history, images, rollout, takeover};
+use crate::{StackHost, databases, deferred, dependents, history, images, rollout, takeover};
 
 const WARNINGS_MAX: usize = 30;
 const WARNING_CHARS_MAX: usize = 400;
@@ -83,10 +83,13 @@ impl Planner<'_> {
             };
             digests = images::pin(host, &mut desired, pinning, &report).await?.digests;
         }
+        let notices = deferred::choose_forms(&mut desired, &[], &self.reader.view.read());
+        warnings.lock().extend(notices);
         if origin.is_some() {
             let adjustment = version.controls.adjustment.as_ref();
             rollout::leave_out_ended(&mut desired, adjustment, &self.reader.view.read());
         }
+        dependents::follow_dependencies(&mut desired, &self.reader.view.read());
 
         let desired = Arc::new(desired);
         if desired.is_preview {

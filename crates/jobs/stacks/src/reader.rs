@@ -108,12 +108,15 @@ impl StackReader {
                 _ => DesiredStack::of(&name, &version, &inputs),
             };
             let mut desired = desired.map_err(|why| why.to_string())?;
-            if let Some(preview) = &version.preview {
-                isolate(&mut desired, preview)?;
-            }
-            if version.stopped {
-                stop(&mut desired);
-            }
+            desired.change_forms(|form| {
+                if let Some(preview) = &version.preview {
+                    isolate(form, preview)?;
+                }
+                if version.stopped {
+                    stop(form);
+                }
+                Ok::<(), String>(())
+            })?;
             Ok(desired)
         })
         .await

@@ -124,6 +124,9 @@ pub struct ServiceRecord {
     pub replicas: Option<u64>,
     /// Of the rest of its specification.
     pub digest: String,
+    /// See [`crate::docker::ComposeSettings::revision`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub revision: u32,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

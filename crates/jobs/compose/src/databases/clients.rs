@@ -199,6 +199,11 @@ fn join_networks(app: &mut App, servers: &BTreeSet<String>, context: &RenderCont
             app.notices.push(format!("{}: {why}", service.place));
             continue;
         }
+        if let Some(owner) = service.spec.network_owner() {
+            let why = "so it can't reach the databases of `pontoon db`";
+            app.notices.push(format!("{}: uses the network of {owner}, {why}", service.place));
+            continue;
+        }
 
         if !added.is_empty() && !joined.iter().any(|network| is_on(service, network)) {
             // An external network would expose the database to other stacks.
@@ -216,6 +221,7 @@ fn join_networks(app: &mut App, servers: &BTreeSet<String>, context: &RenderCont
             service: name.clone(),
             condition: DependencyCondition::Healthy,
             is_required: true,
+            restarts: false,
             place: service.place.to_string(),
         }));
     }

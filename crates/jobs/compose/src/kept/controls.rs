@@ -132,6 +132,12 @@ impl App {
             let servers = self.app_services().into_iter().filter(|service| !is_job(service));
             resolved.extend(servers.map(|service| service.name.clone()));
         }
+        // Dependencies come first, so one pass also finds the dependents of dependents.
+        for service in self.services.iter().filter(|service| !is_job(service)) {
+            if service.dependencies.iter().any(|it| it.restarts && resolved.contains(&it.service)) {
+                resolved.insert(service.name.clone());
+            }
+        }
 
         for name in &resolved {
             let count = controls.restarts.entry(name.clone()).or_default();
@@ -232,6 +238,23 @@ mod tests {
                 assert_eq!(next.services[0].spec.mode.tasks_at_once(), Some(expected));
             }
         }
+    }
+
+    #[test]
+    fn a_restart_includes_the_services_that_restart_with_it() {
+        let text = "services:
+  db: {image: a}
+  api: {image: a, depends_on: {db: {restart: true}}}
+  web: {image: a, depends_on: {api: {restart: true}}}
+  cron: {image: a, depends_on: [db]}
+  seed: {image: a, depends_on: {db: {restart: true}}, deploy: {mode: replicated-job}}";
+        let semantics = pontoon_model::stack::Semantics::Compose;
+        let version = project(text, &[], &StackVersion { semantics, ..Default::default() });
+        let app = crate::load_kept(&shop(), &version.unwrap()).unwrap();
+        let mut controls = StackControls::default();
+        app.adjust(&mut controls, &Adjustment::Restart(["db".to_owned()].into())).unwrap();
+        assert_eq!(controls.adjustment.unwrap().to_string(), "restart api db web");
+        assert_eq!(Vec::from_iter(controls.restarts.keys()), ["api", "db", "web"]);
     }
 
     #[test]

@@ -7,11 +7,12 @@ use pontoon_docker_types::names::{new_metadata, object_name};
 use pontoon_docker_types::networks::builtin;
 use pontoon_docker_types::spec::ReferenceKind;
 use pontoon_docker_types::{content_manifest, network_manifest};
+use pontoon_model::docker::ComposeSettings;
 use pontoon_model::stack::{Semantics, StackName, StackVersion};
 use serde_json::{Value, json};
 
 use super::prepare::{salted_name, step_of};
-use super::{directories, notices};
+use super::{directories, former, notices};
 use crate::app::App;
 use crate::databases::DatabaseService;
 use crate::error::{ComposeError, ComposeResult, plain_message};
@@ -62,6 +63,11 @@ pub struct DesiredStack {
     pub pull_policies: BTreeMap<String, PullPolicy>,
     /// The services that are databases, without their copies.
     pub databases: Vec<DatabaseService>,
+    /// With Compose semantics, the form that running services may keep. Whatever changes the
+    /// services must change both forms, until a deployment has chosen between them.
+    pub former: Option<Box<Self>>,
+    /// What each service lacks in the former form, by its name in the file.
+    pub deferred: BTreeMap<String, Vec<&'static str>>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -117,6 +123,41 @@ impl DesiredStack {
     /// # Errors
     /// If a domain leads to no service, or a network has a reserved name.
     pub fn render(
+        app: App,
+        name: &StackName,
+        version: &StackVersion,
+        inputs: &DeploymentInputs,
+    ) -> Result<Self, ComposeError> {
+        if version.semantics != Semantics::Compose {
+            return Self::render_form(app, name, version, inputs);
+        }
+        let mut reverted = app.clone();
+        let deferred = former::revert(&mut reverted);
+        let mut desired = Self::render_form(app, name, version, inputs)?;
+        desired.former = Some(Box::new(Self::render_form(reverted, name, version, inputs)?));
+        desired.deferred = deferred;
+        for compose in desired.services.iter_mut().flat_map(|it| &mut it.spec.container.compose) {
+            compose.revision = ComposeSettings::REVISION;
+        }
+        Ok(desired)
+    }
+
+    /// Changes the stack, and also its former form.
+    ///
+    /// # Errors
+    /// Those of `change`.
+    pub fn change_forms<T, E>(
+        &mut self,
+        mut change: impl FnMut(&mut Self) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let result = change(self)?;
+        if let Some(former) = &mut self.former {
+            change(former)?;
+        }
+        Ok(result)
+    }
+
+    fn render_form(
         mut stack: App,
         name: &StackName,
         version: &StackVersion,
@@ -169,6 +210,8 @@ impl DesiredStack {
             project_paths: stack.project_paths,
             pull_policies,
             databases: stack.databases,
+            former: None,
+            deferred: BTreeMap::new(),
         })
     }
 

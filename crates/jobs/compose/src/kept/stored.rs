@@ -4,7 +4,8 @@
 //! version. Only a value that was composed from several parts, such as a URL, is stored again.
 
 use k8s_openapi::ByteString;
-use pontoon_model::stack::{StackName, StackVersion};
+use pontoon_model::docker::ComposeSettings;
+use pontoon_model::stack::{Semantics, StackName, StackVersion};
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
@@ -20,6 +21,9 @@ struct StoredApp {
     /// The files can use the URLs of databases, so the app is outdated once those have changed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     urls: String,
+    /// An app with an older revision lacks fields that a restart must apply.
+    #[serde(default)]
+    revision: u32,
     /// In the order of [`App::visit_secrets`].
     secrets: Vec<SecretSource>,
 }
@@ -66,7 +70,8 @@ impl App {
         let mut app = Self::resolve(name, version, true)?;
         let mut secrets = Vec::new();
         app.visit_secrets(|value| secrets.push(SecretSource::of(std::mem::take(value), version)));
-        let stored = StoredApp { app, urls: digest_of_urls(version), secrets };
+        let revision = ComposeSettings::REVISION;
+        let stored = StoredApp { app, urls: digest_of_urls(version), revision, secrets };
         let text = serde_json::to_string(&stored).map_err(ComposeError::new)?;
         // As a string in JSON, the text takes up to twice its length.
         let fits = 2 * text.len() + version.bytes() <= STORED_BYTES_MAX;
@@ -76,8 +81,10 @@ impl App {
     /// The app that [`Self::store`] has made of this version.
     #[must_use]
     pub fn from_stored(text: &str, version: &StackVersion) -> Option<Self> {
-        let StoredApp { mut app, urls, secrets } = serde_json::from_str(text).ok()?;
-        if urls != digest_of_urls(version) {
+        let StoredApp { mut app, urls, revision, secrets } = serde_json::from_str(text).ok()?;
+        let is_outdated =
+            version.semantics == Semantics::Compose && revision < ComposeSettings::REVISION;
+        if is_outdated || urls != digest_of_urls(version) {
             return None;
         }
         let values: Option<Vec<_>> =
@@ -108,6 +115,15 @@ impl App {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_app_from_before_the_revision_is_read_from_its_files_again() {
+        let files = [("compose.yaml".to_owned(), "services: {web: {image: a}}".to_owned())].into();
+        let version = StackVersion { files, semantics: Semantics::Compose, ..Default::default() };
+        let text = App::store(&StackName::new("default", "shop"), &version).unwrap();
+        assert!(App::from_stored(&text, &version).is_some());
+        assert!(App::from_stored(&text.replace(r#""revision":1,"#, ""), &version).is_none());
+    }
 
     #[test]
     fn a_stored_app_refers_to_its_secrets_and_needs_no_compose_file() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use pontoon_docker_types::spec::{DnsSettings, TaskNetwork};
+use pontoon_docker_types::spec::{DnsSettings, TaskNetwork, is_default};
 
 use super::{DependencyCondition, ServiceContext, ServiceDependency, StackService, ports};
 use crate::error::ComposeResult;
@@ -20,8 +20,8 @@ pub(crate) const DEFAULT_NETWORK: &str = "default";
 pub(crate) const NO_NETWORK: &str = "none";
 /// The host's own network, which has no names.
 const HOST_NETWORK: &str = "host";
-const SHARED_NETWORK: &str =
-    "the container may be on another node; use `service:NAME`, or a network";
+const FOREIGN_NETWORK: &str = "no service in the file has this container, and only a stack with \
+    Compose semantics can use another stack's";
 const ADDRESSES: &str = "the cluster assigns addresses automatically; connect to services by name";
 
 /// Fields of a service's networks that have no effect here.
@@ -42,6 +42,7 @@ pub(super) fn read(
     draft: &mut StackService,
 ) -> ComposeResult<()> {
     draft.spec.networks = read_networks(fields, context, draft)?;
+    semantics::read_external_links(fields, context, draft);
     if let Some(field) = fields.take("ports") {
         let ports = ports::read(&field, context, draft)?;
         let has_ports = !ports.is_empty() || draft.spec.bound_ports().next().is_some();
@@ -101,14 +102,12 @@ fn read_networks(
                 }]);
             }
             other if let Some(service) = other.strip_prefix("service:") => {
-                let (service, condition) = (service.to_owned(), DependencyCondition::Started);
-                let place = mode.place();
-                draft.host =
-                    Some(ServiceDependency { service, condition, is_required: true, place });
+                draft.host = Some(host(service, &mode));
                 return Ok(Vec::new());
             }
-            other if other.starts_with("container:") => {
-                return Err(mode.error(format!("{other} is not supported: {SHARED_NETWORK}")));
+            other if let Some(container) = other.strip_prefix("container:") => {
+                share_network(container, &mode, context, draft)?;
+                return Ok(Vec::new());
             }
             other => {
                 let why = "is not supported; use `host`, or the section `networks`";
@@ -147,6 +146,56 @@ fn read_networks(
     };
     networks.sort_by_key(|network| (is_shared(&network.target), network.target.clone()));
     Ok(networks)
+}
+
+fn host(service: &str, mode: &ComposeField<'_>) -> ServiceDependency {
+    ServiceDependency {
+        service: service.to_owned(),
+        condition: DependencyCondition::Started,
+        is_required: true,
+        restarts: false,
+        place: mode.place(),
+    }
+}
+
+/// Reads `network_mode: container:NAME`. For a container in the same file, it means `service:`.
+fn share_network(
+    container: &str,
+    mode: &ComposeField<'_>,
+    context: &ServiceContext<'_>,
+    draft: &mut StackService,
+) -> ComposeResult<()> {
+    if let Some(service) = context.objects.containers.get(container) {
+        draft.host = Some(host(service, mode));
+        return Ok(());
+    }
+    let Some(compose) = &mut draft.spec.container.compose else {
+        return Err(
+            mode.error(format!("container:{container} is not supported: {FOREIGN_NETWORK}"))
+        );
+    };
+    compose.network_of = Some(container.to_owned());
+    Ok(())
+}
+
+/// Checks and completes a service that shares the network of a container in another stack.
+pub(super) fn check_guest(field: &ComposeField<'_>, draft: &mut StackService) -> ComposeResult<()> {
+    let Some(owner) = draft.spec.network_owner() else { return Ok(()) };
+    let config = &draft.spec.container.config;
+    let fields = [
+        ("`ports` and `x-ports`", draft.is_public()),
+        ("the `dns` fields", !is_default(&config.dns_config)),
+        ("`extra_hosts`", !config.hosts.is_empty()),
+        ("`sysctls`", config.sysctls.keys().any(|name| name.starts_with("net."))),
+    ];
+    if let Some((name, _)) = fields.into_iter().find(|(_, is_set)| *is_set) {
+        return Err(field.error(format!("shares the network of {owner}; move {name} to {owner}")));
+    }
+    // An old and a new replica would listen on the same ports.
+    draft.is_exclusive = true;
+    // It has no address at which the node could check a port.
+    draft.spec.options.ready_port = Some(0);
+    Ok(())
 }
 
 /// Reads `networks`. The targets are the names in the file.

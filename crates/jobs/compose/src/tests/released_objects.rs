@@ -1,5 +1,6 @@
 //! A stack that an earlier release deployed must render to the same objects, or its next deploy
 //! restarts its tasks. `testdata/released_objects.txt` has a digest of those objects for each case.
+//! With Compose semantics, this holds for the former form, which running services keep.
 //!
 //! To see what changed, run this test before and after a change with `PONTOON_RECORD=DIRECTORY`,
 //! and compare the directories. `PONTOON_PROJECTS=FILE` also records your own projects: each line
@@ -10,7 +11,7 @@ use std::{env, fs};
 
 use pontoon_docker_types::AssumedReferences;
 use pontoon_docker_types::spec::{self, ServiceTarget};
-use pontoon_model::stack::{ServiceImage, StackName, StackVersion};
+use pontoon_model::stack::{Semantics, ServiceImage, StackName, StackVersion};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -59,6 +60,7 @@ fn objects(name: &str, version: &StackVersion) -> ComposeResult<Value> {
             Some(app) => DesiredStack::render(app, &name, version, &inputs)?,
             None => DesiredStack::of(&name, version, &inputs)?,
         };
+        let stack = stack.former.as_deref().unwrap_or(&stack);
         all.extend(stack.objects.iter().map(|object| object.manifest.clone()));
         let services = stack.services.iter().chain(&stack.steps);
         all.extend(services.map(|service| service_objects(service, namespace)));
@@ -80,7 +82,11 @@ fn version_of(file: String) -> StackVersion {
 }
 
 /// The version of the case with this description: a service's fields, a file, or a stored stack.
+/// The prefix `compose` gives it Compose semantics.
 fn case(description: &str) -> StackVersion {
+    if let Some(rest) = description.strip_prefix("compose ") {
+        return StackVersion { semantics: Semantics::Compose, ..case(rest) };
+    }
     if let Some(fields) = description.strip_prefix('{') {
         return version_of(format!("services:\n  web: {{image: a, {fields}{DECLARATIONS}"));
     }

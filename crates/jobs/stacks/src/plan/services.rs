@@ -99,11 +99,14 @@ fn update(
     let counts = (old.mode.tasks_at_once(), new.mode.tasks_at_once());
     let scaling = format!("from {} to {} replicas", counts.0.unwrap_or(0), counts.1.unwrap_or(0));
     let image = moved_tag(old, new).unwrap_or_else(|| "image".to_owned());
+    let followed = restarted_dependencies(old, new);
+    let with = format!("restarts with {}", followed.join(" and "));
     let aspects = [
         (images(old) != images(new), image.as_str()),
         (variables(old) != variables(new), "variables"),
         (files(old) != files(new) || uploads(old) != uploads(new) || is_restarted, "files"),
         (counts.0 != counts.1, &scaling),
+        (!followed.is_empty(), &with),
     ];
     let aspects = aspects.into_iter().filter_map(|(differs, aspect)| differs.then_some(aspect));
     let detail = match Vec::from_iter(aspects).join(", ") {
@@ -114,6 +117,14 @@ fn update(
 
     let gap = has_new_tasks && stops_all_first(old, new);
     Some(PlannedChange { gap, ..line(PlannedAction::Change, &new.name, &detail) })
+}
+
+/// The services in its `depends_on` whose update restarts it.
+fn restarted_dependencies<'s>(old: &AppService, new: &'s AppService) -> Vec<&'s str> {
+    let known = |name: &String| old.container.compose.as_ref()?.restarts_with.get(name);
+    let digests = new.container.compose.iter().flat_map(|compose| &compose.restarts_with);
+    let changed = digests.filter(|(name, digest)| known(name).is_some_and(|old| old != *digest));
+    changed.map(|(name, _)| name.as_str()).collect()
 }
 
 /// Describes the first image whose name is the same, but now has another digest.
