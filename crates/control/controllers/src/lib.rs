@@ -62,6 +62,7 @@ mod service_account;
 pub mod service_backends;
 mod slice_writer;
 mod slots;
+mod stack_replicas;
 mod stateful_set;
 mod swarm_update;
 mod taint_eviction;
@@ -372,6 +373,12 @@ pub const ALL: &[Controller] = &[
         watches: &[resource::PODS],
         keys: auto_remove::keys,
         reconcile: auto_remove::reconcile,
+    },
+    Controller {
+        name: "stack-replica-controller",
+        watches: &[resource::PODS, resource::STACKS],
+        keys: stack_replicas::keys,
+        reconcile: stack_replicas::reconcile,
     },
     Controller {
         name: "disruption-controller",

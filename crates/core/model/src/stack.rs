@@ -14,6 +14,7 @@ mod logins;
 mod name;
 mod procfile;
 mod project;
+mod replica;
 mod version;
 
 use std::collections::BTreeMap;
@@ -50,7 +51,10 @@ pub use project::{
     ContainerEngine, FileAccess, OriginalContainer, OriginalMount, ProjectVolume, Semantics,
     Takeover,
 };
-pub use version::{DomainTarget, ProjectOrigin, ServiceImage, StackVersion};
+pub use replica::{ANNOTATION_STACK_REPLICA, StackReplica};
+pub use version::{
+    DomainTarget, ProjectOrigin, RECIPE_KEPT, ServiceImage, StackVersion, is_generated_recipe,
+};
 
 /// The first protocol version in which all managers know stacks, and encrypt them like Secrets.
 pub const STACKS_PROTOCOL: u32 = 8;

@@ -26,7 +26,6 @@ use pontoon_recipe::{ARGUMENT_PORT, private_patterns};
 pub use self::development::ignore_development_file;
 pub(crate) use self::embedded::{embedded_values, is_public};
 pub use self::generated::Generated;
-pub(crate) use self::generated::is_generated;
 use self::processes::ProcessChoice;
 use self::shared::FinishedBuilds;
 pub(crate) use self::shared::retag;

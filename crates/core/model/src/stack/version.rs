@@ -208,6 +208,15 @@ pub struct DomainTarget {
     pub port: u16,
 }
 
+/// The [recipe](ServiceImage::recipe) of a generated Dockerfile that the user has kept.
+pub const RECIPE_KEPT: &str = "kept";
+
+/// Whether a build with this recipe had no Dockerfile in its project.
+#[must_use]
+pub fn is_generated_recipe(recipe: &str) -> bool {
+    !matches!(recipe, "" | RECIPE_KEPT)
+}
+
 /// The result of a service's build.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

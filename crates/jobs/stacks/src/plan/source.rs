@@ -3,19 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use pontoon_model::stack::{ProjectOrigin, Semantics, StackVersion};
+use pontoon_model::stack::{ProjectOrigin, Semantics, StackVersion, is_generated_recipe};
 use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_model::stack_rollback::has_same_source;
 
 use super::{LINES_MAX, Transition, cut};
-use crate::source::is_generated;
 
 /// A directory with more files is named in their place.
 const FILES_OF_DIRECTORY_MAX: usize = 3;
 
 /// The files that were read, relative to the project's directory. Its own come first.
 pub(super) fn files(version: &StackVersion) -> Vec<String> {
-    let has_file = !version.builds.values().any(|built| is_generated(&built.recipe));
+    let has_file = !version.builds.values().any(|built| is_generated_recipe(&built.recipe));
     let app = version.app.as_ref().filter(|app| app.image.is_empty() && has_file);
     let dockerfile = app.map(|app| match app.dockerfile.as_str() {
         "" => "Dockerfile".to_owned(),

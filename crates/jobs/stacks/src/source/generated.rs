@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use pontoon_compose::{APP_SERVICE, ImageBuild, ProjectFiles};
 use pontoon_image::Digest;
+use pontoon_model::stack::{RECIPE_KEPT, is_generated_recipe};
 use pontoon_recipe::{
     ARGUMENT_VARIABLES_HASH, Ancestor, PROCFILE, ProjectDirectory, Recipe, RecipeId,
     SECRET_VARIABLES,
@@ -12,14 +13,6 @@ use pontoon_recipe::{
 
 use super::Source;
 use crate::source_tree::SourceTree;
-
-/// The recipe of a Dockerfile that the user has kept.
-const KEPT: &str = "kept";
-
-/// Whether a build with this recipe had no Dockerfile in its project.
-pub(crate) fn is_generated(recipe: &str) -> bool {
-    !matches!(recipe, "" | KEPT)
-}
 
 /// A generated Dockerfile, with its list of ignored files.
 pub type Generated = Recipe;
@@ -68,7 +61,7 @@ impl ProjectDirectory for Context<'_> {
 
 impl Context<'_> {
     fn generate(&self, earlier: Option<&RecipeId>, volumes: &[String]) -> Result<Recipe, String> {
-        let earlier = earlier.filter(|recipe| is_generated(&recipe.name)).cloned();
+        let earlier = earlier.filter(|recipe| is_generated_recipe(&recipe.name)).cloned();
         pontoon_recipe::generate(self, &earlier.unwrap_or_default(), volumes).map_err(|why| {
             format!(
                 "cannot generate a Dockerfile: {why}. To get a Dockerfile that you can edit, run \
@@ -124,7 +117,7 @@ impl Context<'_> {
     fn check_none_is_meant(&self, path: &Path, earlier: Option<&RecipeId>) -> Result<(), String> {
         let advice = "or generate one with `pontoon dockerfile --write`";
         let path = self.tree.shown(path);
-        if earlier.is_some_and(|recipe| !is_generated(&recipe.name)) {
+        if earlier.is_some_and(|recipe| !is_generated_recipe(&recipe.name)) {
             return Err(format!(
                 "{path} is missing, but the last build used it; restore it, {advice}. To deploy a \
                  directory without a Dockerfile, add --reset dockerfile"
@@ -183,7 +176,9 @@ impl Source<'_> {
 
         let (dockerfile, ignored, id) = match origin.await.map_err(failed)? {
             Origin::User => return Ok(RecipeId::default()),
-            Origin::Kept { dockerfile, ignored } => (dockerfile, ignored, RecipeId::named(KEPT)),
+            Origin::Kept { dockerfile, ignored } => {
+                (dockerfile, ignored, RecipeId::named(RECIPE_KEPT))
+            }
             Origin::Generated(recipe) => {
                 note(&format!("no Dockerfile: found {}", recipe.summary));
                 wanted.build.notices.extend(recipe.warnings);

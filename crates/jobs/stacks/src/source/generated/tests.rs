@@ -116,7 +116,7 @@ async fn a_file_that_is_missing_by_mistake_is_not_replaced() {
     for (file, earlier, reason) in [
         (named, StackVersion::default(), "read Dockerfile"),
         (("Dockerfile.prod", ""), StackVersion::default(), "select Dockerfile.prod"),
-        (SERVER, built_by(KEPT), "the last build used it"),
+        (SERVER, built_by(RECIPE_KEPT), "the last build used it"),
         (SERVER, built_by(""), "the last build used it"),
         (SERVER, StackVersion { files, ..built_by("node 24") }, "Compose file from the last"),
     ] {
