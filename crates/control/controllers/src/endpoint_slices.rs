@@ -1,5 +1,6 @@
 //! The EndpointSlice controller, for Services with a selector.
 
+mod fallback;
 mod handover;
 
 use std::collections::BTreeMap;
@@ -74,6 +75,9 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
             created: 0,
         };
         for (family, mut backends_by_ports) in by_family {
+            if !handover.holds_connections() {
+                fallback::use_running_replicas(&mut backends_by_ports, cache);
+            }
             if backends_by_ports.is_empty() {
                 // An empty slice tells clients that the Service has no endpoints.
                 let (no_ports, no_backends) = (Vec::new(), Vec::new());

@@ -42,7 +42,7 @@ pub(crate) struct ServiceBackend {
     pub(crate) serving: bool,
     pub(crate) terminating: bool,
     /// The pod gets new connections: it is serving and not terminating, or the Service publishes
-    /// pods that are not ready.
+    /// pods that are not ready, or the pod is a Compose replica and none of them is ready.
     pub(crate) ready: bool,
 }
 

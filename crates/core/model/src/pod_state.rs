@@ -10,6 +10,8 @@ use crate::names::{ANNOTATION_RESTART, CONDITION_NODE_RESPONDING};
 
 /// The reason of a pod's Ready condition that was set to False because of its node.
 pub const NODE_NOT_READY: &str = "NodeNotReady";
+/// Its reason if a container isn't ready.
+pub const CONTAINERS_NOT_READY: &str = "ContainersNotReady";
 
 api_enum! {
     /// Where a pod is in its life. A pod without a phase is pending.
@@ -88,6 +90,10 @@ pub trait PodExt {
     /// pod that its node has evicted is replaced all the same.
     fn has_ended_for_good(&self) -> bool;
 
+    /// Whether a container runs, and only its own containers keep the pod from being ready: they
+    /// are starting or unhealthy.
+    fn is_running_unready(&self) -> bool;
+
     /// Whether all containers of the pod have terminated, and none will run again.
     fn is_finished(&self) -> bool {
         self.phase().is_finished()
@@ -165,6 +171,14 @@ impl PodExt for Pod {
         let has_policy = annotations.is_some_and(|all| all.contains_key(ANNOTATION_RESTART));
         let reason = self.status.as_ref().and_then(|status| status.reason.as_deref());
         has_policy && self.is_finished() && !self.is_terminating() && reason != Some("Evicted")
+    }
+
+    fn is_running_unready(&self) -> bool {
+        let containers = self.status.iter().flat_map(|s| s.container_statuses.iter().flatten());
+        let mut states = containers.filter_map(|container| container.state.as_ref());
+        self.ready_condition()
+            .is_some_and(|it| it.is_false() && it.reason() == CONTAINERS_NOT_READY)
+            && states.any(|state| state.running.is_some())
     }
 }
 

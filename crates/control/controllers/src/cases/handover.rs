@@ -1,10 +1,10 @@
-//! Tests what the EndpointSlice of a Service says while its only task is replaced.
+//! Tests what the EndpointSlice of a Service says while its tasks are replaced, or not ready.
 
 use std::time::Duration;
 
 use pontoon_cache::{Cache, Key};
 use pontoon_model::names::{
-    ANNOTATION_AWAITS_SUCCESSOR, ANNOTATION_DRAINING, LABEL_DOCKER_SERVICE,
+    ANNOTATION_AWAITS_SUCCESSOR, ANNOTATION_CONTAINER, ANNOTATION_DRAINING, LABEL_DOCKER_SERVICE,
 };
 use pontoon_model::resource;
 use serde_json::{Value, json};
@@ -35,7 +35,12 @@ fn deleted(mut pod: Value) -> Value {
 }
 
 /// The slice that is written `seconds` from now.
-fn planned_slice(replicas: u32, pod: Option<Value>, slice: Option<&Value>, seconds: u64) -> Value {
+fn planned_slice(
+    replicas: u32,
+    pods: impl IntoIterator<Item = Value>,
+    slice: Option<&Value>,
+    seconds: u64,
+) -> Value {
     let mut cache = Cache::default();
     let service = json!({"metadata": metadata("Service", None),
         "spec": {"selector": {LABEL_DOCKER_SERVICE: "web"}, "ports": [{"port": 80}]}});
@@ -48,12 +53,14 @@ fn planned_slice(replicas: u32, pod: Option<Value>, slice: Option<&Value>, secon
         (resource::SERVICES, Some(service)),
         (resource::DEPLOYMENTS, Some(deployment)),
         (resource::REPLICA_SETS, Some(replica_set)),
-        (resource::PODS, pod),
         (resource::ENDPOINT_SLICES, slice.cloned()),
     ] {
         if let Some(object) = object {
             add_object(&mut cache, resource, object);
         }
+    }
+    for pod in pods {
+        add_object(&mut cache, resource::PODS, pod);
     }
 
     let key = Key::new(resource::SERVICES, Some("default"), "web");
@@ -98,4 +105,58 @@ fn no_successor_is_awaited_for_a_service_that_is_stopped_or_down() {
     for (replicas, ready) in [(0, "True"), (1, "False")] {
         assert!(!awaits_successor(&planned_slice(replicas, Some(deleted(task(ready))), None, 0)));
     }
+}
+
+/// A Compose replica whose container runs, but isn't ready.
+fn unhealthy_replica() -> Value {
+    let mut pod = task("False");
+    pod["metadata"]["name"] = json!("unhealthy");
+    pod["metadata"]["uid"] = json!("unhealthy");
+    pod["metadata"]["annotations"] = json!({ANNOTATION_CONTAINER: r#"{"compose": {}}"#});
+    pod["status"]["podIP"] = json!("10.244.0.3");
+    pod["status"]["conditions"][0]["reason"] = json!("ContainersNotReady");
+    pod["status"]["containerStatuses"] = json!([{"name": "web", "image": "i", "imageID": "i",
+        "ready": false, "restartCount": 0, "state": {"running": {}}}]);
+    pod
+}
+
+/// The addresses that get new connections.
+fn targets(slice: &Value) -> Vec<&str> {
+    let endpoints = slice["endpoints"].as_array().unwrap().iter();
+    let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] == true);
+    ready.map(|endpoint| endpoint["addresses"][0].as_str().unwrap()).collect()
+}
+
+#[test]
+fn a_running_compose_replica_gets_connections_while_no_other_is_ready() {
+    let alone = planned_slice(1, [unhealthy_replica()], None, 0);
+    assert_eq!(targets(&alone), ["10.244.0.3"]);
+    assert_eq!(alone["endpoints"][0]["conditions"]["serving"], false);
+
+    let with_ready = planned_slice(2, [unhealthy_replica(), task("True")], Some(&alone), 0);
+    assert_eq!(targets(&with_ready), ["10.244.0.2"]);
+}
+
+#[test]
+fn other_unready_pods_get_no_connections() {
+    for (field, value) in [
+        ("/metadata/annotations", json!({ANNOTATION_CONTAINER: "{}"})),
+        ("/status/conditions/0/reason", json!("NodeShutdown")),
+        ("/status/containerStatuses/0/state", json!({"waiting": {}})),
+    ] {
+        let mut pod = unhealthy_replica();
+        *pod.pointer_mut(field).unwrap() = value;
+        assert!(targets(&planned_slice(1, [pod], None, 0)).is_empty(), "{field}");
+    }
+    assert!(targets(&planned_slice(1, [deleted(unhealthy_replica())], None, 0)).is_empty());
+}
+
+#[test]
+fn connections_are_held_for_a_successor_until_it_is_late() {
+    let draining = planned_slice(1, [deleted(task("True"))], None, 0);
+    let starting = planned_slice(1, [unhealthy_replica()], Some(&draining), 69);
+    assert!(awaits_successor(&starting) && targets(&starting).is_empty());
+
+    let late = planned_slice(1, [unhealthy_replica()], Some(&starting), 70);
+    assert_eq!(targets(&late), ["10.244.0.3"]);
 }

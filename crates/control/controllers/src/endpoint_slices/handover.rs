@@ -76,6 +76,11 @@ impl Handover {
         }
     }
 
+    /// Whether nodes hold new connections while no pod is ready.
+    pub(super) fn holds_connections(&self) -> bool {
+        self.gap.is_some() || self.is_asleep
+    }
+
     /// How much longer the successor is awaited.
     pub(super) fn remaining(&self, now: Timestamp) -> Option<Duration> {
         self.gap.as_ref().map(|gap| gap.until.duration_since(now).unsigned_abs())
