@@ -126,7 +126,7 @@ impl Rollout<'_> {
                     (Some(other), DependencyCondition::Started) => {
                         watch.give_head_start(other).await
                     }
-                    (Some(other), condition) => watch.until(&[other], condition).await?,
+                    (Some(other), condition) => watch.until_dependency(other, condition).await?,
                     (None, _) => {}
                 }
             }

@@ -10,8 +10,9 @@ use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_docker_types::app::AppService;
 use pontoon_model::docker::{self, UpdateState, UpdateStatus};
 use pontoon_model::names::ANNOTATION_UPDATE_STATUS;
+use pontoon_model::pod_state::PodExt;
 use pontoon_services::mounted::constraints;
-use pontoon_services::tasks::{Task, TaskState};
+use pontoon_services::tasks::{Task, TaskSource, TaskState};
 use pontoon_services::{FoundService, named};
 use tokio::sync::broadcast::Receiver;
 use tokio::time::Instant;
@@ -37,6 +38,9 @@ pub(super) struct Watch<'w> {
     head_start_left: Duration,
     earlier_updates: BTreeMap<&'w str, UpdateStatus>,
     earlier_failures: BTreeSet<String>,
+    /// The tasks that ran before the rollout, by service. They count as running even while they are
+    /// unhealthy, so that a slow database doesn't block a fix to the app.
+    exempt_tasks: BTreeMap<&'w str, BTreeSet<String>>,
     earlier_constraints: BTreeMap<String, Vec<String>>,
     probations: BTreeMap<&'w str, Probation>,
 }
@@ -63,6 +67,7 @@ impl<'w> Watch<'w> {
     ) -> Self {
         let (mut earlier_updates, mut earlier_failures) = (BTreeMap::new(), BTreeSet::new());
         let (now, mut probations) = (Instant::now(), BTreeMap::new());
+        let mut exempt_tasks = BTreeMap::new();
         for service in services {
             let name = service.spec.name.as_str();
             let Some(found) = rollout.present(service) else {
@@ -78,8 +83,9 @@ impl<'w> Watch<'w> {
             let monitor = service.spec.update_config.as_ref().map(|update| update.monitor);
             let monitor = monitor.filter(|nanos| *nanos > 0).map(Duration::from_nanos);
             let running = all.into_iter().filter(|task| task.status.state == TaskState::Running);
-            probations
-                .insert(name, Probation::of_update(monitor, running.map(|task| task.id), now));
+            let running = BTreeSet::from_iter(running.map(|task| task.id));
+            probations.insert(name, Probation::of_update(monitor, running.iter().cloned(), now));
+            exempt_tasks.insert(name, running);
         }
 
         let earlier = present_specs(rollout.desired, &rollout.account.access.view.read());
@@ -92,6 +98,7 @@ impl<'w> Watch<'w> {
             head_start_left: HEAD_START,
             earlier_updates,
             earlier_failures,
+            exempt_tasks,
             earlier_constraints: earlier.collect(),
             probations,
         }
@@ -158,6 +165,16 @@ impl<'w> Watch<'w> {
             let next = next.filter(|time| *time > now).min().unwrap_or(now);
             drop(tokio::time::timeout_at(next, self.changed(&mut changes)).await);
         }
+    }
+
+    /// Waits until a service meets the condition of a `depends_on`, which exempts no task.
+    pub(super) async fn until_dependency(
+        &mut self,
+        service: &DesiredService,
+        condition: DependencyCondition,
+    ) -> Result<(), String> {
+        self.exempt_tasks.remove(service.spec.name.as_str());
+        self.until(&[service], condition).await
     }
 
     /// Waits for a service before those that depend on it start, since many programs exit without
@@ -240,6 +257,7 @@ impl<'w> Watch<'w> {
                     || task.node.as_ref().is_none_or(|node| allowed.contains(node))
             });
         }
+        tasks.iter_mut().for_each(|task| self.require_health(service, task));
         let states = Vec::from_iter(tasks.iter().map(|task| &task.status));
         let mut progress =
             Progress::new(stored.as_ref().unwrap_or(&service.spec), update.as_ref(), &states);
@@ -252,6 +270,18 @@ impl<'w> Watch<'w> {
             progress.failure = Some(crashed.status.error.clone());
         }
         Ok(progress)
+    }
+
+    /// Docker shows a task as running once it has been healthy, but the rollout must wait for it.
+    fn require_health(&self, service: &DesiredService, task: &mut Task) {
+        let exempt = self.exempt_tasks.get(service.spec.name.as_str());
+        let is_unhealthy = matches!(&task.source, TaskSource::Pod(pod) if pod.is_running_unready());
+        if is_unhealthy
+            && task.status.state == TaskState::Running
+            && !exempt.is_some_and(|tasks| tasks.contains(&task.id))
+        {
+            task.status.state = TaskState::Starting;
+        }
     }
 
     fn is_crash(&self, task: &Task) -> bool {
@@ -272,6 +302,7 @@ impl<'w> Watch<'w> {
             tasks_of(account, service).into_iter().map(move |task| (service, task))
         };
         let mut tasks = Vec::from_iter(self.services.iter().flat_map(with_service));
+        tasks.iter_mut().for_each(|(service, task)| self.require_health(service, task));
         tasks.sort_by_key(|(_, task)| task.status.since);
 
         let crashed = tasks.iter().rfind(|(_, task)| self.is_crash(task));
