@@ -5,6 +5,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod compose;
+pub(crate) mod kept_files;
 pub(crate) mod plan;
 pub(crate) mod pull_secrets;
 pub(crate) mod qos;
@@ -14,5 +15,6 @@ pub(crate) mod restart;
 pub(crate) mod state;
 pub(crate) mod status;
 pub(crate) mod sysctls;
+mod unhealthy;
 pub(crate) mod update;
 pub(crate) mod worker;

@@ -45,6 +45,10 @@ pub(crate) trait SandboxHandle: Send + Sync + 'static {
     /// The path of a container's root filesystem, without what is mounted in the container. It is
     /// valid until the container is deleted.
     fn rootfs_path(&self, container: &str) -> PathBuf;
+    /// See [`Sandbox::layer_path`].
+    fn layer_path(&self, _container: &str) -> Option<PathBuf> {
+        None
+    }
     /// See [`Sandbox::image_volume_path`].
     fn image_volume_path(&self, _container: &str, _number: usize) -> Option<PathBuf> {
         None
@@ -132,6 +136,10 @@ impl SandboxHandle for Sandbox {
 
     fn rootfs_path(&self, container: &str) -> PathBuf {
         Self::rootfs_path(self, container)
+    }
+
+    fn layer_path(&self, container: &str) -> Option<PathBuf> {
+        Some(Self::layer_path(self, container))
     }
 
     fn image_volume_path(&self, container: &str, number: usize) -> Option<PathBuf> {

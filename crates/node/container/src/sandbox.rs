@@ -92,10 +92,16 @@ impl Sandbox {
         shim_root.join(run_dir).join("c").join(container).join("rootfs")
     }
 
+    /// Where a container without a [`ContainerSpec::writable_layer`] has that directory.
+    pub fn layer_path(&self, container: &str) -> PathBuf {
+        self.inner.runtime.state_dir(&self.inner.id).join(container)
+    }
+
     /// The directory of one of a container's [`ContainerSpec::volumes`], by its position in their
-    /// sorted order; `None` if its files are in the root filesystem.
+    /// sorted order; `None` if its files are in the root filesystem, or in the caller's
+    /// [`ContainerSpec::writable_layer`].
     pub fn image_volume_path(&self, container: &str, number: usize) -> Option<PathBuf> {
-        let volumes = self.inner.runtime.state_dir(&self.inner.id).join(container).join("volumes");
+        let volumes = self.layer_path(container).join("volumes");
         Some(volumes.join(number.to_string())).filter(|directory| directory.is_dir())
     }
 

@@ -131,7 +131,7 @@ fn generated_version(
     service["networks"]["default"]["aliases"] = json!([clients::host(&context.stack.name, name)]);
     // Without a value, it gets the version's variable and is stored in a Secret.
     service["environment"][password_variable] = Value::Null;
-    // Failed checks restart the server, which must not interrupt a long crash recovery.
+    // Until its first success, the check runs every second, even during a long crash recovery.
     for (field, time) in [("interval", "10s"), ("start_interval", "1s"), ("start_period", "1h")] {
         service["healthcheck"][field] = json!(time);
     }

@@ -55,9 +55,10 @@ pub fn container_hostname(pod: &Pod, restarts: u32) -> String {
 }
 
 /// Writes the settings and the host name to a container's specification. `pids_max` is the node's
-/// limit for a pod.
+/// limit for a pod. `is_docker_run` is whether this node's Docker API has created the container.
 pub(crate) fn apply(
     settings: &ContainerSettings,
+    is_docker_run: bool,
     hostname: String,
     pids_max: Option<u64>,
     spec: &mut ContainerSpec,
@@ -99,9 +100,8 @@ pub(crate) fn apply(
     if settings.no_log {
         spec.log.path = None;
     }
-    // The directory shows that this node's Docker API has created the container. Others must not
-    // get privileges by an annotation.
-    let run = if spec.writable_layer.is_some() { &settings.run } else { &RunOptions::default() };
+    // Other containers must not get privileges by an annotation.
+    let run = if is_docker_run { &settings.run } else { &RunOptions::default() };
     spec.docker = Some(DockerOptions {
         private_cgroups: run.private_cgroups,
         domain_name: run.domain_name.clone(),
@@ -185,7 +185,7 @@ mod tests {
         let mut spec = ContainerSpec::default();
         spec.limits.memory_bytes = memory_bytes;
         let (settings, hostname) = (serde_json::from_value(settings).unwrap(), "web".to_owned());
-        apply(&settings, hostname, Some(100), &mut spec).map(|()| spec)
+        apply(&settings, false, hostname, Some(100), &mut spec).map(|()| spec)
     }
 
     #[test]
@@ -214,11 +214,11 @@ mod tests {
     #[test]
     fn only_containers_of_the_node_get_the_options_of_docker_run() {
         let settings = serde_json::from_value(json!({"run": {"hostUts": true}})).unwrap();
-        for writable_layer in [None, Some("/layer".into())] {
-            let is_own = writable_layer.is_some();
+        for is_own in [false, true] {
+            let writable_layer = Some("/layer".into());
             let mut spec =
                 ContainerSpec { writable_layer, oom_score_adj: 1000, ..ContainerSpec::default() };
-            apply(&settings, "web".to_owned(), None, &mut spec).unwrap();
+            apply(&settings, is_own, "web".to_owned(), None, &mut spec).unwrap();
             assert_eq!((spec.docker.unwrap().host_uts, spec.oom_score_adj), (is_own, 0));
         }
     }

@@ -125,6 +125,9 @@ pub(crate) struct TrackedContainer {
     /// Whether Docker's health check has not succeeded yet, or has failed.
     #[serde(default)]
     pub is_unhealthy: bool,
+    /// When it became unhealthy, if it was healthy earlier in this run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unhealthy_since: Option<Timestamp>,
     /// When the container was restarted, if its restart policy counts restarts within a window.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restarted_at: Vec<Timestamp>,
@@ -159,6 +162,7 @@ impl Default for TrackedContainer {
             started: false,
             ready: false,
             is_unhealthy: false,
+            unhealthy_since: None,
             restarted_at: Vec::new(),
             kill_reason: None,
             kill_at: None,
@@ -189,6 +193,7 @@ impl TrackedContainer {
         self.started = false;
         self.ready = false;
         self.is_unhealthy = false;
+        self.unhealthy_since = None;
         self.kill_reason = None;
         self.kill_at = None;
         self.probe_grace = None;

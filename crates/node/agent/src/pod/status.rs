@@ -15,7 +15,7 @@ use pontoon_agent_state::pod_spec::{
 use pontoon_go_compat::duration::GoDuration;
 use pontoon_model::conditions::{ConditionExt, ConditionStatus};
 use pontoon_model::names::CONDITION_HOST_PORTS;
-use pontoon_model::pod_state::{PodConditionType, PodExt, PodPhase};
+use pontoon_model::pod_state::{CONTAINERS_NOT_READY, PodConditionType, PodExt, PodPhase};
 use pontoon_model::task_ports;
 use pontoon_model::to_container;
 
@@ -449,7 +449,7 @@ fn containers_ready(pod: &Pod, state: &PodState, phase: PodPhase) -> PodConditio
     if names.is_empty() {
         return bare_condition(true);
     }
-    false_condition("ContainersNotReady", format!("containers with unready status: [{names}]"))
+    false_condition(CONTAINERS_NOT_READY, format!("containers with unready status: [{names}]"))
 }
 
 /// The condition `Ready`: the containers are ready, and all readiness gates are true.

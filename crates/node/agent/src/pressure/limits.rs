@@ -13,6 +13,7 @@ use pontoon_mounts::disk_usage::{self, DiskUsage};
 use crate::agent::Agent;
 use crate::docker_root::DockerRoot;
 use crate::kept::ContainerDirectory;
+use crate::pod::kept_files::KeptFiles;
 use crate::pod::record::parse_container_id;
 use crate::pod::state::PodFailure;
 
@@ -113,6 +114,7 @@ fn container_paths(agent: &Agent, uid: &str, name: &str) -> Vec<PathBuf> {
         id.to_str().and_then(parse_container_id).is_some_and(|(container, _)| container == name)
     };
     let mut paths: Vec<PathBuf> = runs.filter(is_of_container).map(|entry| entry.path()).collect();
+    paths.push(KeptFiles::new(&dirs(agent, uid), name).layer());
     paths.extend(dirs(agent, uid).log(name, 0).parent().map(Path::to_owned));
     paths
 }

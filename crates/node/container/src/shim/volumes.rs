@@ -1,5 +1,5 @@
 //! An image's `VOLUME` directories: writable even with a read-only root filesystem, initialised
-//! with the image's content, and removed with the container.
+//! with the image's content, and removed with its writable layer.
 
 use std::fs;
 use std::io;
@@ -21,8 +21,9 @@ pub(super) fn mounts(root: &Root, dirs: &Dirs, volumes: &[String]) -> Result<Vec
     }
     let mut volumes = volumes.to_vec();
     volumes.sort();
+    let parent = dirs.kept_layer.as_ref().unwrap_or(&dirs.state).join("volumes");
     let mount = |(number, target): (usize, String)| {
-        let new_dir = dirs.state.join("volumes").join(number.to_string());
+        let new_dir = parent.join(number.to_string());
         let volume_error =
             |e: io::Error| Refusal::Rootfs(format!("the image's volume {target:?}: {e}"));
         let source = prepare_source(root, &new_dir, &target).map_err(volume_error)?;
@@ -37,6 +38,10 @@ pub(super) fn mounts(root: &Root, dirs: &Dirs, volumes: &[String]) -> Result<Vec
 fn prepare_source(root: &Root, new_dir: &Path, target: &str) -> io::Result<PathBuf> {
     if target.trim_matches('/').is_empty() {
         return Err(io::Error::other("the root directory cannot be a volume"));
+    }
+    // An earlier container with the same writable layer may have changed its owner.
+    if new_dir.exists() {
+        return Ok(new_dir.to_owned());
     }
     let image_dir = root.find_dir(target)?;
     if let Some(dir) = &image_dir

@@ -57,11 +57,15 @@ pub(crate) async fn files_can_outlive_a_container() {
     let mut fixture = RuntimeFixture::new();
     let sandbox = fixture.sandbox("s").await;
     let layer = fixture.path("kept");
-    for (id, arguments, output) in
-        [("a", &["write", "/file", "kept"][..], "written\n"), ("b", &["cat", "/file"], "kept")]
-    {
+    for (id, arguments, output) in [
+        ("a", &["write", "/file", "kept"][..], "written\n"),
+        ("b", &["cat", "/file"], "kept"),
+        ("c", &["write", "/volume/file", "too"], "written\n"),
+        ("d", &["cat", "/volume/file"], "too"),
+    ] {
         let writable_layer = Some(layer.clone());
-        let spec = ContainerSpec { writable_layer, ..fixture.container(id, arguments) };
+        let volumes = vec!["/volume".to_owned()];
+        let spec = ContainerSpec { writable_layer, volumes, ..fixture.container(id, arguments) };
         assert_eq!(fixture.run(&sandbox, spec).await.code, 0);
         assert!(fixture.logged_output(id).starts_with(output));
         sandbox.delete(id).await.unwrap();

@@ -47,6 +47,7 @@ impl PodWorker {
         }
         for info in &list {
             self.adopt_container(info);
+            self.adopt_files(&info.id).await;
         }
         self.record_lost_containers(&list);
         // The last daemon ended before it started them. The next start creates them again.

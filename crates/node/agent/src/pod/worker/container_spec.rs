@@ -20,6 +20,7 @@ use crate::container::program::{ContainerProgram, program};
 use crate::container::service_variables::service_links;
 use crate::container::{ConfigError, docker, exec_limits, limits, security};
 use crate::mount_points;
+use crate::pod::kept_files::{KeptFiles, keeps_files};
 use crate::pod::record::container_id;
 use crate::pod::state::PodState;
 use crate::shared::WorkerContext;
@@ -75,9 +76,8 @@ impl SpecBuilder<'_> {
         self.add_standard_files(name, container.termination_message_path.as_deref(), &mut mounts);
         let ContainerProgram { argv, environment: mut env, directory } =
             program(container, &image.defaults, variables, settings.is_some())?;
-        let hostname = || hostname(self.shared, self.pod, self.state);
         if !env.iter().any(|(name, _)| name == "HOSTNAME") {
-            env.push(("HOSTNAME".to_owned(), hostname()));
+            env.push(("HOSTNAME".to_owned(), hostname(self.shared, self.pod, self.state)));
         }
         let pid_namespace = pid_namespace(&pod);
         // The container inherits the limit of this process.
@@ -111,15 +111,13 @@ impl SpecBuilder<'_> {
             },
             pid_namespace,
             propagation,
-            writable_layer: kept(self.shared, self.pod, name).map(|kept| kept.layer()),
+            writable_layer: self.writable_layer(name),
             volatile_layer: settings.as_ref().is_some_and(|settings| settings.auto_remove),
             ..ContainerSpec::default()
         };
         let mut filled_volumes = Vec::new();
         if let Some(settings) = &settings {
-            docker::apply(settings, hostname(), self.shared.config.pod_pids_limit, &mut spec)?;
-            self.add_secret_variables(name, &mut spec)?;
-            self.adapt_standard_files(name, &mut spec);
+            self.apply_docker_settings(name, settings, &mut spec)?;
             volume::share_binds(settings, &pod, container, &mut spec.propagation);
             filled_volumes = self.filled_volumes(container, settings);
         } else if spec.security.read_only_root {
@@ -128,6 +126,30 @@ impl SpecBuilder<'_> {
         spec.devices.extend(block_devices);
         let must_not_be_root = security::must_not_be_root(&pod, container);
         Ok(PreparedContainer { spec, sub_paths, must_not_be_root, filled_volumes })
+    }
+
+    fn apply_docker_settings(
+        &self,
+        name: &str,
+        settings: &ContainerSettings,
+        spec: &mut ContainerSpec,
+    ) -> Result<(), ConfigError> {
+        let is_docker_run = kept(self.shared, self.pod, name).is_some();
+        let hostname = hostname(self.shared, self.pod, self.state);
+        docker::apply(settings, is_docker_run, hostname, self.shared.config.pod_pids_limit, spec)?;
+        self.add_secret_variables(name, spec)?;
+        self.adapt_standard_files(name, spec);
+        Ok(())
+    }
+
+    /// The directory of a writable layer that outlives this run.
+    fn writable_layer(&self, name: &str) -> Option<PathBuf> {
+        match kept(self.shared, self.pod, name) {
+            Some(directory) => Some(directory.layer()),
+            None => {
+                keeps_files(self.pod, name).then(|| KeptFiles::new(&self.files.dirs, name).layer())
+            }
+        }
     }
 
     fn add_secret_variables(

@@ -17,6 +17,7 @@ use pontoon_mounts::{LeftFiles, NamedVolumes};
 use tokio::task::spawn_blocking;
 
 use super::PodWorker;
+use crate::pod::kept_files::KeptFiles;
 use crate::pod::record::container_id;
 use crate::pod::state::SANDBOX_BACKOFF;
 
@@ -90,7 +91,8 @@ impl PodWorker {
 
         let id = container_id(&container.name, self.state.container(&container.name).restarts);
         let sandbox = self.sandbox.as_ref()?;
-        match sandbox.image_volume_path(&id, number) {
+        let kept = KeptFiles::new(&self.dirs, &container.name).image_volume(number);
+        match sandbox.image_volume_path(&id, number).or(kept) {
             Some(directory) => Some(LeftFiles::Directory(directory)),
             None => {
                 let root = Some(sandbox.rootfs_path(&id)).filter(|root| root.is_dir())?;

@@ -1,17 +1,18 @@
-//! Docker's health checks. A container with a health check is ready only while it is healthy. An
-//! unhealthy container of a service is stopped, so that it is replaced.
+//! Docker's health checks. A container with a health check is ready only while it is healthy.
+//! [`must_restart`] decides whether an unhealthy container is also restarted.
 
 use std::sync::Arc;
 
 use futures::FutureExt;
 use pontoon_agent_state::EventCause;
-use pontoon_agent_state::pod_spec::{docker_settings, find_container, is_task};
+use pontoon_agent_state::pod_spec::{docker_settings, find_container};
 use pontoon_model::docker::secret_part_at;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{PodEvent, PodEventType, PodWorker};
 use crate::container::environment::environment;
 use crate::pod::state::ContainerRun;
+use crate::pod::unhealthy::must_restart;
 use crate::probe::health::{ContainerHealth, HealthCommand, HealthStatus, HealthWatch};
 
 impl PodWorker {
@@ -25,7 +26,11 @@ impl PodWorker {
         let ContainerRun::Running { started_at, .. } = container_state.run else { return };
         let was_healthy = container_state.started && !container_state.is_unhealthy;
         container_state.is_unhealthy = !was_healthy;
-        let status = if was_healthy { HealthStatus::Healthy } else { HealthStatus::Starting };
+        let status = match container_state.unhealthy_since {
+            _ if was_healthy => HealthStatus::Healthy,
+            Some(_) => HealthStatus::Unhealthy,
+            None => HealthStatus::Starting,
+        };
         let health = ContainerHealth { status, ..ContainerHealth::default() };
         self.health.insert(name.to_owned(), Arc::new(health.clone()));
         let watch = HealthWatch { command, started_at, health };
@@ -83,36 +88,41 @@ impl PodWorker {
             return;
         };
         if let Some(result) = health.log.last().filter(|result| result.exit_code != 0) {
-            let message = format!("Health check failed: {}", result.output.trim_end());
+            let message = match result.output.trim_end() {
+                "" => format!("Health check failed: exit code {}", result.exit_code),
+                output => format!("Health check failed: {output}"),
+            };
             self.recorder.warn(&self.pod, Some(&name), "Unhealthy", message);
         }
         let status = health.status;
-        let before = self.health.insert(name.clone(), Arc::new(health));
-        // As in Compose, a slow start may take longer than the retries. The deployment has a
-        // timeout.
-        let is_starting =
-            before.as_ref().is_none_or(|before| before.status != HealthStatus::Healthy)
-                && crate::pod::compose::settings(&self.pod, &name).is_some();
-        if before.is_some_and(|before| before.status == status) {
-            return;
+        let before = self.health.insert(name.clone(), Arc::new(health)).map(|it| it.status);
+        if before != Some(status) {
+            self.health_changed(&name, before, status);
         }
-        let message = format!("Container {name} is {}", status.name());
-        let is_healthy = status == HealthStatus::Healthy;
-        let cause = (is_healthy || status == HealthStatus::Unhealthy)
-            .then(|| EventCause::HealthChanged { container: name.clone(), is_healthy });
-        let kind = (PodEventType::Normal, "HealthStatus");
-        self.recorder.record(&self.pod, Some(&name), kind, message, cause);
+
         let container_state = self.state.container_mut(&name);
-        container_state.is_unhealthy = status != HealthStatus::Healthy;
-        // Containers of `docker run` keep running.
-        if is_task(&self.pod)
-            && !is_starting
-            && status == HealthStatus::Unhealthy
+        let assignments = self.shared.assignments.borrow().clone();
+        if status == HealthStatus::Unhealthy
             && container_state.kill_reason.is_none()
+            && must_restart(self.shared.now(), &self.pod, &name, container_state, &assignments)
         {
             container_state.kill_reason =
                 Some(format!("Container {name} is unhealthy, will be stopped"));
         }
+    }
+
+    fn health_changed(&mut self, name: &str, before: Option<HealthStatus>, status: HealthStatus) {
+        let message = format!("Container {name} is {}", status.name());
+        let is_healthy = status == HealthStatus::Healthy;
+        let cause = (is_healthy || status == HealthStatus::Unhealthy)
+            .then(|| EventCause::HealthChanged { container: name.to_owned(), is_healthy });
+        let kind = (PodEventType::Normal, "HealthStatus");
+        self.recorder.record(&self.pod, Some(name), kind, message, cause);
+
+        let container_state = self.state.container_mut(name);
+        container_state.is_unhealthy = !is_healthy;
+        container_state.unhealthy_since =
+            (before == Some(HealthStatus::Healthy)).then(|| self.shared.now());
     }
 
     /// Whether a container is being stopped because of its health.

@@ -1,14 +1,21 @@
 //! The step from one task of a Docker service to the next. Both are runs of a container in the same
 //! pod, but as in Swarm the next one inherits only named volumes: it gets a new sandbox, with new
-//! namespaces and tmpfs mounts, and new anonymous volumes.
+//! namespaces and tmpfs mounts, and new anonymous volumes. A Compose container
+//! [keeps its files](crate::pod::kept_files) and its anonymous volumes instead.
 
 use std::io;
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent_state::pod_spec::{all_containers, containers, docker_settings, is_task};
+use pontoon_agent_state::pod_spec::{
+    all_containers, containers, docker_settings, find_container, is_task,
+};
+use tokio::task::spawn_blocking;
+use tracing::warn;
 
 use super::PodWorker;
 use crate::ended_tasks::history_length;
+use crate::pod::kept_files::{BaseImage, KeptFiles, keeps_files};
+use crate::pod::record::parse_container_id;
 use crate::pod::state::{PodState, TrackedContainer};
 
 impl PodWorker {
@@ -38,8 +45,52 @@ impl PodWorker {
         }
 
         let Some(task) = ended_task(&self.pod, &self.state) else { return Ok(()) };
+        if containers(&self.pod).iter().any(|container| keeps_files(&self.pod, &container.name)) {
+            return Ok(());
+        }
         let history = history_length(&self.pod, &self.shared.assignments.borrow());
         self.volumes.set_aside(self.resolve_volumes(&self.pod), task.restarts, history).await
+    }
+
+    /// Prepares the files that a container's next run begins with.
+    pub(super) async fn prepare_kept_files(&self, name: &str) -> io::Result<()> {
+        let kept = KeptFiles::new(&self.dirs, name);
+        match self.base_image(name) {
+            Some(base) => spawn_blocking(move || kept.prepare(&base)).await?,
+            None if kept.path().exists() => spawn_blocking(move || kept.remove()).await?,
+            None => Ok(()),
+        }
+    }
+
+    /// Keeps the files of a container that an earlier version has started with a temporary layer.
+    pub(super) async fn adopt_files(&self, id: &str) {
+        let layer = self.sandbox.as_ref().and_then(|sandbox| sandbox.layer_path(id));
+        let Some(layer) = layer.filter(|layer| layer.join("upper").exists()) else { return };
+        let Some((name, _)) = parse_container_id(id) else { return };
+        let Some(base) = self.base_image(name) else { return };
+        let kept = KeptFiles::new(&self.dirs, name);
+        if let Ok(Err(error)) = spawn_blocking(move || kept.adopt(&layer, &base)).await {
+            warn!(container = name, %error, "cannot keep a container's files for its next restart");
+        }
+    }
+
+    /// `None` unless the container keeps its files.
+    fn base_image(&self, name: &str) -> Option<BaseImage> {
+        let container = find_container(&self.pod, name).filter(|_| keeps_files(&self.pod, name))?;
+        let image = self.state.images.get(name)?.clone();
+        Some(BaseImage { name: container.image.clone()?, image })
+    }
+
+    /// Frees the disk space of a pod that won't run again. Its object may exist for a long time.
+    pub(super) async fn remove_kept_files(&self) {
+        for container in containers(&self.pod) {
+            let kept = KeptFiles::new(&self.dirs, &container.name);
+            if kept.path().exists()
+                && let Ok(Err(error)) = spawn_blocking(move || kept.remove()).await
+            {
+                warn!(container = container.name, %error, "cannot remove a container's files");
+            }
+        }
     }
 }
 

@@ -11,14 +11,15 @@ use k8s_openapi::api::core::v1::{ImageVolumeSource, Pod};
 use pontoon_agent_state::EventCause;
 use pontoon_agent_state::pod_spec::{find_container, is_task, spec};
 use pontoon_image::Keychain;
-use pontoon_mounts::PodVolumes;
+use pontoon_mounts::{PodDirs, PodVolumes};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::PodEvent;
 use super::event_recorder::{EventRecorder, PodEventType};
 use super::run_files::kept;
-use crate::images::{EnsuredImage, ImageUnavailable, ImageUser, PullPolicy};
+use crate::images::{EnsuredImage, ImageUnavailable, ImageUser, LocalImage, PullPolicy};
+use crate::pod::kept_files::{KeptFiles, keeps_files};
 use crate::pod::pull_secrets::pull_secrets;
 use crate::pod::state::{ImageState, KUBELET_BACKOFF, PodState, SandboxState, after};
 use crate::shared::WorkerContext;
@@ -57,13 +58,13 @@ impl ImagePuller {
     /// Pulls a container's image in the background; `PodEvent::Pulled` has the result.
     pub(super) fn pull(&mut self, pod: &Pod, state: &mut PodState, name: &str) {
         let Some(container) = find_container(pod, name) else { return };
-        if let Some(image) = kept(&self.shared, pod, name).and_then(|kept| kept.image()) {
+        let image = container.image.clone().unwrap_or_default();
+        if let Some(image) = self.earlier_image(pod, name, &image) {
             // The container keeps the image with which it was created, even if the image's name
             // refers to another image now.
             let ensured = EnsuredImage { image, fetched: false, stale: None };
             return self.pulled(pod, state, name, Duration::ZERO, Ok(Box::new(ensured)));
         }
-        let image = container.image.clone().unwrap_or_default();
         let policy = match PullPolicy::parse(container.image_pull_policy.as_deref()) {
             PullPolicy::Always if is_task(pod) => PullPolicy::AlwaysTry,
             policy => policy,
@@ -72,6 +73,16 @@ impl ImagePuller {
         let container = name.to_owned();
         let finished = |took, result| PodEvent::Pulled { container, took, result };
         self.spawn(pod, Some(name), &image, policy, finished);
+    }
+
+    /// The image of a container that keeps its files from earlier runs.
+    fn earlier_image(&self, pod: &Pod, container: &str, image: &str) -> Option<LocalImage> {
+        if !keeps_files(pod, container) {
+            return kept(&self.shared, pod, container)?.image();
+        }
+        let config = &self.shared.config;
+        let dirs = PodDirs::new(&config.data_dir, &config.run_dir, pod.metadata.uid.as_ref()?);
+        KeptFiles::new(&dirs, container).image(image)
     }
 
     /// Handles the result of a pull.

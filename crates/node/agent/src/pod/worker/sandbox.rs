@@ -198,6 +198,7 @@ impl PodWorker {
         if is_terminal(&self.pod, &self.state) {
             // The pod's object may exist for a long time.
             self.volumes.remove_volumes(&self.resolve_volumes(&self.pod)).await;
+            self.remove_kept_files().await;
         }
     }
 

@@ -169,6 +169,7 @@ impl PodWorker {
         };
         self.check_disks(Some(sandbox.pid())).await?;
         self.apply_uploads(name, sandbox.pid()).await?;
+        self.prepare_kept_files(name).await?;
         self.files.prepare(&self.pod, name, self.state.container(name).restarts)?;
         if docker_settings(&self.pod).is_some() {
             // It can be another one in each run.

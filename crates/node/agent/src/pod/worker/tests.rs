@@ -13,6 +13,7 @@ mod networks;
 mod resize;
 mod shutdown;
 mod sidecars;
+mod stacks;
 mod tokens;
 
 use std::time::Duration;

@@ -2,6 +2,7 @@
 
 use super::Cluster;
 use crate::harness::skip;
+use crate::world::wait_until;
 
 pub(super) fn a_static_site_publishes_no_private_file(cluster: &Cluster) {
     let Ok(archives) = std::env::var("PONTOON_IMAGES") else {
@@ -26,5 +27,8 @@ pub(super) fn a_static_site_publishes_no_private_file(cluster: &Cluster) {
 
     let task = cluster.task("default", "leaflet_web");
     assert_eq!(cluster.kubectl(&format!("exec {task} -- ls -A /site")).trim(), "index.html");
+    wait_until("the node knows that the app starts fresh", || {
+        cluster.kubectl(&format!("get pod {task} -o json")).contains("startsFresh").then_some(())
+    });
     cluster.remove("leaflet");
 }

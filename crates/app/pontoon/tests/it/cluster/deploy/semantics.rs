@@ -5,6 +5,7 @@ use std::os::unix::fs::{PermissionsExt, chown, symlink};
 
 use super::{Cluster, QUICK, assert_refused};
 use crate::harness::require;
+use crate::world::wait_until;
 
 fn exec(cluster: &Cluster, service: &str, command: &str) -> String {
     cluster.world.pontoon("a", &["exec", service, "--", "sh", "-c", command]).expect_ok().out
@@ -93,6 +94,30 @@ pub(super) fn containers_see_the_same_after_a_takeover(cluster: &Cluster) {
     assert_eq!(cluster.docker("exec reader id -u"), "1000\n");
 
     cluster.root("stack rm wiki");
+}
+
+const BUSY: &str = "services:
+  db: {image: 'box:1', init: true, restart: always, volumes: ['rows:/rows'], QUICK,
+       command: [sh, -c, 'echo start >> /starts; exec httpd -f -p 8000 -h /'],
+       healthcheck: {test: '! cat /overloaded', interval: 300ms, retries: 1}}
+  app: {image: 'box:1', command: sleep 3600, init: true, QUICK}
+volumes: {rows: {}}
+";
+
+pub(super) fn an_unhealthy_database_is_reported_and_still_reachable(cluster: &Cluster) {
+    let directory = cluster.write("busy", &[("compose.yaml", &BUSY.replace("QUICK", QUICK))]);
+    cluster.dev(&directory, "deploy").expect_ok();
+    exec(cluster, "busy_db", "echo too many clients > /overloaded");
+    wait_until("the problem has the check's output", || {
+        cluster.world.pontoon("a", &["problems"]).out.contains("too many clients").then_some(())
+    });
+    let starts = || exec(cluster, "busy_app", "wget -q -T 5 -O - http://db:8000/starts || true");
+    assert_eq!(starts(), "start\n");
+
+    // The command may end with its container.
+    cluster.world.pontoon("a", &["exec", "busy_db", "--", "killall", "-KILL", "httpd"]);
+    wait_until("it has restarted with its files", || (starts() == "start\nstart\n").then_some(()));
+    cluster.remove("busy");
 }
 
 pub(super) fn a_swarm_stack_keeps_its_semantics_until_it_opts_in(cluster: &Cluster) {
