@@ -38,7 +38,9 @@ pub(crate) enum Attributes {
     /// Capabilities, ACLs, and user and trusted attributes. A file gets exactly those that are
     /// wanted, and it is an error if its file system cannot store one.
     Volume,
-    /// Capabilities, ACLs and user attributes, but never those that overlayfs interprets.
+    /// Capabilities, ACLs and user attributes, but never those that overlayfs interprets. Only
+    /// files and directories have any: Linux refuses user attributes on the other types. The number
+    /// -1 leaves an owner as it is.
     Layer,
     /// Only capabilities, as in Docker. The number -1 leaves an owner as it is.
     Container,
@@ -55,11 +57,7 @@ impl Attributes {
         let has_content = matches!(kind, EntryKind::File { .. } | EntryKind::Directory);
         match self {
             Self::Volume => is_portable || name.starts_with(b"trusted."),
-            Self::Layer => {
-                (has_content || matches!(kind, EntryKind::Symlink { .. }))
-                    && is_portable
-                    && !name.starts_with(b"user.overlay.")
-            }
+            Self::Layer => has_content && is_portable && !name.starts_with(b"user.overlay."),
             Self::Container => has_content && name == CAPABILITIES,
         }
     }
@@ -97,7 +95,7 @@ impl Attributes {
     /// Gives a file the owner, extended attributes, mode and time of `wanted`.
     pub(crate) fn apply(self, file: BorrowedFd<'_>, wanted: &TreeEntry) -> io::Result<()> {
         let [uid, gid] = [wanted.uid, wanted.gid].map(|id| (id != u32::MAX).then_some(id));
-        if self != Self::Container && (uid.is_none() || gid.is_none()) {
+        if self == Self::Volume && (uid.is_none() || gid.is_none()) {
             return Err(invalid("the owner's number is invalid"));
         }
         if self == Self::Layer && wanted.xattr_bytes() > LAYER_XATTRS_BYTES_MAX {

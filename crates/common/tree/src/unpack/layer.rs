@@ -1,5 +1,8 @@
 //! Unpacks an image's layer into a directory for overlayfs, and converts whiteouts to its format.
-//! Symlinks of the layer are followed as long as they stay inside that directory.
+//! It accepts the paths that containerd accepts. [`paths`] replaces their symlinks, and the kernel
+//! follows none, so nothing is written outside that directory.
+
+mod paths;
 
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
@@ -7,10 +10,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use pontoon_files::id_map::in_user_namespace;
-use rustix::fs::{Gid, Mode, OFlags, Uid, fchmod, fchown, fstat, mkdirat};
+use rustix::fs::{Gid, Mode, OFlags, Uid, fchmod, fchown, fstat};
 use rustix::io::Errno;
 
-use super::{DEFAULT_MODE, Postponed, Unpacker, clean_path};
+use super::{DEFAULT_MODE, Postponed, Unpacker};
 use crate::attributes::Attributes;
 use crate::entry::{join, split_path};
 use crate::error::{invalid, printable};
@@ -45,7 +48,7 @@ pub enum DeviceNodes {
 /// (lowest first). Returns the size of all regular files.
 ///
 /// # Errors
-/// When the archive is malformed or leads out of the directory, or an entry cannot be written.
+/// When the archive is malformed, or an entry cannot be written.
 pub fn unpack_layer(
     archive: &mut TarReader<impl Read>,
     root: &Path,
@@ -81,7 +84,7 @@ struct LayerRules<'a> {
 
 impl LayerRules<'_> {
     fn begin(&self, root: &Path) -> io::Result<Unpacker> {
-        let tree = open_layer(root, Confinement::Beneath)?;
+        let tree = open_layer(root, Confinement::NoSymlinks)?;
         // A layer need not contain its root directory.
         self.inherit(&tree.open_directory(b"")?, b"")?;
         Ok(Unpacker::new(TreeWriter::new(tree, Attributes::Layer), Postponed::Times(Vec::new())))
@@ -94,7 +97,15 @@ impl LayerRules<'_> {
         unpacker: &mut Unpacker,
         entry: &mut TarEntry,
     ) -> io::Result<Option<Vec<u8>>> {
-        let path = clean_path(&entry.path)?;
+        let mut path = paths::normalize(&entry.path);
+        // Most entries have a parent that exists, and that is reached without a symlink.
+        if unpacker.target.parent(&path).is_err() {
+            path = paths::resolve_parents(&unpacker.target.tree, &path)?;
+        }
+        // Nothing can replace the root.
+        if path.is_empty() && entry.kind != TarEntryKind::Directory {
+            return Ok(None);
+        }
         let (directory, name) = split_path(&path);
         if name.starts_with(AUFS_METADATA) && name != OPAQUE_NAME {
             return Ok(None);
@@ -119,12 +130,12 @@ impl LayerRules<'_> {
             TarEntryKind::Directory if has_whiteout(target, &path)? => {
                 set_opaque(target.ensure_directory(&path)?)?;
             }
-            TarEntryKind::Hardlink => entry.link = clean_path(&entry.link)?,
+            TarEntryKind::Hardlink => {
+                entry.link = paths::resolve_parents(&target.tree, &entry.link)?;
+            }
             // Overlayfs's own form of a whiteout is the character device 0/0.
             TarEntryKind::Char { major, minor } | TarEntryKind::Block { major, minor }
-                if self.devices != DeviceNodes::Created
-                    && (major, minor) != (0, 0)
-                    && !path.is_empty() =>
+                if self.devices != DeviceNodes::Created && (major, minor) != (0, 0) =>
             {
                 return self.leave_out_device(target, &path).map(|()| None);
             }
@@ -137,12 +148,11 @@ impl LayerRules<'_> {
     /// `error`.
     fn create_parent(&self, target: &mut TreeWriter, path: &[u8], error: Errno) -> io::Result<()> {
         let replaces_whiteout = error == Errno::NOTDIR && has_whiteout(target, path)?;
-        if error == Errno::NOENT {
-            // Unlike `ensure_directory`, this does not replace a dangling symlink.
-            let (parent, name) = target.parent(path)?;
-            mkdirat(parent, name, Mode::RWXU).map_err(explain)?;
-        } else if !replaces_whiteout {
-            return Err(explain(error));
+        match error {
+            Errno::NOENT => {}
+            Errno::NOTDIR if replaces_whiteout => {}
+            Errno::NOTDIR => return Err(invalid("a component of the path is not a directory")),
+            other => return Err(other.into()),
         }
 
         let directory = target.ensure_directory(path)?;
@@ -153,7 +163,7 @@ impl LayerRules<'_> {
     /// Gives a directory the owner and the mode that its path has in the layers below.
     fn inherit(&self, directory: &OwnedFd, path: &[u8]) -> io::Result<()> {
         for layer in self.lower.iter().rev() {
-            let below = match open_layer(layer, Confinement::NoSymlinks)?.find_directory(path) {
+            let below = match open_layer(layer, Confinement::InRoot)?.find_directory(path) {
                 Ok(below) => fstat(below)?,
                 Err(Errno::NOENT) => continue,
                 // Something else has this name, and hides the directories further down.
@@ -214,24 +224,13 @@ fn hide(target: &mut TreeWriter, path: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Explains why a path cannot be resolved in the layer.
-fn explain(error: Errno) -> io::Error {
-    match error {
-        Errno::XDEV => invalid("the path leads out of the image by a symbolic link"),
-        Errno::NOTDIR => invalid("a component of the path is not a directory"),
-        Errno::EXIST => invalid("a part of the path is a symbolic link to nothing"),
-        other => other.into(),
-    }
-}
-
 /// Explains why the target of a hard link cannot be resolved.
 fn explain_entry(entry: &TarEntry, error: io::Error) -> io::Error {
     match Errno::from_io_error(&error).filter(|_| entry.kind == TarEntryKind::Hardlink) {
         Some(Errno::NOENT | Errno::NOTDIR) => {
             invalid("a hard link to a file that is not in this layer")
         }
-        Some(other) => explain(other),
-        None => error,
+        _ => error,
     }
 }
 

@@ -43,6 +43,14 @@ impl Layer {
         self.add(EntryType::Directory, path, "", b"")
     }
 
+    fn symlink(self, path: &str, target: &str) -> Self {
+        self.add(EntryType::Symlink, path, target, b"")
+    }
+
+    fn hard_link(self, path: &str, target: &str) -> Self {
+        self.add(EntryType::Link, path, target, b"")
+    }
+
     fn device(mut self, kind: EntryType, path: &str, (major, minor): (u32, u32)) -> Self {
         let mut header = Header::new_gnu();
         header.set_entry_type(kind);
@@ -234,9 +242,8 @@ fn directories_of_any_depth_are_replaced() {
     assert_eq!(fs::read_to_string(unpacked.unwrap().unwrap().join("d")).unwrap(), "file now");
 }
 
-/// The kernel keeps all writes inside the directory. In addition, these archives must be rejected.
 #[test]
-fn entries_outside_the_directory_are_rejected() {
+fn symlinks_and_dot_dot_resolve_inside_the_layer() {
     if !is_root() {
         return;
     }
@@ -245,38 +252,107 @@ fn entries_outside_the_directory_are_rejected() {
     fs::create_dir(&outside).unwrap();
     fs::write(outside.join("secret"), "secret").unwrap();
     let out = outside.to_str().unwrap();
-    let link = |target: &str| Layer::new().add(EntryType::Symlink, "l", target, b"");
-    let cases = vec![
-        ("dot-dot", Layer::new().file("../outside/x", "")),
-        ("inner dot-dot", Layer::new().dir("a").file("a/../../outside/x", "")),
-        ("through an absolute link", link(out).file("l/x", "")),
-        ("through a relative link", link("../outside").file("l/x", "")),
-        (
-            "through a link to a link",
-            link("m").add(EntryType::Symlink, "m", out, b"").file("l/x", ""),
-        ),
-        ("directory through a link", link(out).dir("l/x")),
-        ("whiteout through a link", link(out).file("l/.wh.secret", "")),
-        ("opaque through a link", link(out).file("l/.wh..wh..opq", "")),
-        ("hard link out", Layer::new().add(EntryType::Link, "h", "../outside/secret", b"")),
-        (
-            "hard link by absolute name",
-            Layer::new().add(EntryType::Link, "h", &format!("{out}/secret"), b""),
-        ),
-        ("hard link through a link", link(out).add(EntryType::Link, "h", "l/secret", b"")),
-        ("whiteout of dot-dot", Layer::new().file(".wh...", "")),
-        ("whiteout of nothing", Layer::new().file(".wh.", "")),
-        ("file as root", Layer::new().file("./", "").add(EntryType::Symlink, ".", out, b"")),
-        ("file below a file", Layer::new().file("f", "").file("f/x", "")),
+    let link = |target: &str| Layer::new().symlink("l", target);
+    let cases = [
+        (Layer::new().file("../outside/x", ""), "outside/x".to_owned()),
+        (Layer::new().dir("a").file("a/../../outside/x", ""), "outside/x".to_owned()),
+        // The `..` of an entry's name is removed before any link is followed.
+        (link("a/b").file("l/../x", ""), "x".to_owned()),
+        (link("/a/b").dir("a/b").file("l/x", ""), "a/b/x".to_owned()),
+        (link("../outside").file("l/x", ""), "outside/x".to_owned()),
+        (Layer::new().symlink("a/b/l", "../c").file("a/b/l/d/x", ""), "a/c/d/x".to_owned()),
+        (Layer::new().symlink("a/l", "/").file("a/l/x", ""), "x".to_owned()),
+        (link("a").file("l/x", "").symlink("l", "b").file("l/y", ""), "b/y".to_owned()),
+        (link(out).file("l/x", ""), format!("{out}/x")),
+        (link("m").symlink("m", out).dir("l/x"), format!("{out}/x")),
+        (link(out).file("l/.wh.secret", ""), format!("{out}/secret")),
+        (link(out).file("l/.wh..wh..opq", ""), out.to_owned()),
+        (link("/a").file("a/x", "").hard_link("l/h", "/l/x"), "a/h".to_owned()),
+        (link("a/b").file("a/x", "").hard_link("h", "../l/../x"), "h".to_owned()),
+        (Layer::new().symlink(".", out).file("..", "").file("x", ""), "x".to_owned()),
     ];
-    for (index, (what, layer)) in cases.into_iter().enumerate() {
-        let result = layer.unpack(&temp.path().join(format!("fs{index}")), &[]);
-        assert!(result.is_err(), "{what}: {result:?}");
+    for (index, (layer, expected)) in cases.into_iter().enumerate() {
+        let root = temp.path().join(format!("fs{index}"));
+        layer.unpack(&root, &[]).unwrap();
+        let layer = open_layer(&root, Confinement::NoSymlinks).unwrap();
+        assert!(layer.entry(expected.as_bytes()).unwrap().is_some(), "{index}: {expected}");
     }
-    let names: Vec<_> = fs::read_dir(&outside).unwrap().map(|e| e.unwrap().file_name()).collect();
-    assert_eq!(names, ["secret"]);
+    assert_eq!(listing(&outside), ["secret"]);
     assert_eq!(fs::read_to_string(outside.join("secret")).unwrap(), "secret");
-    assert_eq!(fs::metadata(outside.join("secret")).unwrap().nlink(), 1);
+    assert!(!crate::overlay::is_opaque(&outside));
+}
+
+#[test]
+fn entries_that_containerd_rejects_are_rejected() {
+    if !is_root() {
+        return;
+    }
+    let temp = tempfile::tempdir().unwrap();
+    let low = temp.path().join("low");
+    Layer::new().file("secret", "").unpack(&low, &[]).unwrap();
+    let out = low.to_str().unwrap();
+    let cases = [
+        (Layer::new().hard_link("h", "secret"), "not in this layer"),
+        (Layer::new().hard_link("h", "../low/secret"), "not in this layer"),
+        (Layer::new().hard_link("h", &format!("{out}/secret")), "not in this layer"),
+        (Layer::new().symlink("l", out).hard_link("h", "l/secret"), "not in this layer"),
+        (Layer::new().file(".wh...", ""), "no file name"),
+        (Layer::new().file(".wh.", ""), "no file name"),
+        (Layer::new().file("f", "").file("f/x", ""), "not a directory"),
+        (Layer::new().file("f", "").symlink("l", "/f").file("l/x", ""), "not a directory"),
+        (Layer::new().symlink("a", "b").symlink("b", "/a").file("a/x", ""), "too many levels"),
+    ];
+    for (index, (layer, reason)) in cases.into_iter().enumerate() {
+        let root = temp.path().join(format!("fs{index}"));
+        let error = layer.unpack(&root, std::slice::from_ref(&low)).unwrap_err().source;
+        assert!(error.to_string().contains(reason), "{index}: {error}");
+    }
+    assert_eq!(fs::metadata(low.join("secret")).unwrap().nlink(), 1);
+}
+
+#[test]
+fn a_hard_link_to_a_symlink_is_a_symlink() {
+    if !is_root() {
+        return;
+    }
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path().join("fs");
+    Layer::new().file("f", "").symlink("l", "/f").hard_link("h", "l").unpack(&root, &[]).unwrap();
+    assert_eq!(fs::read_link(root.join("h")).unwrap(), Path::new("/f"));
+}
+
+#[test]
+fn a_symlink_of_a_lower_layer_is_replaced_by_a_directory() {
+    if !is_root() {
+        return;
+    }
+    let temp = tempfile::tempdir().unwrap();
+    let low = temp.path().join("low");
+    let top = temp.path().join("top");
+    Layer::new().dir("var/tmp").symlink("tmp", "/var/tmp").unpack(&low, &[]).unwrap();
+    fs::set_permissions(low.join("var/tmp"), fs::Permissions::from_mode(0o1777)).unwrap();
+
+    Layer::new().file("tmp/x", "").unpack(&top, std::slice::from_ref(&low)).unwrap();
+    assert_eq!(listing(&top), ["tmp"]);
+    assert_eq!(listing(&top.join("tmp")), ["x"]);
+    assert_eq!(fs::symlink_metadata(top.join("tmp")).unwrap().mode() & 0o7777, 0o1777);
+    assert!(listing(&low.join("var/tmp")).is_empty());
+}
+
+#[test]
+fn attributes_that_linux_cannot_set_are_left_out() {
+    if !is_root() {
+        return;
+    }
+    let temp = tempfile::tempdir().unwrap();
+    let root = temp.path().join("fs");
+    let mut layer = Layer::new();
+    let records = [("SCHILY.xattr.user.k", &b"v"[..]), ("uid", b"4294967295"), ("gid", b"7")];
+    layer.0.append_pax_extensions(records).unwrap();
+    layer.symlink("python", "python3").unpack(&root, &[]).unwrap();
+
+    let link = fs::symlink_metadata(root.join("python")).unwrap();
+    assert_eq!((link.is_symlink(), link.uid(), link.gid()), (true, 0, 7));
 }
 
 #[test]
