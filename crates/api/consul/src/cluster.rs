@@ -150,6 +150,11 @@ pub trait ClusterBackend: Send + Sync + 'static {
         false
     }
 
+    /// Applies this node's service definition files, if it has any. Fails with a message.
+    fn reload(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move { Ok(()) })
+    }
+
     /// Makes this node leave the cluster. Fails with a message.
     fn leave(&self) -> BoxFuture<'_, Result<(), String>>;
 

@@ -13,6 +13,7 @@ mod names;
 mod nodes;
 mod parsed_records;
 mod probes;
+mod reload;
 mod requests;
 
 use std::net::{IpAddr, SocketAddr};
@@ -51,6 +52,7 @@ use forward::ManagerForwarder;
 use leave::Leaving;
 use names::DATACENTER;
 pub use nodes::META_ANNOTATION;
+use reload::ReloadQueue;
 use requests::ManagerServer;
 
 /// The response to a client with too many connections, as in Consul, or when there are too many in
@@ -76,6 +78,7 @@ pub struct ConsulDialect {
     definitions_record: PathBuf,
     /// What is wrong with the definition files, if anything is.
     definitions_problem: watch::Sender<Option<String>>,
+    reloads: ReloadQueue,
 }
 
 /// The handler of API requests: a manager's server, or a worker's relay.
@@ -92,9 +95,11 @@ impl Dialect for ConsulDialect {
         let (dns, stop) = (Arc::clone(&self.dns), context.stop.clone());
         context.spawn(async move { dns.serve(stop).await });
         let node = context.membership.node.clone();
+        let reloads = self.reloads.clone();
         let Some(manager) = &context.manager else {
             let (client, leave) = (context.client.clone(), context.leave.clone());
-            let forwarder = ManagerForwarder::new(client.clone(), leave, self.leaving.clone());
+            let forwarder =
+                ManagerForwarder::new(client.clone(), leave, self.leaving.clone(), reloads);
             context.supervise("consul-probes", client, probes::run);
             let api = ApiBackend::Relay(Relay::new(&node, Arc::new(forwarder)));
             self.sync_definitions(&api, context);
@@ -102,7 +107,7 @@ impl Dialect for ConsulDialect {
         };
         let store = manager.store.clone();
         let catalog = ClusterCatalogCache::new(store.clone(), context.membership.cluster.clone());
-        let cluster = ConsulCluster::new(context, manager, &catalog, self.leaving.clone());
+        let cluster = ConsulCluster::new(context, manager, &catalog, self.leaving.clone(), reloads);
         let settings = ConsulSettings { datacenter: DATACENTER.to_owned(), node };
         let server = ConsulServer::new(store.clone(), Arc::new(cluster), settings);
         let stop = context.stop.clone();
@@ -237,6 +242,7 @@ impl ConsulDialect {
             definitions_dir: options.definitions.clone(),
             definitions_record,
             definitions_problem: watch::Sender::new(None),
+            reloads: ReloadQueue::new(),
         })
     }
 
@@ -244,8 +250,15 @@ impl ConsulDialect {
     fn sync_definitions(&self, api: &ApiBackend, context: &DialectContext) {
         let (dir, record_file) = (self.definitions_dir.clone(), self.definitions_record.clone());
         let problem = self.definitions_problem.clone();
+        let reloads = self.reloads.clone();
         context.supervise("consul-definitions", api.clone(), move |api| {
-            definition_files::run(dir.clone(), record_file.clone(), api, problem.clone())
+            definition_files::run(
+                dir.clone(),
+                record_file.clone(),
+                api,
+                problem.clone(),
+                reloads.clone(),
+            )
         });
     }
 

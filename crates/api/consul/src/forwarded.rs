@@ -15,6 +15,8 @@ pub(crate) const CLIENT: &str = "x-pontoon-client";
 pub(crate) const API_RESPONSE: &str = "x-pontoon-answer";
 /// The value of [`API_RESPONSE`] for `/v1/agent/leave`: the worker itself has to leave the cluster.
 pub(crate) const LEAVE: &str = "leave";
+/// The value for `/v1/agent/reload`: the worker itself has to apply its definition files.
+pub(crate) const RELOAD: &str = "reload";
 
 /// Whether a response comes from Consul's API.
 #[must_use]
@@ -25,6 +27,11 @@ pub fn is_api_response<B>(response: &Response<B>) -> bool {
 /// Marks a response as one of Consul's API.
 pub(crate) fn mark_response(headers: &mut HeaderMap) {
     headers.entry(API_RESPONSE).or_insert(HeaderValue::from_static("true"));
+}
+
+/// The response that makes the worker apply its definition files.
+pub(crate) fn reload() -> ApiResponse {
+    ApiResponse::ok().with_header(API_RESPONSE, RELOAD)
 }
 
 /// The response that makes the worker leave the cluster.

@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::acl::AclResource;
 use crate::caller::Caller;
 use crate::error::ApiError;
-use crate::forwarded::{API_RESPONSE, CLIENT, IS_OPERATOR, LEAVE};
+use crate::forwarded::{API_RESPONSE, CLIENT, IS_OPERATOR, LEAVE, RELOAD};
 use crate::http_server::{CONNECTION_LIMITS, WebInterface};
 use crate::path;
 use crate::permission::RouteAcl;
@@ -40,6 +40,9 @@ pub trait ManagerUpstream: Send + Sync + 'static {
         &self,
         request: Request<StreamedBody>,
     ) -> BoxFuture<'_, Result<Response<StreamedBody>, String>>;
+
+    /// Applies this node's service definition files. Fails with a message.
+    fn reload(&self) -> BoxFuture<'_, Result<(), String>>;
 
     /// Makes this node leave the cluster. Fails with a message.
     fn leave(&self) -> BoxFuture<'_, Result<(), String>>;
@@ -125,9 +128,12 @@ impl Relay {
         };
         let forwarded = self.upstream.send(Request::from_parts(head, body)).await;
         let mut response = forwarded.map_err(ApiError::Failed)?;
-        if response.headers_mut().remove(API_RESPONSE).is_some_and(|value| value == LEAVE) {
-            self.upstream.leave().await.map_err(ApiError::Failed)?;
+        match response.headers_mut().remove(API_RESPONSE) {
+            Some(value) if value == LEAVE => self.upstream.leave().await,
+            Some(value) if value == RELOAD => self.upstream.reload().await,
+            _ => Ok(()),
         }
+        .map_err(ApiError::Failed)?;
         Ok(response)
     }
 }

@@ -157,9 +157,13 @@ pub(crate) async fn join(call: ConsulCall) -> Result<ApiResponse, ApiError> {
     )))
 }
 
-/// Does nothing, since a node rereads its service definitions every few seconds.
+/// Applies the service definition files of the node that the client has asked.
 pub(crate) async fn reload(call: ConsulCall) -> Result<ApiResponse, ApiError> {
     call.require(Permission::AgentWrite(call.node()))?;
+    if call.is_forwarded() {
+        return Ok(forwarded::reload());
+    }
+    call.server.inner.cluster.reload().await.map_err(ApiError::Failed)?;
     Ok(ApiResponse::ok())
 }
 

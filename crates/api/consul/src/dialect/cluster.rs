@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use super::cluster_catalog::ClusterCatalogCache;
 use super::leave::Leaving;
 use super::names;
+use super::reload::ReloadQueue;
 use crate::cluster::{ClusterCatalog, ConsulMember, Coordinate, MemberState};
 use crate::{AuditedWrite, ClusterBackend};
 
@@ -27,6 +28,7 @@ pub(super) struct ConsulCluster {
     removal: NodeRemoval,
     quorum: Quorum,
     leaving: Leaving,
+    reloads: ReloadQueue,
     store: Store,
     node_records: watch::Receiver<Arc<Vec<NodeRecord>>>,
     catalog: Arc<ClusterCatalogCache>,
@@ -38,12 +40,14 @@ impl ConsulCluster {
         manager: &ManagerContext,
         catalog: &Arc<ClusterCatalogCache>,
         leaving: Leaving,
+        reloads: ReloadQueue,
     ) -> ConsulCluster {
         ConsulCluster {
             context: context.clone(),
             removal: manager.removal.clone(),
             quorum: manager.quorum.clone(),
             leaving,
+            reloads,
             store: manager.store.clone(),
             node_records: manager.node_records.clone(),
             catalog: Arc::clone(catalog),
@@ -122,6 +126,10 @@ impl ClusterBackend for ConsulCluster {
 
     fn audits_reads(&self) -> bool {
         pontoon_audit::logs_reads()
+    }
+
+    fn reload(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(self.reloads.reload())
     }
 
     fn leave(&self) -> BoxFuture<'_, Result<(), String>> {

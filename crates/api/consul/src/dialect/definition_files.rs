@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::ApiBackend;
+use super::reload::{ReloadQueue, ReloadReply};
 use crate::definitions::{Definition, DefinitionKind, DefinitionToken, RegistrationKey};
 use crate::probe::{CheckReporter, CheckResult, ScriptCheck, kill_orphans};
 use crate::{Caller, definitions};
@@ -268,6 +269,14 @@ struct DefinitionSync {
     scripts: Vec<RunningScript>,
 }
 
+/// Why the files are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trigger {
+    Timer,
+    /// A client has finished editing the files, and waits until the registrations match them.
+    Reload,
+}
+
 /// A script check that runs until this is dropped.
 struct RunningScript {
     script: ScriptCheck,
@@ -278,12 +287,13 @@ struct RunningScript {
 
 /// Registers the definitions in `dir` and runs their script checks, until this is dropped. Without
 /// a directory, only removes earlier registrations. `problem` gets a message for the user, or
-/// `None` if all is well.
+/// `None` if all is well. Each request in `reloads` gets the outcome of a read that began after it.
 pub(super) async fn run(
     dir: Option<PathBuf>,
     record_file: PathBuf,
     api: ApiBackend,
     problem: watch::Sender<Option<String>>,
+    reloads: ReloadQueue,
 ) {
     // The script checks of this daemon have the path of its file in their environment. After a
     // crash, they are recognized by this path.
@@ -303,7 +313,10 @@ pub(super) async fn run(
         scripts: Vec::new(),
     };
     let mut reported_settings = Vec::new();
-    while dir.is_some() || definition_sync.record.may_have_registrations() {
+    let has_dir = dir.is_some();
+    let mut requests: Vec<ReloadReply> = Vec::new();
+    loop {
+        let trigger = if requests.is_empty() { Trigger::Timer } else { Trigger::Reload };
         let dir = dir.clone();
         let read_files = move || dir.map(|dir| ParsedFiles::read(&dir)).unwrap_or_default();
         let Ok(parsed) = tokio::task::spawn_blocking(read_files).await else { return };
@@ -317,23 +330,32 @@ pub(super) async fn run(
         }
         let mut problems = parsed.problems;
         let is_complete = problems.is_empty();
-        problems.extend(definition_sync.sync(&parsed.definitions, is_complete).await);
-        publish_problems(&problem, &problems);
-        tokio::time::sleep(READ_INTERVAL).await;
+        problems.extend(definition_sync.sync(&parsed.definitions, is_complete, trigger).await);
+        let message = (!problems.is_empty()).then(|| {
+            format!("service definition files (--consul-config-dir): {}", problems.join("; "))
+        });
+        publish_problem(&problem, &message);
+        for reply in requests {
+            // The client may have disconnected.
+            drop(reply.send(message.clone().map_or(Ok(()), Err)));
+        }
+
+        let needs_timer = has_dir || definition_sync.record.may_have_registrations();
+        requests = tokio::select! {
+            requests = reloads.next_requests() => requests,
+            () = tokio::time::sleep(READ_INTERVAL), if needs_timer => Vec::new(),
+        };
     }
 }
 
-/// Publishes the problems, and logs them if they have changed.
-fn publish_problems(problem: &watch::Sender<Option<String>>, problems: &[String]) {
-    let message = (!problems.is_empty()).then(|| {
-        format!("service definition files (--consul-config-dir): {}", problems.join("; "))
-    });
+/// Publishes the problem, and logs it if it has changed.
+fn publish_problem(problem: &watch::Sender<Option<String>>, message: &Option<String>) {
     problem.send_if_modified(|before| {
-        let is_new = *before != message;
-        if is_new && let Some(message) = &message {
+        let is_new = before != message;
+        if is_new && let Some(message) = message {
             tracing::warn!("{message}");
         }
-        before.clone_from(&message);
+        before.clone_from(message);
         is_new
     });
 }
@@ -345,6 +367,7 @@ impl DefinitionSync {
         &mut self,
         definitions: &BTreeMap<RegistrationKey, Definition>,
         is_complete: bool,
+        trigger: Trigger,
     ) -> Vec<String> {
         let defined: BTreeSet<_> =
             definitions.values().flat_map(Definition::registrations).collect();
@@ -356,8 +379,12 @@ impl DefinitionSync {
             errors.extend(self.record.save().err());
         }
         let registered = &self.record.registered;
-        let undefined = registered.difference(&defined).filter(|_| is_complete).cloned().collect();
-        let removed_keys: Vec<_> = self.undefined.intersection(&undefined).cloned().collect();
+        let undefined: BTreeSet<_> =
+            registered.difference(&defined).filter(|_| is_complete).cloned().collect();
+        let removed_keys = match trigger {
+            Trigger::Timer => &self.undefined & &undefined,
+            Trigger::Reload => undefined.clone(),
+        };
         self.undefined = undefined;
         self.scripts.retain(|running| match definitions.get(&running.key) {
             Some(definition) => definition.scripts.contains(&running.script),
@@ -380,7 +407,7 @@ impl DefinitionSync {
         if !removed_keys.is_empty() {
             errors.extend(self.record.save().err());
         }
-        if self.verified_at.elapsed() >= SYNC_INTERVAL {
+        if trigger == Trigger::Reload || self.verified_at.elapsed() >= SYNC_INTERVAL {
             self.verify().await;
         }
         for (key, definition) in definitions {

@@ -20,6 +20,7 @@ use pontoon_http::{Body, full};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::leave::Leaving;
+use super::reload::ReloadQueue;
 use crate::ConsulServer;
 use crate::relay::{ManagerUpstream, StreamedBody, is_api_response};
 
@@ -39,6 +40,7 @@ pub(super) struct ManagerForwarder {
     connections: Connections,
     leave_requests: LeaveRequests,
     leaving: Leaving,
+    reloads: ReloadQueue,
 }
 
 impl ManagerForwarder {
@@ -46,8 +48,9 @@ impl ManagerForwarder {
         client: ManagerClient,
         leave_requests: LeaveRequests,
         leaving: Leaving,
+        reloads: ReloadQueue,
     ) -> ManagerForwarder {
-        ManagerForwarder { connections: Connections::new(client), leave_requests, leaving }
+        ManagerForwarder { connections: Connections::new(client), leave_requests, leaving, reloads }
     }
 }
 
@@ -57,6 +60,10 @@ impl ManagerUpstream for ManagerForwarder {
         request: Request<StreamedBody>,
     ) -> BoxFuture<'_, Result<Response<StreamedBody>, String>> {
         Box::pin(async move { self.connections.send(request).await })
+    }
+
+    fn reload(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(self.reloads.reload())
     }
 
     fn leave(&self) -> BoxFuture<'_, Result<(), String>> {

@@ -42,6 +42,10 @@ impl ManagerUpstream for DirectUpstream {
         })
     }
 
+    fn reload(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move { Err("the worker's file is broken".to_owned()) })
+    }
+
     fn leave(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             self.has_left.store(true, Ordering::Relaxed);
@@ -140,6 +144,11 @@ async fn root_on_a_worker_operates_only_that_node() {
         assert!(!permitted.to_lowercase().contains("x-pontoon"), "{permitted}");
     }
     assert!(has_left.load(Ordering::Relaxed));
+    // The worker reads its files only after the manager has permitted the reload.
+    for (user, expected) in [(NOBODY, "only root"), (ROOT, "the worker's file is broken")] {
+        let response = request_as(user, address, "PUT /v1/agent/reload", "localhost", "").await;
+        assert!(response.contains(expected), "{response}");
+    }
     for (request, body) in [
         ("PUT /v1/agent/force-leave/one", ""),
         ("PUT /v1/catalog/register", &*check_of_manager),

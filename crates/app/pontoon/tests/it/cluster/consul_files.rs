@@ -56,11 +56,30 @@ pub(super) fn removed_services_are_deregistered(Cluster { world, files }: &Clust
 }
 
 pub(super) fn an_invalid_file_is_a_warning(Cluster { world, files }: &Cluster) {
+    reload_applies_the_files(world, files);
     fs::write(files.path("bad.json"), "{").unwrap();
+    for node in ["a", "w"] {
+        let error = put(world, node, "agent/reload", "");
+        assert!(error.contains("bad.json"), "{node}: {error}");
+    }
     wait_until("the problem is reported", || {
         let status = world.json_or_null("a", &["status"]);
         status["warning"].as_str()?.contains("bad.json").then_some(())
     });
+}
+
+/// When a reload returns, new definitions are registered and removed ones are deregistered.
+fn reload_applies_the_files(world: &World, files: &DefinitionFiles) {
+    let is_registered_after_reload = |node| {
+        assert_eq!(put(world, node, "agent/reload", ""), "", "{node}");
+        get(world, node, "agent/services")["cache"].is_object()
+    };
+    for node in ["a", "w"] {
+        fs::write(files.path("cache.hcl"), r#"service { name = "cache" }"#).unwrap();
+        assert!(is_registered_after_reload(node), "{node}");
+        fs::remove_file(files.path("cache.hcl")).unwrap();
+        assert!(!is_registered_after_reload(node), "{node}");
+    }
 }
 
 /// Waits until the service `db` is registered on exactly these nodes, with these states of its
