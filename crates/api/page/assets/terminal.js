@@ -36,12 +36,13 @@ const report = (message) => parent.postMessage(message, location.origin);
 /** @param {string} status A `Status` of Kubernetes. @param {boolean} hasTyped @returns {Report['end']} */
 function endOf(status, hasTyped) {
   if (!status) return { message: 'The connection was closed or refused.', isMissing: false };
-  /** @type {{status: string, message?: string, details?: {causes?: {reason: string, message: string}[]}}} */
-  const { status: outcome, message = '', details } = JSON.parse(status);
+  /** @type {{status: string, reason?: string, message?: string, details?: {causes?: {reason: string, message: string}[]}}} */
+  const { status: outcome, reason, message = '', details } = JSON.parse(status);
   const exit = details?.causes?.find((cause) => cause.reason === 'ExitCode');
   const code = outcome === 'Success' ? 0 : exit && Number(exit.message);
-  const isMissing = !hasTyped && (code === 127 || /no such file/i.test(message));
-  return { code, message, isMissing };
+  const isMissing = !hasTyped && code === 127;
+  // A program that couldn't start has an exit code too, but only the message says why.
+  return { code: reason === 'InternalError' ? undefined : code, message, isMissing };
 }
 
 /** @param {Order} order */

@@ -21,9 +21,9 @@ pub enum EventCause {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum StartFailure {
-    /// The container may not execute this program.
-    ProgramDenied(String),
-    /// This program is missing, or cannot be executed for another reason.
+    #[serde(rename = "programDenied")]
+    ProgramNotExecutable(NotExecutable),
+    /// This program is missing.
     ProgramNotFound(String),
     /// The image does not have this user or group.
     NoSuchUser(String),
@@ -31,4 +31,33 @@ pub enum StartFailure {
     PortInUse { port: u16, holder: String },
     /// A port on IPv6 cannot be opened.
     PortNotOpened { address: SocketAddrV6, reason: String },
+}
+
+/// A program that cannot be executed, although it may exist.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct NotExecutable {
+    pub program: String,
+    /// For the client that waits for the start. The container's status keeps it in its message.
+    #[serde(skip)]
+    pub reason: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The previous release reads the stored state of pods after a rollback.
+    #[test]
+    fn only_the_name_of_a_program_is_stored() {
+        let failure = |reason: &str| {
+            let program = "/app".to_owned();
+            StartFailure::ProgramNotExecutable(NotExecutable { program, reason: reason.to_owned() })
+        };
+        let stored = json!({"programDenied": "/app"});
+        assert_eq!(json!(failure("exec format error")), stored);
+        assert_eq!(serde_json::from_value::<StartFailure>(stored).unwrap(), failure(""));
+    }
 }

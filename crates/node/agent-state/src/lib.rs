@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 pub use assignments::{
     Assignments, NodeMap, ObjectKey, ObjectMap, is_ready, old_and_new, same_objects,
 };
-pub use cause::{EventCause, StartFailure};
+pub use cause::{EventCause, NotExecutable, StartFailure};
 pub use csi::{CsiReports, CsiState, NotAttached};
 pub use problems::{ProblemKind, ProblemMap, Problems};
 pub use report::{NodeEvent, Report, ReportError, ReportQueue, Reports, UrgentPod};

@@ -1,7 +1,7 @@
 //! Finds the [`StartFailure`] in the errors of the runtime and of the network.
 
 use pontoon_agent_network::PodNetworkError;
-use pontoon_agent_state::StartFailure;
+use pontoon_agent_state::{NotExecutable, StartFailure};
 use pontoon_container::{ContainerError, ProgramFailure, Refusal};
 
 /// Why the program of a container or an exec has not started, if Docker has words for that.
@@ -12,10 +12,11 @@ pub fn of_runtime(error: &ContainerError) -> Option<StartFailure> {
     }
 
     let (program, failure) = error.program_failure()?;
+    let program = program.to_owned();
     Some(match failure {
-        ProgramFailure::PermissionDenied => StartFailure::ProgramDenied(program.to_owned()),
-        ProgramFailure::NotFound | ProgramFailure::Other => {
-            StartFailure::ProgramNotFound(program.to_owned())
+        ProgramFailure::NotFound => StartFailure::ProgramNotFound(program),
+        ProgramFailure::NotExecutable(reason) => {
+            StartFailure::ProgramNotExecutable(NotExecutable { program, reason })
         }
     })
 }

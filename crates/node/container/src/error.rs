@@ -76,31 +76,43 @@ pub enum Refusal {
 }
 
 /// Why a program could not be executed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProgramFailure {
+    /// The program itself is missing.
     NotFound,
-    PermissionDenied,
-    Other,
+    /// Any other cause, such as its format, its permissions, or a missing interpreter or working
+    /// directory. The text has system errors as Go writes them, because Docker's clients search it.
+    NotExecutable(String),
 }
 
 impl ContainerError {
     /// The program that could not be executed, and why; `None` for other errors.
     ///
-    /// A shim sends the reason as the C library's text for the error. Shims outlive an upgrade of
-    /// the daemon, and their encoding has no optional fields, so the text is part of the protocol.
-    /// This is the only place that reads it.
+    /// A shim sends the reason as the C library's text for the error, and adds the cause unless
+    /// the program itself is missing. Shims outlive an upgrade of the daemon, so the text is part
+    /// of the protocol. This is the only place that reads it.
     #[must_use]
     pub fn program_failure(&self) -> Option<(&str, ProgramFailure)> {
         let Self::Refused(Refusal::Program { program, reason }) = self else { return None };
-        let failure = if reason.starts_with("No such file or directory") {
-            ProgramFailure::NotFound
-        } else if reason.contains("Permission denied") {
-            ProgramFailure::PermissionDenied
-        } else {
-            ProgramFailure::Other
+        let is_missing = *reason == io::Error::from_raw_os_error(libc::ENOENT).to_string();
+        let failure = match is_missing {
+            true => ProgramFailure::NotFound,
+            false => ProgramFailure::NotExecutable(with_go_error(reason)),
         };
         Some((program, failure))
     }
+}
+
+/// Replaces a text such as `Permission denied (os error 13)` with `permission denied`.
+fn with_go_error(reason: &str) -> String {
+    const NUMBER_PREFIX: &str = " (os error ";
+    let replace = || {
+        let (number, _) = reason.split_once(NUMBER_PREFIX)?.1.split_once(')')?;
+        let text = io::Error::from_raw_os_error(number.parse().ok()?).to_string();
+        let (description, _) = text.split_once(NUMBER_PREFIX)?;
+        Some(reason.replacen(&text, &description.to_lowercase(), 1))
+    };
+    replace().unwrap_or_else(|| reason.to_owned())
 }
 
 #[cfg(test)]
@@ -110,15 +122,20 @@ mod tests {
     #[test]
     fn the_reasons_of_shims_are_told_apart() {
         let text = |number| io::Error::from_raw_os_error(number).to_string();
+        let not_executable = |why: &str| ProgramFailure::NotExecutable(why.to_owned());
         for (reason, expected) in [
             (text(libc::ENOENT), ProgramFailure::NotFound),
-            (text(libc::EACCES), ProgramFailure::PermissionDenied),
+            (text(libc::EACCES), not_executable("permission denied")),
+            (text(libc::ENOEXEC), not_executable("exec format error")),
             (
-                format!("cannot enter /srv: {}", text(libc::EACCES)),
-                ProgramFailure::PermissionDenied,
+                format!("cannot enter /Srv: {}", text(libc::ENOENT)),
+                not_executable("cannot enter /Srv: no such file or directory"),
             ),
-            (format!("cannot enter /srv: {}", text(libc::ENOENT)), ProgramFailure::Other),
-            (text(libc::ENOEXEC), ProgramFailure::Other),
+            (
+                format!("{}: it has CRLF", text(libc::ENOENT)),
+                not_executable("no such file or directory: it has CRLF"),
+            ),
+            ("it died".to_owned(), not_executable("it died")),
         ] {
             let error =
                 ContainerError::from(Refusal::Program { program: "app".to_owned(), reason });

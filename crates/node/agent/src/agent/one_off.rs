@@ -120,7 +120,7 @@ fn own_end(task: &PodSnapshot, end: &ContainerStateTerminated) -> Result<i32, On
     let (message, code) = match (end.reason.as_deref(), failure) {
         (Some("Completed" | "Error"), _) => return Ok(end.exit_code),
         (Some("OOMKilled"), _) => (Some("the task has run out of memory"), Some(137)),
-        (_, Some(StartFailure::ProgramDenied(_))) => (end.message.as_deref(), Some(126)),
+        (_, Some(StartFailure::ProgramNotExecutable(_))) => (end.message.as_deref(), Some(126)),
         (_, Some(StartFailure::ProgramNotFound(_))) => (end.message.as_deref(), Some(127)),
         (reason, _) => (end.message.as_deref().or(reason), None),
     };

@@ -1,9 +1,13 @@
 //! The last steps before `execve`: credentials, capabilities, terminal, seccomp filter.
 
-use std::ffi::{CStr, CString, NulError};
+mod explain;
+
+use std::ffi::{CString, NulError, OsStr};
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::rc::Rc;
 
 use rustix::fs::{Gid, Mode, OFlags, Uid};
@@ -21,8 +25,6 @@ const DEVPTS_MAGIC: i64 = 0x1cd1;
 /// The exit codes of a shell for "found but not executable" and "not found".
 const NOT_EXECUTABLE: i32 = 126;
 const NOT_FOUND: i32 = 127;
-/// How much of a script the kernel reads to find its interpreter.
-const SCRIPT_HEAD_BYTES: usize = 256;
 
 /// The privileges of every program in a container.
 #[derive(Clone, Debug)]
@@ -97,7 +99,9 @@ impl Program {
     }
 
     fn enter_directory(&self) -> io::Result<()> {
-        let cwd_error = |e: Errno| io::Error::other(format!("cannot enter {}: {e}", self.cwd));
+        let cwd_error = |e: Errno| {
+            io::Error::other(format!("cannot enter the working directory {}: {e}", self.cwd))
+        };
         rustix::process::chdir(&*self.cwd).map_err(cwd_error)?;
         // A working directory outside of the root filesystem would be an escape (CVE-2024-21626).
         let path = rustix::process::getcwd(Vec::new()).map_err(cwd_error)?;
@@ -123,20 +127,23 @@ impl Program {
         die_with_shim()
     }
 
-    /// Executes the first candidate that can be executed.
+    /// Executes the first candidate that can be executed. If there is none, returns the error of the
+    /// first one that exists.
     fn execute_candidates(&self) -> (i32, io::Error) {
-        let mut result = (NOT_FOUND, Errno::NOENT.into());
-        for path in self.candidates(&self.argv[0]) {
-            let error = kernel::execute(&path, &self.argv, &self.env);
-            // Prefer the error of a file that exists but cannot be executed over "not found".
-            if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
-                result = (NOT_EXECUTABLE, error);
-            } else if is_script_with_crlf(&path) {
-                let why = "the script has Windows line endings (CRLF); save it with LF";
-                result = (NOT_FOUND, io::Error::other(format!("{error}: {why}")));
+        let name = &self.argv[0];
+        let mut first_error = None;
+        for candidate in self.candidates(name) {
+            let error = kernel::execute(&candidate, &self.argv, &self.env);
+            let path = Path::new(OsStr::from_bytes(candidate.as_bytes()));
+            // A directory of `PATH` that the user can't search says nothing about the program.
+            let is_searched = candidate != *name;
+            let is_missing =
+                matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
+            if first_error.is_none() && (path.exists() || !(is_searched || is_missing)) {
+                first_error = Some(with_cause(error, path));
             }
         }
-        result
+        first_error.map_or((NOT_FOUND, Errno::NOENT.into()), |error| (NOT_EXECUTABLE, error))
     }
 
     /// The paths at which the program is looked up.
@@ -154,15 +161,12 @@ impl Program {
     }
 }
 
-/// Whether the kernel takes a carriage return for a part of the interpreter's name.
-fn is_script_with_crlf(path: &CStr) -> bool {
-    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let mut head = [0; SCRIPT_HEAD_BYTES];
-    let file = rustix::fs::open(path, flags, Mode::empty());
-    let length = file.and_then(|file| rustix::io::read(file, &mut head[..])).unwrap_or(0);
-
-    let line = head[..length].split(|byte| *byte == b'\n').next().unwrap_or_default();
-    line.starts_with(b"#!") && line.ends_with(b"\r")
+/// Adds its cause to an error of `execve`, if the file reveals it.
+fn with_cause(error: io::Error, path: &Path) -> io::Error {
+    match Errno::from_io_error(&error).and_then(|errno| explain::explain(path, errno)) {
+        Some(cause) => io::Error::other(format!("{error}: {cause}")),
+        None => error,
+    }
 }
 
 /// Sets the effective and permitted capabilities; none are inheritable.
@@ -220,19 +224,4 @@ pub(super) fn send_descriptor(socket: BorrowedFd<'_>, fd: impl AsFd) -> io::Resu
     let byte = [IoSlice::new(b"t")];
     sendmsg(socket, &byte, &mut control, SendFlags::NOSIGNAL)?;
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_first_line_of_a_script_is_blamed_for_its_ending() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let path = CString::new(file.path().to_str().unwrap()).unwrap();
-        for (text, expected) in [("#!/sh\r\n", true), ("#!/sh\na\r\n", false), ("a\r\n", false)] {
-            std::fs::write(&file, text).unwrap();
-            assert_eq!(is_script_with_crlf(&path), expected, "{text:?}");
-        }
-    }
 }

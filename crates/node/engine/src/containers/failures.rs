@@ -2,7 +2,7 @@
 //! own exit codes from these messages.
 
 use pontoon_agent::{AccessError, start_failure};
-use pontoon_agent_state::StartFailure;
+use pontoon_agent_state::{NotExecutable, StartFailure};
 use pontoon_docker_types::error::DockerError;
 
 use super::record::DockerRun;
@@ -15,7 +15,7 @@ const START_FAILED: i64 = 128;
 /// The exit code of a container that could not start.
 pub(super) fn exit_code(failure: Option<&StartFailure>) -> i64 {
     match failure {
-        Some(StartFailure::ProgramDenied(_)) => NOT_EXECUTABLE,
+        Some(StartFailure::ProgramNotExecutable(_)) => NOT_EXECUTABLE,
         Some(StartFailure::ProgramNotFound(_)) => NOT_FOUND,
         _ => START_FAILED,
     }
@@ -68,7 +68,9 @@ pub fn exec_failure(error: &AccessError) -> (i64, String) {
 /// The message for a program that could not be executed; `None` for other failures.
 fn program_error(failure: &StartFailure) -> Option<String> {
     let (program, reason) = match failure {
-        StartFailure::ProgramDenied(program) => (program, "permission denied".to_owned()),
+        StartFailure::ProgramNotExecutable(NotExecutable { program, reason }) => {
+            (program, reason.clone())
+        }
         StartFailure::ProgramNotFound(program) if program.contains('/') => {
             (program, format!("stat {program}: no such file or directory"))
         }

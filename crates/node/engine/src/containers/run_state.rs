@@ -181,14 +181,18 @@ mod tests {
 
     #[test]
     fn programs_that_cannot_run_have_the_exit_codes_of_a_shell() {
-        use StartFailure::{NoSuchUser, PortInUse, PortNotOpened, ProgramDenied, ProgramNotFound};
+        use StartFailure::{NoSuchUser, PortInUse, PortNotOpened, ProgramNotFound};
 
+        let foreign = StartFailure::ProgramNotExecutable(pontoon_agent_state::NotExecutable {
+            program: "/app".to_owned(),
+            reason: "exec format error".to_owned(),
+        });
         let in_use = PortInUse { port: 80, holder: "nginx (process 7)".to_owned() };
         let on_ipv6 = PortNotOpened { address: "[::1]:80".parse().unwrap(), reason: "no".into() };
         for (failure, code, text) in [
             (Some(ProgramNotFound("nosuch".into())), 127, "\"nosuch\": executable file not found"),
             (Some(ProgramNotFound("/x".into())), 127, "exec: \"/x\": stat /x: no such file"),
-            (Some(ProgramDenied("/etc".into())), 126, "exec: \"/etc\": permission denied"),
+            (Some(foreign), 126, "exec: \"/app\": exec format error"),
             (Some(NoSuchUser("me".into())), 128, "unable to find user me:"),
             (Some(in_use), 128, "0.0.0.0:80 failed: port is already allocated by nginx"),
             (Some(on_ipv6), 128, "Bind for [::1]:80 failed: no"),

@@ -67,6 +67,8 @@ fn clients_get_output_and_exit_codes(world: &World) {
     assert_eq!((typed.code, &*typed.out), (Some(0), "typed\n"));
     let missing = docker(world, "run --rm box:1 nosuch");
     assert!(missing.code == Some(127) && missing.err.contains("not found"), "{}", missing.err);
+    let denied = docker(world, "run --rm box:1 /bin");
+    assert!(denied.code == Some(126) && denied.err.contains("is a directory"), "{}", denied.err);
     let wrong = docker(world, "run --rm --blkio-weight 300 box:1 true");
     assert!(wrong.code == Some(125) && wrong.err.contains("BlkioWeight"), "{}", wrong.err);
 }
@@ -78,6 +80,14 @@ fn files_and_volumes_are_kept(world: &World) {
     std::fs::write(&host_file, "from the host\n").unwrap();
     output(world, &format!("cp {} files:/tmp/copied", host_file.display()));
     output(world, "exec files sh -c 'cat /tmp/copied > /data/kept'");
+    output(world, "exec files busybox chmod +x /data/kept");
+    for (command, cause) in
+        [("files /data/kept", "exec format error"), ("-w /absent files true", "directory /absent")]
+    {
+        let failed = docker(world, &format!("exec {command}"));
+        let printed = format!("{}{}", failed.out, failed.err);
+        assert!(failed.code == Some(126) && printed.contains(cause), "{printed}");
+    }
     output(world, "restart -t 0 files");
     assert_eq!(output(world, "exec files cat /tmp/copied"), "from the host\n");
     output(world, "exec files busybox ln -s copied /tmp/link");
