@@ -182,9 +182,7 @@ pub(crate) fn silent_ports(desired: &DesiredStack, cache: &Cache) -> Vec<String>
     };
     let warning = |service: &DesiredService| {
         let name = &service.spec.name;
-        format!(
-            "{name} has no ready replicas, so its port is not responding; see `pontoon problems`"
-        )
+        format!("{name} has no ready replicas, so its port may not respond; see `pontoon problems`")
     };
     desired.services.iter().filter(is_silent).map(warning).collect()
 }

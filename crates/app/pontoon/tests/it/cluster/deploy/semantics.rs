@@ -111,7 +111,7 @@ pub(super) fn an_unhealthy_database_is_reported_and_still_reachable(cluster: &Cl
     wait_until("the problem has the check's output", || {
         cluster.world.pontoon("a", &["problems"]).out.contains("too many clients").then_some(())
     });
-    let starts = || exec(cluster, "busy_app", "wget -q -T 5 -O - http://db:8000/starts || true");
+    let starts = || exec(cluster, "busy_app", "timeout 5 wget -qO- http://db:8000/starts || true");
     assert_eq!(starts(), "start\n");
 
     // The command may end with its container.
