@@ -11,7 +11,8 @@
 //! `order`, `action`, `ratio`) and its `state`, if there is one. The ReplicaSets follow by name,
 //! oldest first: `slots` are theirs, `running` those with a pod that has been ready for `since`
 //! seconds, `failed` those whose pod has ended, `unpulled` those whose image could not be pulled,
-//! and `replaced` those that the present update has moved there.
+//! and `replaced` those that the present update has moved there. The pods in `newest` became ready
+//! last, and those in `compose` have Compose semantics.
 //!
 //! The last line is the plan: the new slots of ReplicaSets, those of a new one with its image, the
 //! state of the update, and `wait` with the seconds until the next step; or `nothing`.
@@ -19,8 +20,8 @@
 use pontoon_cache::{Cache, Key};
 use pontoon_model::completion_indexes::CompletionIndexes;
 use pontoon_model::names::{
-    ANNOTATION_REPLACED_SLOTS, ANNOTATION_RESTART, ANNOTATION_SLOT, ANNOTATION_SLOTS,
-    ANNOTATION_STOP_FIRST, ANNOTATION_UPDATE, ANNOTATION_UPDATE_STATUS,
+    ANNOTATION_CONTAINER, ANNOTATION_REPLACED_SLOTS, ANNOTATION_RESTART, ANNOTATION_SLOT,
+    ANNOTATION_SLOTS, ANNOTATION_STOP_FIRST, ANNOTATION_UPDATE, ANNOTATION_UPDATE_STATUS,
 };
 use pontoon_model::resource;
 use serde_json::{Value, json};
@@ -117,7 +118,14 @@ fn add_replica_set(cache: &mut Cache, line: &str, revision: usize) {
         .flat_map(|(name, status)| slots(line, name).into_iter().map(move |s| (s, status)))
     {
         let pod = format!("{name}-{slot}");
-        let annotations = json!({ANNOTATION_SLOT: slot.to_string(), ANNOTATION_RESTART: "{}"});
+        let mut annotations = json!({ANNOTATION_SLOT: slot.to_string(), ANNOTATION_RESTART: "{}"});
+        if slots(line, "compose").contains(&slot) {
+            annotations[ANNOTATION_CONTAINER] = json!(r#"{"compose": {}}"#);
+        }
+        let mut status = status.clone();
+        if slots(line, "newest").contains(&slot) {
+            status["conditions"][0]["lastTransitionTime"] = json!(ago(9));
+        }
         let body = json!({
             "metadata": {"name": pod, "namespace": "default", "uid": pod, "labels": {"app": "web"},
                          "annotations": annotations, "ownerReferences": owner("ReplicaSet", name)},

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_cache::Cache;
-use pontoon_model::docker::{REPLICAS_MAX, UpdateStatus};
+use pontoon_model::docker::{ComposeSettings, REPLICAS_MAX, UpdateStatus};
 use pontoon_model::names::{ANNOTATION_REPLACED_SLOTS, ANNOTATION_SLOTS, ANNOTATION_STOP_FIRST};
 use pontoon_model::pod_state::PodExt;
 use serde_json::json;
@@ -157,7 +157,8 @@ impl<'r, 'a> SlottedRollout<'r, 'a> {
     }
 
     /// The slots to give up: first those without a pod, then those of the pods that Kubernetes
-    /// would delete first.
+    /// would delete first. Of a Compose service whose replicas are all ready, the highest slots go,
+    /// so that a name such as `shop-web-1` stays.
     fn surplus(&self, all: &Slots, count: usize) -> Vec<u32> {
         if count == 0 {
             return Vec::new();
@@ -170,6 +171,13 @@ impl<'r, 'a> SlottedRollout<'r, 'a> {
         let empty = all.iter().rev().filter(|slot| pod_in(slot).is_none());
         let mut surplus: Vec<u32> = empty.copied().take(count).collect();
         let pods: Vec<Arc<Pod>> = all.iter().filter_map(pod_in).collect();
+        let is_ready_replica =
+            |pod: &Arc<Pod>| pod.is_ready() && ComposeSettings::of(&pod.metadata).is_some();
+        if pods.iter().all(is_ready_replica) {
+            let highest = pods.iter().rev().take(count - surplus.len());
+            surplus.extend(highest.filter_map(|pod| slots::of_pod(pod)));
+            return surplus;
+        }
         let chosen = ranking::pods_to_delete(self.rollout.now, &pods, count - surplus.len());
         surplus.extend(chosen.into_iter().filter_map(|pod| slots::of_pod(pod)));
         surplus
