@@ -445,7 +445,11 @@ fn containers_ready(pod: &Pod, state: &PodState, phase: PodPhase) -> PodConditio
         _ => {}
     }
     let lasting = init_containers(pod).iter().filter(|c| is_sidecar(c)).chain(containers(pod));
-    let names = names(lasting.filter(|c| !state.containers.get(&c.name).is_some_and(is_ready)));
+    let is_up = |container: &Container| {
+        super::compose::sidecar_outcome(pod, state, container)
+            .unwrap_or_else(|| state.containers.get(&container.name).is_some_and(is_ready))
+    };
+    let names = names(lasting.filter(|container| !is_up(container)));
     if names.is_empty() {
         return bare_condition(true);
     }

@@ -279,3 +279,57 @@ fn a_pod_with_a_runtime_class_starts_only_with_a_known_handler() {
         }
     }
 }
+
+/// A task of `web`, the sidecar `setup` with these settings, and a sidecar that depends on `setup`.
+fn task_with_setup(setup: &Value) -> Pod {
+    let after = json!({"service": "after", "startsAfter": {"setup": false}});
+    let sidecars = json!({"setup": {"compose": setup}, "after": {"compose": after}});
+    let settings = json!({"compose": {"service": "web"}, "sidecars": sidecars});
+    let containers = ["web", "setup", "after"].map(|name| json!({"name": name, "image": "i"}));
+    let mut pod = pod(json!({"containers": containers}));
+    let annotations = [
+        (pontoon_model::names::ANNOTATION_CONTAINER.to_owned(), settings.to_string()),
+        (pontoon_model::names::ANNOTATION_RESTART.to_owned(), "{}".to_owned()),
+    ];
+    pod.metadata.annotations = Some(annotations.into());
+    pod
+}
+
+#[test]
+fn a_sidecar_can_end_without_its_task() {
+    // Its condition, whether it is awaited and its exit code. Then whether it is restarted, and
+    // whether its dependent starts and the task is ready.
+    for (condition, is_awaited, code, restarts, is_done) in [
+        (None, false, Some(0), true, false),
+        (Some("none"), false, None, false, true),
+        (Some("none"), false, Some(0), false, true),
+        (Some("none"), false, Some(1), false, true),
+        (Some("on-failure"), false, Some(0), false, true),
+        (Some("on-failure"), false, Some(1), true, false),
+        (Some("none"), true, None, false, false),
+        (Some("none"), true, Some(1), false, false),
+        (Some("none"), true, Some(0), false, true),
+    ] {
+        let restart = condition.map(|condition| json!({"condition": condition}));
+        let setup = json!({"service": "setup", "restart": restart, "isAwaited": is_awaited});
+        let pod = task_with_setup(&setup);
+        let mut state = ready();
+        for name in ["web", "setup", "after"] {
+            set_running(&mut state, name);
+            state.container_mut(name).ready = true;
+        }
+        if let Some(code) = code {
+            set_exited(&mut state, "setup", code, 2);
+        }
+
+        let policy = container_restart_policy(&pod, &containers(&pod)[1]);
+        let status = crate::pod::status::status(at(3), &pod, &state, None, "192.0.2.1");
+        let mut conditions = status.conditions.iter().flatten();
+        let seen = (
+            policy.restart_at(&state.container("setup")).is_some(),
+            crate::pod::compose::may_start(&pod, &state, "after"),
+            conditions.any(|it| it.type_ == "Ready" && it.status == "True"),
+        );
+        assert_eq!(seen, (restarts, is_done, is_done), "{setup} {code:?}");
+    }
+}
