@@ -128,7 +128,7 @@
 - fields: {network_mode: host, networks: [back]}
   error: cannot be combined with `networks`
 - fields: {network_mode: "container:vpn"}
-  error: "use `service:NAME`"
+  error: no service in the file has this container
 - fields: {dns: 1.1.1.1, dns_search: [a.example], extra_hosts: ["db:10.0.0.1", "host.docker.internal:host-gateway"]}
   container:
     DNSConfig: {Nameservers: [1.1.1.1], Search: [a.example]}

@@ -96,9 +96,12 @@ fn the_rollback_of_a_failed_deploy_restores_the_former_form() {
 }
 
 #[test]
-fn a_service_keeps_the_secrets_of_its_form() {
-    let mut desired = render("shop", &version("{db: {image: a, environment: [A=new]}}"));
-    let running = released("{db: {image: a, environment: [A=former]}}");
+fn a_service_keeps_the_files_of_its_form() {
+    let with = |content: &str| {
+        format!("{{db: {{image: a, configs: [page]}}}}\nconfigs: {{page: {{content: {content}}}}}")
+    };
+    let mut desired = render("shop", &version(&with("new")));
+    let running = released(&with("former"));
     assert_ne!(desired.objects, running.objects);
     desired.former = Some(Box::new(running.clone()));
 
