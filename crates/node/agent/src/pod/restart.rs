@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod};
-use pontoon_agent_state::pod_spec::{containers, init_containers, spec};
+use pontoon_agent_state::pod_spec::{containers, docker_settings, init_containers, spec};
 use pontoon_backoff::Schedule;
 use pontoon_model::docker::{TaskRestartCondition, TaskRestartPolicy, annotation};
 use pontoon_model::names::{
@@ -64,13 +64,26 @@ impl RestartPolicy {
     }
 }
 
+/// Whose rules apply to the delay and the attempts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rules {
+    /// The delay is constant.
+    Swarm,
+    /// The delay doubles with each restart.
+    DockerRun,
+    /// As in dockerd, there is next to no delay after a long run, and a reboot resets the attempts.
+    /// In a crash loop the delay is Swarm's: it gives a dependency time to start on another node
+    /// before the attempts are used up, and never grows to a minute.
+    Compose,
+}
+
 /// A restart policy in Docker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DockerRestart {
     condition: TaskRestartCondition,
-    delay: Duration,
-    /// Whether the delay doubles with each restart, as for `docker run`.
-    doubles: bool,
+    /// `None` unless the policy sets one.
+    delay: Option<Duration>,
+    rules: Rules,
     /// 0 is unlimited.
     max_attempts: u64,
     /// The period over which the attempts count; zero means without end.
@@ -94,10 +107,17 @@ impl DockerRestart {
             TaskRestartCondition::Any if is_job => TaskRestartCondition::OnFailure,
             condition => condition,
         };
+        let rules = if has_label(LABEL_DOCKER_CONTAINER) {
+            Rules::DockerRun
+        } else if docker_settings(pod).is_some_and(|settings| settings.compose.is_some()) {
+            Rules::Compose
+        } else {
+            Rules::Swarm
+        };
         Self {
             condition,
-            delay: policy.delay.map_or(DOCKER_DELAY, Duration::from_nanos).max(SHORTEST_DELAY),
-            doubles: has_label(LABEL_DOCKER_CONTAINER),
+            delay: policy.delay.map(Duration::from_nanos),
+            rules,
             max_attempts: policy.max_attempts.unwrap_or(0),
             window: Duration::from_nanos(policy.window.unwrap_or(0)),
         }
@@ -115,25 +135,35 @@ impl DockerRestart {
     /// How often the container was restarted within the window before this exit.
     fn attempts(self, exit: &ContainerExit, state: &TrackedContainer) -> u64 {
         if self.window.is_zero() {
-            return state.restarts.into();
+            return state.restarts.saturating_sub(state.uncounted_restarts).into();
         }
         let is_recent = |restart: &&Timestamp| after(**restart, self.window) > exit.finished_at;
         state.restarted_at.iter().filter(is_recent).count() as u64
     }
 
     fn delay(self, state: &TrackedContainer) -> Duration {
-        if !self.doubles {
-            return self.delay;
+        let delay = self.delay.unwrap_or(DOCKER_DELAY).max(SHORTEST_DELAY);
+        match self.rules {
+            Rules::DockerRun => {
+                Schedule::new(delay, LONGEST_DELAY).delay(state.crashes.saturating_sub(1))
+            }
+            Rules::Compose if self.delay.is_none() && had_long_run(state) => SHORTEST_DELAY,
+            Rules::Compose | Rules::Swarm => delay,
         }
-        Schedule::new(self.delay, LONGEST_DELAY).delay(state.crashes.saturating_sub(1))
     }
 
     /// Notes an exit: a long run resets the delay.
     pub(super) fn exited(self, state: &mut TrackedContainer) {
-        let ran =
-            state.exit().and_then(|exit| Some(exit.finished_at.duration_since(exit.started_at?)));
-        if ran.is_some_and(|ran| ran >= STABLE_AFTER) {
+        if had_long_run(state) {
             state.crashes = 1;
+        }
+    }
+
+    /// Notes that the node has rebooted. A container that has attempts left gets all of them again.
+    pub(super) fn rebooted(self, state: &mut TrackedContainer) {
+        let comes_back = state.exit().is_some_and(|exit| self.restarts_after(exit, state));
+        if self.rules == Rules::Compose && comes_back {
+            state.uncounted_restarts = state.restarts.saturating_add(1);
         }
     }
 
@@ -147,6 +177,11 @@ impl DockerRestart {
         let excess = state.restarted_at.len().saturating_sub(counted);
         state.restarted_at.drain(..excess);
     }
+}
+
+fn had_long_run(state: &TrackedContainer) -> bool {
+    let ran = state.exit().and_then(|exit| Some(exit.finished_at.duration_since(exit.started_at?)));
+    ran.is_some_and(|ran| ran >= STABLE_AFTER)
 }
 
 pub(crate) fn pod_restart_policy(pod: &Pod) -> RestartPolicy {
@@ -187,6 +222,7 @@ pub(crate) fn restart_policy(pod: &Pod, name: &str) -> Option<RestartPolicy> {
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::names::ANNOTATION_CONTAINER;
     use serde_json::{Value, json};
 
     use super::*;
@@ -197,6 +233,13 @@ mod tests {
     fn policy(restart: Value, label: &str) -> DockerRestart {
         let pod = json!({"metadata": {"annotations": {ANNOTATION_RESTART: restart.to_string()},
                                       "labels": {label: "x"}}});
+        DockerRestart::of(&serde_json::from_value(pod).unwrap()).unwrap()
+    }
+
+    fn compose_policy(restart: &Value) -> DockerRestart {
+        let annotations = json!({ANNOTATION_RESTART: restart.to_string(),
+                                 ANNOTATION_CONTAINER: r#"{"compose": {}}"#});
+        let pod = json!({"metadata": {"annotations": annotations}});
         DockerRestart::of(&serde_json::from_value(pod).unwrap()).unwrap()
     }
 
@@ -255,6 +298,40 @@ mod tests {
         let ends = [0, 30, 70, 80].map(|begin| end(within, &mut state, 1, [begin, 1]));
         assert_eq!(ends, [Some(1000), Some(1000), Some(1000), None]);
         assert_eq!(state.restarted_at.len(), 2);
+    }
+
+    #[test]
+    fn only_a_compose_container_without_a_delay_restarts_at_once_after_a_long_run() {
+        for (restart, seconds, expected) in [
+            (compose_policy(&json!({})), 10, 100),
+            (compose_policy(&json!({})), 9, 5000),
+            (compose_policy(&json!({"delay": 5 * SECOND})), 10, 5000),
+            (policy(json!({}), "app"), 10, 5000),
+        ] {
+            let found = end(restart, &mut TrackedContainer::default(), 1, [0, seconds]);
+            assert_eq!(found, Some(expected), "{restart:?} {seconds}");
+        }
+    }
+
+    #[test]
+    fn a_reboot_resets_the_attempts_of_a_compose_container_that_has_some_left() {
+        let twice = json!({"condition": "on-failure", "maxAttempts": 2});
+        let restarts_after_reboot = |restart: DockerRestart, earlier_crashes: usize| {
+            let mut pod = crate::pod::state::PodState::default();
+            for _ in 0..earlier_crashes {
+                end(restart, pod.container_mut("web"), 1, [0, 1]).unwrap();
+            }
+            pod.container_mut("web").set_running(String::new(), Timestamp::UNIX_EPOCH);
+            pod.sandbox_lost(Timestamp::UNIX_EPOCH);
+
+            let state = pod.container_mut("web");
+            restart.rebooted(state);
+            (0..10).map_while(|_| end(restart, state, 1, [0, 1])).count()
+        };
+        // The first restart is the one for the reboot.
+        assert_eq!(restarts_after_reboot(compose_policy(&twice), 1), 3);
+        assert_eq!(restarts_after_reboot(compose_policy(&twice), 2), 0);
+        assert_eq!(restarts_after_reboot(policy(twice, "app"), 1), 1);
     }
 
     #[test]

@@ -97,6 +97,9 @@ pub(crate) struct TrackedContainer {
     pub previous: Option<ContainerExit>,
     /// The number of restarts, which is also the number of the current run, counted from 0.
     pub restarts: u32,
+    /// How many of `restarts` don't count against the restart policy's limit.
+    #[serde(default)]
+    pub uncounted_restarts: u32,
     /// The number of successive exits without a long run, for the restart back-off.
     pub crashes: u32,
     pub image_id: String,
@@ -151,6 +154,7 @@ impl Default for TrackedContainer {
             run: ContainerRun::Waiting(Wait::default()),
             previous: None,
             restarts: 0,
+            uncounted_restarts: 0,
             crashes: 0,
             image_id: String::new(),
             lost: false,

@@ -9,6 +9,7 @@ use tracing::{info, warn};
 use super::PodWorker;
 use super::hostname::filled_in;
 use crate::pod::record::parse_container_id;
+use crate::pod::restart::{RestartPolicy, restart_policy};
 use crate::pod::state::{ContainerRun, SandboxState};
 
 impl PodWorker {
@@ -74,8 +75,11 @@ impl PodWorker {
             return;
         }
         self.state.sandbox_lost(self.shared.now());
-        for container_state in self.state.containers.values_mut() {
+        for (name, container_state) in &mut self.state.containers {
             container_state.crashes = 0;
+            if let Some(RestartPolicy::Docker(restart)) = restart_policy(&self.pod, name) {
+                restart.rebooted(container_state);
+            }
         }
     }
 
