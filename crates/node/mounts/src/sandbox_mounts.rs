@@ -10,13 +10,15 @@ use std::thread;
 
 use pontoon_container::unshare;
 use pontoon_model::docker::FileOwner;
-use rustix::mount::mount;
+use rustix::io::Errno;
+use rustix::mount::{UnmountFlags, mount, unmount};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
 use crate::atomic_writer;
+use crate::dirs::PodDirs;
 use crate::mount_options::split_flags;
 use crate::prepared::{Medium, PreparedVolume};
-use crate::spec::{MEMORY_MODE, Tmpfs, VolumeFiles, root_mode};
+use crate::spec::{MEMORY_MODE, PodVolumeSpec, Tmpfs, VolumeFiles, VolumeSource, root_mode};
 use crate::sub_path::SubPath;
 
 /// The size of a [`Medium::Copy`]. The initial files have a few megabytes at most, and containers
@@ -84,6 +86,29 @@ pub(crate) async fn mount_tmpfs(pid: u32, mounts: Vec<TmpfsMount>) -> io::Result
         return Ok(());
     }
     in_mount_namespace(pid, move || mounts.iter().try_for_each(TmpfsMount::mount)).await
+}
+
+impl PodVolumeSpec {
+    /// Replaces the tmpfs volumes with empty ones, in the mount namespace of process `pid`.
+    ///
+    /// # Errors
+    /// If the kernel refuses a mount.
+    pub async fn renew_tmpfs(&self, pid: u32, dirs: &PodDirs) -> io::Result<()> {
+        let mounts = Vec::from_iter(self.volumes.iter().filter_map(|volume| {
+            let VolumeSource::Memory(tmpfs) = &volume.source else { return None };
+            let (path, medium) = (dirs.run_volume(&volume.name), Medium::Tmpfs(tmpfs.clone()));
+            TmpfsMount::of(&PreparedVolume { path, medium, read_only: false }, self.fs_group)
+        }));
+        if mounts.is_empty() {
+            return Ok(());
+        }
+        let renew = |tmpfs: &TmpfsMount| match unmount(&tmpfs.path, UnmountFlags::DETACH) {
+            // Nothing is mounted if an earlier attempt failed halfway.
+            Ok(()) | Err(Errno::INVAL) => tmpfs.mount(),
+            Err(error) => Err(error.into()),
+        };
+        in_mount_namespace(pid, move || mounts.iter().try_for_each(renew)).await
+    }
 }
 
 /// Mounts a container's `subPath`s in the mount namespace of process `pid`.

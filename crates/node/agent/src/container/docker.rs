@@ -18,6 +18,8 @@ const HOSTNAME_MAX: usize = 64;
 const ID_DIGITS: usize = 12;
 /// The kernel's highest limit of processes: `PID_MAX_LIMIT`.
 const PIDS_MAX: u64 = 1 << 22;
+/// The size of a Docker container's `/dev/shm`.
+const DEFAULT_SHM_BYTES: u64 = 64 << 20;
 /// The range of `oom_score_adj`.
 const OOM_SCORES: std::ops::RangeInclusive<i64> = -1000..=1000;
 
@@ -92,7 +94,9 @@ pub(crate) fn apply(
         Some(memory) => swap_limit(settings.memory_and_swap, memory)?,
         None => SwapLimit::None,
     };
-    spec.shm_bytes = settings.shm_size;
+    // A Compose container doesn't share /dev/shm with a sidecar, or with its own earlier runs.
+    let has_own_shm = settings.compose.as_ref().is_some_and(|compose| !compose.host_ipc);
+    spec.shm_bytes = settings.shm_size.or(has_own_shm.then_some(DEFAULT_SHM_BYTES));
     spec.log.max_bytes = settings.log_size.unwrap_or(0);
     // As with Docker's driver, a log of limited size has one file unless the options say more.
     let files = settings.log_files.or(settings.log_size.map(|_| 1));

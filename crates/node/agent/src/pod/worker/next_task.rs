@@ -14,6 +14,7 @@ use tracing::warn;
 
 use super::PodWorker;
 use crate::ended_tasks::history_length;
+use crate::pod::compose;
 use crate::pod::kept_files::{BaseImage, KeptFiles, keeps_files};
 use crate::pod::record::parse_container_id;
 use crate::pod::state::{PodState, TrackedContainer};
@@ -54,12 +55,27 @@ impl PodWorker {
 
     /// Prepares the files that a container's next run begins with.
     pub(super) async fn prepare_kept_files(&self, name: &str) -> io::Result<()> {
+        self.empty_tmpfs(name).await?;
         let kept = KeptFiles::new(&self.dirs, name);
         match self.base_image(name) {
             Some(base) => spawn_blocking(move || kept.prepare(&base)).await?,
             None if kept.path().exists() => spawn_blocking(move || kept.remove()).await?,
             None => Ok(()),
         }
+    }
+
+    /// Empties the tmpfs mounts of a Compose container that restarts, as Docker does. They belong
+    /// to the sandbox, which stays if the pod has a sidecar.
+    async fn empty_tmpfs(&self, name: &str) -> io::Result<()> {
+        let is_restart = self.state.container(name).restarts > 0;
+        let container = find_container(&self.pod, name)
+            .filter(|_| is_restart && compose::settings(&self.pod, name).is_some());
+        let (Some(container), Some(sandbox)) = (container, &self.sandbox) else { return Ok(()) };
+
+        let mounts = container.volume_mounts.as_deref().unwrap_or_default();
+        let mut own = self.resolve_volumes(&self.pod);
+        own.volumes.retain(|volume| mounts.iter().any(|mount| mount.name == volume.name));
+        own.renew_tmpfs(sandbox.pid(), &self.dirs).await
     }
 
     /// Keeps the files of a container that an earlier version has started with a temporary layer.
