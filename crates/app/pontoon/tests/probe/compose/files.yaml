@@ -12,7 +12,7 @@ services:
     environment: {NAME: hooks}
     restart: always
     volumes: [hooks:/data]
-    post_start: [{command: sh -c 'until test -e /tmp/started; do sleep 0.1; done; sh /life/life.sh note post_start'}]
+    post_start: [{command: sh -c 'until test -e /dev/shm/started; do sleep 0.1; done; sh /life/life.sh note post_start'}]
     pre_stop: [{command: sh /life/life.sh note pre_stop}]
   shared:
     extends: *base

@@ -40,7 +40,7 @@ echo reachable > /tmp/www/index.html
 httpd -p 8080 -h /tmp/www
 exec 3<> "/life/$NAME"
 note_start
-touch /tmp/started
+touch /dev/shm/started
 while true; do
     # One read takes a whole command, even if several replicas wait for it. Signals interrupt `wait`.
     dd bs=4096 count=1 <&3 > /tmp/command 2> /dev/null &

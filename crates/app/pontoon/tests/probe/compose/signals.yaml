@@ -20,7 +20,7 @@ services:
   stubborn:
     extends: *base
     environment: {NAME: stubborn, ON_STOP: ':'}
-    stop_grace_period: 2s
+    stop_grace_period: 9s
   slow:
     extends: *base
     environment: {NAME: slow, ON_STOP: sleep 11; note finished; exit}
