@@ -65,7 +65,7 @@ fn newest_replica<'p>(
 }
 
 impl PodWorker {
-    /// Fails a replica whose owner has left the node or has a new network namespace. The old
+    /// Evicts a replica whose owner has left the node or has a new network namespace. The old
     /// namespace leads nowhere, and the next replica is scheduled beside the owner. Returns when to
     /// check again.
     pub(super) fn follow_network_owner(&self) -> Option<Timestamp> {
@@ -75,7 +75,8 @@ impl PodWorker {
         let owner = guest_settings(&self.pod)?.network_of?;
         if self.has_lost_owner() {
             let message = format!("The container {owner}, whose network it shares, has ended.");
-            let failure = PodFailure { reason: "NetworkLost".to_owned(), message };
+            // With any other reason, a task that has ended is never replaced.
+            let failure = PodFailure { reason: "Evicted".to_owned(), message };
             drop(self.pod_events.send(PodEvent::Evicted { failure, grace: None }));
         }
         Some(after(self.shared.now(), CHECK_PERIOD))
