@@ -20,6 +20,8 @@ const MAX_SHARES: u64 = 262_144;
 const MIN_QUOTA_US: u64 = 1_000;
 /// The shares of Docker's containers, whatever their limits and reservations are.
 const DOCKER_SHARES: u64 = 1024;
+/// Anyone who can deploy can set `cpu_shares`, so it must not starve the pods of others.
+const MAX_COMPOSE_SHARES: u64 = 4 * DOCKER_SHARES;
 
 /// The requests and limits of one container in millicores and bytes; `None` if unset.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -102,6 +104,7 @@ pub(crate) fn apply_docker(settings: &ContainerSettings, limits: &mut ResourceLi
 /// The shares of a container with these settings.
 fn docker_shares(settings: &ContainerSettings) -> u64 {
     let of_compose = settings.compose.as_ref().and_then(|compose| compose.cpu_shares);
+    let of_compose = of_compose.map(|shares| shares.min(MAX_COMPOSE_SHARES));
     settings.run.cpu_shares.or(of_compose).unwrap_or(DOCKER_SHARES).clamp(MIN_SHARES, MAX_SHARES)
 }
 
@@ -220,6 +223,7 @@ mod tests {
             (exact, limited, 256, Some(5000)),
             (json!({"compose": {"cpuShares": 90}}), json!({}), 90, None),
             (json!({"compose": {"cpuShares": 1}}), json!({}), 2, None),
+            (json!({"compose": {"cpuShares": 262_144}}), json!({}), 4096, None),
         ] {
             let metadata = json!({"annotations": {"pontoon.io/container": settings.to_string()}});
             let spec = json!({"containers": [{"name": "c", "resources": resources}]});
