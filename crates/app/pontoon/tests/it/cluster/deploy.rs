@@ -9,6 +9,7 @@ mod git;
 mod guests;
 mod guides;
 mod namespaces;
+mod neighbors;
 mod placement;
 mod plans;
 mod procfile;
@@ -49,6 +50,7 @@ scenario!(three_managers: set_up => [
     semantics::an_upload_never_replaces_what_the_service_wrote,
     semantics::containers_see_the_same_after_a_takeover,
     semantics::an_unhealthy_database_is_reported_and_still_reachable,
+    neighbors::containers_find_and_follow_each_other,
     sleep::a_request_with_the_password_wakes_an_idle_stack,
     templates::a_password_and_a_domain_outlast_a_deployment,
     registry::real_clients_push_and_pull_by_their_roles,
