@@ -3,6 +3,7 @@
 //! the store, as Jepsen does.
 //!
 //! [`applications`] is a second run, which judges by what happens to databases and Jobs.
+//! [`slow_server`] is a third, which stalls databases while Pontoon checks them and backs them up.
 //!
 //! A run injects faults for 20 s, each kind at least once. `PONTOON_NEMESIS_SECONDS=3600` runs
 //! longer; `PONTOON_NEMESIS_SEED=N` repeats the random choices of an earlier run.
@@ -14,6 +15,7 @@ mod connector;
 mod faults;
 mod postgres;
 mod record;
+mod slow_server;
 mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
