@@ -106,13 +106,19 @@ pub(super) fn exec<B>(
         Err(error) => return refuse(StatusCode::BAD_REQUEST, "BadRequest", &error.to_string()),
     };
 
+    // A manager that gives up on its own command must not leave it in the container.
+    let kills_on_disconnect = query.is_set("killOnDisconnect");
     let agent = agent.clone();
     let [namespace, pod, container] = [namespace, pod, container].map(str::to_owned);
     // Dropping a session kills its command. So the command starts only after the client has opened
     // its streams, in a task that nothing cancels.
     let session = async move {
         let session = agent.exec(&namespace, &pod, &container, options).await;
-        session.map(CommandSession::from).map_err(|error| start_failure(&error))
+        let mut session = CommandSession::from(session.map_err(|error| start_failure(&error))?);
+        if kills_on_disconnect {
+            session.on_disconnect = OnDisconnect::Stop;
+        }
+        Ok(session)
     };
     handle(accepted, session.boxed(), query, request)
 }
