@@ -5,7 +5,9 @@ use std::fmt;
 use jiff::Timestamp;
 use pontoon_model::grant;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{DeploymentPhase, LoginState, Stack, StackName, UpdateFailure};
+use pontoon_model::stack::{
+    DeploymentPhase, LoginState, ServerRestart, Stack, StackName, UpdateFailure,
+};
 
 use crate::cause::{AppCause, Cause};
 use crate::finding::{Finding, Show, State};
@@ -77,6 +79,10 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
         let since = rejected.since.map(Timestamp::as_second);
         lasting(AppCause::PasswordRejected(rejected.to_string())).since(since)
     }));
+    all.extend(restarted_databases(stack).map(|restarted| {
+        let since = restarted.restart.at.as_second();
+        lasting(AppCause::DatabaseRestarted(restarted.to_string())).since(Some(since))
+    }));
     if status.has_plain_variables {
         all.push(lasting(AppCause::PlainVariables { stack: name }));
     }
@@ -113,6 +119,39 @@ pub fn rejected_logins(stack: &Stack) -> impl Iterator<Item = RejectedLogin<'_>>
         user: &login.user,
         stack: StackName::of(stack),
         since: login.since,
+    })
+}
+
+/// A database that has recently restarted by itself.
+pub struct RestartedDatabase<'s> {
+    pub database: &'s str,
+    stack: StackName,
+    restart: ServerRestart,
+}
+
+impl fmt::Display for RestartedDatabase<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { database, stack, restart } = self;
+        match restart.exit_code {
+            Some(code) => write!(f, "The database {database} exited with code {code}")?,
+            None => write!(f, "A process of the database {database} crashed")?,
+        }
+        write!(
+            f,
+            ". The server restarted at {:.0}, which closed all connections. To find the cause, run \
+             `pontoon logs {}_{database} --since 2h",
+            restart.at, stack.name
+        )?;
+        match stack.namespace.as_str() {
+            "default" => f.write_str("`"),
+            namespace => write!(f, " -n {namespace}`"),
+        }
+    }
+}
+
+pub fn restarted_databases(stack: &Stack) -> impl Iterator<Item = RestartedDatabase<'_>> {
+    stack.status.servers.iter().filter_map(|(database, server)| {
+        Some(RestartedDatabase { database, stack: StackName::of(stack), restart: server.restart? })
     })
 }
 

@@ -15,6 +15,7 @@ mod name;
 mod procfile;
 mod project;
 mod replica;
+mod servers;
 mod version;
 
 use std::collections::BTreeMap;
@@ -52,6 +53,7 @@ pub use project::{
     Takeover,
 };
 pub use replica::{ANNOTATION_STACK_REPLICA, StackReplica};
+pub use servers::{PostgresInstance, ServerRestart, ServerStatus};
 pub use version::{
     DomainTarget, ProjectOrigin, RECIPE_KEPT, ServiceImage, StackVersion, is_generated_recipe,
 };
@@ -254,4 +256,7 @@ pub struct StackStatus {
     /// The users of its databases, by [`LoginStatus::key`].
     #[serde(skip_serializing_if = "is_default")]
     pub logins: BTreeMap<String, LoginStatus>,
+    /// Its database servers, by service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub servers: BTreeMap<String, ServerStatus>,
 }

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{DatabaseEngine, DatabaseLogin};
+use pontoon_model::stack::{DatabaseEngine, DatabaseLogin, PostgresInstance};
 use tokio::sync::mpsc;
 
 use crate::EngineError;
@@ -125,6 +125,19 @@ impl DatabaseServer {
         self.number(Call::new(Script::Admin, "free_bytes", "measure the free space")).await
     }
 
+    /// What changes when PostgreSQL recovers from a crash. It doesn't connect to the server. `None`
+    /// for other engines, and while the server is starting.
+    ///
+    /// # Errors
+    /// If the container or the server isn't running.
+    pub async fn postgres_instance(&self) -> Result<Option<PostgresInstance>, EngineError> {
+        if self.engine != DatabaseEngine::Postgres {
+            return Ok(None);
+        }
+        let call = Call::new(Script::Admin, "print_instance", "read postmaster.pid");
+        Ok(parse_instance(&self.call(call).await?))
+    }
+
     /// The number of tables in the main database, or of keys for Redis and Valkey.
     ///
     /// # Errors
@@ -221,6 +234,16 @@ impl DatabaseServer {
     }
 }
 
+fn parse_instance(output: &str) -> Option<PostgresInstance> {
+    let [started_at, _key, memory_id] = Vec::from_iter(output.split_whitespace())[..] else {
+        return None;
+    };
+    Some(PostgresInstance {
+        started_at: started_at.parse().ok()?,
+        memory_id: memory_id.parse().ok()?,
+    })
+}
+
 /// Standard input that ends at once.
 pub(crate) fn no_input() -> mpsc::Receiver<Bytes> {
     mpsc::channel(1).1
@@ -245,6 +268,13 @@ fn header(admin: &DatabaseLogin, password: Option<&str>) -> Result<Bytes, Engine
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_starting_server_has_no_instance() {
+        let expected = PostgresInstance { started_at: 1_799_164_800, memory_id: 2 };
+        assert_eq!(parse_instance("1799164800\n  5432001         2"), Some(expected));
+        assert_eq!(parse_instance("1799164800"), None);
+    }
 
     #[test]
     fn a_password_is_exactly_one_line() {

@@ -63,6 +63,7 @@ impl Keeper {
                     () = self.report_drift(&records) => {}
                     () = sleep::run(&self) => {}
                     () = databases::watch_logins(&self).boxed() => {}
+                    () = databases::watch_restarts(&self).boxed() => {}
                 }
             }
         };

@@ -106,6 +106,7 @@ fn of_apps() -> impl Iterator<Item = AppCause> {
         AppCause::AwaitsApproval { commit: text(), command: text() },
         AppCause::Drifted { stack: text(), differences: text() },
         AppCause::PasswordRejected(text()),
+        AppCause::DatabaseRestarted(text()),
         AppCause::PlainVariables { stack: text() },
     ])
 }

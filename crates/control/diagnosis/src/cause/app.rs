@@ -50,6 +50,8 @@ pub enum AppCause {
     },
     /// A database doesn't accept a password of its stack. The text has the command that fixes it.
     PasswordRejected(String),
+    /// A database has restarted by itself. The text says how, and where to look.
+    DatabaseRestarted(String),
     /// The workloads of a stack have the values of its variables.
     PlainVariables {
         stack: String,
@@ -92,7 +94,7 @@ impl AppCause {
                 "The stack has changed since it was deployed (run `pontoon stack restore {stack}` \
                  to undo the changes): {differences}"
             ),
-            Self::PasswordRejected(text) => text.clone(),
+            Self::PasswordRejected(text) | Self::DatabaseRestarted(text) => text.clone(),
             Self::PlainVariables { stack } => format!(
                 "Environment variables are in plain text, so users with the view role can read \
                  them. To move them into Secrets, upgrade all managers, wait an hour, and run \

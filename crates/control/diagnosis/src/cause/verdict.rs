@@ -84,6 +84,7 @@ impl Cause {
                 | AppCause::RepositoryUnreadable(_),
             ) => Topic::Deployment,
             Self::App(AppCause::PlainVariables { .. }) => Topic::Secrets,
+            Self::App(AppCause::DatabaseRestarted(_)) => Topic::Processes,
             _ => Topic::Health,
         }
     }
@@ -184,6 +185,7 @@ fn of_app(cause: &AppCause) -> &'static str {
         AppCause::AwaitsApproval { .. } => "Approval needed",
         AppCause::Drifted { .. } => "Drifted",
         AppCause::PasswordRejected(_) => "Wrong password",
+        AppCause::DatabaseRestarted(_) => "Database restarted",
         AppCause::PlainVariables { .. } => "Variables exposed",
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::Namespace;
 use pontoon_cache::Cache;
 use pontoon_compose::databases::{self, DatabaseService};
-use pontoon_diagnosis::stack::rejected_logins;
+use pontoon_diagnosis::stack::{rejected_logins, restarted_databases};
 use pontoon_model::stack::{LoginState, Stack, StackDeployment, StackName, StackVersion};
 use pontoon_model::status::Status;
 
@@ -95,11 +95,12 @@ impl StackDatabases {
             || history::next(stack, history).is_some()
     }
 
-    /// The passwords that a database rejects, each with the command that fixes it.
+    /// The passwords that a database rejects, and its last crash, each with what to do.
     #[must_use]
     pub fn problems(&self, database: &str) -> Vec<String> {
         let rejected = rejected_logins(&self.stack).filter(|it| it.database == database);
-        rejected.map(|rejected| rejected.to_string()).collect()
+        let restarted = restarted_databases(&self.stack).filter(|it| it.database == database);
+        rejected.map(|it| it.to_string()).chain(restarted.map(|it| it.to_string())).collect()
     }
 
     /// The other stacks that have a login to a database.

@@ -50,6 +50,7 @@ scenario!(with_an_app_that_writes: set_up => [
     engines::mariadb_rotates_and_imports,
     engines::redis_rotates_and_imports,
     supervision::a_hook_leaves_a_background_process,
+    supervision::a_crash_is_a_problem,
 ]);
 
 struct Shop {

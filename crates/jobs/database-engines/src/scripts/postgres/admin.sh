@@ -11,6 +11,9 @@ data_size() {
 
 free_bytes() { available_bytes "$PGDATA"; }
 
+# The start time, and the key and ID of the shared memory. A slow server doesn't delay this.
+print_instance() { sed -n '3p;7p' "$PGDATA/postmaster.pid"; }
+
 table_count() {
     connect
     PGDATABASE=$database sql --command 'SELECT count(*) FROM pg_stat_user_tables'

@@ -25,3 +25,21 @@ pub(super) fn a_hook_leaves_a_background_process(shop: &Shop) {
     });
     shop.pontoon("stack rm hook").expect_ok();
 }
+
+pub(super) fn a_crash_is_a_problem(shop: &Shop) {
+    let started = shop.exec("shop_postgres", "sed -n 3p $PGDATA/postmaster.pid").expect_ok().out;
+    wait_until("the server has been checked", || {
+        let stack = shop.world.kubectl_get("a", &["stacks.pontoon.io", "shop"]);
+        let instance = &stack["status"]["servers"]["postgres"]["instance"];
+        (instance["startedAt"].as_i64() == started.trim().parse().ok()).then_some(())
+    });
+    let is_reported = || shop.pontoon("problems").out.contains("the database postgres crashed");
+    assert!(!is_reported());
+
+    let query =
+        "set role none; select pid from pg_stat_activity where backend_type = 'checkpointer'";
+    shop.exec("shop_postgres", &format!("kill -9 {}", shop.sql(query))).expect_ok();
+
+    wait_until("the crash is a problem", || is_reported().then_some(()));
+    shop.wait_for_a_write();
+}

@@ -1,0 +1,34 @@
+//! What a stack remembers about its database servers, to report when one restarts by itself.
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ServerStatus {
+    /// Only PostgreSQL has this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instance: Option<PostgresInstance>,
+    /// The last restart that nobody has asked for, while it is recent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restart: Option<ServerRestart>,
+}
+
+/// After a backend crashes, the same postmaster restarts the server with new shared memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PostgresInstance {
+    /// When the postmaster started, in seconds since 1970.
+    pub started_at: i64,
+    /// The ID of its System V shared memory segment.
+    pub memory_id: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ServerRestart {
+    pub at: Timestamp,
+    /// `None` if the container has kept running.
+    #[serde(default)]
+    pub exit_code: Option<i32>,
+}
