@@ -15,6 +15,6 @@ pub(crate) mod restart;
 pub(crate) mod state;
 pub(crate) mod status;
 pub(crate) mod sysctls;
-mod unhealthy;
+pub(crate) mod unhealthy;
 pub(crate) mod update;
 pub(crate) mod worker;

@@ -69,7 +69,7 @@ pub fn pressure_exemptions(cache: &Cache, pods: &[Arc<Pod>]) -> FnvMap<String, B
             let slot = slots::of_pod(task);
             let last = slot.and_then(|slot| last_tasks.get(&slot).copied());
             // An evicted task would cause the same shortage again. Another version may start, so
-            // that a rollback or a fix works, and so may the successor of a task that has run since.
+            // that a rollback or a fix works, and so may the successor of a later task.
             let has_evicted = |node: &str| {
                 evicted.iter().any(|pod| {
                     pod.node_name() == Some(node)

@@ -55,7 +55,7 @@ pub(super) async fn describe(
 }
 
 /// A line for each node whose disk may explain why these tasks don't run. If a task hasn't been
-/// scheduled, that can be any node. An unwritable disk also delays an update before it has new tasks.
+/// scheduled, that can be any node. An unwritable disk can block an update that has no new tasks.
 pub(super) fn disk_problems(cache: &Cache, tasks: &[&Task]) -> String {
     let describe = |node: &Node| {
         node.condition(NodeConditionType::DiskPressure).filter(|it| it.is_true())?;

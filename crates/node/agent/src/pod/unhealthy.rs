@@ -69,7 +69,7 @@ pub(super) fn restarts_on_failure(
 }
 
 /// Whether the container can write to files that outlive its replica.
-fn has_writable_data(pod: &Pod, name: &str) -> bool {
+pub(crate) fn has_writable_data(pod: &Pod, name: &str) -> bool {
     let Some(container) = find_container(pod, name) else { return false };
     let docker_volumes = docker_settings(pod).unwrap_or_default().volumes;
     let is_data = |volume: &Volume| {

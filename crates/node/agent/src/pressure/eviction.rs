@@ -6,9 +6,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::core::v1::{Pod, Volume};
+use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
-use pontoon_agent_state::pod_spec::{containers, docker_settings, spec};
+use pontoon_agent_state::pod_spec::{containers, spec};
 use pontoon_model::pod_resources::{self, RequestsOrLimits};
 use pontoon_model::pod_state::PodPhase;
 use pontoon_model::priority::MAX_USER_PRIORITY;
@@ -19,6 +19,7 @@ use super::limits::{evicted, measure, pod_paths};
 use super::signals::Resource;
 use crate::agent::Agent;
 use crate::node::facts::Facts;
+use crate::pod::unhealthy::has_writable_data;
 use crate::pod::worker::PodSnapshot;
 
 /// The grace period of a victim, as in kubelet. The resource may run out meanwhile.
@@ -130,20 +131,8 @@ fn victim<'u>(usages: &'u [Usage], resource: Resource, facts: &Facts) -> Option<
     candidates.filter(|usage| usage.amount > small || usage.growth > 0).max_by_key(rank)
 }
 
-/// Whether the pod can write to a volume that outlasts it.
 fn writes_data(pod: &Pod) -> bool {
-    let docker_volumes = docker_settings(pod).unwrap_or_default().volumes;
-    let is_lasting = |volume: &&Volume| {
-        volume.persistent_volume_claim.is_some()
-            || volume.host_path.is_some()
-            || volume.nfs.is_some()
-            || docker_volumes.get(&volume.name).is_some_and(|it| !it.name.is_empty())
-    };
-    let is_written = |volume: &Volume| {
-        let mut mounts = containers(pod).iter().flat_map(|it| it.volume_mounts.iter().flatten());
-        mounts.any(|mount| mount.name == volume.name && mount.read_only != Some(true))
-    };
-    spec(pod).volumes.iter().flatten().filter(is_lasting).any(is_written)
+    containers(pod).iter().any(|container| has_writable_data(pod, &container.name))
 }
 
 /// What a pod has requested of a resource.

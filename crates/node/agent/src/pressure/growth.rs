@@ -24,7 +24,7 @@ pub(super) struct MemoryBaseline {
 }
 
 impl MemoryBaseline {
-    /// Whether to take a new baseline. That reads every pod's cgroup, so it isn't done at each check.
+    /// Whether to take a new baseline. That reads every pod's cgroup, so it's done rarely.
     pub(super) fn is_outdated(&self, now: Instant, facts: &Facts) -> bool {
         let age = now.duration_since(self.taken_at);
         let available = Resource::Memory.available(facts);

@@ -166,7 +166,8 @@ fn a_label_lets_a_task_leave_its_volume(kubectl: &Kubectl) {
 }
 
 fn a_deleted_task_exits_before_its_successor_starts(kubectl: &Kubectl) {
-    let script = "stop() { until [ -e /data/go ]; do sleep 0.1; done; echo stop >>/data/log; exit; }; \
+    let script = "stop() { until [ -e /data/go ]; do sleep 0.1; done; \
+                  echo stop >>/data/log; exit; }; \
                   trap stop TERM; echo start >>/data/log; while :; do sleep 0.1; done";
     let options = "--name writer --stop-grace-period 10m --mount src=writer,dst=/data";
     let placement = "--constraint node.hostname==a";
