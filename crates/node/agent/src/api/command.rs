@@ -148,8 +148,8 @@ pub(super) async fn attach<B>(
     handle(accepted, std::future::ready(session.await).boxed(), query, request)
 }
 
-/// Upgrades the client's connection, and begins the session when the client has opened its streams. A
-/// failure is sent as a `Status`.
+/// Upgrades the client's connection, and begins the session when the client has opened its streams.
+/// A failure is sent as a `Status`.
 fn handle<B>(
     (handshake, response): (CommandHandshake, Response<()>),
     session: BoxFuture<'static, Result<CommandSession, Value>>,
