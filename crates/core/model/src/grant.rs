@@ -6,6 +6,8 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use crate::stack_volumes::is_time_zone_path;
+
 /// Whoever may `use` its subresource `KIND` with the name `VALUE` holds that grant.
 pub const RESOURCE_GRANTS: &str = "grants";
 /// The value that stands for all others.
@@ -94,6 +96,14 @@ pub struct Grant {
 }
 
 impl Grant {
+    /// Whether it only allows reading the node's time zone. No mount needs that, and everybody holds
+    /// it.
+    #[must_use]
+    pub fn is_harmless(&self) -> bool {
+        self.kind == GrantKind::HostPath
+            && self.value.strip_suffix(READ_ONLY).is_some_and(is_time_zone_path)
+    }
+
     /// The values of the other grants that cover this one, besides ranges of ports.
     fn wider_values(&self) -> Vec<String> {
         let mut values = vec![ANY.to_owned()];

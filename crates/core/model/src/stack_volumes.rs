@@ -71,6 +71,16 @@ pub fn is_system_path(path: &str) -> bool {
     !path.starts_with("/run/media") && SYSTEM_PATHS.iter().any(|system| path.starts_with(system))
 }
 
+/// Whether a host path has only the node's time zone, or the public time zone database.
+#[must_use]
+pub fn is_time_zone_path(path: &str) -> bool {
+    // Without dots and braces, neither `..` nor a placeholder can lead elsewhere.
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_+-".contains(c);
+    let is_in_database = std::path::Path::new(path).starts_with("/usr/share/zoneinfo");
+    ["/etc/localtime", "/etc/timezone"].contains(&path)
+        || (is_in_database && path.chars().all(is_plain))
+}
+
 /// The pins of a stack's services by their names in Docker: [`crate::names::ANNOTATION_PINS`].
 pub type Pins = BTreeMap<String, Pin>;
 

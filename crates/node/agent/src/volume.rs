@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use pontoon_agent_state::pod_spec::spec;
 use pontoon_container::{HostDevice, Mount, MountKind, MountPropagation};
 use pontoon_model::docker::ContainerSettings;
+use pontoon_model::stack_volumes::is_time_zone_path;
 use pontoon_model::volumes::absolute_path;
 use pontoon_mounts::{Medium, PodDirs, PreparedVolume, SubPath, in_current_version};
 
@@ -50,6 +51,10 @@ pub(crate) fn mounts(
         let volume = volumes
             .get(&mount.name)
             .ok_or_else(|| ConfigError::NoObject { kind: "volume", name: mount.name.clone() })?;
+        // Many distributions have no /etc/timezone. The container then keeps the image's.
+        if volume.path.to_str().is_some_and(is_time_zone_path) && !volume.path.exists() {
+            continue;
+        }
         let non_empty = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
         let sub_path = non_empty(&mount.sub_path).or_else(|| {
             non_empty(&mount.sub_path_expr).map(|text| expand(&text, |name| variables.get(name)))

@@ -188,6 +188,7 @@ impl PodVolumes {
                 Box::new(move || ephemeral::write_files(&dirs, &name, &spec, files, fs_group))
             }
             VolumeSource::Image => Box::new(move || ephemeral::image(dirs.run_volume(&name))),
+            VolumeSource::TimeZone(path) => Box::new(|| Ok(PreparedVolume::directory(path, true))),
             VolumeSource::HostPath { source, must_exist } => {
                 let csi = self.manager.csi.clone();
                 Box::new(move || {
@@ -288,6 +289,7 @@ impl PodVolumes {
             // The tmpfs is mounted in the sandbox already.
             VolumeSource::Memory(_) => writable(dirs.run_volume(&name)),
             VolumeSource::HostPath { source, .. } => writable(PathBuf::from(&source.path)),
+            VolumeSource::TimeZone(path) => Some(PreparedVolume::directory(path.clone(), true)),
             VolumeSource::Files(_) | VolumeSource::Image => {
                 spawn_blocking(move || ephemeral::find_files(&dirs, &name)).await.ok()?
             }

@@ -45,6 +45,8 @@ pub enum VolumeSource {
     Image,
     /// A path of the node. Docker refuses a missing one, where Kubernetes creates a directory.
     HostPath { source: HostPathVolumeSource, must_exist: bool },
+    /// A time zone file of the node. It is read-only, may be missing, and is never created.
+    TimeZone(PathBuf),
     /// A claim, NFS or CSI. The error says why the claim has no usable storage now; a volume
     /// that was published before can still be recovered and unpublished.
     Persistent { storage: Result<Storage, String>, read_only: bool },

@@ -13,13 +13,17 @@ use crate::version::KUBERNETES_MINOR;
 const ITEMIZED: [&str; 4] =
     ["host namespaces", "non-default capabilities", "hostPath volumes", "hostPort"];
 
-/// Empty only if the pod meets `baseline`, so that a new check opens no way round the grants.
+/// Apart from reading the time zone, it is empty only if the pod meets `baseline`, so that a new
+/// check opens no way round the grants.
 #[must_use]
 pub fn beyond_baseline(pod: &CheckedPod<'_>) -> Grants {
     let mut needs = Grants::new();
     for volume in items(&pod.spec["volumes"]) {
         let Some(path) = volume["hostPath"]["path"].as_str() else { continue };
-        needs.insert(GrantKind::HostPath.of(with_access(pod, path, &volume["name"])));
+        let need = GrantKind::HostPath.of(with_access(pod, path, &volume["name"]));
+        if !need.is_harmless() {
+            needs.insert(need);
+        }
     }
     for container in containers(pod.spec) {
         add_of_container(container, &mut needs);

@@ -12,7 +12,8 @@ use crate::yaml::{self, YamlMap, YamlNode, YamlValue};
 
 /// The network that Dokploy's proxy uses to reach services.
 const PROXY_NETWORK: &str = "dokploy-network";
-/// Mounting these would need a grant, only to share the server's time zone.
+/// Templates often mount these without `:ro`, which needs a grant, only to share the server's time
+/// zone.
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 
 /// `routes` has the items of `x-ports` by service.

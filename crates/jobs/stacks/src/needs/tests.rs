@@ -279,3 +279,20 @@ fn existing_services_need_only_what_is_not_their_stacks() {
         assert_eq!(grant::texts(&needs).join(" "), expected);
     }
 }
+
+#[test]
+fn reading_the_time_zone_needs_no_grant() {
+    let cache = cache_with(&[]);
+    for (source, access, expected) in [
+        ("/etc/localtime", "ro", ""),
+        ("/etc/timezone", "ro", ""),
+        ("/usr/share/zoneinfo/Etc/GMT+1", "ro", ""),
+        ("/etc/localtime", "rw", "host-path=/etc/localtime"),
+        ("/etc/localtime/a", "ro", "host-path=/etc/localtime/a:ro"),
+        ("/usr/share/zoneinfo2", "ro", "host-path=/usr/share/zoneinfo2:ro"),
+        ("/usr/share/zoneinfo/../doc", "ro", "host-path=/usr/share/doc:ro"),
+    ] {
+        let fields = format!("volumes: ['{source}:/etc/localtime:{access}']");
+        assert_eq!(needs(&cache, &fields, ""), expected);
+    }
+}

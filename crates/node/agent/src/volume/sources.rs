@@ -4,11 +4,12 @@
 use std::os::unix::fs::FileTypeExt;
 
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, Volume};
-use pontoon_agent_state::pod_spec::{docker_settings, spec};
+use pontoon_agent_state::pod_spec::{all_containers, docker_settings, spec};
 use pontoon_files::is_safe_file_name;
 use pontoon_model::docker::{ComposeSettings, ContainerSettings, VolumeSettings};
+use pontoon_model::names::LABEL_DOCKER_STACK;
 use pontoon_model::quantity::bytes;
-use pontoon_model::stack_volumes::is_system_path;
+use pontoon_model::stack_volumes::{is_system_path, is_time_zone_path};
 use pontoon_mounts::{
     FilesSpec, KubeletLogs, MEMORY_MODE, PodVolumeSpec, Tmpfs, VolumeSource, VolumeSpec,
 };
@@ -107,6 +108,11 @@ fn source(
         };
     }
     if let Some(source) = &volume.host_path {
+        // A stack needs no grant for this mount, so it must not change the host.
+        let is_of_stack = settings.is_some_and(|it| it.labels.contains_key(LABEL_DOCKER_STACK));
+        if is_of_stack && is_time_zone_path(&source.path) && is_only_read(context.pod, name) {
+            return Ok(VolumeSource::TimeZone(source.path.clone().into()));
+        }
         return Ok(host_path(source.clone(), settings.is_some()));
     }
     if volume.image.is_some() {
@@ -130,6 +136,11 @@ fn source(
         }));
     }
     Err(ConfigError::Unsupported("this kind of volume"))
+}
+
+fn is_only_read(pod: &Pod, volume: &str) -> bool {
+    let mounts = all_containers(pod).flat_map(|container| container.volume_mounts.iter().flatten());
+    mounts.filter(|mount| mount.name == volume).all(|mount| mount.read_only == Some(true))
 }
 
 fn host_path(mut source: HostPathVolumeSource, is_docker: bool) -> VolumeSource {
