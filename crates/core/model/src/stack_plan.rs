@@ -26,6 +26,9 @@ pub struct DeploymentPlan {
     /// Only in a dry run. A deployment has them in its log.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// Only in a dry run: the grants that the stack would get.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub grants: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -116,7 +116,7 @@ impl Transition<'_> {
             changes: shorten(changes),
             harms: findings.harms,
             questions: findings.questions,
-            warnings: Vec::new(),
+            ..DeploymentPlan::default()
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Plans the deployment that a write of a stack asks for. A dry run gets the plan, and a real write
 //! is refused for harm, so that not even the stack's variables change.
 
+use pontoon_model::grant;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{Stack, StackDeployment, StackName};
 use pontoon_model::stack_plan::{
@@ -87,7 +88,9 @@ impl StackGuard {
         let host = self.host.get().filter(|_| is_dry_run).and_then(std::sync::Weak::upgrade);
         let planner = Planner { objects: &self.objects, reader: &self.reader, stack: new, history };
         match (planner.plan(host.as_deref()).await, is_dry_run) {
-            (Ok(Forecast { plan, digests }), true) => {
+            (Ok(Forecast { mut plan, digests }), true) => {
+                let before = old.map(|old| old.spec.granted()).unwrap_or_default();
+                plan.grants = grant::texts(&(&new.spec.granted() - &before));
                 self.plans.remember(PlanKey::new(old, new), digests);
                 set_annotation(new, ANNOTATION_PLAN, json!(plan).to_string());
             }

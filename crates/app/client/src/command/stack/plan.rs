@@ -174,7 +174,8 @@ pub(in crate::command) fn accept(stack: &mut Stack, ids: &str) {
 
 /// The plan as a deploy shows it. A summary leaves out the volumes that don't change.
 pub(super) fn describe_progress(stack: &str, plan: &DeploymentPlan) -> String {
-    let mut plan = plan.clone();
+    // The deploy names its grants once it has them.
+    let mut plan = DeploymentPlan { grants: Vec::new(), ..plan.clone() };
     if output::summary::is_active() {
         plan.changes.retain(|change| {
             change.action != PlannedAction::Keep || change.kind != PlannedKind::Volume
@@ -203,7 +204,10 @@ pub(super) fn describe(stack: &str, plan: &DeploymentPlan) -> String {
         lines.push(format!("  {action:<6} {kind:<8} {names:<width$}  {detail}{gap}"));
     }
 
-    if plan.changes.iter().all(|change| change.action == PlannedAction::Keep) {
+    lines.extend(plan.grants.iter().map(|grant| format!("  add    grant    {grant}")));
+
+    let keeps_all = plan.changes.iter().all(|change| change.action == PlannedAction::Keep);
+    if keeps_all && plan.grants.is_empty() {
         lines.push("  nothing changes".to_owned());
     }
     Vec::from_iter(lines.iter().map(|line| one_line(line.trim_end()))).join("\n")
@@ -246,13 +250,15 @@ mod tests {
         let plan = DeploymentPlan {
             files: vec!["compose.yaml".to_owned()],
             changes,
+            grants: vec!["host-path=/srv".to_owned()],
             ..Default::default()
         };
 
         let expected = "plan for shop, from compose.yaml:
   change service  shop_db    image; stops first, so expect downtime
   add    variable A, B
-  keep   volume   shop_data  on a";
+  keep   volume   shop_data  on a
+  add    grant    host-path=/srv";
         assert_eq!(describe("shop", &plan), expected);
         assert_eq!(summary(&plan), "+A +B ~shop_db");
     }
