@@ -5,6 +5,7 @@ use std::fs::{self, DirEntry, Metadata};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use pontoon_uploads::Manifest;
 use serde::{Deserialize, Serialize};
 
 use crate::platform;
@@ -49,6 +50,19 @@ pub fn describe_files(
     }
     let files = list_files(path, skipped)?.into_keys();
     files.map(|file| Ok((wire_path(&file), describe(&path.join(file))?))).collect()
+}
+
+/// The files that [`describe_files`] finds, with their directories, and with symlinks as such.
+///
+/// # Errors
+/// If the path cannot be read.
+pub fn list_entries(path: &Path, skipped: &[PathBuf]) -> io::Result<Manifest> {
+    let is_skipped = |entry: &str| {
+        let entry = Path::new(entry);
+        entry.ends_with(".git") || skipped.iter().any(|other| other == entry)
+    };
+    let entries = pontoon_uploads::scan(path, &is_skipped)?.0.into_iter();
+    Ok(Manifest(entries.map(|(path, entry)| (wire_path(path.as_ref()), entry)).collect()))
 }
 
 /// The names in a directory. Those of directories end with `/`.

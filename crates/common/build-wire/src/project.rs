@@ -61,6 +61,8 @@ enum Question {
     List { path: String, skipped: Vec<String> },
     /// The sizes, modes and owners of the same files, or of a single file.
     Describe { path: String, skipped: Vec<String> },
+    /// The manifest of a small path that services get a copy of.
+    Entries { path: String, skipped: Vec<String> },
     /// The manifest of a path that becomes a volume. It comes as data, before the answer null.
     Scan { path: String, skipped: Vec<String> },
     /// The contents of these files of the last manifest, in the same way.

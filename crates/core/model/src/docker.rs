@@ -4,6 +4,7 @@
 //! nanoseconds, as in Docker's API.
 
 mod compose;
+mod copies;
 mod run;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::{names, registry_logins};
 
 pub use compose::{BoundPort, ComposeSettings, Hook, VolumeUpload};
+pub use copies::{CopiedEntries, CopiedEntry, CopiedKind, ExactCopy};
 pub use run::{CpuQuota, RunOptions};
 
 /// The most replicas of a Deployment with [`names::ANNOTATION_UPDATE`]. Each has a slot.

@@ -1,7 +1,7 @@
 //! Reads the secrets and configs of a Compose file.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use pontoon_docker_types::content_manifest;
 use pontoon_docker_types::contents::ContentBody;
@@ -82,7 +82,7 @@ fn read(
 ) -> ComposeResult<DeclaredObject<AppContent>> {
     let mut fields = field.reader()?;
     let (wanted, labels, is_external) = read_common(scope, name, &mut fields)?;
-    let object = DeclaredObject::external(field, content_name(&wanted), wanted);
+    let mut object = DeclaredObject::external(field, content_name(&wanted), wanted);
     if is_external {
         return Ok(object);
     }
@@ -101,6 +101,7 @@ fn read(
         if field.path.starts_with("secrets.") {
             scope.loader.private_files.borrow_mut().insert(path.clone().into());
         }
+        object.file = Some(PathBuf::from(&path));
         scope.loader.bytes(Path::new(&path)).map_err(|error| file.error(error))
     } else if let Some(variable) = fields.take("environment") {
         let name = variable.text()?;

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Component, Path, PathBuf};
 
+use pontoon_model::docker::CopiedEntries;
 use pontoon_model::stack::{ProjectVolume, Semantics, StackName};
 
 use crate::budget::Budget;
 use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
 use crate::env_usage::{EnvFileRule, EnvFileUse};
 use crate::error::{ComposeError, ComposeResult};
-use crate::listing::{DetailedListing, FileListing};
+use crate::listing::{DetailedListing, FileListing, copied_entries};
 use crate::variables::{ComposeVariables, Expander, VariableLookups};
 use crate::yaml::{self, YamlNode};
 
@@ -45,6 +46,14 @@ pub trait ProjectFiles {
     /// # Errors
     /// As for [`Self::list`].
     fn describe(&self, _path: &Path, _skipped: &[PathBuf]) -> io::Result<DetailedListing> {
+        Err(ErrorKind::NotFound.into())
+    }
+
+    /// The same files with their directories, and with symlinks as such.
+    ///
+    /// # Errors
+    /// If the path cannot be read.
+    fn entries(&self, _path: &Path, _skipped: &[PathBuf]) -> io::Result<CopiedEntries> {
         Err(ErrorKind::NotFound.into())
     }
 
@@ -83,6 +92,10 @@ impl ProjectFiles for LocalFiles {
 
     fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {
         pontoon_build_wire::describe_files(path, skipped)
+    }
+
+    fn entries(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<CopiedEntries> {
+        pontoon_build_wire::list_entries(path, skipped).map(copied_entries)
     }
 
     fn names(&self, directory: &Path) -> io::Result<Vec<String>> {
@@ -185,6 +198,18 @@ impl<'l> FileLoader<'l> {
             .spend(content.len())
             .map_err(|why| ComposeError::new(format!("{name}: {why}")))?;
         Ok(content)
+    }
+
+    /// The entries of a path that services get a copy of. A pipe has none, and neither has a
+    /// project that an older client has sent.
+    pub(crate) fn entries(&self, path: &Path, skipped: &[PathBuf]) -> ComposeResult<CopiedEntries> {
+        match self.files.entries(path, skipped) {
+            Err(error) if [ErrorKind::NotFound, ErrorKind::Unsupported].contains(&error.kind()) => {
+                Ok(CopiedEntries::new())
+            }
+            entries => entries
+                .map_err(|error| ComposeError::new(format!("list {}: {error}", self.shown(path)))),
+        }
     }
 
     /// Reads a text. Accepts a byte order mark, and CRLF or CR as line ends. What is not valid in

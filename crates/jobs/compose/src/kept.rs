@@ -10,6 +10,7 @@ mod domains;
 mod env_changes;
 mod env_files;
 mod former;
+mod location;
 mod notices;
 mod outline;
 mod prepare;
@@ -24,6 +25,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::ByteString;
+use pontoon_model::docker::CopiedEntries;
 use pontoon_model::stack::{
     AppSettings, StackControls, StackName, StackVersion, VERSION_BYTES_MAX,
 };
@@ -34,6 +36,7 @@ pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, Desired
 pub use self::development::ignored_compose_file;
 pub use self::env_changes::{EnvFileChange, env_file_changes, stored_file};
 pub use self::env_files::read_env_file;
+pub use self::location::ProjectLocation;
 use self::preview_files::PreviewFiles;
 pub use self::preview_files::{hidden_from_preview, preview_filter};
 pub use self::settings::APP_SERVICE;
@@ -130,7 +133,7 @@ pub fn snapshot(
         ..StackVersion::default()
     };
 
-    let recorder = Recorder { files, read: RefCell::default(), listed: RefCell::default() };
+    let recorder = Recorder::new(files);
     let (mut stack, variables) = load_with(name, options.clone(), &recorder, &version, false)?;
     env_files::check_none_is_lost(&stack, earlier)?;
     let record = |path: &ProjectPath| {
@@ -138,6 +141,7 @@ pub fn snapshot(
     };
     version.project_volumes = stack.project_paths.iter().map(record).collect();
     version.copied_files.clone_from(&stack.copied_files);
+    version.copied_entries = recorder.entries.take();
     version.environment.clone_from(&options.environment);
     let stored = databases::variables_with_urls(name, earlier);
     version.environment.retain(|name, _| variables.was_read(name) && !stored.contains_key(name));
@@ -334,6 +338,8 @@ fn below(
         .into_iter()
         .map(|(path, access)| (inside(Path::new(&path)), access))
         .collect();
+    let entries = std::mem::take(&mut version.copied_entries).into_iter();
+    version.copied_entries = entries.map(|(path, all)| (inside(Path::new(&path)), all)).collect();
     version.directory = inside(&options.directory);
     version.compose_files = options.files.iter().map(option).collect();
     version.env_files = options.env_files.iter().map(option).collect();
@@ -545,6 +551,13 @@ impl ProjectFiles for StackVersion {
         }
         Ok(listing)
     }
+
+    fn entries(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<CopiedEntries> {
+        let name = path.strip_prefix("/").unwrap_or(path).to_string_lossy();
+        let mut entries = self.copied_entries.get(&*name).ok_or(ErrorKind::NotFound)?.clone();
+        entries.retain(|entry, _| !skipped.iter().any(|other| Path::new(entry).starts_with(other)));
+        Ok(entries)
+    }
 }
 
 /// Keeps what is read.
@@ -552,6 +565,18 @@ struct Recorder<'r> {
     files: &'r dyn ProjectFiles,
     read: RefCell<BTreeMap<PathBuf, Vec<u8>>>,
     listed: RefCell<FileListing>,
+    entries: RefCell<BTreeMap<String, CopiedEntries>>,
+}
+
+impl<'r> Recorder<'r> {
+    fn new(files: &'r dyn ProjectFiles) -> Self {
+        Self {
+            files,
+            read: RefCell::default(),
+            listed: RefCell::default(),
+            entries: RefCell::default(),
+        }
+    }
 }
 
 impl ProjectFiles for Recorder<'_> {
@@ -570,6 +595,14 @@ impl ProjectFiles for Recorder<'_> {
 
     fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {
         self.files.describe(path, skipped)
+    }
+
+    fn entries(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<CopiedEntries> {
+        let entries = self.files.entries(path, skipped)?;
+        // Each service may cover other parts of the path with its mounts.
+        let mut all = self.entries.borrow_mut();
+        all.entry(path.display().to_string()).or_default().extend(entries.clone());
+        Ok(entries)
     }
 
     fn lookups(&self) -> Option<VariableLookups> {

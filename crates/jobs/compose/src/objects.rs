@@ -1,6 +1,7 @@
 //! What all objects that a Compose file declares have in common, and its volumes.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use pontoon_docker_types::spec::{DRIVER_DEFAULT_CLASS, VolumeMountSettings};
 use pontoon_model::names::{LABEL_EXACT_DEVICE, NAMESPACE_DEFAULT};
@@ -65,6 +66,8 @@ pub(crate) struct DeclaredObject<T> {
     pub problem: Option<ComposeError>,
     /// Whether its content has the value of a variable.
     pub has_variable: bool,
+    /// The file that its content comes from.
+    pub file: Option<PathBuf>,
 }
 
 impl<T> DeclaredObject<T> {
@@ -83,6 +86,7 @@ impl<T> DeclaredObject<T> {
             place: field.place(),
             problem: None,
             has_variable: false,
+            file: None,
         }
     }
 }

@@ -77,9 +77,11 @@ impl Transition<'_> {
 
         let domains = compare(PlannedKind::Domain, &sites(&before), &sites(&after));
         let (mut volumes, left_behind) = volumes::plan(desired, cache);
-        let (uploads, declined) =
-            uploads::plan(desired, self.old, self.new, &volumes::present_specs(desired, cache));
+        let present = volumes::present_specs(desired, cache);
+        let (uploads, declined) = uploads::plan(desired, self.old, self.new, &present);
+        let (unshared, splits) = uploads::shared::plan(self, &present, cache);
         let mut harms = conflicts::find(self, &before, &after, cache);
+        harms.extend(splits);
         harms.extend(source::takeover(self, &domains));
         harms.extend(controls::second_writers(self, &before));
         // A `db` command has asked for its own confirmation.
@@ -110,7 +112,7 @@ impl Transition<'_> {
         changes.extend(variables::changes(self, &before, &after, cache));
         changes.extend(domains);
         changes.extend(compare(PlannedKind::Port, &ports(&before), &ports(&after)));
-        changes.extend([volumes, uploads].concat());
+        changes.extend([volumes, uploads, unshared].concat());
         DeploymentPlan {
             files: source::files(self.new),
             changes: shorten(changes),

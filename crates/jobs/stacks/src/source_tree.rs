@@ -10,6 +10,7 @@ use std::sync::Arc;
 use pontoon_compose::{
     DetailedListing, FileListing, LocalFiles, ProjectFiles, ProjectOptions, VariableLookups,
 };
+use pontoon_model::docker::CopiedEntries;
 use pontoon_uploads::Manifest;
 use tokio::io::AsyncWriteExt;
 
@@ -183,6 +184,21 @@ impl ProjectFiles for SourceTree {
                 let mut listing = LocalFiles.describe(&self.locate(path)?, skipped)?;
                 listing.values_mut().for_each(|file| file.mode = git_mode(file.mode));
                 Ok(listing)
+            }
+        }
+    }
+
+    fn entries(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<CopiedEntries> {
+        match self {
+            Self::Client(client) => client.entries(path, skipped),
+            Self::Local => LocalFiles.entries(path, skipped),
+            Self::Confined(_) => {
+                let mut entries = LocalFiles.entries(&self.locate(path)?, skipped)?;
+                for entry in entries.values_mut() {
+                    (entry.uid, entry.gid) = (0, 0);
+                    entry.mode = git_mode(entry.mode);
+                }
+                Ok(entries)
             }
         }
     }

@@ -1,8 +1,10 @@
 //! Receives what has changed in the paths of a project that are volumes. The rules are in
 //! `pontoon-uploads`, and a volume gets its upload when the next task starts.
 
+pub(crate) mod copies;
 mod existing;
 mod rollout;
+pub(crate) mod shared;
 mod uploader;
 
 use std::collections::BTreeMap;

@@ -86,6 +86,7 @@ pub(crate) fn complete(
     groups::label(desired);
     let present = present_specs(desired, cache);
     crate::uploads::number(desired, &present, None);
+    notices.extend(crate::uploads::copies::keep_running(desired, cache));
     Ok(notices)
 }
 

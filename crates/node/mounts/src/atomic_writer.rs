@@ -31,7 +31,7 @@ use crate::dirs::temporary_path;
 use crate::spec::{VolumeFile, VolumeFiles};
 
 /// The link to the directory with the current version.
-const DATA: &str = "..data";
+pub(crate) const DATA: &str = "..data";
 /// The temporary name of the new link.
 const DATA_NEW: &str = "..data_tmp";
 /// The maximum length of a path in the volume.

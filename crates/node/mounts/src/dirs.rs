@@ -52,6 +52,11 @@ impl PodDirs {
         self.run.join("subpaths").join(container).join(index.to_string())
     }
 
+    /// The directory of the [exact copy](crate::copies) for one of a container's volume mounts.
+    pub fn exact_copy(&self, container: &str, index: usize) -> PathBuf {
+        self.run.join("copies").join(container).join(index.to_string())
+    }
+
     /// The directory with a directory of logs for each container.
     pub fn logs(&self) -> PathBuf {
         self.data.join("logs")

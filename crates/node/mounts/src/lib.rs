@@ -7,6 +7,7 @@
 
 mod anonymous;
 mod atomic_writer;
+pub mod copies;
 pub mod deleted;
 mod dirs;
 mod disk_check;

@@ -35,6 +35,7 @@ fn inherit(old: &StackVersion, new: &mut StackVersion) {
         new.project_volumes.clone_from(&old.project_volumes);
     }
     if new.copied_files.is_empty() {
+        new.copied_entries.clone_from(&old.copied_entries);
         new.copied_files.clone_from(&old.copied_files);
         new.copied_files
             .retain(|path, _| new.files.contains_key(path) || new.binary_files.contains_key(path));

@@ -1,10 +1,12 @@
 //! Identifies the working copy that a deploy comes from, so that a plan can tell your own changes
 //! from somebody else's.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
 
+use pontoon_build_wire::wire_path;
 use pontoon_model::stack::Checkout;
 use sha2::{Digest, Sha256};
 
@@ -27,6 +29,8 @@ pub(super) fn describe(directory: &Path, env_files: &[String]) -> Checkout {
     let tracked = env_files.iter().filter(|file| is_committed(&directory.join(file)));
     Checkout {
         id: id(directory),
+        directory: directory.canonicalize().map(|path| wire_path(&path)).unwrap_or_default(),
+        symlinks: BTreeMap::new(),
         is_ci: is_ci(),
         user: String::new(),
         tracked_env_files: tracked.cloned().collect(),

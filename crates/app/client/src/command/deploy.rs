@@ -13,7 +13,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{Semantics, Stack, StackName, StackSpec, StackVersion};
+use pontoon_model::stack::{Checkout, Semantics, Stack, StackName, StackSpec, StackVersion};
 use pontoon_model::stack_order::VersionOrder;
 use pontoon_model::stack_plan::DeploymentPlan;
 use serde_json::json;
@@ -307,8 +307,10 @@ async fn make_version(
     }
 
     // An image only comes from a checkout if it uses an env file there.
-    let checkout = (image.is_none() || !built.env_files.is_empty())
-        .then(|| checkout::describe(options.project_directory(), &built.env_files));
+    let checkout = (image.is_none() || !built.env_files.is_empty()).then(|| Checkout {
+        symlinks: files.local.symlinks().clone(),
+        ..checkout::describe(options.project_directory(), &built.env_files)
+    });
     candidate.record(&mut version.known, checkout);
     Ok(NewVersion { version, supplied_logins, found })
 }

@@ -111,6 +111,7 @@ impl Session<'_> {
             Question::Read { path } => STANDARD.encode(self.project.read(&path)?).into(),
             Question::List { path, skipped } => json!(self.project.list(&path, &skipped)?),
             Question::Describe { path, skipped } => json!(self.project.describe(&path, &skipped)?),
+            Question::Entries { path, skipped } => json!(self.project.entries(&path, &skipped)?),
             Question::Scan { path, skipped } => {
                 let root = self.project.locate_upload(&path)?;
                 let is_remote = self.project.is_confined();

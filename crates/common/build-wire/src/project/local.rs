@@ -7,12 +7,13 @@ use std::io::{self, ErrorKind, Read};
 use std::path::PathBuf;
 
 use pontoon_dockerfile::MAIN_CONTEXT;
+use pontoon_uploads::Manifest;
 
 use super::BuildFiles;
 use crate::build::BuildOrder;
 use crate::build::client::LocalBuild;
 use crate::checkout::{crlf_warning, symlink_warning};
-use crate::listing::{FileDetails, describe_files, list_files, list_names};
+use crate::listing::{FileDetails, describe_files, list_entries, list_files, list_names};
 use crate::logins::{DockerLogins, UserLogin};
 use crate::mentions::{COMPOSE_VARIABLES, HOME, Mentions, referred_variables};
 use crate::scope::{ProjectScope, wire_path};
@@ -33,6 +34,8 @@ pub struct LocalProject {
     requested: BTreeSet<String>,
     /// Those of them that services mount.
     mounted: BTreeSet<String>,
+    /// Where the mounted paths with a symlink in them really are.
+    symlinks: BTreeMap<String, String>,
     /// A pipe can be read only once, but each order needs its content.
     pipes: BTreeMap<PathBuf, Vec<u8>>,
     context_check: Option<ContextCheck>,
@@ -232,7 +235,27 @@ impl LocalProject {
         if self.scope.is_unconfined {
             self.mounted.insert(path.to_owned());
         }
-        describe_files(&self.locate(path)?, &Vec::from_iter(skipped.iter().map(PathBuf::from)))
+        let place = self.locate(path)?;
+        let real = wire_path(&fs::canonicalize(&place).unwrap_or_else(|_| place.clone()));
+        if real != path {
+            self.symlinks.insert(path.to_owned(), real);
+        }
+        describe_files(&place, &Vec::from_iter(skipped.iter().map(PathBuf::from)))
+    }
+
+    /// Where the mounted paths with a symlink in them really are, by their absolute paths.
+    #[must_use]
+    pub fn symlinks(&self) -> &BTreeMap<String, String> {
+        &self.symlinks
+    }
+
+    pub(super) fn entries(&mut self, path: &str, skipped: &[String]) -> io::Result<Manifest> {
+        let mut place = self.locate(path)?;
+        // The digests in a manifest can give away the contents of short files.
+        if place.is_dir() {
+            place = self.locate_upload(path)?;
+        }
+        list_entries(&place, &Vec::from_iter(skipped.iter().map(PathBuf::from)))
     }
 
     /// The place of a path that is uploaded with all its files. Having been a build context, or a

@@ -175,6 +175,13 @@ impl ProjectClient {
         Ok(files)
     }
 
+    /// The manifest of a small path that services get a copy of.
+    pub fn entries(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<Manifest> {
+        let skipped = skipped.iter().map(|path| wire_path(path)).collect();
+        let manifest: Manifest = self.ask(Question::Entries { path: wire_path(path), skipped })?;
+        manifest.validate().map(|()| manifest)
+    }
+
     /// The manifest of a path that becomes a volume.
     pub async fn scan(&self, path: &Path, skipped: Vec<String>) -> io::Result<Manifest> {
         let mut json = Vec::new();

@@ -29,6 +29,9 @@ pub struct ComposeSettings {
     /// container. They get this owner, or the container's user if that isn't root.
     #[serde(skip_serializing_if = "is_default")]
     pub private_files: BTreeMap<String, super::FileOwner>,
+    /// The read-only mounts with files of the project, by their paths in the container.
+    #[serde(skip_serializing_if = "is_default")]
+    pub exact_copies: BTreeMap<String, super::ExactCopy>,
     /// The services in the same task that start first, and whether each must be healthy.
     #[serde(skip_serializing_if = "is_default")]
     pub starts_after: BTreeMap<String, bool>,
@@ -99,6 +102,7 @@ impl ComposeSettings {
             stack: self.stack,
             uploads: self.uploads,
             private_files: self.private_files,
+            exact_copies: self.exact_copies,
             cpu_shares: self.cpu_shares,
             links: self.links,
             network_of: self.network_of,

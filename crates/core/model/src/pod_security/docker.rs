@@ -44,6 +44,7 @@ const HARMLESS_OF_COMPOSE: &[&str] = &[
     "containerName",
     "cpuShares",
     "defaultPort",
+    "exactCopies",
     "hostIpc",
     "hostPid",
     "isAwaited",

@@ -1,5 +1,7 @@
 //! The working copy that a version was deployed from.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::{StackVersion, is_default};
@@ -8,8 +10,14 @@ use super::{StackVersion, is_default};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Checkout {
-    /// A hash of the computer's ID and the directory. It reveals neither.
+    /// A hash of the computer's ID and the directory.
     pub id: String,
+    /// The absolute path of the directory. It shows which stacks mount the same files.
+    #[serde(skip_serializing_if = "is_default")]
+    pub directory: String,
+    /// Where the mounted paths with a symlink in them really are, by their absolute paths.
+    #[serde(skip_serializing_if = "is_default")]
+    pub symlinks: BTreeMap<String, String>,
     /// Whether a CI job has deployed it. The next job usually has another ID.
     #[serde(skip_serializing_if = "is_default")]
     pub is_ci: bool,

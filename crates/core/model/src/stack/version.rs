@@ -9,6 +9,7 @@ use super::{
     AppProcesses, AppSettings, Checkout, CommitDetails, FileAccess, ProjectVolume, Semantics,
     StackControls, Takeover, is_default,
 };
+use crate::docker::CopiedEntries;
 use crate::stack_previews::Preview;
 
 /// All that a deployment needs. Paths are relative to a root that has all files.
@@ -30,6 +31,10 @@ pub struct StackVersion {
     /// With Compose semantics, the files that services get read-only copies of.
     #[serde(skip_serializing_if = "is_default")]
     pub copied_files: BTreeMap<String, FileAccess>,
+    /// The owners, modes, directories and symlinks of those copies and of file secrets, by the paths
+    /// that services mount.
+    #[serde(skip_serializing_if = "is_default")]
+    pub copied_entries: BTreeMap<String, CopiedEntries>,
     /// With Compose semantics, the paths that are volumes, from the first Compose file.
     #[serde(skip_serializing_if = "is_default")]
     pub project_volumes: BTreeMap<String, ProjectVolume>,
@@ -185,6 +190,7 @@ impl StackVersion {
             let mut version = version.clone();
             version.forget_base_images();
             version.forget_checkout();
+            version.copied_entries.clear();
             version.extends_env_file = false;
             version
         };

@@ -21,6 +21,10 @@ const CHANGES: &[Change] = &[
     Change { name: "`external_links`", undo: |app| settings(app).for_each(|it| it.links.clear()) },
     Change { name: "`depends_on.restart`", undo: ignore_dependency_restarts },
     Change { name: "the restart policies of its sidecars", undo: share_restart_policies },
+    Change {
+        name: "the owners and modes of your files",
+        undo: |app| settings(app).for_each(|it| it.exact_copies.clear()),
+    },
 ];
 
 /// Reverts all changes, and returns those that concern each service.

@@ -4,6 +4,7 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use pontoon_model::docker::{CopiedEntries, CopiedKind};
 use pontoon_model::stack::StackVersion;
 
 use super::env_files::SAMPLE_ENDINGS;
@@ -110,6 +111,14 @@ impl ProjectFiles for PreviewFiles<'_> {
         // Reading a single hidden file fails, with advice.
         listing.retain(|file, _| file.is_empty() || !self.is_hidden(&path.join(file)));
         Ok(listing)
+    }
+
+    fn entries(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<CopiedEntries> {
+        let mut entries = self.files.entries(path, skipped)?;
+        entries.retain(|file, entry| {
+            entry.kind == CopiedKind::Directory || !self.is_hidden(&path.join(file))
+        });
+        Ok(entries)
     }
 
     fn names(&self, directory: &Path) -> io::Result<Vec<String>> {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use pontoon_model::docker::FileOwner;
+use pontoon_model::docker::{CopiedEntries, CopiedKind, ExactCopy, FileOwner};
 use pontoon_model::stack::FileAccess;
 
 use super::volumes::{ProjectPath, ProjectVolumes};
@@ -17,8 +17,11 @@ use crate::service::{CopiedDirectory, CopiedFile, DeclaredObjects, StackService}
 /// The copies are stored with the version, which has a limit.
 const COPIED_BYTES_MAX: u64 = 384 << 10;
 const FILE_OVERHEAD_BYTES: u64 = 384;
+/// Their entries are also in an annotation of each task, which has a lower limit.
+const ENTRY_BYTES_MAX: usize = 128 << 10;
+const ENTRY_OVERHEAD_BYTES: usize = 64;
 const OTHERS_READ: u32 = 0o004;
-/// A copy is read-only, so a colleague's other umask need not replace the tasks.
+/// What the Secret's volume has of a file's mode. The entries have the rest.
 const KEPT_MODE: u32 = 0o755;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +41,8 @@ pub(crate) struct PlacedBinds {
     pub volumes: Vec<ProjectPath>,
     pub copies: BTreeMap<String, FileAccess>,
     copied_bytes: u64,
+    /// By the names of the services.
+    entry_bytes: BTreeMap<String, usize>,
 }
 
 pub(crate) fn place_binds(
@@ -67,13 +72,12 @@ pub(crate) fn place_binds(
             volumes.has(&bind.path) || data.iter().any(|path| path.starts_with(&bind.path));
         // Asking about data, too, tells root's client that its files name the path.
         let listing = scope.loader.files.describe(&bind.path, &bind.covered).unwrap_or_default();
-        if is_data || !placed.make_room(&bind.path, &listing) {
+        let failed = |why: ComposeError| ComposeError::new(format!("{}: {why}", bind.place));
+        let is_copied = !is_data && placed.copy(bind, &listing, service, scope).map_err(failed)?;
+        if !is_copied {
             volumes.mount(bind, service);
             continue;
         }
-        placed
-            .copy(bind, &listing, service, scope)
-            .map_err(|why| ComposeError::new(format!("{}: {why}", bind.place)))?;
         if !bind.is_read_only {
             let RelativeBind { place, written, .. } = bind;
             notices.push(format!(
@@ -89,22 +93,60 @@ fn join(directory: &Path, file: &str) -> String {
     directory.iter().chain(Path::new(file)).collect::<PathBuf>().display().to_string()
 }
 
+/// Whether the entries are those of these files. They are missing in a version from an older client,
+/// and outdated if a version's files were edited through the API.
+fn describes(entries: &CopiedEntries, listing: &DetailedListing) -> bool {
+    let files = entries.iter().filter(|(_, entry)| entry.kind != CopiedKind::Directory);
+    files.map(|(path, _)| path).eq(listing.keys())
+}
+
+fn size_of_entries(entries: &CopiedEntries) -> usize {
+    let sizes = entries.iter().map(|(path, entry)| match &entry.kind {
+        CopiedKind::Symlink(target) => path.len() + target.len(),
+        CopiedKind::File | CopiedKind::Directory => path.len(),
+    });
+    sizes.map(|size| size + ENTRY_OVERHEAD_BYTES).sum()
+}
+
 impl PlacedBinds {
-    /// Returns whether these files can be copied.
-    fn make_room(&mut self, path: &Path, listing: &DetailedListing) -> bool {
+    /// The size of all copies with these files; `None` if they cannot be copied.
+    fn bytes_with(&self, path: &Path, listing: &DetailedListing) -> Option<u64> {
         let new = listing.iter().filter(|(file, _)| !self.copies.contains_key(&join(path, file)));
         let sizes = new.map(|(_, details)| details.size.saturating_add(FILE_OVERHEAD_BYTES));
         let total = sizes.fold(self.copied_bytes, u64::saturating_add);
         // A secret cannot be empty.
         let is_empty = listing.is_empty() || listing.get("").is_some_and(|file| file.size == 0);
-        if is_empty || total > COPIED_BYTES_MAX {
-            return false;
-        }
-        self.copied_bytes = total;
-        true
+        (!is_empty && total <= COPIED_BYTES_MAX).then_some(total)
     }
 
+    /// Gives a service a copy of the files, and returns whether that was possible.
     fn copy(
+        &mut self,
+        bind: &RelativeBind,
+        listing: &DetailedListing,
+        service: &mut StackService,
+        scope: &ProjectScope<'_>,
+    ) -> ComposeResult<bool> {
+        let Some(total) = self.bytes_with(&bind.path, listing) else { return Ok(false) };
+        let entries = scope.loader.entries(&bind.path, &bind.covered)?;
+        let size = size_of_entries(&entries);
+        scope.loader.budget.spend(size).map_err(ComposeError::new)?;
+        let entry_bytes = self.entry_bytes.entry(service.name.clone()).or_default();
+        if *entry_bytes + size > ENTRY_BYTES_MAX {
+            return Ok(false);
+        }
+        *entry_bytes += size;
+        self.copied_bytes = total;
+
+        if describes(&entries, listing) {
+            let compose = service.spec.container.compose.get_or_insert_default();
+            let copy = ExactCopy { entries, is_secret: false };
+            compose.exact_copies.insert(bind.target.clone(), copy);
+        }
+        self.copy_contents(bind, listing, service, scope).map(|()| true)
+    }
+
+    fn copy_contents(
         &mut self,
         bind: &RelativeBind,
         listing: &DetailedListing,

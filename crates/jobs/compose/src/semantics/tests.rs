@@ -1,8 +1,9 @@
 //! Loads projects with Compose semantics.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 
+use pontoon_model::docker::CopiedKind;
 use pontoon_model::stack::{Semantics, StackName, StackVersion};
 
 use crate::{App, LocalFiles, ProjectOptions, load_kept, snapshot};
@@ -11,7 +12,9 @@ use crate::{App, LocalFiles, ProjectOptions, load_kept, snapshot};
 fn deploy(services: &str, earlier: &mut StackVersion) -> Result<App, String> {
     let root = tempfile::tempdir().unwrap();
     let directory = root.path().join("shop");
-    fs::create_dir_all(directory.join("conf")).unwrap();
+    fs::create_dir_all(directory.join("conf/empty")).unwrap();
+    fs::set_permissions(directory.join("conf/empty"), fs::Permissions::from_mode(0o750)).unwrap();
+    symlink("key", directory.join("conf/link")).unwrap();
     fs::write(directory.join("compose.yaml"), format!("services: {services}")).unwrap();
     fs::write(directory.join("conf/key"), "private").unwrap();
     fs::set_permissions(directory.join("conf/key"), fs::Permissions::from_mode(0o600)).unwrap();
@@ -75,6 +78,28 @@ fn a_copy_keeps_its_mode_and_lets_updates_overlap() {
     assert_eq!(web.copies["/a"]["key"].mode, 0o600);
     assert!(web.spec.container.compose.as_ref().unwrap().private_files.contains_key("/a/key"));
     assert_eq!(web.spec.update_config.as_ref().unwrap().order, "start-first");
+}
+
+#[test]
+fn copies_and_file_secrets_keep_their_entries_in_the_version() {
+    let app = load(
+        "{web: {image: a, volumes: [./conf:/a:ro, ./conf:/b:ro, /b/empty], configs: [key], \
+         secrets: [key, {source: key, target: chosen, mode: 0440}, text]}}
+secrets: {key: {file: conf/link}, text: {content: a}}
+configs: {key: {file: conf/key}}",
+    );
+    let app = app.unwrap();
+    let copies = &app.services[0].spec.container.compose.as_ref().unwrap().exact_copies;
+    assert_eq!(Vec::from_iter(copies.keys()), ["/a", "/b", "/key", "/run/secrets/key"]);
+
+    let entries = &copies["/a"].entries;
+    assert_eq!((&entries["empty"].kind, entries["empty"].mode), (&CopiedKind::Directory, 0o750));
+    assert_eq!(entries["link"].kind, CopiedKind::Symlink("key".to_owned()));
+    assert!(!copies["/b"].entries.contains_key("empty"));
+
+    let secret = &copies["/run/secrets/key"];
+    assert!(secret.is_secret && !copies["/a"].is_secret);
+    assert_eq!((&secret.entries[""].kind, secret.entries[""].mode), (&CopiedKind::File, 0o600));
 }
 
 #[test]

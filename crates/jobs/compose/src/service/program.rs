@@ -1,9 +1,11 @@
 //! Reads the program of a service's containers: command, variables, files, health check.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
-use pontoon_docker_types::spec::{ConfigUse, DockerContainerSpec, FileTarget, SecretUse};
-use pontoon_model::docker::Healthcheck;
+use pontoon_docker_types::app::AppContainer;
+use pontoon_docker_types::spec::{ConfigUse, FileTarget, SecretUse};
+use pontoon_model::docker::{ExactCopy, Healthcheck};
 use serde::{Deserialize, Serialize};
 
 use super::environment::{read_environment, read_labels};
@@ -14,8 +16,16 @@ use crate::fields::{ComposeField, FieldReader};
 use crate::limits;
 use crate::objects::{DeclaredObject, ProjectScope};
 
-/// The permissions of the files of secrets and configs.
+/// The permissions of the secrets and configs that don't get those of a file.
 const FILE_MODE: u32 = 0o444;
+
+/// A service's use of a secret or config.
+struct UsedContent<'d> {
+    object: &'d DeclaredObject<AppContent>,
+    target: FileTarget,
+    /// Whether the service chooses the owner or the mode.
+    sets_access: bool,
+}
 
 /// What a pre-deploy command changes in the container of its service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,33 +56,55 @@ pub(super) fn read(
     container.labels = context.scope.labels(read_labels(fields, context)?);
     container.env = read_environment(fields, context)?;
     container.healthcheck = fields.value("healthcheck", |field| read_health(field, context))?;
-    read_contents(fields, context, container)
+    read_contents(fields, context, &mut draft.spec.container)
 }
 
 /// Reads `secrets` and `configs`. A config that is kept as a secret stays at its path.
 fn read_contents(
     fields: &mut FieldReader<'_>,
     context: &ServiceContext<'_>,
-    container: &mut DockerContainerSpec,
+    container: &mut AppContainer,
 ) -> ComposeResult<()> {
     let (scope, objects) = (context.scope, context.objects);
     let secrets = read_files(fields.take("secrets"), "Secret", &objects.secrets, scope)?;
     let mut configs = read_files(fields.take("configs"), "Config", &objects.configs, scope)?;
 
-    let hidden = configs.extract_if(.., |(config, _)| config.is_hidden(scope));
-    let hidden = Vec::from_iter(hidden.map(|(config, mut file)| {
-        file.name = format!("/{}", file.name.trim_start_matches('/'));
-        (config, file)
-    }));
-    for (secret, file) in secrets.into_iter().chain(hidden) {
-        let secret_name = secret.name.clone();
-        container.secrets.push(SecretUse { file, secret_id: String::new(), secret_name });
+    if let Some(compose) = &mut container.compose {
+        for (directory, all) in [("/run/secrets", &secrets), ("/", &configs)] {
+            for used in all {
+                let path = Path::new(directory).join(&used.target.name).display().to_string();
+                compose.exact_copies.extend(exact_copy(used, scope)?.map(|copy| (path, copy)));
+            }
+        }
     }
-    for (config, file) in configs {
-        let config_name = config.name.clone();
-        container.configs.push(ConfigUse { file, config_id: String::new(), config_name });
+
+    let hidden = configs.extract_if(.., |used| used.object.is_hidden(scope));
+    let hidden = Vec::from_iter(hidden.map(|mut used| {
+        used.target.name = format!("/{}", used.target.name.trim_start_matches('/'));
+        used
+    }));
+    let config = &mut container.config;
+    for UsedContent { object, target: file, .. } in secrets.into_iter().chain(hidden) {
+        let secret_name = object.name.clone();
+        config.secrets.push(SecretUse { file, secret_id: String::new(), secret_name });
+    }
+    for UsedContent { object, target: file, .. } in configs {
+        let config_name = object.name.clone();
+        config.configs.push(ConfigUse { file, config_id: String::new(), config_name });
     }
     Ok(())
+}
+
+/// Compose mounts the file of a secret or config, so that keeps its owner and mode.
+fn exact_copy(
+    used: &UsedContent<'_>,
+    scope: &ProjectScope<'_>,
+) -> ComposeResult<Option<ExactCopy>> {
+    let Some(file) = used.object.file.as_ref().filter(|_| !used.sets_access) else {
+        return Ok(None);
+    };
+    let entries = scope.loader.entries(file, &[])?;
+    Ok((!entries.is_empty()).then_some(ExactCopy { entries, is_secret: true }))
 }
 
 /// Reads `x-pre_deploy`.
@@ -176,7 +208,7 @@ fn read_files<'d>(
     kind: &str,
     declared: &'d BTreeMap<String, DeclaredObject<AppContent>>,
     scope: &ProjectScope<'_>,
-) -> ComposeResult<Vec<(&'d DeclaredObject<AppContent>, FileTarget)>> {
+) -> ComposeResult<Vec<UsedContent<'d>>> {
     let Some(field) = field else { return Ok(Vec::new()) };
     let (items, mut files) = (field.items()?, Vec::new());
     limits::MOUNTS.check(scope.loader, &field, items.len())?;
@@ -200,6 +232,7 @@ fn read_files<'d>(
             return Err(item.error(why));
         };
         object.problem.clone().map_or(Ok(()), Err)?;
+        let sets_access = uid.is_some() || gid.is_some() || mode.is_some();
         let root = || "0".to_owned();
         let file = FileTarget {
             name: target.unwrap_or(source),
@@ -207,9 +240,9 @@ fn read_files<'d>(
             gid: gid.unwrap_or_else(root),
             mode: mode.unwrap_or(FILE_MODE),
         };
-        files.retain(|(_, earlier): &(_, FileTarget)| earlier.name != file.name);
-        files.push((object, file));
+        files.retain(|earlier: &UsedContent<'_>| earlier.target.name != file.name);
+        files.push(UsedContent { object, target: file, sets_access });
     }
-    files.sort_by_key(|(object, _)| &object.name);
+    files.sort_by_key(|used| &used.object.name);
     Ok(files)
 }

@@ -11,7 +11,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pontoon_build_wire::{COMPOSE_VARIABLES, ProjectClient};
-use pontoon_compose::{DetailedListing, FileListing, ProjectFiles, VariableLookups};
+use pontoon_compose::{
+    DetailedListing, FileListing, ProjectFiles, VariableLookups, copied_entries,
+};
+use pontoon_model::docker::CopiedEntries;
 
 /// A client cuts off a longer file.
 const FILE_BYTES_MAX: usize = 4 << 20;
@@ -111,6 +114,10 @@ impl ProjectFiles for ClientTree {
         let listing = self.client.describe(path, skipped).map_err(missing_for_now)?;
         self.listed.lock().insert(path.to_owned());
         Ok(listing)
+    }
+
+    fn entries(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<CopiedEntries> {
+        self.client.entries(path, skipped).map(copied_entries).map_err(missing_for_now)
     }
 
     fn names(&self, directory: &Path) -> io::Result<Vec<String>> {

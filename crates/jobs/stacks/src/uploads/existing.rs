@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_compose::ProjectPath;
 use pontoon_docker_types::app::AppService;
+use pontoon_docker_types::spec::TaskMount;
 use pontoon_model::docker_volumes::VolumeUse;
 use pontoon_model::names::{LABEL_DOCKER_STACK, LABEL_PROJECT_PATH};
 use pontoon_model::stack::StackName;
@@ -48,13 +49,15 @@ pub(crate) fn overlapping(stack: &StackName, paths: &[ProjectPath], cache: &Cach
 fn mounted_paths(stack: &StackName, cache: &Cache) -> Vec<(String, String)> {
     let services = workloads_of(stack, cache).filter_map(|it| AppService::read(it, None, cache));
     let services = Vec::from_iter(services);
-    let paths = services.iter().flat_map(AppService::mounts).filter_map(|mount| {
-        let options = &mount.volume_options;
-        let rest = options.subpath.split_once('/').map_or("", |(_, rest)| rest);
-        let key = options.labels.get(LABEL_PROJECT_PATH)?;
-        Some((key.clone(), format!("{key}/{rest}")))
-    });
-    paths.collect()
+    services.iter().flat_map(AppService::mounts).filter_map(project_path).collect()
+}
+
+/// The key of a mount's volume and the mounted path, if the volume stands for a path of a project.
+pub(super) fn project_path(mount: &TaskMount) -> Option<(String, String)> {
+    let options = &mount.volume_options;
+    let rest = options.subpath.split_once('/').map_or("", |(_, rest)| rest);
+    let key = options.labels.get(LABEL_PROJECT_PATH)?;
+    Some((key.clone(), format!("{key}/{rest}")))
 }
 
 fn contains(outer: &str, inner: &str) -> bool {

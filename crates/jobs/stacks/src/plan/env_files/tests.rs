@@ -32,6 +32,7 @@ fn deployment(words: &str) -> StackDeployment {
         is_ci: has("ci"),
         user: user.to_owned(),
         tracked_env_files: Vec::from_iter(has("tracked").then(|| file.to_owned())),
+        ..Checkout::default()
     });
     let is_followed = user == "git";
     version.origin = Some(ProjectOrigin { checkout, is_followed, ..ProjectOrigin::default() });

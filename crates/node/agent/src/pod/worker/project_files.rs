@@ -1,6 +1,8 @@
 //! Gives a container the files of its project: uploads to its volumes, and access to private
 //! copies.
 
+mod copies;
+
 use std::io;
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};

@@ -178,12 +178,13 @@ impl PodWorker {
         let Self { id, shared, pod, state, files, volumes, .. } = &*self;
         let sandbox_pid = sandbox.pid();
         let builder = SpecBuilder { id, shared, pod, state, files, volumes, sandbox_pid };
-        let PreparedContainer { mut spec, sub_paths, must_not_be_root, filled_volumes } =
+        let PreparedContainer { mut spec, mut sub_paths, must_not_be_root, filled_volumes } =
             builder.prepare_container(name)?;
         if spec.docker.is_some() && sandbox.writes_json_logs() {
             builder.use_docker_root(name, &mut spec)?;
         }
         spec = with_devices(&self.shared, &self.recorder, &self.pod, name, spec).await?;
+        let copies = self.build_copies(name, sandbox_pid, &mut sub_paths).await?;
         bind_sub_paths(sandbox.pid(), sub_paths).await.map_err(ContainerStartError::SubPath)?;
         for mount in &spec.mounts {
             if let (Some(propagation), MountKind::Bind { source }) =
@@ -206,7 +207,9 @@ impl PodWorker {
             sandbox.delete(&id).await.map_err(ContainerStartError::Create)?;
             return Err(ConfigError::RunsAsRoot.into());
         }
-        if let Err(error) = self.share_project_files(name, sandbox.pid(), created.uid).await {
+        let shared_files = self.share_project_files(name, sandbox.pid(), created.uid).await;
+        let shared_copies = copies.give_to(created.pid, sandbox.rootfs_path(&id)).await;
+        if let Err(error) = shared_files.and(shared_copies) {
             sandbox.delete(&id).await.map_err(ContainerStartError::Create)?;
             return Err(error.into());
         }

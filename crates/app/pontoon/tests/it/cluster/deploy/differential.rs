@@ -3,6 +3,7 @@
 //! by running the same checks in the scenario `dockerd`.
 
 mod life;
+mod project_files;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -23,6 +24,7 @@ scenario!(one_node: set_up => [
     semantics::a_swarm_stack_keeps_its_semantics_until_it_opts_in,
     semantics::a_nested_path_keeps_its_data_when_the_stack_is_recreated,
     semantics::a_failed_hook_is_named,
+    project_files::copies_are_exact_and_readable,
 ]);
 
 scenario!(lives: set_up => [
