@@ -351,7 +351,6 @@ impl Writer for Caller<'_> {
         let (subresource, name) = (grant.kind.name(), grant.value.as_str());
         let (verb, group, resource) = ("use", STACKS.group, RESOURCE_GRANTS);
         grant.kind.is_held_by_writers()
-            || grant.is_harmless()
             || self.may(&AccessRequest::Resource { verb, group, resource, subresource, name })
     }
 

@@ -96,8 +96,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// Whether it only allows reading the node's time zone. No mount needs that, and everybody holds
-    /// it.
+    /// Whether it only allows reading the node's time zone. A bind mount doesn't need that.
     #[must_use]
     pub fn is_harmless(&self) -> bool {
         self.kind == GrantKind::HostPath

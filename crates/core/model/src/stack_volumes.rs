@@ -71,14 +71,18 @@ pub fn is_system_path(path: &str) -> bool {
     !path.starts_with("/run/media") && SYSTEM_PATHS.iter().any(|system| path.starts_with(system))
 }
 
-/// Whether a host path has only the node's time zone, or the public time zone database.
+/// Whether a host path names the node's time zone, or one zone of the public time zone database.
+/// Nodes only mount such a path if it is a file: a nested mount would create its mount point in a
+/// directory of the host.
 #[must_use]
 pub fn is_time_zone_path(path: &str) -> bool {
     // Without dots and braces, neither `..` nor a placeholder can lead elsewhere.
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_+-".contains(c);
-    let is_in_database = std::path::Path::new(path).starts_with("/usr/share/zoneinfo");
+    let is_zone = |name: &str| {
+        (name == "UTC" || name.trim_matches('/').contains('/')) && name.chars().all(is_plain)
+    };
     ["/etc/localtime", "/etc/timezone"].contains(&path)
-        || (is_in_database && path.chars().all(is_plain))
+        || path.strip_prefix("/usr/share/zoneinfo/").is_some_and(is_zone)
 }
 
 /// The pins of a stack's services by their names in Docker: [`crate::names::ANNOTATION_PINS`].

@@ -52,7 +52,7 @@ pub(crate) fn mounts(
             .get(&mount.name)
             .ok_or_else(|| ConfigError::NoObject { kind: "volume", name: mount.name.clone() })?;
         // Many distributions have no /etc/timezone. The container then keeps the image's.
-        if volume.path.to_str().is_some_and(is_time_zone_path) && !volume.path.exists() {
+        if volume.path.to_str().is_some_and(is_time_zone_path) && !volume.path.is_file() {
             continue;
         }
         let non_empty = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());

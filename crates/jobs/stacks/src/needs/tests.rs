@@ -287,6 +287,8 @@ fn reading_the_time_zone_needs_no_grant() {
         ("/etc/localtime", "ro", ""),
         ("/etc/timezone", "ro", ""),
         ("/usr/share/zoneinfo/Etc/GMT+1", "ro", ""),
+        ("/usr/share/zoneinfo", "ro", "host-path=/usr/share/zoneinfo:ro"),
+        ("/usr/share/zoneinfo/Etc", "ro", "host-path=/usr/share/zoneinfo/Etc:ro"),
         ("/etc/localtime", "rw", "host-path=/etc/localtime"),
         ("/etc/localtime/a", "ro", "host-path=/etc/localtime/a:ro"),
         ("/usr/share/zoneinfo2", "ro", "host-path=/usr/share/zoneinfo2:ro"),
