@@ -35,12 +35,17 @@ fn is_similar(running: &ComposeSettings, wanted: &ComposeSettings) -> bool {
     })
 }
 
-/// The service with the copies that it runs with; `None` if one of them has really changed.
+fn has_writable_data(service: &AppService) -> bool {
+    service.mounts().any(|mount| !mount.read_only && (mount.is_volume() || mount.is_bind()))
+}
+
+/// The service with the copies that it runs with; `None` if one of them has really changed. Git
+/// keeps neither private modes nor empty directories, so those never replace a service with data.
 fn with_running_copies(wanted: &AppService, running: &AppService) -> Option<AppService> {
     let mut kept = wanted.clone();
     for (own, running) in kept.containers_mut().zip(running.containers()) {
         let (own, running) = own.compose.as_mut().zip(running.compose.as_ref())?;
-        if !is_similar(running, own) {
+        if !is_similar(running, own) && !has_writable_data(wanted) {
             return None;
         }
         if !own.exact_copies.is_empty() {
@@ -113,9 +118,10 @@ mod tests {
     use crate::needs::tests::{cache_with, insert};
 
     const FILE: &str = "services:
-  db: {image: postgres, secrets: [key], volumes: ['./init:/init:ro']}
+  db: {image: postgres, secrets: [key], volumes: ['./init:/init:ro', 'data:/data']}
   web: {image: a, secrets: [key], depends_on: {db: {restart: true}}}
-secrets: {key: {file: key}}";
+secrets: {key: {file: key}}
+volumes: {data: {}}";
 
     fn version() -> StackVersion {
         let root = tempfile::tempdir().unwrap();
@@ -190,7 +196,7 @@ secrets: {key: {file: key}}";
     }
 
     #[test]
-    fn another_checkout_or_client_restarts_nothing_but_a_change_does() {
+    fn another_checkout_or_client_never_restarts_a_database() {
         let own = version();
         let (_, running) = deploy(&[], &own);
         let replaced = |version: &StackVersion| deploy(&[&running], version).0;
@@ -205,10 +211,10 @@ secrets: {key: {file: key}}";
 
         let mut without_directory = own.clone();
         without_directory.copied_entries.get_mut("init").unwrap().remove("empty").unwrap();
-        assert_eq!(replaced(&without_directory), "db web");
+        assert_eq!(replaced(&without_directory), "");
 
         let mut public = own.clone();
         public.copied_entries.get_mut("key").unwrap().get_mut("").unwrap().mode = 0o644;
-        assert_eq!(replaced(&public), "db web");
+        assert_eq!(replaced(&public), "web");
     }
 }
