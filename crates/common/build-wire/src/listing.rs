@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirEntry, Metadata};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
-use pontoon_uploads::Manifest;
+use pontoon_uploads::{Content, Manifest};
 use serde::{Deserialize, Serialize};
 
 use crate::platform;
@@ -61,8 +61,29 @@ pub fn list_entries(path: &Path, skipped: &[PathBuf]) -> io::Result<Manifest> {
         let entry = Path::new(entry);
         entry.ends_with(".git") || skipped.iter().any(|other| other == entry)
     };
-    let entries = pontoon_uploads::scan(path, &is_skipped)?.0.into_iter();
+    let mut entries = pontoon_uploads::scan(path, &is_skipped)?.0;
+    for (link, entry) in &mut entries {
+        if let Content::Symlink { target } = &mut entry.content
+            && let Some(inner) = inner_target(path, Path::new(link), Path::new(target))
+        {
+            *target = inner;
+        }
+    }
+    let entries = entries.into_iter();
     Ok(Manifest(entries.map(|(path, entry)| (wire_path(path.as_ref()), entry)).collect()))
+}
+
+/// A relative target for a symlink that leaves the directory and comes back, which would dangle in a
+/// container. `None` for other symlinks.
+fn inner_target(directory: &Path, link: &Path, target: &Path) -> Option<String> {
+    let depth = link.components().count().checked_sub(1)?;
+    let climbs = target.components().filter(|part| *part == Component::ParentDir).count();
+    if target.is_relative() && climbs <= depth {
+        return None;
+    }
+    let root = fs::canonicalize(directory).ok()?;
+    let place = fs::canonicalize(root.join(link)).ok()?;
+    Some(format!("{}{}", "../".repeat(depth), wire_path(place.strip_prefix(root).ok()?)))
 }
 
 /// The names in a directory. Those of directories end with `/`.
@@ -129,6 +150,23 @@ mod tests {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
+
+    #[test]
+    fn a_symlink_that_leaves_the_directory_and_comes_back_is_made_relative() {
+        let outside = tempfile::tempdir().unwrap();
+        let root = outside.path().join("conf");
+        fs::create_dir_all(root.join("enabled")).unwrap();
+        fs::write(root.join("app"), "").unwrap();
+        symlink(root.join("app"), root.join("enabled/absolute")).unwrap();
+        symlink("../../conf/app", root.join("enabled/around")).unwrap();
+        symlink("../app", root.join("enabled/plain")).unwrap();
+
+        let entries = list_entries(&root, &[]).unwrap().0;
+
+        for name in ["enabled/absolute", "enabled/around", "enabled/plain"] {
+            assert_eq!(entries[name].content, Content::Symlink { target: "../app".to_owned() });
+        }
+    }
 
     #[test]
     fn only_the_directorys_own_files_are_listed() {
