@@ -1,5 +1,6 @@
 //! Why a stack does not run its newest version, or not as it was deployed.
 
+use std::cmp::Reverse;
 use std::fmt;
 
 use jiff::Timestamp;
@@ -79,10 +80,14 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
         let since = rejected.since.map(Timestamp::as_second);
         lasting(AppCause::PasswordRejected(rejected.to_string())).since(since)
     }));
-    all.extend(restarted_databases(stack).map(|restarted| {
-        let since = restarted.restart.at.as_second();
-        lasting(AppCause::DatabaseRestarted(restarted.to_string())).since(Some(since))
-    }));
+    // A stack has one problem for each topic, so this one names all of the databases.
+    let mut restarted = Vec::from_iter(restarted_databases(stack));
+    restarted.sort_by_key(|it| Reverse(it.restart.at));
+    if let Some(first) = restarted.last() {
+        let text = Vec::from_iter(restarted.iter().map(ToString::to_string)).join(". ");
+        let since = first.restart.at.as_second();
+        all.push(lasting(AppCause::DatabaseRestarted(text)).since(Some(since)));
+    }
     if status.has_plain_variables {
         all.push(lasting(AppCause::PlainVariables { stack: name }));
     }
@@ -210,9 +215,27 @@ fn not_updated(stack: &str, failure: &UpdateFailure, later: Option<u32>) -> AppC
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::UpdateStatus;
+    use pontoon_model::stack::{ServerStatus, UpdateStatus};
 
     use super::*;
+
+    #[test]
+    fn one_restarted_database_does_not_hide_another() {
+        let mut stack = Stack::default();
+        stack.metadata.name = Some("shop".to_owned());
+        for (name, second, exit_code) in [("db", 10, None), ("redis", 20, Some(137))] {
+            let at = Timestamp::from_second(second).unwrap();
+            let restart = Some(ServerRestart { at, exit_code });
+            stack.status.servers.insert(name.to_owned(), ServerStatus { instance: None, restart });
+        }
+
+        let found = findings(&stack);
+
+        assert_eq!(found.len(), 1);
+        let text = found[0].cause.sentence();
+        assert!(text.starts_with("The database redis exited with code 137"), "{text}");
+        assert!(text.contains("A process of the database db crashed"), "{text}");
+    }
 
     #[test]
     fn a_failed_update_names_the_restore_command_until_a_user_acts() {
