@@ -208,6 +208,8 @@
   task: {LogDriver: {Name: json-file, Options: {max-size: 10m}}}
 
 - fields: {cpu_shares: 5}
+  notice: only applies to stacks with Compose semantics
+- fields: {cpu_quota: 5}
   notice: use `deploy.resources`
 - fields: {image: , build: .}
   container: {Image: p-web}

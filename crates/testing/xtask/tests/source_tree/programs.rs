@@ -22,6 +22,7 @@ fn the_source_executes_only_allowed_programs() {
         "client/src/client/ssh.rs",
         "client/src/command/git_head.rs",
         "container/src/apparmor.rs",
+        "container/src/shim/wrapper.rs",
         "drbd/src/program.rs",
         "git/src/ssh.rs",
         "machine/src/init.rs",

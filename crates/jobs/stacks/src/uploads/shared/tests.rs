@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use pontoon_cache::Key;
 use pontoon_compose::{DeploymentInputs, DesiredStack, LocalFiles, ProjectOptions, snapshot};
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{Checkout, ProjectOrigin, Semantics};
@@ -59,6 +60,8 @@ impl Deployed {
         let stacks = Vec::from_iter(running.iter().map(|stack| stack.desired()));
         let mut cache = cache_with(&Vec::from_iter(&stacks));
         for Self { name, version } in running {
+            // The cache has this stack without a version, and would ignore the same revision.
+            cache.delete(Key::new(STACKS, Some(&name.namespace), &name.name), u64::MAX);
             let metadata = json!({"namespace": name.namespace, "name": name.name});
             insert(&mut cache, STACKS, json!({"metadata": metadata, "spec": {"version": version}}));
         }
