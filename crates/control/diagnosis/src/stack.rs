@@ -80,14 +80,7 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
         let since = rejected.since.map(Timestamp::as_second);
         lasting(AppCause::PasswordRejected(rejected.to_string())).since(since)
     }));
-    // A stack has one problem for each topic, so this one names all of the databases.
-    let mut restarted = Vec::from_iter(restarted_databases(stack));
-    restarted.sort_by_key(|it| Reverse(it.restart.at));
-    if let Some(first) = restarted.last() {
-        let text = Vec::from_iter(restarted.iter().map(ToString::to_string)).join(". ");
-        let since = first.restart.at.as_second();
-        all.push(lasting(AppCause::DatabaseRestarted(text)).since(Some(since)));
-    }
+    all.extend(restarts(stack).map(|(cause, since)| lasting(cause).since(Some(since))));
     if status.has_plain_variables {
         all.push(lasting(AppCause::PlainVariables { stack: name }));
     }
@@ -158,6 +151,16 @@ pub fn restarted_databases(stack: &Stack) -> impl Iterator<Item = RestartedDatab
     stack.status.servers.iter().filter_map(|(database, server)| {
         Some(RestartedDatabase { database, stack: StackName::of(stack), restart: server.restart? })
     })
+}
+
+/// A stack has one problem for each topic, so one cause names all of the restarted databases. Also
+/// returns the earliest restart, in seconds since 1970.
+fn restarts(stack: &Stack) -> Option<(AppCause, i64)> {
+    let mut restarted = Vec::from_iter(restarted_databases(stack));
+    restarted.sort_by_key(|it| Reverse(it.restart.at));
+    let since = restarted.last()?.restart.at.as_second();
+    let text = Vec::from_iter(restarted.iter().map(ToString::to_string)).join(". ");
+    Some((AppCause::DatabaseRestarted(text), since))
 }
 
 fn has_failed(stack: &Stack) -> bool {
