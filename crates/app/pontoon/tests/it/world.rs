@@ -24,7 +24,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
 
 pub(crate) use self::pod_connection::PodConnection;
-pub(crate) use self::wait::{WAIT_TIMEOUT, wait_until};
+pub(crate) use self::wait::{WAIT_TIMEOUT, wait_long_until, wait_until};
 use crate::harness::require;
 
 /// The time limit of a command. It is longer than what any of them waits for itself.

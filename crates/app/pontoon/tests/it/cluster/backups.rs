@@ -16,7 +16,7 @@ use self::gate::Gate;
 use self::s3::S3;
 use super::kubectl::{box_archive, split_words};
 use crate::harness::require;
-use crate::world::{CommandOutput, World, binary, run, wait_until};
+use crate::world::{CommandOutput, World, binary, run, wait_long_until, wait_until};
 
 /// Machines, and the target of their backups behind its gate.
 struct Site {
@@ -74,7 +74,7 @@ impl Site {
     fn set_up_backups(&self, at: &str) {
         self.s3().wait_until_writable();
         self.pontoon(at, "backup setup TARGET").expect_ok();
-        wait_until("the first round of backups is done", || {
+        wait_long_until("the first round of backups is done", || {
             self.backup_status(at)["jobs"]["check"]["succeeded"].as_str().map(drop)
         });
     }

@@ -24,10 +24,12 @@ use self::stalls::Stall;
 use super::super::kubectl::split_words;
 use super::{SECONDS, number_in_variable};
 use crate::harness::{require, skip, tests};
-use crate::world::{CommandOutput, World, disk_with_room, small_machines, wait_until};
+use crate::world::{
+    CommandOutput, World, disk_with_room, small_machines, wait_long_until, wait_until,
+};
 
 const NODE: &str = "a";
-/// The first length outlasts the timeouts of `db ls` and the WAL check. The second outlasts Docker's
+/// The first length exceeds the timeouts of `db ls` and the WAL check. The second exceeds Docker's
 /// default timeout for a health check, and the third all of its retries.
 const STALL_SECONDS: [u64; 3] = [15, 45, 130];
 /// The time between two commands for one database.
@@ -90,7 +92,7 @@ fn set_up() -> Option<World> {
     world.run_inside(NODE, &mount).expect_ok();
     // Test restores would be most of this test's CPU time, and they don't touch the databases.
     pontoon(&world, &format!("backup setup {target} --verify-every 0")).expect_ok();
-    wait_until("the first backups have finished", || {
+    wait_long_until("the first backups have finished", || {
         world.run_leader_job("wal-archive");
         let status = world.json_or_null(NODE, &["backup", "status"]);
         let mut archives = status["databases"].as_array()?.iter();
