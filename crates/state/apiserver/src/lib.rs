@@ -35,6 +35,7 @@ mod provided;
 mod quota;
 mod quota_locks;
 mod read;
+mod rewrite;
 mod scale;
 mod status;
 mod storage;

@@ -4,7 +4,10 @@
 //! raised when all members support the next one; until then no newer format is sent or written.
 
 /// The newest version that this binary supports.
-pub const PROTOCOL: u32 = 10;
+pub const PROTOCOL: u32 = 11;
+
+/// The oldest version that this binary works with: that of the previous release.
+pub const OLDEST_PROTOCOL: u32 = 10;
 
 /// The oldest version. Every cluster starts with it, and then upgrades.
 pub const FIRST_PROTOCOL: u32 = 1;

@@ -1,0 +1,26 @@
+//! The ordered list of migrations that bring the store's contents to today's format.
+
+mod context;
+#[cfg(test)]
+mod testing;
+
+use futures::future::BoxFuture;
+use pontoon_model::status::Status;
+
+pub use context::{Context, Failure};
+
+/// All migrations, in the order in which they run. Add new ones at the end.
+pub const MIGRATIONS: &[Migration] = &[];
+
+/// One change of the stored format. It must be idempotent, because it can be interrupted at any
+/// `await`, and is then run again from the start.
+pub struct Migration {
+    /// Identifies the migration in the log and in problems.
+    pub name: &'static str,
+    /// The migration waits until the cluster uses this protocol version. Use the previous
+    /// release's version if that release reads the result correctly, and today's otherwise.
+    pub protocol: u32,
+    /// Returns an error if the store is unavailable. If only one object can't be migrated, it
+    /// calls [`Context::report`] and continues.
+    pub run: fn(&Context) -> BoxFuture<'_, Result<(), Status>>,
+}
