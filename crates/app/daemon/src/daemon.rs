@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::lifecycle::Lifecycle;
-use crate::{admin, docker, member, unix_socket};
+use crate::{admin, docker, member, migrations, unix_socket};
 pub use error::DaemonStartError;
 use error::SOCKET_PATH_MAX;
 pub use process_setup::set_umask;
@@ -77,6 +77,7 @@ impl Daemon {
             make_private_dir(dir)?;
             locks.push(lock_dir(dir)?);
         }
+        migrations::run(&config.data_dir)?;
         pontoon_supervisor::install(&config.run_dir);
         pontoon_audit::start(&config.audit).map_err(DaemonStartError::AuditLog)?;
         let images = open_images(&config)?;

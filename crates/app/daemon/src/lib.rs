@@ -8,5 +8,6 @@ mod docker;
 mod instances;
 mod lifecycle;
 mod member;
+mod migrations;
 mod prometheus;
 mod unix_socket;

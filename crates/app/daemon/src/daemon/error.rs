@@ -19,6 +19,8 @@ pub enum DaemonStartError {
     InUse(PathBuf),
     #[error("the path of the socket, {}, is longer than the {SOCKET_PATH_MAX} bytes that the kernel allows; choose a shorter --run-dir", .0.display())]
     SocketPath(PathBuf),
+    #[error("{action} in {}", data_dir.display())]
+    Migration { action: &'static str, data_dir: PathBuf, source: io::Error },
     #[error("start the thread that writes the audit log")]
     AuditLog(#[source] io::Error),
     #[error("open the image store")]

@@ -10,6 +10,7 @@ mod remove;
 pub(super) mod service;
 mod settings;
 mod units;
+mod upgrade_checks;
 
 use std::path::{Path, PathBuf};
 
@@ -64,6 +65,9 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
     let root = options.root.clone().unwrap_or_else(|| "/".into());
     let existing = Layout::installed(&root)?;
     let layout = choose_layout(existing.as_ref(), &options)?;
+    if options.root.is_none() {
+        upgrade_checks::run(&EnvironmentFile::read(&layout)?).await?;
+    }
     let settings = settings::update(&layout, global, &Cli::command().get_matches())?;
     if starts_service {
         reject_custom_init_script(&layout)?;
