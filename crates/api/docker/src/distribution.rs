@@ -2,9 +2,9 @@
 //! make all tasks of a service run the same image. A loaded image has no digest there, and clients
 //! send its name, which is the same image on all nodes.
 
-use http::{HeaderValue, Method, Response};
+use http::{Method, Response};
 use pontoon_docker_types::call::{DockerCall, Routed};
-use pontoon_docker_types::error::{DockerError, DockerResult, LOADED_IMAGE_HEADER};
+use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::{registry_auth, respond};
 use pontoon_http::Body;
 use pontoon_image::{ImagePlatform, ImageReference, RegistryConfig};
@@ -36,9 +36,7 @@ async fn describe(
         name.parse().map_err(|_| DockerError::bad_request("invalid reference format"))?;
     if server.host.is_loaded_image(&reference).await? && !was_pushed(server, &reference) {
         let why = format!("{reference} was loaded into the cluster, and is not in a registry");
-        let mut response = respond::error(&DockerError::not_found(why));
-        response.headers_mut().insert(LOADED_IMAGE_HEADER, HeaderValue::from_static("true"));
-        return Ok(response);
+        return Err(DockerError::not_found(why));
     }
     let mut keychain = registry_auth::keychain(&call.headers, &reference)?;
     let configured = server.host.registries();

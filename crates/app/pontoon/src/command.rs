@@ -5,7 +5,6 @@ mod application;
 mod application_ingress;
 mod application_wait;
 mod audit;
-mod build;
 mod ca;
 mod cert;
 mod cluster;
@@ -102,7 +101,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Acl(command) => acl::run(&client, output, &command).await?,
         CliCommand::Image(command) => image::run(&client, output, command).await?,
         CliCommand::Run(options) => application::run(&client, output, options).await?,
-        CliCommand::Compose(options) => compose::run(&client, &global, options).await?,
+        CliCommand::Compose(options) => compose::run(output, options)?,
         CliCommand::Import(source) => import::run(&client, &global, source).await?,
         CliCommand::Service(ServiceCommand::Ls(scope)) => {
             ps::print_list(&client, output, &scope, "services", None).await?;

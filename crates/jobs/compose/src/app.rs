@@ -9,7 +9,7 @@ use pontoon_docker_types::spec::ReferenceKind;
 use pontoon_docker_types::{content_manifest, network_manifest, service_manifests};
 use pontoon_model::stack::FileAccess;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::contents::{AppContent, read_content};
 use crate::databases::DatabaseService;
@@ -122,7 +122,7 @@ impl App {
         secrets.chain(self.configs.iter().map(|config| (ReferenceKind::Config, config)))
     }
 
-    /// The Kubernetes objects that `pontoon compose up` would create.
+    /// The Kubernetes objects of the project, as `pontoon compose convert` prints them.
     ///
     /// # Errors
     /// The error of Docker's API, for a request that is invalid or not supported.
@@ -399,9 +399,4 @@ fn in_order(mut services: Vec<StackService>) -> ComposeResult<Vec<StackService>>
         services = waiting;
     }
     Ok(ordered)
-}
-
-/// The label by which the objects of a stack are found.
-pub(crate) fn label_filter(name: &str) -> Value {
-    json!({"label": [format!("{}={name}", crate::objects::STACK_LABEL)]})
 }

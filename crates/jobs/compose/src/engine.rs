@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Request, Response, header};
 use hyper::body::Incoming;
-use pontoon_docker_types::error::LOADED_IMAGE_HEADER;
 use pontoon_http::client::{self, BodyError, ResponseConnection};
 use pontoon_http::full;
 use pontoon_http::percent::encode;
@@ -30,14 +29,6 @@ pub struct DockerEngine {
     socket: PathBuf,
     /// The first segment of all paths, such as `/v1.51`.
     version: String,
-}
-
-/// A response whose body is streamed.
-pub(crate) struct AnswerStream {
-    pub body: Incoming,
-    /// The type of the content.
-    pub content_type: String,
-    _connection: ResponseConnection,
 }
 
 impl DockerEngine {
@@ -82,20 +73,6 @@ impl DockerEngine {
         self.json(Method::POST, path, Some(body)).await
     }
 
-    /// Deletes an object.
-    pub(crate) async fn delete(&self, path: &str) -> ComposeResult<()> {
-        self.json(Method::DELETE, path, None).await.map(drop)
-    }
-
-    /// Reads a response that may never end.
-    pub(crate) async fn stream(&self, path: &str) -> ComposeResult<AnswerStream> {
-        let (response, connection) = self.answer(Method::GET, path, None).await?;
-        let content_type = response.headers().get(header::CONTENT_TYPE);
-        let content_type = content_type.and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let content_type = content_type.to_owned();
-        Ok(AnswerStream { body: response.into_body(), content_type, _connection: connection })
-    }
-
     async fn json(&self, method: Method, path: &str, body: Option<&Value>) -> ComposeResult<Value> {
         let (response, _connection) = self.answer(method, path, body).await?;
         let bytes = read(response).await?;
@@ -134,14 +111,17 @@ impl DockerEngine {
             return Ok((response, connection));
         }
 
-        let is_loaded_image = response.headers().contains_key(LOADED_IMAGE_HEADER);
         let bytes = read(response).await?;
         let message = serde_json::from_slice::<Value>(&bytes).ok();
         let message = message.and_then(|value| Some(value["message"].as_str()?.to_owned()));
         let message = message.unwrap_or_else(|| format!("the engine returned {status}"));
-        let error = ComposeError::new(message);
-        Err(if is_loaded_image { error.about_loaded_image() } else { error })
+        Err(ComposeError::new(message))
     }
+}
+
+/// The ID of an object.
+pub(crate) fn id(object: &Value) -> &str {
+    object["ID"].as_str().or_else(|| object["Id"].as_str()).unwrap_or_default()
 }
 
 async fn read(response: Response<Incoming>) -> ComposeResult<Bytes> {

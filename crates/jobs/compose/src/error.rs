@@ -19,7 +19,6 @@ pub struct ComposeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ErrorKind {
     Other,
-    LoadedImage,
     Mount,
 }
 
@@ -35,18 +34,9 @@ impl ComposeError {
         Self { message: message.to_string(), kind: ErrorKind::Other }
     }
 
-    /// Marks the failed lookup in a registry of an image that was loaded into the cluster.
-    pub(crate) fn about_loaded_image(self) -> Self {
-        Self { kind: ErrorKind::LoadedImage, ..self }
-    }
-
     /// Marks the refusal of a mount, after which the others are still checked.
     pub(crate) fn about_mount(self) -> Self {
         Self { kind: ErrorKind::Mount, ..self }
-    }
-
-    pub(crate) fn is_about_loaded_image(&self) -> bool {
-        self.kind == ErrorKind::LoadedImage
     }
 }
 

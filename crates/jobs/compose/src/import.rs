@@ -11,9 +11,9 @@ use pontoon_docker_types::{CreateRequests, manifests};
 use pontoon_http::percent::encode;
 use serde_json::{Value, json};
 
-use crate::deploy::{StackEvent, StackReporter, id};
-use crate::engine::DockerEngine;
+use crate::engine::{DockerEngine, id};
 use crate::error::{ComposeError, ComposeResult};
+use crate::events::{StackEvent, StackReporter};
 use crate::objects::STACK_LABEL;
 
 const NETWORK: &str = "network";

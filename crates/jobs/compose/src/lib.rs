@@ -1,8 +1,7 @@
 //! Reads Compose files into a typed app.
 //!
 //! [`load`] turns the files of a project into a [`App`]; it has no side effects except that it
-//! reads files. [`deploy()`] sends the requests that `docker stack deploy` sends, so that Docker's
-//! own clients know the stack, too. [`import()`] copies services from a Swarm.
+//! reads files. [`import()`] copies services from a Swarm.
 //!
 //! For a stack that the cluster keeps, [`snapshot`] saves what a project reads, and a
 //! [`DesiredStack`] has the objects of that version.
@@ -13,11 +12,11 @@ mod built;
 mod catalog;
 mod contents;
 pub mod databases;
-mod deploy;
 mod dotenv;
 mod engine;
 mod env_usage;
 mod error;
+mod events;
 mod extends;
 mod fields;
 mod files;
@@ -32,13 +31,11 @@ mod names;
 mod networks;
 mod objects;
 mod pasted;
-mod progress;
 mod project;
 mod semantics;
 mod service;
 mod short;
 mod sidecars;
-mod status;
 mod subnets;
 mod template;
 #[cfg(test)]
@@ -48,14 +45,14 @@ mod variables;
 mod yaml;
 
 pub use app::App;
-pub use built::{ImageBuild, remove_old_builds};
+pub use built::ImageBuild;
 pub use catalog::{
     AppInputs, CatalogApp, CatalogFiles, Entropy, ImportedCatalog, RenderedApp, catalog_entries,
     catalog_origin, find_catalog_app, is_from_catalog,
 };
-pub use deploy::{DeployOptions, StackEvent, StackReporter, deploy, remove};
 pub use engine::DockerEngine;
 pub use error::{ComposeError, plain_message};
+pub use events::{StackEvent, StackReporter};
 pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use kept::{
@@ -67,11 +64,10 @@ pub use kept::{
 pub use lifetime::Lifetime;
 pub use listing::{DetailedListing, FileListing, copied_entries};
 pub use pasted::load_pasted;
-pub use project::{ProjectOptions, load, project_name};
+pub use project::{ProjectOptions, load};
 pub use semantics::{ProjectPath, range_without};
 pub use service::{
     BuildSource, DependencyCondition, PullPolicy, ServiceBuild, ServiceDependency, ServicePlaces,
 };
-pub use status::{LineReceiver, StackLogOptions, logs, tasks};
 pub use template::{Template, TemplateVariable, VariableKind, templates};
 pub use variables::VariableLookups;

@@ -51,7 +51,7 @@ impl ProjectFiles for OneText<'_> {
 pub fn load_pasted(text: &str, variables: &str, name: Option<&str>) -> Result<App, ComposeError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(ComposeError::new(format!(
-            "a pasted Compose file can be at most {TEXT_BYTES_MAX} bytes; use `pontoon compose up`"
+            "a pasted Compose file can be at most {TEXT_BYTES_MAX} bytes; use `pontoon deploy`"
         )));
     }
     let files = OneText(text);

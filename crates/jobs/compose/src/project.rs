@@ -79,10 +79,7 @@ pub(crate) fn load_by(options: &ProjectOptions, loader: &mut FileLoader<'_>) -> 
 }
 
 /// The name of a project. Its files are read if it depends on them.
-///
-/// # Errors
-/// If there is none, or it is invalid.
-pub fn project_name(
+pub(crate) fn project_name(
     options: &ProjectOptions,
     files: &dyn ProjectFiles,
 ) -> Result<String, ComposeError> {

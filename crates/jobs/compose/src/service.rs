@@ -39,8 +39,8 @@ use program::PreDeploy;
 pub use pull_policy::PullPolicy;
 pub(crate) use reach::{DEFAULT_NETWORK, NO_NETWORK, lone_network};
 
-pub(crate) const NO_SOURCE: &str =
-    "a pasted file has no source to build; run `pontoon compose up --build` in its directory";
+const NO_SOURCE: &str =
+    "a pasted file has no source to build; run `pontoon deploy` in its directory";
 const ONLY_FOR_STACKS: &str = "it only applies to stacks, which `pontoon deploy` creates";
 const ONLY_WITH_COMPOSE: &str = "it only applies to stacks with Compose semantics";
 const NO_TUNING: &str = "use `deploy.resources`";
@@ -158,10 +158,6 @@ pub(crate) struct StackService {
     pub build: Option<ComposeResult<ServiceBuild>>,
     /// The Dockerfile of that build.
     pub dockerfile: Option<PathBuf>,
-    /// Whether it has `build` and no `image` in a pasted file.
-    pub lacks_source: bool,
-    /// The relative paths that it binds in the short form, which Compose creates.
-    pub directories: Vec<String>,
     /// The secrets that stand for the project's files that it binds.
     #[serde(skip)]
     pub bound_files: Vec<AppContent>,
@@ -255,7 +251,6 @@ fn read(
     take_unsupported(&mut fields)?;
     let image = fields.take_filled("image").as_ref().map(read_image).transpose()?;
     let build = fields.take("build");
-    let lacks_source = scope.loader.is_pasted && image.is_none();
     // Compose gives this name to what it builds.
     let built = || build.as_ref().map(|_| format!("{}-{name}", scope.name).to_lowercase());
     let image = image.or_else(built);
@@ -274,7 +269,6 @@ fn read(
         place: ServicePlaces::of(field),
         dockerfile: build.as_ref().and_then(|build| Some(build.as_ref().ok()?.dockerfile.clone())),
         build,
-        lacks_source,
         ..StackService::default()
     };
     draft.spec.container.compose = semantics::read_fields(&mut fields, &mut context)?;

@@ -60,8 +60,8 @@ impl NetworkDemand {
         (has < needs).then(|| {
             format!(
                 "{range} has {has} addresses, and the services and their tasks need {needs}. Set \
-                 a larger subnet or remove the setting, then recreate the network with `down` and \
-                 `up`"
+                 a larger subnet or remove the setting. To resize a network that exists, give it \
+                 a new name"
             )
         })
     }

@@ -2,7 +2,6 @@
 //! memory, and with files as they are found in public.
 
 mod compose_fields;
-mod deployment;
 mod fields;
 mod fuzz;
 mod importing;
@@ -10,6 +9,7 @@ mod mock_engine;
 mod projects;
 mod public_files;
 mod released_objects;
+mod requests;
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ use pontoon_docker_types::CreateRequests;
 use serde_json::{Value, json};
 
 use crate::service::StackService;
-use crate::{App, LocalFiles, ProjectOptions, load, sidecars};
+use crate::{App, sidecars};
 
 /// A file of `testdata`.
 fn testdata(name: &str) -> PathBuf {
@@ -28,34 +28,6 @@ fn json_file(name: &str) -> Value {
     serde_json::from_slice(&std::fs::read(testdata(name)).unwrap()).unwrap()
 }
 
-/// A project whose files are copied to a directory, and changed there.
-fn stack_in(directory: &Path, name: &str) -> App {
-    let files = vec![PathBuf::from(format!("{name}.yaml"))];
-    let (directory, name) = (directory.to_owned(), Some(name.to_owned()));
-    let options = ProjectOptions { files, directory, name, ..ProjectOptions::default() };
-    load(&options, &LocalFiles).unwrap()
-}
-
-/// A value without the members that say nothing, which clients leave out or not.
-fn without_empty(value: &Value) -> Value {
-    let is_empty = |value: &Value| match value {
-        Value::Null | Value::Bool(false) => true,
-        Value::Bool(true) => false,
-        Value::Number(number) => number.as_f64() == Some(0.0),
-        Value::String(text) => text.is_empty(),
-        Value::Array(items) => items.is_empty(),
-        Value::Object(members) => members.is_empty(),
-    };
-    match value {
-        Value::Array(items) => items.iter().map(without_empty).collect(),
-        Value::Object(members) => {
-            let members = members.iter().map(|(name, value)| (name.clone(), without_empty(value)));
-            members.filter(|(_, value)| !is_empty(value)).collect()
-        }
-        other => other.clone(),
-    }
-}
-
 impl StackService {
     /// Its specification in Docker's API.
     pub(crate) fn request(&self) -> Value {
@@ -64,7 +36,7 @@ impl StackService {
 }
 
 impl App {
-    /// The requests that `pontoon compose up` sends.
+    /// The requests that create the app through Docker's API.
     pub(crate) fn requests(&self) -> CreateRequests {
         let services = self.services.iter().map(|it| sidecars::spec_with(it, &self.sidecars));
         CreateRequests {

@@ -7,10 +7,6 @@ use http::StatusCode;
 use pontoon_image::ImageError;
 use pontoon_model::status::Status;
 
-/// Marks the 404 for an image that is in the cluster, and not in a registry. Docker's errors have
-/// no field for a reason.
-pub const LOADED_IMAGE_HEADER: &str = "pontoon-loaded-image";
-
 /// The result of a request.
 pub type DockerResult<T> = Result<T, DockerError>;
 /// A future of the host: it is boxed because the traits are used as trait objects.

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::Context;
-use pontoon_compose::{DockerEngine, ImportOptions, LocalFiles, ProjectFiles};
+use pontoon_compose::{DockerEngine, ImportOptions, LocalFiles, ProjectFiles, StackEvent};
+use pontoon_config::docker_socket_in;
 use serde_json::json;
 
-use super::compose::{engine, show};
 use crate::cli::{Global, ImportSource};
 use crate::client::DaemonClient;
-use crate::output;
+use crate::output::{self, Spinner};
 
 /// Imports the services of a Swarm.
 ///
@@ -23,13 +23,23 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let ImportSource::Swarm { docker_host, stack, secret, dry_run } = source;
     let options = ImportOptions { stack, secrets: read(secret)?, is_dry_run: dry_run };
-    let engine = engine(client, global).await?;
+    // If the daemon isn't running, this error says how to start it.
+    client.connect().await?;
+    let engine = DockerEngine::connect(&docker_socket_in(&global.run_dir)).await?;
     let swarm = DockerEngine::connect(&docker_host).await?;
     let spinner = output::spinner("reading the Swarm");
     pontoon_compose::import(&swarm, &engine, &options, &|event| show(&spinner, event)).await?;
     drop(spinner);
     let done = if dry_run { "nothing was created" } else { "everything is here" };
     output::print_result(global.output, &json!({ "result": done }), done)
+}
+
+fn show(spinner: &Spinner, event: StackEvent) {
+    match event {
+        StackEvent::Done(text) => spinner.note(&text),
+        StackEvent::Notice(text) => spinner.note(&format!("warning: {text}")),
+        StackEvent::Waiting(text) => spinner.set_message(text),
+    }
 }
 
 /// Reads the contents of secrets.

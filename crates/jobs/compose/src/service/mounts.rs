@@ -88,9 +88,6 @@ fn read_item(
         Some(text) => read_short(item, text, context)?,
         None => read_long(item, context)?,
     };
-    if item.node.text().is_some_and(|text| text.starts_with(['.', '~'])) {
-        draft.directories.push(mount.source.clone());
-    }
     draft.place.add(ServicePart::Mount(mount.target.clone()), item);
     draft.spec.container.config.mounts.push(mount);
     Ok(())

@@ -18,7 +18,6 @@ use serde_json::{Value, json};
 use tokio::net::UnixListener;
 
 use crate::DockerEngine;
-use crate::deploy::id;
 
 /// A request that changes something: method, path without version and query, and body.
 pub(super) type EngineChange = (Method, String, Value);
@@ -98,7 +97,6 @@ impl MockState {
         let kind = segments[0];
         match (method.as_str(), &segments[1..]) {
             ("GET", []) if kind == "_ping" => Some(json!("OK")),
-            ("GET", []) if kind == "tasks" => Some(self.tasks()),
             ("GET", []) => Some(json!(self.objects.get(kind).cloned().unwrap_or_default())),
             ("POST", ["create"]) => {
                 let name = &body["Name"];
@@ -110,30 +108,7 @@ impl MockState {
                 self.objects.entry(kind.to_owned()).or_default().push(object);
                 Some(json!({"ID": name, "Warnings": null}))
             }
-            ("POST", [wanted, "update"]) => {
-                let objects = self.objects.get_mut(kind)?;
-                let object = objects.iter_mut().find(|object| id(object) == *wanted)?;
-                object["Spec"] = body.clone();
-                Some(json!({}))
-            }
-            ("DELETE", [wanted]) => {
-                let objects = self.objects.get_mut(kind)?;
-                let index = objects.iter().position(|object| id(object) == *wanted)?;
-                objects.remove(index);
-                Some(Value::Null)
-            }
             _ => None,
         }
-    }
-
-    /// All tasks of all services run.
-    fn tasks(&self) -> Value {
-        let services = self.objects.get("services").into_iter().flatten();
-        let tasks = services.flat_map(|service| {
-            let replicas = service["Spec"]["Mode"]["Replicated"]["Replicas"].as_u64().unwrap_or(1);
-            let status = json!({"State": "running"});
-            (0..replicas).map(move |_| json!({"ServiceID": service["ID"], "Status": status}))
-        });
-        tasks.collect()
     }
 }

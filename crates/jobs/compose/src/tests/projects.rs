@@ -7,7 +7,8 @@ use pontoon_docker_types::CreateRequests;
 use serde_json::{Value, json};
 
 use crate::files::tests::FilesInMemory;
-use crate::{App, ProjectOptions, load, project_name};
+use crate::project::project_name;
+use crate::{App, ProjectOptions, load};
 
 const WEB: &str = "services: {web: {image: nginx}}\n";
 
