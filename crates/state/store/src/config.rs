@@ -14,8 +14,8 @@ pub struct StoreConfig {
     pub dir: PathBuf,
     /// This member's id.
     pub member: MemberId,
-    /// The newest protocol version to use, at most [`PROTOCOL`]. With a lower one the cluster stays
-    /// compatible with older binaries.
+    /// The newest protocol version to use, at most [`PROTOCOL`]. With
+    /// [`crate::OLDEST_PROTOCOL`], the cluster stays compatible with the previous release.
     pub protocol: u32,
     /// Timeouts and limits.
     pub tuning: StoreTuning,

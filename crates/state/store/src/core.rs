@@ -23,6 +23,9 @@ use crate::read_queue::ReadQueue;
 use crate::runtime::{Instant, watch};
 use crate::snapshot::SnapshotFiles;
 
+/// A refused member connects again with each heartbeat, so its refusal is only logged this often.
+const REFUSAL_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The components of a store.
 pub(crate) struct Core {
     pub(crate) config: StoreConfig,
@@ -58,6 +61,8 @@ pub(crate) struct Core {
     pub(crate) votes_from: Instant,
     /// Set before this member first transfers its leadership, which voids a leader lease.
     pub(crate) has_transferred: AtomicBool,
+    /// When this member last logged that it refused a member's protocol version.
+    pub(crate) last_refusal: parking_lot::Mutex<Option<Instant>>,
     /// The lock on the data directory.
     pub(crate) lock: DirectoryLock,
 }
@@ -66,6 +71,18 @@ impl Core {
     /// This member's id.
     pub(crate) fn me(&self) -> MemberId {
         self.config.member
+    }
+
+    /// Logs why a connection from a member ended. Only a wrong version needs the operator.
+    pub(crate) fn log_connection_error(&self, error: &std::io::Error) {
+        let mut last_refusal = self.last_refusal.lock();
+        let is_due = last_refusal.is_none_or(|at| at.elapsed() >= REFUSAL_INTERVAL);
+        if error.kind() == std::io::ErrorKind::Unsupported && is_due {
+            *last_refusal = Some(Instant::now());
+            tracing::warn!(%error, "refused a connection from a manager");
+        } else {
+            tracing::debug!(%error, "a connection from a member ended");
+        }
     }
 
     /// The leader, as far as this member knows.

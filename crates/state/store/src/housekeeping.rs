@@ -13,6 +13,7 @@ use crate::config::StoreTuning;
 use crate::core::Core;
 use crate::log::LogHealth;
 use crate::member::Leadership;
+use crate::protocol::OLDEST_PROTOCOL;
 use crate::raft::{BUSY_PAUSE, CompactionProgress};
 use crate::runtime::{self, Instant};
 
@@ -132,6 +133,27 @@ pub(crate) async fn run(core: Arc<Core>) {
                 core.finish_change().await;
                 transfer_if_full(&core).await;
             }
+        }
+    }
+}
+
+/// Raises the protocol version of an older release's state in the log, so that the older release
+/// can't open the store again. Returns once that is done, by whichever member leads.
+pub(crate) async fn raise_old_protocol(core: Arc<Core>) {
+    loop {
+        tokio::select! {
+            biased;
+            () = core.stop.cancelled() => return,
+            () = runtime::sleep(TICK) => {}
+        }
+        let stored = core.replica.state_when_free().await.protocol();
+        if stored >= OLDEST_PROTOCOL {
+            return;
+        }
+        if core.leader().is_me
+            && core.propose_as_leader(StateCommand::Upgrade(OLDEST_PROTOCOL)).await.is_ok()
+        {
+            tracing::info!(from = stored, to = OLDEST_PROTOCOL, "raised the protocol version");
         }
     }
 }

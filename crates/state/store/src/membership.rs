@@ -15,7 +15,6 @@ use crate::command::StateCommand;
 use crate::core::Core;
 use crate::error::{MemberError, ReadError};
 use crate::member::{MemberChange, MemberId, MemberStatus, StoreMember, StoreRole};
-use crate::protocol::FIRST_PROTOCOL;
 use crate::raft::{CallError, PeerCall, PeerError, PeerResponse, Types};
 use crate::range::Read;
 use crate::retry::Retry;
@@ -121,10 +120,7 @@ impl Core {
             _ => return Err(MemberError::Stopped),
         }
         // There is no other member that could be older.
-        let protocol = self.config.protocol;
-        if protocol > FIRST_PROTOCOL
-            && let Err(error) = self.propose(StateCommand::Upgrade(protocol)).await
-        {
+        if let Err(error) = self.propose(StateCommand::Upgrade(self.config.protocol)).await {
             tracing::warn!(%error, "the new cluster starts with an old protocol version");
         }
         Ok(())

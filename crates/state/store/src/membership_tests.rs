@@ -14,7 +14,7 @@ use openraft::{EntryPayload, Membership};
 
 use crate::testing::{StoreCluster, member, pause, run};
 use crate::{
-    EventKind, FIRST_PROTOCOL, MemberError, MemberStatus, PROTOCOL, Put, Range, Read, ReadError,
+    EventKind, MemberError, MemberStatus, OLDEST_PROTOCOL, PROTOCOL, Put, Range, Read, ReadError,
     Store, StoreMember, StoreRole, StoreTuning, Txn, WatchRequest,
 };
 
@@ -253,13 +253,13 @@ async fn catch_up(store: &Store) {
 #[test]
 fn older_members_participate_until_all_are_upgraded() {
     run(async {
-        let old_binaries = BTreeMap::from([1, 2, 3].map(|id| (id, FIRST_PROTOCOL)));
+        let old_binaries = BTreeMap::from([1, 2, 3].map(|id| (id, OLDEST_PROTOCOL)));
         let mut cluster = StoreCluster::with_protocols(3, long_timeouts(), old_binaries).await;
         for upgraded in 1..=3 {
             for id in cluster.ids() {
                 let key = format!("{upgraded}/{id}");
                 cluster.store(id).put(key, "value").await.expect("written");
-                assert_eq!(cluster.store(id).protocol(), FIRST_PROTOCOL);
+                assert_eq!(cluster.store(id).protocol(), OLDEST_PROTOCOL);
             }
             // Restart it with the current binary.
             cluster.kill(upgraded).await;
@@ -285,10 +285,36 @@ fn older_members_participate_until_all_are_upgraded() {
             }
         }
         cluster.kill(3).await;
-        cluster.protocols.insert(3, FIRST_PROTOCOL);
+        cluster.protocols.insert(3, OLDEST_PROTOCOL);
         let refused = cluster.try_start(3).await.expect_err("the member is too old").to_string();
         assert!(refused.contains(&format!("version {PROTOCOL}")), "{refused}");
-        assert!(refused.contains(&format!("up to {FIRST_PROTOCOL}")), "{refused}");
+        assert!(refused.contains(&format!("up to {OLDEST_PROTOCOL}")), "{refused}");
+    });
+}
+
+/// The log of the first release has no entry about the protocol version.
+#[test]
+fn an_old_state_is_raised_to_the_oldest_protocol() {
+    run(async {
+        let mut cluster = StoreCluster::new(0, long_timeouts()).await;
+        for id in 1..=3 {
+            cluster.start(id).await;
+            assert_eq!(cluster.store(id).protocol(), OLDEST_PROTOCOL);
+        }
+        let members = BTreeMap::from([1, 2, 3].map(|id| (id, member(id))));
+        cluster.store(1).core.engine.initialize(members).await.expect("initialized");
+
+        for id in 1..=3 {
+            while cluster.store(id).core.replica.state().protocol() != OLDEST_PROTOCOL {
+                pause().await;
+            }
+        }
+        // So the older release refuses the store.
+        cluster.store(3).snapshot().await.expect("a snapshot");
+        cluster.kill(3).await;
+        cluster.protocols.insert(3, OLDEST_PROTOCOL - 1);
+        let refused = cluster.try_start(3).await.expect_err("the member is too old").to_string();
+        assert!(refused.contains(&format!("version {OLDEST_PROTOCOL}")), "{refused}");
     });
 }
 

@@ -59,6 +59,7 @@ pub(crate) async fn open(
     let core = Arc::new(Core {
         votes_from: if is_new { now } else { now + config.tuning.election_max },
         has_transferred: AtomicBool::new(false),
+        last_refusal: parking_lot::Mutex::new(None),
         engine,
         replica,
         health: log.health(),
@@ -82,6 +83,7 @@ pub(crate) async fn open(
     }
     runtime::spawn(housekeeping::follow_leadership(Arc::clone(&core)));
     runtime::spawn(housekeeping::run(Arc::clone(&core)));
+    runtime::spawn(housekeeping::raise_old_protocol(Arc::clone(&core)));
     runtime::spawn(housekeeping::remove_compacted(Arc::clone(&core)));
     runtime::spawn(membership::disconnect_removed(Arc::clone(&core)));
     runtime::spawn(allow_elections(Arc::clone(&core)));

@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 
 use crate::core::Core;
-use crate::error::{MemberError, WriteError};
+use crate::error::WriteError;
 use crate::lease::LeaseStatus;
 use crate::raft::{CallHandler, PeerCall, PeerError, PeerResponse};
 
@@ -21,13 +21,7 @@ impl CallHandler for Core {
                     if !self.leader().is_me {
                         return Err(PeerError::NotLeader);
                     }
-                    let result = self.change_as_leader(&change).await?;
-                    // Older binaries with the same protocol version cannot decode `Refused`, and
-                    // would close the connection.
-                    Ok(PeerResponse::Members(result.map_err(|error| match error {
-                        MemberError::Refused { .. } => MemberError::Busy,
-                        error => error,
-                    })))
+                    Ok(PeerResponse::Members(self.change_as_leader(&change).await?))
                 }
                 PeerCall::KeepAlive(id) => {
                     // Confirm leadership first. A lease must not be kept alive by a deposed leader,

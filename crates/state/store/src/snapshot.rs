@@ -47,7 +47,6 @@ enum Block {
         blocks: u64,
     },
     Session(SessionImage),
-    /// The protocol version. Follows the head, except for the first version, whose members do not
-    /// know this block.
+    /// The protocol version. Follows the head. Snapshots of the first version lack it.
     Protocol(u32),
 }

@@ -113,7 +113,7 @@ impl Store {
             biased;
             () = self.core.stop.cancelled() => {}
             ended = server.serve(stream) => if let Err(error) = ended {
-                tracing::debug!(%error, "a connection from a member ended");
+                self.core.log_connection_error(&error);
             },
         }
     }
@@ -165,10 +165,10 @@ impl Store {
         self.core.leadership.subscribe()
     }
 
-    /// The protocol version that the members have agreed on.
+    /// The protocol version that the members have agreed on, at least [`crate::OLDEST_PROTOCOL`].
     #[must_use]
     pub fn protocol(&self) -> u32 {
-        self.core.replica.state().protocol()
+        crate::protocol::in_use(self.core.replica.state().protocol())
     }
 
     /// Raises the protocol version, on the leader. The caller must know that all members support
@@ -176,7 +176,6 @@ impl Store {
     /// another member leads.
     pub async fn upgrade(&self, protocol: u32) -> bool {
         let protocol = protocol.min(self.core.config.protocol);
-        // Do not log an upgrade that changes nothing: older members could not read the entry.
         protocol <= self.protocol()
             || self.core.propose_as_leader(StateCommand::Upgrade(protocol)).await.is_ok()
     }

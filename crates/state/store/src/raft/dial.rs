@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use super::replica::Replica;
 use super::wire::{self, ConnectionKind, Frames};
 use crate::member::StoreMember;
+use crate::protocol;
 use crate::runtime::{self, Instant};
 use crate::transport::Transport;
 
@@ -38,7 +39,7 @@ impl Dialer {
         to: &StoreMember,
         kind: ConnectionKind,
     ) -> io::Result<Frames> {
-        let protocol = self.replica.state_when_free().await.protocol();
+        let protocol = protocol::in_use(self.replica.state_when_free().await.protocol());
         let attempt = wire::connect(&*self.transport, to, (kind, protocol));
         let timed_out = |_| Err(io::Error::from(io::ErrorKind::TimedOut));
         runtime::timeout(self.timeout, attempt).await.unwrap_or_else(timed_out)

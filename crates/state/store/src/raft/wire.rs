@@ -15,7 +15,7 @@ use crate::error::{MemberError, ReadError, WriteError};
 use crate::integrity::{FileReport, StateHash};
 use crate::lease::LeaseStatus;
 use crate::member::{MemberChange, MemberId, StoreMember};
-use crate::protocol::{from_wire, to_wire};
+use crate::protocol::{OLDEST_PROTOCOL, from_wire, to_wire};
 use crate::runtime;
 use crate::transport::{BoxedStream, Transport};
 
@@ -237,15 +237,7 @@ pub(super) async fn accept(
         .await
         .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
     let handshake: Handshake = decode(&first.ok_or(io::ErrorKind::UnexpectedEof)??)?;
-    if from_wire(handshake.version).is_none_or(|protocol| protocol > supported) {
-        let reason = format!(
-            "another manager uses an unsupported protocol version (byte {}; supported up to {}): install the \
-             version of Pontoon that the other managers have",
-            handshake.version,
-            to_wire(supported)
-        );
-        return Err(io::Error::new(io::ErrorKind::Unsupported, reason));
-    }
+    check_protocol(from_wire(handshake.version), supported)?;
     if handshake.to != me {
         let reason = format!("the caller expects member {:x}, this is {me:x}", handshake.to);
         return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
@@ -253,16 +245,59 @@ pub(super) async fn accept(
     Ok(handshake.kind)
 }
 
+/// Fails unless this member can work with a caller that uses `protocol`.
+fn check_protocol(protocol: u32, supported: u32) -> io::Result<()> {
+    let reason = if protocol < OLDEST_PROTOCOL {
+        format!(
+            "another manager uses protocol version {protocol}, which is too old for a rolling \
+             upgrade (the oldest is {OLDEST_PROTOCOL}): stop all managers, then start them with \
+             this version of Pontoon"
+        )
+    } else if protocol > supported {
+        format!(
+            "another manager uses protocol version {protocol}, and this one understands up to \
+             {supported}: install the version of Pontoon that the other managers have"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(io::Error::new(io::ErrorKind::Unsupported, reason))
+}
+
 #[cfg(test)]
 mod tests {
+    use futures::SinkExt;
+
     use super::super::types::log_id;
     use super::*;
     use crate::log::Position;
+    use crate::protocol::PROTOCOL;
 
     /// Member 2 asks for term 5, with a log that ends at index 9 of term 4.
     fn vote_call(leadership_transfer_from: Option<Vote>) -> VoteCall {
         let last_log_id = Some(log_id(Position { term: 4, index: 9 }));
         VoteRequest { vote: Vote::new(5, 2), last_log_id, leadership_transfer_from }.into()
+    }
+
+    #[tokio::test]
+    async fn only_this_and_the_previous_protocol_pass_the_handshake() {
+        let handshake = async |protocol| {
+            let (caller, callee) = tokio::io::duplex(64);
+            let first = Handshake { version: to_wire(protocol), to: 1, kind: ConnectionKind::Call };
+            frames(Box::new(caller)).send(encode(&first).unwrap()).await.unwrap();
+            accept(&mut frames(Box::new(callee)), (1, PROTOCOL)).await
+        };
+
+        for protocol in [OLDEST_PROTOCOL, PROTOCOL] {
+            assert_eq!(handshake(protocol).await.unwrap(), ConnectionKind::Call);
+        }
+        for (protocol, advice) in
+            [(OLDEST_PROTOCOL - 1, "stop all managers"), (PROTOCOL + 1, "install the version")]
+        {
+            let error = handshake(protocol).await.unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::Unsupported);
+            assert!(error.to_string().contains(advice), "{error}");
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::disk::Disk;
 use super::host::{Death, DriftingClock, SimulatedHost};
 use super::network::{HostTransport, SimulatedNetwork};
 use crate::testing::member;
-use crate::{FIRST_PROTOCOL, MemberId, OpenError, PROTOCOL, Store, StoreConfig, StoreTuning};
+use crate::{MemberId, OLDEST_PROTOCOL, OpenError, PROTOCOL, Store, StoreConfig, StoreTuning};
 
 /// Retry interval for raising the protocol version.
 const UPGRADE_RETRY: Duration = Duration::from_secs(1);
@@ -103,7 +103,7 @@ impl StoreWorld {
         self.net.register(&host, None);
         self.net.reset(id);
         let is_old = self.upgrading && number == 1;
-        let protocol = if is_old { FIRST_PROTOCOL } else { PROTOCOL };
+        let protocol = if is_old { OLDEST_PROTOCOL } else { PROTOCOL };
         let config =
             StoreConfig { protocol, tuning: self.tuning.clone(), ..StoreConfig::new("/store", id) };
         let transport =

@@ -8,7 +8,6 @@ use parking_lot::RwLock;
 use super::{Block, MAGIC, MAX_BLOCK};
 use crate::disk::StoreFile;
 use crate::mvcc::{Dump, ReplicatedState};
-use crate::protocol::FIRST_PROTOCOL;
 
 /// Keys read each time the state is locked; few, so that no write waits long.
 const KEYS_PER_BLOCK: usize = 512;
@@ -27,9 +26,7 @@ pub(crate) fn write(
     let mut out = BlockWriter { out: BufWriter::with_capacity(1 << 20, file), blocks: 0, bytes: 0 };
     out.write_raw(MAGIC)?;
     out.write_block(&Block::Head { meta, head: dump.head.clone() })?;
-    if dump.protocol > FIRST_PROTOCOL {
-        out.write_block(&Block::Protocol(dump.protocol))?;
-    }
+    out.write_block(&Block::Protocol(dump.protocol))?;
     for session in dump.sessions() {
         out.write_block(&Block::Session(session))?;
     }
