@@ -7,7 +7,6 @@ mod database_access;
 mod entry;
 mod environment;
 mod images;
-mod older;
 mod plan;
 mod previews;
 mod restore;
@@ -20,16 +19,12 @@ use futures::future::BoxFuture;
 use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, BuiltInMutation, Objects, Operation};
 use pontoon_dialect::KubernetesApi;
 use pontoon_model::grant::{self, Grant, Grants, RESOURCE_GRANTS};
-use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{PODS, Resource, SECRETS, STACKS};
-use pontoon_model::stack::{
-    AppSettings, GitSource, RESOURCE_BUILDS, STACK_APPS_PROTOCOL, STACK_SECRETS_PROTOCOL,
-    STACKS_PROTOCOL, Stack, StackName,
-};
+use pontoon_model::stack::{GitSource, RESOURCE_BUILDS, Stack, StackName};
 use pontoon_model::status::Status;
 use pontoon_rbac::AccessRequest;
 use pontoon_stacks::databases::{check_removal, read_retained};
-use pontoon_stacks::{StackHost, StackReader, drop_descriptions, read_history};
+use pontoon_stacks::{StackHost, StackReader, read_history};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -79,9 +74,8 @@ impl StackGuard {
         let mut new = Stack::deserialize(&*value)
             .map_err(|error| Status::bad_request(format!("read the stack: {error}")))?;
         let (caller, mut old) = (self.caller(request)?, read_old(request)?);
-        self.complete_older(request, old.as_ref(), &mut new).await?;
+        check_client(request, old.as_ref(), &new)?;
         let name = StackName::new(request.namespace.unwrap_or_default(), request.name);
-        self.check_protocol(&name, &new)?;
         semantics::keep_pins(old.as_ref(), &mut new);
         controls::keep(old.as_ref(), &mut new);
         environment::record_user(&mut new, &request.user.user);
@@ -92,8 +86,6 @@ impl StackGuard {
         }
         new.metadata.namespace = Some(name.namespace.clone());
         new.metadata.uid = old.as_ref().and_then(|old| old.metadata.uid.clone());
-        let protocol = self.objects.store().protocol();
-        drop_descriptions(&mut new.spec.version, protocol);
 
         if let Some(old) = old.as_mut().filter(|old| old.spec.grants.is_none()) {
             let inherited = self.reader.inherited_grants(&name, &[&old.spec.version]).await;
@@ -113,13 +105,13 @@ impl StackGuard {
             None => Vec::new(),
         };
         plan::settle_rollback(old.as_ref(), &mut new, &history);
-        let check = || self.reader.check_compose(&name, &self.objects);
+        let check = || self.reader.check_compose(&name);
         semantics::settle(old.as_ref().map(|old| &old.spec), &mut new.spec, check)
             .map_err(|why| Status::forbidden(STACKS, &name.name, &why.to_string()))?;
 
         let retained = read_retained(&self.objects, &self.reader.view, &new, &history).await?;
-        controls::settle(old.as_ref(), &mut new, &history, retained.as_ref(), protocol).await?;
-        restore::admit(&caller, old.as_ref(), &mut new, &history, protocol)?;
+        controls::settle(old.as_ref(), &mut new, &history, retained.as_ref()).await?;
+        restore::admit(&caller, old.as_ref(), &mut new, &history)?;
         images::settle(old.as_ref(), &mut new);
         images::check_time_zone(old.as_ref(), &new).await?;
 
@@ -138,20 +130,6 @@ impl StackGuard {
             metadata["ownerReferences"] = json!(new.metadata.owner_references);
         }
         Ok(())
-    }
-
-    async fn complete_older(
-        &self,
-        request: &AdmissionRequest<'_>,
-        old: Option<&Stack>,
-        new: &mut Stack,
-    ) -> Result<(), Status> {
-        let old = old.filter(|old| older::is_of_older_client(request.options, old, new));
-        let Some(old) = old else { return Ok(()) };
-
-        let history = read_history(&self.objects, old).await?;
-        older::complete(old, new, &history)
-            .map_err(|why| Status::forbidden(STACKS, request.name, &why))
     }
 
     /// A version that cannot be read needs nothing: its deployment fails.
@@ -177,44 +155,6 @@ impl StackGuard {
         needs
     }
 
-    fn check_protocol(&self, name: &StackName, stack: &Stack) -> Result<(), Status> {
-        let has_ssh = stack.spec.git.as_ref().is_some_and(|git| git.ssh_authority().is_some());
-        let has_new_options = |git: &GitSource| {
-            !git.build_args.is_empty() || git.app.iter().any(AppSettings::has_new_features)
-        };
-        let is_new = stack.spec.previews.is_some()
-            || stack.spec.version.has_new_features()
-            || stack.spec.git.iter().any(has_new_options);
-        let git_app = stack.spec.git.as_ref().and_then(|git| git.app.as_ref());
-        let has_process_options =
-            stack.spec.version.app.iter().chain(git_app).any(AppSettings::has_process_options);
-        let has_health_path =
-            stack.spec.version.app.iter().chain(git_app).any(|app| !app.health_path.is_empty());
-        let (protocol, what) = match name.namespace.as_str() {
-            _ if has_process_options && stack.preview().is_none() => {
-                (STACK_APPS_PROTOCOL, "--network, --procfile and --stop-grace-period")
-            }
-            _ if has_health_path => (STACK_APPS_PROTOCOL, "health paths"),
-            _ if stack.spec.sleep_after_seconds.is_some() => {
-                (STACK_SECRETS_PROTOCOL, "stacks that sleep")
-            }
-            _ if is_new => {
-                (STACK_SECRETS_PROTOCOL, "generated Dockerfiles and stacks with these options")
-            }
-            NAMESPACE_DEFAULT if !has_ssh => (STACKS_PROTOCOL, "stacks"),
-            NAMESPACE_DEFAULT => (STACK_SECRETS_PROTOCOL, "repositories over SSH"),
-            _ => (STACK_SECRETS_PROTOCOL, "stacks outside the default namespace"),
-        };
-        if self.objects.store().protocol() >= protocol {
-            return Ok(());
-        }
-        let why = format!(
-            "{what} aren't available on this cluster yet; upgrade all managers, then wait one \
-             hour"
-        );
-        Err(Status::forbidden(STACKS, &name.name, &why))
-    }
-
     /// This also applies to administrators, because it prevents an outage of another stack.
     fn check_not_attached(&self, request: &AdmissionRequest<'_>) -> Result<(), Status> {
         // A stack that can't be read must stay removable.
@@ -229,6 +169,22 @@ impl StackGuard {
             None => self.reader.inherited_grants(name, &[&stack.spec.version]).await,
         }
     }
+}
+
+/// Refuses a CLI before 0.5.0, which would drop the fields that it doesn't know. It sends no
+/// version, but only such a CLI leaves out the grants.
+fn check_client(
+    request: &AdmissionRequest<'_>,
+    old: Option<&Stack>,
+    new: &Stack,
+) -> Result<(), Status> {
+    let drops_grants =
+        old.is_some_and(|old| old.spec.grants.is_some()) && new.spec.grants.is_none();
+    if request.options["fieldManager"] == "pontoon" && drops_grants {
+        let why = "your pontoon CLI is too old for this cluster; upgrade the CLI";
+        return Err(Status::forbidden(STACKS, request.name, why));
+    }
+    Ok(())
 }
 
 fn read_old(request: &AdmissionRequest<'_>) -> Result<Option<Stack>, Status> {

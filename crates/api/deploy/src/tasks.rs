@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use pontoon_apiserver::{
     AdmissionRequest, ClientRequest, DeleteOptions, Operation, Patch, WriteOptions, WrittenPart,
 };
@@ -14,9 +14,10 @@ use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_dialect::{KubernetesApi, MountedApi};
 use pontoon_http::{Body, percent};
 use pontoon_model::names::ANNOTATION_ONE_OFF_UNTIL;
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::one_off::{OneOffCommand, TASKS_PATH, is_one_off, lease_from};
 use pontoon_model::resource::PODS;
-use pontoon_model::stack::{STACK_SECRETS_PROTOCOL, StackName};
+use pontoon_model::stack::StackName;
 use pontoon_model::stack_entry::named_stack;
 use pontoon_rbac::{AccessRequest, Identity};
 use pontoon_stacks::{StackHost, StackWrite, account_of, one_off};
@@ -86,12 +87,6 @@ impl OneOffTasks {
                 "the command must be 1 to {COMMAND_BYTES_MAX} bytes long"
             )));
         }
-        if self.host.objects.store().protocol() < STACK_SECRETS_PROTOCOL {
-            return Err(RpcError::forbidden(
-                "this cluster doesn't support `exec --new` yet; upgrade all managers, then wait \
-                 one hour",
-            ));
-        }
 
         let (pod, node) = self.draft(request, command)?;
         let stack = self.check_entry(request, &pod).await?;
@@ -136,20 +131,16 @@ impl OneOffTasks {
         Ok((pod, node))
     }
 
-    /// Keeps the pod off nodes of earlier versions, which would start it without its client.
+    /// Keeps the pod on the node that has its data, if it has any.
     fn placed(&self, pod: &Pod, node: Option<&str>) -> Result<Value, RpcError> {
-        let cache = self.host.view.read();
-        let names = cache.list::<Node>(None).filter_map(|node| node.metadata.name.clone());
-        let is_old = |name: &String| self.kube.node_protocol(name) < Some(STACK_SECRETS_PROTOCOL);
-        let old = Vec::from_iter(names.filter(is_old));
-        if let Some(node) = old.iter().find(|old| Some(old.as_str()) == node) {
+        let mut pod = json!(pod);
+        let Some(node) = node else { return Ok(pod) };
+        if self.host.view.read().node(node).is_none_or(|node| node.is_recorded_down()) {
             return Err(RpcError::conflict(format!(
-                "the service's data is on node {node}, which is down or runs an earlier version of Pontoon; see `pontoon status`"
+                "the service's data is on node {node}, which is down; see `pontoon status`"
             )));
         }
-
-        let mut pod = json!(pod);
-        one_off::restrict_nodes(&mut pod, node, &old);
+        one_off::restrict_to_node(&mut pod, node);
         Ok(pod)
     }
 

@@ -26,9 +26,6 @@ pub trait KubernetesApi: Send + Sync {
     /// Whether a request for this path would be passed on to a pod or node.
     fn is_proxy_path(&self, path: &str) -> bool;
 
-    /// The newest protocol version that a node's binary supports, if the node is known.
-    fn node_protocol(&self, node: &str) -> Option<u32>;
-
     /// Passes the requests whose paths have this prefix to another API, as long as that exists.
     fn mount(&self, prefix: &'static str, api: Weak<dyn MountedApi>);
 }

@@ -170,10 +170,6 @@ impl KubernetesApi for KubeApi {
         self.server.is_proxy_path(path)
     }
 
-    fn node_protocol(&self, node: &str) -> Option<u32> {
-        self.server.node_protocol(node)
-    }
-
     fn mount(&self, prefix: &'static str, api: Weak<dyn MountedApi>) {
         self.mounts.add(prefix, api);
     }

@@ -60,7 +60,6 @@ pub struct VersionOrder {
     pub has_app_options: bool,
     pub ignores_cache: bool,
     pub pulls: bool,
-    /// Older managers refuse an order that has this.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub overwrite: Vec<String>,
 }

@@ -33,8 +33,6 @@ pub use self::state::{StackDatabases, check_removal, read};
 /// Why a `db` command has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DatabaseError {
-    #[error("`pontoon db` isn't available yet; upgrade all managers, then wait one hour")]
-    OldManagers,
     #[error(
         "the stack {0} has services that `pontoon deploy` didn't create; deploy it with that \
          command first"

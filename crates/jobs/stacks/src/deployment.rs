@@ -14,8 +14,8 @@ use pontoon_model::grant::{self, Grants};
 use pontoon_model::ingress_label::Scheme;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::stack::{
-    Adjustment, DeploymentPhase, DeploymentStatus, ImageRequest, STACK_SECRETS_PROTOCOL, Stack,
-    StackDeployment, StackVersion, TIMEOUT_SECONDS_DEFAULT, Takeover,
+    Adjustment, DeploymentPhase, DeploymentStatus, ImageRequest, Stack, StackDeployment,
+    StackVersion, TIMEOUT_SECONDS_DEFAULT, Takeover,
 };
 use pontoon_model::stack_plan::ACCEPT_ALL;
 use pontoon_model::stack_plan::refusal;
@@ -89,7 +89,7 @@ pub(crate) async fn carry_out(
             .metadata
             .generation
             .filter(|_| history::is_wanted(stack, &deployment.spec)),
-        hides_variables: keeper.objects().store().protocol() >= STACK_SECRETS_PROTOCOL,
+        hides_variables: true,
         is_settled: follows_success && deployment.status == DeploymentStatus::default(),
         was_asleep: stack.status.asleep_since.is_some(),
         desired: OnceCell::new(),

@@ -15,8 +15,7 @@ use pontoon_distribution::records::{ImageRecords, SharedImage};
 use pontoon_model::names::FINALIZER_ORPHAN;
 use pontoon_model::resource::{STACK_DEPLOYMENTS, STACKS};
 use pontoon_model::stack::{
-    FINALIZER_SERVICES, STACK_APPS_PROTOCOL, ServiceRecord, Stack, StackDeployment, StackName,
-    build_prefix,
+    FINALIZER_SERVICES, ServiceRecord, Stack, StackDeployment, StackName, build_prefix,
 };
 use pontoon_model::status::Status;
 use pontoon_store::Read;
@@ -174,9 +173,7 @@ impl Keeper {
 
     async fn create(&self, stack: &Stack, mut next: StackDeployment) -> Result<(), Status> {
         next.metadata.owner_references = Some(vec![previews::owner_reference(stack)]);
-        if next.spec.resolved_app.is_empty()
-            && self.objects().store().protocol() >= STACK_APPS_PROTOCOL
-        {
+        if next.spec.resolved_app.is_empty() {
             next.spec.resolved_app = StackReader::store(&self.name, &next.spec.version).await;
         }
         let created = self.objects().create_as(&next).await.map(drop);

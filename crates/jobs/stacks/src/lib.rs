@@ -78,7 +78,7 @@ pub use source_tree::{ClientTree, SourceTree};
 pub use store::{patch_status, read_history};
 pub use updates::check_updates;
 pub use uploads::DataOptions;
-pub use version::{complete_rollback, drop_descriptions};
+pub use version::complete_rollback;
 
 /// What stacks use of a manager.
 pub struct StackHost {

@@ -245,14 +245,9 @@ pub fn node_with_data(service: &CachedObject, pod: &Pod, cache: &Cache) -> Optio
     })
 }
 
-/// Keeps a pod on one node, or else away from some. The scheduler still checks the node.
-pub fn restrict_nodes(pod: &mut Value, only: Option<&str>, avoided: &[String]) {
-    let field = |operator: &str, node: &str| json!({"key": "metadata.name", "operator": operator, "values": [node]});
-    let fields = match only {
-        Some(node) => vec![field("In", node)],
-        None if avoided.is_empty() => return,
-        None => avoided.iter().map(|node| field("NotIn", node)).collect(),
-    };
+/// Keeps a pod on one node. The scheduler still checks the node.
+pub fn restrict_to_node(pod: &mut Value, node: &str) {
+    let field = json!({"key": "metadata.name", "operator": "In", "values": [node]});
 
     let affinity = &mut pod["spec"]["affinity"]["nodeAffinity"];
     let terms =
@@ -262,6 +257,6 @@ pub fn restrict_nodes(pod: &mut Value, only: Option<&str>, avoided: &[String]) {
     }
     for term in terms.as_array_mut().into_iter().flatten() {
         let present = term["matchFields"].as_array().into_iter().flatten();
-        term["matchFields"] = present.chain(&fields).cloned().collect();
+        term["matchFields"] = present.chain([&field]).cloned().collect();
     }
 }

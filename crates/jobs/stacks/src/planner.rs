@@ -5,12 +5,9 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
-use pontoon_apiserver::Objects;
 use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_compose::{DeploymentInputs, DesiredStack, StackEvent};
-use pontoon_model::stack::{
-    ImageRequest, STACK_SECRETS_PROTOCOL, Stack, StackDeployment, StackName, StackVersion,
-};
+use pontoon_model::stack::{ImageRequest, Stack, StackDeployment, StackName, StackVersion};
 use pontoon_model::stack_plan::{DeploymentPlan, Harm};
 
 use crate::blocking::off_runtime;
@@ -26,7 +23,6 @@ const WARNING_CHARS_MAX: usize = 400;
 
 /// A stack as it is about to be written.
 pub struct Planner<'p> {
-    pub objects: &'p Objects,
     pub reader: &'p StackReader,
     pub stack: &'p Stack,
     pub history: &'p [StackDeployment],
@@ -49,7 +45,7 @@ impl Planner<'_> {
         let origin = history::origin(stack.spec.rollback_to, version, history);
         let inputs = DeploymentInputs {
             salt: stack.metadata.uid.clone().unwrap_or_default(),
-            hides_variables: self.objects.store().protocol() >= STACK_SECRETS_PROTOCOL,
+            hides_variables: true,
             nodes: self.reader.view.read().list::<Node>(None).count() as u64,
             number: history.last().map_or(1, |last| last.spec.number.saturating_add(1)),
             former_images: origin.map(|origin| origin.status.images.clone()),

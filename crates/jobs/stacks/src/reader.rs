@@ -2,16 +2,12 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Node;
-use pontoon_apiserver::Objects;
 use pontoon_compose::{App, DeploymentInputs, DesiredStack};
-use pontoon_controllers::volumes::serves_compose;
 use pontoon_manager::view::View;
 use pontoon_model::grant::{ANY, GrantKind, Grants};
-use pontoon_model::node_state::NodeExt;
 use pontoon_model::rehearsal::Outlet;
 use pontoon_model::settings::STACK_GRANTS;
-use pontoon_model::stack::{STACK_APPS_PROTOCOL, Semantics, Stack, StackName, StackVersion};
+use pontoon_model::stack::{Semantics, Stack, StackName, StackVersion};
 
 use crate::blocking::off_runtime;
 use crate::databases::attachment_grant;
@@ -22,11 +18,6 @@ use crate::version::stop;
 /// Why a new stack cannot have Compose semantics.
 #[derive(Debug, thiserror::Error)]
 pub enum NeedsSwarm {
-    #[error(
-        "Compose semantics are not available yet; upgrade all nodes, and wait one hour after the \
-         last manager upgrade"
-    )]
-    Upgrade,
     /// They may be writing to the paths that would be copied to volumes.
     #[error(
         "the stack has running Swarm services, which can't switch to Compose semantics; remove \
@@ -53,13 +44,8 @@ impl StackReader {
     ///
     /// # Errors
     /// Why it gets Swarm semantics instead.
-    pub fn check_compose(&self, name: &StackName, objects: &Objects) -> Result<(), NeedsSwarm> {
+    pub fn check_compose(&self, name: &StackName) -> Result<(), NeedsSwarm> {
         let cache = self.view.read();
-        let has_old_node =
-            cache.list::<Node>(None).any(|node| node.is_ready() && !serves_compose(node));
-        if has_old_node || objects.store().protocol() < STACK_APPS_PROTOCOL {
-            return Err(NeedsSwarm::Upgrade);
-        }
         // The databases that were added before the first deploy have these semantics already.
         let has_them = cache.get::<Stack>(Some(&name.namespace), &name.name).is_some_and(|stack| {
             let version = &stack.spec.version;

@@ -18,8 +18,7 @@ use pontoon_compose::{
     BuildSource, ComposeError, DeploymentInputs, ImageBuild, ProjectOptions, ProjectPath,
 };
 use pontoon_model::stack::{
-    STACK_APPS_PROTOCOL, Semantics, ServiceImage, StackName, StackVersion, VARIABLE_COMMIT,
-    build_prefix,
+    Semantics, ServiceImage, StackName, StackVersion, VARIABLE_COMMIT, build_prefix,
 };
 use pontoon_recipe::{ARGUMENT_PORT, private_patterns};
 
@@ -187,17 +186,6 @@ impl Source<'_> {
             None => None,
         };
         version.builds = self.build_images(builds, choice.as_ref(), builder).await?;
-        // An older manager would drop the processes, and their services with them.
-        if builder.data_options().host.objects.store().protocol() < STACK_APPS_PROTOCOL {
-            for build in version.builds.values_mut() {
-                if build.processes.take().is_some_and(|processes| processes.has_commands()) {
-                    builder.note(
-                        "warning: only the Procfile's `web` runs; upgrade all managers, wait one \
-                         hour, and deploy with --procfile",
-                    );
-                }
-            }
-        }
 
         let desired =
             StackReader::desired(self.stack, &version, DeploymentInputs::default()).await?;
@@ -320,7 +308,7 @@ impl Source<'_> {
             && settings.preview.is_none()
         {
             let host = builder.data_options().host;
-            if let Err(why) = host.reader.check_compose(self.stack, &host.objects) {
+            if let Err(why) = host.reader.check_compose(self.stack) {
                 builder.note(&format!("warning: {} gets Swarm semantics: {why}", self.stack.name));
                 settings.semantics = Semantics::Swarm;
             }

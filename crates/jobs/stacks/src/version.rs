@@ -1,9 +1,7 @@
 //! The rules by which one version follows another. Pure.
 
 use pontoon_compose::DesiredStack;
-use pontoon_model::stack::{
-    STACK_APPS_PROTOCOL, STACK_SECRETS_PROTOCOL, StackDeployment, StackSpec, StackVersion,
-};
+use pontoon_model::stack::{StackDeployment, StackSpec, StackVersion};
 use pontoon_model::stack_rollback::{copy_build_options, current_release, has_same_source};
 
 use crate::history;
@@ -50,20 +48,6 @@ pub fn complete_rollback(old: &StackSpec, new: &mut StackSpec, history: &[StackD
         && !served.hosts.is_empty()
     {
         app.hosts.clone_from(&served.hosts);
-    }
-}
-
-/// Removes what only describes a version. An older manager would drop that from the deployment, and
-/// a newer one would then take the stack for changed.
-pub fn drop_descriptions(version: &mut StackVersion, protocol: u32) {
-    if protocol < STACK_APPS_PROTOCOL {
-        version.forget_embedded_values();
-        version.forget_checkout();
-        version.extends_env_file = false;
-    }
-    if protocol < STACK_SECRETS_PROTOCOL {
-        (version.message, version.origin) = (String::new(), None);
-        version.builds.values_mut().for_each(|build| build.commit.clear());
     }
 }
 

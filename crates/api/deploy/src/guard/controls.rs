@@ -1,8 +1,6 @@
 //! Admits `scale`, `restart` and `maintenance`, and keeps their results through other writes.
 
-use pontoon_model::stack::{
-    ANNOTATION_ADJUST, STACK_APPS_PROTOCOL, Stack, StackDeployment, StackName, StackVersion,
-};
+use pontoon_model::stack::{ANNOTATION_ADJUST, Stack, StackDeployment, StackName, StackVersion};
 use pontoon_model::stack_rollback::has_same_source;
 use pontoon_model::status::Status;
 use pontoon_stacks::databases::keep_passwords;
@@ -36,7 +34,6 @@ pub(super) async fn settle(
     new: &mut Stack,
     history: &[StackDeployment],
     retained: Option<&StackVersion>,
-    protocol: u32,
 ) -> Result<(), Status> {
     let Some(text) = take_annotation(new, ANNOTATION_ADJUST) else {
         if is_deployment(old, new) {
@@ -44,10 +41,6 @@ pub(super) async fn settle(
             let name = StackName::of(new);
             inherit_controls(&name, &mut new.spec.version, history, retained).await;
             keep_passwords(&name, &mut new.spec, history).await;
-            // An older manager would drop the field, and the stack would then look changed.
-            if protocol < STACK_APPS_PROTOCOL {
-                new.spec.version.controls.kept_variables.clear();
-            }
         }
         return Ok(());
     };
@@ -65,11 +58,6 @@ pub(super) async fn settle(
                  spec.version unchanged"
             ))
         })?;
-    if protocol < STACK_APPS_PROTOCOL {
-        return Err(Status::unprocessable(
-            "this command requires version 0.6.0; upgrade all managers, then wait one hour",
-        ));
-    }
     adjust(old, new, history, adjustment)
         .await
         .map_err(|why| Status::unprocessable(why.to_string()))

@@ -86,7 +86,7 @@ impl StackGuard {
         check_rollback_builds(&self.objects, new, history).await?;
 
         let host = self.host.get().filter(|_| is_dry_run).and_then(std::sync::Weak::upgrade);
-        let planner = Planner { objects: &self.objects, reader: &self.reader, stack: new, history };
+        let planner = Planner { reader: &self.reader, stack: new, history };
         match (planner.plan(host.as_deref()).await, is_dry_run) {
             (Ok(Forecast { mut plan, digests }), true) => {
                 let before = old.map(|old| old.spec.granted()).unwrap_or_default();

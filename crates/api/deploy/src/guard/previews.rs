@@ -122,7 +122,7 @@ fn keep_preview(old: &Stack, new: &mut Stack) -> Result<(), String> {
     }
 }
 
-/// Older clients leave the settings out, so only an empty domain turns previews off.
+/// A client may leave the settings out, so only an empty domain turns previews off.
 fn settle_settings(old: Option<&Stack>, new: &mut Stack) -> Result<(), String> {
     let (spec, before) = (&mut new.spec, old.and_then(|old| old.spec.previews.as_ref()));
     let settings = spec.previews.take().or_else(|| before.cloned());

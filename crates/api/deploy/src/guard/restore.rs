@@ -1,9 +1,7 @@
 //! Admits the request to restore data with a rollback.
 
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS};
-use pontoon_model::stack::{
-    DeploymentPhase, STACK_APPS_PROTOCOL, Stack, StackDeployment, StackSpec,
-};
+use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, StackSpec};
 use pontoon_model::stack_rollback::has_same_source;
 use pontoon_model::status::Status;
 
@@ -15,15 +13,13 @@ pub(super) fn admit(
     old: Option<&Stack>,
     new: &mut Stack,
     history: &[StackDeployment],
-    protocol: u32,
 ) -> Result<(), Status> {
     if let Some(old) = old {
         protect_unfinished(&old.spec, &mut new.spec, history)?;
     }
     let spec = &mut new.spec;
     let asked = spec.restore_data.take().filter(|restore| restore.request == spec.request);
-    // An older leader would ignore the field. The client sees that it's gone, and runs the steps.
-    let Some(old) = old.filter(|_| protocol >= STACK_APPS_PROTOCOL) else { return Ok(()) };
+    let Some(old) = old else { return Ok(()) };
     if old.spec.request == spec.request {
         spec.restore_data =
             old.spec.restore_data.clone().filter(|_| old.spec.version == spec.version);

@@ -80,7 +80,7 @@ impl Change<'_> {
     /// Completes the grants of the new stack, and sets its annotations.
     pub(super) fn admit(&self, new: &mut Stack, writer: &dyn Writer) -> Result<(), String> {
         let before = self.old.map(|old| old.spec.granted()).unwrap_or_default();
-        // Older clients leave them out.
+        // A client may leave them out.
         if new.spec.grants.is_none() {
             new.spec.grants =
                 Some(self.old.and_then(|old| old.spec.grants.clone()).unwrap_or_default());

@@ -81,7 +81,7 @@ pub(super) fn settle(
 
 #[cfg(test)]
 mod tests {
-    use NeedsSwarm::{RunningServices, Upgrade};
+    use NeedsSwarm::RunningServices;
     use Semantics::{Compose, Swarm};
 
     use super::*;
@@ -98,12 +98,10 @@ mod tests {
         for (old, asked, cluster, expected) in [
             (None, Compose, Ok(()), Some(Compose)),
             (None, Swarm, Ok(()), Some(Swarm)),
-            (None, Compose, Err(Upgrade), Some(Swarm)),
             (None, Compose, Err(RunningServices), Some(Swarm)),
             (Some(Swarm), Swarm, Ok(()), Some(Swarm)),
             (Some(Swarm), Compose, Err(RunningServices), Some(Compose)),
-            (Some(Swarm), Compose, Err(Upgrade), None),
-            (Some(Compose), Swarm, Err(Upgrade), Some(Compose)),
+            (Some(Compose), Swarm, Err(RunningServices), Some(Compose)),
         ] {
             let mut new = spec(asked);
             let result = settle(old.map(spec).as_ref(), &mut new, || cluster);
@@ -122,6 +120,6 @@ mod tests {
     fn a_version_with_uploads_does_not_fall_back() {
         let mut new = spec(Compose);
         new.version.project_volumes.entry("data".to_owned()).or_default();
-        assert!(settle(None, &mut new, || Err(Upgrade)).is_err());
+        assert!(settle(None, &mut new, || Err(RunningServices)).is_err());
     }
 }

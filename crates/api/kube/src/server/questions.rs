@@ -10,10 +10,6 @@ use crate::authorize::has_role_for;
 use crate::path::{self, ApiRoute};
 
 impl ApiServer {
-    pub(crate) fn node_protocol(&self, node: &str) -> Option<u32> {
-        self.shared.nodes.protocol(node)
-    }
-
     /// Whether the roles in memory allow a user this request. An empty namespace is all of them.
     #[must_use]
     pub fn allows(

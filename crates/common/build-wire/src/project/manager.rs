@@ -243,11 +243,7 @@ impl ProjectClient {
     /// # Errors
     /// If the client ends the order.
     pub async fn confirm_context(&self, name: String) -> io::Result<()> {
-        match parse_answer(&self.fetch(&[Question::Context { name }]).await?.concat()) {
-            // A client of 0.5.0 does not know the question.
-            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(()),
-            answer => answer,
-        }
+        parse_answer(&self.fetch(&[Question::Context { name }]).await?.concat())
     }
 
     /// Waits until a message or a ping could not be written.

@@ -59,16 +59,4 @@ impl AppSettings {
     pub fn names_source(&self) -> bool {
         !(self.image.is_empty() && self.dockerfile.is_empty())
     }
-
-    /// See [`super::StackVersion::has_new_features`].
-    #[must_use]
-    pub fn has_new_features(&self) -> bool {
-        self.names_source() || !self.target.is_empty() || !self.volumes.is_empty()
-    }
-
-    /// Whether a manager before [`super::STACK_APPS_PROTOCOL`] would ignore some of them.
-    #[must_use]
-    pub fn has_process_options(&self) -> bool {
-        self.procfile.is_some() || self.stop_grace_seconds.is_some() || !self.networks.is_empty()
-    }
 }

@@ -134,17 +134,6 @@ impl StackVersion {
         self.has_source() || self.has_only_databases()
     }
 
-    /// Whether a manager before [`super::STACK_SECRETS_PROTOCOL`] would deploy something else.
-    #[must_use]
-    pub fn has_new_features(&self) -> bool {
-        self.stopped
-            || self.preview.is_some()
-            || !self.build_args.is_empty()
-            || !self.file_modes.is_empty()
-            || self.builds.values().any(|built| !built.recipe.is_empty())
-            || self.app.as_ref().is_some_and(AppSettings::has_new_features)
-    }
-
     /// This version with the variables, domains and controls of the one that it replaces.
     #[must_use]
     pub fn inheriting(&self, earlier: &Self) -> Self {
@@ -173,17 +162,18 @@ impl StackVersion {
         self.builds.get_key_value(service).or_else(shared)
     }
 
-    /// Removes the records that managers before [`super::STACK_APPS_PROTOCOL`] would drop.
+    /// Removes the records of the values that builds have embedded in their images.
     pub fn forget_embedded_values(&mut self) {
         self.builds.values_mut().for_each(|build| build.embedded = None);
     }
 
-    /// Removes the records of base images, which managers of 0.6.0 drop.
+    /// Removes the records of base images.
     pub fn forget_base_images(&mut self) {
         self.builds.values_mut().for_each(|build| build.base_images.clear());
     }
 
-    /// Whether two versions are equal, even if an older manager has stored one of them.
+    /// Whether two versions are equal, apart from records that a manager of 0.6.0 drops, or that
+    /// deployments of earlier releases lack.
     #[must_use]
     pub fn is_equivalent(&self, other: &Self) -> bool {
         let stripped = |version: &Self| {

@@ -6,8 +6,8 @@ use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::grant::{self, Grants};
 use pontoon_model::stack::{
-    ANNOTATION_CHANGED_BY, Adjustment, DeploymentPhase, ImageRequest, STACK_APPS_PROTOCOL,
-    Semantics, Stack, StackControls, StackDeployment, StackName, StackVersion,
+    ANNOTATION_CHANGED_BY, Adjustment, DeploymentPhase, ImageRequest, Semantics, Stack,
+    StackControls, StackDeployment, StackName, StackVersion,
 };
 use pontoon_model::status::Status;
 use tokio::time::sleep;
@@ -77,9 +77,6 @@ impl DatabaseChange<'_> {
         edit: &ControlsEdit<'_>,
         grants: &Grants,
     ) -> Result<(), DatabaseError> {
-        if self.host.objects.store().protocol() < STACK_APPS_PROTOCOL {
-            return Err(DatabaseError::OldManagers);
-        }
         self.host.view.wait_until_synced().await;
 
         let mut backoff = POLL.start();
@@ -132,7 +129,7 @@ impl DatabaseChange<'_> {
         stack.metadata.namespace = Some(self.stack.namespace.clone());
         stack.metadata.name = Some(self.stack.name.clone());
         stack.spec.version.extends_env_file = true;
-        if self.host.reader.check_compose(self.stack, &self.host.objects).is_ok() {
+        if self.host.reader.check_compose(self.stack).is_ok() {
             stack.spec.version.semantics = Semantics::Compose;
         }
         StackDatabases::new(stack, &[])

@@ -3,7 +3,7 @@
 use pontoon_model::grant;
 use pontoon_model::stack::{
     ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, DeploymentPhase, GitSource, GitStatus, ImageRequest,
-    STACK_SECRETS_PROTOCOL, Stack, StackVersion,
+    Stack, StackVersion,
 };
 use pontoon_model::stack_plan::refusal;
 use pontoon_model::stack_plan::{ANNOTATION_ACCEPT, DeploymentPlan, PlannedAction};
@@ -18,7 +18,7 @@ use crate::needs::advice;
 use crate::plan::obstacles;
 use crate::planner::{Forecast, Planner};
 use crate::store::read_history;
-use crate::version::{drop_descriptions, has_same_content};
+use crate::version::has_same_content;
 
 /// The user in the history.
 const USER: &str = "git";
@@ -42,10 +42,7 @@ impl Publication<'_> {
         if stack.spec.git.as_ref() != Some(git) {
             return Ok(Err("the stack now deploys from another branch".to_owned()));
         }
-        let version = match self.version_after(&stack.spec.version) {
-            Ok(version) => version,
-            Err(why) => return Ok(Err(why)),
-        };
+        let version = self.version_after(&stack.spec.version);
         if let Err(why) = self.approve(&mut stack, &version).await? {
             return Ok(Err(why));
         }
@@ -66,8 +63,7 @@ impl Publication<'_> {
         let (host, history) = (&*keeper.host, &read_history(keeper.objects(), &stack).await?);
         let retained = read_retained(&host.objects, &host.view, &stack, history).await?;
         inherit_controls(&keeper.name, &mut stack.spec.version, history, retained.as_ref()).await;
-        let planner =
-            Planner { objects: &host.objects, reader: &host.reader, stack: &stack, history };
+        let planner = Planner { reader: &host.reader, stack: &stack, history };
         let Forecast { plan, digests } = match planner.plan(may_skip.then_some(host)).await {
             Ok(forecast) => forecast,
             Err(why) => return Ok(Err(why)),
@@ -98,7 +94,7 @@ impl Publication<'_> {
     }
 
     /// The stack's own settings may have changed during the build.
-    fn version_after(&self, present: &StackVersion) -> Result<StackVersion, String> {
+    fn version_after(&self, present: &StackVersion) -> StackVersion {
         let mut version =
             StackVersion { stopped: present.stopped, ..self.version.inheriting(present) };
         let is_running = version.commit == present.commit
@@ -112,16 +108,7 @@ impl Publication<'_> {
                 }
             }
         }
-        let protocol = self.keeper.objects().store().protocol();
-        if protocol < STACK_SECRETS_PROTOCOL && version.has_new_features() {
-            return Err(
-                "this commit uses features that are only available after all managers have run \
-                 this Pontoon version for an hour"
-                    .to_owned(),
-            );
-        }
-        drop_descriptions(&mut version, protocol);
-        Ok(version)
+        version
     }
 
     /// Gives the stack the grants that the commit may take. The inner error names the others.

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack};
-use pontoon_controllers::volumes::{nodes_meeting, serves_compose};
+use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_docker_types::app::AppService;
 use pontoon_local_volumes::host::HostPath;
 use pontoon_model::node_state::NodeExt;
@@ -171,11 +171,7 @@ impl Locator<'_> {
     }
 
     fn allowed_nodes(&self, service: &AppService) -> Nodes {
-        let mut allowed = nodes_meeting(self.cache, constraints(service));
-        allowed.retain(|node| {
-            !self.is_compose() || self.cache.node(node).is_some_and(|it| serves_compose(it))
-        });
-        allowed
+        nodes_meeting(self.cache, constraints(service))
     }
 
     fn past(&self, service: &AppService, needs: &HostNeeds) -> Past {

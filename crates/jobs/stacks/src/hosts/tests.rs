@@ -2,7 +2,6 @@
 
 use pontoon_cache::Cache;
 use pontoon_local_volumes::host::HostPath;
-use pontoon_model::names::ANNOTATION_SERVES_COMPOSE;
 use pontoon_model::resource::NODES;
 use pontoon_model::stack::Semantics;
 
@@ -26,8 +25,7 @@ use State::{Empty, Files, Missing, Shared, Unknown};
 fn cluster() -> Cache {
     let mut cache = cache_with(&[]);
     for node in ["a", "b"] {
-        let metadata = json!({"name": node, "annotations": {ANNOTATION_SERVES_COMPOSE: "true"}});
-        insert(&mut cache, NODES, json!({"metadata": metadata}));
+        insert(&mut cache, NODES, json!({"metadata": {"name": node}}));
     }
     cache
 }

@@ -33,8 +33,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How often the list of nodes is renewed while a stack sleeps.
 const NODES_INTERVAL: Duration = Duration::from_secs(1);
 const SIGNALS_QUEUED: usize = 64;
-/// The status by which a node says that its version knows nothing of sleep.
-const UNKNOWN_PATH: u16 = 404;
 
 fn node_names(cache: &Cache) -> BTreeSet<String> {
     expected_nodes(cache).filter_map(|node| node.metadata.name.clone()).collect()
@@ -70,11 +68,8 @@ pub(super) async fn idle_time(host: &StackHost, stack: &StackName) -> Result<Dur
 /// `None` if the node is known to have no proxy, as when other programs have the ports.
 async fn idle_on(host: &StackHost, node: &str, path: &str) -> Result<Option<Duration>, String> {
     let answer = host.volumes.dialer.get::<Option<Duration>>(node, path, ANSWER_TIMEOUT).await;
-    let idle = answer.map_err(|error| match error.status {
-        UNKNOWN_PATH => {
-            format!("the node {node} is too old to wake the stack; see `pontoon upgrade`")
-        }
-        _ => format!("the node {node} is not reporting its traffic; see `pontoon status`"),
+    let idle = answer.map_err(|_| {
+        format!("the node {node} is not reporting its traffic; see `pontoon status`")
     })?;
 
     // Its proxy may be restarting.
@@ -165,9 +160,9 @@ async fn listen(host: Arc<StackHost>, node: String, signals: broadcast::Sender<W
                 }
                 sleep(ANSWER_PAUSE).await;
             }
-            Err(error) => {
+            Err(_) => {
                 let silence = silent_since.get_or_insert_with(Instant::now).elapsed();
-                if error.status == UNKNOWN_PATH || silence >= SILENCE_MAX {
+                if silence >= SILENCE_MAX {
                     drop(signals.send(WakeSignal::Unknown));
                 }
                 sleep(FAILURE_PAUSE).await;

@@ -13,7 +13,7 @@ use pontoon_controllers::ingress::users_of;
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::id;
 use pontoon_docker_types::spec::{self, published_ports};
-use pontoon_model::names::{ANNOTATION_SERVES_HANDOVERS, LABEL_DOCKER_SERVICE};
+use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::one_off::is_one_off;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::SERVICES;
@@ -139,16 +139,6 @@ impl RunningService<'_> {
     }
 
     fn data_at_risk(&self) -> Option<String> {
-        // Its unnamed volumes end with its tasks.
-        let is_outdated = |node: &&str| {
-            let annotations =
-                self.cache.node(node).and_then(|node| node.metadata.annotations.as_ref());
-            annotations.is_none_or(|all| !all.contains_key(ANNOTATION_SERVES_HANDOVERS))
-        };
-        if let Some(node) = self.active_pods().filter_map(|pod| pod.node_name()).find(is_outdated) {
-            return Some(format!("runs on the outdated node {node}; see `pontoon upgrade`"));
-        }
-
         let kept = Mounted::all(&self.spec);
         // Nodes learn from a Service's slices that its volumes are still in use.
         if !kept.is_empty() && self.found.endpoint.is_none() && self.active_pods().next().is_some()

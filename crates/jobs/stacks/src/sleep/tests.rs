@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_compose::DesiredStack;
 use pontoon_docker_types::names::object_name;
-use pontoon_model::names::{ANNOTATION_RESTART, ANNOTATION_SERVES_HANDOVERS, LABEL_DOCKER_SERVICE};
+use pontoon_model::names::{ANNOTATION_RESTART, LABEL_DOCKER_SERVICE};
 use pontoon_model::object::Object;
 use pontoon_model::resource::{DEPLOYMENTS, INGRESSES, NODES, PODS, Resource};
 use serde_json::{Value, json};
@@ -35,9 +35,7 @@ impl Cluster {
         let mut cluster =
             Self { cache: cache_with(&[&stack]), stack, servers: BTreeSet::new(), revision: 1 };
 
-        let annotations = json!({ANNOTATION_SERVES_HANDOVERS: "true"});
-        cluster
-            .put(NODES, json!({"metadata": {"name": "n", "uid": "n", "annotations": annotations}}));
+        cluster.put(NODES, json!({"metadata": {"name": "n", "uid": "n"}}));
         cluster
     }
 

@@ -1,7 +1,7 @@
 //! Lets an app ignore a Compose file that only has its development services.
 
 use pontoon_compose::{ProjectOptions, ignored_compose_file};
-use pontoon_model::stack::{STACK_APPS_PROTOCOL, StackVersion};
+use pontoon_model::stack::StackVersion;
 
 use super::SourceBuilder;
 use crate::source_tree::SourceTree;
@@ -17,9 +17,7 @@ pub async fn ignore_development_file(
     settings: &mut StackVersion,
     builder: &mut (dyn SourceBuilder + Send),
 ) -> Result<bool, String> {
-    // An older manager would forget the choice, and deploy the file with the next commit.
-    let protocol = builder.data_options().host.objects.store().protocol();
-    if settings.app.is_none() || protocol < STACK_APPS_PROTOCOL {
+    if settings.app.is_none() {
         return Ok(false);
     }
 

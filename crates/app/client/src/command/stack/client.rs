@@ -1,14 +1,10 @@
 //! Reads and changes one stack.
 
-use std::cell::Cell;
-
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use http::Method;
 use pontoon_http::percent::encode;
 use pontoon_model::grant::{self, Grants};
-use pontoon_model::stack::{
-    ANNOTATION_ADJUST, LABEL_STACK, Stack, StackDeployment, StackName, StackVersion,
-};
+use pontoon_model::stack::{LABEL_STACK, Stack, StackDeployment, StackName, StackVersion};
 use pontoon_model::stack_plan::{ANNOTATION_PLAN, DeploymentPlan};
 
 use crate::client::Whole;
@@ -126,38 +122,14 @@ impl StackClient<'_> {
         Ok(stack)
     }
 
-    /// The stack as the manager would store it after a change, which is not made.
-    pub(super) async fn dry_run(
-        &self,
-        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Stack> {
-        Ok(self.write("?dryRun=All", None, change).await?.0)
-    }
-
-    /// The plan of a change, which is not made. `None` if it deploys nothing, or the manager is
-    /// older than plans.
+    /// The plan of a change, which is not made. `None` if it deploys nothing.
     pub(in crate::command) async fn plan(
         &self,
         version: Option<&Whole<StackVersion>>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Option<DeploymentPlan>> {
-        let needs_plans = Cell::new(false);
-        let change = |stack: &mut Stack| {
-            change(stack).map(|()| needs_plans.set(stack.spec.version.has_new_features()))
-        };
         let (stack, _) = self.write("?dryRun=All", version, change).await?;
-
-        // An older manager stores this request, and would deploy without acting on it.
-        let is_ignored =
-            stack.metadata.annotations.iter().any(|all| all.contains_key(ANNOTATION_ADJUST));
-        ensure!(!is_ignored, "the manager is too old for this command; see `pontoon upgrade`");
-
         let plan = stack.metadata.annotations.and_then(|mut all| all.remove(ANNOTATION_PLAN));
-        // Such a manager would drop the fields that it does not know.
-        ensure!(
-            plan.is_some() || !needs_plans.get(),
-            "the manager is too old for these options; see `pontoon upgrade`"
-        );
         Ok(plan.as_deref().map(serde_json::from_str).transpose()?)
     }
 

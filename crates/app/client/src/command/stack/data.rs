@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
-use pontoon_admin_types::data::restores::{RestoredVolume, SnapshotCheck};
+use pontoon_admin_types::data::restores::SnapshotCheck;
 use pontoon_model::stack::{DataCopy, DataRestore, DeploymentPhase, Stack, StackDeployment};
 use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_model::stack_rollback::{before_adjustments, has_run_steps, snapshots_to_restore};
@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::client::{StackClient, new_request};
 use super::plan::Deployer;
-use super::{go_back, set_rollback, wait};
+use super::{set_rollback, wait};
 use crate::command::volume::VolumeClaim;
 use crate::output;
 
@@ -255,53 +255,9 @@ pub(super) async fn roll_back(
         stack.spec.restore_data = Some(restore.clone());
         Ok(())
     };
-    let has_old_manager = client.dry_run(ask).await?.spec.restore_data.is_none();
-    let change = |stack: &mut Stack| {
-        ask(stack)?;
-        if has_old_manager {
-            stack.spec.restore_data = None;
-            // A dry run shows where the rollback ends.
-            stack.spec.version.stopped |= !deployer.options.dry_run;
-        }
-        Ok(())
-    };
     let amend = |plan: &mut DeploymentPlan| add_restores(plan, migration);
-    let Some(stack) = deployer.submit_amended(None, change, amend).await? else { return Ok(()) };
-    if has_old_manager {
-        return restore_from_here(deployer, &stack, target, migration, is_exact).await;
-    }
+    let Some(stack) = deployer.submit_amended(None, ask, amend).await? else { return Ok(()) };
     wait::for_restore(client, &stack, deployer.output).await
-}
-
-/// Runs the steps for a cluster whose leader can't, before protocol 10.
-async fn restore_from_here(
-    deployer: Deployer<'_>,
-    stack: &Stack,
-    target: &StackDeployment,
-    migration: &StackDeployment,
-    is_exact: bool,
-) -> anyhow::Result<()> {
-    let client = deployer.client;
-    output::note(
-        "keep this command running, because this cluster can't finish the rollback by itself",
-    );
-    let mut stopped = wait::until_ended(client, stack).await?;
-    wait::check_stopped(&stopped)?;
-
-    for_each_copy::<RestoredVolume>(client, migration, "restore").await.with_context(|| {
-        format!(
-            "the stack is still stopped; to try again, run `pontoon rollback {} --to {} --restore-data={}`",
-            client.id().argument(),
-            target.spec.number,
-            migration.spec.number
-        )
-    })?;
-    output::note(&format!("restored {}", describe(migration)));
-
-    // The stop may have pushed the target out of the history, and has the same images.
-    stopped.spec.version.stopped = target.spec.version.stopped;
-    let origin = client.deployment(target.spec.number).await?.unwrap_or(stopped);
-    go_back(deployer, &origin, is_exact).await
 }
 
 #[cfg(test)]

@@ -108,10 +108,7 @@ async fn until_commit_ended(
 }
 
 /// Waits for the deployment of a stack that was just written, and returns it.
-pub(super) async fn until_ended(
-    client: StackClient<'_>,
-    stack: &Stack,
-) -> anyhow::Result<StackDeployment> {
+async fn until_ended(client: StackClient<'_>, stack: &Stack) -> anyhow::Result<StackDeployment> {
     Waiter::new(client, "deploying")?.deployment(&stack.spec.request, stack.status.latest).await
 }
 
@@ -136,7 +133,7 @@ pub(super) async fn for_restore(
     report(client, start?, output).await
 }
 
-pub(super) fn check_stopped(stop: &StackDeployment) -> anyhow::Result<()> {
+fn check_stopped(stop: &StackDeployment) -> anyhow::Result<()> {
     if stop.status.phase != DeploymentPhase::Succeeded {
         bail!("the stack failed to stop, so no data was restored: {}", stop.status.cause);
     }
