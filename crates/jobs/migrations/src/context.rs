@@ -5,6 +5,7 @@ use pontoon_apiserver::{ListOptions, Objects};
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
+use pontoon_stacks::ImageNames;
 use serde_json::Value;
 
 /// Something that a migration had to leave in its old format.
@@ -18,13 +19,14 @@ pub struct Failure {
 /// Access to the store for one run of one migration.
 pub struct Context {
     objects: Objects,
+    pub(crate) image_names: ImageNames,
     failures: Mutex<Vec<Failure>>,
 }
 
 impl Context {
-    pub fn new(objects: &Objects) -> Self {
+    pub(crate) fn new(objects: &Objects, image_names: ImageNames) -> Self {
         // Webhooks may not be running yet, and must not change the result.
-        Self { objects: objects.without_plugins(), failures: Mutex::default() }
+        Self { objects: objects.without_plugins(), image_names, failures: Mutex::default() }
     }
 
     /// The API objects. Their verbs validate, and raise an object's generation.
@@ -88,7 +90,7 @@ impl Context {
         self.failures.lock().push(Failure { key: key.to_owned(), error: error.to_owned() });
     }
 
-    pub fn into_failures(self) -> Vec<Failure> {
+    pub(crate) fn into_failures(self) -> Vec<Failure> {
         self.failures.into_inner()
     }
 }

@@ -1,6 +1,7 @@
 //! The ordered list of migrations that bring the store's contents to today's format.
 
 mod context;
+mod runner;
 #[cfg(test)]
 mod testing;
 
@@ -8,6 +9,7 @@ use futures::future::BoxFuture;
 use pontoon_model::status::Status;
 
 pub use context::{Context, Failure};
+pub use runner::Migrator;
 
 /// All migrations, in the order in which they run. Add new ones at the end.
 pub const MIGRATIONS: &[Migration] = &[];
@@ -15,7 +17,7 @@ pub const MIGRATIONS: &[Migration] = &[];
 /// One change of the stored format. It must be idempotent, because it can be interrupted at any
 /// `await`, and is then run again from the start.
 pub struct Migration {
-    /// Identifies the migration in the log and in problems.
+    /// Identifies the migration in the log, in problems and in the store, so it never changes.
     pub name: &'static str,
     /// The migration waits until the cluster uses this protocol version. Use the previous
     /// release's version if that release reads the result correctly, and today's otherwise.

@@ -3,7 +3,8 @@
 use pontoon_apiserver::Objects;
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
-use pontoon_store::{Put, StoreConfig, Txn};
+use pontoon_stacks::ImageNames;
+use pontoon_store::{PROTOCOL, Put, StoreConfig, Txn};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -17,8 +18,13 @@ pub(crate) struct TestStore {
 impl TestStore {
     /// An empty store, without even the built-in namespaces.
     pub(crate) async fn new() -> Self {
+        Self::with_protocol(PROTOCOL).await
+    }
+
+    pub(crate) async fn with_protocol(protocol: u32) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let store = pontoon_cluster::testing::store(StoreConfig::new(directory.path(), 1)).await;
+        let config = StoreConfig { protocol, ..StoreConfig::new(directory.path(), 1) };
+        let store = pontoon_cluster::testing::store(config).await;
         Self { objects: Objects::new(store), _directory: directory }
     }
 
@@ -42,11 +48,11 @@ impl TestStore {
 
     /// Runs a migration, and checks that a second run writes nothing. Returns what it reported.
     pub(crate) async fn migrate(&self, migration: &Migration) -> Vec<Failure> {
-        let context = Context::new(&self.objects);
+        let context = Context::new(&self.objects, ImageNames::default());
         (migration.run)(&context).await.unwrap();
 
         let revision = self.objects.store().revision();
-        (migration.run)(&Context::new(&self.objects)).await.unwrap();
+        (migration.run)(&Context::new(&self.objects, ImageNames::default())).await.unwrap();
         assert_eq!(
             self.objects.store().revision(),
             revision,

@@ -115,6 +115,7 @@ impl ClusterMember {
             let rejected = inner.problems.rejected_credentials.lock().clone();
             conditions.add(Ailment::RegistryCredentialsRejected, rejected);
             conditions.add(Ailment::SnapshotsFailing, manager.snapshots.warning());
+            conditions.add(Ailment::MigrationFailed, manager.migrator.problem());
             manager.conditions.send_replace(conditions.clone());
         }
 

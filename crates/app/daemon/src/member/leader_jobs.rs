@@ -90,7 +90,7 @@ impl ClusterMember {
 
         for &(name, job) in JOBS {
             let parts = Arc::clone(&parts);
-            self.spawn_until_stop(while_leading(manager.store.leadership(), move || {
+            self.spawn_until_stop(while_leading(manager.migrator.leadership(), move || {
                 let parts = Arc::clone(&parts);
                 supervise(name, move || run(job, Arc::clone(&parts)))
             }));

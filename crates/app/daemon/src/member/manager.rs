@@ -40,6 +40,7 @@ use pontoon_manager::report::{ReportHandler, ReportLimiter};
 use pontoon_manager::secrets_keys::{self, SecretsKeys};
 use pontoon_manager::usage::ClusterUsage;
 use pontoon_manager::view::View;
+use pontoon_migrations::Migrator;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::settings::{ENCRYPTION, IPV6_PREFIX, IPV6_RELAY, Setting};
 use pontoon_model::status::Status;
@@ -80,6 +81,8 @@ pub(crate) struct Manager {
     /// The keys that encrypt Secrets.
     pub(crate) secrets_keys: SecretsKeys,
     pub view: Arc<View>,
+    /// Migrates the store on the leader, and tells the controllers and jobs when to start.
+    pub(super) migrator: Migrator,
     /// Streams each node's assignments to that node, including this node.
     pub(crate) assignment_source: AssignmentSource,
     pub quorum: Quorum,
@@ -157,6 +160,7 @@ impl Manager {
         };
 
         let manager = Self {
+            migrator: Migrator::new(objects.clone(), super::stacks::reader(config, &view).names),
             report_handler: report_handler(&objects, &view, &recorder),
             usage: ClusterUsage::new(&membership.node, &dialer, &view, &node_records),
             store,
@@ -220,7 +224,7 @@ impl Manager {
         &self.access.admins
     }
 
-    /// Runs the controllers and the scheduler whenever this manager leads.
+    /// Runs the migrations, and then the controllers and the scheduler, whenever this manager leads.
     fn start_controllers(
         &self,
         config: &DaemonConfig,
@@ -241,7 +245,8 @@ impl Manager {
             gossip_keys,
             token_keys,
         };
-        context.spawn(leader.run(self.store.leadership(), context.stop.clone()));
+        context.supervise("migrations", self.migrator.clone(), Migrator::run);
+        context.spawn(leader.run(self.migrator.leadership(), context.stop.clone()));
     }
 
     /// The dependencies of the dialects on a manager, with a new index.

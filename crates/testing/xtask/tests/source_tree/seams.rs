@@ -57,7 +57,12 @@ const SEAMS: [Seam; 10] = [
     },
     Seam {
         marks: &["while_leading"],
-        homes: &["state/store", "app/daemon/src/member/leader_jobs.rs"],
+        // The jobs only start once the migrations have run.
+        homes: &[
+            "state/store",
+            "app/daemon/src/member/leader_jobs.rs",
+            "jobs/migrations/src/runner.rs",
+        ],
         advice: ADD_A_JOB,
     },
     Seam {
