@@ -13,7 +13,6 @@ use pontoon_api_kube::kubeconfig;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, WriteOptions};
 use pontoon_cluster::admins::{
     AdminCertificate, AdminCertificates, CertificateUser, EXPIRED_KEPT_SECONDS, Revocation,
-    USERS_PROTOCOL,
 };
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::{self, RpcError, read_json};
@@ -63,7 +62,6 @@ async fn add(daemon: &Arc<dyn Daemon>, new: NewUser) -> Result<Value, RpcError> 
         Some(server) => kubeconfig::host_of(server, managers)?,
         None => membership.addresses().public.to_string(),
     };
-    check_protocol(manager.records.protocol())?;
     let namespace = namespace.as_deref();
     if let Some(role) = &role {
         bind(&manager.objects, &user.name, role, namespace).await?;
@@ -86,17 +84,6 @@ fn other_groups<'a>(
     let of_user = certificates.of_users(now).filter(|(_, user)| user.name == new.name);
     let groups = of_user.filter_map(|(_, user)| user.group.as_deref());
     groups.filter(|group| new.group.as_deref() != Some(*group)).collect()
-}
-
-fn check_protocol(protocol: u32) -> Result<(), RpcError> {
-    if protocol >= USERS_PROTOCOL {
-        return Ok(());
-    }
-    Err(RpcError::conflict(format!(
-        "this cluster doesn't support user accounts yet (protocol version {protocol}, requires \
-         {USERS_PROTOCOL}); upgrade all managers, then wait one hour. To check their versions, \
-         run `pontoon node ls -o wide`"
-    )))
 }
 
 /// Gives the user a ClusterRole, in a namespace or in the whole cluster.

@@ -7,7 +7,6 @@ mod log;
 mod node_client;
 mod node_proxy;
 mod pod_action;
-mod pod_part;
 mod pod_streams;
 mod proxy;
 mod read;
@@ -56,22 +55,11 @@ async fn route(call: ResourceCall) -> Result<Response<Body>, Status> {
         (Some("log"), "get") => log::log(call).await,
         (Some("exec" | "attach"), "get" | "create") => pod_streams::command(call).await,
         (Some("portforward"), "get" | "create") => pod_streams::port_forward(call).await,
-        (Some("ephemeralcontainers"), "update") => {
-            pod_part::update(call, &pod_part::EPHEMERAL_CONTAINERS).await
-        }
-        (Some("ephemeralcontainers"), "patch") => {
-            pod_part::patch(call, &pod_part::EPHEMERAL_CONTAINERS).await
-        }
-        (Some("resize"), "update") => pod_part::update(call, &pod_part::RESIZE).await,
-        (Some("resize"), "patch") => pod_part::patch(call, &pod_part::RESIZE).await,
+        (Some("ephemeralcontainers" | "resize"), "update") => write::update(call).await,
+        (Some("ephemeralcontainers" | "resize"), "patch") => write::patch(call).await,
         (Some("proxy"), _) if call.target.resource == NODES => node_proxy::get(call).await,
         (Some("proxy"), _) => proxy::proxy(call).await,
         (Some("token"), "create") => token::create(call).await,
         _ => Err(Status::no_such_path()),
     }
-}
-
-/// 501 with this message.
-fn not_implemented(message: String) -> Status {
-    Status { code: 501, reason: "NotImplemented".to_owned(), ..Status::bad_request(message) }
 }

@@ -5,14 +5,10 @@ use pontoon_cluster::admins::{AdminCertificate, CertificateUser, Revocation};
 use pontoon_cluster::identity::certificate::CertificateRequest;
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_store::{Read, Store};
 
 use crate::ledger::Ledger;
 use crate::sessions::{Session, change, now};
-
-/// Older managers would drop the ledger's list of certificates.
-const CERTIFICATES_PROTOCOL: u32 = STACK_SECRETS_PROTOCOL;
 
 /// A certificate and its key, both PEM. `None` if the session must do: a certificate has only one
 /// group, and must be listed to be revoked.
@@ -22,7 +18,6 @@ pub(crate) async fn issue_certificate(
 ) -> Result<Option<(String, String)>, RpcError> {
     let (records, grant) = (ClusterRecords::new(store.clone()), &session.record.grant);
     if grant.groups.len() > 1
-        || store.protocol() < CERTIFICATES_PROTOCOL
         || !records.admin_certificates(Read::Linearizable).await?.has_room_for_user()
     {
         return Ok(None);

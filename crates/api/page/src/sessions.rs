@@ -20,8 +20,6 @@ use crate::respond::unauthorized;
 
 /// The key of the [`Ledger`].
 const KEY: &str = "/pontoon/page";
-/// The first protocol version with the page.
-pub const PAGE_PROTOCOL: u32 = 7;
 /// How often a manager looks for sessions that have ended, and stores its own changes.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long what also works without a quorum waits for one.
@@ -84,7 +82,7 @@ impl Sessions {
                 let (manager, address) = (self.manager.clone(), address());
                 let is_new = ledger.addresses.get(&manager).copied() != address;
                 let mut state = self.state();
-                if is_new && self.store.protocol() >= PAGE_PROTOCOL {
+                if is_new {
                     state.change(LedgerChange::Serve { manager, address });
                 }
                 state.cancel_ended();

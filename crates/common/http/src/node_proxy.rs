@@ -29,9 +29,6 @@ pub trait NodeProxy: Send + Sync + 'static {
     /// or its certificate is another node's.
     fn connect<'a>(&'a self, node: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>>;
 
-    /// The newest protocol version that the node's binary supports; `None` if that is not known.
-    fn protocol(&self, node: &str) -> Option<u32>;
-
     /// Whether a pod on this node can have this address: the node's recorded address for a pod in
     /// the host's network, and one of the cluster's pod range for any other. Nodes report their
     /// pods' addresses, and a compromised node could report one that only managers can reach.

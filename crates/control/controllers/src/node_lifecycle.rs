@@ -20,8 +20,6 @@ use crate::edit;
 use crate::isolation;
 use crate::outages::Outages;
 use crate::plan::{EventType, PatchedPart, Plan, PlanAction};
-#[cfg(test)]
-pub(crate) use grace::GRACE_PROTOCOL;
 use grace::GracePeriod;
 pub(crate) use pods::{NodeHealth, update_pod, was_marked_not_ready};
 

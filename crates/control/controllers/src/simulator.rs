@@ -24,7 +24,6 @@ use pontoon_scheduler::{ClusterSnapshot, Move, SchedulingOutcome, rebalance, sch
 use serde_json::{Value, json};
 
 use crate::ALL;
-use crate::node_lifecycle::GRACE_PROTOCOL;
 use crate::placement::describe_services;
 use crate::plan::{Plan, PlanAction};
 use crate::rebalancing::{movable_pods, will_be_replaced};
@@ -76,11 +75,9 @@ pub(crate) struct SimulatedWorld {
 
 impl SimulatedWorld {
     pub(crate) fn new(seed: u64) -> Self {
-        let mut cache = Cache::default();
-        cache.protocol = GRACE_PROTOCOL;
         Self {
             api: SimulatedApi::default(),
-            cache,
+            cache: Cache::default(),
             now: "2026-11-23T10:00:00Z".parse().unwrap(),
             snapshot: ClusterSnapshot::new(),
             backlog: BTreeMap::new(),

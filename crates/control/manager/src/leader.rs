@@ -40,9 +40,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use pontoon_apiserver::{
-    Objects, STORAGE_PROTOCOL, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL, WriteOptions, WrittenPart,
-};
+use pontoon_apiserver::{Objects, WriteOptions, WrittenPart};
 use pontoon_backoff::Schedule;
 use pontoon_model::conditions::ConditionStatus;
 use pontoon_model::names::{
@@ -52,7 +50,6 @@ use pontoon_model::names::{
 use pontoon_model::priority::SYSTEM_CLASSES;
 use pontoon_model::resource::{PRIORITY_CLASSES, SERVICE_CIDRS, STORAGE_CLASSES};
 use pontoon_model::status::Status;
-use pontoon_model::traefik::TRAEFIK_PROTOCOL;
 use pontoon_store::Leadership;
 use pontoon_supervisor::supervise_until;
 use serde_json::{Value, json};
@@ -69,8 +66,6 @@ const CATCH_UP_BACKOFF: Schedule = Schedule::new(Duration::from_millis(50), Dura
 /// First and longest backoff between attempts to create the default objects.
 const BOOTSTRAP_BACKOFF: Schedule =
     Schedule::new(Duration::from_millis(100), Duration::from_secs(5));
-/// How often the protocol version is checked until it has all default objects.
-const PROTOCOL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs for one term, and returns once its token is cancelled.
 type Task = fn(Leader, CancellationToken) -> BoxFuture<'static, ()>;
@@ -187,17 +182,10 @@ pub async fn create_default_objects(objects: &Objects) -> Result<(), Status> {
     objects.ensure(&classes.collect::<Vec<_>>(), |_, _| None).await?;
     objects.ensure(&pontoon_rbac::default_objects(), pontoon_rbac::reconcile).await?;
     ingress_class::ensure(objects).await?;
-    if objects.store().protocol() >= VOLUMES_PROTOCOL {
-        // What users have changed in the class stays.
-        objects.ensure(&[(STORAGE_CLASSES, default_class())], |_, _| None).await?;
-    }
-    if objects.store().protocol() >= TRAFFIC_PROTOCOL {
-        ensure_service_cidr(objects).await?;
-    }
-    if objects.store().protocol() >= STORAGE_PROTOCOL {
-        objects.ensure(&[(STORAGE_CLASSES, replicated_class())], |_, _| None).await?;
-    }
-    Ok(())
+    // What users have changed in the classes stays.
+    let classes = [default_class(), replicated_class()].map(|class| (STORAGE_CLASSES, class));
+    objects.ensure(&classes, |_, _| None).await?;
+    ensure_service_cidr(objects).await
 }
 
 /// Shows the range of Services as a ServiceCIDR that is ready.
@@ -237,24 +225,11 @@ fn replicated_class() -> Value {
     class
 }
 
-/// Creates the default objects, and again whenever the protocol version rises, until it has them
-/// all.
+/// Creates the default objects, unless the term ends first.
 async fn bootstrap(objects: Objects, term_end: CancellationToken) {
-    let create = async {
-        loop {
-            let protocol = objects.store().protocol();
-            retry_default_objects(&objects).await;
-            if protocol >= TRAEFIK_PROTOCOL {
-                return;
-            }
-            while objects.store().protocol() == protocol {
-                tokio::time::sleep(PROTOCOL_INTERVAL).await;
-            }
-        }
-    };
     // A write may wait long for a leader; the end of the term must not wait for the write.
     tokio::select! {
-        () = create => {}
+        () = retry_default_objects(&objects) => {}
         () = term_end.cancelled() => {}
     }
 }

@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeStatus, ObjectReference, Pod, PodStatus, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use pontoon_apiserver::{DeleteOptions, Objects, STORAGE_PROTOCOL, WriteOptions, WrittenPart};
+use pontoon_apiserver::{DeleteOptions, Objects, WriteOptions, WrittenPart};
 use pontoon_cache::Key;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::node_labels;
@@ -27,8 +27,8 @@ use pontoon_model::host_networks;
 use pontoon_model::names::{
     ANNOTATION_ANY_PORT, ANNOTATION_FOREIGN_IMAGES, ANNOTATION_HOST_NETWORKS,
     ANNOTATION_OWN_LABELS, ANNOTATION_PATH_OFFER, ANNOTATION_PATH_REPORT,
-    ANNOTATION_REPLICATION_SUPPORT, ANNOTATION_SERVES_COMPOSE, ANNOTATION_SERVES_CSI,
-    ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
+    ANNOTATION_SERVES_COMPOSE, ANNOTATION_SERVES_CSI, ANNOTATION_SERVES_HANDOVERS,
+    ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
 };
 use pontoon_model::node_paths::CURRENT_MARK;
 use pontoon_model::node_state::NodeExt;
@@ -80,18 +80,16 @@ pub enum WireReport {
         /// The annotations that it wants to have.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         annotations: BTreeMap<String, String>,
-        /// Nodes report it from protocol version 8 on.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         csi: Option<Box<NodeReport>>,
     },
-    /// The state of a volume on the node's disk. Nodes get volumes, and report them, from protocol
-    /// version 5 on.
+    /// The state of a volume on the node's disk.
     Volume {
         name: String,
         uid: String,
         state: VolumeState,
     },
-    /// The state of the node's copy of a replicated volume; from protocol version 8 on.
+    /// The state of the node's copy of a replicated volume.
     Replica {
         name: String,
         uid: String,
@@ -296,12 +294,8 @@ impl ReportHandler {
                 }
             }
             WireReport::NodeStatus { mut status, labels, mut annotations, csi } => {
-                // An older manager would drop the lists of volumes with the next heartbeat.
-                let csi = csi.filter(|_| self.objects.store().protocol() >= STORAGE_PROTOCOL);
                 if csi.is_some() {
                     annotations.insert(ANNOTATION_SERVES_CSI.to_owned(), String::new());
-                } else if let Some(support) = annotations.get_mut(ANNOTATION_REPLICATION_SUPPORT) {
-                    "all managers must have run this version for an hour".clone_into(support);
                 }
                 (status.volumes_attached, status.volumes_in_use) = (None, None);
 

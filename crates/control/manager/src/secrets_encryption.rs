@@ -19,8 +19,6 @@ use serde::de::DeserializeOwned;
 
 use crate::secrets_keys::{PATH, SecretsKeys, load};
 
-/// The first protocol version in which all managers can decrypt Secrets.
-const ENCRYPTION_PROTOCOL: u32 = 4;
 /// Attempts to change the key while the records that the change depends on are changed, too.
 const ATTEMPTS: usize = 8;
 /// How long another manager may take to answer.
@@ -46,10 +44,9 @@ impl Encryption<'_> {
     /// its ID. The leader then encrypts all Secrets with it.
     ///
     /// # Errors
-    /// When a manager does not answer or is too old. The former key stays current then.
+    /// When a manager does not answer. The former key stays current then.
     pub async fn rotate_key(&self) -> Result<String, RpcError> {
         self.quorum.check()?;
-        check_protocol(self.records.protocol())?;
         let key = SecretsKey::create(Timestamp::now().as_second());
         let key = key.map_err(|e| RpcError::internal(&e))?;
         let id = key.id.clone();
@@ -270,16 +267,6 @@ async fn set_current(
         .map_err(RpcError::from)
 }
 
-fn check_protocol(protocol: u32) -> Result<(), RpcError> {
-    if protocol >= ENCRYPTION_PROTOCOL {
-        return Ok(());
-    }
-    Err(RpcError::conflict(format!(
-        "the managers use protocol version {protocol}, but the encryption of Secrets needs {ENCRYPTION_PROTOCOL}: upgrade all \
-         managers (`pontoon node ls -o wide` shows their versions); an hour later they use the newer version"
-    )))
-}
-
 /// The only key whose ID begins with this text.
 fn complete_id<'k>(known: &'k BTreeSet<String>, beginning: &str) -> Result<&'k String, RpcError> {
     let mut matching = known.iter().filter(|id| id.starts_with(beginning));
@@ -317,12 +304,5 @@ mod tests {
         assert_eq!(complete_id(&known, "0a1b").unwrap(), "0a1b");
         assert!(complete_id(&known, "0a").unwrap_err().message.contains("several keys"));
         assert!(complete_id(&known, "1").unwrap_err().message.contains("not found"));
-    }
-
-    #[test]
-    fn secrets_are_encrypted_only_when_all_managers_can_decrypt_them() {
-        assert!(check_protocol(4).is_ok());
-        let error = check_protocol(3).unwrap_err().message;
-        assert!(error.contains("version 3") && error.contains("upgrade all"), "{error}");
     }
 }

@@ -40,10 +40,6 @@ impl NodeProxy for Alone {
         Box::pin(async { Err(io::ErrorKind::NotFound.into()) })
     }
 
-    fn protocol(&self, _: &str) -> Option<u32> {
-        None
-    }
-
     fn is_pod_address(&self, _: &str, _: bool, address: IpAddr) -> bool {
         [1, 2].iter().any(|last| address == Ipv4Addr::new(127, 0, 0, *last))
     }

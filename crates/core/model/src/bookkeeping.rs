@@ -10,10 +10,6 @@ use crate::object::Object;
 use crate::volumes::VolumeState;
 use crate::{names, stack};
 
-/// The first protocol version in which the API hides them. Until then, a client could read an
-/// object without them from one manager, and erase them by writing it back to an older manager.
-pub const HIDDEN_BOOKKEEPING_PROTOCOL: u32 = 10;
-
 /// Add every annotation that Pontoon writes on a user's object, unless it's a documented output.
 pub const ANNOTATIONS: &[&str] = &[
     // Ingresses, Gateways, routes and the built-in IngressClass.

@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 
 pub use host_ports::remove_default_host_ports;
 pub use nulls::{remove_nulls, replace_null_entries};
-pub use pod_spec::{complete_template_spec, qos_class, set_template_requests};
+pub use pod_spec::{complete_template_spec, qos_class};
 pub use status::set_status_defaults;
 pub(crate) use zero_values::keep_zero_values;
 

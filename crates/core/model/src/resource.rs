@@ -47,12 +47,6 @@ pub enum Admission {
     ServiceAccount,
     /// The service gets a cluster IP and node ports.
     ServiceAllocation,
-    /// All managers must support the kind, which came together with PersistentVolumes.
-    Volumes,
-    /// All managers must support the volumes of the pod.
-    PodVolumes,
-    /// All managers must support the kind, which came with the protocol version of the proxy.
-    TrafficProtocol,
     /// The claim gets the default StorageClass. It can only grow if its class allows that.
     StorageClass,
     /// The time zone in `spec.timeZone` must exist.

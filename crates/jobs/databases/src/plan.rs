@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use pontoon_admin_types::databases::{DatabaseAction, DatabaseRequest};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::DatabaseService;
-use pontoon_model::stack::{STACK_APPS_PROTOCOL, StackName};
+use pontoon_model::stack::StackName;
 use pontoon_stacks::databases::{DatabaseError, read};
 use pontoon_stacks::off_runtime;
 use tokio::time::timeout;
@@ -99,12 +99,6 @@ impl DatabaseHost {
 
     /// Without its record, an operation would have no lock, and nobody would resume it.
     fn check_store(&self) -> Result<(), RpcError> {
-        if self.store().protocol() < STACK_APPS_PROTOCOL {
-            return Err(RpcError::conflict(
-                "this cluster doesn't support `db` commands yet; upgrade all managers, then wait \
-                 one hour",
-            ));
-        }
         if self.store().status().is_over_quota() {
             return Err(RpcError::conflict("the cluster store is full; see `pontoon status`"));
         }

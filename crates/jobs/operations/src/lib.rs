@@ -20,9 +20,6 @@ pub use leader::lead;
 use records::{OperationRecord, OperationRecords};
 pub use records::{PREFIX, list};
 
-/// The first protocol version in which every leader runs stored operations.
-const OPERATIONS_PROTOCOL: u32 = 10;
-
 /// Says what an operation is doing.
 pub type ReportStep = dyn Fn(String) + Send + Sync;
 
@@ -69,8 +66,8 @@ pub async fn perform<O: StoredOperation>(
     report: Arc<ReportStep>,
 ) -> Result<O::Output, RpcError> {
     let id = Uuid::new_v4().simple().to_string();
-    // An older leader would ignore the record. And a full store must not prevent a backup.
-    if store.protocol() < OPERATIONS_PROTOCOL || store.status().is_over_quota() {
+    // A full store must not prevent a backup.
+    if store.status().is_over_quota() {
         return operation.run(host, &OperationRun { id, is_resumed: false, report }).await;
     }
 

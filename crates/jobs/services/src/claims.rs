@@ -3,9 +3,9 @@
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::storage::v1::StorageClass;
-use pontoon_apiserver::{Patch, STORAGE_PROTOCOL, WriteOptions, WrittenPart};
+use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_docker_types::app::AppService;
-use pontoon_docker_types::error::{DockerError, DockerResult, invalid};
+use pontoon_docker_types::error::{DockerResult, invalid};
 use pontoon_docker_types::spec::{DRIVER_DEFAULT_CLASS, TaskMount};
 use pontoon_model::docker_volumes::options;
 use pontoon_model::quantity;
@@ -76,13 +76,6 @@ fn check(
     present: Option<&PersistentVolumeClaim>,
 ) -> DockerResult<()> {
     let (name, driver) = (&mount.source, mount.storage_class().unwrap_or_default());
-    if access.objects.store().protocol() < STORAGE_PROTOCOL {
-        return Err(DockerError::unsupported(format!(
-            "the volume driver {driver:?} is not available yet; upgrade all managers to a version \
-             that supports StorageClasses as drivers, then wait one hour"
-        )));
-    }
-
     let cache = access.view.read();
     match present.map(|claim| class_of_claim(claim).unwrap_or_default()) {
         _ if driver == DRIVER_DEFAULT_CLASS => Ok(()),

@@ -9,9 +9,7 @@ use std::sync::Arc;
 use futures::{FutureExt, StreamExt};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_cluster::tags;
 use pontoon_local_volumes::loans::{incoming, keep_alive, outgoing};
-use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_restic::{Client, Lender, Purpose, Question, Reply, Repository, split_snapshot_id};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
@@ -50,14 +48,6 @@ impl<'a> Loans<'a> {
         Self { coordinator }
     }
 
-    /// Whether a node has a version that can borrow a repository.
-    #[must_use]
-    pub fn can_borrow(self, node: &str) -> bool {
-        let members = self.coordinator.gossip_members.borrow();
-        let member = members.iter().find(|member| member.name == node);
-        member.is_none_or(|member| tags::protocol(member) >= STACK_SECRETS_PROTOCOL)
-    }
-
     /// Lets a node read the repository that has a snapshot.
     ///
     /// # Errors
@@ -86,19 +76,13 @@ impl<'a> Loans<'a> {
     /// Lends a nested repository to a node.
     ///
     /// # Errors
-    /// When the node does not answer, or is too old.
+    /// When the node does not answer.
     pub async fn lend(
         self,
         node: &str,
         nested: &Repository,
         purpose: Purpose,
     ) -> Result<Loan, RpcError> {
-        if !self.can_borrow(node) {
-            return Err(RpcError::conflict(format!(
-                "node {node} runs an older version that can't access backups without the bucket's \
-                 credentials; see `pontoon upgrade`"
-            )));
-        }
         let lender =
             Lender::new(nested, purpose).map_err(|error| RpcError::conflict(error.message));
         let Some(lender) = lender?.map(Arc::new) else {

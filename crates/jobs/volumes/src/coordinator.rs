@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use pontoon_apiserver::{ListOptions, Objects, VOLUMES_PROTOCOL};
+use pontoon_apiserver::{ListOptions, Objects};
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::RpcError;
@@ -56,25 +56,12 @@ pub(crate) fn location(volume: &PersistentVolume) -> Option<(&str, VolumeData)> 
 }
 
 impl VolumeCoordinator {
-    /// Fails while managers of the previous version could become the leader: they would not end the
-    /// hold of a manager that fails.
-    pub(crate) fn check_protocol(&self) -> Result<(), RpcError> {
-        if self.objects.store().protocol() >= VOLUMES_PROTOCOL {
-            return Ok(());
-        }
-        Err(RpcError::conflict(
-            "volume commands are not available yet; upgrade any older managers, wait an hour, and \
-             try again",
-        ))
-    }
-
     /// The volume of a claim.
     pub(crate) fn find<'a>(
         &'a self,
         claim: &'a ClaimName,
     ) -> BoxFuture<'a, Result<ClaimedVolume, RpcError>> {
         Box::pin(async move {
-            self.check_protocol()?;
             let namespace = Some(claim.namespace.as_str());
             let found = self.objects.get_as::<PersistentVolumeClaim>(namespace, &claim.name).await;
             let found = found.map_err(|status| match status.is_not_found() {

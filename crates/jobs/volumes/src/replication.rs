@@ -9,7 +9,6 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_admin_types::data::volumes::{ReplicaComparison, VolumePlacement};
-use pontoon_apiserver::STORAGE_PROTOCOL;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::replication::placement::{self, Wanted};
 use pontoon_local_volumes::ClaimName;
@@ -167,10 +166,7 @@ impl<'a> ReplicatedVolumes<'a> {
         found: &PersistentVolume,
     ) -> Result<(), RpcError> {
         let name = self.coordinator.shown(&volume.claim);
-        let why = if self.coordinator.objects.store().protocol() < STORAGE_PROTOCOL {
-            "volumes can only be replicated after all managers have run this version for an hour"
-                .to_owned()
-        } else if is_replicated(found) {
+        let why = if is_replicated(found) {
             format!("{name} is replicated already")
         } else if is_record(found) {
             format!(

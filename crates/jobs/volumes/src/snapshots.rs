@@ -12,12 +12,10 @@ use jiff::Timestamp;
 use pontoon_admin_types::data::variant_name;
 use pontoon_admin_types::data::volumes::{FileTotals, VolumeSnapshot};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_cluster::tags;
 use pontoon_local_volumes::requests::{
     FinishRequest, IncomingTree, PauseRequest, RemoveRequest, RetireRequest, StoredTree,
 };
 use pontoon_local_volumes::{ClaimName, CopyPurpose, PARTIAL_VOLUME, VolumeCopy};
-use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_operations::ReportStep;
 use pontoon_tree::{CopyTotals, SourceUser};
 use uuid::Uuid;
@@ -190,19 +188,10 @@ impl<'a> Snapshots<'a> {
         }
     }
 
-    /// Older versions cannot read the description of such a copy.
+    /// Why a snapshot can't be taken on this node now.
     pub(crate) fn why_no_copy(self, node: &str) -> Option<String> {
-        if self.coordinator.objects.store().protocol() < STACK_SECRETS_PROTOCOL {
-            return Some("all managers must first run this version for an hour".to_owned());
-        }
-        if !self.coordinator.live_nodes().iter().any(|live| live == node) {
-            return Some(format!("its node {node} does not respond"));
-        }
-
-        let members = self.coordinator.gossip_members.borrow();
-        let member = members.iter().find(|member| member.name == node)?;
-        (tags::protocol(member) < STACK_SECRETS_PROTOCOL)
-            .then(|| format!("its node {node} has an older version"))
+        let is_alive = self.coordinator.live_nodes().iter().any(|live| live == node);
+        (!is_alive).then(|| format!("its node {node} does not respond"))
     }
 }
 

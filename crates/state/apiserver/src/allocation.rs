@@ -44,8 +44,7 @@ const LOWER_BAND: u32 = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Allocation {
     Address(Ipv4Addr),
-    /// For this protocol, such as `TCP`. `None` is all of them: before [`crate::DOCKER_PROTOCOL`],
-    /// a Service gets a port for all protocols.
+    /// For this protocol, such as `TCP`. `None` is all of them, as 0.1.0 stored its allocations.
     NodePort(u16, Option<&'static str>),
     Member(Uuid, Ipv4Addr),
     PodRange(Ipv4Net),

@@ -81,11 +81,11 @@ impl Kinds {
         self.converter.webhooks.get_or_init(|| webhooks);
     }
 
-    /// Serves the kinds of these established definitions from a protocol version on, each while no
-    /// stored definition with its name is established. Only the first call counts.
-    pub fn provide(&self, protocol: u32, definitions: impl Iterator<Item = Value>) {
+    /// Serves the kinds of these established definitions, each while no stored definition with its
+    /// name is established. Only the first call counts.
+    pub fn provide(&self, definitions: impl Iterator<Item = Value>) {
         let provided = &self.converter.definitions.provided;
-        provided.get_or_init(|| ProvidedDefinitions::new(protocol, definitions));
+        provided.get_or_init(|| ProvidedDefinitions::new(definitions));
     }
 
     /// Converts objects from any version of a kind to this one.

@@ -127,7 +127,7 @@ impl Definitions {
         // While the lock is held, the registry may be older than the snapshot.
         let snapshot = self.snapshot();
         let is_current = snapshot.has(&stored.kvs)
-            && snapshot.has_provided == self.served_provided().is_some()
+            && snapshot.has_provided == self.provided.get().is_some()
             && self.resources.try_lock().is_some();
         if !is_current {
             let this = Arc::clone(self);
@@ -167,14 +167,10 @@ impl Definitions {
         Arc::clone(&self.snapshot.read())
     }
 
-    fn served_provided(&self) -> Option<&ProvidedDefinitions> {
-        self.provided.get().filter(|provided| self.store.protocol() >= provided.protocol)
-    }
-
     fn apply(&self, stored: &RangeResponse) {
         let mut resources = self.resources.lock();
         let old = self.snapshot();
-        let provided = self.served_provided();
+        let provided = self.provided.get();
         let has_provided = provided.is_some();
         if (old.revision, old.has_provided) >= (stored.revision, has_provided) {
             return;

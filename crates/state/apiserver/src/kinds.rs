@@ -31,7 +31,7 @@ pub(crate) fn kind_of(
             storage.kinds().definition(resource).and_then(|found| Custom::new(resource, found));
         return Ok(Arc::new(custom.ok_or_else(Status::no_such_path)?));
     }
-    let built_in = BuiltIn { resource, protocol: storage.protocol() };
+    let built_in = BuiltIn { resource };
     if resource == CUSTOM_RESOURCE_DEFINITIONS {
         return Ok(Arc::new(Definitions(built_in)));
     }

@@ -46,16 +46,12 @@ mod update;
 mod volume_location;
 mod writer;
 
-pub use admission::account::TOKENS_PROTOCOL;
-pub use admission::classes::TRAFFIC_PROTOCOL;
 pub use admission::client::{AdmissionNotes, ClientRequest};
 pub use admission::plugin::{AdmissionPlugin, AdmissionRequest, BuiltInMutation};
 pub use admission::time_zone::load_time_zone;
-pub use admission::volumes::{STORAGE_PROTOCOL, VOLUMES_PROTOCOL};
 pub use aggregated::{AggregatedObjects, AggregatedRead, AggregatedServers};
 pub use allocation::POD_RANGES_PREFIX;
 pub use allocation::allocator::Allocator;
-pub use allocation::networks::DOCKER_PROTOCOL;
 pub use allocation::ranges::{ClusterListener, ServiceRanges};
 pub use backends::{AddressCheck, ServiceBackends, pod_address};
 pub use bind::PodBinding;

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use pontoon_admission::Operation;
-use pontoon_model::bookkeeping::HIDDEN_BOOKKEEPING_PROTOCOL;
 use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
 use pontoon_store::{Allowance, Store};
@@ -117,10 +116,10 @@ impl Objects {
     }
 
     /// The same objects for a client that doesn't see [`pontoon_model::bookkeeping`]: its writes
-    /// leave that as it is. This has no effect while the cluster may have older managers.
+    /// leave that as it is.
     #[must_use]
     pub fn hiding_bookkeeping(mut self) -> Self {
-        self.caller.hides_bookkeeping = self.storage.protocol() >= HIDDEN_BOOKKEEPING_PROTOCOL;
+        self.caller.hides_bookkeeping = true;
         self
     }
 

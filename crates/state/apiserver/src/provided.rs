@@ -9,20 +9,17 @@ use serde_json::Value;
 
 /// The definitions of such kinds.
 pub(crate) struct ProvidedDefinitions {
-    /// The first protocol version in which they're served. An older manager wouldn't delete their
-    /// objects with a namespace.
-    pub(crate) protocol: u32,
     /// The JSON of each, with the key at which the real definition would be stored.
     pub(crate) all: Vec<(Bytes, Bytes)>,
 }
 
 impl ProvidedDefinitions {
-    pub(crate) fn new(protocol: u32, definitions: impl Iterator<Item = Value>) -> Self {
+    pub(crate) fn new(definitions: impl Iterator<Item = Value>) -> Self {
         let entry = |definition: Value| {
             let name = definition["metadata"]["name"].as_str().unwrap_or_default();
             let key = CUSTOM_RESOURCE_DEFINITIONS.key(None, name);
             (Bytes::from(key), Bytes::from(definition.to_string()))
         };
-        Self { protocol, all: definitions.map(entry).collect() }
+        Self { all: definitions.map(entry).collect() }
     }
 }

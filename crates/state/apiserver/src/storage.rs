@@ -57,11 +57,6 @@ impl Storage {
         &self.shared.store
     }
 
-    /// The protocol version that the managers have agreed on.
-    pub(crate) fn protocol(&self) -> u32 {
-        self.shared.store.protocol()
-    }
-
     pub(crate) fn kinds(&self) -> &Kinds {
         &self.shared.kinds
     }

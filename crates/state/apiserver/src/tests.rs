@@ -29,7 +29,7 @@ use futures::future::BoxFuture;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{PODS, Resource};
 use pontoon_model::status::Status;
-use pontoon_store::{BoxedStream, PROTOCOL, Store, StoreConfig, StoreMember, Transport};
+use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -60,13 +60,8 @@ impl std::ops::Deref for ObjectsFixture {
 }
 
 pub(crate) async fn fixture() -> ObjectsFixture {
-    fixture_with_protocol(PROTOCOL).await
-}
-
-/// The same in a cluster that uses this protocol version.
-async fn fixture_with_protocol(protocol: u32) -> ObjectsFixture {
     let dir = tempfile::tempdir().unwrap();
-    let config = StoreConfig { protocol, ..StoreConfig::new(dir.path(), 1) };
+    let config = StoreConfig::new(dir.path(), 1);
     let store = Store::open(config, Arc::new(NoPeers)).await.unwrap();
     let address = "127.0.0.1:2377".parse().unwrap();
     store.bootstrap(StoreMember { id: 1, name: "one".to_owned(), address }).await.unwrap();

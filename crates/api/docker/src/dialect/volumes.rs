@@ -2,7 +2,7 @@
 //! changes only its own records, and no report deletes data.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use pontoon_apiserver::{DeleteOptions, Patch, STORAGE_PROTOCOL, WriteOptions, WrittenPart};
+use pontoon_apiserver::{DeleteOptions, Patch, WriteOptions, WrittenPart};
 use pontoon_cache::relations::Relation;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_docker_swarm::ClusterAccess;
@@ -32,11 +32,6 @@ pub(super) async fn apply(
     node: &str,
     reports: Vec<VolumeReport>,
 ) -> Result<Vec<VolumeAnswer>, RpcError> {
-    if access.objects.store().protocol() < STORAGE_PROTOCOL {
-        return Err(RpcError::conflict(
-            "volumes get claims once all managers have run a version that supports that for an hour",
-        ));
-    }
     if reports.len() > REPORTS_MAX {
         return Err(RpcError::bad_request(format!("more than {REPORTS_MAX} reports of volumes")));
     }

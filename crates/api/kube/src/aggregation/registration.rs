@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
-use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, TRAFFIC_PROTOCOL};
+use pontoon_apiserver::{DeleteOptions, ListOptions, Objects};
 use pontoon_backoff::Schedule;
 use pontoon_cluster::records::{CLUSTER_KEY, ClusterRecords, PROXY_CLIENT};
 use pontoon_model::conditions::ConditionStatus;
@@ -27,18 +27,15 @@ use crate::discovery;
 
 /// The pause in which changes gather.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The pause after an error, and while some managers do not know the kind.
+/// The pause after an error.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The pauses after failures to publish the CAs.
 const BACKOFF: Schedule = Schedule::new(PAUSE, Duration::from_secs(60));
 /// The `groupPriorityMinimum` and `versionPriority` of built-in groups.
 const BUILT_IN_PRIORITIES: (i32, i32) = (18_000, 15);
 
-/// Keeps both, once all managers know the kind. Runs until it is dropped.
+/// Keeps both up to date. Runs until it is dropped.
 pub(super) async fn run(objects: Objects, stored: watch::Receiver<Option<Arc<Remotes>>>) {
-    while objects.store().protocol() < TRAFFIC_PROTOCOL {
-        sleep(INTERVAL).await;
-    }
     tokio::join!(keep_local(objects.clone(), stored), keep_trust(objects));
 }
 

@@ -8,8 +8,6 @@ use futures::future::BoxFuture;
 use ipnet::Ipv4Net;
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::records::NodeRecord;
-use pontoon_cluster::tags;
-use pontoon_gossip::GossipMember;
 use pontoon_http::{BoxedStream, NodeProxy};
 use tokio::sync::watch;
 
@@ -17,8 +15,6 @@ use tokio::sync::watch;
 pub struct NodeApiProxy {
     pub dialer: NodeDialer,
     pub node_records: watch::Receiver<Arc<Vec<NodeRecord>>>,
-    /// The nodes that gossip knows.
-    pub members: watch::Receiver<Arc<Vec<GossipMember>>>,
     /// The address range of all pods.
     pub cluster_cidr: Ipv4Net,
 }
@@ -26,10 +22,6 @@ pub struct NodeApiProxy {
 impl NodeProxy for NodeApiProxy {
     fn connect<'a>(&'a self, node: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
         Box::pin(self.dialer.connect(node))
-    }
-
-    fn protocol(&self, node: &str) -> Option<u32> {
-        self.members.borrow().iter().find(|m| m.name == node).map(tags::protocol)
     }
 
     fn is_pod_address(&self, node: &str, in_host_network: bool, address: IpAddr) -> bool {

@@ -26,7 +26,7 @@ use super::fake_pod;
 pub(super) const LOOPBACK_POD: &str = "10.244.9.9";
 
 /// Fake nodes that record their requests. `n1` responds, `n2` is unreachable, `n3` refuses all but
-/// logs, `n4` has an earlier version.
+/// logs.
 #[derive(Default)]
 pub(super) struct FakeNodes {
     pub(super) requests: Arc<Mutex<Vec<String>>>,
@@ -64,10 +64,6 @@ impl NodeProxy for FakeNodes {
             });
             Ok(Box::new(ours) as BoxedStream)
         })
-    }
-
-    fn protocol(&self, node: &str) -> Option<u32> {
-        Some(if node == "n4" { 3 } else { 4 })
     }
 
     fn is_pod_address(&self, node: &str, in_host_network: bool, address: IpAddr) -> bool {

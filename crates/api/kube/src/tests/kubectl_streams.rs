@@ -44,13 +44,10 @@ async fn commands_run_on_the_node() {
         assert_eq!(kubectl.ok_with("attach -q -i p", "to and fro").await, "to and fro");
         assert_eq!(*kubectl.cluster.nodes.upgrades.lock(), [protocol; 4]);
     }
-    let (node_without_exec, outdated_node) = ("n3", "n4");
+    let node_without_exec = "n3";
     run_pod_on(&kubectl, "refusing", node_without_exec, "Running").await;
     let failed = kubectl.fails("exec refusing -- hostname").await;
     assert!(failed.contains("not on this node"), "{failed}");
-    run_pod_on(&kubectl, "old", outdated_node, "Running").await;
-    let failed = kubectl.fails("attach old").await;
-    assert!(failed.contains("node n4 runs an earlier version of Pontoon"), "{failed}");
     let mut open = kubectl.cluster.nodes.open.subscribe();
     open.wait_for(|count| *count == 0).await.unwrap();
 }
@@ -93,10 +90,6 @@ async fn debug_adds_a_container_or_copies_the_pod() {
     kubectl.ok(&format!("debug p --copy-to=copy --share-processes {debug}")).await;
     let names = kubectl.ok("get pod copy -o jsonpath={.spec.containers[*].name}").await;
     assert_eq!(names, "main debugger");
-    let outdated_node = "n4";
-    run_pod_on(&kubectl, "old", outdated_node, "Running").await;
-    let failed = kubectl.fails(&format!("debug old {debug}")).await;
-    assert!(failed.contains("does not support ephemeral containers"), "{failed}");
 }
 
 #[tokio::test]

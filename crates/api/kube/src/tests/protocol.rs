@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::Message;
 
-use super::cluster::{TestCluster, json_request, pod};
+use super::cluster::{TestCluster, pod};
 use super::fake_node::websocket_key;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -163,30 +163,6 @@ async fn only_websockets_and_spdy_are_upgraded() {
     let (head, _) = upgrade(&cluster, &exec, "SPDY/3.1").await;
     assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
     assert_eq!(*cluster.nodes.upgrades.lock(), ["websocket", "SPDY/3.1"]);
-}
-
-#[tokio::test]
-async fn nodes_of_an_earlier_version_get_only_what_they_serve() {
-    let cluster = TestCluster::start().await;
-    let outdated_node = "n4";
-    create_bound_pod(&cluster, "p", outdated_node).await;
-    let exec = "exec?command=sh&stdout=true";
-    for (path, protocol, code) in [
-        (exec, "websocket", 101),
-        (exec, "SPDY/3.1", 501),
-        ("attach?stdout=true", "websocket", 501),
-        ("portforward?ports=80", "websocket", 501),
-    ] {
-        let (head, _) = upgrade(&cluster, &format!("{PODS}/p/{path}"), protocol).await;
-        assert!(head.starts_with(&format!("HTTP/1.1 {code} ")), "{path} {protocol}: {head}");
-    }
-    let path = format!("{PODS}/p/ephemeralcontainers");
-    let mut changed = cluster.get(&path).await.json();
-    changed["spec"]["ephemeralContainers"] = json!([{"name": "debugger", "image": "i"}]);
-    let response = cluster.send(json_request(Method::PUT, &path, &changed)).await;
-    let (code, _, message) = response.error();
-    assert_eq!(code, 501);
-    assert!(message.contains("node n4 runs an earlier version"), "{message}");
 }
 
 #[tokio::test]

@@ -15,8 +15,6 @@ use tokio_util::sync::CancellationToken;
 use crate::call::ResourceCall;
 use crate::in_flight::InFlightGuard;
 
-use super::not_implemented;
-
 /// How much of a node's error response is read.
 const MAX_ERROR_BYTES: usize = 64 * 1024;
 
@@ -71,21 +69,6 @@ impl NodeResponse {
             };
             Some((chunk, response))
         })
-    }
-}
-
-/// Fails if the node's binary does not support this protocol version, and so lacks `feature`.
-pub(super) fn check_protocol(
-    call: &ResourceCall,
-    node: &str,
-    protocol: u32,
-    feature: &str,
-) -> Result<(), Status> {
-    match call.shared.nodes.protocol(node) {
-        Some(supported) if supported < protocol => Err(not_implemented(format!(
-            "node {node} runs an earlier version of Pontoon, which does not support {feature}: upgrade the node"
-        ))),
-        Some(_) | None => Ok(()),
     }
 }
 

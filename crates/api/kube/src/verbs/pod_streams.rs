@@ -21,9 +21,6 @@ use crate::query::KubeQuery;
 
 use super::{container, node_client, read, upgrade};
 
-/// The first protocol version whose nodes serve all of this. Earlier ones only run commands over a
-/// WebSocket.
-const STREAMS_PROTOCOL: u32 = 4;
 /// The headers of the client's request that the node gets.
 const REQUEST_HEADERS: [HeaderName; 4] =
     [SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, STREAM_PROTOCOL_VERSION];
@@ -100,7 +97,6 @@ async fn connect(mut call: ResourceCall, node: &str, path: &str) -> Result<Respo
     // These errors are last, because `kubectl` falls back to SPDY when the WebSocket fails, and
     // shows the error of that request.
     let protocol = requested_protocol(&mut call)?;
-    check_node(&call, node)?;
     let target = &call.target;
     let (namespace, name) = (encode(target.namespace().unwrap_or_default()), encode(target.name()));
     let uri = format!("/{}/{namespace}/{name}{path}", target.subresource());
@@ -128,17 +124,6 @@ fn requested_protocol(call: &mut ResourceCall) -> Result<HeaderValue, Status> {
         return Err(Status::bad_request("a request for an upgrade must not have a body"));
     }
     Ok(protocol)
-}
-
-/// Fails if the node's version of Pontoon is too old for the request.
-fn check_node(call: &ResourceCall, node: &str) -> Result<(), Status> {
-    let feature = match call.target.subresource() {
-        "exec" if upgrade::is_websocket(&call.headers) => return Ok(()),
-        "exec" => "exec over SPDY",
-        "attach" => "attach",
-        _ => "port-forward",
-    };
-    node_client::check_protocol(call, node, STREAMS_PROTOCOL, feature)
 }
 
 fn upgrade_request(

@@ -26,8 +26,8 @@ use super::publish;
 use crate::ledger::{Grant, LINK_SECONDS, Ledger};
 use crate::login::revoke_certificates;
 use crate::server::{PageBackend, link};
+use crate::sessions::Sessions;
 use crate::sessions::end_sessions;
-use crate::sessions::{PAGE_PROTOCOL, Sessions};
 use crate::{Action, Endpoint, PageUser, respond};
 
 const LINKS: &str = "/pontoon/v1/page-links";
@@ -53,14 +53,6 @@ impl PageCommands {
         own: Result<SocketAddr, String>,
     ) -> Result<Value, RpcError> {
         let store = &self.backend.manager.store;
-        if store.protocol() < PAGE_PROTOCOL {
-            return Err(RpcError::conflict(format!(
-                "the managers use protocol version {}, but the dashboard needs {PAGE_PROTOCOL}: \
-                 upgrade all managers (`pontoon node ls -o wide` shows their versions), then wait \
-                 an hour",
-                store.protocol()
-            )));
-        }
         match (request.method(), request.uri().path()) {
             (&Method::POST, LINKS) => {
                 let new = for_caller(read_json(request.into_body()).await?, caller)?;

@@ -17,11 +17,9 @@ use pontoon_acme_state::config::{
 };
 use pontoon_acme_state::state::{Account, Backoff, Record, STATE_KEY, Stored};
 use pontoon_acme_state::tsig::TsigKey;
-use pontoon_admin_types::cluster::status::Status;
 use pontoon_http::percent::encode;
 use pontoon_model::names::{ANNOTATION_REHEARSAL, NAMESPACE_SYSTEM};
 use pontoon_model::rehearsal::{Outlet, Rehearsal};
-use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -81,7 +79,6 @@ async fn enable(
         bail!("read the CA's terms at {terms}, and add --accept-terms if you agree to them");
     }
     check_rehearsal(client).await?;
-    check_protocol(client, &config).await?;
 
     let config = config.replacing(read(client, Config::NAME).await?);
     write(client, Config::NAME, &config).await?;
@@ -104,19 +101,6 @@ async fn check_rehearsal(client: &DaemonClient) -> anyhow::Result<()> {
     let allowed = system["metadata"]["annotations"][ANNOTATION_REHEARSAL].as_str();
     if allowed.is_some_and(|allowed| !Rehearsal::parse(allowed).allows(Outlet::Acme)) {
         bail!(Outlet::Acme.refusal());
-    }
-    Ok(())
-}
-
-/// A leader of an earlier version would take a configuration with Cloudflare for none.
-async fn check_protocol(client: &DaemonClient, config: &Config) -> anyhow::Result<()> {
-    if !config.dns.iter().any(|dns| matches!(dns.login, DnsLogin::Cloudflare(_))) {
-        return Ok(());
-    }
-
-    let status = client.get_as::<Status>("/pontoon/v1/status").await?;
-    if status.known.cluster_protocol.is_some_and(|protocol| protocol < STACK_SECRETS_PROTOCOL) {
-        bail!("to use Cloudflare, upgrade all managers and then wait an hour");
     }
     Ok(())
 }

@@ -45,7 +45,7 @@ use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::settings::{ENCRYPTION, IPV6_PREFIX, IPV6_RELAY, Setting};
 use pontoon_model::status::Status;
 use pontoon_model::traefik;
-use pontoon_model::tunnel::{TUNNEL_PROTOCOL, is_public};
+use pontoon_model::tunnel::is_public;
 use pontoon_store::{OpenError, Store, StoreConfig, StoreMember, StoreTuning};
 use pontoon_supervisor::essential;
 use pontoon_tokens::TokenKeys;
@@ -355,7 +355,7 @@ fn objects(store: &Store, membership: &Membership, dialects: &Dialects) -> Objec
     };
     let objects = Objects::with_config(store.clone(), config);
     let provided = traefik::definitions().chain(k3s_definitions());
-    objects.kinds().provide(traefik::TRAEFIK_PROTOCOL, provided);
+    objects.kinds().provide(provided);
     objects
 }
 
@@ -372,7 +372,6 @@ fn node_proxy(
     NodeApiProxy {
         dialer: dialer.clone(),
         node_records: node_records.clone(),
-        members: context.gossip.members(),
         cluster_cidr: context.membership.cluster_cidr,
     }
 }
@@ -462,7 +461,7 @@ async fn bootstrap_store(
     created.map_err(|status| RpcError::unavailable(status.message))?;
 
     let settings = first_settings(membership);
-    if !settings.is_empty() && store.protocol() >= TUNNEL_PROTOCOL {
+    if !settings.is_empty() {
         set_all(objects, settings).await.map_err(|status| RpcError::unavailable(status.message))?;
     }
     Ok(())

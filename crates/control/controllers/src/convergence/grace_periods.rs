@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use super::failover::set;
 use super::services::{create_service, ready_endpoints};
 use super::{SEEDS, deploy, deployment};
-use crate::node_lifecycle::GRACE_PROTOCOL;
 use crate::plan::Propagation;
 use crate::rebalancing::movable_pods;
 use crate::simulator::SimulatedWorld;
@@ -163,16 +162,12 @@ fn a_stateless_pod_needs_a_grace_period_only_if_it_tolerates_all_of_it() {
 }
 
 #[test]
-fn docker_tasks_and_older_protocols_get_no_grace_period() {
-    let task = with_database(0, &json!({LABEL_DOCKER_SERVICE: "db"}), &json!([]));
-    let mut upgrading = with_plain_database(0);
-    upgrading.cache.protocol = GRACE_PROTOCOL - 1;
-    for mut world in [task, upgrading] {
-        world.stop_node("a");
-        world.settle(0);
-        assert_eq!(appearance(&world), [false; 3]);
-        assert!(world.cache.node("a").unwrap().verdict().is_none());
-    }
+fn docker_tasks_get_no_grace_period() {
+    let mut world = with_database(0, &json!({LABEL_DOCKER_SERVICE: "db"}), &json!([]));
+    world.stop_node("a");
+    world.settle(0);
+    assert_eq!(appearance(&world), [false; 3]);
+    assert!(world.cache.node("a").unwrap().verdict().is_none());
 }
 
 #[test]

@@ -14,10 +14,6 @@ use pontoon_model::settings::{FAILOVER_DELAY, NODE_MONITOR_GRACE_PERIOD};
 
 use crate::{failover, fencing};
 
-/// The first protocol version with grace periods. Older managers only read `Ready`, and would send
-/// traffic and pods to a lost node.
-pub(crate) const GRACE_PROTOCOL: u32 = 10;
-
 /// What is left of a grace period.
 pub(super) struct GracePeriod {
     /// For the node and all its pods: the rest of `failover-delay`.
@@ -37,10 +33,7 @@ impl GracePeriod {
         let name = node.metadata.name.as_deref()?;
         // A node that has never reported was never ready.
         node.condition(NodeConditionType::Ready)?;
-        if cache.protocol < GRACE_PROTOCOL
-            || node.is_outage_published()
-            || fencing::is_out_of_service(cache, name)
-        {
+        if node.is_outage_published() || fencing::is_out_of_service(cache, name) {
             return None;
         }
 

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use pontoon_acme::{Account, Config, Record, Stored};
-use pontoon_apiserver::TRAFFIC_PROTOCOL;
 use pontoon_cache::operators::CERT_MANAGER;
 use pontoon_cache::{CacheChange, Key};
 use pontoon_controllers::ingress::certificate_keys;
@@ -30,7 +29,7 @@ use super::queue::ReconcileQueue;
 use crate::view::View;
 use steps::Certifier;
 
-/// How often it is checked whether the protocol version has Ingresses, and a rehearsal allows ACME.
+/// How often it is checked whether a disaster recovery drill allows ACME.
 const START_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest wait for a time of day, because the clock may be set meanwhile.
 const WAIT_MAX: Duration = Duration::from_hours(1);
@@ -46,9 +45,6 @@ pub(super) async fn run(leader: Leader, stop: CancellationToken) {
 }
 
 async fn reconcile_all(leader: Leader) {
-    while leader.objects.store().protocol() < TRAFFIC_PROTOCOL {
-        tokio::time::sleep(START_INTERVAL).await;
-    }
     let view = Arc::clone(&leader.view);
     // Custom kinds count, too: Gateways own hosts, and cert-manager's Certificates own Secrets.
     view.wait_until_listed(&[]).await;

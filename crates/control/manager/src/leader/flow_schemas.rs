@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::flowcontrol::v1::{FlowSchema, FlowSchemaCondition};
-use pontoon_apiserver::{Informer, ListOptions, Objects, TRAFFIC_PROTOCOL};
+use pontoon_apiserver::{Informer, ListOptions, Objects};
 use pontoon_model::conditions::{self, ConditionStatus};
 use pontoon_model::flow_control::{DANGLING, default_objects, reconcile};
 use pontoon_model::object::time;
@@ -19,7 +19,7 @@ use super::context::Leader;
 
 /// The pause in which changes gather.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The pause after an error, and while the protocol version lacks the kinds.
+/// The pause after an error.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Runs until `stop` is cancelled.
@@ -27,9 +27,6 @@ pub(super) async fn run(leader: Leader, stop: CancellationToken) {
     let objects = &leader.objects.without_plugins();
     let mut changes = Informer::of(objects, &[FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS], &stop);
     let keep = async {
-        while objects.store().protocol() < TRAFFIC_PROTOCOL {
-            sleep(RETRY_PAUSE).await;
-        }
         while changes.next().await.is_some() {
             sleep(PAUSE).await;
             while changes.next().now_or_never().flatten().is_some() {}

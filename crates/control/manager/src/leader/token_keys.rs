@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use pontoon_apiserver::{Patch, TOKENS_PROTOCOL, WriteOptions, WrittenPart};
+use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_cache::Key;
 use pontoon_controllers::PlanAction;
 use pontoon_model::status::Status;
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::context::Leader;
 
-/// How often the protocol version is checked until there is a key.
+/// The pause between attempts to create the first key.
 const CREATION_INTERVAL: Duration = Duration::from_secs(1);
 /// How often former keys are checked.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60 * 60);
@@ -37,10 +37,7 @@ pub(super) async fn run(mut leader: Leader, stop: CancellationToken) {
                         None => Ok(()),
                     }
                 }
-                None if leader.records.protocol() >= TOKENS_PROTOCOL => {
-                    leader.records.create_token_keys(now).await
-                }
-                None => Ok(()),
+                None => leader.records.create_token_keys(now).await,
             };
             if let Err(error) = result {
                 tracing::warn!(

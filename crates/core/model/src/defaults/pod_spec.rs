@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 use super::host_ports::set_host_ports;
 use super::{JsonObject, copy_missing, each_of, set_default, set_default_text, text, with};
 use crate::quantity;
-use crate::resource::Resource;
 
 /// The default permissions of files in volumes.
 const DEFAULT_FILE_MODE: i32 = 0o644;
@@ -42,13 +41,6 @@ pub(crate) fn set_requests(spec: &mut JsonObject) {
             with(container.get_mut("resources"), |all| copy_missing(all, "limits", "requests"));
         });
     }
-}
-
-/// Sets the requests in a workload's template, as the first release does. Its leader would do so in
-/// each ReplicaSet that it creates, and never find one with the Deployment's template.
-pub fn set_template_requests(resource: &Resource, object: &mut Value) {
-    let Some(path) = resource.pod_spec else { return };
-    with(path.split('.').try_fold(object, |value, field| value.get_mut(field)), set_requests);
 }
 
 /// Sets the defaults in the specification of a template that any version has set there. Templates

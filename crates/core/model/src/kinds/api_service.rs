@@ -10,7 +10,7 @@ use crate::defaults::{set, set_default, with};
 use crate::patch::{CONDITIONS, MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{condition, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
-use crate::resource::{ALL, Admission, Resource, Typed, resource, status, typed};
+use crate::resource::{ALL, Resource, Typed, resource, status, typed};
 use crate::validate::name::{dns_label_1035, dns_subdomain, path_segment};
 use crate::validate::{ErrorList, FieldPath, SPEC};
 
@@ -32,7 +32,6 @@ static RESOURCE: Resource = Resource {
             MergeField::of("status", &MergeType { name: "APIServiceStatus", fields: CONDITIONS }),
         ],
     },
-    admission: &[Admission::TrafficProtocol],
     printer: Printer {
         columns: &[
             NAME,

@@ -64,7 +64,7 @@ static RESOURCE: Resource = Resource {
             ),
         ],
     },
-    admission: &[Admission::TrafficProtocol, Admission::CertificateRequest],
+    admission: &[Admission::CertificateRequest],
     printer: Printer {
         columns: &[
             NAME,

@@ -50,7 +50,7 @@ static RESOURCE: Resource = Resource {
     },
     pod_spec: Some("spec.jobTemplate.spec.template.spec"),
     unsupported_fields: UNSUPPORTED,
-    admission: &[Admission::TimeZone, Admission::Volumes],
+    admission: &[Admission::TimeZone],
     role_access: RoleAccess::ViewAndEdit,
     printer: PRINTER,
     strategy: typed::<CronJob>(),

@@ -9,7 +9,7 @@ use crate::defaults::{set_default, with};
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{flag, list, or_none, scalar, text};
 use crate::printer::{AGE, NAME, Printer, age, boolean, name, string};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 use crate::unsupported::{NO_SELINUX, When, warn};
 use crate::validate::{ErrorList, SPEC, token_lifetime_fault};
 
@@ -33,7 +33,6 @@ static RESOURCE: Resource = Resource {
         ],
     },
     ignored_fields: &[warn(&["seLinuxMount"], When::True, NO_SELINUX)],
-    admission: &[Admission::Volumes],
     printer: Printer {
         columns: &[
             NAME,

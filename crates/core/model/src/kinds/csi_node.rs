@@ -7,7 +7,7 @@ use k8s_openapi::api::storage::v1::CSINode;
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::list;
 use crate::printer::{AGE, NAME, Printer, age, name, number};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 use crate::validate::name::qualified_name;
 use crate::validate::{ErrorList, SPEC, csi};
 
@@ -30,7 +30,6 @@ static RESOURCE: Resource = Resource {
             ),
         ],
     },
-    admission: &[Admission::Volumes],
     printer: Printer {
         columns: &[NAME, number("Drivers", "How many drivers the node has."), AGE],
         cells: |node, now| {

@@ -5,7 +5,7 @@ use k8s_openapi::api::storage::v1::CSIStorageCapacity;
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{text, text_or};
 use crate::printer::{NAME, Printer, name, string};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 use crate::validate::name::dns_subdomain;
 use crate::validate::{ErrorList, FieldPath, check_quantity, label_selector};
 
@@ -18,7 +18,6 @@ static RESOURCE: Resource = Resource {
         fields: &[MergeField::of("metadata", &OBJECT_META), MergeField::atomic("nodeTopology")],
     },
     quantities: &[&["capacity"], &["maximumVolumeSize"]],
-    admission: &[Admission::Volumes],
     printer: Printer {
         columns: &[
             NAME,

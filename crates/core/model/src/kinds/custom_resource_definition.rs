@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::defaults::with;
 use crate::object::TypedSlot;
 use crate::patch::{MergeField, MergeType, OBJECT_META};
-use crate::resource::{Admission, Resource, Strategy, Untyped, resource, status};
+use crate::resource::{Resource, Strategy, Untyped, resource, status};
 use crate::validate::definition_shape::DEFINITION;
 use crate::validate::{BadValue, ErrorList, FieldPath};
 
@@ -36,7 +36,6 @@ static RESOURCE: Resource = Resource {
             ),
         ],
     },
-    admission: &[Admission::TrafficProtocol],
     strategy: &DefinitionStrategy,
     ..resource!(
         "apiextensions.k8s.io",

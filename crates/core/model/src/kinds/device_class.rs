@@ -3,7 +3,7 @@
 use k8s_openapi::api::resource::v1::DeviceClass;
 
 use crate::printer::{AGE, NAME, Printer, age, name};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 use crate::validate::{ErrorList, SPEC, devices};
 
 /// The resource `deviceclasses`.
@@ -13,7 +13,6 @@ static RESOURCE: Resource = Resource {
     namespaced: false,
     has_generation: true,
     returns_deleted: true,
-    admission: &[Admission::TrafficProtocol],
     printer: Printer {
         columns: &[NAME, AGE],
         cells: |class, now| vec![name(class), age(class, now)],

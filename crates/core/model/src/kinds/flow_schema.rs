@@ -11,7 +11,7 @@ use crate::flow_control::{CATCH_ALL, DANGLING, EXEMPT, LAST_PRECEDENCE, mandator
 use crate::patch::{CONDITIONS, MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{NONE, condition, integer, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
-use crate::resource::{Admission, Resource, Typed, resource, status, typed};
+use crate::resource::{Resource, Typed, resource, status, typed};
 use crate::validate::name::{dns_label, dns_subdomain};
 use crate::validate::{ErrorList, FieldPath, SPEC};
 
@@ -35,7 +35,6 @@ static RESOURCE: Resource = Resource {
             MergeField::of("status", &MergeType { name: "FlowSchemaStatus", fields: CONDITIONS }),
         ],
     },
-    admission: &[Admission::TrafficProtocol],
     printer: Printer {
         columns: &[
             NAME,

@@ -7,7 +7,7 @@ use crate::defaults::{JsonObject, set, set_default, with};
 use crate::patch::{CONDITIONS, MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{UNKNOWN, integer, list, or_none, scalar, text};
 use crate::printer::{AGE, NAME, Printer, age, name, number, string};
-use crate::resource::{Admission, Resource, RoleAccess, Typed, resource, status, typed};
+use crate::resource::{Resource, RoleAccess, Typed, resource, status, typed};
 use crate::validate::{ErrorList, autoscaler};
 
 /// The resource `horizontalpodautoscalers`.
@@ -32,7 +32,6 @@ static RESOURCE: Resource = Resource {
         &["spec", "metrics", "*", "*", "target", "averageValue"],
         &["spec", "metrics", "*", "*", "target", "value"],
     ],
-    admission: &[Admission::TrafficProtocol],
     role_access: RoleAccess::ViewAndEdit,
     printer: PRINTER,
     strategy: typed::<HorizontalPodAutoscaler>(),

@@ -12,9 +12,7 @@ use crate::defaults::{set, set_default, with};
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::Printer;
 use crate::printer::value::list;
-use crate::resource::{
-    Admission, Resource, RoleAccess, StorageVersion, Typed, resource, status, typed,
-};
+use crate::resource::{Resource, RoleAccess, StorageVersion, Typed, resource, status, typed};
 use crate::validate::{ErrorList, FieldPath, read};
 
 /// The resource `horizontalpodautoscalers` in `autoscaling/v1`.
@@ -40,7 +38,6 @@ static RESOURCE: Resource = Resource {
             ),
         ],
     },
-    admission: &[Admission::TrafficProtocol],
     role_access: RoleAccess::ViewAndEdit,
     printer: Printer {
         cells: |autoscaler, now| (PRINTER.cells)(&to_v2(autoscaler.clone()), now),

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::printer::value::{NONE, text};
 use crate::printer::{NAME, Printer, name, string};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 use crate::validate::name::{dns_subdomain, path_segment};
 use crate::validate::{ADDRESS_RULE, ErrorList, FieldPath};
 
@@ -19,7 +19,6 @@ const PARENT: FieldPath<'static> = FieldPath::root("spec.parentRef");
 static RESOURCE: Resource = Resource {
     short_names: &["ip"],
     namespaced: false,
-    admission: &[Admission::TrafficProtocol],
     printer: Printer {
         columns: &[NAME, string("ParentRef", "The object that has the address.")],
         cells: |address, _| {

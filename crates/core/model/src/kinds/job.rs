@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::conditions::ConditionStatus;
 use crate::defaults::{JsonObject, each_of, set, set_default, with, workload};
 use crate::patch::{Atomic, MergeField, MergeType, OBJECT_META, POD_TEMPLATE_SPEC};
-use crate::resource::{Admission, Resource, RoleAccess, Typed, resource, status, typed};
+use crate::resource::{Resource, RoleAccess, Typed, resource, status, typed};
 use crate::unsupported::{UnsupportedField, When, reject};
 use crate::validate::{ErrorList, FieldPath, SPEC, job_spec, name};
 
@@ -37,7 +37,6 @@ static RESOURCE: Resource = Resource {
     pod_spec: Some("spec.template.spec"),
     unsupported_fields: UNSUPPORTED,
     // After a rollback of all managers, nobody would remove the finalizers of its pods.
-    admission: &[Admission::Volumes],
     role_access: RoleAccess::ViewAndEdit,
     printer: printer::PRINTER,
     strategy: typed::<Job>(),

@@ -7,7 +7,7 @@ use super::validating_admission_policy::{PARAMETER_KIND, parameter_kind};
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::list;
 use crate::printer::{AGE, NAME, Printer, age, name, number};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 
 /// The resource `mutatingadmissionpolicies`.
 pub const MUTATING_ADMISSION_POLICIES: &Resource = &RESOURCE;
@@ -41,7 +41,6 @@ static RESOURCE: Resource = Resource {
         },
         row_conditions: |_| None,
     },
-    admission: &[Admission::TrafficProtocol],
     strategy: typed::<MutatingAdmissionPolicy>(),
     ..resource!(
         "admissionregistration.k8s.io",

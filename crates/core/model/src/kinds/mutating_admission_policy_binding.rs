@@ -5,7 +5,7 @@ use k8s_openapi::api::admissionregistration::v1::MutatingAdmissionPolicyBinding;
 
 use super::validating_admission_policy_binding::PRINTER;
 use crate::patch::{MergeField, MergeType, OBJECT_META};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 
 /// The resource `mutatingadmissionpolicybindings`.
 pub const MUTATING_ADMISSION_POLICY_BINDINGS: &Resource = &RESOURCE;
@@ -28,7 +28,6 @@ static RESOURCE: Resource = Resource {
         ],
     },
     printer: PRINTER,
-    admission: &[Admission::TrafficProtocol],
     strategy: typed::<MutatingAdmissionPolicyBinding>(),
     ..resource!(
         "admissionregistration.k8s.io",

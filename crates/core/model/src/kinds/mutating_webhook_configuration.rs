@@ -5,7 +5,7 @@ use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 
 use super::validating_webhook_configuration::{PRINTER, WEBHOOK_FIELDS};
 use crate::patch::{MergeField, MergeType, OBJECT_META};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 
 /// The resource `mutatingwebhookconfigurations`.
 pub const MUTATING_WEBHOOK_CONFIGURATIONS: &Resource = &RESOURCE;
@@ -26,7 +26,6 @@ static RESOURCE: Resource = Resource {
         ],
     },
     printer: PRINTER,
-    admission: &[Admission::TrafficProtocol],
     strategy: typed::<MutatingWebhookConfiguration>(),
     ..resource!(
         "admissionregistration.k8s.io",

@@ -11,7 +11,7 @@ use crate::defaults::{JsonObject, each_of, set_default, with};
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::or_none;
 use crate::printer::{AGE, NAME, Printer, age, name, string};
-use crate::resource::{Admission, Resource, RoleAccess, Typed, resource, typed};
+use crate::resource::{Resource, RoleAccess, Typed, resource, typed};
 use crate::selector::ParsedLabelSelector;
 use crate::validate::name::port_name;
 use crate::validate::workload::check_label_selector;
@@ -43,7 +43,6 @@ static RESOURCE: Resource = Resource {
             ),
         ],
     },
-    admission: &[Admission::TrafficProtocol],
     role_access: RoleAccess::ViewAndEdit,
     printer: Printer {
         columns: &[NAME, string("Pod-Selector", "The pods to which the policy applies."), AGE],

@@ -8,7 +8,7 @@ use crate::names::{ANNOTATION_REPLICATION, FINALIZER_VOLUME_PROTECTION};
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{list, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, name, string, wide};
-use crate::resource::{Admission, Resource, Typed, resource, status, typed};
+use crate::resource::{Resource, Typed, resource, status, typed};
 use crate::unsupported::{UnsupportedField, When, reject};
 use crate::validate::persistent_volume;
 use crate::validate::{ErrorList, FieldPath, SPEC};
@@ -45,7 +45,6 @@ static RESOURCE: Resource = Resource {
     },
     quantities: &[&["spec", "capacity", "*"]],
     unsupported_fields: UNSUPPORTED,
-    admission: &[Admission::Volumes],
     printer: PRINTER,
     strategy: typed::<PersistentVolume>(),
     ..resource!("", "v1", "PersistentVolume", "persistentvolume", "persistentvolumes")

@@ -42,7 +42,7 @@ static RESOURCE: Resource = Resource {
         &["status", "allocatedResources", "*"],
     ],
     unsupported_fields: UNSUPPORTED,
-    admission: &[Admission::Volumes, Admission::StorageClass],
+    admission: &[Admission::StorageClass],
     limit_ranger: Some(&CLAIM_LIMITS),
     quota: QuotaUsage::Amounts(&AMOUNTS),
     role_access: RoleAccess::ViewAndEdit,

@@ -69,7 +69,6 @@ static RESOURCE: Resource = Resource {
         Admission::ServiceAccount,
         Admission::RuntimeClass,
         Admission::Priority,
-        Admission::PodVolumes,
         Admission::Networks,
     ],
     limit_ranger: Some(&POD_LIMITS),

@@ -10,7 +10,7 @@ use crate::flow_control::{CATCH_ALL, EXEMPT, mandatory_level};
 use crate::patch::{CONDITIONS, MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{NONE, text};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
-use crate::resource::{Admission, Resource, Typed, resource, status, typed};
+use crate::resource::{Resource, Typed, resource, status, typed};
 use crate::validate::{ErrorList, FieldPath, SPEC};
 
 const MAX_QUEUES: i32 = 10_000_000;
@@ -36,7 +36,6 @@ static RESOURCE: Resource = Resource {
             ),
         ],
     },
-    admission: &[Admission::TrafficProtocol],
     printer: Printer {
         columns: &[
             NAME,

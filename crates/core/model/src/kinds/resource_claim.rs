@@ -11,7 +11,7 @@ use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::list;
 use crate::printer::{AGE, NAME, Printer, age, name, string};
 use crate::quota::QuotaUsage;
-use crate::resource::{Admission, Resource, RoleAccess, Typed, resource, status, typed};
+use crate::resource::{Resource, RoleAccess, Typed, resource, status, typed};
 use crate::validate::{ErrorList, SPEC, devices};
 
 /// The resource `resourceclaims`.
@@ -25,7 +25,6 @@ static RESOURCE: Resource = Resource {
         name: "ResourceClaim",
         fields: &[MergeField::of("metadata", &OBJECT_META), MergeField::of("status", &STATUS)],
     },
-    admission: &[Admission::TrafficProtocol],
     quota: QuotaUsage::Amounts(&quota::AMOUNTS),
     role_access: RoleAccess::ViewAndEdit,
     printer: Printer {

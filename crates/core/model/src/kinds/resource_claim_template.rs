@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::defaults::devices::set_claim_defaults;
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::{AGE, NAME, Printer, age, name};
-use crate::resource::{Admission, Resource, RoleAccess, Typed, resource, typed};
+use crate::resource::{Resource, RoleAccess, Typed, resource, typed};
 use crate::validate::{ErrorList, SPEC, devices};
 
 /// The resource `resourceclaimtemplates`.
@@ -27,7 +27,6 @@ static RESOURCE: Resource = Resource {
             ),
         ],
     },
-    admission: &[Admission::TrafficProtocol],
     role_access: RoleAccess::ViewAndEdit,
     printer: Printer {
         columns: &[NAME, AGE],

@@ -7,7 +7,7 @@ use k8s_openapi::api::resource::v1::{ResourceSlice, ResourceSliceSpec};
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::text;
 use crate::printer::{AGE, NAME, Printer, age, name, string};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 use crate::validate::name::dns_subdomain;
 use crate::validate::{ErrorList, SPEC, devices};
 
@@ -37,7 +37,6 @@ static RESOURCE: Resource = Resource {
             ),
         ],
     },
-    admission: &[Admission::TrafficProtocol],
     printer: Printer {
         columns: &[
             NAME,

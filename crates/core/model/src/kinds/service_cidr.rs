@@ -9,7 +9,7 @@ use crate::names::SERVICE_CIDR_NAME;
 use crate::patch::{CONDITIONS, MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{list, scalar};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
-use crate::resource::{Admission, Resource, Typed, resource, status, typed};
+use crate::resource::{Resource, Typed, resource, status, typed};
 use crate::validate::{ErrorList, FieldPath, SPEC};
 
 /// The resource `servicecidrs`.
@@ -27,7 +27,6 @@ static RESOURCE: Resource = Resource {
             MergeField::of("status", &MergeType { name: "ServiceCIDRStatus", fields: CONDITIONS }),
         ],
     },
-    admission: &[Admission::TrafficProtocol],
     printer: Printer {
         columns: &[NAME, string("CIDRs", "The ranges of Services' addresses."), AGE],
         cells: |object, now| {

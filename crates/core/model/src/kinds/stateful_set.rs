@@ -9,8 +9,7 @@ use crate::printer::value::integer;
 use crate::printer::workload::{CONTAINERS, IMAGES, containers_and_images, replicas};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
 use crate::resource::{
-    Admission, PERSISTENT_VOLUME_CLAIMS, Resource, RoleAccess, SCALE, Typed, resource, status,
-    typed,
+    PERSISTENT_VOLUME_CLAIMS, Resource, RoleAccess, SCALE, Typed, resource, status, typed,
 };
 use crate::validate::name::dns_label;
 use crate::validate::workload::{check_selector_and_template, check_stateful_set_rolling_update};
@@ -44,7 +43,6 @@ static RESOURCE: Resource = Resource {
     pod_spec: Some("spec.template.spec"),
     quantities: &[&["spec", "volumeClaimTemplates", "*", "spec", "resources", "*", "*"]],
     // A leader of a former version would replace pods that may still run.
-    admission: &[Admission::Volumes],
     role_access: RoleAccess::ViewAndEdit,
     printer: Printer {
         columns: &[

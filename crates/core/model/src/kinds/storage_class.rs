@@ -8,7 +8,7 @@ use crate::defaults::{set_default, set_default_text};
 use crate::names::{ANNOTATIONS_DEFAULT_CLASS, PARAMETER_REPLICATED, PROVISIONER_LOCAL};
 use crate::printer::value::{flag, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, string};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 use crate::validate::name::qualified_name;
 use crate::validate::{ErrorList, FieldPath};
 
@@ -19,7 +19,6 @@ static RESOURCE: Resource = Resource {
     short_names: &["sc"],
     namespaced: false,
     returns_deleted: true,
-    admission: &[Admission::Volumes],
     printer: Printer {
         columns: &[
             NAME,

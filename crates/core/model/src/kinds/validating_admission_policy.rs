@@ -8,7 +8,7 @@ use crate::defaults::set;
 use crate::patch::{Atomic, MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{list, text};
 use crate::printer::{AGE, Column, NAME, Printer, age, name, number, string};
-use crate::resource::{Admission, Resource, Typed, resource, status, typed};
+use crate::resource::{Resource, Typed, resource, status, typed};
 
 /// The resource `validatingadmissionpolicies`.
 pub const VALIDATING_ADMISSION_POLICIES: &Resource = &RESOURCE;
@@ -57,7 +57,6 @@ static RESOURCE: Resource = Resource {
         },
         row_conditions: |_| None,
     },
-    admission: &[Admission::TrafficProtocol],
     strategy: typed::<ValidatingAdmissionPolicy>(),
     ..resource!(
         "admissionregistration.k8s.io",

@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{pairs, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 
 /// The resource `validatingadmissionpolicybindings`.
 pub const VALIDATING_ADMISSION_POLICY_BINDINGS: &Resource = &RESOURCE;
@@ -34,7 +34,6 @@ static RESOURCE: Resource = Resource {
         ],
     },
     printer: PRINTER,
-    admission: &[Admission::TrafficProtocol],
     strategy: typed::<ValidatingAdmissionPolicyBinding>(),
     ..resource!(
         "admissionregistration.k8s.io",

@@ -6,7 +6,7 @@ use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::list;
 use crate::printer::{AGE, NAME, Printer, age, name, number};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 
 /// The resource `validatingwebhookconfigurations`.
 pub const VALIDATING_WEBHOOK_CONFIGURATIONS: &Resource = &RESOURCE;
@@ -27,7 +27,6 @@ static RESOURCE: Resource = Resource {
         ],
     },
     printer: PRINTER,
-    admission: &[Admission::TrafficProtocol],
     strategy: typed::<ValidatingWebhookConfiguration>(),
     ..resource!(
         "admissionregistration.k8s.io",

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::defaults::set;
 use crate::printer::value::{flag, text};
 use crate::printer::{AGE, NAME, Printer, age, boolean, name, string};
-use crate::resource::{Admission, Resource, Typed, resource, status, typed};
+use crate::resource::{Resource, Typed, resource, status, typed};
 use crate::validate::name::dns_subdomain;
 use crate::validate::{ErrorList, SPEC};
 
@@ -17,7 +17,6 @@ static RESOURCE: Resource = Resource {
     namespaced: false,
     subresources: &[status("storage.k8s.io", "v1", "VolumeAttachment")],
     returns_deleted: true,
-    admission: &[Admission::Volumes],
     printer: Printer {
         columns: &[
             NAME,

@@ -4,7 +4,7 @@ use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 
 use crate::printer::value::text;
 use crate::printer::{AGE, NAME, Printer, age, name, string};
-use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::resource::{Resource, Typed, resource, typed};
 use crate::validate::name::qualified_name;
 use crate::validate::{ErrorList, FieldPath};
 
@@ -15,7 +15,6 @@ static RESOURCE: Resource = Resource {
     short_names: &["vac"],
     namespaced: false,
     returns_deleted: true,
-    admission: &[Admission::Volumes],
     printer: Printer {
         columns: &[NAME, string("DriverName", "The CSI driver of the volumes."), AGE],
         cells: |class, now| vec![name(class), text(class, "/driverName").into(), age(class, now)],

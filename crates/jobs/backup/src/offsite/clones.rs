@@ -19,7 +19,6 @@ use pontoon_apiserver::{DeleteOptions, WriteOptions};
 use pontoon_backoff::Schedule;
 use pontoon_cache::Key;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_cluster::tags;
 use pontoon_controllers::EventType;
 use pontoon_local_backups::requests::{JobError, NodeRequest, Outcome, client};
 use pontoon_local_volumes::volume_files::VolumeFiles;
@@ -31,7 +30,6 @@ use pontoon_model::pod_state::{PodConditionType, PodExt};
 use pontoon_model::resource::{
     LEASES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Resource,
 };
-use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::read_repository;
 use pontoon_volumes::backup_sets::BackupSet;
@@ -70,8 +68,7 @@ impl BackupCoordinator {
         occasion: &Occasion,
     ) -> Result<Option<Outcome>, JobError> {
         let plan = ClonePlan::of(&self.volumes.view.read(), set, Timestamp::now());
-        let Some(plan) = plan.filter(|plan| plan.is_wanted() && self.can_read_clones(&set.node))
-        else {
+        let Some(plan) = plan.filter(|plan| plan.is_wanted()) else {
             return Ok(None);
         };
 
@@ -140,14 +137,6 @@ impl BackupCoordinator {
         let options = DeleteOptions::default();
         let _sweep_retries = objects.delete(LEASES, namespace, &lease.meta.name, &options).await;
         result
-    }
-
-    /// An older node would start the pod, and an older leader would not clean up.
-    fn can_read_clones(&self, node: &str) -> bool {
-        let members = self.volumes.gossip_members.borrow();
-        let member = members.iter().find(|member| member.name == node);
-        member.is_some_and(|member| tags::protocol(member) >= STACK_SECRETS_PROTOCOL)
-            && self.volumes.objects.store().protocol() >= STACK_SECRETS_PROTOCOL
     }
 
     async fn note_failed_snapshot(&self, set: &BackupSet, error: &JobError) {

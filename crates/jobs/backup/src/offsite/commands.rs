@@ -102,7 +102,6 @@ fn describe_volume(SavedVolume { claim, uid, docker_name }: SavedVolume) -> Back
 
 impl BackupCoordinator {
     pub(super) async fn settings(&self) -> Result<BackupSettings, RpcError> {
-        self.check_protocol()?;
         read_settings(&self.volumes.objects).await?.ok_or_else(|| {
             RpcError::conflict("backups are not set up; run `pontoon backup setup TARGET`")
         })

@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use http::Method;
 use hyper::body::Incoming;
-use pontoon_apiserver::STORAGE_PROTOCOL;
 use pontoon_cluster::dialer::Reader;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::lines::JsonLines;
 use pontoon_cluster::rpc::{RpcError, read_json};
-use pontoon_cluster::tags;
 use pontoon_distribution::Images;
 use pontoon_http::full;
 use pontoon_local_backups::requests::{JobError, JobReport, NodeRequest, Outcome, PREFIX};
@@ -36,31 +34,18 @@ pub struct BackupCoordinator {
 }
 
 impl BackupCoordinator {
-    /// Fails while a manager could become the leader that would take no backups.
-    pub(super) fn check_protocol(&self) -> Result<(), RpcError> {
-        if self.volumes.objects.store().protocol() >= STORAGE_PROTOCOL {
-            return Ok(());
-        }
-        Err(RpcError::conflict(
-            "backups are not available yet; upgrade all managers to a version that supports \
-             backups, then wait an hour and try again",
-        ))
-    }
-
     pub(super) fn live_nodes(&self) -> Vec<String> {
         let members = self.volumes.gossip_members.borrow();
         members.iter().filter(|member| is_alive(member)).map(|it| it.name.clone()).collect()
     }
 
-    /// Fails unless a node is alive, and can take backups.
+    /// Fails unless a node is alive.
     pub(super) fn check_node(&self, node: &str) -> Result<(), JobError> {
         let members = self.volumes.gossip_members.borrow();
-        let why = match members.iter().find(|member| member.name == node && is_alive(member)) {
-            Some(member) if tags::protocol(member) >= STORAGE_PROTOCOL => return Ok(()),
-            Some(_) => "runs a version that doesn't support backups; see `pontoon upgrade`",
-            None => "does not respond",
-        };
-        Err(JobError::new(FailureKind::Node, format!("node {node} {why}")))
+        if members.iter().any(|member| member.name == node && is_alive(member)) {
+            return Ok(());
+        }
+        Err(JobError::new(FailureKind::Node, format!("node {node} does not respond")))
     }
 
     /// Whether a node's engine has anything to save.
@@ -76,7 +61,6 @@ impl BackupCoordinator {
     }
 
     /// Asks all nodes to drop unused metadata, and the nested repositories other than `existing`.
-    /// Nodes before 0.6.0 don't know this request.
     pub(super) async fn clean_caches(&self, existing: &[String]) {
         let body = serde_json::to_vec(existing).expect("plain data becomes JSON");
         self.send_to_all("clean-cache", &body).await;

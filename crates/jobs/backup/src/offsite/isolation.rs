@@ -7,7 +7,6 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use pontoon_local_backups::requests::{JobError, Need, NodeRequest, Outcome, client};
 use pontoon_local_volumes::backup_layout::{BackupTags, SavedVolume};
 use pontoon_model::backups::{BackupSettings, FailureKind, Isolation};
-use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_restic::{Nested, Purpose, Repository};
 use pontoon_volumes::backup_loans::Loan;
 use pontoon_volumes::{Loans, ReportStep};
@@ -20,12 +19,6 @@ const PROBED_NAME: &str = "probe";
 const LOAN_TIME_MAX: Duration = Duration::from_hours(48);
 
 impl BackupCoordinator {
-    /// Whether all nodes have a version that works with nested repositories.
-    pub(super) fn can_isolate(&self) -> bool {
-        self.volumes.objects.store().protocol() >= STACK_SECRETS_PROTOCOL
-            && self.live_nodes().iter().all(|node| Loans::new(&self.volumes).can_borrow(node))
-    }
-
     /// Lets a node run a job with no more access than that needs, and waits for its end. Dropping
     /// the future ends the job.
     pub(super) async fn run_on(

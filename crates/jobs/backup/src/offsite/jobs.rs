@@ -8,7 +8,6 @@ use pontoon_distribution::records::{ImageRecords, SharedImages};
 use pontoon_local_backups::requests::{JobError, NodeRequest, Outcome, SnapshotJob};
 use pontoon_local_volumes::backup_layout::{BackupKind, BackupTags};
 use pontoon_model::backups::FailureKind;
-use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_store::Read;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::read_repository;
@@ -72,7 +71,6 @@ impl BackupCoordinator {
         occasion: &Occasion,
     ) -> Result<Outcome, JobError> {
         // A dead node that has never had containers has its own problem, and none with backups.
-        // A node of an older version fails: nothing saves its containers and named volumes.
         let is_alive = self.live_nodes().iter().any(|name| name == node);
         if !has_snapshot && (!is_alive || !self.has_containers(node).await?) {
             return Ok(Outcome::default());
@@ -170,7 +168,7 @@ impl BackupCoordinator {
         set: &BackupSet,
         occasion: &Occasion,
     ) -> Result<Option<Outcome>, JobError> {
-        let source = set.dump.clone().filter(|_| self.knows_dumps(&set.node));
+        let source = set.dump.clone();
         let (Some(source), [(volume, files)]) = (source, &set.volumes[..]) else { return Ok(None) };
 
         let mut job = self.snapshot_job(BackupKind::Volumes, &set.node, occasion).await?;
@@ -182,14 +180,6 @@ impl BackupCoordinator {
         let request = NodeRequest::Dump { job, volume, source };
         let outcome = self.run_on(&set.node, &request, &*occasion.report).await?;
         Ok(outcome.snapshot.is_some().then_some(outcome))
-    }
-
-    /// Whether a node can make a dump, and every manager can restore it.
-    fn knows_dumps(&self, node: &str) -> bool {
-        let members = self.volumes.gossip_members.borrow();
-        let mut named = members.iter().filter(|member| member.name == node);
-        named.any(|member| tags::protocol(member) >= STACK_SECRETS_PROTOCOL)
-            && self.volumes.objects.store().protocol() >= STACK_SECRETS_PROTOCOL
     }
 
     /// A bind that is missing or empty must not leave the volumes of its pods without a backup.

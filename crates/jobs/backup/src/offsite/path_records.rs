@@ -17,7 +17,6 @@ use pontoon_model::mounted_paths::{CONTAINER_PREFIX, MountedPath, PathKind, Wish
 use pontoon_model::names::{BACKUP_PATHS_PREFIX, NAMESPACE_SYSTEM};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::CONFIG_MAPS;
-use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_model::status::Status;
 use pontoon_volumes::BindClaims;
 use serde_json::json;
@@ -75,10 +74,7 @@ impl BackupCoordinator {
         let mut result = BindClaims::new(&self.volumes).forget_released_binds().await;
         for (node, mounts) in &mut reports {
             refuse_target(mounts, target);
-            // A leader of an earlier version could not save them.
-            if self.volumes.objects.store().protocol() >= STACK_SECRETS_PROTOCOL {
-                BindClaims::new(&self.volumes).record_binds(node, mounts).await;
-            }
+            BindClaims::new(&self.volumes).record_binds(node, mounts).await;
             result = result.and(self.write_paths(node, mounts).await);
         }
 

@@ -118,7 +118,7 @@ impl<'a> Schedule<'a> {
         let mut plan = {
             let cache = coordinator.volumes.view.read();
             // A backup of what is not back yet would become the newest one.
-            if is_restoring(&cache) || coordinator.check_protocol().is_err() {
+            if is_restoring(&cache) {
                 return;
             }
             Plan::of(&cache)

@@ -140,7 +140,6 @@ impl BackupCoordinator {
         request: SetupRequest,
         report: Arc<ReportStep>,
     ) -> Result<SetupResult, RpcError> {
-        self.check_protocol()?;
         let objects = &self.volumes.objects;
         // Missing or invalid objects are replaced, but no password is for lack of a quorum.
         let present = match read_repository(objects).await {
@@ -207,7 +206,6 @@ impl BackupCoordinator {
         repository: &Repository,
         report: &Arc<ReportStep>,
     ) -> Result<bool, RpcError> {
-        let can_nest = self.can_isolate() && !request.single_repository;
         let original = original_repository(&self.volumes.objects).await?;
         match client(repository, true, report).open().await {
             Ok(opened) if original.as_ref() == Some(&opened.id) => {
@@ -217,16 +215,9 @@ impl BackupCoordinator {
                 "this backup target already stores volumes in separate repositories; to use \
                  --single-repository, choose an empty prefix in the bucket",
             )),
-            // A manager of an earlier version would hand the keys out.
-            Ok(opened) if opened.is_root && !can_nest && repository.id.is_none() => {
-                Err(RpcError::conflict(
-                    "this backup target needs a newer Pontoon version; upgrade all nodes with \
-                     `pontoon upgrade`, then wait an hour and try again",
-                ))
-            }
             Ok(opened) => Ok(opened.is_root),
             Err(error) if error.reason == Reason::NoRepository && repository.id.is_none() => {
-                Ok(can_nest && repository.credentials.is_some())
+                Ok(!request.single_repository && repository.credentials.is_some())
             }
             Err(error) => Err(refusal(error, request, repository)),
         }

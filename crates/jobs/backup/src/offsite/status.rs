@@ -169,8 +169,7 @@ fn gap(node: &str, reports: &Reports) -> Option<String> {
         Some(..PATHS_MAX) => None,
         Some(_) => Some(format!("Only {PATHS_MAX} of the paths on node {node} are listed.")),
         None => Some(format!(
-            "The list of paths on node {node} may be incomplete. The node is not responding or \
-             runs an older version."
+            "The list of paths on node {node} may be incomplete. The node is not responding."
         )),
     }
 }

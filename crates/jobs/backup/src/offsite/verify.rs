@@ -13,14 +13,12 @@ use jiff::Timestamp;
 use pontoon_admin_types::data::backups::{Verification, VerifiedVolume};
 use pontoon_admin_types::data::variant_name;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_cluster::tags;
 use pontoon_local_backups::requests::{JobError, NodeRequest, client};
 use pontoon_local_volumes::backup_layout::TaggedSnapshot;
 use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
 use pontoon_local_volumes::{Proof, Verdict, VerifyRequest};
 use pontoon_model::backups::{FailureKind, RestoreRecord, VerifyScope};
 use pontoon_model::names::ANNOTATION_RESTORE_STATUS;
-use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::read_repository;
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
@@ -205,17 +203,10 @@ impl BackupCoordinator {
 
     fn check_testable(&self, set: &BackupSet) -> Result<(), JobError> {
         self.check_node(&set.node)?;
-        let members = self.volumes.gossip_members.borrow();
-        let mut own = members.iter().filter(|member| member.name == set.node);
-
-        let why = if set.is_held {
-            "its data is being moved or restored"
-        } else if own.all(|member| tags::protocol(member) < STACK_SECRETS_PROTOCOL) {
-            "its node runs a version that doesn't support test restores; see `pontoon upgrade`"
-        } else {
-            return Ok(());
-        };
-        Err(JobError::new(FailureKind::Other, why))
+        if set.is_held {
+            return Err(JobError::new(FailureKind::Other, "its data is being moved or restored"));
+        }
+        Ok(())
     }
 
     fn verify_request(

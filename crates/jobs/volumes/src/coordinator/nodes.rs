@@ -6,12 +6,10 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use http::{Method, Response};
 use hyper::body::Incoming;
-use pontoon_apiserver::VOLUMES_PROTOCOL;
 use pontoon_cluster::dialer::Reader;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::lines::JsonLines;
 use pontoon_cluster::rpc::{RpcError, read_json};
-use pontoon_cluster::tags;
 use pontoon_http::{Body, full};
 use pontoon_local_volumes::PREFIX;
 use pontoon_local_volumes::requests::{StoredVolumes, TransferReport, TransferRequest};
@@ -33,10 +31,7 @@ impl VolumeCoordinator {
     /// The nodes that are alive, according to gossip.
     pub(crate) fn live_nodes(&self) -> Vec<String> {
         let members = self.gossip_members.borrow();
-        let can_copy = members
-            .iter()
-            .filter(|member| is_alive(member) && tags::protocol(member) >= VOLUMES_PROTOCOL);
-        can_copy.map(|member| member.name.clone()).collect()
+        members.iter().filter(|member| is_alive(member)).map(|member| member.name.clone()).collect()
     }
 
     /// Sends a request with a JSON body, and reads a JSON response.
@@ -72,10 +67,7 @@ impl VolumeCoordinator {
             }
             let error = read_json::<RpcError, _>(response.into_body()).await;
             Err(error.unwrap_or_else(|_| {
-                let message = format!(
-                    "node {node} returned {status}; it may be running an older version of Pontoon"
-                );
-                RpcError::new(status, message)
+                RpcError::new(status, format!("node {node} returned {status}"))
             }))
         })
     }

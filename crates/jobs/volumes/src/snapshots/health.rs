@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use pontoon_apiserver::{Patch, STORAGE_PROTOCOL, WriteOptions, WrittenPart};
+use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_local_volumes::requests::StoredVolumes;
@@ -53,11 +53,6 @@ impl CopyHealth {
         coordinator: &VolumeCoordinator,
         stored: &BTreeMap<String, StoredVolumes>,
     ) {
-        // An older leader would never remove the annotation.
-        if coordinator.objects.store().protocol() < STORAGE_PROTOCOL {
-            return;
-        }
-
         let changes = self.changes(&coordinator.view.read(), stored, Timestamp::now());
         for (volume, record) in changes {
             let text = record.map(|record| json!(record).to_string());

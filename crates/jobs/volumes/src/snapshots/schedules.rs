@@ -143,9 +143,6 @@ impl Schedules {
                     continue;
                 }
             }
-            if self.coordinator.check_protocol().is_err() {
-                continue;
-            }
             let scheduled = self.scheduled_sets();
             let is_due = self.reviewed_at.is_none_or(|at| at.elapsed() >= REVIEW_INTERVAL);
             if scheduled.is_empty() && self.reported.is_empty() && !is_due {

@@ -12,9 +12,6 @@ use crate::clock;
 use crate::error::object_error;
 use crate::storage::Storage;
 
-/// The first protocol version in which managers issue tokens of service accounts.
-pub const TOKENS_PROTOCOL: u32 = 4;
-
 /// What a service account says about its pods.
 #[derive(Default)]
 struct AccountSettings {
@@ -56,14 +53,8 @@ pub(crate) async fn admit_account(
     {
         pod["spec"]["imagePullSecrets"] = Value::from(image_pull_secrets);
     }
-    if storage.protocol() >= TOKENS_PROTOCOL {
-        if account_token::is_wanted(pod, automounts_token) {
-            account_token::mount(pod, &clock::generate_name(account_token::VOLUME_PREFIX));
-        }
-    } else if account_token::in_volumes(pod).next().is_some() {
-        let why = "volumes with a serviceAccountToken are served once all managers have run a version that supports \
-                   them for an hour";
-        return Err(Status::forbidden(PODS, name, why));
+    if account_token::is_wanted(pod, automounts_token) {
+        account_token::mount(pod, &clock::generate_name(account_token::VOLUME_PREFIX));
     }
     Ok(())
 }

@@ -19,10 +19,6 @@ use serde_json::Value;
 use crate::error::{object_error, read_error};
 use crate::storage::Storage;
 
-/// The first protocol version in which managers and nodes serve Ingresses, load balancers and
-/// NetworkPolicies.
-pub const TRAFFIC_PROTOCOL: u32 = 7;
-
 /// Gives a new object the defaults of its namespace's LimitRanges.
 pub(crate) async fn set_default_limits(
     storage: &Storage,
@@ -117,11 +113,6 @@ pub(crate) async fn apply_runtime_class(
         }
         found => found?.value().map_err(|e| object_error(&e))?,
     };
-    if storage.protocol() < TRAFFIC_PROTOCOL {
-        let why = "pods with a RuntimeClass are served once all managers have run a version \
-                   that supports them for an hour";
-        return Err(forbidden(why.to_owned()));
-    }
     runtime_class::apply(Some(&class), pod).map_err(forbidden)
 }
 

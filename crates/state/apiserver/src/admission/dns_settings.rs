@@ -9,15 +9,12 @@ use pontoon_model::dns_service;
 use pontoon_model::names::{DNS_SERVICE, NAMESPACE_SYSTEM};
 use pontoon_model::resource::{NAMESPACES, NODES, Resource, SERVICES};
 use pontoon_model::settings::dns::ForwardedZones;
-use pontoon_model::settings::{DNS_FORWARD, DNS_RECORDS, Setting};
+use pontoon_model::settings::{DNS_FORWARD, Setting};
 use pontoon_model::status::Status;
 use serde_json::Value;
 
 use crate::options::ListOptions;
 use crate::storage::Storage;
-
-/// Older managers reject every write of `kube-system` while it has a setting that they don't know.
-const DNS_SETTINGS_PROTOCOL: u32 = 10;
 
 pub(crate) fn applies_to(resource: &Resource, name: &str) -> bool {
     name == NAMESPACE_SYSTEM && resource == NAMESPACES
@@ -29,19 +26,9 @@ pub(crate) async fn check(
     old: Option<&Value>,
 ) -> Result<(), Status> {
     let forbidden = |why: String| Err(Status::forbidden(NAMESPACES, NAMESPACE_SYSTEM, &why));
-    let changed = |setting: Setting| {
-        text(new, setting).filter(|new| old.and_then(|old| text(old, setting)) != Some(*new))
-    };
-    let first = [DNS_FORWARD, DNS_RECORDS].into_iter().find(|one| changed(*one).is_some());
-    if let Some(Setting { name, .. }) = first
-        && storage.protocol() < DNS_SETTINGS_PROTOCOL
-    {
-        return forbidden(format!(
-            "{name} can be set once all managers have run a version that has it for an hour"
-        ));
-    }
-
-    let Some(Ok(zones)) = changed(DNS_FORWARD).map(str::parse::<ForwardedZones>) else {
+    let forward = text(new, DNS_FORWARD)
+        .filter(|new| old.and_then(|old| text(old, DNS_FORWARD)) != Some(*new));
+    let Some(Ok(zones)) = forward.map(str::parse::<ForwardedZones>) else {
         return Ok(());
     };
     let own = cluster_dns_addresses(storage).await?;

@@ -8,20 +8,12 @@ use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
 use serde_json::Value;
 
-use crate::admission::classes::TRAFFIC_PROTOCOL;
-use crate::storage::Storage;
-
 pub(crate) fn applies_to(resource: &Resource, name: &str) -> bool {
     name == NAMESPACE_SYSTEM && resource == NAMESPACES
 }
 
-/// Rejects a change of such a setting, unless an administrator makes it and all managers know it.
-pub(crate) async fn check(
-    storage: &Storage,
-    user: &Identity,
-    new: &Value,
-    old: Option<&Value>,
-) -> Result<(), Status> {
+/// Rejects a change of such a setting, unless an administrator makes it.
+pub(crate) async fn check(user: &Identity, new: &Value, old: Option<&Value>) -> Result<(), Status> {
     let is_changed = |setting: &Setting| {
         let annotation = setting.annotation();
         let [old, new] = [old.unwrap_or(&Value::Null), new]
@@ -29,13 +21,8 @@ pub(crate) async fn check(
         old != new
     };
     let changed = ALL.into_iter().filter(Setting::is_of_sign_in).find(is_changed);
-    let Some(Setting { name, .. }) = changed else { return Ok(()) };
-    let why = if !user.is_master() {
-        format!("only administrators (the group system:masters) can change the setting {name}")
-    } else if storage.protocol() < TRAFFIC_PROTOCOL {
-        format!("{name} can be set once all managers have run a version that has it for an hour")
-    } else {
-        return Ok(());
-    };
+    let Some(Setting { name, .. }) = changed.filter(|_| !user.is_master()) else { return Ok(()) };
+    let why =
+        format!("only administrators (the group system:masters) can change the setting {name}");
     Err(Status::forbidden(NAMESPACES, NAMESPACE_SYSTEM, &why))
 }

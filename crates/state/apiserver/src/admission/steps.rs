@@ -10,7 +10,6 @@ use pontoon_model::status::Status;
 use serde_json::Value;
 
 use crate::admission::caller::Caller;
-use crate::admission::classes::TRAFFIC_PROTOCOL;
 use crate::admission::pod_security::PodSecurity;
 use crate::admission::{
     account, classes, dns_settings, node_network, sign_in_settings, time_zone, volumes,
@@ -57,10 +56,7 @@ const MUTATIONS: &[Step<Mutate>] = &[
         run: |write, claim| Box::pin(volumes::set_default_class(write.storage, claim)),
     },
     Step {
-        applies: |write| {
-            write.resource == VOLUME_ATTRIBUTES_CLASSES
-                && write.storage.protocol() >= volumes::STORAGE_PROTOCOL
-        },
+        applies: |write| write.resource == VOLUME_ATTRIBUTES_CLASSES,
         run: |_, class| {
             volumes::protect_attributes_class(class);
             Box::pin(std::future::ready(Ok(())))
@@ -124,9 +120,7 @@ const CHECKS: &[Step<Check>] = &[
     },
     Step {
         applies: |write| sign_in_settings::applies_to(write.resource, write.name),
-        run: |write, new| {
-            Box::pin(sign_in_settings::check(write.storage, write.caller.user(), new, write.old))
-        },
+        run: |write, new| Box::pin(sign_in_settings::check(write.caller.user(), new, write.old)),
     },
     Step {
         applies: |write| dns_settings::applies_to(write.resource, write.name),
@@ -134,14 +128,7 @@ const CHECKS: &[Step<Check>] = &[
     },
     Step {
         applies: |write| node_network::applies_to(write.resource, write.name),
-        run: |write, new| {
-            Box::pin(node_network::check(
-                write.storage,
-                (write.resource, write.name),
-                new,
-                write.old,
-            ))
-        },
+        run: |write, new| Box::pin(node_network::check(write.storage, new, write.old)),
     },
     Step {
         applies: |write| crate::admission::pod_security::applies_to(write.resource),
@@ -149,9 +136,8 @@ const CHECKS: &[Step<Check>] = &[
     },
 ];
 
-/// Mutates a new object, unless some managers could not handle it.
+/// Mutates a new object.
 pub(crate) async fn mutate(write: &Subject<'_>, object: &mut Value) -> Result<(), Status> {
-    check_protocol(write, object)?;
     for step in MUTATIONS {
         if (step.applies)(write) {
             (step.run)(write, object).await?;
@@ -202,27 +188,6 @@ pub(crate) async fn check(write: &Subject<'_>, object: &Value) -> Result<(), Sta
         if (step.applies)(write) {
             (step.run)(write, object).await?;
         }
-    }
-    Ok(())
-}
-
-/// Rejects a new object that managers of an earlier protocol version could not handle.
-fn check_protocol(write: &Subject<'_>, object: &Value) -> Result<(), Status> {
-    let Subject { storage, resource, name, .. } = *write;
-    if networks::is_of_docker(object) {
-        networks::check_docker_protocol(
-            storage,
-            resource,
-            name,
-            "Docker's services and containers",
-        )?;
-    }
-    volumes::check_volumes_protocol(storage, resource, name, object)?;
-    volumes::check_csi_protocol(storage, resource, name, object)?;
-    if resource.admits(Admission::TrafficProtocol) && storage.protocol() < TRAFFIC_PROTOCOL {
-        let why = "this kind is served once all managers have run a version that supports it for \
-                   an hour";
-        return Err(Status::forbidden(resource, name, why));
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use pontoon_model::validate::FieldError;
 use serde_json::{Map, Value, json};
 
 use crate::allocation::external_ips::admit_external_ips;
-use crate::allocation::networks::{self, DOCKER_PROTOCOL, check_docker_protocol};
+use crate::allocation::networks::{self};
 use crate::allocation::ranges::ServiceRanges;
 use crate::allocation::{
     ADDRESS_PREFIX, Allocation, AllocationChanges, PORT_PREFIX, address_candidates, families,
@@ -141,13 +141,7 @@ impl ServiceAllocator<'_> {
 
     /// The node port of one of a service's ports, if it has one.
     fn port_allocation(&self, port: &Value) -> Option<Allocation> {
-        Some(Allocation::NodePort(node_port(port)?, self.allocated_protocol(port)))
-    }
-
-    /// The protocol for which a node port is allocated. Managers of former versions only know
-    /// allocations for all protocols.
-    fn allocated_protocol(&self, port: &Value) -> Option<&'static str> {
-        (self.storage.protocol() >= DOCKER_PROTOCOL).then(|| protocol(port))
+        Some(Allocation::NodePort(node_port(port)?, Some(protocol(port))))
     }
 
     /// Allocates the cluster IP and node ports that the Service lacks, and returns the changes to
@@ -163,14 +157,6 @@ impl ServiceAllocator<'_> {
         let is_api_service =
             (namespace, name) == (Some(names::NAMESPACE_DEFAULT), names::API_SERVICE);
         let any_port = new["metadata"]["annotations"][names::ANNOTATION_ANY_PORT] == "true";
-        if any_port {
-            check_docker_protocol(
-                self.storage,
-                SERVICES,
-                name,
-                "ports outside of the range of node ports",
-            )?;
-        }
         admit_external_ips(self.storage, self.ranges, name, new, old).await?;
         if let Some(spec) = new.get_mut("spec").and_then(Value::as_object_mut) {
             let prefix = self.admit_families(name, spec, old).await?;
@@ -243,8 +229,8 @@ impl ServiceAllocator<'_> {
         }));
         for port in ports.iter_mut().filter(|p| p.is_object()) {
             if node_port(port).is_none() {
-                let protocol = self.allocated_protocol(port);
-                let number = self.free_port(protocol, &used).await?.ok_or_else(range_exhausted)?;
+                let number =
+                    self.free_port(protocol(port), &used).await?.ok_or_else(range_exhausted)?;
                 used.insert(number);
                 port["nodePort"] = json!(number);
             }
@@ -262,7 +248,7 @@ impl ServiceAllocator<'_> {
     /// either: those that the service has, or is about to get.
     async fn free_port(
         &self,
-        protocol: Option<&'static str>,
+        protocol: &'static str,
         used: &BTreeSet<u16>,
     ) -> Result<Option<u16>, Status> {
         let (first, last) = self.ranges.node_ports;
@@ -276,7 +262,7 @@ impl ServiceAllocator<'_> {
         };
         let candidates = (0..count).map(port).filter(|port| !is_used(port));
         first_free(self.storage, PORT_PREFIX, candidates, |port| {
-            Allocation::NodePort(port, protocol)
+            Allocation::NodePort(port, Some(protocol))
         })
         .await
     }

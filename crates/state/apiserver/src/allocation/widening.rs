@@ -7,14 +7,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_model::host_networks::overlap;
-use pontoon_model::names::{ANNOTATION_SERVES_HANDOVERS, NAMESPACE_SYSTEM};
+use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::networks::OverlayNetwork;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{NAMESPACES, NETWORKS, NODES};
 use pontoon_model::settings::{
     CLUSTER_CIDR, EXTERNAL_IP_RANGES, INGRESS_ADDRESS, LOAD_BALANCER_POOL, Setting, wider_pod_range,
 };
-use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_model::status::Status;
 use pontoon_model::tunnel;
 use pontoon_store::Read;
@@ -85,10 +84,6 @@ fn reserved_for(
 }
 
 async fn stored_obstacle(storage: &Storage, range: Ipv4Net) -> Result<Option<String>, Status> {
-    if storage.protocol() < STACK_SECRETS_PROTOCOL {
-        return Ok(Some("all managers must have run 0.5.0 or later for an hour".to_owned()));
-    }
-
     let networks = storage.load_all(NETWORKS, None, Read::Linearizable).await?.objects;
     let nodes = storage.load_all(NODES, None, Read::Linearizable).await?.objects;
     let of_network = networks.iter().find_map(|network| obstacle_of_network(network, range));
@@ -105,11 +100,6 @@ fn obstacle_of_network(network: &Object, range: Ipv4Net) -> Option<String> {
 /// No daemon has reported on a Node without addresses.
 fn obstacle_of_node(node: &Object, range: Ipv4Net) -> Option<String> {
     let (name, addresses) = (&node.meta.name, node.typed::<Node>().ok()?.status?.addresses?);
-    // Handovers came with the same version as this setting.
-    if !node.meta.annotations.contains_key(ANNOTATION_SERVES_HANDOVERS) {
-        return Some(format!("Pontoon on node {name} cannot widen its range; upgrade it first"));
-    }
-
     let mut parsed = addresses.iter().filter_map(|entry| entry.address.parse::<Ipv4Addr>().ok());
     let hidden = parsed.find(|address| range.contains(address))?;
     Some(format!("it contains {hidden}, the address of node {name}"))

@@ -5,7 +5,6 @@ use pontoon_model::object::TypedSlot;
 use pontoon_model::resource::{Admission, NAMESPACES, Resource};
 use pontoon_model::status::Status;
 use pontoon_model::{defaults, quantity, times, validate};
-use pontoon_store::FIRST_PROTOCOL;
 use serde_json::{Value, json};
 
 use crate::allocation::{families, networks, service};
@@ -17,8 +16,6 @@ use crate::options::{FieldValidation, WrittenPart};
 
 pub(super) struct BuiltIn {
     pub(super) resource: &'static Resource,
-    /// The cluster's protocol version: the defaults are those that all managers agree on.
-    pub(super) protocol: u32,
 }
 
 impl Kind for BuiltIn {
@@ -64,9 +61,6 @@ impl Kind for BuiltIn {
     fn set_defaults(&self, object: &mut Value) {
         self.resource.strategy.set_defaults(object);
         pontoon_admission::set_defaults(self.resource, object);
-        if self.protocol == FIRST_PROTOCOL {
-            defaults::set_template_requests(self.resource, object);
-        }
     }
 
     fn merge(

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use pontoon_model::bookkeeping::HIDDEN_BOOKKEEPING_PROTOCOL;
 use pontoon_model::names::ANNOTATION_CONFIG_HASH as RECORD;
 use pontoon_model::resource::CONFIG_MAPS;
 use serde_json::{Value, json};
 
-use super::{fixture, fixture_with_protocol};
+use super::fixture;
 use crate::ClientRequest;
 use crate::options::{Configuration, Patch, WriteOptions, WrittenPart};
 
@@ -46,14 +45,11 @@ async fn no_write_of_a_client_changes_the_bookkeeping() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_can_write_bookkeeping_only_while_there_may_be_older_managers() {
-    for (protocol, is_stored) in
-        [(HIDDEN_BOOKKEEPING_PROTOCOL - 1, true), (HIDDEN_BOOKKEEPING_PROTOCOL, false)]
-    {
-        let fixture = fixture_with_protocol(protocol).await;
-        let client = fixture.without_plugins().hiding_bookkeeping();
-        let (body, options) = (config_map(&json!({RECORD: "sent"})), WriteOptions::default());
-        let created = client.create(CONFIG_MAPS, NAMESPACE, body, &options).await.unwrap();
-        assert_eq!(created.meta.annotations.contains_key(RECORD), is_stored);
-    }
+async fn a_client_cannot_write_bookkeeping() {
+    let fixture = fixture().await;
+    let client = fixture.without_plugins().hiding_bookkeeping();
+    let body = config_map(&json!({RECORD: "sent"}));
+    let created =
+        client.create(CONFIG_MAPS, NAMESPACE, body, &WriteOptions::default()).await.unwrap();
+    assert!(!created.meta.annotations.contains_key(RECORD));
 }

@@ -412,7 +412,7 @@ async fn a_stored_definition_takes_over_the_objects_of_a_provided_one() {
         "spec": {"group": GROUP, "scope": "Namespaced", "names": names, "versions": versions},
         "status": {"acceptedNames": names, "conditions": [{"type": "Established", "status": "True"}]},
     });
-    fixture.kinds().provide(0, [provided].into_iter());
+    fixture.kinds().provide([provided].into_iter());
     fixture.kinds().loaded_registry().await.unwrap();
     let widget = json!({"metadata": {"name": "w"}, "spec": {"color": "red"}});
     let created = fixture.make(fixture.widgets_in("v1"), widget).await.unwrap();

@@ -9,7 +9,7 @@ use pontoon_model::status::Status;
 use serde_json::{Value, json};
 
 use super::services::{patch_service, service_with};
-use super::{ObjectsFixture, assert_refused, fixture, fixture_with_protocol};
+use super::{ObjectsFixture, assert_refused, fixture};
 use crate::options::{Patch, WriteOptions, WrittenPart};
 
 async fn set_prefix(fixture: &ObjectsFixture, prefix: &str) -> Result<Object, Status> {
@@ -38,13 +38,7 @@ fn families(service: &Value) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_prefix_needs_new_managers_and_then_stays() {
-    assert_refused(
-        set_prefix(&fixture_with_protocol(7).await, "fd00::/64").await,
-        403,
-        "all managers",
-    );
-
+async fn the_prefix_cannot_change() {
     let fixture = fixture().await;
     for spec in [json!({"ipFamilies": ["IPv6"]}), json!({"ipFamilyPolicy": "RequireDualStack"})] {
         assert_refused(create(&fixture, "web", spec).await, 422, "ipv6-prefix=RANGE");

@@ -2,12 +2,10 @@
 //! and what managers of a former version cannot run.
 
 use pontoon_model::names::FINALIZER_JOB_TRACKING;
-use pontoon_model::resource::{CRON_JOBS, DEPLOYMENTS, JOBS, PODS, STATEFUL_SETS};
-use pontoon_store::FIRST_PROTOCOL;
+use pontoon_model::resource::{CRON_JOBS, JOBS, PODS};
 use serde_json::{Value, json};
 
-use super::{assert_refused, deployment, fixture, fixture_with_protocol, pod};
-use crate::VOLUMES_PROTOCOL;
+use super::{assert_refused, fixture, pod};
 use crate::object_ref::ObjectRef;
 use crate::options::{DeleteOptions, WriteOptions, WrittenPart};
 
@@ -75,32 +73,4 @@ async fn a_time_zone_must_exist() {
     fixture.make(CRON_JOBS, cron_job("Etc/UTC")).await.unwrap();
     let changed = fixture.put(CRON_JOBS, "a", cron_job("Mars/Olympus"), WrittenPart::None).await;
     assert_refused(changed, 422, "unknown time zone Mars/Olympus");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn new_kinds_wait_until_all_managers_support_them() {
-    let fixture = fixture_with_protocol(VOLUMES_PROTOCOL - 1).await;
-    let mut with_claim = pod("p");
-    let claim = json!({"claimName": "c"});
-    with_claim["spec"]["volumes"] = json!([{"name": "v", "persistentVolumeClaim": claim}]);
-    for (resource, body) in [(JOBS, job("a")), (STATEFUL_SETS, deployment("a")), (PODS, with_claim)]
-    {
-        let refused = fixture.make(resource, body).await;
-        assert_refused(refused, 403, "are served once all managers have run a version");
-    }
-    fixture.make(DEPLOYMENTS, deployment("a")).await.unwrap();
-    fixture.make(PODS, pod("p")).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn templates_get_requests_only_while_the_first_release_may_lead() {
-    let mut body = deployment("a");
-    let resources = "/spec/template/spec/containers/0/resources";
-    body["spec"]["template"]["spec"]["containers"][0]["resources"] =
-        json!({"limits": {"cpu": "1"}});
-    for (protocol, has_requests) in [(FIRST_PROTOCOL, true), (FIRST_PROTOCOL + 1, false)] {
-        let fixture = fixture_with_protocol(protocol).await;
-        let created = fixture.make(DEPLOYMENTS, body.clone()).await.unwrap().value().unwrap();
-        assert_eq!(created.pointer(resources).unwrap().get("requests").is_some(), has_requests);
-    }
 }

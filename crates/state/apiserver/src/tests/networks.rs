@@ -10,8 +10,8 @@ use pontoon_store::{DeleteRange, Range, Read, Txn};
 use proptest::prelude::{ProptestConfig, Strategy, proptest};
 use serde_json::{Value, json};
 
-use super::{ObjectsFixture, assert_refused, fixture, fixture_with_protocol, pod, service};
-use crate::allocation::networks::{DOCKER_PROTOCOL, attachments_of};
+use super::{ObjectsFixture, assert_refused, fixture, pod, service};
+use crate::allocation::networks::attachments_of;
 use crate::objects::Objects;
 use crate::options::{DeleteOptions, ListOptions, Patch, WriteOptions, WrittenPart};
 
@@ -323,25 +323,6 @@ async fn a_network_goes_with_its_last_member() {
     }
     finalize().await.unwrap();
     assert!(!fixture.exists(NETWORKS, "n").await);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn networks_wait_until_all_managers_support_them() {
-    let fixture = fixture_with_protocol(DOCKER_PROTOCOL - 1).await;
-    let mut any_port = service("s");
-    any_port["metadata"]["annotations"] = json!({"pontoon.io/any-port": "true"});
-    let mut task = pod("task");
-    task["metadata"]["labels"] = json!({"pontoon.io/docker-service": "web"});
-    for (resource, body) in [
-        (NETWORKS, network("n", json!({}))),
-        (PODS, in_networks(pod("p"), "n")),
-        (SERVICES, any_port),
-        (PODS, task),
-    ] {
-        let refused = fixture.make(resource, body).await;
-        assert_refused(refused, 403, "are served once all managers have run a version");
-    }
-    fixture.make(PODS, pod("p")).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

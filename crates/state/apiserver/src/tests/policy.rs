@@ -2,8 +2,8 @@
 
 use futures::future::join_all;
 use pontoon_model::resource::{
-    CONFIG_MAPS, INGRESS_CLASSES, INGRESSES, LIMIT_RANGES, NETWORK_POLICIES,
-    POD_DISRUPTION_BUDGETS, PODS, PRIORITY_CLASSES, RESOURCE_QUOTAS, RUNTIME_CLASSES, SERVICES,
+    CONFIG_MAPS, INGRESS_CLASSES, INGRESSES, LIMIT_RANGES, POD_DISRUPTION_BUDGETS, PODS,
+    PRIORITY_CLASSES, RESOURCE_QUOTAS, RUNTIME_CLASSES, SERVICES,
 };
 use pontoon_store::{DeleteRange, Read, Txn};
 use serde_json::{Value, json};
@@ -263,13 +263,4 @@ async fn a_resize_changes_nothing_but_resources() {
     assert_eq!(container["resources"], json!({"requests": {"cpu": "2"}}));
     assert_eq!((&container["image"], &resized["metadata"]["labels"]), (&json!("i"), &Value::Null));
     assert_eq!(resized["metadata"]["generation"], 2);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn network_policies_wait_until_all_managers_support_them() {
-    let policy = json!({"metadata": {"name": "a"}});
-    let older = super::fixture_with_protocol(crate::TRAFFIC_PROTOCOL - 1).await;
-    let refused = older.make(NETWORK_POLICIES, policy.clone()).await;
-    assert_refused(refused, 403, "is served once all managers have run a version");
-    fixture().await.make(NETWORK_POLICIES, policy).await.unwrap();
 }

@@ -6,8 +6,7 @@ use pontoon_model::resource::{NODES, SERVICES};
 use pontoon_store::{DeleteRange, Put, Range, Read, Txn};
 use serde_json::{Value, json};
 
-use super::{ObjectsFixture, assert_refused, fixture, fixture_with_protocol, service};
-use crate::allocation::networks::DOCKER_PROTOCOL;
+use super::{ObjectsFixture, assert_refused, fixture, service};
 use crate::allocation::ranges::{ClusterListener, ServiceRanges};
 use crate::objects::Objects;
 use crate::options::{DeleteOptions, Patch, WriteOptions, WrittenPart};
@@ -240,18 +239,6 @@ async fn a_node_port_can_belong_to_one_service_for_each_protocol() {
     patch_service(&fixture, "tcp", with_both).await.unwrap();
     assert_eq!(allocated_ports(&fixture).await, ["30053/TCP", "30053/UDP"]);
     fixture.remove(SERVICES, "tcp", &DeleteOptions::default()).await.unwrap();
-    assert!(allocated_ports(&fixture).await.is_empty());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn node_ports_are_for_all_protocols_until_all_managers_know_others() {
-    let fixture = fixture_with_protocol(DOCKER_PROTOCOL - 1).await;
-    fixture.make(SERVICES, service_at("a", "UDP", 30053)).await.unwrap();
-    assert_eq!(allocated_ports(&fixture).await, ["30053"]);
-    let taken = fixture.make(SERVICES, service_at("b", "TCP", 30053)).await;
-    assert_refused(taken, 422, "provided port is already allocated");
-    assert_eq!(fixture.allocator().release_orphans().await.unwrap(), 0);
-    fixture.remove(SERVICES, "a", &DeleteOptions::default()).await.unwrap();
     assert!(allocated_ports(&fixture).await.is_empty());
 }
 

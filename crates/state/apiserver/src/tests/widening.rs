@@ -1,12 +1,11 @@
 //! Tests for the setting that widens the range of pods.
 
-use pontoon_model::names::ANNOTATION_SERVES_HANDOVERS;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{NAMESPACES, NETWORKS, NODES};
 use pontoon_model::status::Status;
 use serde_json::json;
 
-use super::{ObjectsFixture, assert_refused, fixture, fixture_with_protocol};
+use super::{ObjectsFixture, assert_refused, fixture};
 use crate::options::{Patch, WriteOptions, WrittenPart};
 
 async fn widen(fixture: &ObjectsFixture, range: &str) -> Result<Object, Status> {
@@ -21,9 +20,9 @@ async fn set(fixture: &ObjectsFixture, name: &str, value: &str) -> Result<Object
     fixture.patch(NAMESPACES, None, "kube-system", &patch, WrittenPart::None, &options).await
 }
 
-async fn add_node(fixture: &ObjectsFixture, name: &str, address: &str, annotation: &str) {
+async fn add_node(fixture: &ObjectsFixture, name: &str, address: &str) {
     let node = json!({
-        "metadata": {"name": name, "annotations": {annotation: "true"}},
+        "metadata": {"name": name},
         "status": {"addresses": [{"type": "InternalIP", "address": address}]},
     });
     fixture.create(NODES, None, node, &WriteOptions::default()).await.unwrap();
@@ -32,7 +31,7 @@ async fn add_node(fixture: &ObjectsFixture, name: &str, address: &str, annotatio
 #[tokio::test(flavor = "multi_thread")]
 async fn the_range_of_pods_grows_only_over_unused_addresses() {
     let fixture = fixture().await;
-    add_node(&fixture, "a", "10.230.0.1", ANNOTATION_SERVES_HANDOVERS).await;
+    add_node(&fixture, "a", "10.230.0.1").await;
     let network = json!({"metadata": {"name": "back"}, "spec": {"subnet": "10.200.0.0/24"}});
     fixture.create(NETWORKS, Some("default"), network, &WriteOptions::default()).await.unwrap();
 
@@ -57,14 +56,4 @@ async fn the_range_of_pods_grows_only_over_unused_addresses() {
     ] {
         assert_refused(widen(&fixture, range).await, code, why);
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_range_of_pods_waits_for_older_versions() {
-    let range = "10.240.0.0/12";
-    assert_refused(widen(&fixture_with_protocol(8).await, range).await, 403, "all managers");
-
-    let fixture = fixture().await;
-    add_node(&fixture, "old", "192.0.2.1", "example.com/other").await;
-    assert_refused(widen(&fixture, range).await, 403, "node old");
 }

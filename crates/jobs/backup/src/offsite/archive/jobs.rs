@@ -12,7 +12,6 @@ use pontoon_local_volumes::wal_archive::{ArchiveSnapshot, DatabaseName, Lsn};
 use pontoon_model::backups::{ArchiveRecord, FailureKind};
 use pontoon_model::names::ANNOTATION_ARCHIVE_STATUS;
 use pontoon_model::resource::PERSISTENT_VOLUMES;
-use pontoon_model::stack::STACK_APPS_PROTOCOL;
 use pontoon_restic::{Client, Purpose, Repository, Snapshot};
 use pontoon_volumes::backup_access::read_repository;
 use pontoon_volumes::backup_loans::Loan;
@@ -85,7 +84,6 @@ impl BackupCoordinator {
         archived: Option<Lsn>,
     ) -> Result<Option<ServerState>, JobError> {
         let node = &server.node;
-        self.check_can_archive(node)?;
         let request = Inspection { server: server.location.clone(), keeps_slot, archived };
         let body = serde_json::to_vec(&request).expect("plain data becomes JSON");
         let body = self.send(node, "inspect-database", body).await?;
@@ -109,18 +107,6 @@ impl BackupCoordinator {
     ) -> Result<(), JobError> {
         let body = serde_json::to_vec(container).expect("plain data becomes JSON");
         self.send(node, "release-database", body).await.map(drop)
-    }
-
-    fn check_can_archive(&self, node: &str) -> Result<(), JobError> {
-        let members = self.volumes.gossip_members.borrow();
-        let member = members.iter().find(|member| member.name == node);
-        if member.is_none_or(|member| tags::protocol(member) >= STACK_APPS_PROTOCOL) {
-            return Ok(());
-        }
-        let message = format!(
-            "node {node} runs a version without point-in-time recovery; see `pontoon upgrade`"
-        );
-        Err(JobError::new(FailureKind::Node, message))
     }
 
     /// Lends the repository to the server's node for one snapshot with these tags. The result has

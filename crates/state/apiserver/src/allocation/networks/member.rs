@@ -19,7 +19,7 @@ use pontoon_store::{Compare, Read};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{FIELD, check_docker_protocol, refused};
+use super::{FIELD, refused};
 use crate::allocation::{Allocation, AllocationChanges, first_free, members_prefix};
 use crate::body::metadata_mut;
 use crate::clock;
@@ -139,7 +139,6 @@ pub(crate) async fn join_networks(
     let requests = match &asked {
         None => Vec::new(),
         Some(asked) => {
-            check_docker_protocol(storage, resource, name, "networks")?;
             parse_requests(asked.text).map_err(|why| invalid(resource, name, asked.text, &why))?
         }
     };

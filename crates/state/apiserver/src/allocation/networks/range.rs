@@ -13,7 +13,6 @@ use pontoon_model::status::{InnerReason, Status};
 use pontoon_store::Read;
 use serde_json::{Value, json};
 
-use super::check_docker_protocol;
 use super::subnet::{POOL, SUBNET_PREFIX, free_subnet};
 use crate::allocation::ranges::ServiceRanges;
 use crate::allocation::{AllocationChanges, settings};
@@ -37,7 +36,6 @@ pub(crate) async fn allocate_to_network(
     network: &mut Value,
     read: Read,
 ) -> Result<AllocationChanges, Status> {
-    check_docker_protocol(storage, NETWORKS, name, "networks")?;
     let stored = storage.load_all(NETWORKS, None, read).await?;
     let others = stored.objects.iter().map(Object::typed::<OverlayNetwork>);
     let others: Vec<OverlayNetwork> =
