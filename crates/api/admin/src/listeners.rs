@@ -5,9 +5,7 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
-use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::ingress::{BackendPod, HostSummary};
-use serde_json::{Value, json};
 
 use crate::member::Member;
 
@@ -27,23 +25,6 @@ type Listeners = BTreeMap<String, Vec<SocketAddrV4>>;
 async fn ask(member: &Member, node: &str) -> Listeners {
     let Ok(manager) = member.manager() else { return Listeners::new() };
     manager.dialer.get(node, PATH, TIMEOUT).await.unwrap_or_default()
-}
-
-/// Says why the port of a pod accepts no connections, and whether another one does. The problem is
-/// null if the port is open, or if that is not known.
-pub(crate) async fn check_port(
-    member: &Member,
-    node: &str,
-    uid: &str,
-    port: &str,
-) -> Result<Value, RpcError> {
-    member.manager()?;
-    let port = port.parse().map_err(|_| RpcError::bad_request(format!("{port:?} is no port")))?;
-
-    let listeners = ask(member, node).await.remove(uid);
-    let problem = listeners.as_ref().and_then(|listeners| problem(listeners, port));
-    let is_listening = listeners.is_some_and(|listeners| !listeners.is_empty());
-    Ok(json!({"problem": problem, "isListening": is_listening}))
 }
 
 /// Adds a problem to each host with a route to a port on which nothing listens.

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::daemon::Daemon;
 use crate::{
-    backups, ca, certificates, cluster, counts, encryption, images, ingress, listeners, nodes,
+    backups, ca, certificates, cluster, counts, encryption, images, ingress, nodes,
     paths, periodic_jobs, restore, shared, status, store, tunnel_trial, upgrade, users, volumes,
 };
 
@@ -187,9 +187,6 @@ async fn route_images(
         }
         (&Method::POST, ["images", "tag"]) => images::tag(daemon, query).await.map(|v| json(&v)),
         (&Method::POST, ["images", "pull"]) => images::pull(daemon, query, body).await,
-        (&Method::GET, ["nodes", node, "pods", uid, "ports", port]) => {
-            listeners::check_port(&daemon.member().await?, node, uid, port).await.map(|v| json(&v))
-        }
         (method, ["backups", rest @ ..]) => {
             backups::serve(daemon, method, rest, query, boxed(body)).await
         }

@@ -2,7 +2,7 @@
 
 mod acme;
 pub mod backup;
-pub mod build;
+mod build;
 mod checkout;
 mod context;
 mod db;
@@ -22,7 +22,7 @@ pub mod new_file;
 mod node;
 mod notify;
 mod operations;
-pub mod pod_problem;
+mod pod_problem;
 mod port_forward;
 mod project;
 pub mod ps;

@@ -36,7 +36,6 @@ pub const SERVER_COMMANDS: &[&str] = &[
     "machine",
     "members",
     "policy",
-    "run",
     "secrets-key",
     "service",
     "settings",

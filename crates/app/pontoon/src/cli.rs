@@ -20,13 +20,11 @@ mod page;
 mod policy;
 #[cfg(test)]
 mod reference;
-#[cfg(test)]
-mod released;
 mod secrets_key;
+mod service;
 mod settings;
 mod store;
 mod values;
-mod workload;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -56,9 +54,9 @@ pub(crate) use policy::{PolicyCommand, PolicyQuestion};
 use pontoon_client::cli::{ClientCommand, help};
 pub(crate) use pontoon_client::cli::{DATA_DIR, Global, OutputFormat, RUN_DIR, environment};
 pub(crate) use secrets_key::SecretsKeyCommand;
+pub(crate) use service::{ServiceCommand, ServiceRemoval};
 pub(crate) use settings::SettingsCommand;
 pub(crate) use store::{SnapshotCommand, StoreCommand};
-pub(crate) use workload::{DEMO_IMAGE, PortMapping, RunOptions, ServiceCommand, WaitOptions};
 
 /// Deploy and run containerized apps on your own Linux servers.
 #[derive(Parser)]
@@ -231,17 +229,8 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  docker save web:1 | pontoon image load -\n  pontoon image ls"
     )]
     Image(ImageCommand),
-    /// Create a plain Deployment and Service
-    #[command(
-        hide = true,
-        after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n  pontoon run hello --port 8080 --host hello.example.com\n\nTo scale the app, run `kubectl scale deployment hello --replicas 9`. To change the image, run `kubectl set image deployment/hello hello=IMAGE`. To remove the app, run `pontoon service rm hello`. If you want deploy plans and rollbacks, use `pontoon deploy --image` instead of this command."
-    )]
-    Run(RunOptions),
-    /// Run services from Compose files, like `docker stack deploy`
-    #[command(
-        hide = true,
-        after_help = "Examples:\n  pontoon compose up                                         runs what compose.yaml describes\n  pontoon compose convert | kubectl apply -f -"
-    )]
+    /// Convert a Compose file to Kubernetes manifests
+    #[command(after_help = "Examples:\n  pontoon compose convert | kubectl apply -f -")]
     Compose(Compose),
     /// Import services from another cluster, such as Docker Swarm
     #[command(
@@ -249,7 +238,7 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon import swarm --docker-host unix:///var/run/docker.sock --stack shop --dry-run"
     )]
     Import(ImportSource),
-    /// List and remove services
+    /// List and remove services, including those outside of stacks
     #[command(
         subcommand,
         after_help = "Examples:\n  pontoon service ls\n  pontoon service rm shop_worker"

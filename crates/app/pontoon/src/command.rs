@@ -1,9 +1,6 @@
 //! Dispatches commands to their modules.
 
 mod acl;
-mod application;
-mod application_ingress;
-mod application_wait;
 mod audit;
 mod ca;
 mod cert;
@@ -22,10 +19,10 @@ mod install;
 mod kv;
 mod lock;
 mod machine;
-mod pod_problem;
 mod policy;
 mod restore;
 mod secrets_key;
+mod service;
 mod settings;
 mod store;
 mod upgrade;
@@ -34,11 +31,9 @@ use std::process::ExitCode;
 
 use clap::CommandFactory;
 use pontoon_client::cli::{BackupCommand, BackupOptions, ClientCommand, ClusterChoice};
-use pontoon_client::command::{
-    dial_stdio, licenses, new_file, print_completion, ps, resolver, secret,
-};
+use pontoon_client::command::{dial_stdio, licenses, new_file, print_completion, resolver, secret};
 
-use crate::cli::{Cli, CliCommand, ServiceCommand};
+use crate::cli::{Cli, CliCommand};
 use crate::client::{DaemonClient, suggest_ssh};
 
 /// Runs a command.
@@ -100,15 +95,9 @@ async fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Lock(options) => return lock::run(options).await,
         CliCommand::Acl(command) => acl::run(&client, output, &command).await?,
         CliCommand::Image(command) => image::run(&client, output, command).await?,
-        CliCommand::Run(options) => application::run(&client, output, options).await?,
         CliCommand::Compose(options) => compose::run(output, options)?,
         CliCommand::Import(source) => import::run(&client, &global, source).await?,
-        CliCommand::Service(ServiceCommand::Ls(scope)) => {
-            ps::print_list(&client, output, &scope, "services", None).await?;
-        }
-        CliCommand::Service(ServiceCommand::Rm { names, namespace }) => {
-            application::remove(&client, output, &namespace, &names).await?;
-        }
+        CliCommand::Service(command) => service::run(&client, &global, command).await?,
         CliCommand::Ingress(command) => ingress::run(&client, &global, command).await?,
         CliCommand::Policy(command) => policy::run(&client, output, command).await?,
         CliCommand::Machine(command) => return machine::run(&global, command).await,

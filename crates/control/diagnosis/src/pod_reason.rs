@@ -28,7 +28,7 @@ fn line(Finding { cause, evidence, .. }: &Finding) -> Option<String> {
 }
 
 /// The node's whole message about an image. The cause's sentence may lack its advice.
-pub fn image_line(finding: &Finding) -> Option<String> {
+fn image_line(finding: &Finding) -> Option<String> {
     let PodCause::Container(_, ContainerCause::NoImage { reason, message, .. }) =
         finding.cause.of_pod()?
     else {

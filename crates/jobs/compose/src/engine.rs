@@ -73,6 +73,11 @@ impl DockerEngine {
         self.json(Method::POST, path, Some(body)).await
     }
 
+    /// Deletes an object.
+    pub(crate) async fn delete(&self, path: &str) -> ComposeResult<()> {
+        self.json(Method::DELETE, path, None).await.map(drop)
+    }
+
     async fn json(&self, method: Method, path: &str, body: Option<&Value>) -> ComposeResult<Value> {
         let (response, _connection) = self.answer(method, path, body).await?;
         let bytes = read(response).await?;

@@ -32,6 +32,7 @@ mod networks;
 mod objects;
 mod pasted;
 mod project;
+mod removal;
 mod semantics;
 mod service;
 mod short;
@@ -65,6 +66,7 @@ pub use lifetime::Lifetime;
 pub use listing::{DetailedListing, FileListing, copied_entries};
 pub use pasted::load_pasted;
 pub use project::{ProjectOptions, load};
+pub use removal::remove_project;
 pub use semantics::{ProjectPath, range_without};
 pub use service::{
     BuildSource, DependencyCondition, PullPolicy, ServiceBuild, ServiceDependency, ServicePlaces,

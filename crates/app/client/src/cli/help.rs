@@ -64,7 +64,7 @@ const GROUPS: &[Group] = &[
     Group {
         title: "Kubernetes, Consul and etcd",
         everyday: &[],
-        others: &["kubeconfig", "kv", "lock", "acl", "etcd-env"],
+        others: &["kubeconfig", "compose", "kv", "lock", "acl", "etcd-env"],
     },
     Group { title: "Other", everyday: &[], others: &["completion", "licenses", "hello"] },
 ];

@@ -1,4 +1,4 @@
-//! `pontoon build`, and the builds of `pontoon deploy` and `pontoon compose up`.
+//! `pontoon build`, and the builds of `pontoon deploy`.
 
 mod progress;
 
@@ -105,7 +105,7 @@ fn mentions_of(order: &BuildOrder) -> Mentions {
 
 /// # Errors
 /// If a name is invalid.
-pub fn parse_names(names: &[String]) -> anyhow::Result<Vec<ImageReference>> {
+fn parse_names(names: &[String]) -> anyhow::Result<Vec<ImageReference>> {
     let parse = |name: &String| {
         name.parse().with_context(|| {
             format!("{name:?} is not a valid image name; choose another with --tag")
@@ -140,7 +140,7 @@ fn read_secret((id, source): (String, SecretSource)) -> anyhow::Result<(String, 
 ///
 /// # Errors
 /// Why the build has failed.
-pub async fn order(stream: BoxedStream, build: LocalBuild) -> anyhow::Result<BuildSummary> {
+async fn order(stream: BoxedStream, build: LocalBuild) -> anyhow::Result<BuildSummary> {
     let build = LocalBuild { logins: DockerLogins::of_user(), ..build };
     let mut progress = BuildProgress::start();
     let built = order_build(stream, &build, &mut |event| progress.show(&event)).await;
@@ -167,7 +167,7 @@ pub(super) async fn order_project(
 /// # Errors
 /// If the daemon cannot be reached.
 #[cfg(unix)]
-pub async fn connect_to_node(global: &Global) -> anyhow::Result<BoxedStream> {
+async fn connect_to_node(global: &Global) -> anyhow::Result<BoxedStream> {
     let socket = global.run_dir.join("docker.sock");
     let stream = tokio::net::UnixStream::connect(&socket)
         .await
@@ -186,7 +186,7 @@ async fn connect_to_node(_: &Global) -> anyhow::Result<BoxedStream> {
 ///
 /// # Errors
 /// If the manager cannot be reached, or refuses.
-pub async fn connect_to_manager(
+async fn connect_to_manager(
     cluster: &DaemonClient,
     namespace: &str,
     stack: &str,

@@ -21,12 +21,12 @@ const HEALTHY: [&str; 6] =
     ["Running", "Completed", "Succeeded", "Terminating", "ContainerCreating", "PodInitializing"];
 
 /// Decodes a pod. Returns `None` if the JSON is not a valid pod.
-pub fn decode(pod: &Value) -> Option<Pod> {
+pub(super) fn decode(pod: &Value) -> Option<Pod> {
     Pod::from_json_value(pod).ok()
 }
 
 /// Why a pod does not run or is not ready. `None` if it is fine, or has been deleted meanwhile.
-pub async fn look_up(client: &DaemonClient, namespace: &str, name: &str) -> Option<String> {
+pub(super) async fn look_up(client: &DaemonClient, namespace: &str, name: &str) -> Option<String> {
     let path = format!("/pontoon/v1/pods/{}/{}/reason", encode(namespace), encode(name));
     client.get_as::<PodReason>(&path).await.ok()?.known.reason
 }

@@ -31,18 +31,21 @@ const HINTS: &[(&str, &str, &str)] = &[
         "update",
         "use `pontoon node drain`, `activate`, `promote` or `demote`. For labels, use `kubectl label node`",
     ),
+    ("compose", "up", "to deploy your Compose file, run `pontoon deploy`"),
+    ("compose", "down", "`pontoon stack rm NAME` removes a stack, and keeps its volumes"),
+    ("compose", "ps", "`pontoon ps NAME` lists the replicas of a stack or service"),
+    ("compose", "logs", "`pontoon logs NAME` shows the logs of a stack or service"),
     ("compose", "config", "to see the generated objects, run `pontoon compose convert`"),
     (
         "compose",
         "restart",
         "use `pontoon restart SERVICE` for a stack, or `kubectl rollout restart deployment NAME` for other apps",
     ),
-    ("compose", "build", BUILD),
-    ("compose", "--build", BUILD),
+    ("compose", "build", "`pontoon deploy` builds your images, and `pontoon build` builds one image"),
     (
         "compose",
         "pull",
-        "you don't need to pull first; `pontoon compose up` uses the latest image from the registry",
+        "you don't need to pull first; `pontoon deploy` uses the latest image from the registry",
     ),
     ("compose", "exec", "`pontoon exec -it PROJECT_SERVICE -- sh` runs a command"),
     (
@@ -51,15 +54,13 @@ const HINTS: &[(&str, &str, &str)] = &[
         "use `pontoon exec --new -it SERVICE -- sh` for a stack, or `kubectl run once -it --rm --image IMAGE` for other apps",
     ),
     ("compose", "scale", SCALE),
-    ("compose", "start", "`pontoon compose up` starts the services"),
-    ("compose", "stop", "`pontoon compose down` stops the services, and keeps their volumes"),
+    ("compose", "start", START),
+    ("compose", "stop", STOP),
     (
         "compose",
         "ls",
         "use `pontoon stack ls` to list stacks, or `pontoon service ls` to list services",
     ),
-    ("compose", "-v", VOLUMES_STAY),
-    ("compose", "--volumes", VOLUMES_STAY),
     ("node", "ps", "`pontoon ps -A -o wide` lists all pods with their nodes"),
     (
         "volume",
@@ -73,9 +74,11 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("machine", "active", "`echo $DOCKER_HOST` shows which machine `docker` uses"),
     ("machine", "config", "`pontoon machine env NAME` prints the settings for `docker`"),
     ("machine", "-y", "`pontoon machine rm` doesn't ask for confirmation"),
-    ("run", "-d", RUN),
-    ("run", "--name", RUN),
-    ("run", "-v", RUN),
+    (
+        "",
+        "run",
+        "to deploy an app, run `pontoon deploy --image nginx --name blog --volume data:/data`",
+    ),
     ("", "swarm", "use `pontoon init`, `join`, `leave` or `join-token` instead"),
     ("", "images", "`pontoon image ls` lists the images"),
     ("", "rmi", "`pontoon image rm NAME` removes an image"),
@@ -88,22 +91,15 @@ const HINTS: &[(&str, &str, &str)] = &[
         "rm",
         "use `pontoon stack rm NAME` for a stack, or `pontoon service rm NAME` for a service",
     ),
-    ("", "stop", "`pontoon stack stop NAME` stops a stack"),
-    ("", "start", "`pontoon stack start NAME` starts a stopped stack"),
+    ("", "stop", STOP),
+    ("", "start", START),
 ];
 
 /// The hint for `docker service scale`.
 const SCALE: &str = "to scale a service in a stack, run `pontoon scale web=3`";
 
-/// The hint for options of `docker run`.
-const RUN: &str =
-    "to deploy an app, run `pontoon deploy --image nginx --name blog --volume data:/data`";
-
-/// The hint for `docker compose build`.
-const BUILD: &str = "to build images, run `pontoon compose up --build` or `pontoon build`";
-
-/// The hint for `docker compose down --volumes`.
-const VOLUMES_STAY: &str = "volumes are kept. To delete a volume, run `pontoon volume rm NAME`";
+const STOP: &str = "`pontoon stack stop NAME` stops a stack";
+const START: &str = "`pontoon stack start NAME` starts a stopped stack";
 
 /// Replaces clap's suggestions in an error with our hint, if there is one.
 pub(super) fn explain(mut error: clap::Error, words: &[OsString]) -> clap::Error {

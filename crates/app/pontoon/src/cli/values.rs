@@ -4,11 +4,10 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 pub(super) use pontoon_client::cli::values::{
-    host_name, image, label, number, port_number, replicas, ssh_host, time_to_live,
+    image, label, number, port_number, ssh_host, time_to_live,
 };
 use pontoon_config::{HIGHEST_MAX_PODS, HIGHEST_POD_PIDS_LIMIT, longest_prefix, parse_range};
 
-use super::PortMapping;
 
 /// The address of the cluster's ports; 0.0.0.0 stands for all.
 pub(super) fn listen_address(text: &str) -> Result<Ipv4Addr, String> {
@@ -91,23 +90,6 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
     bytes
         .filter(|bytes| *bytes >= 16 << 20)
         .ok_or_else(|| format!("{text:?} is not a size of 16m or more, such as 2g"))
-}
-
-/// The port of a service and that of its containers, PORT[:CONTAINER-PORT].
-pub(super) fn ports(text: &str) -> Result<PortMapping, String> {
-    let (port, container_port) = text.split_once(':').unwrap_or((text, text));
-    let (port, container_port) = (port_number(port)?, port_number(container_port)?);
-    Ok(PortMapping { port, container_port, protocol: "TCP" })
-}
-
-/// The same with a protocol, PORT[:CONTAINER-PORT][/udp].
-pub(super) fn published_ports(text: &str) -> Result<PortMapping, String> {
-    match text.rsplit_once('/') {
-        Some((text, "udp")) => Ok(PortMapping { protocol: "UDP", ..ports(text)? }),
-        Some((text, "tcp")) => ports(text),
-        Some((_, other)) => Err(format!("{other:?} is neither tcp nor udp")),
-        None => ports(text),
-    }
 }
 
 /// The path of a Unix socket, unix://PATH.
@@ -240,8 +222,8 @@ mod tests {
             Cli::try_parse_from(command_line.split(' ')).map(drop).map_err(|e| e.to_string())
         };
         for (command_line, expected) in [
-            ("pontoon run a --replicas -1", "not a whole number from 0 to 2147483647"),
-            ("pontoon run a --replicas 3000000000", "not a whole number from 0 to 2147483647"),
+            ("pontoon deploy --replicas=-1", "not a whole number from 0 to 2147483647"),
+            ("pontoon deploy --replicas 3000000000", "not a whole number from 0 to 2147483647"),
             ("pontoon logs a --tail -1", "not a whole number"),
             ("pontoon daemon --node-name A_B", "is not a valid node name"),
             ("pontoon daemon --cgroup-parent ../x", "not a cgroup path"),
@@ -260,7 +242,7 @@ mod tests {
         for command_line in [
             "pontoon daemon --cgroup-parent /system/pontoon",
             "pontoon daemon --pod-pids-limit -1",
-            "pontoon run a --replicas 0",
+            "pontoon deploy --replicas 0",
             "pontoon join-token worker --rotate --ttl 0",
             "pontoon join-token worker --rotate --ttl 3650d",
         ] {
@@ -306,14 +288,8 @@ mod tests {
     #[test]
     fn error_messages_do_not_quote_rusts_parsers() {
         for arguments in [
-            "run a --port foo",
-            "run a --port 0",
-            "run a --port 80:http",
-            "run a --port 80:70000",
-            "run a --publish 80/sctp",
-            "run a --publish 0:80",
-            "run a --replicas many",
-            "run a --replicas -1",
+            "deploy --publish 70000",
+            "deploy --replicas many",
             "logs a --tail x",
             "hello --port 99999",
             "hello get http://a --times 1.5",
@@ -329,6 +305,7 @@ mod tests {
             "machine rm",
             "machine rm a --all",
             "service rm",
+            "service rm a --project b",
         ] {
             let command_line = std::iter::once("pontoon").chain(arguments.split(' '));
             let Err(error) = Cli::try_parse_from(command_line) else {

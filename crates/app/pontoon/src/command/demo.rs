@@ -1,5 +1,6 @@
 //! `pontoon demo`: runs an application on three local machines, kills one and shows the recovery.
 
+mod app;
 mod page;
 mod site;
 
@@ -20,7 +21,7 @@ use pontoon_model::pod_state::PodConditionType;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{application, machine};
+use super::machine;
 use crate::cli::{self, Global, OutputFormat};
 use crate::client::DaemonClient;
 use machine::progress;
@@ -147,21 +148,8 @@ async fn create_cluster(machines: &[Machine]) -> anyhow::Result<()> {
 /// Runs the application, and prints where its pods are.
 async fn deploy(client: &DaemonClient) -> anyhow::Result<()> {
     let started = Instant::now();
-    let options = cli::RunOptions {
-        name: "hello".to_owned(),
-        image: cli::DEMO_IMAGE.to_owned(),
-        replicas: u32::try_from(REPLICAS)?,
-        port: Some(cli::PortMapping { port: 80, container_port: 8080, protocol: "TCP" }),
-        node_port: false,
-        host: vec![site::HOST.to_owned()],
-        publish: Vec::new(),
-        env: Vec::new(),
-        namespace: "default".to_owned(),
-        // The demo shows the progress itself.
-        waiting: cli::WaitOptions { no_wait: true, ..cli::WaitOptions::default() },
-        args: Vec::new(),
-    };
-    application::run(client, OutputFormat::Table, options).await?;
+    app::create(client).await?;
+    progress(&format!("created deployment hello with {REPLICAS} replicas of {}", app::IMAGE));
     let pods =
         wait_for("six pods run", || ready_pods(client), |pods| pods.len() == REPLICAS).await?;
     progress(&format!("{REPLICAS} replicas run, {:.1} s later:", started.elapsed().as_secs_f64()));

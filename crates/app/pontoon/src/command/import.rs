@@ -23,9 +23,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let ImportSource::Swarm { docker_host, stack, secret, dry_run } = source;
     let options = ImportOptions { stack, secrets: read(secret)?, is_dry_run: dry_run };
-    // If the daemon isn't running, this error says how to start it.
-    client.connect().await?;
-    let engine = DockerEngine::connect(&docker_socket_in(&global.run_dir)).await?;
+    let engine = local_engine(client, global).await?;
     let swarm = DockerEngine::connect(&docker_host).await?;
     let spinner = output::spinner("reading the Swarm");
     pontoon_compose::import(&swarm, &engine, &options, &|event| show(&spinner, event)).await?;
@@ -34,7 +32,17 @@ pub(super) async fn run(
     output::print_result(global.output, &json!({ "result": done }), done)
 }
 
-fn show(spinner: &Spinner, event: StackEvent) {
+/// This node's Docker API.
+pub(super) async fn local_engine(
+    client: &DaemonClient,
+    global: &Global,
+) -> anyhow::Result<DockerEngine> {
+    // If the daemon isn't running, this error says how to start it.
+    client.connect().await?;
+    Ok(DockerEngine::connect(&docker_socket_in(&global.run_dir)).await?)
+}
+
+pub(super) fn show(spinner: &Spinner, event: StackEvent) {
     match event {
         StackEvent::Done(text) => spinner.note(&text),
         StackEvent::Notice(text) => spinner.note(&format!("warning: {text}")),

@@ -35,16 +35,6 @@ pub fn memory_limit(container: &Container) -> Option<i64> {
 }
 
 impl<'c> PodCase<'c> {
-    /// How a container has ended, if any ever has, even with code 0 or long ago. Init containers
-    /// are meant to end, and do not count.
-    pub fn any_exit(&self) -> Option<Exit> {
-        let statuses = self.pod.status.as_ref()?.container_statuses.as_ref()?;
-        statuses.iter().find_map(|status| {
-            let mut states = status.state.iter().chain(&status.last_state);
-            Some(self.exit(status, states.find_map(|state| state.terminated.as_ref())?))
-        })
-    }
-
     /// The first container that has ended with an error.
     pub(super) fn failed_container(&self) -> Option<Finding> {
         self.statuses().into_iter().find_map(|status| {
