@@ -50,7 +50,7 @@ pub use node::NodeCommand;
 pub use notify::{
     ChannelName, HistoryOptions, NewChannel, NotifyCommand, NotifyOptions, SilenceSubject,
 };
-pub use previews::{PreviewChanges, PreviewsOptions};
+pub use previews::PreviewChanges;
 pub use restore::{BackupRestore, RehearsalCommand};
 pub use top::{Top, TopOrder, TopSubject};
 pub use traffic::{RequestsOptions, TrafficOptions};

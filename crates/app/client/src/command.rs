@@ -70,7 +70,7 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Maintenance(options) => stack::adjust::maintenance(global, options).await?,
         ClientCommand::Updates(options) => stack::updates::run(global, options).await?,
         ClientCommand::Domain(options) => stack::domain::run(global, options).await?,
-        ClientCommand::Preview(options) => stack::previews::run_action(global, options).await?,
+        ClientCommand::Preview(options) => stack::previews::run(global, options).await?,
         ClientCommand::Promote(options) => stack::promote::run(global, options).await?,
         ClientCommand::Stack(options) => stack::run(global, options).await?,
         ClientCommand::Template(options) => template::run(global, options).await?,

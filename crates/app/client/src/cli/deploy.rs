@@ -5,12 +5,9 @@ use std::path::PathBuf;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use pontoon_model::grant::Grant;
-use pontoon_model::ingress_label::port_number;
-use pontoon_model::stack::DomainTarget;
 use pontoon_model::validate::name::dns_label;
 
 use super::cluster::ClusterChoice;
-use super::previews::PreviewsOptions;
 use super::values::{host_name, idle_time, number, replicas, time_to_live, variable};
 
 /// Which namespace a command is for.
@@ -356,54 +353,6 @@ pub enum StackCommand {
         #[arg(value_parser = number::<u32>)]
         number: Option<u32>,
     },
-    /// List a stack's preview environments, or choose which branches get a preview
-    #[command(
-        after_help = "Examples:\n  pontoon stack previews shop --domain preview.example.com --branches 'feat/*'\n  pontoon stack previews shop --copy-volumes --inherit DB_PASSWORD\n  pontoon stack previews shop\n  pontoon stack previews shop --off"
-    )]
-    Previews(PreviewsOptions),
-    /// Set environment variables and redeploy
-    #[command(
-        after_help = "Examples:\n  pontoon stack set shop MODE=live\n  TOKEN=… pontoon stack set shop TOKEN"
-    )]
-    Set {
-        /// Stack name
-        stack: String,
-        /// Variables to set. Leave out a value to take it from your shell
-        #[arg(required = true, value_name = "NAME[=VALUE]", value_parser = variable)]
-        variables: Vec<(String, String)>,
-        #[command(flatten)]
-        plan: PlanOptions,
-    },
-    /// Remove environment variables and redeploy
-    #[command(after_help = "Examples:\n  pontoon stack unset shop MODE")]
-    Unset {
-        /// Stack name
-        stack: String,
-        /// Variables to remove
-        #[arg(required = true, value_name = "NAME")]
-        names: Vec<String>,
-        #[command(flatten)]
-        plan: PlanOptions,
-    },
-    /// Add a custom domain to a service, with HTTPS. The domain is saved for later deploys
-    #[command(
-        after_help = "Examples:\n  pontoon stack domain shop shop.example.com web:8000\n  pontoon stack domain shop shop.example.com --remove"
-    )]
-    Domain {
-        /// Stack name
-        stack: String,
-        /// Domain name
-        #[arg(value_parser = host_name)]
-        host: String,
-        /// Compose service and container port to send requests to
-        #[arg(value_name = "SERVICE:PORT", required_unless_present = "remove", value_parser = domain_target)]
-        target: Option<DomainTarget>,
-        /// Remove the domain
-        #[arg(long, conflicts_with = "target")]
-        remove: bool,
-        #[command(flatten)]
-        plan: PlanOptions,
-    },
     /// Redeploy a stack. If it deploys from Git, the latest commit is built first
     #[command(after_help = "Examples:\n  pontoon stack redeploy shop")]
     Redeploy {
@@ -489,14 +438,6 @@ pub enum StackCommand {
         /// Stack name
         stack: String,
     },
-}
-
-pub(super) fn domain_target(text: &str) -> Result<DomainTarget, String> {
-    let parts = text.rsplit_once(':').filter(|(service, _)| !service.is_empty());
-    let target = parts.and_then(|(service, port)| {
-        Some(DomainTarget { service: service.to_owned(), port: port_number(port)? })
-    });
-    target.ok_or_else(|| format!("{text:?} is not SERVICE:PORT, such as web:8000"))
 }
 
 #[derive(Args)]

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use pontoon_model::ingress_label::port_number;
 use pontoon_model::stack::DomainTarget;
 
 use super::cluster::ClusterChoice;
-use super::deploy::{NamespaceChoice, PlanOptions, domain_target};
+use super::deploy::{NamespaceChoice, PlanOptions};
 use super::previews::PreviewChanges;
 use super::values::{host_name, replicas, variable};
 
@@ -141,6 +142,14 @@ pub enum DomainCommand {
     },
 }
 
+fn domain_target(text: &str) -> Result<DomainTarget, String> {
+    let parts = text.rsplit_once(':').filter(|(service, _)| !service.is_empty());
+    let target = parts.and_then(|(service, port)| {
+        Some(DomainTarget { service: service.to_owned(), port: port_number(port)? })
+    });
+    target.ok_or_else(|| format!("{text:?} is not SERVICE:PORT, such as web:8000"))
+}
+
 #[derive(Subcommand)]
 pub enum PreviewCommand {
     /// List the stack's previews
@@ -184,7 +193,7 @@ pub struct PromoteOptions {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub source: String,
     /// Stack to deploy the images to [default: the stack of the current directory]
-    #[arg(long, alias = "stack", value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, visible_alias = "stack", value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
     pub to: Option<String>,
     #[command(flatten)]
     pub plan: PlanOptions,

@@ -1,19 +1,8 @@
-//! Options of `stack previews`.
+//! Options of `preview enable`.
 
 use clap::Args;
 
 use super::values::{host_name, number, time_to_live, variable};
-
-#[derive(Args)]
-pub struct PreviewsOptions {
-    /// Stack name
-    pub stack: String,
-    #[command(flatten)]
-    pub changes: PreviewChanges,
-    /// Turn previews off, and erase all previews and their volumes
-    #[arg(long, conflicts_with = "PreviewChanges")]
-    pub off: bool,
-}
 
 /// The settings that change. The others stay.
 #[derive(Args, Default, PartialEq)]

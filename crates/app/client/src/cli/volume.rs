@@ -60,7 +60,6 @@ pub enum VolumeCommand {
     Erase(EraseOptions),
     /// Export a volume to a tar archive. Your app is paused briefly
     #[command(
-        visible_alias = "backup",
         after_help = "Examples:\n  pontoon volume export db-data --file db.tar\n  pontoon volume export db-data | zstd | ssh backup 'cat > db.tar.zst'"
     )]
     Export {

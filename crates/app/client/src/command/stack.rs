@@ -60,15 +60,6 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
         StackCommand::Show { .. } => show::stack(of(&chosen), output).await,
         StackCommand::History { .. } => show::history(of(&chosen), output).await,
         StackCommand::Logs { number, .. } => show::logs(of(&chosen), *number, output).await,
-        StackCommand::Set { stack, variables, plan } => {
-            env::set(deployer(stack, plan), variables).await
-        }
-        StackCommand::Unset { stack, names, plan } => {
-            env::unset(deployer(stack, plan), names).await
-        }
-        StackCommand::Domain { stack, host, target, plan, .. } => {
-            domain::set(deployer(stack, plan), host, target.as_ref(), false).await
-        }
         StackCommand::Redeploy { stack, plan } => redeploy(deployer(stack, plan)).await,
         StackCommand::Restore { stack, plan } => restore(deployer(stack, plan)).await,
         StackCommand::Stop { plan, .. } => set_stopped(deployer(&chosen, plan), true).await,
@@ -77,7 +68,6 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
         StackCommand::Wake { stack } => sleep::wake(of(stack), output).await,
         StackCommand::Grant { stack, grants } => grants::give(of(stack), grants, output).await,
         StackCommand::Revoke { stack, grants } => grants::revoke(of(stack), grants, output).await,
-        StackCommand::Previews(options) => previews::run(of(&options.stack), options, output).await,
         StackCommand::Unfollow { stack } => unfollow(of(stack), output).await,
         StackCommand::Rm { stack } => remove(of(stack), output).await,
     }

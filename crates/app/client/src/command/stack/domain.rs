@@ -1,4 +1,4 @@
-//! `pontoon domain` and `pontoon stack domain`.
+//! `pontoon domain`.
 
 use std::collections::BTreeSet;
 
@@ -118,7 +118,7 @@ fn remove_host_option(spec: &mut StackSpec, host: &str) -> bool {
 }
 
 /// Adds a domain, or removes it if there is no target.
-pub(super) async fn set(
+async fn set(
     deployer: Deployer<'_>,
     host: &str,
     target: Option<&DomainTarget>,

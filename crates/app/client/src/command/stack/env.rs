@@ -1,4 +1,4 @@
-//! `pontoon env`, and `pontoon stack set` and `unset`.
+//! `pontoon env`.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -96,7 +96,7 @@ async fn read_file(client: StackClient<'_>, path: &Path) -> anyhow::Result<Vec<(
     Ok(Vec::from_iter(variables))
 }
 
-pub(super) async fn set(
+async fn set(
     deployer: Deployer<'_>,
     variables: &[(String, String)],
 ) -> anyhow::Result<()> {
@@ -127,7 +127,7 @@ fn port_warning(version: &StackVersion, value: &str) -> Option<String> {
     })
 }
 
-pub(super) async fn unset(deployer: Deployer<'_>, names: &[String]) -> anyhow::Result<()> {
+async fn unset(deployer: Deployer<'_>, names: &[String]) -> anyhow::Result<()> {
     let argument = deployer.client.id().argument();
     let unset = |stack: &mut Stack| {
         let version = &mut stack.spec.version;

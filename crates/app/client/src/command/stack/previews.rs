@@ -1,4 +1,4 @@
-//! `pontoon preview`, `stack previews`, and the stack that `pontoon deploy --preview` deploys to.
+//! `pontoon preview`, and the stack that `pontoon deploy --preview` deploys to.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::chosen::ChosenStack;
 use super::client::{API, StackClient};
 use super::show;
 use crate::cli::{
-    Global, OutputFormat, PreviewChanges, PreviewCommand, PreviewsOptions, StackAction,
+    Global, OutputFormat, PreviewChanges, PreviewCommand, StackAction,
 };
 use crate::client::{DaemonClient, already_exists};
 use crate::output::{self, TextTable};
@@ -81,26 +81,19 @@ fn collection(client: StackClient<'_>) -> String {
     format!("{API}/namespaces/{}/stacks", client.namespace)
 }
 
-pub(in crate::command) async fn run_action(
+pub(in crate::command) async fn run(
     global: &Global,
     options: StackAction<PreviewCommand>,
 ) -> anyhow::Result<()> {
     let chosen = ChosenStack::find(global, options.choice).await?;
     let client = chosen.client();
-    let changes = match options.command.unwrap_or(PreviewCommand::List) {
-        PreviewCommand::Disable => return turn_off(client, global.output).await,
-        PreviewCommand::Rm { name } => return remove(client, &name, global.output).await,
-        PreviewCommand::List => PreviewChanges::default(),
-        PreviewCommand::Enable(changes) => {
-            ensure!(
-                chosen.stack.spec.previews.is_some() || changes.domain.is_some(),
-                are_off(client)
-            );
-            changes
-        }
-    };
-    run(client, &PreviewsOptions { stack: chosen.name.clone(), changes, off: false }, global.output)
-        .await
+    let output = global.output;
+    match options.command.unwrap_or(PreviewCommand::List) {
+        PreviewCommand::List => print_state(client, chosen.stack.clone(), output).await,
+        PreviewCommand::Enable(changes) => enable(&chosen, &changes).await,
+        PreviewCommand::Disable => turn_off(client, output).await,
+        PreviewCommand::Rm { name } => remove(client, &name, output).await,
+    }
 }
 
 async fn remove(parent: StackClient<'_>, name: &str, output: OutputFormat) -> anyhow::Result<()> {
@@ -116,28 +109,32 @@ async fn remove(parent: StackClient<'_>, name: &str, output: OutputFormat) -> an
     super::remove(StackClient { name: &StackName::of(stack).name, ..parent }, output).await
 }
 
-pub(super) async fn run(
-    client: StackClient<'_>,
-    options: &PreviewsOptions,
-    output: OutputFormat,
-) -> anyhow::Result<()> {
-    let mut parent = client.get().await?;
-    if options.off {
-        return turn_off(client, output).await;
-    }
-    if options.changes != PreviewChanges::default() {
-        parent = change(client, parent.spec.previews, &options.changes).await?;
+async fn enable(chosen: &ChosenStack, changes: &PreviewChanges) -> anyhow::Result<()> {
+    let client = chosen.client();
+    let mut parent = chosen.stack.clone();
+    ensure!(parent.spec.previews.is_some() || changes.domain.is_some(), are_off(client));
+    if *changes != PreviewChanges::default() {
+        parent = change(client, parent.spec.previews, changes).await?;
     }
 
-    let previews = children(client).await?;
-    let PreviewChanges { domain, copy_volumes, sleep_after, .. } = &options.changes;
+    let PreviewChanges { domain, copy_volumes, sleep_after, .. } = changes;
     let is_for_new = domain.is_some() || copy_volumes.is_some() || sleep_after.is_some();
-    if is_for_new && !previews.is_empty() {
+    if is_for_new && !children(client).await?.is_empty() {
         output::note(
             "--domain, --copy-volumes and --sleep-after don't affect previews that are already \
              deployed",
         );
     }
+    print_state(client, parent, chosen.output).await
+}
+
+/// Prints the preview settings and the previews.
+async fn print_state(
+    client: StackClient<'_>,
+    parent: Stack,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let previews = children(client).await?;
     output::note(&parent.spec.previews.as_ref().map_or_else(|| are_off(client), describe));
     list(parent, &previews, output)
 }
@@ -179,7 +176,6 @@ async fn change(
     present: Option<PreviewSettings>,
     changes: &PreviewChanges,
 ) -> anyhow::Result<Stack> {
-    ensure!(present.is_some() || changes.domain.is_some(), are_off(client));
     let written = write(client, patch(present.unwrap_or_default(), changes)?).await?;
     ensure!(written.spec.previews.is_some(), "the manager is too old; see `pontoon upgrade`");
 
