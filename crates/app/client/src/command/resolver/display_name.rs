@@ -1,18 +1,13 @@
 //! The names that people see for services and replicas: those of the plan and the dashboard.
 
-use std::io::{self, IsTerminal};
-
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_model::names::{ANNOTATION_DOCKER_NAME, ANNOTATION_SLOT};
 use serde::Deserialize;
 use serde_json::Value;
 
 /// Such as `shop_web` for a service, and `shop_web.1` for a replica. `None` if the object has only
-/// its name in Kubernetes, or the output is piped: scripts read that name.
+/// its name in Kubernetes.
 pub(in crate::command) fn display_name(metadata: &Value) -> Option<String> {
-    if !io::stdout().is_terminal() {
-        return None;
-    }
     let annotations = ObjectMeta::deserialize(metadata).ok()?.annotations?;
     let service = annotations.get(ANNOTATION_DOCKER_NAME)?;
     Some(match annotations.get(ANNOTATION_SLOT) {
