@@ -16,8 +16,8 @@ use serde_json::Value;
 
 use crate::daemon::Daemon;
 use crate::{
-    backups, ca, certificates, cluster, counts, encryption, images, ingress, nodes,
-    paths, periodic_jobs, restore, shared, status, store, tunnel_trial, upgrade, users, volumes,
+    backups, ca, certificates, cluster, counts, encryption, images, ingress, nodes, paths,
+    periodic_jobs, restore, shared, status, store, tunnel_trial, upgrade, users, volumes,
 };
 
 /// The path prefix of Pontoon's own requests.

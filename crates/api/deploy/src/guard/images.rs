@@ -46,7 +46,7 @@ pub(super) fn settle(old: Option<&Stack>, new: &mut Stack) {
     };
 }
 
-/// Tells `stack set`, `domain` and `start` from a deploy, for clients that don't say which it is.
+/// Tells `env set`, `domain` and `stack start` from a deploy, for clients that don't say which it is.
 fn changes_only_settings(old: &StackSpec, new: &StackSpec) -> bool {
     let settings = |version: &StackVersion| {
         let hosts = version.app.as_ref().map(|app| app.hosts.clone());

@@ -53,7 +53,7 @@ export function fromFile(values) {
         their contents inline, deploy from Git, or run the command below in your project directory.</p>` : ''}
       <div id="plan" class="plan" role="status">${plan?.view()}</div>`,
     command: isStack ? `pontoon deploy --name ${argumentOf({ namespace, name: name || 'NAME' })}${envFlags(variableNames(variables.text))}`
-      : isCompose ? `pontoon compose${values.name ? ` -p ${quote(values.name)}` : ''} -f FILE up`
+      : isCompose ? `pontoon compose${values.name ? ` -p ${quote(values.name)}` : ''} -f FILE convert | kubectl apply -f -${inNamespace(namespace)}`
         : `kubectl apply --server-side --force-conflicts -f FILE${inNamespace(namespace)}`,
     label: plan?.label ?? 'Check',
     isEmpty: !draft.text.trim() || !knowsRules(namespace),

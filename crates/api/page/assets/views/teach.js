@@ -35,15 +35,15 @@ export function teach(list) {
     const [title, text, line] = LESSONS[list];
     return empty(title, text, command(line + (list === 'networks' ? '' : inNamespace(namespace))));
   }
-  const line = `pontoon run hello --replicas 6 --port 80:8080${inNamespace(namespace)}`;
+  const line = `pontoon deploy --image pontoon.local/hello --replicas 6 --port 8080${inNamespace(namespace)}`;
   const buttons = html`<div class="buttons">
-    <button class="primary" title=${line} ?disabled=${!isWritable()} @click=${() => runHello(namespace)}>Run hello</button>
+    <button class="primary" ?disabled=${!isWritable()} @click=${() => runHello(namespace)}>Run hello</button>
     <button ?disabled=${!isWritable()} @click=${openDeploy}>Deploy your own</button></div>`;
   return empty('Nothing runs here yet', 'Start six replicas of a small web server. Its image is built in, so it needs no registry.',
     command(line), may('create', { kind: 'Deployment', namespace, name: '' }) ? buttons : '');
 }
 
-/** Makes the same objects as `pontoon run`. @param {string} namespace */
+/** Creates a Deployment and a Service, which needs no access to stacks. @param {string} namespace */
 async function runHello(namespace) {
   const labels = { app: 'hello' };
   const metadata = { name: 'hello', labels };

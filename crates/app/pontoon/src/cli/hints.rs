@@ -41,7 +41,11 @@ const HINTS: &[(&str, &str, &str)] = &[
         "restart",
         "use `pontoon restart SERVICE` for a stack, or `kubectl rollout restart deployment NAME` for other apps",
     ),
-    ("compose", "build", "`pontoon deploy` builds your images, and `pontoon build` builds one image"),
+    (
+        "compose",
+        "build",
+        "`pontoon deploy` builds your images, and `pontoon build` builds one image",
+    ),
     (
         "compose",
         "pull",

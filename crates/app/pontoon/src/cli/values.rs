@@ -8,7 +8,6 @@ pub(super) use pontoon_client::cli::values::{
 };
 use pontoon_config::{HIGHEST_MAX_PODS, HIGHEST_POD_PIDS_LIMIT, longest_prefix, parse_range};
 
-
 /// The address of the cluster's ports; 0.0.0.0 stands for all.
 pub(super) fn listen_address(text: &str) -> Result<Ipv4Addr, String> {
     match text.parse::<Ipv4Addr>() {

@@ -30,7 +30,7 @@ export async function aLinkSignsInOnce() {
 /** @param {Page} page */
 export async function onePressRunsHello(page) {
   await visit(page, 'apps?ns=default');
-  await sees(page.locator('.empty'), 'pontoon run hello --replicas 6 --port 80:8080');
+  await sees(page.locator('.empty'), 'pontoon deploy --image pontoon.local/hello --replicas 6 --port 8080');
   await audit(page, 'the empty list');
   await button(page, 'Run hello').click();
   await sees(details(page), '6/6 ready');

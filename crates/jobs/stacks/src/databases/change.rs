@@ -177,7 +177,7 @@ impl DatabaseChange<'_> {
         loop {
             let deleted = || DatabaseError::Deleted(self.stack.name.clone());
             let (stack, history) = self.load().await?.ok_or_else(deleted)?;
-            // A later `stack set` keeps the request, but not the adjustment.
+            // A later `env set` keeps the request, but not the adjustment.
             let own =
                 history.iter().find(|it| it.spec.request == request && it.is_database_change());
             match own.map(|own| (&own.status, own.spec.number)) {

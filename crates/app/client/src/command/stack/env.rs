@@ -96,10 +96,7 @@ async fn read_file(client: StackClient<'_>, path: &Path) -> anyhow::Result<Vec<(
     Ok(Vec::from_iter(variables))
 }
 
-async fn set(
-    deployer: Deployer<'_>,
-    variables: &[(String, String)],
-) -> anyhow::Result<()> {
+async fn set(deployer: Deployer<'_>, variables: &[(String, String)]) -> anyhow::Result<()> {
     note_unused(deployer.client, variables.iter().map(|(name, _)| name)).await?;
     if let Some((_, port)) = variables.iter().rfind(|(name, _)| name == "PORT")
         && let Some(warning) = port_warning(&deployer.client.get().await?.spec.version, port)

@@ -14,9 +14,7 @@ use serde_json::{Value, json};
 use super::chosen::ChosenStack;
 use super::client::{API, StackClient};
 use super::show;
-use crate::cli::{
-    Global, OutputFormat, PreviewChanges, PreviewCommand, StackAction,
-};
+use crate::cli::{Global, OutputFormat, PreviewChanges, PreviewCommand, StackAction};
 use crate::client::{DaemonClient, already_exists};
 use crate::output::{self, TextTable};
 

@@ -25,9 +25,12 @@ pub(super) async fn create(client: &DaemonClient) -> anyhow::Result<()> {
 fn deployment() -> Value {
     let labels = json!({ "app": "hello" });
     // The app puts these into its responses.
-    let env =
-        [("POD_NAME", "metadata.name"), ("POD_IP", "status.podIP"), ("NODE_NAME", "spec.nodeName")]
-            .map(|(name, path)| json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}}));
+    let env = [
+        ("POD_NAME", "metadata.name"),
+        ("POD_IP", "status.podIP"),
+        ("NODE_NAME", "spec.nodeName"),
+    ]
+    .map(|(name, path)| json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}}));
     let container = json!({
         "name": "hello",
         "image": IMAGE,
