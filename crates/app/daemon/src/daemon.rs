@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use futures::FutureExt;
-use pontoon_agent::{DockerRoot, RemovalScope};
+use pontoon_agent::{DockerRoot, OutdatedPods, RemovalScope};
 use pontoon_api_docker::DockerSymlink;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::tls::provider;
-use pontoon_config::DaemonConfig;
+use pontoon_config::{DaemonConfig, OLDEST_PROTOCOL};
 use pontoon_distribution::OWN_BINARY;
 use pontoon_files::LockedFile;
 use pontoon_model::names::{DOCKER_CONTAINERS_DIRECTORY, DOCKER_NETWORKS_DIRECTORY};
@@ -69,6 +69,9 @@ impl Daemon {
         if config.socket().as_os_str().len() > SOCKET_PATH_MAX {
             return Err(DaemonStartError::SocketPath(config.socket()));
         }
+        if config.protocol < OLDEST_PROTOCOL {
+            return Err(DaemonStartError::PinnedProtocol(config.protocol));
+        }
         raise_open_files_limit();
         lower_oom_score();
         let has_booted = repair::is_first_start_since_boot(&config);
@@ -76,6 +79,10 @@ impl Daemon {
         for dir in [&config.data_dir, &config.run_dir] {
             make_private_dir(dir)?;
             locks.push(lock_dir(dir)?);
+        }
+        // Before anything changes, so that the old binary can still take these pods back.
+        if let Some(pods) = OutdatedPods::find(&config.run_dir).await {
+            return Err(pods.into());
         }
         migrations::run(&config.data_dir)?;
         pontoon_supervisor::install(&config.run_dir);

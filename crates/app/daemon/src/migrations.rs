@@ -10,13 +10,15 @@
 //!
 //! Each has its own file, with a before-and-after test.
 
+mod container_logs;
+
 use std::io;
 use std::path::Path;
 
 use crate::daemon::DaemonStartError;
 
 /// All migrations, in the order in which they run. Add new ones at the end.
-const MIGRATIONS: &[Migration] = &[];
+const MIGRATIONS: &[Migration] = &[container_logs::MIGRATION];
 
 struct Migration {
     /// What it does, for error messages, such as "convert the logs of pods".

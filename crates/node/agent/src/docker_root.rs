@@ -77,8 +77,8 @@ impl DockerRoot {
     }
 
     /// Creates the directories, durably. The volumes are also at `DATA_DIR/docker-volumes`, where
-    /// earlier versions have put them. Volumes never move: whichever of the two paths exists stays
-    /// as it is, and the other one becomes a link.
+    /// an administrator may have mounted a disk. Volumes never move: whichever of the two paths
+    /// exists stays as it is, and the other one becomes a link.
     ///
     /// # Errors
     /// If something cannot be written, or both paths have volumes of their own.

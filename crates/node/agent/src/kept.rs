@@ -24,9 +24,6 @@ const POD: &str = "pod";
 const CGROUP_PARENT: &str = "cgroup-parent";
 /// The file with the variables of a build's command that have secrets, and where their values are.
 const SECRET_VARIABLES: &str = "secret-variables.json";
-/// The directory of a log that version 0.3 or earlier has written, and its newest file.
-const OLD_LOGS: &str = "log";
-const OLD_LOG: &str = "0.log";
 
 /// The directory of one container below the node's data directory. Docker's API has a file there,
 /// too.
@@ -73,43 +70,11 @@ impl ContainerDirectory {
     /// The log of all runs.
     #[must_use]
     pub fn log(&self) -> PathBuf {
-        let old = self.0.join(OLD_LOGS);
-        if old.exists() { old.join(OLD_LOG) } else { self.json_log() }
-    }
-
-    fn json_log(&self) -> PathBuf {
         self.root().log(self.id().unwrap_or_default())
     }
 
     fn root(&self) -> DockerRoot {
         DockerRoot::new(self.0.ancestors().nth(2).unwrap_or(&self.0))
-    }
-
-    /// Makes the files of an earlier version's log the rotated files of the log in JSON. Nothing
-    /// may write to them. After an interruption, the next call continues.
-    pub(crate) fn move_old_log(&self) -> io::Result<()> {
-        let (old, new) = (self.0.join(OLD_LOGS), self.json_log());
-        if !old.exists() {
-            return Ok(());
-        }
-
-        let mut files = Vec::new();
-        for entry in fs::read_dir(&old)? {
-            let entry = entry?;
-            let number = match entry.file_name().to_str().and_then(|n| n.strip_prefix(OLD_LOG)) {
-                Some("") => Some(0),
-                suffix => suffix.and_then(|suffix| suffix.strip_prefix('.')?.parse::<u16>().ok()),
-            };
-            files.extend(number.map(|number| (number, entry.path())));
-        }
-        files.sort();
-
-        // A log in JSON is from before a rollback, and so older than these files.
-        if new.exists() {
-            add_rotated(&new, &new)?;
-        }
-        files.iter().rev().try_for_each(|(_, file)| add_rotated(&new, file))?;
-        fs::remove_dir_all(old)
     }
 
     /// Removes what the container has in Docker's root directory.
@@ -250,17 +215,6 @@ pub(crate) fn layers(data_dir: &Path) -> io::Result<HashSet<PathBuf>> {
     Ok(layers)
 }
 
-/// Makes `file` the newest rotated file of `log`, and overwrites no other one.
-fn add_rotated(log: &Path, file: &Path) -> io::Result<()> {
-    let rotated = |number: usize| log.with_added_extension(number.to_string());
-    let count = (1..usize::MAX).take_while(|number| rotated(*number).exists()).count();
-    for number in (1..=count).rev() {
-        fs::rename(rotated(number), rotated(number + 1))?;
-    }
-
-    fs::rename(file, rotated(1))
-}
-
 #[cfg(test)]
 mod tests {
     use futures::StreamExt;
@@ -300,16 +254,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_log_of_an_earlier_version_is_continued_in_json() {
+    async fn a_log_can_have_files_in_both_formats() {
         let dir = tempfile::tempdir().unwrap();
-        let (id, root) = ("0a".repeat(32), DockerRoot::new(dir.path()));
-        let directory = ContainerDirectory::new(dir.path(), &id).unwrap();
-        fs::create_dir_all(directory.path().join("log")).unwrap();
-        fs::write(directory.path().join("log/0.log.1"), "t stdout F one\n").unwrap();
-        fs::write(directory.path().join("log/0.log"), "t stdout F two\n").unwrap();
+        let log = ContainerDirectory::new(dir.path(), &"0a".repeat(32)).unwrap().log();
+        fs::create_dir_all(log.parent().unwrap()).unwrap();
+        fs::write(log.with_added_extension("2"), "t stdout F one\n").unwrap();
+        fs::write(log.with_added_extension("1"), "t stdout F two\n").unwrap();
         let read = async |tail| {
             let options = LogOptions { tail, ..LogOptions::default() };
-            let pieces = read_log(directory.log(), options, || false);
+            let pieces = read_log(log.clone(), options, || false);
             pieces
                 .map(|piece| String::from_utf8(piece.unwrap().into()).unwrap())
                 .collect::<String>()
@@ -317,34 +270,14 @@ mod tests {
         };
         assert_eq!(read(None).await, "one\ntwo\n");
 
-        fs::create_dir_all(root.container(&id)).unwrap();
-        directory.move_old_log().unwrap();
         let long = "x".repeat(16 << 10);
         let entries = ["a P b\n", &long, "end\n"];
         let entries =
             entries.map(|log| json!({"log": log, "stream": "stdout", "time": "t"}).to_string());
-        fs::write(root.log(&id), entries.join("\n") + "\n").unwrap();
+        fs::write(&log, entries.join("\n") + "\n").unwrap();
         assert_eq!(read(None).await, format!("one\ntwo\na P b\n{long}end\n"));
         assert_eq!(read(Some(1)).await, format!("{long}end\n"));
         assert_eq!(read(Some(3)).await, format!("two\na P b\n{long}end\n"));
-    }
-
-    #[test]
-    fn a_log_stays_whole_through_a_rollback_and_another_upgrade() {
-        let dir = tempfile::tempdir().unwrap();
-        let (id, root) = ("0a".repeat(32), DockerRoot::new(dir.path()));
-        let directory = ContainerDirectory::new(dir.path(), &id).unwrap();
-        fs::create_dir_all(root.container(&id)).unwrap();
-
-        for (before_upgrade, after_upgrade) in [("one", "two"), ("three", "four")] {
-            fs::create_dir_all(directory.path().join(OLD_LOGS)).unwrap();
-            fs::write(directory.log(), before_upgrade).unwrap();
-            directory.move_old_log().unwrap();
-            fs::write(directory.log(), after_upgrade).unwrap();
-        }
-
-        let files = ["3", "2", "1"].map(|number| root.log(&id).with_added_extension(number));
-        assert_eq!(files.map(|file| fs::read_to_string(file).unwrap()), ["one", "two", "three"]);
     }
 
     #[test]

@@ -57,10 +57,6 @@ pub(crate) trait SandboxHandle: Send + Sync + 'static {
     fn is_frozen(&self, container: &str) -> bool;
     /// Whether all of its processes are stopped for a copy or a backup.
     fn is_paused(&self) -> bool;
-    /// Whether it can write logs in JSON. A sandbox of an earlier version cannot.
-    fn writes_json_logs(&self) -> bool {
-        true
-    }
     /// Creates a container without starting it.
     fn create(&self, spec: ContainerSpec) -> BoxFuture<'_, Result<ContainerInfo>>;
     fn start<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<ContainerInfo>>;
@@ -152,10 +148,6 @@ impl SandboxHandle for Sandbox {
 
     fn is_paused(&self) -> bool {
         Self::is_paused(self)
-    }
-
-    fn writes_json_logs(&self) -> bool {
-        Self::writes_json_logs(self)
     }
 
     fn create(&self, spec: ContainerSpec) -> BoxFuture<'_, Result<ContainerInfo>> {

@@ -29,11 +29,9 @@ pub enum ContainerError {
     /// The shim sent an unexpected response, for example because it runs another version.
     #[error("the shim of sandbox {0} sent an unexpected response")]
     Protocol(String),
-    /// The shim is older than this binary, and lacks a feature.
-    #[error(
-        "the pod was started by an earlier version of Pontoon, which cannot {0}: recreate the pod"
-    )]
-    OutdatedShim(&'static str),
+    /// The shim is older than those of the previous release.
+    #[error("the pod was started by a version of Pontoon that is no longer supported: recreate it")]
+    OutdatedShim,
     /// The shim refused the request, or failed to carry it out.
     #[error(transparent)]
     Refused(#[from] Refusal),

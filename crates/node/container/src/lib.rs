@@ -39,7 +39,7 @@ pub use exec::{
 pub use info::{ContainerInfo, ContainerPhase, ContainerUsage, ProgramExit, RuntimeEvent, Stats};
 pub use kernel::{detached_bind, next_signal, set_signals_blocked, unshare};
 pub use pause_timer::PauseTimer;
-pub use runtime::{RuntimeConfig, SandboxRuntime};
+pub use runtime::{RuntimeConfig, SandboxRuntime, outdated_sandboxes};
 pub use sandbox::Sandbox;
 pub use shim::{StoppedContainer, mount_image, resolve_targets};
 pub use spec::{

@@ -30,28 +30,9 @@ pub(crate) const HEADER: usize = 5;
 /// What this binary's shims support, as [`SandboxInfo::revision`]. Increased by each new request,
 /// and each new field that an older shim must not ignore.
 pub(crate) const REVISION: u32 = 8;
-/// The first revision that gives attached clients the output of a container.
-pub(crate) const ATTACH_REVISION: u32 = 1;
-/// The first revision with [`ContainerSpec::join_pid_namespace_of`].
-pub(crate) const JOIN_REVISION: u32 = 1;
-/// The first revision with [`ContainerSpec::propagation`].
-pub(crate) const PROPAGATION_REVISION: u32 = 2;
-/// The first revision with [`ShimRequest::SetLimits`].
-pub(crate) const LIMITS_REVISION: u32 = 2;
-/// The first revision with [`ContainerSpec::writable_layer`].
-pub(crate) const LAYER_REVISION: u32 = 3;
-/// The first revision with the settings of Docker's containers: [`ContainerSpec::hostname`] and the
-/// fields after it.
-pub(crate) const DOCKER_REVISION: u32 = 3;
-/// The first revision with `swap` in [`ShimRequest::SetLimits`].
-pub(crate) const SWAP_REVISION: u32 = 4;
-/// The first revision with [`ExecSpec::privileged`] and [`ContainerSpec::docker`]. The containers
-/// of an older shim were created without such options, and keep its conventions.
-pub(crate) const OPTIONS_REVISION: u32 = 5;
-/// The first revision with [`ContainerSpec::json_log`] and [`ContainerSpec::cgroup_name`].
-pub(crate) const JSON_LOG_REVISION: u32 = 6;
-/// The first revision with [`ContainerSpec::edits`].
-pub(crate) const EDITS_REVISION: u32 = 7;
+/// The revision of the previous release. Older shims would ignore parts of a [`ContainerSpec`], so
+/// they get no new containers.
+pub(crate) const OLDEST_REVISION: u32 = 7;
 /// The first revision that supervises execs.
 pub(crate) const SUPERVISOR_REVISION: u32 = 8;
 /// The file in a container's runtime directory to which the shim writes the name of its cgroup, if

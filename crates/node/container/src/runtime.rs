@@ -4,6 +4,7 @@
 mod cgroups;
 mod cleanup;
 mod container;
+mod outdated;
 mod pause;
 mod protection;
 mod recovery;
@@ -18,6 +19,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
+pub use self::outdated::outdated_sandboxes;
 use crate::cgroup::Hierarchies;
 use crate::error::{ContainerError, Result};
 use crate::info::RuntimeEvent;

@@ -17,13 +17,9 @@ pub(crate) use connection::{RESPONSE_TIMEOUT, SOCKET, ShimConnection};
 use crate::error::{ContainerError, Result};
 use crate::exec::{AttachStdin, AttachedStreams, ExecInput, ExecOutput, Resizer, WindowSize};
 use crate::info::{ContainerInfo, Stats};
-use crate::protocol::{
-    ATTACH_REVISION, DOCKER_REVISION, EDITS_REVISION, JOIN_REVISION, JSON_LOG_REVISION,
-    LAYER_REVISION, LIMITS_REVISION, PROPAGATION_REVISION, SWAP_REVISION, SandboxInfo, ShimRequest,
-    ShimResponse, StreamSet,
-};
+use crate::protocol::{OLDEST_REVISION, SandboxInfo, ShimRequest, ShimResponse, StreamSet};
 use crate::runtime::SandboxRuntime;
-use crate::spec::{ContainerSpec, DeviceEdits, ResourceLimits, SwapLimit, check_id};
+use crate::spec::{ContainerSpec, ResourceLimits, SwapLimit, check_id};
 
 /// A running sandbox. Clones share it. Dropping them does not stop it.
 #[derive(Clone, Debug)]
@@ -115,32 +111,17 @@ impl Sandbox {
         self.inner.runtime.is_paused(&self.inner.id)
     }
 
-    /// Whether the shim is new enough for [`ContainerSpec::json_log`].
-    pub fn writes_json_logs(&self) -> bool {
-        self.inner.info.revision >= JSON_LOG_REVISION
+    /// Whether the shim is older than those of the previous release.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.inner.info.revision < OLDEST_REVISION
     }
 
     /// Creates a container without starting its program. A failure leaves nothing behind.
     pub async fn create(&self, spec: ContainerSpec) -> Result<ContainerInfo> {
         check_id(&spec.id)?;
         spec.cgroup_name.as_deref().map(check_id).transpose()?;
-        if spec.json_log.is_some() {
-            self.require(JSON_LOG_REVISION, "write logs in JSON")?;
-        }
-        if spec.join_pid_namespace_of.is_some() {
-            self.require(JOIN_REVISION, "share the processes of one container with another")?;
-        }
-        if !spec.propagation.is_empty() {
-            self.require(PROPAGATION_REVISION, "propagate mounts")?;
-        }
-        if spec.writable_layer.is_some() {
-            self.require(LAYER_REVISION, "keep the files of containers")?;
-        }
-        if spec.has_docker_settings() {
-            self.require(DOCKER_REVISION, "obey the settings of Docker's containers")?;
-        }
-        if spec.edits != DeviceEdits::default() {
-            self.require(EDITS_REVISION, "add the devices of CDI")?;
+        if self.is_outdated() {
+            return Err(ContainerError::OutdatedShim);
         }
         self.request_container(ShimRequest::Create(Box::new(spec))).await
     }
@@ -181,7 +162,6 @@ impl Sandbox {
     /// write to stdin if the container was created with `stdin` or `tty`. A client that does not
     /// read makes the container wait, and is detached after 90 s.
     pub async fn attach(&self, container: &str, stdin: AttachStdin) -> Result<AttachedStreams> {
-        self.require(ATTACH_REVISION, "attach to containers")?;
         let mut connection = self.connect().await?;
         let request = ShimRequest::Attach { id: container.to_owned(), stdin };
         let ShimResponse::Streams(set) = connection.request(&request).await? else {
@@ -203,10 +183,6 @@ impl Sandbox {
         limits: ResourceLimits,
         swap: Option<SwapLimit>,
     ) -> Result<()> {
-        self.require(LIMITS_REVISION, "change the resources of a running pod")?;
-        if swap.is_some() {
-            self.require(SWAP_REVISION, "change the swap of a running container")?;
-        }
         let id = container.unwrap_or_default().to_owned();
         self.request_done(ShimRequest::SetLimits { id, limits, swap }).await
     }
@@ -234,14 +210,6 @@ impl Sandbox {
 
     pub(crate) fn is_removed(&self) -> bool {
         self.inner.removed.load(Ordering::Acquire)
-    }
-
-    /// Fails if the shim is older than this revision. `feature` completes "it cannot".
-    fn require(&self, revision: u32, feature: &'static str) -> Result<()> {
-        if self.inner.info.revision < revision {
-            return Err(ContainerError::OutdatedShim(feature));
-        }
-        Ok(())
     }
 
     async fn connect(&self) -> Result<ShimConnection> {

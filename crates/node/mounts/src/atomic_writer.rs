@@ -292,10 +292,7 @@ fn is_unchanged(opened: &OwnedFd, file: &VolumeFile, fs_group: Option<u32>) -> i
     let (stat, size) = (fstat(opened)?, file.data.len() as u64);
     let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
     let has_same_size = u64::try_from(stat.st_size) == Ok(size);
-    // Earlier versions let the `fsGroup` execute what the owner may. Their pods keep these files.
-    let earlier = fs_group.map(|_| file.mode | ((file.mode & 0o500) >> 3));
-    let mode = stat.st_mode & 0o777;
-    let has_same_mode = mode == file_mode(file.mode, fs_group) || Some(mode) == earlier;
+    let has_same_mode = stat.st_mode & 0o777 == file_mode(file.mode, fs_group);
     if !is_file || !has_same_size || !has_same_mode {
         return Ok(false);
     }

@@ -5,9 +5,7 @@
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
-use std::time::{Duration, SystemTime};
 
 use pontoon_tree::{Confinement, open_in, path_of};
 use rustix::fs::{FileType, Mode, OFlags, chmod, fstat, mkdirat, openat};
@@ -15,11 +13,6 @@ use rustix::io::Errno;
 use rustix::mount::mount_bind_recursive;
 
 use crate::host_mounts::unmount_at;
-
-/// The permissions that earlier versions gave to all directories of a `subPath`.
-const OLD_MODE: u32 = 0o755;
-/// How many files below a directory are looked at to find out whether it was never used.
-const UNUSED_FILES_MAX: usize = 256;
 
 /// A `subPath` of a volume, which is bind-mounted on `target`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,8 +22,6 @@ pub struct SubPath {
     /// The path below the root.
     pub path: PathBuf,
     pub target: PathBuf,
-    /// Until when the node ran a version that made directories with [`OLD_MODE`].
-    pub upgraded: Option<SystemTime>,
 }
 
 impl SubPath {
@@ -42,13 +33,12 @@ impl SubPath {
             volume: volume.to_owned(),
             path,
             target: target.to_owned(),
-            upgraded: None,
         })
     }
 
     /// Bind-mounts it in the calling thread's mount namespace.
     pub(crate) fn bind(&self) -> io::Result<()> {
-        let source = open_below(&self.volume, &self.path, self.upgraded)?;
+        let source = open_below(&self.volume, &self.path)?;
         if let Some(parent) = self.target.parent() {
             fs::create_dir_all(parent)?;
         }
@@ -74,7 +64,7 @@ fn create_mount_point(target: &Path, source: &OwnedFd) -> io::Result<()> {
 
 /// Opens `path` below `root`. Missing directories are created with the mode of `root`, as by
 /// kubelet. Fails if a link leads out of `root`.
-fn open_below(root: &Path, path: &Path, upgraded: Option<SystemTime>) -> io::Result<OwnedFd> {
+fn open_below(root: &Path, path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags | OFlags::DIRECTORY, Mode::empty())?;
     let mode = Mode::from_raw_mode(fstat(&root)?.st_mode);
@@ -94,52 +84,16 @@ fn open_below(root: &Path, path: &Path, upgraded: Option<SystemTime>) -> io::Res
                 chmod(path_of(&created), mode)?;
                 created
             }
-            Err(error) => return Err(error.into()),
-            Ok(opened) => {
-                if upgraded.is_some_and(|upgraded| is_unused_since(&opened, upgraded)) {
-                    // A read-only disk is used as it is.
-                    let _unchanged = chmod(path_of(&opened), mode | Mode::from_raw_mode(OLD_MODE));
-                }
-                opened
-            }
+            opened => opened?,
         };
     }
     Ok(found)
 }
 
-/// Whether a directory is as an earlier version has made it: root's, with [`OLD_MODE`], unchanged
-/// since the upgrade, and with nothing in it but directories and mount points.
-fn is_unused_since(directory: &OwnedFd, upgraded: SystemTime) -> bool {
-    let is_old = |found: &fs::Metadata| {
-        let changed = u64::try_from(found.ctime()).unwrap_or(0);
-        let changed = Duration::new(changed, u32::try_from(found.ctime_nsec()).unwrap_or(0));
-        let is_earlier =
-            upgraded.duration_since(SystemTime::UNIX_EPOCH).is_ok_and(|at| changed < at);
-        found.is_dir() && found.uid() == 0 && found.mode() & 0o777 == OLD_MODE && is_earlier
-    };
-    if !fs::metadata(path_of(directory)).is_ok_and(|found| is_old(&found)) {
-        return false;
-    }
-    let (mut directories, mut count) = (vec![path_of(directory)], 0);
-    while let Some(directory) = directories.pop() {
-        let Ok(entries) = fs::read_dir(directory) else { return false };
-        for entry in entries {
-            count += 1;
-            match entry.and_then(|entry| Ok((entry.metadata()?, entry.path()))) {
-                _ if count > UNUSED_FILES_MAX => return false,
-                Ok((found, path)) if found.is_dir() => directories.push(path),
-                Ok((found, _)) if found.is_file() && found.len() == 0 => {}
-                _ => return false,
-            }
-        }
-    }
-    true
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::fd::AsRawFd;
-    use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
     use std::sync::mpsc::{self, TryRecvError};
     use std::thread;
 
@@ -162,35 +116,10 @@ mod tests {
             fs::create_dir(dir.path().join("own")).unwrap();
             set_mode(&dir.path().join("own"), 0o700);
             set_mode(dir.path(), expected);
-            open_below(dir.path(), Path::new("own/./a/b/"), None).unwrap();
+            open_below(dir.path(), Path::new("own/./a/b/")).unwrap();
             let modes = ["own", "own/a", "own/a/b"].map(|path| mode(&dir.path().join(path)));
             assert_eq!(modes, [0o700, expected, expected]);
         }
-    }
-
-    #[test]
-    fn unused_directories_of_earlier_versions_get_it_too() {
-        if !pontoon_test_support::is_root() {
-            return;
-        }
-        let dir = tempfile::tempdir().unwrap();
-        let paths = ["a", "a/b", "used", "private"];
-        for (path, mode) in paths.into_iter().zip([0o755, 0o2755, 0o755, 0o700]) {
-            fs::create_dir(dir.path().join(path)).unwrap();
-            set_mode(&dir.path().join(path), mode);
-        }
-        fs::write(dir.path().join("used/file"), "x").unwrap();
-        set_mode(dir.path(), 0o2777);
-        let modes_after = |upgraded: Option<SystemTime>| {
-            for path in &paths[1..] {
-                open_below(dir.path(), Path::new(path), upgraded).unwrap();
-            }
-            paths.map(|path| mode(&dir.path().join(path)))
-        };
-        let (now, hour) = (SystemTime::now(), Duration::from_secs(3600));
-        assert_eq!(modes_after(None), [0o755, 0o2755, 0o755, 0o700]);
-        assert_eq!(modes_after(Some(now - hour)), [0o755, 0o2755, 0o755, 0o700]);
-        assert_eq!(modes_after(Some(now + hour)), [0o2777, 0o2777, 0o755, 0o700]);
     }
 
     #[test]
@@ -203,11 +132,11 @@ mod tests {
         symlink("..", volume.join("up")).unwrap();
         symlink("real", volume.join("inside")).unwrap();
         for path in ["absolute", "absolute/passwd", "up/secret", "up/new", "absolute/new/x"] {
-            assert!(open_below(&volume, Path::new(path), None).is_err(), "{path}");
+            assert!(open_below(&volume, Path::new(path)).is_err(), "{path}");
         }
         assert!(!dir.path().join("new").exists());
-        assert!(open_below(&volume, Path::new("inside"), None).is_ok());
-        assert!(open_below(&volume, Path::new("made/on/the/way"), None).is_ok());
+        assert!(open_below(&volume, Path::new("inside")).is_ok());
+        assert!(open_below(&volume, Path::new("made/on/the/way")).is_ok());
         assert!(volume.join("made/on/the/way").is_dir());
     }
 
@@ -233,7 +162,7 @@ mod tests {
         // Until `d` has been a directory and a link often enough.
         let (mut opened_count, mut refused_count) = (0, 0);
         while opened_count < 100 || refused_count < 100 {
-            let Ok(opened) = open_below(&volume, Path::new("d/x"), None) else {
+            let Ok(opened) = open_below(&volume, Path::new("d/x")) else {
                 refused_count += 1;
                 continue;
             };

@@ -19,6 +19,10 @@ pub enum DaemonStartError {
     InUse(PathBuf),
     #[error("the path of the socket, {}, is longer than the {SOCKET_PATH_MAX} bytes that the kernel allows; choose a shorter --run-dir", .0.display())]
     SocketPath(PathBuf),
+    #[error("--protocol or PONTOON_PROTOCOL is {0}, but this version needs at least {oldest}: remove that setting", oldest = pontoon_config::OLDEST_PROTOCOL)]
+    PinnedProtocol(u32),
+    #[error(transparent)]
+    OutdatedPods(#[from] pontoon_agent::OutdatedPods),
     #[error("{action} in {}", data_dir.display())]
     Migration { action: &'static str, data_dir: PathBuf, source: io::Error },
     #[error("start the thread that writes the audit log")]

@@ -79,7 +79,7 @@ pub(crate) use pod_events::PodEvent;
 use pulls::ImagePuller;
 use resize::Resizer;
 use run_files::RunFiles;
-pub(crate) use sandbox::{LABEL_ADDRESS, LABEL_UID, has_no_network};
+pub(crate) use sandbox::{LABEL_ADDRESS, LABEL_NAME, LABEL_NAMESPACE, LABEL_UID, has_no_network};
 pub(crate) use shutdown::ShutdownGuard;
 use stop::StopTask;
 use tokens::TokenKeeper;

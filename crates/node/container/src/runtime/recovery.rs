@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::MutexGuard;
 use tokio::task::JoinSet;
 
-use super::SandboxRuntime;
+use super::{SandboxRuntime, outdated};
 use crate::error::Result;
 use crate::sandbox::{Sandbox, ShimConnection};
 
@@ -40,6 +40,11 @@ impl SandboxRuntime {
             let Ok((id, connected)) = joined else { continue };
             match connected {
                 Ok(Ok(sandbox)) => {
+                    if outdated::is_replaceable(&sandbox).await {
+                        tracing::info!(sandbox = id, "removing a stopped sandbox with an old shim");
+                        drop(sandbox.remove().await);
+                        continue;
+                    }
                     self.resume_if_paused(&id);
                     sandboxes.push(sandbox);
                 }

@@ -5,7 +5,7 @@ use std::io;
 use super::Sandbox;
 use crate::error::Result;
 use crate::exec::{AttachedStreams, ExecExit, ExecSession};
-use crate::protocol::{OPTIONS_REVISION, SUPERVISOR_REVISION, ShimRequest, ShimResponse};
+use crate::protocol::{SUPERVISOR_REVISION, ShimRequest, ShimResponse};
 use crate::shim::wrapper;
 use crate::spec::ExecSpec;
 
@@ -29,9 +29,6 @@ impl Sandbox {
         mut spec: ExecSpec,
         needs_wrapper: bool,
     ) -> Result<ExecSession> {
-        if spec.privileged {
-            self.require(OPTIONS_REVISION, "run a privileged command")?;
-        }
         let key = self.inner.cancelled.wait_for(container, &spec.argv).await;
         if needs_wrapper && self.install_wrapper(container).await? {
             spec = wrapper::wrap(spec);

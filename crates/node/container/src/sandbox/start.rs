@@ -5,7 +5,7 @@ use super::{RESPONSE_TIMEOUT, Sandbox};
 use crate::error::Result;
 use crate::exec::{AttachStdin, AttachedStreams};
 use crate::info::ContainerInfo;
-use crate::protocol::{ATTACH_REVISION, ShimRequest, ShimResponse};
+use crate::protocol::{ShimRequest, ShimResponse};
 
 impl Sandbox {
     /// Like [`Self::start`], and attaches a client for each of `clients`. The streams are in the
@@ -15,7 +15,6 @@ impl Sandbox {
         container: &str,
         clients: &[AttachStdin],
     ) -> Result<(ContainerInfo, Vec<Result<AttachedStreams>>)> {
-        self.require(ATTACH_REVISION, "attach to containers")?;
         let attach =
             |stdin: &AttachStdin| ShimRequest::Attach { id: container.into(), stdin: *stdin };
         let start = std::iter::once(ShimRequest::Start(container.to_owned()));

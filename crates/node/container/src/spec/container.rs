@@ -86,18 +86,6 @@ pub struct ContainerSpec {
     pub edits: DeviceEdits,
 }
 
-impl ContainerSpec {
-    /// Whether it has one of the settings that only Docker's containers have.
-    pub(crate) fn has_docker_settings(&self) -> bool {
-        self.hostname.is_some()
-            || !self.group_names.is_empty()
-            || self.init
-            || !self.rlimits.is_empty()
-            || self.swap != SwapLimit::None
-            || !self.devices.is_empty()
-    }
-}
-
 /// A limit that `setrlimit` sets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessLimit {

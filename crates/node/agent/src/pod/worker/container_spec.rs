@@ -10,7 +10,7 @@ use pontoon_agent_state::pod_spec::{
 use pontoon_container::{ContainerSpec, LogConfig, Mount, MountKind, PidNamespace, Rootfs};
 use pontoon_model::docker::ContainerSettings;
 use pontoon_model::volumes::absolute_path;
-use pontoon_mounts::{Medium, PodVolumes, SubPath};
+use pontoon_mounts::{PodVolumes, SubPath};
 use rustix::process::{Resource, getrlimit};
 
 use super::hostname::{filled_in, hostname};
@@ -70,9 +70,8 @@ impl SpecBuilder<'_> {
         let assignments = self.shared.assignments.borrow().clone();
         let context = self.shared.context(&pod, self.state, &assignments);
         let variables = environment(&context, container)?;
-        let ContainerMounts { mut mounts, mut sub_paths, propagation, block_devices } =
+        let ContainerMounts { mut mounts, sub_paths, propagation, block_devices } =
             volume::mounts(container, self.volumes.prepared(), &variables, &self.files.dirs)?;
-        self.note_upgrade(&mut sub_paths);
         self.add_standard_files(name, container.termination_message_path.as_deref(), &mut mounts);
         let ContainerProgram { argv, environment: mut env, directory } =
             program(container, &image.defaults, variables, settings.is_some())?;
@@ -160,19 +159,6 @@ impl SpecBuilder<'_> {
         let Some(kept) = kept(self.shared, self.pod, name) else { return Ok(()) };
         let added = kept.add_secret_variables(&mut spec.env);
         added.map_err(|error| ConfigError::Docker(format!("cannot read a secret: {error}")))
-    }
-
-    /// Sets [`SubPath::upgraded`]. The directories of the host and of NFS servers are left to their
-    /// administrators.
-    fn note_upgrade(&self, sub_paths: &mut [SubPath]) {
-        let is_own = |path: &Path| {
-            let mut claims =
-                self.volumes.prepared().values().filter(|one| one.medium == Medium::Claimed);
-            path.starts_with(&self.files.dirs.data) || claims.any(|claim| claim.path == path)
-        };
-        for sub_path in sub_paths.iter_mut().filter(|sub_path| is_own(&sub_path.volume)) {
-            sub_path.upgraded = mount_points::upgraded(&self.shared.config.data_dir);
-        }
     }
 
     /// See [`PreparedContainer::filled_volumes`].

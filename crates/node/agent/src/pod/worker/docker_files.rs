@@ -36,9 +36,7 @@ impl SpecBuilder<'_> {
         fs::create_dir_all(root.container(&id))?;
         self.link_etc_files(&root.container(&id), spec);
 
-        if let Some(Err(error)) = kept.map(|kept| kept.move_old_log()) {
-            warn!(%error, "cannot move a container's log, which keeps its path and format");
-        } else if spec.log.path.is_some() {
+        if spec.log.path.is_some() {
             spec.log.path = Some(root.log(&id));
             spec.json_log = Some(self.log_attributes(name, &spec.env));
         }

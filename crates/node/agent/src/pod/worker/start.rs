@@ -180,7 +180,7 @@ impl PodWorker {
         let builder = SpecBuilder { id, shared, pod, state, files, volumes, sandbox_pid };
         let PreparedContainer { mut spec, mut sub_paths, must_not_be_root, filled_volumes } =
             builder.prepare_container(name)?;
-        if spec.docker.is_some() && sandbox.writes_json_logs() {
+        if spec.docker.is_some() {
             builder.use_docker_root(name, &mut spec)?;
         }
         spec = with_devices(&self.shared, &self.recorder, &self.pod, name, spec).await?;
