@@ -73,7 +73,8 @@ impl StackGuard {
     async fn admit(&self, request: &AdmissionRequest<'_>, value: &mut Value) -> Result<(), Status> {
         let mut new = Stack::deserialize(&*value)
             .map_err(|error| Status::bad_request(format!("read the stack: {error}")))?;
-        let (caller, mut old) = (self.caller(request)?, read_old(request)?);
+        let caller = self.caller(request)?;
+        let old = read_old(request)?;
         check_client(request, old.as_ref(), &new)?;
         let name = StackName::new(request.namespace.unwrap_or_default(), request.name);
         semantics::keep_pins(old.as_ref(), &mut new);
@@ -87,12 +88,8 @@ impl StackGuard {
         new.metadata.namespace = Some(name.namespace.clone());
         new.metadata.uid = old.as_ref().and_then(|old| old.metadata.uid.clone());
 
-        if let Some(old) = old.as_mut().filter(|old| old.spec.grants.is_none()) {
-            let inherited = self.reader.inherited_grants(&name, &[&old.spec.version]).await;
-            old.spec.grants = Some(grant::texts(&inherited));
-        }
         if let Some(old) = &old {
-            caller.check_holds(&name, &old.spec.granted(), "change")?;
+            caller.check_holds(&name, &caller.grants_of(old)?, "change")?;
         }
         caller.check_source(
             old.as_ref().and_then(|old| old.spec.git.as_ref()),
@@ -162,13 +159,6 @@ impl StackGuard {
         check_removal(&stack, &self.reader.view.read())
             .map_err(|why| Status::forbidden(STACKS, request.name, &why.to_string()))
     }
-
-    async fn granted(&self, name: &StackName, stack: &Stack) -> Grants {
-        match stack.spec.grants {
-            Some(_) => stack.spec.granted(),
-            None => self.reader.inherited_grants(name, &[&stack.spec.version]).await,
-        }
-    }
 }
 
 /// Refuses a CLI before 0.5.0, which would drop the fields that it doesn't know. It sends no
@@ -237,8 +227,9 @@ impl AdmissionPlugin for StackGuard {
 
             let Some(stack) = read_old(request)? else { return Ok(()) };
             let name = StackName::of(&stack);
-            self.check_parent(&self.caller(request)?, &stack).await?;
-            self.caller(request)?.check_holds(&name, &self.granted(&name, &stack).await, "change")
+            let caller = self.caller(request)?;
+            self.check_parent(&caller, &stack).await?;
+            caller.check_holds(&name, &caller.grants_of(&stack)?, "change")
         })
     }
 }
@@ -255,6 +246,15 @@ impl Caller<'_> {
         let (user, namespace) = (self.request.user, self.request.namespace.unwrap_or_default());
         user.is_master()
             || self.roles.as_ref().is_some_and(|roles| roles.allows(user, namespace, access))
+    }
+
+    /// The grants that this user must hold to act on a stored stack. Every write sets them, so they
+    /// are only missing while the store is being migrated.
+    fn grants_of(&self, stack: &Stack) -> Result<Grants, Status> {
+        if stack.spec.grants.is_none() && !self.request.user.is_master() {
+            return Err(Status::service_unavailable("the stack has no grants yet; try again"));
+        }
+        Ok(stack.spec.granted())
     }
 
     fn check_holds(&self, stack: &StackName, grants: &Grants, action: &str) -> Result<(), Status> {

@@ -37,7 +37,7 @@ mod isolation;
 mod job;
 mod label_autoscalers;
 pub mod label_routes;
-mod load_balancer;
+pub mod load_balancer;
 mod namespace;
 mod network_policy;
 mod network_protection;

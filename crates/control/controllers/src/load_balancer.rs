@@ -33,7 +33,8 @@ use crate::plan::{EventType, Plan};
 use nodes::Candidates;
 use pool::Pool;
 use ports::NodePorts;
-use request::{CONDITION_IGNORED, Notice, REASON_METALLB};
+pub use request::REASON_METALLB;
+use request::{CONDITION_IGNORED, Notice};
 
 const LEFT_TO_METALLB: &str = "MetalLB is installed and assigns the address, which nodes serve if \
     it is in the setting external-ip-ranges; to get one without MetalLB, run `pontoon settings set \
@@ -191,7 +192,6 @@ fn report(
         reason: reason.to_owned(),
         message: message.clone(),
         last_transition_time: Time(now),
-        // Always set: `request::is_deferred` recognizes the decisions of earlier versions by this.
         observed_generation: Some(service.metadata.generation.unwrap_or(1)),
     };
     // The time also records since when the Service has its pool address.
@@ -237,6 +237,13 @@ fn notice_condition(now: Timestamp, notice: Notice, old: Option<&Condition>) -> 
         observed_generation: None,
     };
     conditions::keep_transition_time(condition, old)
+}
+
+/// The condition that makes this controller ignore a Service's address and sharing annotations
+/// until they change. `None` if it has no such annotations.
+#[must_use]
+pub fn deferral(now: Timestamp, service: &Service) -> Option<Condition> {
+    request::deferral(service).map(|notice| notice_condition(now, notice, None))
 }
 
 /// The Event about a new address of the pool, or a new holder. New standbys have none.

@@ -30,6 +30,7 @@ mod verify;
 pub use archive::run as run_archives;
 pub use clones::sweep::run as sweep_clones;
 pub use coordinator::BackupCoordinator;
+pub use inventory::Inventory;
 pub use manual::ManualBackup;
 pub use metrics::write_metrics;
 pub use password::PasswordRequest;

@@ -1,7 +1,10 @@
 //! What a migration works with: the stored objects, and a list of those that it couldn't migrate.
 
+use std::sync::Arc;
+
 use parking_lot::Mutex;
 use pontoon_apiserver::{ListOptions, Objects};
+use pontoon_manager::view::View;
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
@@ -42,6 +45,20 @@ impl Context {
             self.report(&String::from_utf8_lossy(&key), &status.message);
         }
         Ok(list.items)
+    }
+
+    /// A snapshot of all built-in objects. It lists everything, so only ask for it once you have
+    /// found something to migrate.
+    pub async fn view(&self) -> Result<Arc<View>, Status> {
+        let view = View::new(Default::default());
+        let registry = self.objects.kinds().registry();
+        let resources = Vec::from_iter(registry.cached().filter(|resource| !resource.is_custom));
+        for resource in resources {
+            let (list, _damaged) =
+                self.objects.list_intact(resource, None, &ListOptions::default()).await?;
+            list.items.into_iter().for_each(|object| view.apply_written(object));
+        }
+        Ok(view)
     }
 
     /// Calls [`Context::rewrite`] for each object of a resource.

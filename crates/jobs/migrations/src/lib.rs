@@ -1,9 +1,14 @@
 //! The ordered list of migrations that bring the store's contents to today's format.
 
+mod backup_inventory;
 mod context;
+mod load_balancer_annotations;
 mod runner;
+mod stack_grants;
+mod stack_pins;
 #[cfg(test)]
 mod testing;
+mod traefik_ingresses;
 
 use futures::future::BoxFuture;
 use pontoon_model::status::Status;
@@ -12,7 +17,13 @@ pub use context::{Context, Failure};
 pub use runner::Migrator;
 
 /// All migrations, in the order in which they run. Add new ones at the end.
-pub const MIGRATIONS: &[Migration] = &[];
+pub const MIGRATIONS: &[Migration] = &[
+    stack_grants::MIGRATION,
+    stack_pins::MIGRATION,
+    backup_inventory::MIGRATION,
+    traefik_ingresses::MIGRATION,
+    load_balancer_annotations::MIGRATION,
+];
 
 /// One change of the stored format. It must be idempotent, because it can be interrupted at any
 /// `await`, and is then run again from the start.

@@ -46,8 +46,6 @@ const PARENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Follows whichever branch the stack names. Never returns.
 pub(crate) async fn run(keeper: &Keeper) {
-    // An older stack gets its grants first.
-    keeper.wait_for(|stack| stack.spec.grants.is_some()).await;
     loop {
         let git = keeper.stack.borrow().spec.git.clone();
         let following = async {

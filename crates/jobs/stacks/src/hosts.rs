@@ -23,6 +23,7 @@ use pontoon_volumes::Hosts;
 use serde_json::json;
 
 use self::locate::{Locations, Locator};
+pub use self::needs::pins_in_place;
 pub(crate) use self::needs::{HostNeeds, left_behind};
 use self::networks::SharedNetwork;
 use crate::account::Account;

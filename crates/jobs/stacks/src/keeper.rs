@@ -1,7 +1,7 @@
 //! The leader's task for one stack: it starts a deployment for each change, keeps the history, and
 //! removes the services when the stack is deleted.
 
-mod upkeep;
+mod drift;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -135,9 +135,6 @@ impl Keeper {
             }
 
             let history = self.history(&stack).await?;
-            if stack.spec.grants.is_none() {
-                self.inherit_grants(&mut stack, &history).await?;
-            }
             if let Some(status) = history::summary(&history) {
                 self.patch_status(status).await?;
             }
@@ -157,7 +154,8 @@ impl Keeper {
                 }
             } else {
                 self.prune(&stack, &history).await?;
-                return Ok((stack.metadata.generation, self.survey(&stack, &history).await?));
+                let records = history.last().and_then(|last| last.status.services.clone());
+                return Ok((stack.metadata.generation, records.unwrap_or_default()));
             }
         }
     }

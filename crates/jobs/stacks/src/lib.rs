@@ -62,6 +62,7 @@ pub use blocking::off_runtime;
 pub use checkout::{Checkout, build_checkout};
 pub use controls::{NotAdjustable, adjust, inherit_controls};
 pub use follow::{build_commit, git_request};
+pub use hosts::pins_in_place;
 pub use image_copies::keep_image_copies;
 pub use leader::run;
 pub use needs::{ImageNames, advice};

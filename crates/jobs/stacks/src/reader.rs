@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pontoon_compose::{App, DeploymentInputs, DesiredStack};
 use pontoon_manager::view::View;
-use pontoon_model::grant::{ANY, GrantKind, Grants};
+use pontoon_model::grant::Grants;
 use pontoon_model::rehearsal::Outlet;
 use pontoon_model::settings::STACK_GRANTS;
 use pontoon_model::stack::{Semantics, Stack, StackName, StackVersion};
@@ -148,18 +148,5 @@ impl StackReader {
         let (Self { view, names }, name) = (self.clone(), name.clone());
         let needs = off_runtime(move || Ok(needs::of_existing(&name, names, &view.read()))).await;
         needs.unwrap_or_default()
-    }
-
-    /// The grants of a stack that is older than grants: what its services and these versions use,
-    /// and any domain and port.
-    pub async fn inherited_grants(&self, name: &StackName, versions: &[&StackVersion]) -> Grants {
-        let mut grants = self.needs_of_existing(name).await;
-        for version in versions {
-            grants.extend(self.needs(name, version).await.unwrap_or_default());
-        }
-
-        grants.retain(|grant| !grant.kind.is_held_by_writers());
-        grants.extend([GrantKind::Domain.of(ANY), GrantKind::Port.of(ANY)]);
-        grants
     }
 }

@@ -39,7 +39,7 @@ impl StackGuard {
         match self.objects.get_as::<Stack>(Some(&name.namespace), &name.name).await {
             Ok(stack) => {
                 self.check_parent(&caller, &stack).await?;
-                grants.extend(self.granted(name, &stack).await);
+                grants.extend(caller.grants_of(&stack)?);
             }
             Err(status) if status.is_not_found() => {
                 caller.require("create", STACKS.group, STACKS.plural, "")?;

@@ -73,7 +73,7 @@ impl StackGuard {
     ) -> Result<(), Status> {
         let stack = self.objects.get_as::<Stack>(Some(&name.namespace), &name.name).await?;
         self.check_parent(caller, &stack).await?;
-        caller.check_holds(name, &self.granted(name, &stack).await, ACTION)
+        caller.check_holds(name, &caller.grants_of(&stack)?, ACTION)
     }
 }
 

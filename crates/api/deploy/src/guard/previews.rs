@@ -52,7 +52,7 @@ impl StackGuard {
             Err(status) if status.is_not_found() => return Ok(None),
             parent => parent?,
         };
-        caller.check_holds(&name, &self.granted(&name, &parent).await, "use the previews of")?;
+        caller.check_holds(&name, &caller.grants_of(&parent)?, "use the previews of")?;
         Ok(Some(parent))
     }
 

@@ -196,12 +196,13 @@ fn ignored(world: &SimulatedWorld, name: &str) -> String {
     found.map(|one| one.message).unwrap_or_default()
 }
 
-/// Annotates a Service under an earlier version, which ignored that, and then upgrades.
-fn annotate_before_upgrade(world: &mut SimulatedWorld, name: &str, annotations: &Value) {
-    let mut old = condition(&read(world, name)).unwrap().clone();
-    old.observed_generation = None;
+/// Annotates a Service, and defers the annotations before the controller sees them.
+fn annotate_deferred(world: &mut SimulatedWorld, name: &str, annotations: &Value) {
+    let decided = condition(&read(world, name)).unwrap().clone();
     world.patch(&service_key(name), json!({"metadata": {"annotations": annotations}}));
-    world.report(&service_key(name), json!({"conditions": [old]}));
+    let deferral =
+        crate::load_balancer::deferral(decided.last_transition_time.0, &read(world, name));
+    world.report(&service_key(name), json!({"conditions": [decided, deferral.unwrap()]}));
     world.deliver_all();
     world.settle(1);
 }
@@ -272,17 +273,13 @@ fn a_shared_address_has_one_holder_and_stays_with_its_first_owner() {
 }
 
 #[test]
-fn an_upgrade_neither_moves_nor_publishes_a_service() {
+fn deferred_annotations_neither_move_nor_publish_a_service() {
     let mut world = cluster(0);
     let address = |text: &str| json!({"metallb.io/loadBalancerIPs": text});
-    create(&mut world, "nodes", json!({}));
-    annotate_before_upgrade(&mut world, "nodes", &address("192.0.2.19"));
-    assert_eq!(state(&world, "nodes"), "192.0.2.1 192.0.2.2 192.0.2.3");
     set(&mut world, "load-balancer-pool", "192.0.2.10-192.0.2.19");
-    assert_eq!(state(&world, "nodes"), "192.0.2.19");
 
     create(&mut world, "web", json!({}));
-    annotate_before_upgrade(&mut world, "web", &address("192.0.2.15"));
+    annotate_deferred(&mut world, "web", &address("192.0.2.15"));
     assert_eq!(state(&world, "web"), "192.0.2.10");
     assert!(ignored(&world, "web").contains("before an upgrade"));
     annotate(&mut world, "web", &address("192.0.2.16"));
@@ -292,7 +289,7 @@ fn an_upgrade_neither_moves_nor_publishes_a_service() {
     for (name, protocol) in [("tcp", "TCP"), ("udp", "UDP")] {
         let ports = json!([{"port": 53, "protocol": protocol}]);
         create(&mut world, name, json!({"spec": {"loadBalancerIP": "192.0.2.12", "ports": ports}}));
-        annotate_before_upgrade(&mut world, name, &key);
+        annotate_deferred(&mut world, name, &key);
     }
     assert_pending(&world, "udp", "is in use by the Service default/tcp");
     annotate(&mut world, "udp", &json!({"metallb.io/allow-shared-ip": null}));

@@ -1,9 +1,8 @@
 //! Ingresses that were written for Traefik: those of the class `traefik`, those that name its
 //! middlewares, and those that configure its routers and rely on the default class of k3s.
 //!
-//! Earlier versions left many of them unserved or closed, and an upgrade must not publish a site.
-//! So once no manager can be downgraded, the leader records the existing ones on the built-in
-//! IngressClass. Each stays as it was until its `spec` changes. Without the record, all do.
+//! The built-in IngressClass has a record of those that must stay unpublished until their `spec`
+//! changes. A migration fills it, and until the record exists, none is published.
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use pontoon_cache::Cache;

@@ -1,8 +1,8 @@
 //! Reads the address that a Service requests: in `loadBalancerIP`, or in the annotations of
 //! MetalLB, kube-vip and Cilium.
 //!
-//! Earlier versions ignored these annotations. If they would move or publish a Service that such a
-//! version has decided on, they are *deferred*: they stay ignored until the user changes them.
+//! A Service's annotations can be *deferred* by a condition that a migration has added. They stay
+//! ignored until the user changes them.
 
 use std::fmt;
 use std::net::Ipv4Addr;
@@ -14,14 +14,13 @@ use pontoon_model::load_balancer::foreign::{
     self, ADDRESSES, ALLOCATED_BY_METALLB, SHARING_KEYS, SHARING_NAMESPACES, annotation,
 };
 use pontoon_model::load_balancer::{
-    ANNOTATION_NODE_ADDRESSES, AllowedAddresses, Grant, Placement, condition, is_served,
-    status_addresses,
+    ANNOTATION_NODE_ADDRESSES, AllowedAddresses, Grant, Placement, is_served, status_addresses,
 };
 
 /// The type of the condition that has a [`Notice`].
 pub(super) const CONDITION_IGNORED: &str = "pontoon.io/AnnotationsIgnored";
 /// The reason why a Service that is left to MetalLB has no address from us.
-pub(super) const REASON_METALLB: &str = "LeftToMetalLB";
+pub const REASON_METALLB: &str = "LeftToMetalLB";
 const REASON_DEFERRED: &str = "SetBeforeUpgrade";
 
 /// The most addresses that are read from one annotation.
@@ -132,38 +131,28 @@ pub(super) fn noticed(service: &Service) -> Option<&Condition> {
     conditions::find(service.status.as_ref()?.conditions.as_ref()?, CONDITION_IGNORED)
 }
 
-/// Whether the annotations are from before the upgrade, and could move or publish the Service.
+/// Whether the annotations are deferred, and haven't changed since.
 pub(super) fn is_deferred(service: &Service) -> bool {
-    let Some(decided) = condition(service) else { return false };
-    let is_from_before = match noticed(service).filter(|it| it.reason == REASON_DEFERRED) {
-        Some(it) => it.message.ends_with(&format!(": {}", summary(service))),
-        // Earlier versions did not set this field.
-        None => decided.observed_generation.is_none(),
-    };
-    if !is_from_before || summary(service).is_empty() {
-        return false;
-    }
+    noticed(service).is_some_and(|notice| {
+        notice.reason == REASON_DEFERRED
+            && notice.message.ends_with(&format!(": {}", summary(service)))
+    })
+}
 
-    let annotated = preferred(service).filter(|request| request.annotation.is_some());
-    match Grant::of(service).map(|grant| grant.placement) {
-        Some(Placement::Pool { .. }) => {
-            annotated.is_some_and(|request| request.address() != granted(service))
-        }
-        // Once the user sets a pool, the Service moves anyway.
-        Some(Placement::Nodes { .. }) => false,
-        None => decided.reason != REASON_METALLB,
-    }
+/// The notice that defers the Service's annotations, if it has any.
+pub(super) fn deferral(service: &Service) -> Option<Notice> {
+    let summary = summary(service);
+    let message = format!(
+        "these annotations were set before an upgrade added support for them; to apply them, \
+         change one, or remove it and add it again: {summary}"
+    );
+    (!summary.is_empty()).then_some(Notice { reason: REASON_DEFERRED, message })
 }
 
 /// What the Service's annotations ask for in vain.
 pub(super) fn notice(service: &Service, allowed: &AllowedAddresses) -> Option<Notice> {
     if is_deferred(service) {
-        let message = format!(
-            "these annotations were set before an upgrade added support for them; to apply them, \
-             change one, or remove it and add it again: {}",
-            summary(service)
-        );
-        return Some(Notice { reason: REASON_DEFERRED, message });
+        return deferral(service);
     }
 
     let address = unused_address(service, allowed);

@@ -36,18 +36,18 @@ impl UnusedPacks {
 
 /// The records about one target. A restored cluster is another writer and starts without any,
 /// because the original may have removed snapshots after the state was backed up.
-pub(super) struct Inventory {
+pub struct Inventory {
     store: Store,
     prefix: String,
 }
 
 impl Inventory {
-    pub(super) fn new(store: Store, writer: &str, target_id: &str) -> Self {
+    pub fn new(store: Store, writer: &str, target_id: &str) -> Self {
         Self { store, prefix: format!("{PREFIX}{writer}/{target_id}/") }
     }
 
     /// The IDs of the snapshots that must exist, as the root repository lists them.
-    pub(super) async fn snapshots(&self) -> Result<BTreeSet<String>, RpcError> {
+    pub async fn snapshots(&self) -> Result<BTreeSet<String>, RpcError> {
         Ok(self.snapshots_below("").await?.into_iter().collect())
     }
 
@@ -61,13 +61,13 @@ impl Inventory {
         Ok(records.iter().map(|record| String::from_utf8_lossy(&record.value).into()).collect())
     }
 
-    pub(super) async fn add_snapshots(&self, ids: &[String]) -> Result<(), RpcError> {
+    pub async fn add_snapshots(&self, ids: &[String]) -> Result<(), RpcError> {
         let put = |id: &String| Put::new(self.snapshot_key(id), id.clone()).into();
         self.write(ids.iter().map(put).collect()).await
     }
 
     /// Call this before the snapshots are removed from the target.
-    pub(super) async fn remove_snapshots(&self, ids: &[String]) -> Result<(), RpcError> {
+    pub async fn remove_snapshots(&self, ids: &[String]) -> Result<(), RpcError> {
         let delete = |id: &String| DeleteRange::key(self.snapshot_key(id)).into();
         self.write(ids.iter().map(delete).collect()).await
     }

@@ -5,20 +5,15 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use pontoon_apiserver::DeleteOptions;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_local_backups::requests::JobError;
 use pontoon_local_volumes::backup_layout::TaggedSnapshot;
 use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
-use pontoon_model::names::NAMESPACE_SYSTEM;
-use pontoon_model::resource::CONFIG_MAPS;
 use pontoon_restic::{Client, Repository};
 
 use super::coordinator::BackupCoordinator;
 use super::inventory::Inventory;
 
-/// The ConfigMap in which a prune of 0.5.0 notes the newest `WRITER/SNAPSHOT` of each repository.
-const OLDER_RECORD_NAME: &str = "pontoon-backup-kept";
 /// The ConfigMap with the confirmed losses, and the most that fit into it. Once a prune has
 /// taken those out of the inventory, the next check confirms further ones.
 const LOSSES_NAME: &str = "pontoon-backup-lost";
@@ -39,9 +34,7 @@ impl BackupCoordinator {
     pub(super) async fn inventory(&self, target: &Repository) -> Result<Inventory, JobError> {
         let writer = self.writer().await?;
         let store = self.volumes.objects.store().clone();
-        let inventory = Inventory::new(store, &writer, target.id.as_deref().unwrap_or_default());
-        self.import_older_record(&inventory, &writer).await?;
-        Ok(inventory)
+        Ok(Inventory::new(store, &writer, target.id.as_deref().unwrap_or_default()))
     }
 
     /// Records a new snapshot. A failure does not fail its backup: the next prune adds it, too.
@@ -60,37 +53,6 @@ impl BackupCoordinator {
         if let Err(JobError { message, .. }) = Box::pin(recording).await {
             tracing::warn!(snapshot = id, error = message, "cannot record a new snapshot");
         }
-    }
-
-    /// If a manager of 0.5.0 has pruned last, its record replaces the inventory. During an upgrade
-    /// or after a rollback, that manager removes snapshots without updating the inventory.
-    async fn import_older_record(
-        &self,
-        inventory: &Inventory,
-        writer: &str,
-    ) -> Result<(), RpcError> {
-        let mut noted = self.read_times(OLDER_RECORD_NAME).await?;
-        if noted.is_empty() {
-            return Ok(());
-        }
-        // Earlier settings may have had another target.
-        let since = self.settings().await?.since;
-        noted.retain(|_, time| *time >= since);
-        let own = noted.keys().filter_map(|key| key.strip_prefix(writer)?.strip_prefix('/'));
-        let own = Vec::from_iter(own.map(str::to_owned));
-
-        // Of parallel jobs, the one that deletes the record imports it. The others add their
-        // snapshots only after this read, so those stay.
-        let outdated = Vec::from_iter(inventory.snapshots().await?);
-        let options = DeleteOptions::default();
-        let objects = &self.volumes.objects;
-        match objects.delete(CONFIG_MAPS, Some(NAMESPACE_SYSTEM), OLDER_RECORD_NAME, &options).await
-        {
-            Err(status) if status.is_not_found() => return Ok(()),
-            deleted => drop(deleted?),
-        }
-        inventory.remove_snapshots(&outdated).await?;
-        inventory.add_snapshots(&own).await
     }
 
     /// The snapshots that the last check has found missing.

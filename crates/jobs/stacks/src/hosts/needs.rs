@@ -8,10 +8,12 @@ use pontoon_compose::DesiredStack;
 use pontoon_controllers::volumes::{nodes_meeting, pins_of};
 use pontoon_docker_types::app::AppService;
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::stack::StackName;
 use pontoon_model::stack_plan::Harm;
-use pontoon_model::stack_volumes::is_system_path;
+use pontoon_model::stack_volumes::{Pin, Pins, is_system_path};
 use pontoon_services::mounted::{constraints, tasks};
 
+use crate::needs::workloads_of;
 use crate::volumes::list;
 
 #[derive(Default, PartialEq)]
@@ -53,6 +55,20 @@ impl HostNeeds {
     pub(super) fn paths(&self) -> impl Iterator<Item = &String> {
         self.written.iter().chain(&self.read)
     }
+}
+
+/// Pins for the services of a stack that write to host paths and run on exactly one node.
+pub fn pins_in_place(stack: &StackName, cache: &Cache) -> Pins {
+    let services =
+        workloads_of(stack, cache).filter_map(|workload| AppService::read(workload, None, cache));
+    let pin = |service: AppService| {
+        let data = HostNeeds::of(&service).written;
+        let nodes = running_nodes(&stack.namespace, &service, cache);
+        let stays = service.fits_one_node() && service.options.waits_for_node != Some(false);
+        (stays && !data.is_empty() && nodes.len() == 1)
+            .then(|| (service.name, Pin { nodes, data, ..Pin::default() }))
+    };
+    services.filter_map(pin).collect()
 }
 
 /// The nodes on which a service has tasks that have started.

@@ -1,0 +1,30 @@
+//! Reports drift between deployments.
+
+use std::time::Duration;
+
+use pontoon_model::stack::ServiceRecord;
+use serde_json::json;
+
+use super::Keeper;
+use crate::drift;
+
+/// A change by hand can take several writes.
+const DRIFT_DELAY: Duration = Duration::from_secs(1);
+
+impl Keeper {
+    /// Keeps the differences from these records in the status. Never returns.
+    pub(super) async fn report_drift(&self, records: &[ServiceRecord]) {
+        let mut reported = None;
+        loop {
+            let drift = drift::differences(&self.name.namespace, records, &self.host.view.read());
+            if reported.as_ref() != Some(&drift) {
+                let status = json!({ "drift": Some(&drift).filter(|drift| !drift.is_empty()) });
+                self.retry(|| self.patch_status(status.clone())).await;
+            }
+            reported = Some(drift);
+
+            self.touched.notified().await;
+            tokio::time::sleep(DRIFT_DELAY).await;
+        }
+    }
+}
