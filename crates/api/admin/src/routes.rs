@@ -10,8 +10,8 @@ use pontoon_admin_types::databases::DATABASES_PATH;
 use pontoon_audit::{AuditedClient, RequestAudit};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery, percent};
-use pontoon_model::stack_order::PROJECTS_PATH;
 use pontoon_rbac::Identity;
+use pontoon_stack_types::requests::PROJECTS_PATH;
 use serde_json::Value;
 
 use crate::daemon::Daemon;

@@ -13,9 +13,9 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_dialect::{KubernetesApi, MountedApi};
 use pontoon_http::{Body, BoxedStream};
 use pontoon_manager::view::View;
-use pontoon_model::stack::Stack;
 use pontoon_rbac::Identity;
 use pontoon_services::logins;
+use pontoon_stack_types::Stack;
 use tokio_util::sync::CancellationToken;
 
 use self::access::BuildAccess;

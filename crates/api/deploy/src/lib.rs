@@ -20,7 +20,7 @@ use pontoon_databases::DatabaseHost;
 use pontoon_dialect::{ManagerContext, WEBHOOKS_PATH};
 use pontoon_model::one_off::TASKS_PATH;
 use pontoon_model::registry_logins::LOGINS_PATH;
-use pontoon_model::stack_order::PROJECTS_PATH;
+use pontoon_stack_types::requests::PROJECTS_PATH;
 use pontoon_stacks::StackHost;
 
 pub use guard::StackGuard;

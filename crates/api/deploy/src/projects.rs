@@ -1,5 +1,5 @@
 //! `/pontoon/v1/projects/`: understands the projects of clients, which only send files.
-//! [`pontoon_model::stack_order`] has the orders. Nothing here writes an object.
+//! [`pontoon_stack_types::requests`] has the orders. Nothing here writes an object.
 
 mod caller;
 mod catalog;
@@ -19,14 +19,15 @@ use pontoon_build_wire::{PROJECT_PROTOCOL, ProjectClient};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_dialect::MountedApi;
 use pontoon_http::Body;
-use pontoon_model::stack::{LABEL_STACK, UPDATES_LIST};
-use pontoon_model::stack_catalog::{CATALOG_PATH, ImportOrder};
-use pontoon_model::stack_order::{
+use pontoon_model::stack::LABEL_STACK;
+use pontoon_rbac::Identity;
+use pontoon_stack_types::UPDATES_LIST;
+use pontoon_stack_types::catalog::{CATALOG_PATH, ImportOrder};
+use pontoon_stack_types::requests::{
     CommitOrder, DockerfileOrder, EnvFileOrder, NameOrder, OutlineOrder, PROJECTS_PATH,
     ProjectOrder, PromoteOrder, ScanOrder, TemplateOrder, TemplateSourceOrder,
     UnusedVariablesOrder, VersionOrder,
 };
-use pontoon_rbac::Identity;
 use pontoon_stacks::StackHost;
 
 use self::caller::Caller;

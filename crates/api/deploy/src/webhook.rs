@@ -16,9 +16,9 @@ use pontoon_dialect::{MountedApi, WEBHOOKS_PATH};
 use pontoon_http::Body;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{SECRETS, STACKS};
-use pontoon_model::stack::Stack;
 use pontoon_model::stack_git::KEY_WEBHOOK;
 use pontoon_rbac::Identity;
+use pontoon_stack_types::Stack;
 use pontoon_stacks::patch_status;
 use serde_json::json;
 

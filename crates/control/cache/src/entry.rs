@@ -1,6 +1,7 @@
-//! An object in the cache: its JSON, and its decoded value if reconcilers read more than its
-//! metadata. `cached!` below lists the kinds for which they do.
+//! An object in the cache: its JSON, and its decoded value. The kinds that `cached!` lists below are
+//! decoded when they arrive, and others on first use.
 
+use std::any::Any;
 use std::sync::{Arc, OnceLock};
 
 use k8s_openapi::api::apps::v1::{
@@ -22,8 +23,8 @@ use k8s_openapi::api::storage::v1::{
 };
 use pontoon_crd::Definition;
 use pontoon_model::object::{BadObject, Meta, Object};
-use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, Typed};
-use pontoon_model::stack::Stack;
+use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, STACKS, Typed};
+use pontoon_model::stack::StackSummary;
 use pontoon_model::task_record::TaskRecord;
 use serde_json::value::RawValue;
 
@@ -43,6 +44,8 @@ pub struct InvalidObject {
 pub struct CachedObject {
     pub object: Object,
     decoded: Decoded,
+    /// An `Arc<K>` of a kind that `cached!` doesn't list. `None` if it can't be decoded.
+    decoded_later: OnceLock<Option<Arc<dyn Any + Send + Sync>>>,
     shared_json: OnceLock<Option<Arc<RawValue>>>,
 }
 
@@ -54,7 +57,12 @@ impl CachedObject {
     }
 
     fn new(object: Object, decoded: Decoded) -> Self {
-        Self { object: object.detached(), decoded, shared_json: OnceLock::new() }
+        Self {
+            object: object.detached(),
+            decoded,
+            decoded_later: OnceLock::new(),
+            shared_json: OnceLock::new(),
+        }
     }
 
     /// The same entry with another copy of its object.
@@ -82,7 +90,28 @@ impl CachedObject {
 
     /// The decoded object, if it is of the kind `K`.
     pub fn get<K: Cached>(&self) -> Option<&Arc<K>> {
-        K::pick(self)
+        match self.decoded.listed() {
+            Some(decoded) => decoded.downcast_ref(),
+            None if self.object.resource == K::RESOURCE => self.decode_once(),
+            None => None,
+        }
+    }
+
+    fn decode_once<K: Cached>(&self) -> Option<&Arc<K>> {
+        let decoded = self.decoded_later.get_or_init(|| {
+            let typed: Arc<K> = Arc::new(self.object.typed_to_keep().ok()?);
+            let erased: Arc<dyn Any + Send + Sync> = Arc::new(typed);
+            Some(erased)
+        });
+        decoded.as_deref()?.downcast_ref()
+    }
+
+    /// What controllers read of a Stack.
+    pub fn stack_summary(&self) -> Option<&StackSummary> {
+        match &self.decoded {
+            Decoded::Stack(summary) => Some(summary),
+            _ => None,
+        }
     }
 
     /// The names, versions and conditions of a CustomResourceDefinition. Its schemas are not
@@ -130,21 +159,24 @@ fn decode<K: Typed + Clone>(key: &Key, object: &Object) -> Result<Arc<K>, Invali
     object.typed_to_keep().map(Arc::new).map_err(invalid_object)
 }
 
-fn decode_definition(key: &Key, object: &Object) -> Result<Arc<Definition>, InvalidObject> {
-    let json = object.stored();
-    Definition::parse(&json).map(Arc::new).map_err(|error| {
-        let (kind, bytes, reason) = (key.resource.kind, json.len(), error.to_string());
+/// The result of decoding only a part of an object.
+fn part<T>(
+    key: &Key,
+    object: &Object,
+    parsed: Result<T, impl ToString>,
+) -> Result<Arc<T>, InvalidObject> {
+    parsed.map(Arc::new).map_err(|error| {
+        let (kind, bytes, reason) = (key.resource.kind, object.stored().len(), error.to_string());
         InvalidObject { key: key.clone(), source: BadObject { kind, bytes, reason } }
     })
 }
 
-/// A kind that is decoded in the cache.
-pub trait Cached: Typed + Sized {
-    /// The decoded value, if the entry is of this kind.
-    fn pick(entry: &CachedObject) -> Option<&Arc<Self>>;
-}
+/// A kind that the cache can decode.
+pub trait Cached: Typed + Clone {}
 
-/// Declares the kinds that are decoded in the cache.
+impl<K: Typed + Clone> Cached for K {}
+
+/// Declares the kinds that are decoded when they arrive.
 macro_rules! cached {
     ($($kind:ident,)*) => {
         /// The decoded value of an object, with a variant for each kind.
@@ -153,6 +185,7 @@ macro_rules! cached {
             $($kind(Arc<$kind>),)*
             Definition(Arc<Definition>),
             Gateway(Arc<GatewayObject>),
+            Stack(Arc<StackSummary>),
             /// An object of another kind, of which reconcilers only read the metadata.
             MetadataOnly,
         }
@@ -163,21 +196,25 @@ macro_rules! cached {
                     return Ok(Self::$kind(decode(key, object)?));
                 })*
                 if key.is(CUSTOM_RESOURCE_DEFINITIONS) {
-                    return Ok(Self::Definition(decode_definition(key, object)?));
+                    let definition = Definition::parse(&object.stored());
+                    return Ok(Self::Definition(part(key, object, definition)?));
+                }
+                if key.is(STACKS) {
+                    let summary = serde_json::from_slice::<StackSummary>(&object.stored());
+                    return Ok(Self::Stack(part(key, object, summary)?));
                 }
                 let gateway = GatewayObject::read(key, object).map(Arc::new);
                 Ok(gateway.map_or(Self::MetadataOnly, Self::Gateway))
             }
-        }
 
-        $(impl Cached for $kind {
-            fn pick(entry: &CachedObject) -> Option<&Arc<Self>> {
-                match &entry.decoded {
-                    Decoded::$kind(value) => Some(value),
+            /// The `Arc<K>` of a listed kind.
+            fn listed(&self) -> Option<&dyn Any> {
+                match self {
+                    $(Self::$kind(value) => Some(value),)*
                     _ => None,
                 }
             }
-        })*
+        }
     };
 }
 
@@ -212,6 +249,5 @@ cached! {
     PodDisruptionBudget,
     HorizontalPodAutoscaler,
     ResourceQuota,
-    Stack,
     TaskRecord,
 }

@@ -10,8 +10,8 @@ use pontoon_model::conditions::ConditionExt;
 use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::resource;
-use pontoon_model::stack::{DeploymentPhase, Stack, StackName};
+use pontoon_model::resource::{self, STACKS};
+use pontoon_model::stack::{DeploymentPhase, StackName, StackSummary};
 use pontoon_scheduler::{Move, is_movable};
 
 use crate::{outages, pod_template, revisions, task_history};
@@ -50,11 +50,10 @@ fn shows_its_data(cache: &Cache, pod: &Pod) -> bool {
         let (key, workload) = task_history::workload_of(pod, cache)?;
         let label = workload.meta().labels.get(LABEL_DOCKER_STACK)?;
         let name = StackName::of_label(key.namespace(), label)?;
-        cache.get::<Stack>(Some(&name.namespace), &name.name)
+        cache.entry(&Key::new(STACKS, Some(&name.namespace), &name.name))?.stack_summary()
     };
-    let names_volumes = |stack: &Arc<Stack>| {
-        stack.spec.version.origin.is_some()
-            && stack.status.phase == Some(DeploymentPhase::Succeeded)
+    let names_volumes = |stack: &StackSummary| {
+        stack.has_origin() && stack.phase() == Some(DeploymentPhase::Succeeded)
     };
 
     let is_task =
@@ -115,7 +114,7 @@ mod tests {
         let ready = json!([{"type": "Ready", "status": "True", "lastTransitionTime": "2020-01-01T00:00:00Z"}]);
         let labels = json!({LABEL_DOCKER_SERVICE: "web", LABEL_DOCKER_STACK: "shop"});
         let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "web", "controller": true});
-        add_object(&mut cache, resource::STACKS, stack);
+        add_object(&mut cache, STACKS, stack);
         add_object(
             &mut cache,
             resource::REPLICA_SETS,

@@ -7,7 +7,7 @@ use pontoon_model::docker::ComposeSettings;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
-use pontoon_model::stack::{ANNOTATION_STACK_REPLICA, Stack, StackReplica, is_generated_recipe};
+use pontoon_model::stack::{ANNOTATION_STACK_REPLICA, StackReplica, is_generated_recipe};
 use pontoon_model::stack_entry::named_stack;
 use serde_json::json;
 
@@ -23,8 +23,8 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     }
 
     // Most changes of a stack are to its status.
-    let [old, new] = [&change.old, &change.new]
-        .map(|entry| Some(&entry.as_ref()?.get::<Stack>()?.spec.version.builds));
+    let [old, new] =
+        [&change.old, &change.new].map(|entry| Some(entry.as_ref()?.stack_summary()?.builds()));
     if old == new {
         return Vec::new();
     }
@@ -50,9 +50,10 @@ fn missing_annotation(pod: &Pod, cache: &Cache) -> Option<StackReplica> {
         return None;
     }
     let name = named_stack(pod)?;
-    let stack = cache.get::<Stack>(Some(&name.namespace), &name.name)?;
+    let key = Key::new(resource::STACKS, Some(&name.namespace), &name.name);
+    let stack = cache.entry(&key)?.stack_summary()?;
 
-    let builds = || stack.spec.version.builds.values();
+    let builds = || stack.builds().values();
     // After a failed deploy, the pods have an earlier tag than the stack's version.
     let is_generated = |image: &str| {
         builds().any(|build| {

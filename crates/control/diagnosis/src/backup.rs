@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use pontoon_cache::{Cache, Key};
-use pontoon_model::backups::{
+use pontoon_backup_types::{
     ArchiveRecord, BackupSettings, ClaimOptions, Failure, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES,
     JOB_NODE_PREFIX, JOB_PRUNE, JOB_VERIFY, JobRecord, RestoreRecord, VerifyScope,
 };
+use pontoon_cache::{Cache, Key};
 use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{
     ANNOTATION_BACKUP_STATUS, ANNOTATION_COPIES, ANNOTATION_COPIES_STATUS, ANNOTATION_DOCKER_NAME,
@@ -257,7 +257,7 @@ fn finding(state: State, cause: BackupCause) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::backups::Retention;
+    use pontoon_backup_types::Retention;
     use pontoon_model::names::ANNOTATION_BACKUP;
     use serde_json::{Value, json};
 

@@ -6,9 +6,8 @@ use std::fmt;
 use jiff::Timestamp;
 use pontoon_model::grant;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{
-    DeploymentPhase, LoginState, ServerRestart, Stack, StackName, UpdateFailure,
-};
+use pontoon_model::stack::{DeploymentPhase, StackName};
+use pontoon_stack_types::{LoginState, ServerRestart, Stack, UpdateFailure};
 
 use crate::cause::{AppCause, Cause};
 use crate::finding::{Finding, Show, State};
@@ -18,7 +17,7 @@ const GRANTS_BYTES_MAX: usize = 600;
 
 /// These are warnings: the apps of the stack have their own findings if they do not work.
 pub fn findings(stack: &Stack) -> Vec<Finding> {
-    let (name, status) = (StackName::of(stack).argument(), &stack.status);
+    let (name, status) = (stack.full_name().argument(), &stack.status);
     let warning = |cause: AppCause, since: Option<Timestamp>| {
         let finding = Finding::new(State::Warning, Show::Events, Cause::App(cause));
         finding.remark("not deployed").since(since.map(Timestamp::as_second)).read_from(STACKS)
@@ -115,7 +114,7 @@ pub fn rejected_logins(stack: &Stack) -> impl Iterator<Item = RejectedLogin<'_>>
     rejected.map(|login| RejectedLogin {
         database: &login.database,
         user: &login.user,
-        stack: StackName::of(stack),
+        stack: stack.full_name(),
         since: login.since,
     })
 }
@@ -149,7 +148,7 @@ impl fmt::Display for RestartedDatabase<'_> {
 
 pub fn restarted_databases(stack: &Stack) -> impl Iterator<Item = RestartedDatabase<'_>> {
     stack.status.servers.iter().filter_map(|(database, server)| {
-        Some(RestartedDatabase { database, stack: StackName::of(stack), restart: server.restart? })
+        Some(RestartedDatabase { database, stack: stack.full_name(), restart: server.restart? })
     })
 }
 
@@ -218,7 +217,7 @@ fn not_updated(stack: &str, failure: &UpdateFailure, later: Option<u32>) -> AppC
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{ServerStatus, UpdateStatus};
+    use pontoon_stack_types::{ServerStatus, UpdateStatus};
 
     use super::*;
 

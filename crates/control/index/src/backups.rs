@@ -2,11 +2,11 @@
 //! and the problems of the cluster's own backups. The row of each claim has those of its volume.
 
 use jiff::Timestamp;
+use pontoon_backup_types::JOB_CLUSTER;
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_diagnosis::Sight;
 use pontoon_diagnosis::backup::{self, Protection, VolumeBackups};
 use pontoon_diagnosis::words::cut;
-use pontoon_model::backups::JOB_CLUSTER;
 use pontoon_model::names::{
     BACKUP_PATHS_PREFIX, BACKUP_SETTINGS_NAME, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM,
     RESTORE_STATUS_NAME,

@@ -4,7 +4,7 @@ use std::fmt;
 
 use pontoon_cache::{Cache, Key};
 use pontoon_diagnosis::words::cut_at;
-use pontoon_model::stack::GitStatus;
+use pontoon_stack_types::GitStatus;
 use serde::{Deserialize, Serialize};
 
 use crate::release::{Release, TEXT_MAX};

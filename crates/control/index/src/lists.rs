@@ -26,7 +26,8 @@ use pontoon_model::resource::{
     PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, SERVICES, STACK_DEPLOYMENTS,
     STACKS,
 };
-use pontoon_model::stack::{LABEL_STACK, Stack, deployment_name};
+use pontoon_model::stack::LABEL_STACK;
+use pontoon_stack_types::{Stack, deployment_name};
 
 pub(crate) use self::hosts::HOSTS_MAX;
 use crate::outdated::Outdated;

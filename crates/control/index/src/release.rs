@@ -6,9 +6,9 @@ use jiff::Timestamp;
 use pontoon_cache::{Cache, Key};
 use pontoon_diagnosis::words::{created, cut_at};
 use pontoon_model::resource::STACK_DEPLOYMENTS;
-use pontoon_model::stack::{
-    DeploymentPhase, ProjectOrigin, ServiceImage, Stack, StackControls, StackVersion,
-    build_namespace, deployment_name,
+use pontoon_model::stack::{DeploymentPhase, build_namespace};
+use pontoon_stack_types::{
+    ProjectOrigin, ServiceImage, Stack, StackControls, StackVersion, deployment_name,
 };
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};

@@ -4,6 +4,7 @@
 
 mod custom;
 mod defaults;
+mod linked;
 mod registry;
 mod role_access;
 mod storage_version;
@@ -28,6 +29,8 @@ use crate::validate::ErrorList;
 pub use crate::kinds::*;
 pub use custom::{CustomKind, CustomNames, CustomResources, CustomVersion, UnservedKind};
 pub(crate) use defaults::resource;
+pub(crate) use linked::LinkedStrategy;
+pub use linked::LinkedType;
 pub use registry::{ResourceRegistry, compare_versions};
 pub use role_access::RoleAccess;
 pub use storage_version::StorageVersion;

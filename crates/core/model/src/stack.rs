@@ -16,6 +16,7 @@ mod procfile;
 mod project;
 mod replica;
 mod servers;
+mod summary;
 mod version;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::grant::{self, Grants};
+use crate::names::NAMESPACE_DEFAULT;
 use crate::pontoon_object::{ObjectWithStatus, PontoonSpec};
 use crate::stack_previews::{Preview, PreviewSettings, PreviewsStatus};
 pub use app::AppSettings;
@@ -54,6 +56,7 @@ pub use project::{
 };
 pub use replica::{ANNOTATION_STACK_REPLICA, StackReplica};
 pub use servers::{PostgresInstance, ServerRestart, ServerStatus};
+pub use summary::{StackSummary, SummarizedBuild};
 pub use version::{
     DomainTarget, ProjectOrigin, RECIPE_KEPT, ServiceImage, StackVersion, is_generated_recipe,
 };
@@ -103,6 +106,13 @@ pub type Stack = ObjectWithStatus<StackSpec, StackStatus>;
 pub type StackDeployment = ObjectWithStatus<DeploymentSpec, DeploymentStatus>;
 
 impl Stack {
+    /// Its namespace and name.
+    #[must_use]
+    pub fn full_name(&self) -> StackName {
+        let namespace = self.metadata.namespace.as_deref().unwrap_or(NAMESPACE_DEFAULT);
+        StackName::new(namespace, self.metadata.name.as_deref().unwrap_or_default())
+    }
+
     /// `None` for an ordinary stack.
     #[must_use]
     pub fn preview(&self) -> Option<&Preview> {

@@ -91,3 +91,27 @@ impl ProjectOrder for ImportOrder {
     const KIND: &'static str = "template-import";
     type Result = ImportedSource;
 }
+
+/// Generic because the client doesn't link the Compose crate, which defines templates.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TemplateList<T> {
+    pub templates: Vec<T>,
+    /// False if the user may only see the built-in templates.
+    pub is_complete: Option<bool>,
+    /// The apps of catalogs. They are listed separately because older clients can't deploy them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub catalog: Vec<CatalogEntry>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_template_list_keeps_its_released_fields() {
+        let released = serde_json::json!({"templates": [], "isComplete": true});
+        let list: TemplateList<String> = serde_json::from_value(released.clone()).unwrap();
+        assert_eq!(serde_json::json!(list), released);
+    }
+}

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use pontoon_docker_types::error::DockerError;
 use pontoon_docker_types::spec::ReferenceKind;
 use pontoon_docker_types::{content_manifest, network_manifest, service_manifests};
-use pontoon_model::stack::FileAccess;
+use pontoon_stack_types::FileAccess;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use pontoon_model::docker::DockerPlatform;
-use pontoon_model::stack::{StackVersion, VARIABLE_COMMIT};
 use pontoon_recipe::BuildInputs;
+use pontoon_stack_types::{StackVersion, VARIABLE_COMMIT};
 
 use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};

@@ -22,8 +22,9 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use k8s_openapi::api::core::v1::ConfigMap;
-use pontoon_model::stack::{LABEL_TEMPLATES, ProjectOrigin};
-use pontoon_model::stack_catalog::{CATALOG_KEY, CatalogEntry};
+use pontoon_model::stack::LABEL_TEMPLATES;
+use pontoon_stack_types::ProjectOrigin;
+use pontoon_stack_types::catalog::{CATALOG_KEY, CatalogEntry};
 use serde::{Deserialize, Serialize};
 
 pub use self::generator::Entropy;

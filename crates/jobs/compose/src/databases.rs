@@ -16,9 +16,10 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use pontoon_model::stack::{
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{
     COPY_SUFFIX, DatabaseData, DatabaseEngine, DatabaseLogin, LABEL_ADDED_DATABASE, LABEL_ARCHIVED,
-    LABEL_PITR, StackControls, StackDatabase, StackName, StackVersion,
+    LABEL_PITR, StackControls, StackDatabase, StackVersion,
 };
 
 pub use self::added::{ADDED_DATABASE_NAME, check_name};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use pontoon_model::stack::StackVersion;
+use pontoon_stack_types::StackVersion;
 
 /// What the stack's variables do to an existing `.env` in `env_file`. A version keeps the rule that
 /// it was made with, so that upgrading the cluster changes no service.

@@ -6,7 +6,8 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Component, Path, PathBuf};
 
 use pontoon_model::docker::CopiedEntries;
-use pontoon_model::stack::{ProjectVolume, Semantics, StackName};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{ProjectVolume, Semantics};
 
 use crate::budget::Budget;
 use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};

@@ -26,9 +26,8 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::ByteString;
 use pontoon_model::docker::CopiedEntries;
-use pontoon_model::stack::{
-    AppSettings, StackControls, StackName, StackVersion, VERSION_BYTES_MAX,
-};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{AppSettings, StackControls, StackVersion, VERSION_BYTES_MAX};
 use serde_json::json;
 
 pub use self::controls::AdjustmentError;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{LABEL_TEMPLATES, StackName, StackVersion};
+use pontoon_model::stack::{LABEL_TEMPLATES, StackName};
+use pontoon_stack_types::StackVersion;
 use serde::{Deserialize, Serialize};
 
 use crate::error::ComposeError;

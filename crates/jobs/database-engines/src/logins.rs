@@ -1,6 +1,6 @@
 //! Checks, creates and disables the accounts with which apps log in.
 
-use pontoon_model::stack::DatabaseLogin;
+use pontoon_stack_types::DatabaseLogin;
 
 use crate::scripts::Script;
 use crate::server::Call;

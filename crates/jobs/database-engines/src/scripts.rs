@@ -1,7 +1,7 @@
 //! Builds the commands that run the scripts. A command has an engine's `common.sh` and one other
 //! file, and calls one function.
 
-use pontoon_model::stack::DatabaseEngine;
+use pontoon_stack_types::DatabaseEngine;
 
 /// A manager starts standard input with the login to try first. Both lines may be empty.
 const READ_ADMIN: &str = "IFS= read -r admin_user\nIFS= read -r admin_password";

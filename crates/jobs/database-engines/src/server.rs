@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{DatabaseEngine, DatabaseLogin, PostgresInstance};
+use pontoon_stack_types::{DatabaseEngine, DatabaseLogin, PostgresInstance};
 use tokio::sync::mpsc;
 
 use crate::EngineError;

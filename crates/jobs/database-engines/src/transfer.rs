@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use pontoon_model::stack::DatabaseEngine;
+use pontoon_stack_types::DatabaseEngine;
 use tokio::sync::mpsc;
 
 use crate::scripts::Script;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 
-use pontoon_model::stack::DatabaseEngine;
+use pontoon_stack_types::DatabaseEngine;
 
 use crate::scripts::Script;
 use crate::server::{Call, no_input};

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_model::stack::{DatabaseEngine, Stack, StackName};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{DatabaseEngine, Stack};
 use tokio::time::sleep;
 
 use crate::DatabaseHost;
@@ -54,7 +55,7 @@ impl DatabaseHost {
         let mut all = Vec::new();
         for stack in cache.list::<Stack>(None) {
             let services = stack.spec.version.controls.databases.keys();
-            all.extend(services.map(|service| (StackName::of(stack), service.clone())));
+            all.extend(services.map(|service| (stack.full_name(), service.clone())));
         }
         all
     }

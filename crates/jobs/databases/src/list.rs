@@ -13,7 +13,8 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{DatabaseService, copy_name};
 use pontoon_database_engines::{Tool, tool_command};
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{AttachedDatabase, CopyOrigin, DatabaseEngine, Stack, StackName};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{AttachedDatabase, CopyOrigin, DatabaseEngine, Stack};
 use pontoon_stacks::databases::{StackDatabases, read};
 use tokio::time::timeout;
 
@@ -30,7 +31,7 @@ impl DatabaseHost {
     /// The stacks of a namespace, or of all.
     #[must_use]
     pub fn stack_names(&self, namespace: Option<&str>) -> Vec<StackName> {
-        self.stacks.view.read().list::<Stack>(namespace).map(|stack| StackName::of(stack)).collect()
+        self.stacks.view.read().list::<Stack>(namespace).map(|stack| stack.full_name()).collect()
     }
 
     /// The databases of these stacks. A stack that doesn't exist has none.

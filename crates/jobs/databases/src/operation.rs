@@ -5,7 +5,8 @@ use std::fmt;
 
 use jiff::Timestamp;
 use pontoon_model::grant::Grants;
-use pontoon_model::stack::{COPY_SUFFIX, DatabaseEngine, StackName};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{COPY_SUFFIX, DatabaseEngine};
 use pontoon_stacks::databases::attachment_grants;
 use serde::{Deserialize, Serialize};
 

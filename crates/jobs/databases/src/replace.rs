@@ -9,7 +9,7 @@ use http::StatusCode;
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{DatabaseService, copy_name};
-use pontoon_model::stack::StackDatabase;
+use pontoon_stack_types::StackDatabase;
 use tokio::time::sleep;
 
 pub(crate) use self::records::superseded_volume;

@@ -6,8 +6,9 @@ use futures::future::BoxFuture;
 use pontoon_admin_types::databases::DatabaseOutcome;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{data_for, new_volume};
-use pontoon_model::stack::{DatabaseEngine, StackControls, StackDatabase, StackName};
+use pontoon_model::stack::StackName;
 use pontoon_operations::{OperationRun, StoredOperation};
+use pontoon_stack_types::{DatabaseEngine, StackControls, StackDatabase};
 use pontoon_stacks::databases::{DatabaseChange, new_added};
 use tokio::time::sleep;
 

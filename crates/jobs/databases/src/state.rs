@@ -2,7 +2,8 @@
 
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{self, DatabaseService};
-use pontoon_model::stack::{StackDatabase, StackName, StackVersion};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{StackDatabase, StackVersion};
 use pontoon_stacks::databases::{StackDatabases, read};
 use pontoon_stacks::off_runtime;
 

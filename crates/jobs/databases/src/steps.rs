@@ -8,7 +8,7 @@ mod tests;
 
 use jiff::Timestamp;
 use pontoon_compose::databases::new_volume;
-use pontoon_model::stack::{CopyOrigin, DatabaseCopy, DatabaseData, PreviousData, StackDatabase};
+use pontoon_stack_types::{CopyOrigin, DatabaseCopy, DatabaseData, PreviousData, StackDatabase};
 
 use crate::operation::{DataChange, DataSource};
 

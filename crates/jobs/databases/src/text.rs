@@ -1,7 +1,8 @@
 //! Describes copies and earlier data to users. Pure.
 
 use pontoon_compose::databases::DatabaseService;
-use pontoon_model::stack::{CopyOrigin, DatabaseCopy, PreviousData, StackName};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{CopyOrigin, DatabaseCopy, PreviousData};
 
 /// Completes "the copy is …".
 pub(crate) fn origin(origin: &CopyOrigin) -> String {

@@ -1,7 +1,7 @@
 //! Which volumes an operation deletes. Pure.
 
 use pontoon_compose::databases::DatabaseService;
-use pontoon_model::stack::StackDatabase;
+use pontoon_stack_types::StackDatabase;
 
 use crate::operation::{Change, DataChange};
 use crate::replace::superseded_volume;
@@ -41,7 +41,7 @@ pub(crate) fn released(discards: &[String], record: &StackDatabase) -> Vec<Strin
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
-    use pontoon_model::stack::{DatabaseCopy, DatabaseData, PreviousData};
+    use pontoon_stack_types::{DatabaseCopy, DatabaseData, PreviousData};
 
     use super::*;
     use crate::steps;

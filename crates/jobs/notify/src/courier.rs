@@ -17,7 +17,7 @@ use pontoon_logs::LogQuery;
 use pontoon_logs::cluster::Found;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::Stack;
+use pontoon_stack_types::Stack;
 use pontoon_store::Read;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};

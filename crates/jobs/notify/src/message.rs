@@ -6,7 +6,7 @@ use pontoon_http::percent::encode;
 use pontoon_index::deployment::Deployment;
 use pontoon_index::problem::{Problem, Severity};
 use pontoon_model::resource;
-use pontoon_model::stack::Stack;
+use pontoon_stack_types::Stack;
 use pontoon_units::format_span;
 use serde::Serialize;
 
@@ -251,9 +251,10 @@ fn clock(time: Timestamp) -> String {
 pub(crate) mod tests {
     use std::sync::Arc;
 
+    use pontoon_index::problem::Change;
+
     use super::*;
     use crate::tracker::tests::{at, problem};
-    use pontoon_index::problem::Change;
 
     pub(crate) const PAGE: &str = "https://ui.test/ui/";
 

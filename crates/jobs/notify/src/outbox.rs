@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use pontoon_admin_types::services::alerts::Failure;
 use pontoon_diagnosis::cause::Topic;
 use pontoon_diagnosis::words::text;
-use pontoon_model::stack::Stack;
+use pontoon_stack_types::Stack;
 use serde::{Deserialize, Serialize};
 
 use crate::incident::{Incident, Incidents, Outcome};

@@ -2,9 +2,8 @@
 //! so a failed adjustment leaves nothing behind.
 
 use pontoon_compose::load_kept;
-use pontoon_model::stack::{
-    Adjustment, DeploymentPhase, Stack, StackControls, StackDeployment, StackName, StackVersion,
-};
+use pontoon_model::stack::{DeploymentPhase, StackName};
+use pontoon_stack_types::{Adjustment, Stack, StackControls, StackDeployment, StackVersion};
 
 use crate::blocking::off_runtime;
 use crate::{databases, history};
@@ -79,7 +78,7 @@ pub async fn adjust(
     if matches!(adjustment, Adjustment::Database(_)) {
         return Err(NotAdjustable::Database);
     }
-    let name = StackName::of(old);
+    let name = old.full_name();
     // Replacing a deploy would roll it back. A scale that can't finish may be corrected, though.
     let is_idle = history.last().is_none_or(|last| last.status.phase.is_final())
         && history::next(old, history).is_none();

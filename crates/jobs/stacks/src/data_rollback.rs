@@ -9,11 +9,10 @@ use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::{StackEvent, StackReporter};
 use pontoon_local_volumes::ClaimName;
-use pontoon_model::stack::{
-    DataCopy, DataRestore, DeploymentPhase, DeploymentSpec, StackDeployment, StackName, StackSpec,
-};
-use pontoon_model::stack_rollback::snapshots_to_restore;
+use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_operations::{OperationRun, StoredOperation};
+use pontoon_stack_types::rollback::snapshots_to_restore;
+use pontoon_stack_types::{DataCopy, DataRestore, DeploymentSpec, StackDeployment, StackSpec};
 use pontoon_volumes::{VolumeCoordinator, VolumeRestore};
 use tokio::time::{Instant, sleep};
 
@@ -142,7 +141,7 @@ impl SnapshotRestorer<'_> {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::Stack;
+    use pontoon_stack_types::Stack;
 
     use super::*;
 

@@ -14,8 +14,9 @@ use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec::ReferenceKind;
 use pontoon_model::docker::ComposeSettings;
-use pontoon_model::stack::{ServiceRecord, StackName};
+use pontoon_model::stack::StackName;
 use pontoon_services::{UpdateEffect, effect, named};
+use pontoon_stack_types::ServiceRecord;
 
 /// Chooses each service's form, once the images are pinned. Returns a notice for each service that
 /// lacks something until its restart.

@@ -8,8 +8,8 @@ use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
 use pontoon_docker_types::app::AppService;
 use pontoon_image::Digest;
-use pontoon_model::stack::ServiceRecord;
 use pontoon_services::{FoundService, named};
+use pontoon_stack_types::ServiceRecord;
 use serde_json::json;
 
 /// The most differences in a stack's status.

@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pontoon_model::stack::{
-    ANNOTATION_CHANGED_BY, DeploymentPhase, DeploymentSpec, LABEL_STACK, Stack, StackDeployment,
-    StackVersion, deployment_name,
-};
-pub(crate) use pontoon_model::stack_rollback::current;
-use pontoon_model::stack_rollback::{current_release, has_same_source, rollback_target};
+use pontoon_model::stack::{ANNOTATION_CHANGED_BY, DeploymentPhase, LABEL_STACK};
+pub(crate) use pontoon_stack_types::rollback::current;
+use pontoon_stack_types::rollback::{current_release, has_same_source, rollback_target};
+use pontoon_stack_types::{DeploymentSpec, Stack, StackDeployment, StackVersion, deployment_name};
 use serde_json::{Value, json};
 
 use crate::data_rollback;
@@ -169,7 +167,7 @@ pub(crate) fn partition(
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{Adjustment, ServiceImage};
+    use pontoon_stack_types::{Adjustment, ServiceImage};
 
     use super::*;
 

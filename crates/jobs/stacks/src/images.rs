@@ -17,8 +17,9 @@ use pontoon_compose::{DesiredService, DesiredStack, PullPolicy, StackEvent, Stac
 use pontoon_docker_types::app::AppService;
 use pontoon_image::{DefaultRegistry, ImageConfig, ImageReference};
 use pontoon_model::settings::INGRESS_TRAEFIK_LABELS;
-use pontoon_model::stack::{ImageRequest, PinnedImage, StackName};
+use pontoon_model::stack::StackName;
 use pontoon_services::named;
+use pontoon_stack_types::{ImageRequest, PinnedImage};
 use tokio::time::Instant;
 
 pub(crate) use self::choice::{KnownImages, Wanted, follows_another};

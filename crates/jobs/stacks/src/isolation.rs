@@ -17,7 +17,7 @@ use pontoon_model::docker_volumes::OPTION_PREFIX;
 use pontoon_model::grant::{self, GrantKind, Grants};
 use pontoon_model::names::ANNOTATION_BACKUP;
 use pontoon_model::stack::LABEL_PREVIEW_OF;
-use pontoon_model::stack_previews::Preview;
+use pontoon_stack_types::previews::Preview;
 
 /// How the labels begin that a preview loses. Traefik's would join the routers of its parent.
 const DROPPED_LABELS: [&str; 3] = ["traefik.", LABEL_AUTOSCALE, ANNOTATION_BACKUP];

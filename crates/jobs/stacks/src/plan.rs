@@ -20,11 +20,11 @@ use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
 use pontoon_docker_types::app::AppService;
 use pontoon_model::ingress_label::LabelRoute;
-use pontoon_model::stack::{StackDeployment, StackVersion};
-use pontoon_model::stack_plan::{
+use pontoon_services::FoundService;
+use pontoon_stack_types::plan::{
     ACCEPT_ALL, DeploymentPlan, Harm, PlannedAction, PlannedChange, PlannedKind,
 };
-use pontoon_services::FoundService;
+use pontoon_stack_types::{StackDeployment, StackVersion};
 
 use crate::needs::{self, own_name, workloads_of};
 use crate::{hosts, takeover, uploads, volumes};

@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_compose::{DeploymentInputs, DesiredStack, StackEvent};
-use pontoon_model::stack::{ImageRequest, Stack, StackDeployment, StackName, StackVersion};
-use pontoon_model::stack_plan::{DeploymentPlan, Harm};
+use pontoon_stack_types::plan::{DeploymentPlan, Harm};
+use pontoon_stack_types::{ImageRequest, Stack, StackDeployment, StackVersion};
 
 use crate::blocking::off_runtime;
 use crate::hosts::Survey;
@@ -41,7 +41,7 @@ impl Planner<'_> {
     /// If the files are invalid, or a registry refuses an image.
     pub async fn plan(&self, host: Option<&StackHost>) -> Result<Forecast, String> {
         let Self { stack, history, .. } = *self;
-        let (name, version) = (StackName::of(stack), &stack.spec.version);
+        let (name, version) = (stack.full_name(), &stack.spec.version);
         let origin = history::origin(stack.spec.rollback_to, version, history);
         let inputs = DeploymentInputs {
             salt: stack.metadata.uid.clone().unwrap_or_default(),
@@ -114,7 +114,7 @@ impl Planner<'_> {
         let restore = spec.restore_data.as_ref().filter(|restore| restore.request == spec.request);
         let Some(number) = restore.map(|restore| restore.deployment) else { return Ok(Vec::new()) };
 
-        let name = StackName::of(self.stack);
+        let name = self.stack.full_name();
         let (version, history) = (spec.version.clone(), self.history.to_vec());
         off_runtime(move || Ok(databases::outdated_snapshots(&name, &version, &history, number)))
             .await

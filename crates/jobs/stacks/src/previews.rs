@@ -14,9 +14,10 @@ use jiff::Timestamp;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects};
 use pontoon_model::resource::STACKS;
 use pontoon_model::selector::ParsedLabelSelector;
-use pontoon_model::stack::{LABEL_PREVIEW_OF, POLL_SECONDS_DEFAULT, Stack, StackName};
-use pontoon_model::stack_previews::{PreviewSettings, PreviewsStatus};
+use pontoon_model::stack::{LABEL_PREVIEW_OF, StackName};
 use pontoon_model::status::Status;
+use pontoon_stack_types::previews::{PreviewSettings, PreviewsStatus};
+use pontoon_stack_types::{POLL_SECONDS_DEFAULT, Stack};
 use serde_json::json;
 
 use self::branches::{Branches, Changes, Comparison};
@@ -117,7 +118,7 @@ async fn delete_all(keeper: &Keeper) -> Result<(), Status> {
 }
 
 async fn delete(keeper: &Keeper, stack: &Stack) -> Result<(), Status> {
-    let name = StackName::of(stack);
+    let name = stack.full_name();
     tracing::info!(stack = name.label(), "removing a preview");
 
     let options = DeleteOptions { uid: stack.metadata.uid.clone(), ..DeleteOptions::default() };
@@ -183,7 +184,7 @@ impl Round<'_> {
             }
         }
         for stack in changes.behind {
-            let (name, news) = (StackName::of(stack), json!({"notifiedAt": now}));
+            let (name, news) = (stack.full_name(), json!({"notifiedAt": now}));
             patch_status(keeper.objects(), STACKS, &name.namespace, &name.name, news).await?;
         }
 
@@ -215,7 +216,7 @@ impl Round<'_> {
             let stack = new.stack();
             taken.extend(stack.preview().map(|preview| preview.label.clone()));
 
-            let own = StackName::of(&stack);
+            let own = stack.full_name();
             if !keeper.host.reader.takeover_needs(&own).is_empty() {
                 status.refusal =
                     format!("a stack named {} already has services; remove them first", own.name);

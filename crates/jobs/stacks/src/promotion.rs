@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use pontoon_compose::{APP_SERVICE, kept_builds, private_files};
-use pontoon_model::stack::{
-    AppProcesses, CommitDetails, StackDeployment, StackName, StackVersion, build_prefix,
-};
+use pontoon_model::stack::{StackName, build_prefix};
+use pontoon_stack_types::{AppProcesses, CommitDetails, StackDeployment, StackVersion};
 
 use crate::StackHost;
 use crate::source::{embedded_values, is_public, repository, retag};
@@ -186,7 +185,7 @@ fn check_builds(
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::ServiceImage;
+    use pontoon_stack_types::ServiceImage;
 
     use super::*;
 

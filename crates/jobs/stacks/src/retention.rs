@@ -20,11 +20,10 @@ use pontoon_image::ImageNeeds;
 use pontoon_manager::view::View;
 use pontoon_model::names::{FINALIZER_ORPHAN, LABEL_DOCKER_STACK};
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{
-    DeploymentPhase, Stack, StackDeployment, StackName, StackVersion, build_namespace,
-};
-use pontoon_model::stack_rollback::rollback_target;
+use pontoon_model::stack::{DeploymentPhase, StackName, build_namespace};
 use pontoon_model::status::Status;
+use pontoon_stack_types::rollback::rollback_target;
+use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
 use pontoon_store::Read;
 
 use crate::history;
@@ -97,7 +96,7 @@ pub(crate) async fn read_named_images(
 /// The images that the workloads in `cache` and these stacks need. Pure.
 fn image_needs(cache: &Cache, stacks: &[StackHistory], now: Timestamp) -> ImageNeeds {
     let removed = stacks.iter().map(|(stack, _)| stack).filter(|stack| is_being_removed(stack));
-    let used = Workloads { cache, removed: removed.map(StackName::of).collect() }.images();
+    let used = Workloads { cache, removed: removed.map(Stack::full_name).collect() }.images();
     let mut required = BTreeSet::from_iter(used.into_iter().map(|(_, image)| image));
     let mut ranks = BTreeMap::new();
 

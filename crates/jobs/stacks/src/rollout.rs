@@ -21,8 +21,8 @@ use pontoon_docker_types::app::{AppService, LABEL_DEPLOYMENT};
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::names::shown_labels;
 use pontoon_model::names::LABEL_DOCKER_STACK;
-use pontoon_model::stack::Adjustment;
 use pontoon_services::{FoundService, ServiceChange, WrittenService, already_exists, named};
+use pontoon_stack_types::Adjustment;
 
 pub(crate) use self::cleanup::{
     forget_revisions, remove_all, remove_leftovers, remove_others, remove_service, remove_steps,

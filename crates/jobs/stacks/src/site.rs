@@ -21,10 +21,10 @@ use pontoon_model::ingress_label::LabelRoute;
 use pontoon_model::ingress_problem::ProblemKind;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{
+use pontoon_services::named;
+use pontoon_stack_types::{
     Adjustment, DeploymentSpec, SiteStatuses, StackControls, StackDeployment,
 };
-use pontoon_services::named;
 use tokio::time::Instant;
 
 use self::health_path::predates_path;

@@ -19,10 +19,9 @@ use parking_lot::Mutex;
 use pontoon_compose::{DeploymentInputs, DesiredStack};
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::sleep::ANNOTATION_WAKE;
-use pontoon_model::stack::{
-    DeploymentPhase, ImageRequest, Stack, StackDeployment, deployment_name,
-};
+use pontoon_model::stack::DeploymentPhase;
 use pontoon_model::status::Status;
+use pontoon_stack_types::{ImageRequest, Stack, StackDeployment, deployment_name};
 use serde_json::json;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};

@@ -17,10 +17,9 @@ use pontoon_builder::{BuildOrder, BuildSummary, LocalBuild};
 use pontoon_compose::{
     BuildSource, ComposeError, DeploymentInputs, ImageBuild, ProjectOptions, ProjectPath,
 };
-use pontoon_model::stack::{
-    Semantics, ServiceImage, StackName, StackVersion, VARIABLE_COMMIT, build_prefix,
-};
+use pontoon_model::stack::{StackName, build_prefix};
 use pontoon_recipe::{ARGUMENT_PORT, private_patterns};
+use pontoon_stack_types::{Semantics, ServiceImage, StackVersion, VARIABLE_COMMIT};
 
 pub use self::development::ignore_development_file;
 pub(crate) use self::embedded::{embedded_values, is_public};

@@ -3,8 +3,9 @@
 use pontoon_apiserver::{ListOptions, Objects, Patch, WriteOptions, WrittenPart};
 use pontoon_model::resource::Resource;
 use pontoon_model::selector::ParsedLabelSelector;
-use pontoon_model::stack::{LABEL_STACK, Stack, StackDeployment, StackName};
+use pontoon_model::stack::{LABEL_STACK, StackName};
 use pontoon_model::status::Status;
+use pontoon_stack_types::{Stack, StackDeployment};
 use serde_json::{Value, json};
 
 /// Merges fields into the status of a stack or a deployment.
@@ -30,7 +31,7 @@ pub(crate) async fn deployments(
     objects: &Objects,
     stack: &Stack,
 ) -> Result<(Vec<StackDeployment>, Vec<StackDeployment>), Status> {
-    let StackName { namespace, name } = StackName::of(stack);
+    let StackName { namespace, name } = stack.full_name();
     let labels = ParsedLabelSelector::parse(&format!("{LABEL_STACK}={name}")).ok();
     let options = ListOptions { labels, ..ListOptions::default() };
     let mut all: Vec<StackDeployment> = objects.list_as(Some(&namespace), &options).await?;

@@ -13,7 +13,7 @@ use pontoon_local_volumes::host::HostChange;
 use pontoon_model::docker::ComposeSettings;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{Semantics, Stack, StackDeployment, StackVersion, Takeover};
+use pontoon_stack_types::{Semantics, Stack, StackDeployment, StackVersion, Takeover};
 use pontoon_volumes::Hosts;
 
 pub(crate) use self::plan::{check_writers, describe, has_path, writers_query};

@@ -9,11 +9,11 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt, stream};
 use pontoon_cache::Cache;
 use pontoon_compose::{DeploymentInputs, DesiredStack, PullPolicy};
-use pontoon_model::stack::{
-    CheckedImage, DeploymentPhase, ImageRequest, Stack, StackDeployment, StackName, StackVersion,
-    UpdateReport, UpdateSchedule,
+use pontoon_model::stack::DeploymentPhase;
+use pontoon_stack_types::rollback::has_same_source;
+use pontoon_stack_types::{
+    CheckedImage, ImageRequest, Stack, StackDeployment, StackVersion, UpdateReport, UpdateSchedule,
 };
-use pontoon_model::stack_rollback::has_same_source;
 use tokio::time::Instant;
 
 use crate::images::{
@@ -33,7 +33,7 @@ pub async fn check_updates(
     stack: &Stack,
     history: &[StackDeployment],
 ) -> UpdateReport {
-    let name = StackName::of(stack);
+    let name = stack.full_name();
     let mut report = UpdateReport {
         namespace: name.namespace.clone(),
         stack: name.name.clone(),
@@ -148,7 +148,7 @@ fn covers(schedule: &UpdateSchedule, image: &CheckedImage) -> bool {
 
 /// Why an update would deploy more than new images.
 fn obstacle(stack: &Stack, history: &[StackDeployment]) -> Option<String> {
-    let name = StackName::of(stack).argument();
+    let name = stack.full_name().argument();
     let Some(current) = history::current(history) else {
         return Some("no deploy has succeeded yet".to_owned());
     };
@@ -194,12 +194,12 @@ fn rebuild_command(
     });
     let is_newest =
         git.commit == running.commit || (runs_last_commit && git.build_error.is_empty());
-    (!is_newest).then(|| format!("pontoon stack redeploy {}", StackName::of(stack).argument()))
+    (!is_newest).then(|| format!("pontoon stack redeploy {}", stack.full_name().argument()))
 }
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{GitSource, GitStatus, ServiceImage};
+    use pontoon_stack_types::{GitSource, GitStatus, ServiceImage};
 
     use super::*;
     use crate::needs::tests::{cache_with, desired};

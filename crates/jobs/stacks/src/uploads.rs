@@ -14,8 +14,8 @@ use std::sync::Arc;
 use pontoon_compose::ProjectPath;
 use pontoon_local_volumes::ClaimName;
 use pontoon_model::node_state::NodeExt;
-use pontoon_model::stack::StackVersion;
 use pontoon_services::mounted::Mounted;
+use pontoon_stack_types::StackVersion;
 
 pub(crate) use self::existing::overlapping;
 pub(crate) use self::rollout::{discard, number, plan, verify};

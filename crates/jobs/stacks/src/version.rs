@@ -1,8 +1,8 @@
 //! The rules by which one version follows another. Pure.
 
 use pontoon_compose::DesiredStack;
-use pontoon_model::stack::{StackDeployment, StackSpec, StackVersion};
-use pontoon_model::stack_rollback::{copy_build_options, current_release, has_same_source};
+use pontoon_stack_types::rollback::{copy_build_options, current_release, has_same_source};
+use pontoon_stack_types::{StackDeployment, StackSpec, StackVersion};
 
 use crate::history;
 
@@ -70,7 +70,8 @@ pub(crate) fn stop(desired: &mut DesiredStack) {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{DeploymentPhase, DomainTarget};
+    use pontoon_model::stack::DeploymentPhase;
+    use pontoon_stack_types::DomainTarget;
 
     use super::*;
     use crate::needs::tests::desired;

@@ -22,8 +22,8 @@ use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_controllers::volumes::{is_split, nodes_meeting, services_by_node};
 use pontoon_docker_types::app::AppService;
 use pontoon_image::ImageConfig;
-use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_services::{UpdateEffect, effect, mounted, named};
+use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 
 pub(crate) use self::copies::{Copies, claims_of};
 pub(crate) use self::deleted::undelete_warnings;

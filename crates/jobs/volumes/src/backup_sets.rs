@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
+use pontoon_backup_types::hooks::DumpOptions;
+use pontoon_backup_types::{ClaimOptions, JobRecord};
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::binds::pods_saving;
 use pontoon_controllers::volumes::pods_using_claim;
@@ -13,8 +15,6 @@ use pontoon_local_volumes::ClaimName;
 use pontoon_local_volumes::backup_layout::SavedVolume;
 use pontoon_local_volumes::host_directory::HostDirectory;
 use pontoon_local_volumes::volume_files::{DumpSource, Place, VolumeFiles};
-use pontoon_model::backup_hooks::DumpOptions;
-use pontoon_model::backups::{ClaimOptions, JobRecord};
 use pontoon_model::binds::SavedBind;
 use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{ANNOTATION_AWAITS_RESTORE, ANNOTATION_BACKUP_STATUS};

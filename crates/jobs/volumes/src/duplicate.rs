@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
+use pontoon_backup_types::ArchiveRecord;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_local_volumes::migration::Measurement;
 use pontoon_local_volumes::requests::{IncomingTree, StoredTree};
 use pontoon_local_volumes::{ClaimName, CopyPurpose};
-use pontoon_model::backups::ArchiveRecord;
 use pontoon_model::names::{ANNOTATION_ARCHIVE_STATUS, ANNOTATION_SELECTED_NODE};
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use pontoon_model::volumes::{requested_size, volume_name};

@@ -10,6 +10,7 @@ use std::{fs, io};
 
 use futures::FutureExt;
 use pontoon_agent::ImageSource;
+use pontoon_backup_types::moment::short_id;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_distribution::Images;
 use pontoon_engine::Engine;
@@ -18,7 +19,6 @@ use pontoon_engine::networks::{BridgeNetwork, DEFAULT_ID, create_bridge};
 use pontoon_image::{Image, ImageReference, Keychain};
 use pontoon_local_volumes::LocalVolumes;
 use pontoon_local_volumes::backup_layout::{NODE_IMAGES_DIRECTORY, node_path};
-use pontoon_model::backup_moment::short_id;
 use pontoon_model::mounted_paths::normal_path;
 use pontoon_model::names::{DOCKER_CONTAINERS_DIRECTORY, DOCKER_NETWORKS_DIRECTORY};
 use pontoon_mounts::NamedVolumes;

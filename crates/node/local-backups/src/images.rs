@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use pontoon_backup_types::FailureKind;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_image::{Digest, ImageReference, ImageStore, images_in_layout};
-use pontoon_model::backups::FailureKind;
 
 use crate::requests::JobError;
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_backup_types::FailureKind;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_image::ImageError;
 use pontoon_local_volumes::backup_layout::BackupTags;
 use pontoon_local_volumes::volume_files::{DumpSource, VolumeFiles};
 use pontoon_local_volumes::{ClaimName, Proof, ReportStep, VerifyRequest};
-use pontoon_model::backups::FailureKind;
 use pontoon_restic::{Client, Phase, Progress, Reason, Repository, Saved};
 use pontoon_units::format_progress;
 use serde::{Deserialize, Serialize};

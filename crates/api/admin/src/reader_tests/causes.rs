@@ -6,12 +6,12 @@ use std::mem::discriminant;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use pontoon_backup_types::FailureKind;
 use pontoon_diagnosis::cause::{
     Ailment, AppCause, BackupCause, Cause, ChannelCause, ClaimCause, ContainerCause, CustomCause,
     Exit, ExitKind, HostCause, Misfit, NodeCause, PodCause, Saved, ServiceCause,
 };
 use pontoon_diagnosis::expiry::{Credential, ExpiryCause};
-use pontoon_model::backups::FailureKind;
 use pontoon_model::ingress_problem::ProblemKind;
 use pontoon_model::waiting_reason::WaitingReason;
 use strum::EnumCount;

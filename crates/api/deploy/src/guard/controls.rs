@@ -1,8 +1,8 @@
 //! Admits `scale`, `restart` and `maintenance`, and keeps their results through other writes.
 
-use pontoon_model::stack::{ANNOTATION_ADJUST, Stack, StackDeployment, StackName, StackVersion};
-use pontoon_model::stack_rollback::has_same_source;
 use pontoon_model::status::Status;
+use pontoon_stack_types::rollback::has_same_source;
+use pontoon_stack_types::{ANNOTATION_ADJUST, Stack, StackDeployment, StackVersion};
 use pontoon_stacks::databases::keep_passwords;
 use pontoon_stacks::{adjust, inherit_controls};
 
@@ -38,7 +38,7 @@ pub(super) async fn settle(
     let Some(text) = take_annotation(new, ANNOTATION_ADJUST) else {
         if is_deployment(old, new) {
             check_source(old, new)?;
-            let name = StackName::of(new);
+            let name = new.full_name();
             inherit_controls(&name, &mut new.spec.version, history, retained).await;
             keep_passwords(&name, &mut new.spec, history).await;
         }

@@ -1,6 +1,6 @@
 //! Completes what a version records about its environment. Pure.
 
-use pontoon_model::stack::Stack;
+use pontoon_stack_types::Stack;
 
 /// Records who has deployed a checkout. Later writes resend that name with the version.
 pub(super) fn record_user(new: &mut Stack, user: &str) {

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pontoon_apiserver::load_time_zone;
-use pontoon_model::stack::{ImageRequest, Stack, StackName, StackSpec, StackVersion};
-use pontoon_model::stack_rollback::has_same_source;
+use pontoon_model::stack::StackName;
 use pontoon_model::status::Status;
+use pontoon_stack_types::rollback::has_same_source;
+use pontoon_stack_types::{ImageRequest, Stack, StackSpec, StackVersion};
 
 use super::plan::is_deployment;
 
@@ -74,7 +75,7 @@ pub(super) struct PlanKey {
 impl PlanKey {
     pub(super) fn new(old: Option<&Stack>, new: &Stack) -> Self {
         Self {
-            stack: StackName::of(new),
+            stack: new.full_name(),
             generation: old.and_then(|old| old.metadata.generation),
             request: new.spec.request.clone(),
         }

@@ -3,11 +3,11 @@
 
 use pontoon_model::grant;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{Stack, StackDeployment, StackName};
-use pontoon_model::stack_plan::{
+use pontoon_model::status::Status;
+use pontoon_stack_types::plan::{
     ANNOTATION_ACCEPT, ANNOTATION_EXACT, ANNOTATION_PLAN, DeploymentPlan, refusal,
 };
-use pontoon_model::status::Status;
+use pontoon_stack_types::{Stack, StackDeployment};
 use pontoon_stacks::{Forecast, Planner, check_rollback_builds, complete_rollback, obstacles};
 use serde_json::json;
 
@@ -64,7 +64,7 @@ fn check_harms(stack: &Stack, plan: &DeploymentPlan, accepted: &str) -> Result<(
     let ids = Vec::from_iter(harms.iter().map(|harm| harm.id.as_str())).join(",");
     let advice =
         format!("To deploy anyway, add --yes, or the annotation {ANNOTATION_ACCEPT}: {ids}");
-    Err(Status::forbidden(STACKS, &StackName::of(stack).name, &refusal(&harms, &advice)))
+    Err(Status::forbidden(STACKS, &stack.full_name().name, &refusal(&harms, &advice)))
 }
 
 impl StackGuard {
@@ -109,7 +109,7 @@ impl StackGuard {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::GitSource;
+    use pontoon_stack_types::GitSource;
 
     use super::*;
 

@@ -1,9 +1,10 @@
 //! Admits the request to restore data with a rollback.
 
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS};
-use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, StackSpec};
-use pontoon_model::stack_rollback::has_same_source;
+use pontoon_model::stack::DeploymentPhase;
 use pontoon_model::status::Status;
+use pontoon_stack_types::rollback::has_same_source;
+use pontoon_stack_types::{Stack, StackDeployment, StackSpec};
 
 use super::Caller;
 
@@ -70,7 +71,7 @@ fn protect_unfinished(
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::DataRestore;
+    use pontoon_stack_types::DataRestore;
 
     use super::*;
 

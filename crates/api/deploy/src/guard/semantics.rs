@@ -1,7 +1,7 @@
 //! Admits what comes with Compose semantics: the semantics themselves, pins and takeovers.
 
 use pontoon_model::names::ANNOTATION_PINS;
-use pontoon_model::stack::{Semantics, Stack, StackSpec, StackVersion};
+use pontoon_stack_types::{Semantics, Stack, StackSpec, StackVersion};
 use pontoon_stacks::NeedsSwarm;
 
 use super::plan::is_deployment;

@@ -8,9 +8,10 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_http::UrlQuery;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{CONFIG_MAPS, Resource, STACKS};
-use pontoon_model::stack::{Stack, StackName};
+use pontoon_model::stack::StackName;
 use pontoon_model::validate::name::dns_label;
 use pontoon_rbac::{AccessRequest, Identity};
+use pontoon_stack_types::Stack;
 use pontoon_stacks::{DataOptions, StackHost};
 
 use crate::builds::{BuildServer, BuildTarget, RemoteBuilds};

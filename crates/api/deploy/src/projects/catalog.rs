@@ -13,8 +13,8 @@ use pontoon_compose::{
 use pontoon_model::grant::{self, GrantKind};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{CONFIG_MAPS, STACKS};
-use pontoon_model::stack::{StackSpec, StackVersion};
-use pontoon_model::stack_catalog::{CatalogDetails, CatalogRequest, CatalogVersion};
+use pontoon_stack_types::catalog::{CatalogDetails, CatalogRequest, CatalogVersion};
+use pontoon_stack_types::{StackSpec, StackVersion};
 use pontoon_stacks::{Checkout, DataOptions, Source, SourceBuilder, SourceTree, off_runtime};
 use serde_json::json;
 

@@ -1,15 +1,17 @@
 //! What a client shows of templates and stacks, and cannot work out itself.
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use pontoon_admin_types::services::projects::{StackProblems, TemplateList};
+use pontoon_admin_types::services::projects::StackProblems;
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::stack::findings;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{CONFIG_MAPS, STACKS};
 use pontoon_model::selector::ParsedLabelSelector;
-use pontoon_model::stack::{LABEL_TEMPLATES, Stack, StackName, UpdateReport};
+use pontoon_model::stack::{LABEL_TEMPLATES, StackName};
 use pontoon_model::status::Status;
+use pontoon_stack_types::catalog::TemplateList;
+use pontoon_stack_types::{Stack, UpdateReport};
 use pontoon_stacks::{check_updates, off_runtime, read_history};
 use serde_json::{Value, json};
 
@@ -32,7 +34,7 @@ pub(super) async fn problems(caller: &Caller) -> Result<Value, RpcError> {
 
     let mut problems = StackProblems::new();
     for stack in &stacks {
-        let StackName { namespace, name } = StackName::of(stack);
+        let StackName { namespace, name } = stack.full_name();
         let sentences = findings(stack).iter().map(|finding| finding.cause.sentence()).collect();
         problems.entry(namespace).or_default().insert(name, sentences);
     }

@@ -10,8 +10,8 @@ use pontoon_build_wire::{BuildSummary, LocalBuild, ProjectClient};
 use pontoon_compose::{ProjectOptions, pinned_context};
 use pontoon_git::{GitCommit, GitRequest};
 use pontoon_model::rehearsal::Outlet;
-use pontoon_model::stack::StackVersion;
-use pontoon_model::stack_order::ProjectChoice;
+use pontoon_stack_types::StackVersion;
+use pontoon_stack_types::requests::ProjectChoice;
 use pontoon_stacks::{
     Checkout, ClientTree, DataOptions, SourceBuilder, SourceTree, build_checkout,
 };

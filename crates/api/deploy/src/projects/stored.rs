@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use pontoon_compose::{load_kept, read_env_file};
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{Stack, StackDeployment};
-use pontoon_model::stack_order::{EnvFileOrder, OutlineOrder, PromoteOrder, ServiceOutline};
-use pontoon_model::stack_rollback::current;
+use pontoon_stack_types::requests::{EnvFileOrder, OutlineOrder, PromoteOrder, ServiceOutline};
+use pontoon_stack_types::rollback::current;
+use pontoon_stack_types::{Stack, StackDeployment};
 use pontoon_stacks::{Promotion, off_runtime, read_history};
 use serde_json::{Value, json};
 

@@ -9,9 +9,10 @@ use pontoon_compose::{
     VariableKind,
 };
 use pontoon_git::GitRequest;
-use pontoon_model::stack::{LABEL_TEMPLATES, StackName, StackSpec, StackVersion};
-use pontoon_model::stack_catalog::{ImportOrder, ImportedSource};
-use pontoon_model::stack_order::{ProjectChoice, TemplateOrder, TemplateSourceOrder};
+use pontoon_model::stack::{LABEL_TEMPLATES, StackName};
+use pontoon_stack_types::catalog::{ImportOrder, ImportedSource};
+use pontoon_stack_types::requests::{ProjectChoice, TemplateOrder, TemplateSourceOrder};
+use pontoon_stack_types::{StackSpec, StackVersion};
 use pontoon_stacks::{SourceTree, off_runtime};
 use serde_json::{Value, json};
 

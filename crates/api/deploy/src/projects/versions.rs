@@ -6,11 +6,12 @@ use std::sync::Arc;
 use pontoon_build_wire::wire_path;
 use pontoon_compose::{has_compose_file, kept_name, load_kept, private_files};
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{AppSettings, Stack, StackName, StackSpec, StackVersion};
-use pontoon_model::stack_order::{
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::requests::{
     BuiltVersion, CommitOrder, DockerfileOrder, GeneratedDockerfile, NameOrder, ONLY_FOR_APPS,
     ProjectScan, ScanOrder, UnusedVariablesOrder, VersionOrder,
 };
+use pontoon_stack_types::{AppSettings, Stack, StackSpec, StackVersion};
 use pontoon_stacks::{
     Generated, Source, build_commit, git_request, ignore_development_file, off_runtime,
 };

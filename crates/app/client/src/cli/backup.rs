@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use jiff::civil::Time;
-use pontoon_model::backup_moment::Moment;
-use pontoon_model::backups::EVERY_SECONDS;
+use pontoon_backup_types::EVERY_SECONDS;
+use pontoon_backup_types::moment::Moment;
 use pontoon_model::copy_schedule;
 
 use super::ClusterChoice;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{Args, Subcommand, ValueEnum};
-use pontoon_model::stack::DatabaseEngine;
+use pontoon_stack_types::DatabaseEngine;
 
 pub use self::time::RestoreTime;
 use super::values;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use pontoon_model::ingress_label::port_number;
-use pontoon_model::stack::DomainTarget;
+use pontoon_stack_types::DomainTarget;
 
 use super::cluster::ClusterChoice;
 use super::deploy::{NamespaceChoice, PlanOptions};

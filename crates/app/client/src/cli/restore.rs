@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, Subcommand};
-use pontoon_model::backup_moment::Moment;
+use pontoon_backup_types::moment::Moment;
 use pontoon_model::rehearsal::{ALL_OUTLETS, Outlet};
 use pontoon_model::validate::name::dns_label;
 

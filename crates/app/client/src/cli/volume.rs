@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use pontoon_model::backup_moment::Moment;
+use pontoon_backup_types::moment::Moment;
 use pontoon_model::copy_schedule;
 
 use super::ClusterChoice;

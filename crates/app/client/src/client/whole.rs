@@ -1,7 +1,7 @@
 //! Keeps the fields of a newer manager, which this client's types would drop.
 
-use pontoon_model::stack::{Stack, StackDeployment, StackVersion};
-use pontoon_model::stack_order::restore_unknown;
+use pontoon_stack_types::requests::restore_unknown;
+use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use std::io::Write;
 use std::path::Path;
 
 use pontoon_build_wire::wire_path;
-use pontoon_model::stack::Checkout;
+use pontoon_stack_types::Checkout;
 use sha2::{Digest, Sha256};
 
 use super::git_head::is_committed;

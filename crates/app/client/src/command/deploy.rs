@@ -13,9 +13,10 @@ use anyhow::{Context, anyhow, bail, ensure};
 use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{Checkout, Semantics, Stack, StackName, StackSpec, StackVersion};
-use pontoon_model::stack_order::VersionOrder;
-use pontoon_model::stack_plan::DeploymentPlan;
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::plan::DeploymentPlan;
+use pontoon_stack_types::requests::VersionOrder;
+use pontoon_stack_types::{Checkout, Semantics, Stack, StackSpec, StackVersion};
 use serde_json::json;
 
 use self::commits::{Candidate, CommitReview};

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;
-use pontoon_model::stack_order::{DockerfileOrder, GeneratedDockerfile};
 use pontoon_recipe::ProjectDirectory;
+use pontoon_stack_types::requests::{DockerfileOrder, GeneratedDockerfile};
 use serde_json::json;
 
 use super::project::{self, SharedFiles};

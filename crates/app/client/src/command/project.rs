@@ -7,7 +7,7 @@ use anyhow::Context;
 use pontoon_build_wire::{LocalProject, PROJECT_PROTOCOL, ProjectScope};
 use pontoon_http::percent::encode;
 use pontoon_model::stack::StackName;
-use pontoon_model::stack_order::{NameOrder, PROJECTS_PATH, ProjectChoice, ProjectOrder};
+use pontoon_stack_types::requests::{NameOrder, PROJECTS_PATH, ProjectChoice, ProjectOrder};
 use serde_json::Value;
 
 use super::build;

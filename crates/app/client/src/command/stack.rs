@@ -20,11 +20,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
-use pontoon_model::stack::{
-    DeploymentPhase, ImageRequest, Stack, StackDeployment, StackSpec, StackVersion,
-};
-use pontoon_model::stack_plan::ANNOTATION_EXACT;
-use pontoon_model::stack_rollback::{has_only_lasting_changes, rollback_target};
+use pontoon_model::stack::DeploymentPhase;
+use pontoon_stack_types::plan::ANNOTATION_EXACT;
+use pontoon_stack_types::rollback::{has_only_lasting_changes, rollback_target};
+use pontoon_stack_types::{ImageRequest, Stack, StackDeployment, StackSpec, StackVersion};
 use serde_json::json;
 
 use self::client::{StackClient, new_request};

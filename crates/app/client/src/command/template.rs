@@ -10,15 +10,17 @@ use std::path::Path;
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use pontoon_admin_types::services::projects::TemplateList;
 use pontoon_build_wire::ProjectScope;
 use pontoon_http::percent::encode;
 use pontoon_model::docker_volumes::docker_name;
 use pontoon_model::names::ANNOTATION_DOCKER_NAME;
-use pontoon_model::stack::{LABEL_TEMPLATES, Stack, StackName, StackVersion};
-use pontoon_model::stack_catalog::{CATALOG_KEY, CatalogRequest, ImportOrder, ImportedSource};
-use pontoon_model::stack_order::{TemplateOrder, TemplateSourceOrder};
+use pontoon_model::stack::{LABEL_TEMPLATES, StackName};
 use pontoon_model::validate::name::dns_label;
+use pontoon_stack_types::catalog::{
+    CATALOG_KEY, CatalogRequest, ImportOrder, ImportedSource, TemplateList,
+};
+use pontoon_stack_types::requests::{TemplateOrder, TemplateSourceOrder};
+use pontoon_stack_types::{Stack, StackVersion};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! What is wrong with a database's archive for point-in-time recovery.
 
-use pontoon_model::backups::{ArchiveRecord, Failure};
+use pontoon_backup_types::{ArchiveRecord, Failure};
 
 use super::{failed, finding};
 use crate::cause::BackupCause;
@@ -56,7 +56,7 @@ pub(super) fn unsupported(failure: Failure, clock: &Clock) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
-    use pontoon_model::backups::FailureKind;
+    use pontoon_backup_types::FailureKind;
 
     use super::*;
 

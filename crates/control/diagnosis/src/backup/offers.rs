@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod};
+use pontoon_backup_types::ClaimOptions;
+use pontoon_backup_types::hooks::{Database, DumpMethod, DumpOptions, option};
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::pods_using_claim;
-use pontoon_model::backup_hooks::{Database, DumpMethod, DumpOptions, option};
-use pontoon_model::backups::ClaimOptions;
 use pontoon_model::docker_volumes::docker_name;
 use pontoon_model::names::{ANNOTATION_BACKUP_DUMP, ANNOTATION_CONTAINER};
 use pontoon_model::pod_state::PodExt;

@@ -2,10 +2,10 @@
 //! hook.
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_backup_types::hooks::DumpOptions;
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::binds::{BindRecord, pods_saving};
 use pontoon_controllers::volumes::pods_using_claim;
-use pontoon_model::backup_hooks::DumpOptions;
 use pontoon_model::docker::{ContainerSettings, annotation, docker_name};
 use pontoon_model::names::{self, ANNOTATION_BACKUP, ANNOTATION_BACKUP_HOOK, ANNOTATION_CONTAINER};
 use pontoon_model::pod_state::PodExt;

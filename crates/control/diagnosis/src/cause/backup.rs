@@ -1,7 +1,7 @@
 //! The causes that concern backups and copies.
 
 use jiff::Timestamp;
-use pontoon_model::backups::FailureKind;
+use pontoon_backup_types::FailureKind;
 
 use crate::words::clause;
 

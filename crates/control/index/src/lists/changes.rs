@@ -19,7 +19,8 @@ use pontoon_model::names::{
 };
 use pontoon_model::object::Meta;
 use pontoon_model::resource::{DAEMON_SETS, EVENTS, NODES, PODS, STACK_DEPLOYMENTS};
-use pontoon_model::stack::{DeploymentPhase, Stack, build_namespace};
+use pontoon_model::stack::{DeploymentPhase, build_namespace};
+use pontoon_stack_types::Stack;
 use pontoon_units::format_span;
 use serde::Deserialize;
 

@@ -13,7 +13,8 @@ use pontoon_diagnosis::host;
 use pontoon_diagnosis::words::cut;
 use pontoon_model::names::LABEL_DOCKER_STACK;
 use pontoon_model::resource::{SERVICES, STACKS};
-use pontoon_model::stack::{Stack, StackName};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::Stack;
 
 use super::context::{Context, Rows};
 use super::routes;

@@ -9,7 +9,8 @@ use pontoon_diagnosis::cause::{
 use pontoon_diagnosis::routes::{FailingRoute, Responses};
 use pontoon_diagnosis::{Cause, Finding, Show, Sight, State};
 use pontoon_model::resource::{PODS, STACK_DEPLOYMENTS, STACKS};
-use pontoon_model::stack::{Stack, StackName};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::Stack;
 
 use crate::release::{Commit, Release};
 
@@ -39,7 +40,7 @@ pub(super) fn finding(
             needs = needs | Sight::of(STACK_DEPLOYMENTS);
             let deployment =
                 first.and_then(|route| prior_deployment(&shipped(cache, stack), route));
-            RouteOwner::Stack { argument: StackName::of(stack).argument(), deployment }
+            RouteOwner::Stack { argument: stack.full_name().argument(), deployment }
         }
         None => RouteOwner::Ingress { namespace: ingress.namespace().to_owned() },
     };
@@ -61,7 +62,7 @@ struct Shipped {
 
 /// Newest first.
 fn shipped(cache: &Cache, stack: &Stack) -> Vec<Shipped> {
-    let StackName { namespace, name } = StackName::of(stack);
+    let StackName { namespace, name } = stack.full_name();
     let key = Key::new(STACKS, Some(&namespace), &name);
     let numbers = (1..=stack.status.current).rev().take(DEPLOYMENTS_MAX);
     let shipped = numbers.filter_map(|number| {

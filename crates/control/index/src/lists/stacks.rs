@@ -6,7 +6,8 @@ use pontoon_cache::{CachedObject, Key};
 use pontoon_diagnosis::cause::Topic;
 use pontoon_diagnosis::words::cut;
 use pontoon_diagnosis::{Cause, Finding, State};
-use pontoon_model::stack::{DeploymentPhase, Stack, StackStatus};
+use pontoon_model::stack::DeploymentPhase;
+use pontoon_stack_types::{Stack, StackStatus};
 
 use super::changes;
 use super::context::{Context, Rows};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use pontoon_model::backups::{BackupSettings, Failure, JobRecord, RestoreRecord, Retention};
+use pontoon_backup_types::{BackupSettings, Failure, JobRecord, RestoreRecord, Retention};
 use serde::{Deserialize, Serialize};
 
 use super::{Omittable, variant_name};

@@ -1,7 +1,7 @@
 //! The requests and responses under `/pontoon/v1/backups/`.
 
 use jiff::Timestamp;
-use pontoon_model::backups::{BackupSettings, FailureKind};
+use pontoon_backup_types::{BackupSettings, FailureKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

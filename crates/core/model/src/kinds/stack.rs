@@ -5,7 +5,7 @@ use crate::grant::{GRANTS_MAX, Grant};
 use crate::ingress_label;
 use crate::printer::value::{integer, list, scalar, shortened, text};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
-use crate::resource::{Resource, RoleAccess, Typed, resource, status, typed};
+use crate::resource::{LinkedStrategy, Resource, RoleAccess, Typed, resource, status};
 use crate::sleep::{ANNOTATION_WAKE, SLEEP_AFTER_SECONDS};
 use crate::stack::{GitSource, Stack, StackName, UpdateSchedule, VERSION_BYTES_MAX};
 use crate::stack_previews::{LIMIT_MAX, PreviewSettings};
@@ -53,7 +53,7 @@ static RESOURCE: Resource = Resource {
         row_conditions: |_| None,
     },
     validate_name: |name| check_name(name, NAME_MAX),
-    strategy: typed::<Stack>(),
+    strategy: &LinkedStrategy { kind: "Stack" },
     ..resource!("pontoon.io", "v1", "Stack", "stack", "stacks")
 };
 

@@ -3,7 +3,7 @@
 use super::stack::check_name;
 use crate::printer::value::text;
 use crate::printer::{AGE, NAME, Printer, age, name, string};
-use crate::resource::{Resource, Typed, resource, status, typed};
+use crate::resource::{LinkedStrategy, Resource, Typed, resource, status};
 use crate::stack::StackDeployment;
 use crate::validate::name::LABEL_MAX;
 use crate::validate::{ErrorList, SPEC};
@@ -35,7 +35,7 @@ static RESOURCE: Resource = Resource {
         row_conditions: |_| None,
     },
     validate_name: |name| check_name(name, LABEL_MAX),
-    strategy: typed::<StackDeployment>(),
+    strategy: &LinkedStrategy { kind: "StackDeployment" },
     ..resource!("pontoon.io", "v1", "StackDeployment", "stackdeployment", "stackdeployments")
 };
 

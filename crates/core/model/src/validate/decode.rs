@@ -9,7 +9,7 @@ use super::type_error;
 /// [`super::WrongType`] is the same with the kind of the object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct BadValue(pub(super) String);
+pub struct BadValue(pub(crate) String);
 
 /// Decodes a value. If that fails, it decodes parts of the value to find the field with the wrong
 /// type.

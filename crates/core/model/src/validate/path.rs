@@ -18,7 +18,7 @@ enum PathElement<'p> {
     Key(&'p str),
 }
 
-pub(crate) const SPEC: FieldPath<'static> = FieldPath::root("spec");
+pub const SPEC: FieldPath<'static> = FieldPath::root("spec");
 
 impl<'p> FieldPath<'p> {
     /// The path of a whole object, which is empty.

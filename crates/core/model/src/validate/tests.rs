@@ -24,7 +24,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::object::Object;
-use crate::resource::{self, ALL};
+use crate::resource::{self, ALL, STACK_DEPLOYMENTS, STACKS};
 use crate::selector::{FieldSelector, ParsedLabelSelector};
 
 #[derive(Deserialize)]
@@ -79,7 +79,6 @@ fn valid_other(kind: &str) -> Value {
         }
         "IPAddress" => json!({"parentRef": {"resource": "services", "name": "s"}}),
         "ServiceCIDR" => json!({"cidrs": ["10.96.0.0/16"]}),
-        "Stack" => json!({"git": {"url": "https://git.test/shop"}}),
         "ResourceSlice" => {
             json!({"driver": "d", "allNodes": true, "pool": {"name": "p", "resourceSliceCount": 1}})
         }
@@ -135,7 +134,7 @@ fn valid_object(kind: &str) -> Value {
     };
     object["metadata"] = json!({"name": name});
     if resource.namespaced {
-        object["metadata"]["namespace"] = json!(if kind == "Stack" { "default" } else { "n" });
+        object["metadata"]["namespace"] = json!("n");
     }
     object
 }
@@ -177,7 +176,9 @@ fn cases() {
 
 #[test]
 fn the_valid_objects_have_no_errors() {
-    for resource in ALL {
+    // `pontoon-stack-types` validates these.
+    let linked = [STACKS, STACK_DEPLOYMENTS];
+    for resource in ALL.iter().filter(|resource| !linked.contains(resource)) {
         let case = ValidationCase {
             name: resource.kind.to_owned(),
             kind: resource.kind.to_owned(),

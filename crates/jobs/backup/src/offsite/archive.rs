@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use pontoon_backup_types::{ArchiveRecord, BackupSettings};
 use pontoon_diagnosis::backup::is_restoring;
 use pontoon_local_volumes::wal_archive::DatabaseName;
-use pontoon_model::backups::{ArchiveRecord, BackupSettings};
 use pontoon_store::{StoreWatch, WatchRequest};
 use pontoon_supervisor::PeriodicJob;
 use tokio::sync::mpsc;

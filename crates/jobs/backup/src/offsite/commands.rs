@@ -11,12 +11,12 @@ use pontoon_admin_types::data::backups::{
     BackedUpVolume, Backup, BackupList, BackupResult, BackupRun, Checked, ClaimReference, Pruned,
 };
 use pontoon_admin_types::data::variant_name;
+use pontoon_backup_types::{BackupSettings, JOB_CHECK, JOB_IMAGES};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::backup::{is_restoring, jobs};
 use pontoon_docker_types::names::object_name;
 use pontoon_local_backups::requests::{JobError, Outcome, client};
 use pontoon_local_volumes::backup_layout::{SavedVolume, TaggedSnapshot};
-use pontoon_model::backups::{BackupSettings, JOB_CHECK, JOB_IMAGES};
 use pontoon_model::mounted_paths::normal_path;
 use pontoon_restic::split_snapshot_id;
 use pontoon_volumes::ReportStep;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use http::Method;
 use hyper::body::Incoming;
+use pontoon_backup_types::FailureKind;
 use pontoon_cluster::dialer::Reader;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::lines::JsonLines;
@@ -14,7 +15,6 @@ use pontoon_distribution::Images;
 use pontoon_http::full;
 use pontoon_local_backups::requests::{JobError, JobReport, NodeRequest, Outcome, PREFIX};
 use pontoon_manager::events::Recorder;
-use pontoon_model::backups::FailureKind;
 use pontoon_volumes::{ReportStep, VolumeCoordinator};
 
 /// How long a node may take to accept a job, or to answer a question.

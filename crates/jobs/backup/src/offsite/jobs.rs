@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use pontoon_backup_types::FailureKind;
 use pontoon_cluster::tags;
 use pontoon_distribution::records::{ImageRecords, SharedImages};
 use pontoon_local_backups::requests::{JobError, NodeRequest, Outcome, SnapshotJob};
 use pontoon_local_volumes::backup_layout::{BackupKind, BackupTags};
-use pontoon_model::backups::FailureKind;
 use pontoon_store::Read;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::read_repository;

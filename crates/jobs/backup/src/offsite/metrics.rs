@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use pontoon_backup_types::{JOB_NODE_PREFIX, JobRecord, RestoreRecord};
 use pontoon_diagnosis::Clock;
 use pontoon_diagnosis::backup::Survey;
 use pontoon_diagnosis::cause::BackupCause;
 use pontoon_manager::view::View;
 use pontoon_metrics::series::Output;
-use pontoon_model::backups::{JOB_NODE_PREFIX, JobRecord, RestoreRecord};
 
 use super::{archive, paths};
 

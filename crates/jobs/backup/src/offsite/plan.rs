@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use pontoon_cache::Cache;
-use pontoon_diagnosis::backup::jobs;
-use pontoon_local_backups::requests::JOBS_PER_NODE;
-use pontoon_model::backups::{
+use pontoon_backup_types::{
     BackupSettings, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE,
     JOB_VERIFY, JobRecord, RestoreRecord,
 };
+use pontoon_cache::Cache;
+use pontoon_diagnosis::backup::jobs;
+use pontoon_local_backups::requests::JOBS_PER_NODE;
 use pontoon_model::node_state::NodeExt;
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
 

@@ -5,16 +5,16 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
+use pontoon_backup_types::{
+    Failure, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE,
+    JOB_VERIFY, JobRecord,
+};
 use pontoon_controllers::EventType;
 use pontoon_diagnosis::backup::archives::JOB_ARCHIVES;
 use pontoon_diagnosis::backup::jobs;
 use pontoon_diagnosis::words::cut_at;
 use pontoon_local_backups::requests::{JobError, Outcome};
 use pontoon_manager::events::EventDetails;
-use pontoon_model::backups::{
-    Failure, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE,
-    JOB_VERIFY, JobRecord,
-};
 use pontoon_model::names::{ANNOTATION_BACKUP_STATUS, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::resource::{CONFIG_MAPS, PERSISTENT_VOLUMES, Resource};
 use pontoon_model::status::Status;

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
+use pontoon_backup_types::Retention;
 use pontoon_local_volumes::backup_layout::{BackupKind, TaggedSnapshot};
-use pontoon_model::backups::Retention;
 
 const HOUR: i64 = 3_600;
 const DAY: i64 = 24 * HOUR;

@@ -9,6 +9,7 @@ use pontoon_admin_types::data::backup_status::{
     BackupStatus, BackupSummary, PathStatus, VisibleSettings, VolumeStatus,
 };
 use pontoon_admin_types::data::variant_name;
+use pontoon_backup_types::{BackupSettings, FailureKind, JOB_CLUSTER, JOB_NODE_PREFIX};
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::binds::pods_saving;
@@ -18,7 +19,6 @@ use pontoon_diagnosis::cause::{BackupCause, Saved};
 use pontoon_diagnosis::words::clause;
 use pontoon_diagnosis::{Clock, Finding};
 use pontoon_local_backups::mounts::PATHS_MAX;
-use pontoon_model::backups::{BackupSettings, FailureKind, JOB_CLUSTER, JOB_NODE_PREFIX};
 use pontoon_model::binds::SavedBind;
 use pontoon_model::docker_volumes::VolumeUse;
 use pontoon_model::mounted_paths::{CONTAINER_PREFIX, user_of};

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Secret};
 use pontoon_apiserver::{POD_RANGES_PREFIX, SecretsKey, SecretsKeyring, key_id_of};
+use pontoon_backup_types::{BackupSettings, SETTINGS_KEY};
 use pontoon_cluster::gossip_keys::{GossipKey, GossipKeys};
 use pontoon_cluster::records::{
     CLUSTER_KEY, NODES_PREFIX, NodeRecord, address_key, decode, encode, node_key, put_tombstone,
@@ -12,7 +13,6 @@ use pontoon_cluster::records::{
 use pontoon_cluster::rpc::RpcError;
 use pontoon_local_volumes::backup_layout::{BackupKind, TaggedSnapshot};
 use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
-use pontoon_model::backups::{BackupSettings, SETTINGS_KEY};
 use pontoon_model::names::{
     ANNOTATION_BACKUP_STATUS, ANNOTATION_REHEARSAL, BACKUP_SETTINGS_NAME, LABEL_BACKUP_CLONE,
     NAMESPACE_SYSTEM, RESTORE_STATUS_NAME,

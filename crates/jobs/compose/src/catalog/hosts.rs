@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use pontoon_model::stack_previews::slug;
+use pontoon_stack_types::previews::slug;
 
 use super::config::{AppConfig, Domain, config_error};
 use super::values::sole_reference;

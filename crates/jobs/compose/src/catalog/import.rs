@@ -6,8 +6,9 @@ use std::path::Path;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{Semantics, StackName, StackVersion};
-use pontoon_model::stack_catalog::CatalogEntry;
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::catalog::CatalogEntry;
+use pontoon_stack_types::{Semantics, StackVersion};
 use serde::Deserialize;
 
 use super::counts::{LINKS_MAX, TAGS_MAX};

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use pontoon_model::ingress_label::{host_name, is_plain_path};
-use pontoon_model::stack_catalog::CatalogDetails;
+use pontoon_stack_types::catalog::CatalogDetails;
 
 use super::CatalogApp;
 use super::config::{AppConfig, check_name_length, config_error};

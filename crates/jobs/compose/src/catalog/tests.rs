@@ -5,7 +5,8 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
-use pontoon_model::stack::{Semantics, StackName, StackVersion};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{Semantics, StackVersion};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::counts::{LINKS_MAX, TAGS_MAX};

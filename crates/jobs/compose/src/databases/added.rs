@@ -4,9 +4,8 @@
 //! A change to these definitions restarts every added database at its stack's next deploy.
 
 use pontoon_model::names::ANNOTATION_BACKUP_DUMP;
-use pontoon_model::stack::{
-    AddedDatabase, COPY_SUFFIX, DatabaseData, DatabaseEngine, StackName, StackVersion,
-};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{AddedDatabase, COPY_SUFFIX, DatabaseData, DatabaseEngine, StackVersion};
 use serde_json::{Value, json};
 
 use super::{DatabaseSpecError, RenderContext, clients, copy_name, data};

@@ -10,9 +10,8 @@ use base64::engine::general_purpose::STANDARD;
 use pontoon_docker_types::spec::TaskNetwork;
 use pontoon_http::percent::encode;
 use pontoon_model::docker::SECRET_PART_PREFIX;
-use pontoon_model::stack::{
-    AttachedDatabase, DatabaseEngine, DatabaseLogin, StackName, StackVersion,
-};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{AttachedDatabase, DatabaseEngine, DatabaseLogin, StackVersion};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 

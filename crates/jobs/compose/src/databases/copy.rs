@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
+use pontoon_backup_types::hooks::Database;
 use pontoon_docker_types::app::{AppService, ServiceOptions};
 use pontoon_docker_types::spec::{ReplicatedMode, ServiceMode, TaskMount, TaskNetwork};
-use pontoon_model::backup_hooks::Database;
 use pontoon_model::docker::{ComposeSettings, Healthcheck};
-use pontoon_model::stack::{CopyOrigin, DatabaseCopy, DatabaseEngine};
+use pontoon_stack_types::{CopyOrigin, DatabaseCopy, DatabaseEngine};
 
 use super::settings::variable;
 use super::{RenderContext, copy_name, data, service_name};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use pontoon_docker_types::spec::{DRIVER_DEFAULT_CLASS, TaskMount, VolumeMountSettings};
 use pontoon_model::names::{LABEL_EXACT_DEVICE, LABEL_PROJECT_PATH, NAMESPACE_DEFAULT};
-use pontoon_model::stack::{DatabaseData, DatabaseEngine};
+use pontoon_stack_types::{DatabaseData, DatabaseEngine};
 use sha2::{Digest, Sha256};
 
 use super::images::{major_version, without_digest};

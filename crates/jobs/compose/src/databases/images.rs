@@ -1,7 +1,8 @@
 //! What the name of an image says about its database and version.
 
 use pontoon_image_name::ImageReference;
-use pontoon_model::stack::{DatabaseEngine, build_namespace};
+use pontoon_model::stack::build_namespace;
+use pontoon_stack_types::DatabaseEngine;
 
 use super::DatabaseSpecError;
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use pontoon_model::docker::SECRET_PART_PREFIX;
 use pontoon_model::names::ANNOTATION_BACKUP_DUMP;
-use pontoon_model::stack::{DatabaseEngine, DatabaseLogin, Password, StackDatabase};
+use pontoon_stack_types::{DatabaseEngine, DatabaseLogin, Password, StackDatabase};
 
 use super::{DatabaseUser, data, engine_of_image};
 use crate::contents::AppContent;

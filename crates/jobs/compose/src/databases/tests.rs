@@ -1,10 +1,10 @@
 //! Tests of the databases in a rendered stack.
 
-use pontoon_model::stack::{
+use pontoon_stack_types::previews::Preview;
+use pontoon_stack_types::{
     AddedDatabase, Adjustment, AppSettings, AttachedDatabase, CopyOrigin, DatabaseCopy, Password,
     Semantics,
 };
-use pontoon_model::stack_previews::Preview;
 use serde_json::json;
 
 use super::*;

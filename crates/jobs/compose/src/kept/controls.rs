@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pontoon_model::stack::{Adjustment, ServiceScale, StackControls};
+use pontoon_stack_types::{Adjustment, ServiceScale, StackControls};
 
 use crate::app::App;
 use crate::lifetime::Lifetime;
@@ -211,7 +211,7 @@ impl App {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::StackVersion;
+    use pontoon_stack_types::StackVersion;
 
     use super::*;
     use crate::kept::tests::{project, shop};
@@ -248,7 +248,7 @@ mod tests {
   web: {image: a, depends_on: {api: {restart: true}}}
   cron: {image: a, depends_on: [db]}
   seed: {image: a, depends_on: {db: {restart: true}}, deploy: {mode: replicated-job}}";
-        let semantics = pontoon_model::stack::Semantics::Compose;
+        let semantics = pontoon_stack_types::Semantics::Compose;
         let version = project(text, &[], &StackVersion { semantics, ..Default::default() });
         let app = crate::load_kept(&shop(), &version.unwrap()).unwrap();
         let mut controls = StackControls::default();

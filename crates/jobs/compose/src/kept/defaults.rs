@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use pontoon_docker_types::spec::{TaskMount, UpdateSettings};
-use pontoon_model::stack::ServiceImage;
+use pontoon_stack_types::ServiceImage;
 
 use crate::lifetime::Lifetime;
 use crate::service::{MONITOR, StackService};

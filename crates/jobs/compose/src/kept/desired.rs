@@ -8,7 +8,8 @@ use pontoon_docker_types::networks::builtin;
 use pontoon_docker_types::spec::ReferenceKind;
 use pontoon_docker_types::{content_manifest, network_manifest};
 use pontoon_model::docker::ComposeSettings;
-use pontoon_model::stack::{Semantics, StackName, StackVersion};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{Semantics, StackVersion};
 use serde_json::{Value, json};
 
 use super::prepare::{salted_name, step_of};

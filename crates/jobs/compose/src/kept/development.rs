@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use pontoon_model::stack::StackVersion;
+use pontoon_stack_types::StackVersion;
 
 use super::{DOCKERFILES, had_compose_file, names_compose_file};
 use crate::files::ProjectFiles;
@@ -109,7 +109,7 @@ fn is_supporting_image(image: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::AppSettings;
+    use pontoon_stack_types::AppSettings;
 
     use super::*;
     use crate::files::tests::FilesInMemory;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pontoon_model::stack::DomainTarget;
+use pontoon_stack_types::DomainTarget;
 
 use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};
@@ -44,7 +44,8 @@ pub(super) fn add(stack: &mut App, domains: &BTreeMap<String, DomainTarget>) -> 
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{StackName, StackVersion};
+    use pontoon_model::stack::StackName;
+    use pontoon_stack_types::StackVersion;
 
     use super::*;
 

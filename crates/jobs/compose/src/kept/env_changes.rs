@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use pontoon_model::stack::{StackName, StackVersion};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::StackVersion;
 
 use super::{load_with, options_of};
 use crate::databases::variables_with_urls;

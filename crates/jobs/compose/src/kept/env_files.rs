@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use pontoon_model::stack::StackVersion;
+use pontoon_stack_types::StackVersion;
 use serde_json::Value;
 
 use crate::app::App;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use pontoon_model::stack::{ProjectOrigin, StackVersion};
+use pontoon_stack_types::{ProjectOrigin, StackVersion};
 
 use super::preview_files::anchor;
 use crate::catalog::is_from_catalog;

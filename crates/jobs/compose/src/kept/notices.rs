@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use pontoon_docker_types::spec::DRIVER_DEFAULT_CLASS;
-use pontoon_model::stack::StackVersion;
+use pontoon_stack_types::StackVersion;
 use serde_json::json;
 
 use super::desired::DesiredService;

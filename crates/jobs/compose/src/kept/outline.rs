@@ -1,6 +1,6 @@
 //! What a stack runs, in short, for forms and commands.
 
-use pontoon_model::stack_order::{ServiceOutline, SiteOutline};
+use pontoon_stack_types::requests::{ServiceOutline, SiteOutline};
 
 use crate::app::App;
 use crate::service::StackService;

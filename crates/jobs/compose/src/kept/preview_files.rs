@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use pontoon_model::docker::{CopiedEntries, CopiedKind};
-use pontoon_model::stack::StackVersion;
+use pontoon_stack_types::StackVersion;
 
 use super::env_files::SAMPLE_ENDINGS;
 use crate::error::{ComposeError, ComposeResult};
@@ -133,7 +133,7 @@ impl ProjectFiles for PreviewFiles<'_> {
 #[cfg(test)]
 mod tests {
     use pontoon_model::stack::StackName;
-    use pontoon_model::stack_previews::Preview;
+    use pontoon_stack_types::previews::Preview;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! The services that an app gets from its Procfile.
 
-use pontoon_model::stack::{AppProcesses, AppSettings};
 use pontoon_recipe::worker_entrypoint;
+use pontoon_stack_types::{AppProcesses, AppSettings};
 use serde_json::{Map, Value, json};
 
 use super::settings::APP_SERVICE;
@@ -56,7 +56,8 @@ pub(super) fn services(mut web: Value, app: &AppSettings, processes: &AppProcess
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{AppProcess, ServiceImage, StackName, StackVersion};
+    use pontoon_model::stack::StackName;
+    use pontoon_stack_types::{AppProcess, ServiceImage, StackVersion};
 
     use super::*;
     use crate::kept::{DeploymentInputs, DesiredStack, kept_builds};

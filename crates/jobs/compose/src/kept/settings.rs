@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use pontoon_model::stack::{AppSettings, StackVersion};
+use pontoon_stack_types::{AppSettings, StackVersion};
 use serde_json::{Value, json};
 
 use super::processes::services;

@@ -5,7 +5,8 @@
 
 use k8s_openapi::ByteString;
 use pontoon_model::docker::ComposeSettings;
-use pontoon_model::stack::{Semantics, StackName, StackVersion};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{Semantics, StackVersion};
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;

@@ -1,6 +1,6 @@
 //! Tests of kept stacks.
 
-use pontoon_model::stack::ServiceImage;
+use pontoon_stack_types::ServiceImage;
 
 use super::*;
 use crate::Lifetime;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use pontoon_model::docker::{CopiedEntries, CopiedKind, ExactCopy, FileOwner};
-use pontoon_model::stack::FileAccess;
+use pontoon_stack_types::FileAccess;
 
 use super::volumes::{ProjectPath, ProjectVolumes};
 use crate::error::{ComposeError, ComposeResult};

@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use pontoon_docker_types::spec::{FileTarget, SecretUse};
-use pontoon_model::stack::VERSION_BYTES_MAX;
+use pontoon_stack_types::VERSION_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::mounts::clean;

@@ -62,7 +62,8 @@ fn after(duration: &str) -> Option<PullPolicy> {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{StackName, StackVersion};
+    use pontoon_model::stack::StackName;
+    use pontoon_stack_types::StackVersion;
 
     use super::*;
 

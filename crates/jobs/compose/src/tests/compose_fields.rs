@@ -1,7 +1,8 @@
 //! The fields that only have an effect with Compose semantics.
 
 use pontoon_model::docker::TaskRestartCondition as Condition;
-use pontoon_model::stack::{Semantics, StackName, StackVersion};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{Semantics, StackVersion};
 
 use crate::{App, DependencyCondition, load_kept};
 

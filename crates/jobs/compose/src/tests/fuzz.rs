@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use pontoon_model::stack::{StackName, StackVersion};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::StackVersion;
 use pontoon_test_support::fuzz::{join_files, split_files};
 use pontoon_test_support::fuzz_target;
 

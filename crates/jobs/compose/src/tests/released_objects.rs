@@ -11,7 +11,8 @@ use std::{env, fs};
 
 use pontoon_docker_types::AssumedReferences;
 use pontoon_docker_types::spec::{self, ServiceTarget};
-use pontoon_model::stack::{Semantics, ServiceImage, StackName, StackVersion};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{Semantics, ServiceImage, StackVersion};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 

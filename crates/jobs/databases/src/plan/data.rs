@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{DatabaseService, copy_name, major_version, resolve_image, retag};
-use pontoon_model::stack::{CopyOrigin, DatabaseEngine};
+use pontoon_stack_types::{CopyOrigin, DatabaseEngine};
 
 use super::settings::invalid;
 use super::{Plan, Planner, refuse};

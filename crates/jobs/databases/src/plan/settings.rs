@@ -4,7 +4,7 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{
     DatabaseService, DatabaseSpecError, check_name, check_variable, default_variable, resolve_image,
 };
-use pontoon_model::stack::{AttachedDatabase, DatabaseEngine};
+use pontoon_stack_types::{AttachedDatabase, DatabaseEngine};
 
 use super::{Plan, Planner, refuse};
 use crate::operation::{Change, DatabaseName};

@@ -1,7 +1,7 @@
 //! Tests what each request is planned as, and which requests are refused.
 
 use jiff::Timestamp;
-use pontoon_model::stack::{
+use pontoon_stack_types::{
     AttachedDatabase, CopyOrigin, DatabaseCopy, DatabaseData, DatabaseEngine, PreviousData,
     StackDatabase,
 };

@@ -13,7 +13,8 @@ use pontoon_database_engines::{
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
 use pontoon_local_volumes::wal_archive::{self, RecoveryPoint};
-use pontoon_model::stack::{CopyOrigin, DatabaseEngine, StackName};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{CopyOrigin, DatabaseEngine};
 use pontoon_units::format_size;
 use pontoon_volumes::{Recoveries, RecoveryTarget};
 use tokio::time::{Instant, sleep, timeout};

@@ -5,11 +5,11 @@ use std::time::Duration;
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::grant::{self, Grants};
-use pontoon_model::stack::{
-    ANNOTATION_CHANGED_BY, Adjustment, DeploymentPhase, ImageRequest, Semantics, Stack,
-    StackControls, StackDeployment, StackName, StackVersion,
-};
+use pontoon_model::stack::{ANNOTATION_CHANGED_BY, DeploymentPhase, StackName};
 use pontoon_model::status::Status;
+use pontoon_stack_types::{
+    Adjustment, ImageRequest, Semantics, Stack, StackControls, StackDeployment, StackVersion,
+};
 use tokio::time::sleep;
 use uuid::Uuid;
 

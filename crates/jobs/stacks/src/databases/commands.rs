@@ -4,9 +4,10 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{ADDED_DATABASE_NAME, check_variable, network_name};
 use pontoon_image::Digest;
 use pontoon_model::grant::{Grant, GrantKind, Grants};
-use pontoon_model::stack::{
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{
     AddedDatabase, AttachedDatabase, DatabaseEngine, DatabaseLogin, LoginState, LoginStatus,
-    Password, StackControls, StackName,
+    Password, StackControls,
 };
 
 use super::attached::attached_logins;

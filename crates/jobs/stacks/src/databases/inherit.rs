@@ -1,6 +1,6 @@
 //! What a deployment takes from earlier ones, so that only `db` commands change databases. Pure.
 
-use pontoon_model::stack::{Adjustment, Stack, StackDeployment, StackVersion};
+use pontoon_stack_types::{Adjustment, Stack, StackDeployment, StackVersion};
 
 use crate::history;
 
@@ -38,8 +38,9 @@ pub(crate) fn corrected(
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{DatabaseData, DeploymentPhase};
-    use pontoon_model::stack_previews::Preview;
+    use pontoon_model::stack::DeploymentPhase;
+    use pontoon_stack_types::DatabaseData;
+    use pontoon_stack_types::previews::Preview;
 
     use super::*;
 

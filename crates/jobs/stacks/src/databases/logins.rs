@@ -8,8 +8,9 @@ use pontoon_compose::databases::DatabaseService;
 use pontoon_database_engines::{DatabaseServer, EngineError, ExistingPassword};
 use pontoon_image::Digest;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{
-    DatabaseEngine, DatabaseLogin, LoginState, LoginStatus, Stack, StackName, StackVersion,
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{
+    DatabaseEngine, DatabaseLogin, LoginState, LoginStatus, Stack, StackVersion,
 };
 use serde_json::{Value, json};
 
@@ -79,7 +80,7 @@ impl<'l> Logins<'l> {
     pub(super) fn new(host: &'l StackHost, stack: &Stack) -> Self {
         Self {
             host,
-            stack: StackName::of(stack),
+            stack: stack.full_name(),
             salt: stack.metadata.uid.clone().unwrap_or_default(),
             is_preview: stack.preview().is_some(),
             known: stack.status.logins.clone(),

@@ -6,7 +6,8 @@ use std::time::Duration;
 use pontoon_backoff::Schedule;
 use pontoon_compose::databases::DatabaseService;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{StackName, StackVersion};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::StackVersion;
 use tokio::time::{Instant, sleep};
 
 use super::DatabaseError;

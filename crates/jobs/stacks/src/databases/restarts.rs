@@ -10,8 +10,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_compose::databases::DatabaseService;
 use pontoon_database_engines::DatabaseServer;
-use pontoon_model::stack::{PostgresInstance, ServerRestart, ServerStatus};
 use pontoon_model::task_runs;
+use pontoon_stack_types::{PostgresInstance, ServerRestart, ServerStatus};
 use serde_json::{Map, json};
 use tokio::time::sleep;
 

@@ -17,10 +17,11 @@ use pontoon_manager::view::View;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::selector::ParsedLabelSelector;
-use pontoon_model::stack::{
-    DatabaseData, Stack, StackControls, StackDatabase, StackDeployment, StackName, StackVersion,
-};
+use pontoon_model::stack::StackName;
 use pontoon_model::status::Status;
+use pontoon_stack_types::{
+    DatabaseData, Stack, StackControls, StackDatabase, StackDeployment, StackVersion,
+};
 
 use crate::{StackHost, history};
 
@@ -42,7 +43,7 @@ pub(crate) async fn save(
     history: &[StackDeployment],
 ) -> Result<(), Status> {
     let Some(records) = records_to_save(stack, history) else { return Ok(()) };
-    let name = StackName::of(stack);
+    let name = stack.full_name();
     // A deployment is immutable. After a crash, the stack's finalizer repeats both writes.
     delete(objects, &name).await?;
     if records.is_empty() {
@@ -94,7 +95,7 @@ pub async fn read(
     if stack.preview().is_some() || history::current(history).is_some() {
         return Ok(None);
     }
-    let name = StackName::of(stack);
+    let name = stack.full_name();
     let object = deployment_name(&name);
     let retained = match objects.get_as::<StackDeployment>(Some(&name.namespace), &object).await {
         Err(status) if status.is_not_found() => return Ok(None),
@@ -209,8 +210,9 @@ pub(crate) async fn sweep(host: &StackHost) -> Result<(), Status> {
 mod tests {
     use pontoon_compose::databases::data_for;
     use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
-    use pontoon_model::stack::{DatabaseCopy, DatabaseEngine, DeploymentPhase};
-    use pontoon_model::stack_previews::Preview;
+    use pontoon_model::stack::DeploymentPhase;
+    use pontoon_stack_types::previews::Preview;
+    use pontoon_stack_types::{DatabaseCopy, DatabaseEngine};
     use serde_json::json;
 
     use super::*;

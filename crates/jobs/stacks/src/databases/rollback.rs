@@ -6,9 +6,10 @@ use std::path::Path;
 
 use pontoon_compose::DesiredStack;
 use pontoon_compose::databases::{DatabaseService, list};
-use pontoon_model::stack::{StackDeployment, StackName, StackSpec, StackVersion};
-use pontoon_model::stack_plan::Harm;
-use pontoon_model::stack_rollback::{has_same_source, snapshots_to_restore};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::rollback::{has_same_source, snapshots_to_restore};
+use pontoon_stack_types::{StackDeployment, StackSpec, StackVersion};
 
 use crate::blocking::off_runtime;
 use crate::history;
@@ -180,7 +181,7 @@ pub(crate) fn outdated_snapshots(
 #[cfg(test)]
 mod tests {
     use pontoon_compose::databases::data_for;
-    use pontoon_model::stack::DataCopy;
+    use pontoon_stack_types::DataCopy;
 
     use super::*;
 

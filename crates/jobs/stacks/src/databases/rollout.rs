@@ -13,9 +13,8 @@ use pontoon_compose::StackEvent;
 use pontoon_compose::databases::{DatabaseService, copy_name, service_name};
 use pontoon_docker_types::app::AppService;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{
-    Adjustment, DatabaseData, LoginState, StackControls, StackName, StackVersion,
-};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{Adjustment, DatabaseData, LoginState, StackControls, StackVersion};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::change::keep_undeployed;

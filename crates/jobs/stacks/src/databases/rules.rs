@@ -3,7 +3,7 @@
 //! A password that stops working by itself is never set again: somebody may have replaced it by
 //! hand, because it had leaked.
 
-use pontoon_model::stack::{LoginState, LoginStatus};
+use pontoon_stack_types::{LoginState, LoginStatus};
 
 use super::server::is_other_data;
 

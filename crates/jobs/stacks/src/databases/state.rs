@@ -6,8 +6,9 @@ use k8s_openapi::api::core::v1::Namespace;
 use pontoon_cache::Cache;
 use pontoon_compose::databases::{self, DatabaseService};
 use pontoon_diagnosis::stack::{rejected_logins, restarted_databases};
-use pontoon_model::stack::{LoginState, Stack, StackDeployment, StackName, StackVersion};
+use pontoon_model::stack::StackName;
 use pontoon_model::status::Status;
+use pontoon_stack_types::{LoginState, Stack, StackDeployment, StackVersion};
 
 use super::DatabaseError;
 use crate::blocking::off_runtime;
@@ -49,7 +50,7 @@ pub(super) async fn load(
 /// # Errors
 /// If one is attached.
 pub fn check_removal(owner: &Stack, cache: &Cache) -> Result<(), DatabaseError> {
-    let name = StackName::of(owner);
+    let name = owner.full_name();
     // Otherwise two stacks that are attached to each other would block their namespace's deletion.
     let namespace = cache.get::<Namespace>(None, &name.namespace);
     if namespace.is_some_and(|it| it.metadata.deletion_timestamp.is_some()) {
@@ -106,7 +107,7 @@ impl StackDatabases {
     /// The other stacks that have a login to a database.
     #[must_use]
     pub fn attached_stacks(&self, database: &str) -> Vec<String> {
-        let own = StackName::of(&self.stack).name;
+        let own = self.stack.full_name().name;
         let logins = self.stack.status.logins.values();
         let logins =
             logins.filter(|it| it.database == database && it.state != LoginState::Disabled);
@@ -118,7 +119,7 @@ impl StackDatabases {
 #[cfg(test)]
 mod tests {
     use pontoon_model::resource::STACKS;
-    use pontoon_model::stack::LoginStatus;
+    use pontoon_stack_types::LoginStatus;
     use serde_json::json;
 
     use super::*;

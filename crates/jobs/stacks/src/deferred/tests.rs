@@ -1,7 +1,7 @@
 //! What an upgrade of the cluster does to the services that the last release has deployed.
 
 use pontoon_compose::DeploymentInputs;
-use pontoon_model::stack::{Semantics, StackVersion};
+use pontoon_stack_types::{Semantics, StackVersion};
 
 use super::*;
 use crate::dependents::follow_dependencies;

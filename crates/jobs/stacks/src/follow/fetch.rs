@@ -6,8 +6,8 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use pontoon_git::{GitCommit, GitRequest};
 use pontoon_model::rehearsal::Outlet;
-use pontoon_model::stack::{GitSource, HostKey, Stack};
 use pontoon_model::stack_git::{KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME};
+use pontoon_stack_types::{GitSource, HostKey, Stack};
 use serde_json::json;
 
 use super::setback::Setback;

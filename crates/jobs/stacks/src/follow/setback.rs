@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use pontoon_model::stack::GitStatus;
 use pontoon_model::status::Status;
+use pontoon_stack_types::GitStatus;
 
 /// How long transient failures are retried before the stack reports them.
 const PATIENCE: Duration = Duration::from_mins(15);

@@ -12,10 +12,10 @@ use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_docker_types::app::AppService;
 use pontoon_local_volumes::host::HostPath;
 use pontoon_model::node_state::NodeExt;
-use pontoon_model::stack::{Semantics, Takeover};
-use pontoon_model::stack_plan::{PlannedAction, PlannedChange, PlannedKind};
 use pontoon_model::stack_volumes::{Pin, Pins};
 use pontoon_services::mounted::{Mounted, constraints};
+use pontoon_stack_types::plan::{PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::{Semantics, Takeover};
 
 use super::Facts;
 use super::needs::{HostNeeds, running_nodes};

@@ -9,8 +9,8 @@ use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
 use pontoon_controllers::volumes::{nodes_meeting, records_named};
 use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_model::stack::{Semantics, Takeover};
 use pontoon_services::mounted::{Mounted, constraints};
+use pontoon_stack_types::{Semantics, Takeover};
 
 use super::{Facts, HostNeeds};
 

@@ -16,7 +16,8 @@ use pontoon_local_volumes::host::HostChange;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::networks::{DRIVER_BRIDGE, DRIVER_OVERLAY, OverlayNetwork};
 use pontoon_model::resource::NETWORKS;
-use pontoon_model::stack::{ContainerEngine, Semantics, Takeover};
+use pontoon_model::stack::ContainerEngine;
+use pontoon_stack_types::{Semantics, Takeover};
 use pontoon_volumes::Hosts;
 
 use super::Facts;

@@ -3,7 +3,7 @@
 use pontoon_cache::Cache;
 use pontoon_local_volumes::host::HostPath;
 use pontoon_model::resource::NODES;
-use pontoon_model::stack::Semantics;
+use pontoon_stack_types::Semantics;
 
 use super::*;
 use crate::needs::tests::{cache_with, desired, insert};

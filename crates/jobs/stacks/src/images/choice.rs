@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use pontoon_cache::Cache;
 use pontoon_compose::{DependencyCondition, DesiredService, DesiredStack, PullPolicy};
-use pontoon_model::stack::{
-    DeploymentPhase, ImageDetails, ImageRequest, PinnedImage, StackDeployment,
-};
+use pontoon_model::stack::DeploymentPhase;
+use pontoon_stack_types::{ImageDetails, ImageRequest, PinnedImage, StackDeployment};
 
 use super::registry::Lookup;
 use super::{present_spec, with_digest};

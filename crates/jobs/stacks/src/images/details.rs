@@ -8,7 +8,7 @@ use futures::{FutureExt, StreamExt, stream};
 use pontoon_image::{ImageConfig, ImageReference};
 use pontoon_model::docker::DockerPlatform;
 use pontoon_model::names::LABEL_EPHEMERAL_VOLUMES;
-use pontoon_model::stack::{ImageDetails, PinnedImage};
+use pontoon_stack_types::{ImageDetails, PinnedImage};
 use serde_json::json;
 use tokio::time::{Instant, timeout, timeout_at};
 

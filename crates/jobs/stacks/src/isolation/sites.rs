@@ -7,10 +7,10 @@ use base64::engine::general_purpose::STANDARD;
 use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_docker_types::app::Routes;
 use pontoon_model::ingress_label::{LabelRoute, Scheme};
-use pontoon_model::stack_previews::{Preview, SITE_USER, slug};
 use pontoon_routes::ingress::own::names::{
     BASIC_AUTH, BASIC_AUTH_SECRET, REDIRECT, RESPONSE_HEADERS,
 };
+use pontoon_stack_types::previews::{Preview, SITE_USER, slug};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 const NO_INDEX: &str = "X-Robots-Tag: noindex";

@@ -2,9 +2,10 @@
 
 use pontoon_compose::DeploymentInputs;
 use pontoon_model::ingress_label::LABEL_ROUTES;
-use pontoon_model::stack::{StackName, StackVersion};
+use pontoon_model::stack::StackName;
 use pontoon_routes::ingress::own::names::{BASIC_AUTH, RESPONSE_HEADERS};
 use pontoon_services::mounted::{Mounted, Storage};
+use pontoon_stack_types::StackVersion;
 
 use super::*;
 use crate::needs::tests::cache_with;

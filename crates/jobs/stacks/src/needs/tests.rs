@@ -4,7 +4,7 @@ use pontoon_cache::ClusterSettings;
 use pontoon_compose::DeploymentInputs;
 use pontoon_docker_types::id;
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, STACKS};
-use pontoon_model::stack::StackVersion;
+use pontoon_stack_types::StackVersion;
 use serde_json::json;
 
 use super::*;

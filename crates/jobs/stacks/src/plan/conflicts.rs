@@ -21,9 +21,9 @@ use pontoon_model::names::{
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::settings::INGRESS;
 use pontoon_model::stack::{OriginalContainer, StackName};
-use pontoon_model::stack_plan::Harm;
 use pontoon_services::mounted::constraints;
 use pontoon_services::{host_ports, named};
+use pontoon_stack_types::plan::Harm;
 
 use super::{LINES_MAX, Specs, Transition, site_name, sites};
 use crate::site::CONFLICTS;

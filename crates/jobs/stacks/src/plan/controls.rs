@@ -1,8 +1,8 @@
 //! What a plan says about `scale`, `restart` and `maintenance`.
 
 use pontoon_compose::DesiredService;
-use pontoon_model::stack::Adjustment;
-use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::Adjustment;
+use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 
 use super::{Specs, Transition};
 

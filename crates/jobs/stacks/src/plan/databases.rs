@@ -11,7 +11,7 @@ use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
 use pontoon_docker_types::app::{AppContainer, AppService};
 use pontoon_model::docker::SECRET_PART_PREFIX;
-use pontoon_model::stack_plan::Harm;
+use pontoon_stack_types::plan::Harm;
 
 use self::engines::{ENGINES, Engine, Weakness};
 use super::{LINES_MAX, Specs, cut, variables};

@@ -10,8 +10,8 @@ mod tests;
 use std::path::Path;
 
 use pontoon_compose::{EnvFileChange, env_file_changes, is_from_catalog, stored_file};
-use pontoon_model::stack::{Checkout, StackDeployment, StackVersion};
-use pontoon_model::stack_plan::Harm;
+use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::{Checkout, StackDeployment, StackVersion};
 
 use super::{Findings, Transition, cut};
 

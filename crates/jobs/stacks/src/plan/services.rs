@@ -6,8 +6,8 @@ use pontoon_cache::{Cache, Key};
 use pontoon_compose::{DesiredObject, DesiredService, DesiredStack};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::contents::content;
-use pontoon_model::stack_plan::{PlannedAction, PlannedChange, PlannedKind};
 use pontoon_services::{UpdateEffect, effect, named};
+use pontoon_stack_types::plan::{PlannedAction, PlannedChange, PlannedKind};
 
 use super::Specs;
 use super::variables::written;

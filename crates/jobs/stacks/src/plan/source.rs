@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use pontoon_model::stack::{ProjectOrigin, Semantics, StackVersion, is_generated_recipe};
-use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
-use pontoon_model::stack_rollback::has_same_source;
+use pontoon_model::stack::is_generated_recipe;
+use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::rollback::has_same_source;
+use pontoon_stack_types::{ProjectOrigin, Semantics, StackVersion};
 
 use super::{LINES_MAX, Transition, cut};
 

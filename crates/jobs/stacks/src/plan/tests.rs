@@ -4,8 +4,9 @@ use pontoon_compose::DeploymentInputs;
 use pontoon_compose::databases::data_for;
 use pontoon_docker_types::names::object_name;
 use pontoon_model::resource::{INGRESSES, PODS, SERVICES};
-use pontoon_model::stack::{Adjustment, ProjectOrigin, ProjectVolume, Semantics, StackName};
-use pontoon_model::stack_previews::Preview;
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::previews::Preview;
+use pontoon_stack_types::{Adjustment, ProjectOrigin, ProjectVolume, Semantics};
 use serde_json::json;
 
 use super::*;

@@ -6,8 +6,8 @@ use pontoon_compose::DesiredStack;
 use pontoon_compose::databases::{DatabaseService, engine_of_image, major_version, volume_name};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::spec::TaskMount;
-use pontoon_model::stack::{Adjustment, DatabaseEngine, StackVersion};
-use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::{Adjustment, DatabaseEngine, StackVersion};
 
 use super::{Specs, Transition};
 

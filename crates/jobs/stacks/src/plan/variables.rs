@@ -7,8 +7,8 @@ use pontoon_cache::{Cache, Key};
 use pontoon_compose::DesiredStack;
 use pontoon_docker_types::app::AppService;
 use pontoon_model::resource::SECRETS;
-use pontoon_model::stack::{StackVersion, VARIABLE_COMMIT};
-use pontoon_model::stack_plan::{PlannedChange, PlannedKind};
+use pontoon_stack_types::plan::{PlannedChange, PlannedKind};
+use pontoon_stack_types::{StackVersion, VARIABLE_COMMIT};
 
 use super::{Specs, Transition, differences};
 

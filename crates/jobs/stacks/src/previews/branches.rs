@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use pontoon_image::Digest;
-use pontoon_model::stack::{GitSource, Stack};
-use pontoon_model::stack_previews::PreviewSettings;
+use pontoon_stack_types::previews::PreviewSettings;
+use pontoon_stack_types::{GitSource, Stack};
 
 /// The newest commit of each branch.
 pub(super) type Branches = BTreeMap<String, String>;

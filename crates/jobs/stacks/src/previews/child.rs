@@ -8,13 +8,11 @@ use pontoon_cache::Cache;
 use pontoon_compose::APP_SERVICE;
 use pontoon_model::grant::GrantKind;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{
-    AppSettings, FINALIZER_SERVICES, GitSource, LABEL_PREVIEW_OF, Stack, StackName, StackSpec,
-    StackVersion,
-};
-use pontoon_model::stack_previews::{
+use pontoon_model::stack::{FINALIZER_SERVICES, LABEL_PREVIEW_OF};
+use pontoon_stack_types::previews::{
     Preview, PreviewSettings, SLEEP_SECONDS_DEFAULT, slug, with_hash,
 };
+use pontoon_stack_types::{AppSettings, GitSource, Stack, StackSpec, StackVersion};
 
 /// The variable with a preview's label, and what stands for the label in the values of others.
 const VARIABLE_LABEL: &str = "PONTOON_PREVIEW";
@@ -46,7 +44,7 @@ pub(crate) fn owner_reference(stack: &Stack) -> OwnerReference {
     OwnerReference {
         api_version: STACKS.api_version(),
         kind: STACKS.kind.to_owned(),
-        name: StackName::of(stack).name,
+        name: stack.full_name().name,
         uid: stack.metadata.uid.clone().unwrap_or_default(),
         ..OwnerReference::default()
     }
@@ -63,7 +61,7 @@ impl NewPreview<'_> {
     #[must_use]
     pub fn stack(&self) -> Stack {
         let (parent, preview) = (self.parent, self.preview());
-        let namespace = StackName::of(parent).namespace;
+        let namespace = parent.full_name().namespace;
         let metadata = ObjectMeta {
             name: Some(preview.stack_name(&namespace)),
             namespace: Some(namespace),
@@ -91,7 +89,7 @@ impl NewPreview<'_> {
     }
 
     fn preview(&self) -> Preview {
-        let (parent, settings) = (StackName::of(self.parent), self.settings);
+        let (parent, settings) = (self.parent.full_name(), self.settings);
         let mut label = slug(self.name);
         if !(1..=LABEL_MAX).contains(&label.len()) || self.taken.contains(&label) {
             let key = format!("{}:{}:{}", parent.label(), self.is_of_branch, self.name);

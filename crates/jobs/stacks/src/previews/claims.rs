@@ -16,10 +16,11 @@ use pontoon_model::names::{
 };
 use pontoon_model::quantity;
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, STACKS};
-use pontoon_model::stack::{DeploymentPhase, Stack, StackName};
+use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_model::status::Status;
 use pontoon_model::volume_undo::{PAUSE_SECONDS, parse_pre_deploy_copy};
 use pontoon_services::mounted::Mounted;
+use pontoon_stack_types::Stack;
 use pontoon_units::format_size;
 use pontoon_volumes::{Duplicates, Original, Snapshots};
 use serde_json::json;
@@ -55,7 +56,7 @@ async fn owned(host: &StackHost, stack: &Stack) -> Result<BTreeMap<String, Strin
 /// Deletes the claims of a preview. Their nodes erase the data once the tasks have ended.
 pub(super) async fn erase(host: &StackHost, stack: &Stack) -> Result<(), Status> {
     for (name, uid) in owned(host, stack).await? {
-        let claim = ClaimName { namespace: StackName::of(stack).namespace, name };
+        let claim = ClaimName { namespace: stack.full_name().namespace, name };
         Snapshots::new(&host.volumes).remove_copies(&claim).await;
 
         let options = DeleteOptions { uid: Some(uid), ..DeleteOptions::default() };

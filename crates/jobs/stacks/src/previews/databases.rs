@@ -2,7 +2,7 @@
 //! its parent, and never the parent's passwords, attachments or copies.
 
 use pontoon_compose::databases::new_volume;
-use pontoon_model::stack::{Adjustment, DatabaseData, Stack, StackDatabase, StackDeployment};
+use pontoon_stack_types::{Adjustment, DatabaseData, Stack, StackDatabase, StackDeployment};
 
 use crate::databases::new_added;
 use crate::history;
@@ -87,8 +87,9 @@ pub(super) fn forget_command(preview: &mut Stack) {
 #[cfg(test)]
 mod tests {
     use pontoon_compose::databases::data_for;
-    use pontoon_model::stack::{AttachedDatabase, DatabaseCopy, DatabaseEngine, DeploymentPhase};
-    use pontoon_model::stack_previews::Preview;
+    use pontoon_model::stack::DeploymentPhase;
+    use pontoon_stack_types::previews::Preview;
+    use pontoon_stack_types::{AttachedDatabase, DatabaseCopy, DatabaseEngine};
     use serde_json::json;
 
     use super::*;

@@ -4,7 +4,7 @@ use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_image::ImageReference;
 use pontoon_model::resource::Typed;
-use pontoon_model::stack::{DataCopy, ServiceImage};
+use pontoon_stack_types::{DataCopy, ServiceImage};
 use serde_json::json;
 
 use super::*;

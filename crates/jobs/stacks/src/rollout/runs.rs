@@ -9,9 +9,9 @@ use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack, Lifetime};
 use pontoon_model::names::ANNOTATION_JOB_ITERATION;
 use pontoon_model::pod_state::{PodExt, PodPhase};
-use pontoon_model::stack::Adjustment;
 use pontoon_services::tasks::{Task, TaskService, TaskSource, TaskState, of_service};
 use pontoon_services::{FoundService, named};
+use pontoon_stack_types::Adjustment;
 
 pub(super) fn tasks(cache: &Cache, found: &FoundService) -> Vec<Task> {
     let service = TaskService::new(cache, &found.workload).map(Arc::new);

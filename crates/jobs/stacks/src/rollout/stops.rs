@@ -13,8 +13,9 @@ use pontoon_docker_types::app::AppService;
 use pontoon_manager::view::View;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{StackName, StackVersion};
+use pontoon_model::stack::StackName;
 use pontoon_services::tasks::container_status;
+use pontoon_stack_types::StackVersion;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 

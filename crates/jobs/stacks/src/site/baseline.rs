@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
 use pontoon_model::ingress_label::LabelRoute;
-use pontoon_model::stack::{DeploymentPhase, SiteStatuses, StackDeployment};
+use pontoon_model::stack::DeploymentPhase;
+use pontoon_stack_types::{SiteStatuses, StackDeployment};
 
 use super::request::Target;
 use super::{Expected, RunningService};

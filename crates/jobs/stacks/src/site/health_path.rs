@@ -1,7 +1,7 @@
 //! Decides whether a version can be expected to serve its `--health-path`.
 
-use pontoon_model::stack::{StackDeployment, StackVersion};
-use pontoon_model::stack_rollback::current_release;
+use pontoon_stack_types::rollback::current_release;
+use pontoon_stack_types::{StackDeployment, StackVersion};
 
 /// Whether `version` keeps running code that has never been tested at its health path. A rollback
 /// keeps the option, although the older code may not have that route.
@@ -18,7 +18,8 @@ pub(crate) fn predates_path(version: &StackVersion, earlier: &[StackDeployment])
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{AppSettings, DeploymentPhase};
+    use pontoon_model::stack::DeploymentPhase;
+    use pontoon_stack_types::AppSettings;
 
     use super::*;
 

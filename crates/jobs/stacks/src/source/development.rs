@@ -1,7 +1,7 @@
 //! Lets an app ignore a Compose file that only has its development services.
 
 use pontoon_compose::{ProjectOptions, ignored_compose_file};
-use pontoon_model::stack::StackVersion;
+use pontoon_stack_types::StackVersion;
 
 use super::SourceBuilder;
 use crate::source_tree::SourceTree;

@@ -4,8 +4,9 @@
 mod tests;
 
 use pontoon_compose::APP_SERVICE;
-use pontoon_model::stack::{AppProcess, AppProcesses, AppSettings, StackName, StackVersion};
+use pontoon_model::stack::StackName;
 use pontoon_recipe::{Procfile, ProcfileError, command_in_image, has_runtime, is_worker};
+use pontoon_stack_types::{AppProcess, AppProcesses, AppSettings, StackVersion};
 
 /// How many unused lines a hint names.
 const HINTED_NAMES_MAX: usize = 5;

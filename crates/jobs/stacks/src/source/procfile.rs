@@ -1,8 +1,8 @@
 //! Reads the Procfile of an app that is about to be built.
 
 use pontoon_compose::ImageBuild;
-use pontoon_model::stack::{AppProcesses, AppSettings, Stack};
 use pontoon_recipe::{Procfile, RecipeId};
+use pontoon_stack_types::{AppProcesses, AppSettings, Stack};
 
 use super::generated::Context;
 use super::processes::ProcessChoice;

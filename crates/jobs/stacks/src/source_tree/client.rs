@@ -135,7 +135,8 @@ mod tests {
 
     use pontoon_build_wire::{LocalProject, ProjectScope, order_project};
     use pontoon_compose::{LocalFiles, ProjectOptions};
-    use pontoon_model::stack::{StackName, StackVersion};
+    use pontoon_model::stack::StackName;
+    use pontoon_stack_types::StackVersion;
     use serde_json::{Value, json};
 
     use super::*;

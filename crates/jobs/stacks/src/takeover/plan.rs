@@ -13,12 +13,11 @@ use pontoon_image::ImageReference;
 use pontoon_local_volumes::host::{HostQuery, ImportedPath, LABEL_IMPORT, VolumeImport};
 use pontoon_model::docker_volumes::VolumeUse;
 use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_model::stack::{
-    ContainerEngine, OriginalContainer, OriginalMount, Semantics, Takeover,
-};
-use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_model::stack::{ContainerEngine, OriginalContainer, OriginalMount};
 use pontoon_model::stack_volumes::is_system_path;
 use pontoon_services::mounted::{Mounted, Storage, constraints};
+use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::{Semantics, Takeover};
 
 use crate::hosts::Facts;
 use crate::volumes::list;

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pontoon_model::stack::{
-    CheckedImage, DeploymentPhase, ImageRequest, StackDeployment, UpdateFailure, UpdateReport,
+use pontoon_model::stack::DeploymentPhase;
+use pontoon_stack_types::{
+    CheckedImage, ImageRequest, StackDeployment, UpdateFailure, UpdateReport,
 };
 
 use crate::images::digest_of;
@@ -136,7 +137,7 @@ fn has_run(image: &CheckedImage, history: &[StackDeployment]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{DataCopy, PinnedImage, ServiceImage};
+    use pontoon_stack_types::{DataCopy, PinnedImage, ServiceImage};
 
     use super::*;
 

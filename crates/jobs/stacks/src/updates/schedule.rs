@@ -12,11 +12,11 @@ use pontoon_apiserver::load_time_zone;
 use pontoon_image::Digest;
 use pontoon_model::cron_schedule::CronSchedule;
 use pontoon_model::rehearsal::Outlet;
-use pontoon_model::stack::{
-    ANNOTATION_CHANGED_BY, DeploymentPhase, ImageRequest, Stack, StackDeployment, UpdateFailure,
-    UpdateReport, UpdateSchedule, UpdateStatus,
-};
+use pontoon_model::stack::{ANNOTATION_CHANGED_BY, DeploymentPhase};
 use pontoon_model::status::Status;
+use pontoon_stack_types::{
+    ImageRequest, Stack, StackDeployment, UpdateFailure, UpdateReport, UpdateSchedule, UpdateStatus,
+};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -345,7 +345,7 @@ fn hindrance<'r>(stack: &Stack, report: &'r UpdateReport) -> Option<&'r str> {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{GitSource, GitStatus};
+    use pontoon_stack_types::{GitSource, GitStatus};
 
     use super::*;
 

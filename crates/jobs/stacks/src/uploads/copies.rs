@@ -108,7 +108,8 @@ mod tests {
     use pontoon_docker_types::names::object_name;
     use pontoon_model::names::LABEL_DOCKER_SERVICE;
     use pontoon_model::resource::PODS;
-    use pontoon_model::stack::{Semantics, StackName, StackVersion};
+    use pontoon_model::stack::StackName;
+    use pontoon_stack_types::{Semantics, StackVersion};
     use serde_json::json;
 
     use super::*;

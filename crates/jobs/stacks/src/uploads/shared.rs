@@ -13,8 +13,9 @@ use pontoon_cache::Cache;
 use pontoon_compose::ProjectLocation;
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::spec::TaskMount;
-use pontoon_model::stack::{Stack, StackName, StackVersion};
-use pontoon_model::stack_plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::{Stack, StackVersion};
 
 use super::existing::project_path;
 use crate::needs::workloads_of;
@@ -105,7 +106,7 @@ impl<'p> Project<'p> {
 /// Tenants must neither learn about nor hold up each other's deploys.
 fn is_neighbor(namespace: &str, version: &StackVersion, other: &Stack) -> bool {
     let user = |version: &StackVersion| version.checkout().map(|checkout| checkout.user.clone());
-    StackName::of(other).namespace == namespace
+    other.full_name().namespace == namespace
         || user(version)
             .is_some_and(|own| !own.is_empty() && Some(own) == user(&other.spec.version))
 }
@@ -133,7 +134,7 @@ pub(crate) fn plan(
     let running = Vec::from_iter(before.iter().flat_map(|it| &it.paths));
 
     for stack in cache.list::<Stack>(None).filter(|it| has_paths(&it.spec.version)) {
-        let name = StackName::of(stack);
+        let name = stack.full_name();
         if name == desired.name || !is_neighbor(&desired.name.namespace, new, stack) {
             continue;
         }

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use pontoon_compose::{ProjectPath, preview_filter};
 use pontoon_local_volumes::uploads::{UploadName, UploadSpool, VolumeState};
-use pontoon_model::stack::ProjectVolume;
 use pontoon_services::mounted::Mounted;
+use pontoon_stack_types::ProjectVolume;
 use pontoon_units::format_size;
 use pontoon_uploads::{Manifest, Upload, digest_of};
 use pontoon_volumes::Uploads;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedKind};
+use pontoon_stack_types::plan::{DeploymentPlan, PlannedAction, PlannedKind};
 use pontoon_volumes::DeletedVolumes;
 
 use crate::StackHost;
@@ -46,7 +46,7 @@ fn warning(namespace: &str, name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack_plan::PlannedChange;
+    use pontoon_stack_types::plan::PlannedChange;
 
     use super::*;
 

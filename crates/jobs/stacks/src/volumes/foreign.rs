@@ -7,8 +7,8 @@ use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
 use pontoon_docker_types::app::AppService;
 use pontoon_model::names::LABEL_DOCKER_STACK;
-use pontoon_model::stack_plan::Harm;
 use pontoon_services::workloads_in;
+use pontoon_stack_types::plan::Harm;
 
 use super::mounted::Mounted;
 

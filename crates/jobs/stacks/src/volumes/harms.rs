@@ -10,11 +10,11 @@ use pontoon_image::{ImageConfig, ImageReference};
 use pontoon_model::names::{LABEL_LEAVE_VOLUMES, LABEL_PROJECT_PATH};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::build_prefix;
-use pontoon_model::stack_plan::Harm;
 use pontoon_model::volumes::absolute_path;
 use pontoon_services::left_data::{
     advice_to_move, describe_new_driver, excluded_volumes, outside_source,
 };
+use pontoon_stack_types::plan::Harm;
 
 use super::mounted::{Mounted, Storage, constraints, tasks};
 use super::unnamed::{Naming, is_ephemeral, is_of_image};

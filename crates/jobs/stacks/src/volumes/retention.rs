@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use pontoon_local_volumes::CopyPurpose;
-use pontoon_model::stack::{DataCopy, DeploymentPhase, StackDeployment};
-use pontoon_model::stack_rollback::has_same_source;
+use pontoon_model::stack::DeploymentPhase;
+use pontoon_stack_types::rollback::has_same_source;
+use pontoon_stack_types::{DataCopy, StackDeployment};
 use pontoon_volumes::{MIGRATION_SNAPSHOTS_MAX, SnapshotRanking};
 
 /// The most deployments that are kept for their snapshots. It exceeds a volume's limit, because the

@@ -3,8 +3,8 @@
 use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_docker_types::app::AppService;
-use pontoon_model::stack::{StackDeployment, StackVersion};
 use pontoon_services::mounted::Mounted;
+use pontoon_stack_types::{StackDeployment, StackVersion};
 
 use crate::history;
 use crate::hosts::HostNeeds;

@@ -4,7 +4,7 @@ use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
 use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_docker_types::app::AppService;
-use pontoon_model::stack_plan::Harm;
+use pontoon_stack_types::plan::Harm;
 
 use super::mounted::{Mounted, Storage, constraints};
 use super::{groups, on_nodes};

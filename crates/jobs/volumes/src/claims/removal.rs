@@ -14,9 +14,9 @@ use pontoon_local_volumes::host::HostChange;
 use pontoon_model::docker::docker_name;
 use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
-use pontoon_model::stack::Stack;
 use pontoon_model::volume_undo::asks_for_erasure;
 use pontoon_model::volumes::{is_kept_by_node, only_node, volume_name};
+use pontoon_stack_types::Stack;
 
 use super::Claims;
 use crate::coordinator::named::{shown_name, user_names};

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
+pub use pontoon_backup_types::moment::{Moment, short_id};
 use pontoon_local_volumes::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot};
-pub use pontoon_model::backup_moment::{Moment, short_id};
 
 /// For how long a later series must have outlived an earlier one to count as its successor. Until
 /// then, it may be a trial beside an original that was lost before its next backup.

@@ -2,7 +2,7 @@
 //! whose driver is a StorageClass.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use pontoon_model::backups::ClaimOptions;
+use pontoon_backup_types::ClaimOptions;
 use pontoon_model::copy_schedule::CopySchedule;
 use pontoon_model::docker_volumes::{OPTION_PREFIX, is_option, options};
 use pontoon_model::names::{

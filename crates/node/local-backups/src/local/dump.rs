@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::ContainerKey;
+use pontoon_backup_types::FailureKind;
+use pontoon_backup_types::hooks::{Database, DumpMethod, DumpOptions};
 use pontoon_container::{ExecSession, ExecSpec};
 use pontoon_image::{Image, ImageLayout, Origin};
 use pontoon_local_volumes::backup_layout::{IMAGES_PATH, dump_path, recipe_path};
 use pontoon_local_volumes::hook_command::{Ending, Failed, argv, finish_within};
 use pontoon_local_volumes::volume_files::{DumpSource, VolumeFiles};
 use pontoon_local_volumes::{ClaimName, ReportStep};
-use pontoon_model::backup_hooks::{Database, DumpMethod, DumpOptions};
-use pontoon_model::backups::FailureKind;
 use pontoon_restic::{Backup, Client, Source};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use pontoon_agent::{Agent, ContainerKey, UsedVolumes};
+use pontoon_backup_types::FailureKind;
+use pontoon_backup_types::hooks::{option, timeout};
 use pontoon_container::ExecSpec;
 use pontoon_local_volumes::hook_command::{argv_with, checks_pipes, finish_within};
-use pontoon_model::backup_hooks::{option, timeout};
-use pontoon_model::backups::FailureKind;
 use pontoon_model::names::{
     ANNOTATION_BACKUP_HOOK, ANNOTATION_BACKUP_HOOK_CONTAINER, ANNOTATION_DOCKER_NAME,
 };

@@ -8,7 +8,7 @@ use std::{fs, io};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::aside::Recipe;
 use pontoon_agent::{ContainerKey, UsedVolumes};
-use pontoon_model::backup_hooks::option;
+use pontoon_backup_types::hooks::option;
 use pontoon_model::names::{
     ANNOTATION_BACKUP_HOOK_CONTAINER, ANNOTATION_BACKUP_VERIFY, ANNOTATION_BACKUP_VERIFY_TIMEOUT,
     ANNOTATION_DOCKER_NAME,

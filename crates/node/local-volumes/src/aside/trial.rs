@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pontoon_agent::aside::{Recipe, Twin};
-use pontoon_model::backups::ProofDepth;
+use pontoon_backup_types::ProofDepth;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::databases::{TableQuery, blames_files};

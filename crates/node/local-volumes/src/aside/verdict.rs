@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use pontoon_agent::aside::Recipe;
-use pontoon_model::backups::ProofDepth;
+use pontoon_backup_types::ProofDepth;
 use serde::{Deserialize, Serialize};
 
 use super::databases::TableQuery;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pontoon_agent::aside::{AsideDirectory, TwinOptions};
-use pontoon_model::backups::ProofDepth;
+use pontoon_backup_types::ProofDepth;
 use pontoon_restic::{Client, Reason, Restore};
 use serde::{Deserialize, Serialize};
 

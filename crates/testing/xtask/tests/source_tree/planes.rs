@@ -43,7 +43,16 @@ fn no_crate_uses_a_higher_plane() {
 #[test]
 fn the_client_uses_only_the_model_and_small_libraries() {
     let (planes, dependencies) = (planes_by_package(), direct_dependencies());
-    let allowed = ["acme-state", "admin-types", "build-wire", "codec", "model", "replication"];
+    let allowed = [
+        "acme-state",
+        "admin-types",
+        "backup-types",
+        "build-wire",
+        "codec",
+        "model",
+        "replication",
+        "stack-types",
+    ];
 
     let mut unchecked = vec!["pontoon-client"];
     while let Some(package) = unchecked.pop() {

@@ -7,12 +7,14 @@ use std::fs;
 use crate::tree::{crate_dirs, direct_dependencies, non_test_code, non_test_sources, root};
 
 /// Crates that must not use a clock, randomness, I/O or a runtime, not even through a dependency.
-const PURE_CRATES: [&str; 16] = [
+const PURE_CRATES: [&str; 18] = [
     "route-stats",
     "codec",
     "dockerfile",
     "recipe",
     "model",
+    "stack-types",
+    "backup-types",
     "rbac",
     "replication",
     "cel",

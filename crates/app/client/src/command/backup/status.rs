@@ -7,7 +7,7 @@ use pontoon_admin_types::data::backup_status::{
     BackupStatus, BackupSummary, PathStatus, TestRestore, VolumeStatus,
 };
 use pontoon_admin_types::databases::RecoveryStatus;
-use pontoon_model::backups::{
+use pontoon_backup_types::{
     FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE, JOB_VERIFY,
     JobRecord, Retention,
 };

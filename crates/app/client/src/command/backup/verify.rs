@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use pontoon_admin_types::data::backups::{Verification, VerifiedVolume};
-use pontoon_model::backup_moment::short_id;
+use pontoon_backup_types::moment::short_id;
 use pontoon_units::format_span;
 
 use crate::cli::OutputFormat;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use pontoon_admin_types::databases::{DatabaseAction, DatabaseCommand, DatabaseTool};
-use pontoon_model::stack::COPY_SUFFIX;
+use pontoon_stack_types::COPY_SUFFIX;
 use pontoon_units::{format_progress, format_size};
 use serde_json::json;
 use tokio::io::AsyncWrite;

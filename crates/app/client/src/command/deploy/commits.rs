@@ -8,12 +8,12 @@ mod tests;
 
 use std::path::Path;
 
-use pontoon_model::stack::{
-    Checkout, CommitDetails, DeploymentPhase, GitSource, ProjectOrigin, Stack, StackDeployment,
-    StackVersion,
-};
+use pontoon_model::stack::DeploymentPhase;
 use pontoon_model::stack_git::project_name;
-use pontoon_model::stack_plan::{DeploymentPlan, Harm};
+use pontoon_stack_types::plan::{DeploymentPlan, Harm};
+use pontoon_stack_types::{
+    Checkout, CommitDetails, GitSource, ProjectOrigin, Stack, StackDeployment, StackVersion,
+};
 use serde::Deserialize;
 
 use self::branch::BranchChoice;

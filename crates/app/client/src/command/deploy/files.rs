@@ -7,9 +7,10 @@
 
 use std::path::PathBuf;
 
-use pontoon_model::stack::{Stack, StackName, StackSpec, StackVersion};
-use pontoon_model::stack_order::{ProjectChoice, ProjectScan, ScanOrder, VersionOrder};
-use pontoon_model::stack_previews::Preview;
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::previews::Preview;
+use pontoon_stack_types::requests::{ProjectChoice, ProjectScan, ScanOrder, VersionOrder};
+use pontoon_stack_types::{Stack, StackSpec, StackVersion};
 use serde_json::json;
 
 use super::settings;

@@ -8,12 +8,12 @@ use http::Method;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{AppSettings, GitSource, Stack, StackSpec, StackVersion};
 use pontoon_model::stack_git::{
     KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME, KEY_WEBHOOK, webhook_path,
 };
-use pontoon_model::stack_order::{CommitOrder, ONLY_FOR_APPS};
-use pontoon_model::stack_plan::{ACCEPT_ALL, DeploymentPlan};
+use pontoon_stack_types::plan::{ACCEPT_ALL, DeploymentPlan};
+use pontoon_stack_types::requests::{CommitOrder, ONLY_FOR_APPS};
+use pontoon_stack_types::{AppSettings, GitSource, Stack, StackSpec, StackVersion};
 use serde_json::{Value, json};
 
 use super::commits::CommitReview;

@@ -5,8 +5,8 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use pontoon_build_wire::wire_path;
-use pontoon_model::stack::{AppProcesses, AppSettings, GitSource, StackVersion};
-use pontoon_model::stack_order::ProjectChoice;
+use pontoon_stack_types::requests::ProjectChoice;
+use pontoon_stack_types::{AppProcesses, AppSettings, GitSource, StackVersion};
 
 use crate::cli::{AppOptions, DeployOptions, KeptOption};
 

@@ -8,7 +8,8 @@ use pontoon_model::names::{
     LABEL_DOCKER_STACK,
 };
 use pontoon_model::resource::{CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, Resource, STATEFUL_SETS};
-use pontoon_model::stack::{LABEL_ADDED_DATABASE, StackName};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::LABEL_ADDED_DATABASE;
 use serde_json::Value;
 
 use crate::client::{DaemonClient, is_not_found};

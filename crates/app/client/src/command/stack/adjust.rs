@@ -1,7 +1,8 @@
 //! `pontoon scale`, `restart` and `maintenance`. The manager applies them to the running version.
 
-use pontoon_model::stack::{ANNOTATION_ADJUST, Adjustment, DeploymentPhase, Stack};
-use pontoon_model::stack_plan::{DeploymentPlan, Harm};
+use pontoon_model::stack::DeploymentPhase;
+use pontoon_stack_types::plan::{DeploymentPlan, Harm};
+use pontoon_stack_types::{ANNOTATION_ADJUST, Adjustment, Stack};
 use serde::Serialize;
 use serde_json::json;
 

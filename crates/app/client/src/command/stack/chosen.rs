@@ -1,9 +1,9 @@
 //! Finds the stack that an everyday command is for.
 
 use anyhow::Context;
-use pontoon_model::stack::{Stack, StackVersion};
-use pontoon_model::stack_order::{OutlineOrder, ServiceOutline};
-use pontoon_model::stack_rollback::current;
+use pontoon_stack_types::requests::{OutlineOrder, ServiceOutline};
+use pontoon_stack_types::rollback::current;
+use pontoon_stack_types::{Stack, StackVersion};
 
 use super::client::StackClient;
 use super::plan::Deployer;

@@ -4,8 +4,9 @@ use anyhow::{Context, anyhow};
 use http::Method;
 use pontoon_http::percent::encode;
 use pontoon_model::grant::{self, Grants};
-use pontoon_model::stack::{LABEL_STACK, Stack, StackDeployment, StackName, StackVersion};
-use pontoon_model::stack_plan::{ANNOTATION_PLAN, DeploymentPlan};
+use pontoon_model::stack::{LABEL_STACK, StackName};
+use pontoon_stack_types::plan::{ANNOTATION_PLAN, DeploymentPlan};
+use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
 
 use crate::client::Whole;
 use crate::client::{DaemonClient, already_exists, is_conflict, is_not_found, suggest_namespace};
@@ -92,7 +93,7 @@ impl StackClient<'_> {
         &self,
         number: u32,
     ) -> anyhow::Result<Option<Whole<StackDeployment>>> {
-        let name = pontoon_model::stack::deployment_name(self.name, number);
+        let name = pontoon_stack_types::deployment_name(self.name, number);
         match self
             .cluster
             .get(&format!("{}/{}", self.collection("stackdeployments"), encode(&name)))

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
 use pontoon_admin_types::data::restores::SnapshotCheck;
-use pontoon_model::stack::{DataCopy, DataRestore, DeploymentPhase, Stack, StackDeployment};
-use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
-use pontoon_model::stack_rollback::{before_adjustments, has_run_steps, snapshots_to_restore};
+use pontoon_model::stack::DeploymentPhase;
+use pontoon_stack_types::plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::rollback::{before_adjustments, has_run_steps, snapshots_to_restore};
+use pontoon_stack_types::{DataCopy, DataRestore, Stack, StackDeployment};
 use pontoon_units::format_size;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, ensure};
-use pontoon_model::stack::{DomainTarget, Stack, StackSpec};
-use pontoon_model::stack_order::ServiceOutline;
+use pontoon_stack_types::requests::ServiceOutline;
+use pontoon_stack_types::{DomainTarget, Stack, StackSpec};
 use serde::Serialize;
 use serde_json::json;
 

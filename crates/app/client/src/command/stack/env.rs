@@ -6,8 +6,8 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use k8s_openapi::ByteString;
-use pontoon_model::stack::{Stack, StackVersion, VERSION_BYTES_MAX};
-use pontoon_model::stack_order::{EnvFileOrder, UnusedVariablesOrder};
+use pontoon_stack_types::requests::{EnvFileOrder, UnusedVariablesOrder};
+use pontoon_stack_types::{Stack, StackVersion, VERSION_BYTES_MAX};
 use serde::Serialize;
 use serde_json::json;
 
@@ -183,7 +183,7 @@ async fn note_unused(
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::stack::{AppSettings, ServiceImage};
+    use pontoon_stack_types::{AppSettings, ServiceImage};
 
     use super::*;
 

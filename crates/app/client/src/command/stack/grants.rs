@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use pontoon_model::grant::{self, Grant};
-use pontoon_model::stack::{Stack, StackSpec};
+use pontoon_stack_types::{Stack, StackSpec};
 use serde_json::json;
 
 use super::client::StackClient;

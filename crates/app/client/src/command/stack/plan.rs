@@ -4,10 +4,10 @@ use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Context, bail, ensure};
 use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
-use pontoon_model::stack::{ImageRequest, Stack, StackVersion};
-use pontoon_model::stack_plan::{
+use pontoon_stack_types::plan::{
     ANNOTATION_ACCEPT, DeploymentPlan, PlannedAction, PlannedChange, PlannedKind, refusal,
 };
+use pontoon_stack_types::{ImageRequest, Stack, StackVersion};
 use serde_json::json;
 
 use super::client::StackClient;

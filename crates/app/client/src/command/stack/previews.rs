@@ -5,8 +5,9 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
 use pontoon_http::percent::encode;
-use pontoon_model::stack::{LABEL_PREVIEW_OF, Stack, StackName};
-use pontoon_model::stack_previews::{Preview, PreviewSettings, SITE_USER};
+use pontoon_model::stack::{LABEL_PREVIEW_OF, StackName};
+use pontoon_stack_types::Stack;
+use pontoon_stack_types::previews::{Preview, PreviewSettings, SITE_USER};
 use pontoon_units::format_span;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -97,14 +98,14 @@ pub(in crate::command) async fn run(
 async fn remove(parent: StackClient<'_>, name: &str, output: OutputFormat) -> anyhow::Result<()> {
     let mut found = children(parent).await?;
     found.retain(|stack| {
-        StackName::of(stack).name == name
+        stack.full_name().name == name
             || stack.preview().is_some_and(|preview| preview.name == name)
     });
     ensure!(found.len() < 2, "several previews are named {name}; use the full stack name instead");
     let stack = found.first().with_context(|| {
         format!("{} has no preview {name:?}; see `pontoon preview list`", parent.name)
     })?;
-    super::remove(StackClient { name: &StackName::of(stack).name, ..parent }, output).await
+    super::remove(StackClient { name: &stack.full_name().name, ..parent }, output).await
 }
 
 async fn enable(chosen: &ChosenStack, changes: &PreviewChanges) -> anyhow::Result<()> {
@@ -151,7 +152,7 @@ async fn write(client: StackClient<'_>, settings: Value) -> anyhow::Result<Stack
 
 async fn turn_off(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
     let removed =
-        Vec::from_iter(children(client).await?.iter().map(|stack| StackName::of(stack).name));
+        Vec::from_iter(children(client).await?.iter().map(|stack| stack.full_name().name));
     write(client, json!({"domain": ""})).await?;
 
     let removal = async {
@@ -286,7 +287,7 @@ fn list(parent: Stack, previews: &[Stack], output: OutputFormat) -> anyhow::Resu
             stack.status.git.iter().flat_map(|git| [&git.fetch_error, &git.build_error]);
         if let Some(why) = of_commit.chain([&stack.status.cause]).find_map(|why| why.lines().next())
         {
-            let command = format!("pontoon stack logs {}", StackName::of(stack).argument());
+            let command = format!("pontoon stack logs {}", stack.full_name().argument());
             output::note(&format!("warning: {}; see `{command}`", output::one_line(why)));
         }
     }

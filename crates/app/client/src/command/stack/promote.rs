@@ -1,8 +1,8 @@
 //! `pontoon promote`.
 
 use anyhow::{Context, ensure};
-use pontoon_model::stack::{ImageRequest, Stack, StackVersion};
-use pontoon_model::stack_order::PromoteOrder;
+use pontoon_stack_types::requests::PromoteOrder;
+use pontoon_stack_types::{ImageRequest, Stack, StackVersion};
 
 use super::chosen::ChosenStack;
 use super::client::{StackClient, new_request};

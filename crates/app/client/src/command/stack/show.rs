@@ -7,8 +7,9 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_admin_types::services::projects::StackProblems;
 use pontoon_model::grant;
-use pontoon_model::stack::{DeploymentPhase, Stack, StackDeployment, StackName, StackVersion};
-use pontoon_model::stack_plan::DeploymentPlan;
+use pontoon_model::stack::{DeploymentPhase, StackName};
+use pontoon_stack_types::plan::DeploymentPlan;
+use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
 use serde::Serialize;
 use serde_json::json;
 
@@ -51,7 +52,7 @@ struct Summary<'s> {
 }
 
 fn summary<'s>(cluster: &DaemonClient, stack: &'s Stack, problems: &StackProblems) -> Summary<'s> {
-    let StackName { namespace, name } = StackName::of(stack);
+    let StackName { namespace, name } = stack.full_name();
     let git = stack.spec.git.as_ref();
     let problems = problems.get(&namespace).and_then(|stacks| stacks.get(&name));
     Summary {

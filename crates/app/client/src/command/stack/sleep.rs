@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use pontoon_model::sleep::ANNOTATION_WAKE;
-use pontoon_model::stack::{Stack, StackName};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::Stack;
 use pontoon_units::format_span;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;

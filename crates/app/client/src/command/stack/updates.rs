@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, bail, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
-use pontoon_model::stack::{
-    CheckedImage, ImageRequest, Stack, StackName, StackSpec, UPDATES_LIST, UpdateReport,
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{
+    CheckedImage, ImageRequest, Stack, StackSpec, UPDATES_LIST, UpdateReport,
 };
 use serde_json::json;
 
@@ -63,7 +64,7 @@ async fn check_chosen(
     };
 
     let _spinner = output::spinner("checking for newer images");
-    let checks = stacks.iter().map(|stack| async { check(cluster, &StackName::of(stack)).await });
+    let checks = stacks.iter().map(|stack| async { check(cluster, &stack.full_name()).await });
     stream::iter(Vec::from_iter(checks)).buffered(CHECKS_AT_ONCE).try_collect().await
 }
 

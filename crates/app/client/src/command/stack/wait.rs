@@ -6,8 +6,9 @@ use anyhow::{Context, bail};
 use pontoon_http::percent::encode;
 use pontoon_model::grant;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::{DataRestore, DeploymentPhase, LogTail, Stack, StackDeployment};
-use pontoon_model::stack_plan::PlannedKind;
+use pontoon_model::stack::{DeploymentPhase, LogTail};
+use pontoon_stack_types::plan::PlannedKind;
+use pontoon_stack_types::{DataRestore, Stack, StackDeployment};
 use serde_json::json;
 #[cfg(unix)]
 use tokio::signal::unix::{Signal as Interrupts, SignalKind, signal};

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use pontoon_http::percent::encode;
 use pontoon_model::grant;
 use pontoon_model::stack::StackName;
-use pontoon_model::stack_catalog::{CATALOG_PATH, CatalogDetails, CatalogRequest, CatalogVersion};
+use pontoon_stack_types::catalog::{CATALOG_PATH, CatalogDetails, CatalogRequest, CatalogVersion};
 use serde_json::{Value, json};
 
 use crate::cli::OutputFormat;

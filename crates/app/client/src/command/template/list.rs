@@ -1,7 +1,6 @@
 //! `pontoon template ls`: one list of template files and catalog apps, which words can narrow down.
 
-use pontoon_admin_types::services::projects::TemplateList;
-use pontoon_model::stack_catalog::CatalogEntry;
+use pontoon_stack_types::catalog::{CatalogEntry, TemplateList};
 use serde_json::json;
 
 use super::Template;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use pontoon_backup_types::{ArchiveRecord, FailureKind, JOB_CHECK, JOB_PRUNE, JobRecord};
 use pontoon_cluster::records::new_id;
 use pontoon_diagnosis::backup::jobs;
 use pontoon_local_backups::archive::{ServerState, WalSpan};
@@ -19,7 +20,6 @@ use pontoon_local_backups::requests::{JobError, NodeRequest};
 use pontoon_local_volumes::wal_archive::{
     ArchiveContent, ArchiveSnapshot, ArchiveTags, DatabaseName, WalArchive, WalRange,
 };
-use pontoon_model::backups::{ArchiveRecord, FailureKind, JOB_CHECK, JOB_PRUNE, JobRecord};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;

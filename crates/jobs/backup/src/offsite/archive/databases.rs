@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Container, PersistentVolume, PersistentVolumeClaim, Pod};
+use pontoon_backup_types::ArchiveRecord;
+use pontoon_backup_types::hooks::DumpOptions;
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::pods_using_claim;
 use pontoon_local_backups::archive::{DatabaseContainer, DatabaseServer};
 use pontoon_local_volumes::wal_archive::DatabaseName;
-use pontoon_model::backup_hooks::DumpOptions;
-use pontoon_model::backups::ArchiveRecord;
 use pontoon_model::docker::docker_name;
 use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{ANNOTATION_RESTORED_AT, LABEL_DOCKER_SERVICE};
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::stack::archived_service;
 use pontoon_model::volumes::volume_name;
+use pontoon_stack_types::archived_service;
 use pontoon_volumes::backup_sets::{BackupVolume, BackupVolumes};
 
 /// Where a database is.

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_backup_types::{ArchiveRecord, FailureKind};
 use pontoon_cluster::rpc::read_json;
 use pontoon_cluster::tags;
 use pontoon_local_backups::archive::{ArchiveJob, DatabaseContainer, Inspection, ServerState};
 use pontoon_local_backups::requests::{JobError, NodeRequest, client};
 use pontoon_local_volumes::wal_archive::{ArchiveSnapshot, DatabaseName, Lsn};
-use pontoon_model::backups::{ArchiveRecord, FailureKind};
 use pontoon_model::names::ANNOTATION_ARCHIVE_STATUS;
 use pontoon_model::resource::PERSISTENT_VOLUMES;
 use pontoon_restic::{Client, Purpose, Repository, Snapshot};

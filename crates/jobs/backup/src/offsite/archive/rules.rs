@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
+use pontoon_backup_types::Failure;
 use pontoon_local_backups::archive::ServerState;
 use pontoon_local_volumes::wal_archive::{ArchiveSnapshot, WalArchive, WalRange};
-use pontoon_model::backups::Failure;
 
 /// The tag with [`ServerState::digest`].
 pub(super) const DIGEST_TAG: &str = "digest=";

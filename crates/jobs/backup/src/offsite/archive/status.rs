@@ -6,13 +6,13 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_admin_types::data::backup_status::DatabaseRecovery;
 use pontoon_admin_types::databases::{RecoveryStatus, RecoveryWindow};
+use pontoon_backup_types::ArchiveRecord;
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::Clock;
 use pontoon_diagnosis::backup::{archives, is_restoring, settings};
 use pontoon_local_volumes::wal_archive::DatabaseName;
 use pontoon_metrics::series::Output;
-use pontoon_model::backups::ArchiveRecord;
 
 use super::REQUEST_KEY;
 use super::archiver::FLUSH_DELAY;
@@ -205,7 +205,7 @@ impl BackupCoordinator {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::backups::{Failure, FailureKind};
+    use pontoon_backup_types::{Failure, FailureKind};
 
     use super::*;
 

@@ -4,8 +4,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pontoon_backup_types::FailureKind;
 use pontoon_cache::{Cache, Key};
-use pontoon_model::backups::FailureKind;
 use pontoon_model::names::{
     ANNOTATION_BACKUP, ANNOTATION_BACKUP_SNAPSHOTS, ANNOTATION_DEFAULT_SNAPSHOT_CLASS,
     ANNOTATION_SELECTED_NODE, ANNOTATION_SNAPSHOT_FAILED, LABEL_BACKUP_CLONE,

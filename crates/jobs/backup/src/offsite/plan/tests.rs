@@ -1,7 +1,7 @@
 //! What is due, in a cluster with daily backups since the hour 0.
 
+use pontoon_backup_types::{Failure, Retention};
 use pontoon_cache::{CachedObject, ClusterSettings, Key};
-use pontoon_model::backups::{Failure, Retention};
 use pontoon_model::object::Object;
 use pontoon_model::resource::NODES;
 use serde_json::json;

@@ -122,8 +122,8 @@ impl<'a> ArchiveRetention<'a> {
 
 #[cfg(test)]
 mod tests {
+    use pontoon_backup_types::Retention;
     use pontoon_local_volumes::wal_archive::{ArchiveTags, WalArchive};
-    use pontoon_model::backups::Retention;
 
     use super::super::tests::{at, by, owner, state};
     use super::*;

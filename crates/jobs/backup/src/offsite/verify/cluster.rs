@@ -6,13 +6,13 @@ use std::time::Instant;
 
 use pontoon_admin_types::data::backups::VerifiedVolume;
 use pontoon_admin_types::data::variant_name;
+use pontoon_backup_types::{FailureKind, ProofDepth};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_image::{LayoutArchive, headroom};
 use pontoon_local_backups::images::name_some;
 use pontoon_local_backups::requests::{JobError, Outcome, client};
 use pontoon_local_backups::staging::Staging;
 use pontoon_local_volumes::backup_layout::{BackupKind, CLUSTER_PATH, IMAGES_PATH, TaggedSnapshot};
-use pontoon_model::backups::{FailureKind, ProofDepth};
 use pontoon_restic::{Client, Restore};
 use pontoon_volumes::backup_access::read_repository;
 use pontoon_volumes::restore::choice::history;

@@ -2,13 +2,13 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use pontoon_backup_types::{
+    BackupSettings, ClaimOptions, Failure, FailureKind, JobRecord, RestoreRecord, VerifyScope,
+};
 use pontoon_cache::Cache;
 use pontoon_diagnosis::words::cut_at;
 use pontoon_local_volumes::backup_layout::TaggedSnapshot;
 use pontoon_local_volumes::{ClaimName, Proof, Verdict};
-use pontoon_model::backups::{
-    BackupSettings, ClaimOptions, Failure, FailureKind, JobRecord, RestoreRecord, VerifyScope,
-};
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
 use pontoon_volumes::restore::choice::short_id;
 
@@ -207,7 +207,7 @@ pub(super) fn after(
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::backups::ProofDepth;
+    use pontoon_backup_types::ProofDepth;
     use pontoon_restic::Snapshot;
     use serde_json::{from_value, json};
 

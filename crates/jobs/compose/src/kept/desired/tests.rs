@@ -1,7 +1,7 @@
 //! Tests of the objects of a version.
 
 use pontoon_docker_types::spec::DRIVER_DEFAULT_CLASS;
-use pontoon_model::stack::{AppSettings, ServiceImage};
+use pontoon_stack_types::{AppSettings, ServiceImage};
 
 use super::*;
 

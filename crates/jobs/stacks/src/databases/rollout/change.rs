@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use pontoon_cache::Cache;
 use pontoon_compose::databases::{DatabaseService, copy_name, service_name};
 use pontoon_compose::{DesiredService, DesiredStack, StackEvent};
-use pontoon_model::stack::{CopyOrigin, LoginState, StackControls, StackDeployment};
+use pontoon_stack_types::{CopyOrigin, LoginState, StackControls, StackDeployment};
 
 use super::{DatabaseRollout, copy_of};
 use crate::databases::DatabaseError;

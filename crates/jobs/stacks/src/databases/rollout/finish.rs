@@ -3,7 +3,7 @@
 use pontoon_cache::Cache;
 use pontoon_compose::StackEvent;
 use pontoon_diagnosis::stack::rejected_logins;
-use pontoon_model::stack::{DatabaseEngine, LoginState, Stack};
+use pontoon_stack_types::{DatabaseEngine, LoginState, Stack};
 
 use super::DatabaseRollout;
 use crate::databases::logins::{Login, Logins};

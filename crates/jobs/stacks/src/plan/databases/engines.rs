@@ -1,6 +1,6 @@
 //! How the common database images are given a password.
 
-use pontoon_model::backup_hooks::Database;
+use pontoon_backup_types::hooks::Database;
 
 use super::Settings;
 use super::passwords::is_placeholder;

@@ -1,7 +1,8 @@
 //! Which databases the stack `shop` may publish.
 
 use pontoon_compose::DeploymentInputs;
-use pontoon_model::stack::{Semantics, StackName, StackVersion};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{Semantics, StackVersion};
 
 use super::*;
 use crate::needs::tests::cache_with;

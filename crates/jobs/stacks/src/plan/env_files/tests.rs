@@ -1,7 +1,8 @@
 //! Who may change the `.env` of the stack `shop`.
 
 use pontoon_compose::{DeploymentInputs, DesiredStack};
-use pontoon_model::stack::{DeploymentPhase, ProjectOrigin, StackName};
+use pontoon_model::stack::{DeploymentPhase, StackName};
+use pontoon_stack_types::ProjectOrigin;
 
 use super::Verdict::{Intended, Mistake, Unclear};
 use super::*;

@@ -3,8 +3,9 @@
 use futures::future::BoxFuture;
 use pontoon_builder::{BuildSummary, LocalBuild};
 use pontoon_compose::ProjectOptions;
-use pontoon_model::stack::{ServiceImage, StackName, StackVersion};
-use pontoon_model::stack_previews::Preview;
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::previews::Preview;
+use pontoon_stack_types::{ServiceImage, StackVersion};
 
 use super::*;
 use crate::SourceBuilder;

@@ -1,6 +1,6 @@
 //! Which processes a stack gets.
 
-use pontoon_model::stack::{ProjectOrigin, ServiceImage};
+use pontoon_stack_types::{ProjectOrigin, ServiceImage};
 
 use super::*;
 

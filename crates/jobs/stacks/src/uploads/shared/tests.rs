@@ -5,8 +5,8 @@ use std::fs;
 use pontoon_cache::Key;
 use pontoon_compose::{DeploymentInputs, DesiredStack, LocalFiles, ProjectOptions, snapshot};
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{Checkout, ProjectOrigin, Semantics};
-use pontoon_model::stack_previews::Preview;
+use pontoon_stack_types::previews::Preview;
+use pontoon_stack_types::{Checkout, ProjectOrigin, Semantics};
 use serde_json::json;
 use tempfile::TempDir;
 

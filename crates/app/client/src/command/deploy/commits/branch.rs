@@ -1,8 +1,9 @@
 //! Decides whether a stack is about to switch to another stack's branch, as when `--name` is
 //! forgotten. Pure.
 
-use pontoon_model::stack::{Stack, StackDeployment, StackName};
-use pontoon_model::stack_plan::Harm;
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::{Stack, StackDeployment};
 
 use super::{Finding, known_branch, live};
 use crate::output::one_line;
@@ -31,7 +32,7 @@ impl BranchChoice<'_> {
     /// Checks a [switch](Self::is_switch) against the cluster's stacks.
     pub(super) fn check(&self, history: &[StackDeployment], stacks: &[Stack]) -> Option<Finding> {
         let other = stacks.iter().find(|stack| self.is_run_by(stack))?;
-        let advice = match (other.preview(), StackName::of(other)) {
+        let advice = match (other.preview(), other.full_name()) {
             (Some(preview), _) => format!("To deploy its preview, use --preview {}", preview.name),
             (None, other) if other.namespace == self.stack.namespace => {
                 format!("To deploy to that stack, use --name {}", other.name)
@@ -46,7 +47,7 @@ impl BranchChoice<'_> {
             "{} would switch{from} to the branch {}, which the stack {} runs. {advice}",
             self.stack.name,
             self.branch,
-            StackName::of(other).name
+            other.full_name().name
         ));
         Some(match self.may_be_intended(history) {
             true => Finding::Question(message),
@@ -57,9 +58,7 @@ impl BranchChoice<'_> {
     fn is_run_by(&self, stack: &Stack) -> bool {
         let version = &stack.spec.version;
         let is_same_app = version.origin.as_ref().is_some_and(|it| it.project == self.project);
-        is_same_app
-            && known_branch(version) == Some(self.branch)
-            && StackName::of(stack) != self.stack
+        is_same_app && known_branch(version) == Some(self.branch) && stack.full_name() != self.stack
     }
 
     fn may_be_intended(&self, history: &[StackDeployment]) -> bool {

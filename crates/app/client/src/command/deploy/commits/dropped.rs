@@ -3,8 +3,8 @@
 //! It is a destructive change only if that is certain. If the checkout may contain the commit after
 //! all, or may have been chosen on purpose, it is a question.
 
-use pontoon_model::stack::{Checkout, StackDeployment, StackVersion};
-use pontoon_model::stack_plan::Harm;
+use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::{Checkout, StackDeployment, StackVersion};
 
 use super::{Candidate, Finding, known_branch, live};
 use crate::command::git_head::{CommitLog, GitHead, LoggedCommit};

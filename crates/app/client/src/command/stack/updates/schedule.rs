@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
-use pontoon_model::stack::{CheckedImage, StackSpec, UpdateReport, UpdateSchedule};
+use pontoon_stack_types::{CheckedImage, StackSpec, UpdateReport, UpdateSchedule};
 use serde_json::json;
 
 use super::check;
