@@ -66,7 +66,7 @@ impl StackGuard {
         if !request.user.is_master() && (roles.is_none() || !self.reader.view.is_synced()) {
             return Err(Status::service_unavailable("this manager is starting; try again"));
         }
-        Ok(Caller { request, roles, is_enforced: self.reader.enforces_grants() })
+        Ok(Caller { request, roles })
     }
 
     /// Sets the grants and the annotations, whatever the client says.
@@ -238,7 +238,6 @@ impl AdmissionPlugin for StackGuard {
 struct Caller<'c> {
     request: &'c AdmissionRequest<'c>,
     roles: Option<Arc<dyn KubernetesApi>>,
-    is_enforced: bool,
 }
 
 impl Caller<'_> {
@@ -303,14 +302,10 @@ impl Writer for Caller<'_> {
         &self.request.user.user
     }
 
-    fn has_role_for(&self, grant: &Grant) -> bool {
+    fn holds(&self, grant: &Grant) -> bool {
         let (subresource, name) = (grant.kind.name(), grant.value.as_str());
         let (verb, group, resource) = ("use", STACKS.group, RESOURCE_GRANTS);
         grant.kind.is_held_by_writers()
             || self.may(&AccessRequest::Resource { verb, group, resource, subresource, name })
-    }
-
-    fn is_limited(&self) -> bool {
-        self.is_enforced
     }
 }

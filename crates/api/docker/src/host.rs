@@ -38,7 +38,7 @@ pub trait DockerHost: SwarmHost + ImageHost {
 pub enum OwnNetworkRequest {
     /// All `Network`s that the worker's containers can join.
     List,
-    /// Creates a network that exists only on this worker.
+    /// Creates a network that exists only on this worker. Only workers with protocol 10 send this.
     Create(Value),
     /// Deletes a network of this worker, unless another one with its name has replaced it.
     Delete { name: String, uid: String },

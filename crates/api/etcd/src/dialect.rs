@@ -102,8 +102,7 @@ impl Dialect for EtcdDialect {
         let (url, tls, stop) = (self.url.clone(), context.tls.clone(), context.stop.clone());
         if listen.insecure {
             tracing::info!(url, "etcd's API, without TLS: `ETCDCTL_API=3 etcdctl --endpoints URL`");
-            let any_user = listen.any_user;
-            let serve = move |stream| serve_local(server.clone(), stream, any_user);
+            let serve = move |stream| serve_local(server.clone(), stream);
             // HTTP/2 cannot send an error before the handshake, so there is no message for rejected
             // connections.
             return context.spawn(listen::serve_plain(listener, "", stop, serve));
@@ -141,11 +140,6 @@ impl Dialect for EtcdDialect {
         }
         Box::pin(async {})
     }
-
-    fn exposure<'a>(&'a self, _context: &'a DialectContext) -> BoxFuture<'a, Option<String>> {
-        let exposure = self.port.as_ref().and_then(|(listen, _)| listen.exposure_warning());
-        Box::pin(async { exposure })
-    }
 }
 
 fn server(context: &DialectContext, store: &Store, listen: &EtcdListen) -> EtcdServer {
@@ -158,12 +152,11 @@ fn server(context: &DialectContext, store: &Store, listen: &EtcdListen) -> EtcdS
     EtcdServer::new(store, Arc::new(members), settings)
 }
 
-/// Serves a local client without TLS. Only root is allowed, unless `any_user` is set.
-async fn serve_local(server: EtcdServer, stream: TcpStream, any_user: bool) {
+/// Serves a local client without TLS. Only root is allowed.
+async fn serve_local(server: EtcdServer, stream: TcpStream) {
     let is_root =
         LoopbackConnection::new(&stream).is_ok_and(|connection| connection.is_from_root());
-    let access =
-        if is_root || any_user { ClientAccess::WithoutSnapshots } else { ClientAccess::NotRoot };
+    let access = if is_root { ClientAccess::WithoutSnapshots } else { ClientAccess::NotRoot };
     let user = if is_root { "root" } else { "any" }.to_owned();
     let address = stream.peer_addr().ok().map(|address| address.ip());
     let client =

@@ -29,8 +29,8 @@ const NOT_ADMIN: &str = "this port requires the client certificate of the cluste
      `pontoon etcd-env` on a manager writes it to files";
 
 /// The message for [`ClientAccess::NotRoot`].
-const NOT_ROOT: &str = "this port has no TLS and serves only root's programs; the daemon opens it to all users of this machine with \
-     --etcd-insecure-any-user";
+const NOT_ROOT: &str = "this port has no TLS and serves only root's programs; for other users, start the daemon \
+     without --etcd-insecure, and give them the certificate from `pontoon etcd-env`";
 
 /// The supported gRPC services.
 pub(crate) const SERVICES: [&str; 8] = [

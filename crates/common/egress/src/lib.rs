@@ -16,7 +16,7 @@ mod route;
 
 pub use client::client_builder;
 pub use failure::{error_may_pass, is_forbidden, retry_after, status_may_pass};
-pub use proxy::{bypass_proxy_for_routes, exempt_from_proxy, variable_for_child};
+pub use proxy::{exempt_from_proxy, variable_for_child};
 pub use reach::{Forbidden, Reach};
 pub use redirect::{REDIRECTS_MAX, follow_redirect};
 pub use route::{Route, connect_directly};

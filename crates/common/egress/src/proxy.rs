@@ -2,7 +2,6 @@
 //! process.
 
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
@@ -18,7 +17,6 @@ static FROM_ENVIRONMENT: LazyLock<Proxies> =
     LazyLock::new(|| Proxies::read(&|name| std::env::var(name).ok()));
 static CURRENT: LazyLock<watch::Sender<Proxies>> =
     LazyLock::new(|| watch::Sender::new(Proxies::clone(&FROM_ENVIRONMENT)));
-static ROUTES_BYPASS: AtomicBool = AtomicBool::new(false);
 
 /// The URLs of the proxies with their logins; empty if a scheme has none.
 #[derive(Clone)]
@@ -58,20 +56,11 @@ impl Proxies {
         Self { exempt: format!("{},{}", self.exempt, ranges.join(",")), ..self.clone() }
     }
 
-    fn find(&self, url: &Uri) -> Option<Intercept> {
+    /// The proxy of a request to this URL.
+    pub(crate) fn find(&self, url: &Uri) -> Option<Intercept> {
         let matcher = Matcher::builder().http(&self.http).https(&self.https).no(&self.exempt);
         matcher.build().intercept(url)
     }
-
-    /// The proxy of a [`Route`](crate::Route) to this URL.
-    pub(crate) fn for_route(&self, url: &Uri) -> Option<Intercept> {
-        self.find(url).filter(|_| !ROUTES_BYPASS.load(Ordering::Relaxed))
-    }
-}
-
-/// Makes every [`Route`](crate::Route) direct from now on. Clients of `reqwest` keep the proxy.
-pub fn bypass_proxy_for_routes() {
-    ROUTES_BYPASS.store(true, Ordering::Relaxed);
 }
 
 /// Adds these ranges to those of `NO_PROXY`, in place of the ones from the last call.
@@ -123,18 +112,6 @@ mod tests {
         for host in ["warehouse.test", "192.0.2.200"] {
             assert!(proxy_host(&proxies, &format!("http://{host}")).is_some(), "{host}");
         }
-    }
-
-    /// The switch holds for the whole process, so no other test may ask for a route.
-    #[test]
-    fn only_routes_bypass_the_proxy() {
-        let proxies = read(&[("HTTPS_PROXY", "proxy:1")]);
-        let url = Uri::from_static("https://a.test");
-        assert!(proxies.for_route(&url).is_some());
-
-        bypass_proxy_for_routes();
-        assert!(proxies.for_route(&url).is_none());
-        assert!(proxies.find(&url).is_some());
     }
 
     #[test]

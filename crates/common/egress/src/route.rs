@@ -38,7 +38,7 @@ impl Route {
     /// The route that the proxy's variables give to a URL.
     #[must_use]
     pub fn of(url: &Uri) -> Self {
-        Proxies::current().for_route(url).map(Box::new).map_or(Self::Direct, Self::Proxy)
+        Proxies::current().find(url).map(Box::new).map_or(Self::Direct, Self::Proxy)
     }
 
     /// Opens a stream. For `https`, the caller starts TLS on it; for `http`, it passes its request

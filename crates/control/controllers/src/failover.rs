@@ -16,9 +16,7 @@ use pontoon_model::names::{
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
-use pontoon_model::settings::{
-    FAILOVER_DELAY, FAILOVER_GRACE_PERIOD, NODE_MONITOR_GRACE_PERIOD, VOLUME_GUARD,
-};
+use pontoon_model::settings::{FAILOVER_DELAY, FAILOVER_GRACE_PERIOD, NODE_MONITOR_GRACE_PERIOD};
 use pontoon_scheduler::{TaintEffect, Tolerance};
 
 use crate::fencing;
@@ -40,7 +38,7 @@ enum Policy {
     Replace,
     /// It is evicted after the grace period, but not before this number of seconds.
     Wait(i64),
-    /// It stays until the node is drained or out of service.
+    /// It stays with its node.
     Stay,
 }
 
@@ -107,17 +105,7 @@ pub(crate) fn volume_left_behind(cache: &Cache, pod: &Pod) -> Option<String> {
     // The task of a global service has no successor on another node.
     let (_, workload) =
         workload_of(pod, cache).filter(|(key, _)| !key.is(resource::DAEMON_SETS))?;
-    stays_on(cache, workload, pod.node_name()?).then_some(volume)
-}
-
-/// Whether the tasks of a service stay on this node with their volumes.
-pub(crate) fn stays_on(cache: &Cache, workload: &CachedObject, node: &str) -> bool {
-    waits_for_node(workload) && (guards_volumes(cache) || !is_drained(cache, node))
-}
-
-/// Whether a task also waits for its volumes on a node that is drained, or that it must not run on.
-pub(crate) fn guards_volumes(cache: &Cache) -> bool {
-    VOLUME_GUARD.is_on(cache.setting_annotations())
+    (pod.node_name().is_some() && waits_for_node(workload)).then_some(volume)
 }
 
 /// Whether Docker's API has drained the node. Out of service only says that it is off, as for the

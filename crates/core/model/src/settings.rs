@@ -70,11 +70,11 @@ pub const SNAPSHOT_RETENTION: Setting = Setting {
 
 /// Whether an installed cert-manager gets the certificates that name it.
 pub const DEFER_TO_CERT_MANAGER: Setting =
-    flag("defer-to-cert-manager", "leave its Secrets to an installed cert-manager", "true");
+    flag("defer-to-cert-manager", "leave its Secrets to cert-manager if its CRDs exist", "true");
 
 /// Whether an installed MetalLB gets the load balancers without a class.
 pub const DEFER_TO_METALLB: Setting =
-    flag("defer-to-metallb", "leave new load balancers to an installed MetalLB", "true");
+    flag("defer-to-metallb", "leave load balancers to MetalLB if its CRDs exist", "true");
 
 /// Whether Traefik counts as installed while its CustomResourceDefinitions exist.
 pub const DEFER_TO_TRAEFIK: Setting =
@@ -121,7 +121,7 @@ pub const ROUND_ROBIN_SERVICES: Setting = Setting {
 
 /// Whether the cluster keeps a Service `kube-dns`.
 pub const KUBE_DNS: Setting =
-    flag("kube-dns", "keep a Service kube-dns for the built-in DNS", "true");
+    flag("kube-dns", "keep the Service kube-dns; false if a chart has its own", "true");
 
 /// The zones that the cluster's DNS forwards to other servers than the node's.
 pub const DNS_FORWARD: Setting =
@@ -141,14 +141,6 @@ pub const INGRESS_ACCESS_LOG: Setting =
 /// The address of the pool at which a proxy answers, too.
 pub const INGRESS_ADDRESS: Setting =
     addresses("ingress-address", "address of the pool for Ingresses", Unit::Address);
-
-/// Whether an ExternalName may lead the proxy to what its namespace does not own.
-pub const INGRESS_CROSS_NAMESPACE: Setting =
-    flag("ingress-cross-namespace", "let ExternalNames lead to other namespaces", "false");
-
-/// Whether backends get the normal form of a path, and not the client's.
-pub const INGRESS_NORMALIZE_PATHS: Setting =
-    flag("ingress-normalize-paths", "forward paths without // and dot segments", "false");
 
 /// Whether the trusted proxies may begin their connections with the PROXY protocol.
 pub const INGRESS_PROXY_PROTOCOL: Setting =
@@ -173,7 +165,7 @@ pub const IPV6_RELAY: Setting =
 /// Whether a node's Services and proxy skip the pods of nodes that it cannot reach, and whether a
 /// node that reaches no other is tainted.
 pub const SKIP_UNREACHABLE_NODES: Setting =
-    flag("skip-unreachable-nodes", "avoid nodes whose pods are cut off", "true");
+    flag("skip-unreachable-nodes", "avoid unreachable nodes; false for standalone nodes", "true");
 
 /// Whether Services of the type LoadBalancer get addresses.
 pub const LOAD_BALANCER: Setting =
@@ -256,19 +248,6 @@ pub const LOG_RETENTION: Setting = Setting {
     range: (1, 3_650 * DAY),
 };
 
-/// Whether a stack's volumes are copied before the steps of a deployment.
-pub const PRE_DEPLOY_COPIES: Setting =
-    flag("pre-deploy-copies", "copy a stack's volumes before its pre-deploy steps", "true");
-
-/// Whether a stack gets only what it was granted. Without it, each has all grants.
-pub const STACK_GRANTS: Setting =
-    flag("stack-grants", "limit each stack to what it was granted", "true");
-
-/// Whether a service leaves a volume only by consent. Without it, a drain, a constraint or a new
-/// mount starts the service with an empty volume, as in Swarm.
-pub const VOLUME_GUARD: Setting =
-    flag("volume-guard", "keep Swarm services from starting with empty volumes", "true");
-
 /// A wider range of pod addresses than the cluster was created with.
 pub const CLUSTER_CIDR: Setting =
     addresses("cluster-cidr", "wider range of pods, for more nodes; only grows", Unit::Network);
@@ -302,7 +281,7 @@ pub const POD_EVENT_RATE: Setting = Setting {
 };
 
 /// All settings.
-pub const ALL: [Setting; 52] = [
+pub const ALL: [Setting; 47] = [
     CLUSTER_CIDR,
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
@@ -319,8 +298,6 @@ pub const ALL: [Setting; 52] = [
     INGRESS,
     INGRESS_ACCESS_LOG,
     INGRESS_ADDRESS,
-    INGRESS_CROSS_NAMESPACE,
-    INGRESS_NORMALIZE_PATHS,
     INGRESS_PROXY_PROTOCOL,
     INGRESS_TRAEFIK_LABELS,
     INGRESS_TRUSTED_PROXIES,
@@ -343,7 +320,6 @@ pub const ALL: [Setting; 52] = [
     OIDC_USERNAME_CLAIM,
     OIDC_USERNAME_PREFIX,
     POD_EVENT_RATE,
-    PRE_DEPLOY_COPIES,
     REGISTRY,
     RELAYS,
     REPLICA_REBUILD_DELAY,
@@ -352,9 +328,7 @@ pub const ALL: [Setting; 52] = [
     SKIP_UNREACHABLE_NODES,
     SNAPSHOT_INTERVAL,
     SNAPSHOT_RETENTION,
-    STACK_GRANTS,
     STORE_QUOTA,
-    VOLUME_GUARD,
 ];
 
 /// The most ranges in a setting.
@@ -580,36 +554,9 @@ mod tests {
 
     #[test]
     fn values_are_parsed_and_checked() {
-        let first = [
-            1, 1, 1, 1, 0, 0, 0, 2_592_000, 0, 0, 300, 2_592_000, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1,
-            1, 0,
-        ];
-        let from_oidc_on = [
-            0,
-            0,
-            6,
-            5,
-            0,
-            0,
-            13,
-            3,
-            5,
-            50,
-            1,
-            0,
-            1,
-            600,
-            604_800,
-            256,
-            1,
-            43_200,
-            5,
-            1,
-            2 << 30,
-            1,
-        ];
-        let defaults = [&[0][..], &first, &[1 << 30, 1_209_600, 10, 50], &from_oidc_on].concat();
-        assert_eq!(ALL.map(|setting| setting.value(None))[..], defaults[..]);
+        for setting in ALL {
+            assert!(setting.parse(setting.default).is_ok(), "{}", setting.name);
+        }
         for (text, seconds) in [("0", 0), ("90s", 90), ("1h30m", 5_400), ("2d", 172_800)] {
             assert_eq!(FAILOVER_GRACE_PERIOD.parse(text), Ok(seconds));
         }

@@ -77,8 +77,6 @@ pub struct ProxySettings {
     /// Whether these may also begin a connection with the PROXY protocol.
     pub proxy_protocol: bool,
     pub access_log: bool,
-    /// Whether backends get the normal form of a path, and not the client's.
-    pub normalizes_paths: bool,
     /// That of the ACME account, with which every node answers HTTP-01 challenges.
     pub acme_thumbprint: Option<String>,
     /// The node's address in the pod network. It has the DNS server, and connections to pods come

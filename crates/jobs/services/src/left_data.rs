@@ -12,7 +12,6 @@ use pontoon_docker_types::spec::TaskMount;
 use pontoon_model::docker_volumes::may_leave;
 use pontoon_model::names::{LABEL_DOCKER_STACK, LABEL_LEAVE_VOLUMES};
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::settings::VOLUME_GUARD;
 use pontoon_model::volumes::absolute_path;
 
 use crate::mounted::{Mounted, Storage, constraints, tasks};
@@ -35,10 +34,6 @@ pub fn check(
     new: &AppService,
     cache: &Cache,
 ) -> DockerResult<()> {
-    if !VOLUME_GUARD.is_on(cache.setting_annotations()) {
-        return Ok(());
-    }
-
     let change = Change { namespace, old, new, cache };
     let all = [change.replaced(), change.unbound(), change.hidden(), change.out_of_reach()];
     let losses = BTreeMap::from_iter(all.concat());

@@ -238,9 +238,6 @@ impl Run<'_> {
     /// The account that writes the objects of a version.
     fn account_for(&self, desired: &DesiredStack) -> Account<'_> {
         let host = &self.keeper.host;
-        if !host.reader.enforces_grants() && !desired.is_preview {
-            return self.account();
-        }
         let scope = Scope::new(desired, host.reader.names.clone(), &host.view.read());
         self.account().limited_to(scope, self.grants.clone())
     }
@@ -357,7 +354,7 @@ impl Run<'_> {
         let (host, desired) = (&self.keeper.host, self.desired(report).await?);
         let missing =
             grant::missing(&host.reader.needs_of(Arc::clone(&desired)).await?, &self.grants);
-        if !missing.is_empty() && host.reader.enforces_grants() {
+        if !missing.is_empty() {
             return Err(advice(&desired.name, &missing));
         }
 
@@ -495,7 +492,7 @@ impl Run<'_> {
         let copies = Copies::prepare(host, &scope, self.earlier, MEASURE_TIMEOUT, report).await?;
         // Nobody watches a scheduled update, so a warning is not enough.
         let is_required = spec.is_scheduled() && !scope.upgraded.is_empty();
-        if is_required && let Some(why) = copies.gap(&scope, &host.view.read()) {
+        if is_required && let Some(why) = copies.gap(&scope) {
             return Err(why);
         }
         self.status.send_modify(|status| copies.add_to(status.plan.get_or_insert_default()));

@@ -165,7 +165,7 @@ async fn update(
     let earlier = &stack.spec.version;
     let newest = newest_commit(keeper, git).await?;
     let attempts = [None, Some(earlier)].map(|failed_with| attempt(git, &newest.id, failed_with));
-    if attempts.contains(&status.borrow().attempt) && !is_approved(keeper, stack) {
+    if attempts.contains(&status.borrow().attempt) && !is_approved(stack) {
         return Ok(());
     }
 
@@ -200,10 +200,9 @@ async fn update(
 }
 
 /// Whether the commit that has waited for grants may go on.
-fn is_approved(keeper: &Keeper, stack: &Stack) -> bool {
+fn is_approved(stack: &Stack) -> bool {
     let awaited = grant::parse_all(stack.status.git.iter().flat_map(|git| &git.needs));
-    let has_all = || grant::missing(&awaited, &stack.spec.granted()).is_empty();
-    !awaited.is_empty() && (has_all() || !keeper.host.reader.enforces_grants())
+    !awaited.is_empty() && grant::missing(&awaited, &stack.spec.granted()).is_empty()
 }
 
 /// What a person has allowed for a commit that has failed does not pass to the next one.

@@ -6,7 +6,6 @@ use pontoon_compose::{App, DeploymentInputs, DesiredStack};
 use pontoon_manager::view::View;
 use pontoon_model::grant::Grants;
 use pontoon_model::rehearsal::Outlet;
-use pontoon_model::settings::STACK_GRANTS;
 use pontoon_model::stack::{Semantics, Stack, StackName, StackVersion};
 
 use crate::blocking::off_runtime;
@@ -34,12 +33,6 @@ pub struct StackReader {
 }
 
 impl StackReader {
-    /// Whether stacks get only what they were granted.
-    #[must_use]
-    pub fn enforces_grants(&self) -> bool {
-        STACK_GRANTS.is_on(self.view.read().setting_annotations())
-    }
-
     /// Checks that a new stack can have Compose semantics.
     ///
     /// # Errors

@@ -60,9 +60,6 @@ pub struct AgentConfig {
     pub max_pods: u32,
     /// The maximum number of processes and threads in a pod; `None` disables the limit.
     pub pod_pids_limit: Option<u64>,
-    /// Whether containers can write to the volumes of ConfigMaps, Secrets, the downward API and
-    /// projected sources. They get copies then, which are not updated.
-    pub writable_config_volumes: bool,
     /// Whether the host ports of Docker's tasks are also published on IPv6.
     pub ipv6_ports: bool,
     /// The longest round trip to another node.
@@ -71,9 +68,8 @@ pub struct AgentConfig {
     pub apparmor: bool,
     /// For how long the node keeps reporting pressure after a resource was low.
     pub pressure_transition_period: std::time::Duration,
-    /// Whether pods are evicted when memory is low, and when inodes are.
+    /// Whether pods are evicted when memory is low.
     pub evicts_for_memory: bool,
-    pub evicts_for_inodes: bool,
 }
 
 impl AgentConfig {
@@ -113,13 +109,11 @@ impl AgentConfig {
             api_port: 10_250,
             max_pods: 110,
             pod_pids_limit: Some(4096),
-            writable_config_volumes: false,
             ipv6_ports: false,
             max_round_trip: std::time::Duration::ZERO,
             apparmor: false,
             pressure_transition_period: std::time::Duration::ZERO,
             evicts_for_memory: true,
-            evicts_for_inodes: true,
         }
     }
 

@@ -67,8 +67,7 @@ pub(crate) async fn run(agent: Agent, shutdown: CancellationToken) {
     };
     let config = agent.config();
     let memory: &[_] = if config.evicts_for_memory { &[Resource::Memory] } else { &[] };
-    let disk = [Resource::Space, Resource::Inodes];
-    let disk = if config.evicts_for_inodes { &disk[..] } else { &disk[..1] };
+    let disk = &[Resource::Space, Resource::Inodes][..];
     tokio::select! {
         biased;
         // First, so that it hears of the first erasure.

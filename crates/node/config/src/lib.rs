@@ -118,14 +118,10 @@ pub struct DaemonConfig {
     pub allow_spoofing: bool,
     /// Networks without nodes, to which pods may send on the overlay's UDP port.
     pub allow_vxlan_to: Vec<Ipv4Net>,
-    /// Whether containers get writable copies of files from ConfigMaps and Secrets.
-    pub writable_config_volumes: bool,
     /// Whether the data of a deleted volume is erased at once.
     pub erase_deleted_volumes: bool,
     /// Whether containers get an AppArmor profile, if the host has AppArmor.
     pub apparmor: bool,
-    /// Whether containers of `docker run` are in the pod network by default.
-    pub docker_pod_network: bool,
     /// Whether Docker's containers and tasks publish their host ports on IPv6, too.
     pub ipv6_ports: bool,
     /// Whether Docker's usual socket, `/var/run/docker.sock`, is a link to this node's.
@@ -135,8 +131,6 @@ pub struct DaemonConfig {
     pub docker_group: Option<String>,
     /// Whether this node, as the leading manager, moves pods to nodes that have joined or returned.
     pub rebalance: bool,
-    /// Whether the labels of Pod Security on namespaces have an effect.
-    pub pod_security: bool,
     /// Grace period for pods when this machine shuts down.
     pub shutdown_grace_period: Duration,
     /// Listen address of the etcd API on a manager; `None` disables it.
@@ -164,9 +158,8 @@ pub struct BuildOptions {
 pub struct EvictionOptions {
     /// For how long it keeps reporting pressure afterwards.
     pub transition_period: Duration,
-    /// Whether it evicts pods for memory, and for inodes. It always does for disk space.
+    /// Whether it evicts pods for memory. It always does for disk space and inodes.
     pub for_memory: bool,
-    pub for_inodes: bool,
 }
 
 /// The listener of the etcd API.
@@ -176,8 +169,6 @@ pub struct EtcdListen {
     pub address: SocketAddr,
     /// Plain HTTP instead of TLS; loopback addresses only.
     pub insecure: bool,
-    /// With [`Self::insecure`]: all users of this machine have access, not only root.
-    pub any_user: bool,
     /// Linearizable reads use the leader's lease, as in raft's lease reads. That is faster, but
     /// relies on the managers' clocks.
     pub lease_reads: bool,
@@ -200,18 +191,7 @@ impl EtcdListen {
                  loopback addresses only; omit it to use TLS, or listen on 127.0.0.1:{ETCD_PORT}"
             ));
         }
-        Ok(Self { address, insecure, any_user: false, lease_reads: false })
-    }
-
-    /// The warning if it lets in users who are not root.
-    pub fn exposure_warning(&self) -> Option<String> {
-        (self.insecure && self.any_user).then(|| {
-            format!(
-                "etcd's API at {} gives every user of this machine root's privileges on all nodes; omit --etcd-insecure-any-user \
-                 to serve only root",
-                self.address
-            )
-        })
+        Ok(Self { address, insecure, lease_reads: false })
     }
 }
 
@@ -416,17 +396,14 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         allow_metadata: false,
         allow_spoofing: false,
         allow_vxlan_to: Vec::new(),
-        writable_config_volumes: false,
         erase_deleted_volumes: false,
         apparmor: true,
-        docker_pod_network: false,
         ipv6_ports: true,
         kubelet_dir: None,
         docker_symlink: false,
         docker_group: None,
         build: BuildOptions::default(),
         rebalance: true,
-        pod_security: true,
         shutdown_grace_period: Duration::from_secs(DEFAULT_SHUTDOWN_GRACE_SECONDS.into()),
     }
 }
@@ -576,9 +553,5 @@ mod tests {
             assert!(with_tls(address).is_ok(), "{address}");
         }
         assert!(with_tls("127.0.0.1:0").is_err(), "clients must know the port");
-        let for_root = insecure("127.0.0.1:2379").unwrap();
-        assert_eq!(for_root.exposure_warning(), None);
-        let for_all = EtcdListen { any_user: true, ..for_root };
-        assert!(for_all.exposure_warning().unwrap().contains("--etcd-insecure-any-user"));
     }
 }

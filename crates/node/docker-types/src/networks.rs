@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use http::StatusCode;
 use ipnet::Ipv4Net;
 use jiff::Timestamp;
-use pontoon_model::names::{ANNOTATION_DOCKER_NAME, ANNOTATION_DOCKER_UPDATED};
+use pontoon_model::names::ANNOTATION_DOCKER_UPDATED;
 use pontoon_model::networks::{DRIVER_BRIDGE, DRIVER_OVERLAY, OverlayNetworkSpec};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -111,7 +111,7 @@ pub(crate) fn manifest(body: &NewNetworkBody) -> DockerResult<Value> {
     }
     check_supported(body)?;
     check_name(&body.name)?;
-    let mut network = object(body, None)?;
+    let mut network = object(body)?;
     set_annotation(&mut network, ANNOTATION_DOCKER_UPDATED, None);
     Ok(network)
 }
@@ -174,16 +174,15 @@ pub fn unsupported(option: &str, advice: &str) -> DockerError {
     DockerError::unsupported(format!("the network option {option} is not supported: {advice}"))
 }
 
-/// The `Network` for a request. If `node` is set, the network exists only on that node.
-pub fn object(body: &NewNetworkBody, node: Option<&str>) -> DockerResult<Value> {
+/// The overlay `Network` for a request.
+pub fn object(body: &NewNetworkBody) -> DockerResult<Value> {
     let name = &body.name;
     let labels = body.labels.clone().unwrap_or_default();
     let mut network = json!({"metadata": new_metadata(name, &labels), "spec": {}});
     let spec = &mut network["spec"];
-    spec["driver"] = json!(if node.is_some() { DRIVER_BRIDGE } else { DRIVER_OVERLAY });
+    spec["driver"] = json!(DRIVER_OVERLAY);
     spec["internal"] = json!(body.internal);
-    // All containers of a node can join its own networks.
-    spec["attachable"] = json!(body.attachable || node.is_some());
+    spec["attachable"] = json!(body.attachable);
     if let Some(range) = body.range() {
         if range.auxiliary_addresses.as_ref().is_some_and(|addresses| !addresses.is_empty()) {
             let advice = "set `IPRange` to a part of the subnet without these addresses";
@@ -213,11 +212,6 @@ pub fn object(body: &NewNetworkBody, node: Option<&str>) -> DockerResult<Value> 
             OPTION_ENCRYPTED => spec["encrypted"] = json!(true),
             _ => return Err(unsupported(option, "leave it out")),
         }
-    }
-    if let Some(node) = node {
-        spec["nodeName"] = json!(node);
-        network["metadata"]["name"] = json!(own_name(node, name));
-        set_annotation(&mut network, ANNOTATION_DOCKER_NAME, Some(name.clone()));
     }
     let now = Timestamp::now().to_string();
     set_annotation(&mut network, ANNOTATION_DOCKER_UPDATED, Some(now));

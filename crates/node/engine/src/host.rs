@@ -27,10 +27,6 @@ pub trait EngineHost: Send + Sync + 'static {
     /// 503 while the node joins or leaves a cluster.
     fn agent(&self) -> HostFuture<'_, Agent>;
 
-    /// Whether containers are in the pod network by default, and bridge networks are objects of the
-    /// cluster.
-    fn has_pod_network_default(&self) -> bool;
-
     /// Whether containers publish their ports on IPv6, too.
     fn has_ipv6_ports(&self) -> bool;
 

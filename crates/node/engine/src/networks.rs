@@ -12,4 +12,4 @@ pub use bridge_table::{BridgeNetwork, BridgeTable, DEFAULT_ID, DOCKER_OPTIONS};
 pub use bridges::{create_bridge, default_network, remove_bridge};
 pub use endpoint::{EndpointBody, format_mac};
 pub use known::KnownNetwork;
-pub use lookup::{find, find_in, known, uses_pod_network};
+pub use lookup::{find, find_in, known};

@@ -37,10 +37,6 @@ impl EngineHost for BareHost {
         unavailable()
     }
 
-    fn has_pod_network_default(&self) -> bool {
-        false
-    }
-
     fn has_ipv6_ports(&self) -> bool {
         false
     }

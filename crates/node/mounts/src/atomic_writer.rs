@@ -74,17 +74,6 @@ pub(crate) fn write(
     remove_other_versions(root, &version)
 }
 
-/// Writes the files to an empty volume, which no container sees yet. Blocking.
-pub(crate) fn fill(root: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> io::Result<()> {
-    for path in files.keys() {
-        check_path(path)?;
-    }
-    let version = next_version(None);
-    write_all(&root.join(&version), files, fs_group)?;
-    switch_version(root, &version)?;
-    update_links(root, files, &BTreeSet::new())
-}
-
 /// The path in the volume at `root` that has the files of a directory. The directory's own path may
 /// have links to them, which lead nowhere in a mount of that directory alone.
 pub fn in_current_version(root: &Path, path: String) -> String {

@@ -36,12 +36,6 @@ impl PodDirs {
         self.run.join("volumes").join(name)
     }
 
-    /// The mount point of a volume's writable copy. Names of volumes have no dots, so it cannot be
-    /// that of another volume.
-    pub(crate) fn volume_copy(&self, name: &str) -> PathBuf {
-        self.run_volume(&format!("{name}.copy"))
-    }
-
     /// The mount point of a share in the place of one of Docker's volumes.
     pub(crate) fn nfs_mount(&self, name: &str) -> PathBuf {
         self.run_volume(&format!("{name}.nfs"))

@@ -37,16 +37,7 @@ pub(crate) fn write_files(
     files: VolumeFiles,
     fs_group: Option<u32>,
 ) -> Result<PreparedVolume, Cause> {
-    let (path, copy) = (dirs.run_volume(name), dirs.volume_copy(name));
-
-    // A running pod keeps its writable copy, or its read-only files, even if the daemon's setting
-    // has changed.
-    if copy.is_dir() || (spec.is_writable && !path.exists()) {
-        let created = fs::DirBuilder::new().recursive(true).mode(0o755).create(&copy);
-        created.map_err(Cause::file("create", &copy))?;
-        return Ok(PreparedVolume { path: copy, medium: Medium::Copy(files), read_only: false });
-    }
-
+    let path = dirs.run_volume(name);
     create_root(&path, if spec.is_config_map { DISK_MODE } else { MEMORY_MODE }, fs_group)?;
     atomic_writer::write(&path, &files, fs_group, &spec.mount_points)
         .map_err(Cause::file("write", &path))?;
@@ -55,10 +46,7 @@ pub(crate) fn write_files(
 
 /// Finds the files, or the image, that an earlier daemon has given to a running pod.
 pub(crate) fn find_files(dirs: &PodDirs, name: &str) -> Option<PreparedVolume> {
-    let (path, copy) = (dirs.run_volume(name), dirs.volume_copy(name));
-    if copy.is_dir() {
-        return Some(PreparedVolume::directory(copy, false));
-    }
+    let path = dirs.run_volume(name);
     path.is_dir().then(|| PreparedVolume::directory(path, true))
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::spec::{NfsShare, Tmpfs, VolumeFiles};
+use crate::spec::{NfsShare, Tmpfs};
 
 /// A volume that is set up.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,9 +25,6 @@ pub enum Medium {
     Nfs(NfsShare),
     /// In a tmpfs, which is mounted on the volume's path later, and only in the sandbox.
     Tmpfs(Tmpfs),
-    /// In a tmpfs that initially has these files. Containers can change them, and nothing updates
-    /// them.
-    Copy(VolumeFiles),
     /// In an image, which is mounted on the volume's path later, and only in the sandbox.
     Image,
 }
@@ -42,7 +39,7 @@ impl PreparedVolume {
     pub fn path_on_node(&self, sandbox: Option<u32>) -> Option<PathBuf> {
         match self.medium {
             Medium::Directory | Medium::Claimed => Some(self.path.clone()),
-            Medium::Nfs(_) | Medium::Tmpfs(_) | Medium::Copy(_) | Medium::Image => {
+            Medium::Nfs(_) | Medium::Tmpfs(_) | Medium::Image => {
                 let root = PathBuf::from(format!("/proc/{}/root", sandbox?));
                 Some(root.join(self.path.strip_prefix("/").unwrap_or(&self.path)))
             }

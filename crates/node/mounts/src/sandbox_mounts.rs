@@ -14,16 +14,11 @@ use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, mount, unmount};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
-use crate::atomic_writer;
 use crate::dirs::PodDirs;
 use crate::mount_options::split_flags;
 use crate::prepared::{Medium, PreparedVolume};
-use crate::spec::{MEMORY_MODE, PodVolumeSpec, Tmpfs, VolumeFiles, VolumeSource, root_mode};
+use crate::spec::{MEMORY_MODE, PodVolumeSpec, Tmpfs, VolumeSource, root_mode};
 use crate::sub_path::SubPath;
-
-/// The size of a [`Medium::Copy`]. The initial files have a few megabytes at most, and containers
-/// can add more files.
-const COPY_BYTES: u64 = 64 << 20;
 
 /// A tmpfs that is mounted on `path`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,8 +34,6 @@ pub(crate) struct TmpfsMount {
     pub owner: Option<FileOwner>,
     /// The `fsGroup` that owns the root directory and new files.
     pub fs_group: Option<u32>,
-    /// The initial files; `None` for an `emptyDir`.
-    pub files: Option<VolumeFiles>,
 }
 
 impl TmpfsMount {
@@ -52,12 +45,7 @@ impl TmpfsMount {
             Medium::Tmpfs(Tmpfs { size_limit, mode, options, owner }) => {
                 let (size_limit, options, owner) = (*size_limit, options.clone(), *owner);
                 let mode = mode.unwrap_or_else(|| root_mode(MEMORY_MODE, fs_group));
-                Some(Self { path, size_limit, mode, options, owner, fs_group, files: None })
-            }
-            Medium::Copy(files) => {
-                let (size_limit, files) = (Some(COPY_BYTES), Some(files.clone()));
-                let (mode, options, owner) = (0o755, Vec::new(), None);
-                Some(Self { path, size_limit, mode, options, owner, fs_group, files })
+                Some(Self { path, size_limit, mode, options, owner, fs_group })
             }
         }
     }
@@ -72,11 +60,7 @@ impl TmpfsMount {
         let options = options.join(",");
         mount("tmpfs", &self.path, "tmpfs", flags, CString::new(&*options)?.as_c_str()).map_err(
             |error| io::Error::other(format!("mount a tmpfs with the options {options}: {error}")),
-        )?;
-        match &self.files {
-            Some(files) => atomic_writer::fill(&self.path, files, self.fs_group),
-            None => Ok(()),
-        }
+        )
     }
 }
 
@@ -146,7 +130,6 @@ pub(crate) fn enter_mount_namespace(pid: u32) -> io::Result<()> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::spec::VolumeFile;
     use pontoon_test_support::is_root;
     use rustix::mount::{MountPropagationFlags, mount_change};
     use std::os::unix::fs::MetadataExt;
@@ -159,9 +142,8 @@ pub(crate) mod tests {
             return;
         }
         let dir = tempfile::tempdir().unwrap();
-        let [memory, copy, volume] = ["memory", "copy", "volume"].map(|name| dir.path().join(name));
+        let [memory, volume] = ["memory", "volume"].map(|name| dir.path().join(name));
         fs::create_dir_all(&memory).unwrap();
-        fs::create_dir_all(&copy).unwrap();
         fs::create_dir_all(volume.join("part")).unwrap();
         fs::write(volume.join("part/file"), "bound").unwrap();
         let thread = NamespaceThread::new();
@@ -175,20 +157,15 @@ pub(crate) mod tests {
         let options = vec!["noexec".to_owned()];
         let medium = Medium::Tmpfs(Tmpfs { size_limit: Some(4096), mode: None, options, owner });
         let memory_mount = tmpfs(&memory, medium);
-        let file = VolumeFile { data: b"copied".to_vec(), mode: 0o640, owner: None, group: None };
-        let copy_mount = tmpfs(&copy, Medium::Copy([("sub/file".to_owned(), file)].into()));
         let pid = thread.tid();
-        mount_tmpfs(pid, vec![memory_mount, copy_mount]).await.unwrap();
+        mount_tmpfs(pid, vec![memory_mount]).await.unwrap();
         bind_sub_paths(pid, vec![sub_path.clone()]).await.unwrap();
         // Mount the `subPath` again, as for a restarted container.
         bind_sub_paths(pid, vec![sub_path]).await.unwrap();
         assert!(!target.join("file").exists(), "this thread's namespace has the mount, too");
         let (bound_file, memory) = (target.join("file"), memory.join("in-memory"));
-        assert_eq!(fs::read_dir(&copy).unwrap().count(), 0, "this thread's namespace has the copy");
         let checks = move || {
             assert_eq!(fs::read_to_string(bound_file)?, "bound");
-            assert_eq!(fs::read_to_string(copy.join("sub/file"))?, "copied");
-            fs::write(copy.join("sub/file"), "changed")?;
             // As with an `emptyDir` on disk, new files belong to the group.
             let root = fs::metadata(memory.parent().unwrap())?;
             assert_eq!((root.uid(), root.gid(), root.mode() & 0o7777), (1000, 2000, 0o3777));
@@ -196,7 +173,7 @@ pub(crate) mod tests {
                 let flags = rustix::fs::statvfs(path).unwrap().f_flag;
                 flags.contains(rustix::fs::StatVfsMountFlags::NOEXEC)
             };
-            assert!(is_noexec(memory.parent().unwrap()) && !is_noexec(&copy));
+            assert!(is_noexec(memory.parent().unwrap()));
             fs::write(&memory, "x")?;
             assert_eq!(fs::metadata(memory)?.gid(), 2000);
             Ok(())

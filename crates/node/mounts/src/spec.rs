@@ -138,8 +138,6 @@ pub struct Tmpfs {
 pub struct FilesSpec {
     /// Kubelet keeps all but ConfigMaps on a tmpfs of their own, whose root has another mode.
     pub is_config_map: bool,
-    /// Whether a new pod gets a copy that its containers can change, and that nothing updates.
-    pub is_writable: bool,
     /// The paths in the volume at which containers mount something else.
     pub mount_points: BTreeSet<PathBuf>,
 }

@@ -143,7 +143,7 @@ impl<'a> Attempts<'a> {
         match found.endpoints.iter().find(|one| !one.may_be_published(tenant, settings)) {
             Some(foreign) => Err(Refusal::bad_gateway(format!(
                 "{name} leads to {}, which is in the cluster, but is no Service of the namespace \
-                 {tenant}; see the setting ingress-cross-namespace",
+                 {tenant}; create the Ingress in the namespace of that Service",
                 foreign.text
             ))),
             None => Ok((found, protocol)),

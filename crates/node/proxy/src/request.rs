@@ -17,8 +17,8 @@ use hyper::upgrade::OnUpgrade;
 use pontoon_http::site_check::{self, Echo};
 use pontoon_routes::path::RequestPath;
 use pontoon_routes::table::{
-    Filter, Found, HeaderChanges, Protocol, RequestHead, Route, RouteTable, StickyCookie,
-    WeightedBackend, cookie,
+    Filter, Found, HeaderChanges, Protocol, RequestHead, Route, StickyCookie, WeightedBackend,
+    cookie,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -125,7 +125,7 @@ async fn serve<'t>(
     exchange.note("host", &host);
     let sent_uri = std::mem::take(&mut head.uri);
     let uri = plain_uri.as_ref().unwrap_or(&sent_uri);
-    let path = read_path(table, uri)?;
+    let path = RequestPath::parse(uri.path()).ok_or(Refusal::bad_request("the path is invalid"))?;
     let asked = RequestHead {
         host: &host,
         address: served.own_address(client.local_address),
@@ -185,14 +185,6 @@ fn echo_check(request: &HeaderMap, untrusted_proxy: Option<IpAddr>, response: &m
         let value = HeaderValue::try_from(echo.to_string()).expect("an echo is printable ASCII");
         response.insert(&site_check::HEADER, value);
     }
-}
-
-fn read_path<'u>(table: &RouteTable, uri: &'u Uri) -> Result<RequestPath<'u>, Refusal> {
-    let path = match table.settings.normalizes_paths {
-        true => RequestPath::parse_normalized(uri.path()),
-        false => RequestPath::parse(uri.path()),
-    };
-    path.ok_or(Refusal::bad_request("the path is invalid"))
 }
 
 /// The path and query for the backend: those that were `sent`, unless the path of `uri` was

@@ -108,13 +108,6 @@ impl Objects {
         objects
     }
 
-    /// The same objects; without Pod Security, its labels on namespaces mean nothing.
-    #[must_use]
-    pub fn with_pod_security(mut self, has_pod_security: bool) -> Self {
-        self.caller.has_pod_security = has_pod_security;
-        self
-    }
-
     /// The same objects for a client that doesn't see [`pontoon_model::bookkeeping`]: its writes
     /// leave that as it is.
     #[must_use]

@@ -17,14 +17,7 @@ pub(super) trait Writer {
     fn name(&self) -> &str;
 
     /// Whether the writer's roles give this grant.
-    fn has_role_for(&self, grant: &Grant) -> bool;
-
-    fn holds(&self, grant: &Grant) -> bool {
-        !self.is_limited() || self.has_role_for(grant)
-    }
-
-    /// Whether the cluster limits stacks at all.
-    fn is_limited(&self) -> bool;
+    fn holds(&self, grant: &Grant) -> bool;
 }
 
 pub(super) fn not_held(grants: &Grants, writer: &dyn Writer) -> Grants {
@@ -115,9 +108,7 @@ impl Change<'_> {
         let is_unchanged = self.old.is_some_and(|old| old.spec == new.spec);
         let changed_by = self.annotation(ANNOTATION_CHANGED_BY).filter(|_| is_unchanged);
         let first_commit = self.first_commit(new, other_setter.is_none(), writer);
-        // Turning grants off gives nobody root's files.
-        let is_admin = GrantKind::ALL.iter().all(|kind| writer.has_role_for(&kind.of(ANY)));
-        let limited_writer = match is_unchanged || is_admin {
+        let limited_writer = match is_unchanged || holds_all_grants(writer) {
             true => self.old.and_then(Stack::limited_writer),
             false => Some(writer.name()),
         };
@@ -146,10 +137,8 @@ impl Change<'_> {
         is_author: bool,
         writer: &dyn Writer,
     ) -> Result<(), String> {
-        let is_approved = |need: &&Grant| {
-            writer.holds(need)
-                && (is_author || need.kind.is_held_by_writers() || !writer.is_limited())
-        };
+        let is_approved =
+            |need: &&Grant| writer.holds(need) && (is_author || need.kind.is_held_by_writers());
         let revoked = Vec::from_iter(missing.difference(&grant::missing(missing, before)).cloned());
         if !revoked.is_empty() {
             let revoked = grant::arguments(revoked);
@@ -260,12 +249,8 @@ mod tests {
             self
         }
 
-        fn has_role_for(&self, grant: &Grant) -> bool {
+        fn holds(&self, grant: &Grant) -> bool {
             *self == "root" || grant.kind.is_held_by_writers()
-        }
-
-        fn is_limited(&self) -> bool {
-            true
         }
     }
 

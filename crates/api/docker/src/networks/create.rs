@@ -12,14 +12,13 @@ use pontoon_docker_types::networks::{
     NewNetworkBody, already_exists, builtin, check_supported, is_overlay, object,
 };
 use pontoon_docker_types::{id, respond};
-use pontoon_engine::networks::{create_bridge, known, uses_pod_network};
+use pontoon_engine::networks::{create_bridge, known};
 use pontoon_http::Body;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde_json::json;
 
 use super::bridge_request;
 use super::connect::record;
-use crate::host::OwnNetworkRequest;
 use crate::server::DockerServer;
 
 /// The longest name of a network with the driver `bridge`, which can have any characters.
@@ -33,8 +32,8 @@ pub(super) async fn create(
     let is_overlay = is_overlay(&body)?;
     check_supported(&body)?;
     check_network_name(&body.name, is_overlay)?;
-    let id = if is_overlay || uses_pod_network(&server.engine) {
-        create_object(server, &body, is_overlay).await?
+    let id = if is_overlay {
+        create_overlay(server, &body).await?
     } else {
         check_free(server, &body.name).await?;
         let (server, body) = (server.clone(), Arc::clone(&body));
@@ -57,20 +56,12 @@ async fn check_free(server: &DockerServer, name: &str) -> DockerResult<()> {
 }
 
 /// Creates a `Network` of the cluster. Returns its ID.
-async fn create_object(
-    server: &DockerServer,
-    body: &NewNetworkBody,
-    is_overlay: bool,
-) -> DockerResult<String> {
+async fn create_overlay(server: &DockerServer, body: &NewNetworkBody) -> DockerResult<String> {
     server.require_quorum()?;
     let membership = server.host.swarm_membership();
     let is_worker = membership.state == SwarmState::Active && !membership.is_manager;
-    let cluster = match server.host.cluster().await {
-        Ok(access) => Some(access),
-        Err(error) if !is_worker => return Err(error),
-        Err(_) if is_overlay => return Err(not_on_workers()),
-        Err(_) => None,
-    };
+    let cluster = server.host.cluster().await;
+    let access = cluster.map_err(|error| if is_worker { not_on_workers() } else { error })?;
     if body.ingress {
         return Err(DockerError::conflict(format!(
             "rpc error: code = AlreadyExists desc = ingress network ({}) is already present",
@@ -78,21 +69,10 @@ async fn create_object(
         )));
     }
     check_free(server, &body.name).await?;
-    let node = (!is_overlay).then(|| server.engine.node_name());
-    let network = object(body, node.as_deref())?;
-    Ok(match cluster {
-        Some(access) => {
-            let created =
-                pontoon_services::networks::create(&access, NAMESPACE_DEFAULT, network, &body.name)
-                    .await?;
-            id::from_uid(&created.meta.uid).unwrap_or_default()
-        }
-        None => {
-            let created = server.host.request_networks(OwnNetworkRequest::Create(network)).await?;
-            let uid = created.first().and_then(|network| network["metadata"]["uid"].as_str());
-            uid.and_then(id::from_uid).unwrap_or_default()
-        }
-    })
+    let network = object(body)?;
+    let created =
+        pontoon_services::networks::create(&access, NAMESPACE_DEFAULT, network, &body.name).await?;
+    Ok(id::from_uid(&created.meta.uid).unwrap_or_default())
 }
 
 fn check_network_name(name: &str, is_overlay: bool) -> DockerResult<()> {

@@ -70,7 +70,6 @@ pub(crate) struct FakeHost {
     pub requests: Mutex<Vec<String>>,
     /// Whether requests for the agent wait, as while a node joins a cluster.
     pub is_joining: watch::Sender<bool>,
-    pub has_pod_network_default: std::sync::atomic::AtomicBool,
     pub bridges: Mutex<Vec<Bridge>>,
     images: ImageStore,
     dir: PathBuf,
@@ -95,7 +94,6 @@ pub(crate) async fn manager() -> FakeNode {
         membership: Mutex::default(),
         requests: Mutex::default(),
         is_joining: watch::Sender::new(false),
-        has_pod_network_default: false.into(),
         bridges: Mutex::default(),
         images: ImageStore::open(dir.path().join("images")).unwrap(),
         dir: dir.path().to_owned(),
@@ -260,10 +258,6 @@ impl EngineHost for FakeHost {
 
     fn has_ipv6_ports(&self) -> bool {
         true
-    }
-
-    fn has_pod_network_default(&self) -> bool {
-        self.has_pod_network_default.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     fn used_subnets(&self) -> HostFuture<'_, BTreeMap<ipnet::Ipv4Net, Option<String>>> {

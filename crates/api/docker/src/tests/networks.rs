@@ -1,14 +1,12 @@
 //! Tests of `docker network`.
 
-use std::sync::atomic::Ordering;
-
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use pontoon_docker_types::names::object_name;
 use pontoon_engine::EngineHost as _;
 use pontoon_engine::networks::BridgeTable;
 use pontoon_http::percent;
-use pontoon_model::names::{ANNOTATION_NETWORKS, LABEL_DOCKER_CONTAINER};
+use pontoon_model::names::{ANNOTATION_DOCKER_NAME, ANNOTATION_NETWORKS, LABEL_DOCKER_CONTAINER};
 use pontoon_model::object::Object;
 use pontoon_model::resource::{NETWORKS, PODS};
 use serde_json::{Value, json};
@@ -209,8 +207,10 @@ async fn containers_join_and_leave_networks() {
 #[tokio::test]
 async fn networks_of_running_containers_are_kept() {
     let node = manager().await;
-    node.host.has_pod_network_default.store(true, Ordering::Relaxed);
-    create(&node, "networks", &json!({"Name": "two", "Driver": "bridge"})).await;
+    let metadata =
+        json!({"name": object_name("n1/two"), "annotations": {ANNOTATION_DOCKER_NAME: "two"}});
+    let spec = json!({"driver": "bridge", "nodeName": "n1"});
+    node.host.create(NETWORKS, json!({"metadata": metadata, "spec": spec})).await;
     run(&node, "web", &object_name("n1/two")).await;
     let members = node.get("/networks/two").await["Containers"].clone();
     assert_eq!(members.as_object().unwrap().values().next().unwrap()["Name"], "web");

@@ -40,13 +40,12 @@ fn on_host(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn the_level_holds_for_the_clusters_own_writes_unless_it_is_switched_off() {
+async fn the_level_holds_for_the_clusters_own_writes() {
     let cluster = guarded().await;
     let (namespace, options) = (Some("default"), WriteOptions::default());
     let refused = cluster.objects.create(PODS, namespace, on_host("a"), &options).await;
     assert!(refused.unwrap_err().message.contains("host namespaces (hostPID=true)"));
-    let unguarded = cluster.objects.clone().with_pod_security(false);
-    unguarded.create(PODS, namespace, on_host("a"), &options).await.unwrap();
+    cluster.objects.create(PODS, namespace, pod("a"), &options).await.unwrap();
 }
 
 #[tokio::test]

@@ -92,10 +92,6 @@ impl EngineHost for DockerNode {
         })
     }
 
-    fn has_pod_network_default(&self) -> bool {
-        self.lifecycle.config.docker_pod_network
-    }
-
     fn has_ipv6_ports(&self) -> bool {
         self.lifecycle.config.ipv6_ports && pontoon_agent::has_ipv6()
     }

@@ -123,7 +123,7 @@ impl Manager {
         let store = open_store(config, membership, tls, gossip.members(), &threads).await?;
         let records = ClusterRecords::new(store.clone());
         let dialer = NodeDialer::new(tls, AddressSource::Records(records.clone()));
-        let objects = objects(&store, membership, dialects).with_pod_security(config.pod_security);
+        let objects = objects(&store, membership, dialects);
         let secrets_keys = SecretsKeys::new(config.secrets_keys_file(), encryption_keys, &objects);
         if let Some(bootstrap) = bootstrap {
             bootstrap_store(&records, &objects, membership, &bootstrap).await?;

@@ -56,12 +56,10 @@ pub(super) fn create_agent(
     agent.network.allow_metadata = config.allow_metadata;
     agent.network.allow_spoofing = config.allow_spoofing;
     agent.network.allow_vxlan_to = config.allow_vxlan_to.clone();
-    agent.writable_config_volumes = config.writable_config_volumes;
     agent.ipv6_ports = config.ipv6_ports;
     agent.apparmor = config.apparmor && pontoon_container::apparmor::is_enabled();
     agent.pressure_transition_period = config.eviction.transition_period;
     agent.evicts_for_memory = config.eviction.for_memory;
-    agent.evicts_for_inodes = config.eviction.for_inodes;
     agent.network.other_domain = dns_domain;
     agent.tokens = tokens;
     agent.log_attributes = pontoon_engine::containers::log_attributes;

@@ -73,20 +73,12 @@ pub(crate) struct DaemonOptions {
     /// kubelet's podPidsLimit
     #[arg(long, env = "PONTOON_POD_PIDS_LIMIT", hide_env_values = true, default_value_t = i64::from(DEFAULT_POD_PIDS_LIMIT), value_name = "PIDS", allow_negative_numbers = true, value_parser = pids_limit)]
     pub pod_pids_limit: i64,
-    /// Make ConfigMap, Secret, downward API and projected volumes writable. The files are copied
-    /// when a pod starts, so the pod won't see later updates
-    #[arg(long, env = "PONTOON_WRITABLE_CONFIG_VOLUMES", hide_env_values = true)]
-    pub writable_config_volumes: bool,
     /// Erase deleted volumes immediately, instead of keeping them for 7 days
     #[arg(long, env = "PONTOON_ERASE_DELETED_VOLUMES", hide_env_values = true)]
     pub erase_deleted_volumes: bool,
     /// Run containers without an AppArmor profile
     #[arg(long, env = "PONTOON_NO_APPARMOR", hide_env_values = true)]
     pub no_apparmor: bool,
-    /// Use cluster networking for Docker. Containers from `docker run` join the pod network instead
-    /// of the default bridge, and new bridge networks are stored in the cluster
-    #[arg(long, env = "PONTOON_DOCKER_POD_NETWORK", hide_env_values = true)]
-    pub docker_pod_network: bool,
     /// Use only IPv4 for host ports published by Docker containers and Swarm tasks
     #[arg(long, env = "PONTOON_NO_IPV6_PORTS", hide_env_values = true)]
     pub no_ipv6_ports: bool,
@@ -102,13 +94,6 @@ pub(crate) struct DaemonOptions {
     /// manager
     #[arg(long, env = "PONTOON_NO_REBALANCE", hide_env_values = true)]
     pub no_rebalance: bool,
-    /// Ignore Pod Security labels on namespaces. Set this option on every manager
-    #[arg(long, env = "PONTOON_NO_POD_SECURITY", hide_env_values = true)]
-    pub no_pod_security: bool,
-    /// Connect directly to the ACME server, OIDC issuer and alert channels, even if a proxy is set
-    /// in the environment. Set this option on every manager
-    #[arg(long, env = "PONTOON_BYPASS_PROXY", hide_env_values = true)]
-    pub bypass_proxy: bool,
     #[command(flatten)]
     pub forwarding: ForwardingOptions,
     /// Seconds to wait for pods to stop when this server shuts down. Remaining pods are then killed
@@ -160,9 +145,6 @@ pub(crate) struct EvictionFlags {
     /// Don't evict pods when memory is low. Rely on the kernel's OOM killer instead
     #[arg(long, env = "PONTOON_NO_MEMORY_EVICTION", hide_env_values = true)]
     pub no_memory_eviction: bool,
-    /// Don't evict pods when inodes are low
-    #[arg(long, env = "PONTOON_NO_INODE_EVICTION", hide_env_values = true)]
-    pub no_inode_eviction: bool,
 }
 
 /// The ports of a node. The manager, gossip and node API ports can differ between nodes.

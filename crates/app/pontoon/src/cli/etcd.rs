@@ -12,15 +12,6 @@ pub(crate) struct EtcdPort {
     /// loopback address, such as 127.0.0.1
     #[arg(long, env = "PONTOON_ETCD_INSECURE", hide_env_values = true, requires = "etcd_listen")]
     pub etcd_insecure: bool,
-    /// Let any user on this server use the etcd API without TLS. This gives those users root access
-    /// to every node
-    #[arg(
-        long,
-        env = "PONTOON_ETCD_INSECURE_ANY_USER",
-        hide_env_values = true,
-        requires = "etcd_insecure"
-    )]
-    pub etcd_insecure_any_user: bool,
     /// Speed up etcd reads by skipping the quorum check. Reads may be stale for up to half a second
     /// after a suspended leader resumes
     #[arg(

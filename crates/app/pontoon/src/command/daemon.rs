@@ -46,9 +46,6 @@ async fn run_with(
     // `pontoon up` is mostly started by hand.
     let format = options.log_format.unwrap_or_else(|| logging::default_format(on_ready.is_some()));
     logging::start(format, !matches!(options.audit.audit_level, AuditLevelName::None));
-    if options.bypass_proxy {
-        pontoon_egress::bypass_proxy_for_routes();
-    }
 
     let config = config(global, options)?;
     let stop = CancellationToken::new();
@@ -102,16 +99,13 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
         allow_metadata: options.forwarding.allow_metadata,
         allow_spoofing: options.forwarding.allow_spoofing,
         allow_vxlan_to: options.forwarding.allow_vxlan_to,
-        writable_config_volumes: options.writable_config_volumes,
         erase_deleted_volumes: options.erase_deleted_volumes,
         apparmor: !options.no_apparmor,
-        docker_pod_network: options.docker_pod_network,
         ipv6_ports: !options.no_ipv6_ports,
         docker_symlink: options.docker_symlink,
         docker_group: options.docker_group,
         build: options.build.into(),
         rebalance: !options.no_rebalance,
-        pod_security: !options.no_pod_security,
         shutdown_grace_period: Duration::from_secs(options.shutdown_grace_period.into()),
         etcd,
         eviction: EvictionOptions {
@@ -119,7 +113,6 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
                 options.eviction.eviction_pressure_transition_period.into(),
             ),
             for_memory: !options.eviction.no_memory_eviction,
-            for_inodes: !options.eviction.no_inode_eviction,
         },
         audit: audit_options(options.audit, &global.data_dir),
         page: PageOptions {
@@ -270,8 +263,7 @@ fn etcd_listen(port: &EtcdPort) -> anyhow::Result<Option<EtcdListen>> {
         );
     };
     let listen = EtcdListen::new(address, port.etcd_insecure).map_err(anyhow::Error::msg)?;
-    let (any_user, lease_reads) = (port.etcd_insecure_any_user, port.etcd_lease_reads);
-    Ok(Some(EtcdListen { any_user, lease_reads, ..listen }))
+    Ok(Some(EtcdListen { lease_reads: port.etcd_lease_reads, ..listen }))
 }
 
 /// The default node name: the host name up to its first dot, in lower case.

@@ -111,15 +111,12 @@ fn a_task_waits_for_the_node_with_its_volume() {
             world.settle(60);
             assert_eq!(world.count_ready(), 0, "seed {seed}");
         }
-        match seed / 2 % 2 {
-            0 => world.patch(&deployment_key("web"), label),
-            _ => {
-                world.patch(&node_key(&node), taints(TAINT_DRAINED));
-                world.settle(60);
-                assert_eq!(world.count_ready(), 0, "seed {seed}");
-                set(&mut world, "volume-guard", "false");
-            }
+        if seed / 2 % 2 == 1 {
+            world.patch(&node_key(&node), taints(TAINT_DRAINED));
+            world.settle(60);
+            assert_eq!(world.count_ready(), 0, "seed {seed}");
         }
+        world.patch(&deployment_key("web"), label);
         world.settle(60);
         assert_ne!(only_node(&world), node, "seed {seed}");
     }

@@ -13,7 +13,6 @@ use pontoon_cache::{Cache, Key};
 use pontoon_model::ingress_problem::{self, Problem, ProblemKind};
 use pontoon_model::names::{CLUSTER_DOMAIN, LABEL_INGRESS};
 use pontoon_model::resource::SECRETS;
-use pontoon_model::settings::INGRESS_CROSS_NAMESPACE;
 use pontoon_model::traefik::ANNOTATION_PREFIX;
 use pontoon_routes::certificate::inspect;
 use pontoon_routes::ingress::{HostTls, Site, age_on, assemble};
@@ -123,11 +122,10 @@ fn crossing(cache: &Cache, namespace: &str, name: &str) -> Option<String> {
     let spec = cache.get::<Service>(Some(namespace), name)?.spec.as_ref()?;
     let target = spec.external_name.as_deref()?.trim_end_matches('.');
     let other = target.strip_suffix(CLUSTER_DOMAIN)?.strip_suffix(".svc.")?.rsplit('.').next()?;
-    (other != namespace && !INGRESS_CROSS_NAMESPACE.is_on(cache.setting_annotations())).then(|| {
+    (other != namespace).then(|| {
         format!(
             "the Service {name} leads to the namespace {other}, so its requests are refused; \
-             create the Ingress there, or see the setting {}",
-            INGRESS_CROSS_NAMESPACE.name
+             create the Ingress there"
         )
     })
 }

@@ -16,7 +16,7 @@ use pontoon_model::names::{
 };
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::newest_marked;
-use pontoon_model::settings::{INGRESS, INGRESS_CROSS_NAMESPACE};
+use pontoon_model::settings::INGRESS;
 use pontoon_model::{resource, traefik};
 use pontoon_routes::claim::Claim;
 use pontoon_routes::ingress::{NGINX_CLASS, References, Site, claim_of, class_of};
@@ -55,7 +55,7 @@ pub(crate) fn reads_annotations(cache: &Cache, ingress: &Ingress) -> bool {
 pub fn changes_classes(change: &CacheChange) -> bool {
     let is_on = |state: &Option<Arc<CachedObject>>| {
         let annotations = state.as_ref().map(|entry| &entry.meta().annotations);
-        [INGRESS, INGRESS_CROSS_NAMESPACE].map(|setting| setting.is_on(annotations))
+        INGRESS.is_on(annotations)
     };
     let is_system = change.key.is(resource::NAMESPACES) && change.key.name == NAMESPACE_SYSTEM;
     change.key.is(resource::INGRESS_CLASSES)

@@ -8,7 +8,6 @@ use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_model::ingress_label::quoted;
 use pontoon_model::object::Object;
 use pontoon_model::resource::SERVICES;
-use pontoon_model::settings::INGRESS_CROSS_NAMESPACE;
 use pontoon_model::traefik::GROUPS;
 use serde::Deserialize;
 use serde_json::Value;
@@ -67,7 +66,7 @@ impl<'c> Lookup<'c> {
     }
 
     /// The object that a custom resource in the namespace `from` refers to. As on k3s, it must be
-    /// in the same namespace by default. An error completes "the Middleware NAME".
+    /// in the same namespace. An error completes "the Middleware NAME".
     pub(super) fn referenced(
         &mut self,
         plural: &str,
@@ -75,13 +74,8 @@ impl<'c> Lookup<'c> {
         reference: &Reference,
     ) -> Result<Found, String> {
         let found = self.anywhere(plural, from, reference)?;
-        if found.namespace != from
-            && !INGRESS_CROSS_NAMESPACE.is_on(self.cache.setting_annotations())
-        {
-            return Err(format!(
-                "is in another namespace; copy it to {from}, or run `pontoon settings set {}=true`",
-                INGRESS_CROSS_NAMESPACE.name
-            ));
+        if found.namespace != from {
+            return Err(format!("is in another namespace; copy it to {from}"));
         }
         Ok(found)
     }

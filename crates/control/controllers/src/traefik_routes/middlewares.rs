@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use pontoon_model::ingress_label::quoted;
 use pontoon_model::names::CLUSTER_DOMAIN;
-use pontoon_model::settings::INGRESS_CROSS_NAMESPACE;
 use pontoon_model::traefik::MIDDLEWARES;
 use pontoon_routes::ingress::ServicePort;
 use pontoon_routes::ingress::own::names::ALLOWLIST;
@@ -200,12 +199,9 @@ fn auth_address(address: &str, namespace: &str, lookup: &mut Lookup<'_>) -> Stri
     if namespace == lookup.namespace {
         return format!("{scheme}://{name}{tail}");
     }
-    if !INGRESS_CROSS_NAMESPACE.is_on(lookup.cache.setting_annotations()) {
-        lookup.note(format!(
-            "the auth server is in another namespace, so visitors get its redirects but not its \
-             error pages; to show them, run `pontoon settings set {}=true`",
-            INGRESS_CROSS_NAMESPACE.name
-        ));
-    }
+    lookup.note(
+        "the auth server is in another namespace, so visitors get its redirects but not its error \
+         pages",
+    );
     format!("{scheme}://{name}.{namespace}{full_suffix}{tail}")
 }

@@ -59,7 +59,9 @@ pub(super) fn place_of(cache: &Cache, snapshot: &ClusterSnapshot, pod: &Pod) -> 
     let constraints = NodeConstraints::of_pod(pod);
     let is_allowed = |node: &Node| constraints.as_ref().is_none_or(|rules| rules.accept(node));
     let mut ties = ties_of_volumes(cache, namespace, &group);
-    ties.retain(|node, _| failover::stays_on(cache, service, node));
+    if !failover::waits_for_node(service) {
+        ties.clear();
+    }
     add_ties_of_tasks(cache, snapshot, pod, service, &group, &mut ties);
     ties.retain(|node, _| cache.node(node).is_none_or(|node| is_allowed(node)));
 

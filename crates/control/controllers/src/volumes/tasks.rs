@@ -97,7 +97,6 @@ struct Rules<'c> {
     /// The service's labels in Docker.
     labels: BTreeMap<String, String>,
     constraints: Option<NodeConstraints>,
-    is_guarded: bool,
 }
 
 impl<'c> Rules<'c> {
@@ -109,7 +108,6 @@ impl<'c> Rules<'c> {
             workload: service,
             labels: docker::annotation(annotations, ANNOTATION_DOCKER_LABELS).unwrap_or_default(),
             constraints: NodeConstraints::of_pod(pod),
-            is_guarded: failover::guards_volumes(cache),
         }
     }
 
@@ -120,9 +118,8 @@ impl<'c> Rules<'c> {
     }
 
     fn stay_with(&self, volume: &str, node: &str) -> bool {
-        let needs_consent =
-            self.is_guarded && !may_leave(&self.labels, &format!("{volume}@{node}"));
-        failover::stays_on(self.cache, self.workload, node) && (self.allow(node) || needs_consent)
+        let needs_consent = !may_leave(&self.labels, &format!("{volume}@{node}"));
+        failover::waits_for_node(self.workload) && (self.allow(node) || needs_consent)
     }
 
     /// An empty volume counts, too: a program may write its first file as it stops.
@@ -147,7 +144,7 @@ fn volumes_of_slot(cache: &Cache, pod: &Pod, candidates: &[Candidate<'_>]) -> Op
         found.filter(|_| has_one_task(workload)).map(SlotVolumes::Found)
     };
     let Some(slot) = slots::of_pod(pod) else {
-        return found().filter(|_| rules.is_guarded && workload.get::<Job>().is_some());
+        return found().filter(|_| workload.get::<Job>().is_some());
     };
 
     let last = last_node(cache, workload, slot);

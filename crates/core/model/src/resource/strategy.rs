@@ -116,8 +116,7 @@ impl Strategy for Untyped {
         errors: &mut ErrorList,
     ) -> Result<(), BadValue> {
         let (new, old) = (Self::metadata(new)?, Self::metadata(old)?);
-        meta::check(resource, &new, errors);
-        meta::check_update(&new, &old, errors);
+        meta::check_update(resource, &new, &old, errors);
         Ok(())
     }
 
@@ -196,8 +195,7 @@ impl<K: Typed> Strategy for TypedStrategy<K> {
         errors: &mut ErrorList,
     ) -> Result<(), BadValue> {
         let (new, old): (K, K) = (read(new)?, read(old)?);
-        meta::check(resource, new.metadata(), errors);
-        meta::check_update(new.metadata(), old.metadata(), errors);
+        meta::check_update(resource, new.metadata(), old.metadata(), errors);
         new.validate(errors);
         new.validate_update(&old, errors);
         Ok(())
@@ -211,8 +209,7 @@ impl<K: Typed> Strategy for TypedStrategy<K> {
         errors: &mut ErrorList,
     ) -> Result<(), BadValue> {
         let new: K = read(new)?;
-        meta::check(resource, new.metadata(), errors);
-        meta::check_update(new.metadata(), &Untyped::metadata(old)?, errors);
+        meta::check_update(resource, new.metadata(), &Untyped::metadata(old)?, errors);
         Ok(())
     }
 

@@ -15,7 +15,41 @@ const MAX_ANNOTATION_BYTES: usize = 256 * 1024;
 const MAX_PREFIX: usize = 58;
 const META: FieldPath<'static> = FieldPath::root("metadata");
 
+/// Checks the metadata of a new object.
 pub(crate) fn check(resource: &Resource, meta: &ObjectMeta, errors: &mut ErrorList) {
+    check_fields(resource, meta, errors);
+    check_settings(meta, None, errors);
+}
+
+/// Checks the metadata of a changed object.
+pub(crate) fn check_update(
+    resource: &Resource,
+    new: &ObjectMeta,
+    old: &ObjectMeta,
+    errors: &mut ErrorList,
+) {
+    check_fields(resource, new, errors);
+    check_settings(new, old.annotations.as_ref(), errors);
+    check_new_finalizers(new, old, errors);
+}
+
+/// Checks only the settings that a write changes. A stored setting that this binary doesn't know
+/// must not block every write to `kube-system`.
+fn check_settings(
+    meta: &ObjectMeta,
+    stored: Option<&BTreeMap<String, String>>,
+    errors: &mut ErrorList,
+) {
+    for (key, value) in meta.annotations.iter().flatten() {
+        if let Some(why) = crate::settings::fault(key, value)
+            && stored.and_then(|stored| stored.get(key)) != Some(value)
+        {
+            errors.invalid(&META.child("annotations").key(key), value, &why);
+        }
+    }
+}
+
+fn check_fields(resource: &Resource, meta: &ObjectMeta, errors: &mut ErrorList) {
     let validate_name = resource.validate_name;
     if let Some(prefix) = meta.generate_name.as_deref().filter(|p| !p.is_empty()) {
         // The `a` means the random suffix: before that, a dash or dot at the end is valid.
@@ -72,8 +106,7 @@ pub(crate) fn check_annotations(
     for (key, value) in annotations {
         // Kubernetes allows upper case in the prefix here.
         errors.all_invalid(at, key, name::qualified_name(&key.to_lowercase()));
-        if let Some(why) = docker::fault(key, value).or_else(|| crate::settings::fault(key, value))
-        {
+        if let Some(why) = docker::fault(key, value) {
             errors.invalid(&at.key(key), value, &why);
         }
     }
@@ -109,7 +142,7 @@ fn check_owners(owners: &[OwnerReference], errors: &mut ErrorList) {
 
 /// Rejects new finalizers on an object that is being deleted. Other forbidden changes of metadata
 /// are not errors: the API server restores the old values before it validates.
-pub(crate) fn check_update(new: &ObjectMeta, old: &ObjectMeta, errors: &mut ErrorList) {
+fn check_new_finalizers(new: &ObjectMeta, old: &ObjectMeta, errors: &mut ErrorList) {
     if old.deletion_timestamp.is_none() {
         return;
     }

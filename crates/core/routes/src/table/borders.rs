@@ -11,8 +11,6 @@ use super::ProxySettings;
 /// The addresses of the cluster, and whose they are.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Borders {
-    /// Whether names may lead anywhere.
-    pub are_open: bool,
     /// The addresses of the nodes. Their ports lead to the pods of all tenants.
     pub nodes: BTreeSet<IpAddr>,
     /// The addresses at which clients outside of the cluster reach Services.
@@ -45,7 +43,7 @@ impl ProxySettings {
     pub fn may_publish(&self, tenant: &str, address: SocketAddr, is_local: bool) -> bool {
         let (borders, ip, port) = (&self.borders, self.canonical(address.ip()), address.port());
         let own = borders.tenants.get(tenant);
-        if borders.are_open || own.is_some_and(|own| own.sockets.contains(&(ip, port).into())) {
+        if own.is_some_and(|own| own.sockets.contains(&(ip, port).into())) {
             return true;
         }
 

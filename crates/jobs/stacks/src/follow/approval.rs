@@ -4,13 +4,11 @@ use pontoon_model::grant::{self, Grants};
 use pontoon_model::stack::{ANNOTATION_FIRST_COMMIT, Stack};
 
 /// Adds the grants that a commit may take to the stack, and returns those that it must wait for.
-/// Only the first commit takes any, unless the cluster does not limit stacks.
-pub(super) fn take_grants(stack: &mut Stack, needs: &Grants, is_enforced: bool) -> Grants {
+/// Only the first commit takes any.
+pub(super) fn take_grants(stack: &mut Stack, needs: &Grants) -> Grants {
     let annotations = stack.metadata.annotations.get_or_insert_default();
     let allowed = annotations.remove(ANNOTATION_FIRST_COMMIT).unwrap_or_default();
-    let may_take = |need: &grant::Grant| {
-        !is_enforced || allowed.split(',').any(|kind| kind == need.kind.name())
-    };
+    let may_take = |need: &grant::Grant| allowed.split(',').any(|kind| kind == need.kind.name());
 
     let missing = grant::missing(needs, &stack.spec.granted()).into_iter();
     let (taken, awaited): (Grants, Grants) = missing.partition(may_take);
@@ -48,15 +46,14 @@ mod tests {
     #[test]
     fn only_the_first_commit_gets_what_its_person_holds() {
         let mut stack = newly_followed("domain,port");
-        let awaited = take_grants(&mut stack, &grants(&["domain=a.test", "host-path=/"]), true);
+        let awaited = take_grants(&mut stack, &grants(&["domain=a.test", "host-path=/"]));
         assert_eq!(
             (awaited, stack.spec.granted()),
             (grants(&["host-path=/"]), grants(&["domain=a.test"]))
         );
 
         let second = grants(&["domain=a.test", "domain=b.test"]);
-        assert_eq!(take_grants(&mut stack, &second, true), grants(&["domain=b.test"]));
-        assert_eq!(take_grants(&mut stack, &second, false), grants(&[]));
+        assert_eq!(take_grants(&mut stack, &second), grants(&["domain=b.test"]));
     }
 
     #[test]
@@ -64,7 +61,7 @@ mod tests {
         let mut stack = newly_followed("domain,port,host-path");
         assert_eq!([narrow(&mut stack), narrow(&mut stack)], [true, false]);
 
-        let awaited = take_grants(&mut stack, &grants(&["port=80", "host-path=/"]), true);
+        let awaited = take_grants(&mut stack, &grants(&["port=80", "host-path=/"]));
         assert_eq!(awaited, grants(&["host-path=/"]));
     }
 }

@@ -69,7 +69,7 @@ impl<'o> OwnBuilder<'o> {
                 return check_needs(&needs);
             }
             let missing = grant::missing(&needs, &granted);
-            match missing.is_empty() || !reader.enforces_grants() {
+            match missing.is_empty() {
                 true => Ok(()),
                 false => Err(advice(&stack, &missing)),
             }

@@ -122,7 +122,7 @@ impl Publication<'_> {
             Ok(needs) => needs,
             Err(why) => return Ok(Err(why)),
         };
-        let awaited = approval::take_grants(stack, &needs, reader.enforces_grants());
+        let awaited = approval::take_grants(stack, &needs);
         if awaited.is_empty() {
             return Ok(Ok(()));
         }

@@ -12,7 +12,6 @@ use pontoon_docker_types::names::object_name;
 use pontoon_local_volumes::ClaimName;
 use pontoon_model::names::{ANNOTATION_PRE_DEPLOY_COPY, NAMESPACE_DEFAULT};
 use pontoon_model::resource::STACK_DEPLOYMENTS;
-use pontoon_model::settings::PRE_DEPLOY_COPIES;
 use pontoon_model::stack::{DataCopy, StackDeployment};
 use pontoon_model::stack_plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_model::volume_undo::{PAUSE_SECONDS, parse_pre_deploy_copy};
@@ -111,7 +110,7 @@ impl Copies {
     fn wanted(scope: &SnapshotScope<'_>, cache: &Cache) -> Self {
         let desired = scope.desired;
         let mut copies = Self { has_steps: !desired.steps.is_empty(), ..Self::default() };
-        if desired.is_preview || !PRE_DEPLOY_COPIES.is_on(cache.setting_annotations()) {
+        if desired.is_preview {
             return copies;
         }
 
@@ -169,10 +168,7 @@ impl Copies {
     }
 
     /// Why some data of the upgraded services would have no snapshot.
-    pub(crate) fn gap(&self, scope: &SnapshotScope<'_>, cache: &Cache) -> Option<String> {
-        if !PRE_DEPLOY_COPIES.is_on(cache.setting_annotations()) {
-            return Some("pre-deploy snapshots are turned off in this cluster".to_owned());
-        }
+    pub(crate) fn gap(&self, scope: &SnapshotScope<'_>) -> Option<String> {
         let mut paths = scope.upgraded.iter().flat_map(|it| HostNeeds::of(&it.spec).written);
         if let Some(path) = paths.next() {
             return Some(format!("the host path {path} can't have a snapshot"));

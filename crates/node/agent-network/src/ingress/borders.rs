@@ -9,7 +9,6 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_agent_state::{Assignments, ObjectKey, ObjectMap, old_and_new};
 use pontoon_model::load_balancer::{Grant, status_addresses};
-use pontoon_model::settings::INGRESS_CROSS_NAMESPACE;
 use pontoon_routes::ingress::own::names::FORWARD_AUTH;
 use pontoon_routes::ingress::own::service_in;
 use pontoon_routes::table::{Backend, Borders, Tenant};
@@ -22,14 +21,13 @@ type Backends = OrdMap<String, Arc<Backend>>;
 /// The borders for these backends. They are empty unless one is an ExternalName, or forward auth
 /// looks its server up in DNS.
 pub(super) fn of(assignments: &Assignments, backends: &Backends) -> Borders {
-    let are_open = INGRESS_CROSS_NAMESPACE.is_on(assignments.settings());
     let external = backends.iter().filter(|(_, backend)| backend.external.is_some());
     let mut namespaces =
         BTreeSet::from_iter(external.filter_map(|(name, _)| name.split('/').next()));
     let asking = assignments.ingresses.iter().filter(|(_, ingress)| looks_up_auth_server(ingress));
     namespaces.extend(asking.map(|((namespace, _), _)| namespace.as_str()));
-    if are_open || namespaces.is_empty() {
-        return Borders { are_open, ..Borders::default() };
+    if namespaces.is_empty() {
+        return Borders::default();
     }
 
     let statuses = assignments.nodes.values().filter_map(|node| node.status.as_ref());
@@ -38,7 +36,7 @@ pub(super) fn of(assignments: &Assignments, backends: &Backends) -> Borders {
     let published = assignments.services.values().flat_map(|service| published(service)).collect();
     let tenant = |namespace: &str| (namespace.to_owned(), tenant(assignments, namespace, &nodes));
     let tenants = namespaces.into_iter().map(tenant).collect();
-    Borders { are_open, nodes, published, tenants }
+    Borders { nodes, published, tenants }
 }
 
 /// Whether the same namespaces need borders. It reads only what has changed.
@@ -143,7 +141,7 @@ mod tests {
     }
 
     /// Namespace number N has a Service with addresses and ports that end in N.
-    fn settings(is_open: bool) -> ProxySettings {
+    fn settings() -> ProxySettings {
         let mut all = Assignments::default();
         for (namespace, n) in [("ann", 1), ("bob", 2)] {
             let key = (namespace.to_owned(), "web".to_owned());
@@ -161,8 +159,6 @@ mod tests {
         }
         let addresses = json!([{"type": "InternalIP", "address": "192.0.2.1"}]);
         all.nodes.insert("a".to_owned(), object(json!({"status": {"addresses": addresses}})));
-        let annotations = json!({INGRESS_CROSS_NAMESPACE.annotation(): is_open.to_string()});
-        all.system = Some(object(json!({"metadata": {"annotations": annotations}})));
 
         let backend = Backend { external: Some(("a.test".to_owned(), 80)), ..Backend::default() };
         ProxySettings {
@@ -213,7 +209,7 @@ mod tests {
 
     #[test]
     fn an_external_name_leads_only_outside_and_to_its_own_namespace() {
-        let (closed, open) = (settings(false), settings(true));
+        let settings = settings();
         for (address, is_allowed) in [
             ("203.0.113.1:80", true),
             ("[2001:db8::1]:80", true),
@@ -233,9 +229,8 @@ mod tests {
             ("198.51.100.2:80", false),
         ] {
             let address = address.parse().unwrap();
-            assert_eq!(closed.may_publish("ann", address, false), is_allowed, "{address}");
-            assert!(open.may_publish("ann", address, false), "{address}");
+            assert_eq!(settings.may_publish("ann", address, false), is_allowed, "{address}");
         }
-        assert!(!closed.may_publish("ann", "203.0.113.1:80".parse().unwrap(), true));
+        assert!(!settings.may_publish("ann", "203.0.113.1:80".parse().unwrap(), true));
     }
 }

@@ -11,7 +11,7 @@ use pontoon_ip_family::{IpFamily, Stack};
 use pontoon_model::ip_families;
 use pontoon_model::names::ANNOTATION_ACME_THUMBPRINT;
 use pontoon_model::settings::{
-    INGRESS_ACCESS_LOG, INGRESS_NORMALIZE_PATHS, INGRESS_PROXY_PROTOCOL, INGRESS_TRUSTED_PROXIES,
+    INGRESS_ACCESS_LOG, INGRESS_PROXY_PROTOCOL, INGRESS_TRUSTED_PROXIES,
 };
 use pontoon_routes::compiler::Compiler;
 use pontoon_routes::ingress::ServicePort;
@@ -100,7 +100,6 @@ fn settings(
         trusted_proxies: INGRESS_TRUSTED_PROXIES.ranges(all),
         proxy_protocol: INGRESS_PROXY_PROTOCOL.is_on(all),
         access_log: INGRESS_ACCESS_LOG.is_on(all),
-        normalizes_paths: INGRESS_NORMALIZE_PATHS.is_on(all),
         acme_thumbprint: all.and_then(|all| all.get(ANNOTATION_ACME_THUMBPRINT)).cloned(),
         gateway: own_range(assignments, node).and_then(|range| range.hosts().next()),
         pod_range: Some(config.cluster_cidr.into()),

@@ -14,17 +14,17 @@ use pontoon_mounts::{
     FilesSpec, KubeletLogs, MEMORY_MODE, PodVolumeSpec, Tmpfs, VolumeSource, VolumeSpec,
 };
 
-use super::{csi, nested, persistent, tokens};
+use super::{csi, nested, persistent};
 use crate::config::AgentConfig;
 use crate::container::limits::pod_limits;
 use crate::container::{ConfigError, PodContext};
 use crate::node::status::RESERVED_MEMORY;
 
-/// The volumes of a pod. With `copies_files`, its containers can write to files from API objects.
-pub(crate) fn resolve(context: &PodContext<'_>, copies_files: bool) -> PodVolumeSpec {
+/// The volumes of a pod.
+pub(crate) fn resolve(context: &PodContext<'_>) -> PodVolumeSpec {
     let (pod, settings) = (context.pod, docker_settings(context.pod));
     let volumes = spec(pod).volumes.iter().flatten().map(|volume| {
-        let source = source(context, settings.as_ref(), volume, copies_files);
+        let source = source(context, settings.as_ref(), volume);
         let source = source.unwrap_or_else(|error| VolumeSource::Invalid(error.to_string()));
         VolumeSpec { name: volume.name.clone(), source }
     });
@@ -41,7 +41,7 @@ pub(crate) fn resolve(context: &PodContext<'_>, copies_files: bool) -> PodVolume
 /// As [`resolve`], with the node's settings. A pod that mounts the kubelet's directory or its
 /// logs gets the node's own, whereas Docker's containers get the host's paths as they are.
 pub(crate) fn resolve_on_node(context: &PodContext<'_>, config: &AgentConfig) -> PodVolumeSpec {
-    let mut spec = resolve(context, config.writable_config_volumes);
+    let mut spec = resolve(context);
     for volume in &mut spec.volumes {
         if let VolumeSource::HostPath { source, .. } = &mut volume.source
             && source.path.starts_with(pontoon_plugins::KUBELET_DIR)
@@ -83,7 +83,6 @@ fn source(
     context: &PodContext<'_>,
     settings: Option<&ContainerSettings>,
     volume: &Volume,
-    copies_files: bool,
 ) -> Result<VolumeSource, ConfigError> {
     let name = &volume.name;
     if !is_safe_file_name(name) {
@@ -130,8 +129,6 @@ fn source(
     if is_config_map || has_files || volume.projected.is_some() {
         return Ok(VolumeSource::Files(FilesSpec {
             is_config_map,
-            // A token must be renewed while the pod runs.
-            is_writable: copies_files && tokens::in_volume(volume).next().is_none(),
             mount_points: nested::mount_points(context.pod, name),
         }));
     }

@@ -72,11 +72,11 @@ impl PodFixture {
     }
 
     /// Sets up the volumes of this pod, and returns its volume `v`.
-    fn set_up(&self, pod: &Pod, copies_files: bool) -> Result<PreparedVolume, String> {
+    fn set_up(&self, pod: &Pod) -> Result<PreparedVolume, String> {
         let (assignments, mut volumes) = (assignments(), self.volumes());
         let context = context(pod, &assignments);
         let render = |name: &str| files::render(&context, &tokens(), name);
-        let set_up = block_on(volumes.set_up(&resolve(&context, copies_files), &render));
+        let set_up = block_on(volumes.set_up(&resolve(&context), &render));
         set_up.map_err(|error| error.to_string())?;
         Ok(volumes.prepared()["v"].clone())
     }
@@ -84,20 +84,15 @@ impl PodFixture {
     /// The volumes that the next daemon finds before a manager has answered.
     fn recover(&self, pod: &Pod) -> BTreeMap<String, PreparedVolume> {
         let mut volumes = self.volumes();
-        block_on(volumes.recover(&resolve(&context(pod, &Assignments::default()), false)));
+        block_on(volumes.recover(&resolve(&context(pod, &Assignments::default()))));
         volumes.prepared().clone()
     }
 
     /// Sets up this volume of the pod, whose name must be `v`.
     fn prepare(&self, volume: Value) -> Result<PreparedVolume, String> {
-        self.prepare_with(volume, false)
-    }
-
-    /// The same on a node with this value of `--writable-config-volumes`.
-    fn prepare_with(&self, volume: Value, copies_files: bool) -> Result<PreparedVolume, String> {
         let pod = json!({"metadata": {"name": "p", "namespace": "d", "labels": {"l": "v"}},
             "spec": {"containers": [], "volumes": [volume]}});
-        self.set_up(&serde_json::from_value(pod).unwrap(), copies_files)
+        self.set_up(&serde_json::from_value(pod).unwrap())
     }
 
     /// Checks the contents of some of a volume's files.
@@ -285,23 +280,12 @@ fn volumes_from_api_objects_are_mounted_read_only() {
 }
 
 #[test]
-fn containers_can_write_to_copies_of_files_if_that_is_enabled() {
-    for copies_files in [true, false] {
-        let case = PodFixture::new();
-        let volume = || json!({"name": "v", "configMap": {"name": "map"}});
-        let prepared = case.prepare_with(volume(), copies_files).unwrap();
-        assert_eq!(prepared.read_only, !copies_files);
-        match &prepared.medium {
-            Medium::Copy(files) => assert_eq!(files["a"].data, b"1"),
-            medium => assert_eq!((medium, copies_files), (&Medium::Directory, false)),
-        }
-        // The next daemon has another setting, but the pod still runs.
-        assert_eq!(case.prepare_with(volume(), !copies_files).unwrap(), prepared);
-        // Nor does it matter that the files are not known yet.
-        let pod = json!({"metadata": {}, "spec": {"containers": [], "volumes": [volume()]}});
-        let found = case.recover(&serde_json::from_value(pod).unwrap());
-        assert_eq!((&found["v"].path, found["v"].read_only), (&prepared.path, !copies_files));
-    }
+fn the_next_daemon_finds_the_files_before_it_knows_their_objects() {
+    let case = PodFixture::new();
+    let volume = json!({"name": "v", "configMap": {"name": "map"}});
+    let prepared = case.prepare(volume.clone()).unwrap();
+    let pod = json!({"metadata": {}, "spec": {"containers": [], "volumes": [volume]}});
+    assert_eq!(case.recover(&serde_json::from_value(pod).unwrap())["v"], prepared);
 }
 
 #[test]
@@ -329,7 +313,7 @@ fn files_of_docker_services_can_have_an_owner() {
     let volume = json!({"name": "v", "secret": {"secretName": "sec"}});
     let spec = json!({"containers": [], "volumes": [volume]});
     let pod = serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap();
-    let file = fs::metadata(case.set_up(&pod, false).unwrap().path.join("s")).unwrap();
+    let file = fs::metadata(case.set_up(&pod).unwrap().path.join("s")).unwrap();
     assert_eq!((file.uid(), file.gid()), (7, 8));
 }
 
@@ -350,7 +334,7 @@ fn only_volumes_on_the_disk_are_named_volumes_of_docker() {
         (json!({"emptyDir": {"medium": "Memory"}}), "run/pods/uid/volumes/v"),
         (json!({"hostPath": {"path": "/"}}), "/"),
     ] {
-        let volume = case.set_up(&docker_pod(source), false).unwrap();
+        let volume = case.set_up(&docker_pod(source)).unwrap();
         assert_eq!(volume.path, case.dir.path().join(path));
     }
 }
@@ -364,10 +348,10 @@ fn a_bind_takes_any_kind_of_file_and_creates_only_what_is_missing() {
     let _socket = std::os::unix::net::UnixListener::bind(path("socket")).unwrap();
     for name in ["file", "link", "socket", "/dev/null", "new/directory"] {
         let source = json!({"hostPath": {"path": path(name), "type": "DirectoryOrCreate"}});
-        let found = case.set_up(&docker_pod(source), false).unwrap();
+        let found = case.set_up(&docker_pod(source)).unwrap();
         assert_eq!((&found.path, found.path.is_dir()), (&path(name), name == "new/directory"));
     }
 
-    let missing = case.set_up(&docker_pod(json!({"hostPath": {"path": path("none")}})), false);
+    let missing = case.set_up(&docker_pod(json!({"hostPath": {"path": path("none")}})));
     assert!(missing.unwrap_err().contains("bind source path does not exist"));
 }

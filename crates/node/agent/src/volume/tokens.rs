@@ -49,7 +49,7 @@ pub(crate) fn projections(
 }
 
 /// The tokens in one volume.
-pub(super) fn in_volume(volume: &Volume) -> impl Iterator<Item = &ServiceAccountTokenProjection> {
+fn in_volume(volume: &Volume) -> impl Iterator<Item = &ServiceAccountTokenProjection> {
     let sources = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
     sources.filter_map(|source| source.service_account_token.as_ref())
 }

@@ -36,8 +36,6 @@ pub struct BareContainer {
     pub networks: Vec<NetworkRequest>,
     pub no_network: bool,
     pub host_network: bool,
-    /// Whether it asks the cluster's name server even in the host's network.
-    pub has_cluster_names: bool,
     pub host_pid: bool,
     pub host_ipc: bool,
     pub privileged: bool,
@@ -63,9 +61,6 @@ pub fn bare_pod(bare: &BareContainer) -> DockerResult<Pod> {
     put(&mut draft.pod, "hostNetwork", bare.host_network);
     put(&mut draft.pod, "hostPID", bare.host_pid);
     put(&mut draft.pod, "hostIPC", bare.host_ipc);
-    if bare.host_network && bare.has_cluster_names {
-        put(&mut draft.pod, "dnsPolicy", "ClusterFirstWithHostNet");
-    }
     draft.settings.id = Some(bare.id.clone());
     draft.settings.run = bare.options.clone();
     draft.settings.shm_size = bare.shm_size;

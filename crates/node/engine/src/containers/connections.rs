@@ -25,7 +25,7 @@ use crate::engine::Engine;
 use crate::host::MemberState;
 use crate::networks::bridges::default_network;
 use crate::networks::{
-    BridgeNetwork, DEFAULT_ID, EndpointBody, find as find_network, member_address, uses_pod_network,
+    BridgeNetwork, DEFAULT_ID, EndpointBody, find as find_network, member_address,
 };
 
 /// The prefix of the network mode that names another container.
@@ -87,8 +87,7 @@ impl Connections {
             Namespace::Own
         };
         // Earlier versions have put all runs into the pod network.
-        let is_old = present.is_some_and(|pod| LocalNetworking::of(pod).is_none());
-        let has_pod_default = is_old || uses_pod_network(engine);
+        let has_pod_default = present.is_some_and(|pod| LocalNetworking::of(pod).is_none());
         let mut connections = Self { namespace, has_pod_default, ..Self::default() };
         if connections.namespace != Namespace::Own {
             return Ok(connections);
@@ -103,11 +102,6 @@ impl Connections {
         } else if connections.needs_gateway && !has_gateway {
             // A running container cannot join the pod network.
             connections.bridges.push((default_network(engine).await?, EndpointBody::default()));
-        }
-        if !request.host().links.is_empty() && has_pod_default && present.is_none() {
-            let why =
-                "--link needs the default bridge network, which --docker-pod-network replaces";
-            return Err(DockerError::unsupported(why));
         }
         if connections.in_pod_network && engine.cluster.membership().state != MemberState::Running {
             return Err(DockerError::unavailable(

@@ -31,7 +31,6 @@ use super::record::ContainerRecord;
 use super::request::{ContainerConfig, ContainerResources, HostConfig, RestartBody};
 use crate::engine::Engine;
 use crate::networks::bridges::default_network;
-use crate::networks::uses_pod_network;
 
 /// The first delay before a restart, in nanoseconds.
 const RESTART_DELAY: u64 = 100_000_000;
@@ -97,7 +96,6 @@ pub(super) async fn next_pod(
         networks: connections.requests.clone(),
         no_network: !host_network && !connections.in_pod_network,
         host_network,
-        has_cluster_names: uses_pod_network(engine),
         host_pid: processes_of.is_empty() && is_host(&host.pid_mode, "PidMode")?,
         host_ipc: is_host(&host.ipc_mode, "IpcMode")?,
         privileged: host.privileged,
@@ -164,7 +162,7 @@ async fn host_gateway(
     if !host.extra_hosts.iter().any(|entry| entry.ends_with(HOST_GATEWAY)) {
         return Ok(None);
     }
-    if connections.in_pod_network || uses_pod_network(engine) {
+    if connections.in_pod_network {
         return Ok(engine.cluster.membership().address);
     }
     Ok(Some(default_network(engine).await?.bridge.address.addr().into()))

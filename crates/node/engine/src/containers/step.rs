@@ -28,7 +28,6 @@ use super::start::start;
 use super::table::DockerContainer;
 use crate::engine::Engine;
 use crate::host::MemberState;
-use crate::networks::uses_pod_network;
 
 /// The name of the image of all steps, which tells them from other containers.
 const IMAGE: &str = "pontoon.local/build-step";
@@ -79,7 +78,7 @@ impl StepContainer {
 
         let mut network_problem = None;
         let mode = host["NetworkMode"].as_str().unwrap_or_default();
-        if is_default(mode, &engine.node_name()) && !uses_pod_network(engine) {
+        if is_default(mode, &engine.node_name()) {
             let has_pod_network = engine.cluster.membership().state == MemberState::Running;
             match agent.build_network().await {
                 BuildNetwork::Pods if has_pod_network => {

@@ -12,16 +12,9 @@ use super::bridge_table::DEFAULT_ID;
 use super::bridges::default_network;
 use super::known::KnownNetwork;
 use crate::engine::Engine;
-use crate::host::MemberState;
 
 /// How long the managers may take to list their networks. Without them, those of the node work.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Whether the default network is the pod network, and new bridge networks are objects of the
-/// cluster: the daemon's `--docker-pod-network`.
-pub fn uses_pod_network(engine: &Engine) -> bool {
-    engine.host.has_pod_network_default() && engine.cluster.membership().state != MemberState::Alone
-}
 
 /// All networks that clients of this node can name. If those of the cluster are missing, the error
 /// says why.
@@ -33,10 +26,8 @@ pub async fn known(engine: &Engine) -> (Vec<KnownNetwork>, Option<DockerError>) 
         Ok(networks) => (networks, None),
         Err(error) => (Vec::new(), Some(error)),
     };
-    let has_pod_network = uses_pod_network(engine);
-    networks.retain(|network| has_pod_network || network.builtin != Some(builtin::BRIDGE));
+    networks.retain(|network| network.builtin != Some(builtin::BRIDGE));
     let bridges = engine.bridges.all().into_iter();
-    let bridges = bridges.filter(|bridge| !has_pod_network || bridge.id != DEFAULT_ID);
     networks.extend(bridges.map(|bridge| KnownNetwork::of_bridge(bridge, &node)));
     for builtin in builtin::LOCAL {
         if !networks.iter().any(|network| network.builtin == Some(builtin)) {
@@ -76,7 +67,7 @@ async fn look_up(
     scope: Option<&str>,
 ) -> Result<KnownNetwork, (DockerError, Option<DockerError>)> {
     let (node, may_be_local) = (engine.host.node_name(), scope.is_none_or(|one| one == "local"));
-    let is_default = builtin::BRIDGE.is_local(wanted, &node) && !uses_pod_network(engine);
+    let is_default = builtin::BRIDGE.is_local(wanted, &node);
     let own = match is_default {
         _ if !may_be_local => None,
         // Clients ask for its gateway before they start a container.

@@ -20,8 +20,8 @@ use crate::refusal::Refusal;
 /// The seconds that the server has for its answer.
 const TIMEOUT: u32 = 60;
 const REFUSED: &str = "the auth server refuses the request";
-const WITHHELD: &str = "the auth server refuses the request; its page is withheld, since it is no \
-                        Service of the namespace; see the setting ingress-cross-namespace";
+const WITHHELD: &str = "the auth server refuses the request; its page is withheld, because the \
+                        server isn't a Service in the site's namespace";
 
 /// Admits the request if the server answers with a status from 200 to 299.
 pub(super) async fn ask(

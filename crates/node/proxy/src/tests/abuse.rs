@@ -121,15 +121,6 @@ fn no_spelling_of_a_path_leaves_what_is_published() {
 }
 
 #[test]
-fn a_setting_normalizes_the_paths_for_backends() {
-    let mut setup = guarded(echo().0);
-    setup.settings.normalizes_paths = true;
-    let proxy = setup.start();
-    assert_eq!(proxy.get("/admin/../a//b?c=/../d", "").echoed().word(1), "/a/b?c=/../d");
-    assert_eq!(["//admin", "/a/..%2Fb"].map(|path| proxy.get(path, "").status()), [403, 400]);
-}
-
-#[test]
 fn an_external_name_leads_to_no_other_tenant() {
     let (backend, paths) = echo();
     let status = |name: &str, change: &dyn Fn(&mut ProxySettings)| {
@@ -149,7 +140,6 @@ fn an_external_name_leads_to_no_other_tenant() {
     }
     assert!(paths.lock().is_empty());
     assert_eq!(status("127.0.0.1", &owned_by("default")), 200);
-    assert_eq!(status("127.0.0.1", &|settings| settings.borders.are_open = true), 200);
 }
 
 #[test]

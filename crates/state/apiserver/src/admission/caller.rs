@@ -12,7 +12,7 @@ static API_SERVER: LazyLock<Identity> =
     LazyLock::new(|| Identity::new("system:apiserver", [MASTERS.to_owned()]));
 
 /// What admission knows about a writer.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Caller {
     /// In the order in which they are called.
     pub(crate) plugins: Arc<[Arc<dyn AdmissionPlugin>]>,
@@ -20,21 +20,8 @@ pub(crate) struct Caller {
     pub(crate) user: Option<Arc<Identity>>,
     /// `None` if the cluster itself writes.
     pub(crate) client: Option<Arc<ClientRequest>>,
-    pub(crate) has_pod_security: bool,
     /// Whether the caller neither sees nor writes [`pontoon_model::bookkeeping`].
     pub(crate) hides_bookkeeping: bool,
-}
-
-impl Default for Caller {
-    fn default() -> Self {
-        Self {
-            plugins: Arc::default(),
-            user: None,
-            client: None,
-            has_pod_security: true,
-            hides_bookkeeping: false,
-        }
-    }
 }
 
 impl Caller {

@@ -44,8 +44,6 @@ impl PodSecurity<'_> {
             // A node runs its containers whatever the level is, and no node runs a mirror.
             let is_of_node = self.caller.client().is_none() && !has_controller(object);
             if is_of_node { Ok(()) } else { Err(reserved_label(object)) }
-        } else if !self.caller.has_pod_security {
-            Ok(())
         } else if resource == NAMESPACES {
             check_labels(object, &policy_of(object), &Policy::default())
         } else if let Some(namespace) = namespace.filter(|_| resource.pod_spec.is_some()) {
@@ -69,7 +67,7 @@ impl PodSecurity<'_> {
             (true, true) if self.caller.client().is_none() => return Ok(()),
             _ => {}
         }
-        if !self.caller.has_pod_security || sub == WrittenPart::Status {
+        if sub == WrittenPart::Status {
             return Ok(());
         }
         if resource == NAMESPACES {

@@ -323,5 +323,5 @@ pub(super) fn assert_plaintext_access(world: &World) {
         response_to_user(root).contains(r#""health":"true""#).then_some(())
     });
     let refusal = response_to_user(nobody);
-    assert!(refusal.contains("--etcd-insecure-any-user"), "{refusal}");
+    assert!(refusal.contains("serves only root's programs"), "{refusal}");
 }

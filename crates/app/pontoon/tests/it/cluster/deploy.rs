@@ -74,7 +74,7 @@ scenario!(three_managers: set_up => [
     guests::a_stack_of_docker_is_not_taken_over,
     guests::a_project_has_limits,
     guests::a_deployers_variables_choose_no_file_of_root,
-    guests::the_setting_lifts_grants_but_not_pod_security,
+    guests::grants_do_not_lift_pod_security,
 ]);
 
 /// A site whose port opens late, and which serves the file `page`.

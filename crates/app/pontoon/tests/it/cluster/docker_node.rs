@@ -27,7 +27,7 @@ scenario!(a_node_of_its_own: set_up => [
     containers_reach_the_cluster (after containers_go_on_in_a_cluster),
     a_service_can_have_port_53 (after containers_reach_the_cluster),
     images_are_listed_as_in_docker (after containers_reach_the_cluster),
-    a_setting_restores_the_pod_network (after containers_reach_the_cluster),
+    a_container_can_join_the_pod_network (after containers_reach_the_cluster),
     containers_need_no_manager (after containers_go_on_in_a_cluster),
     leaving_spares_containers (after containers_need_no_manager),
 ]);
@@ -433,24 +433,10 @@ fn images_are_listed_as_in_docker(world: &World) {
     assert!(on_a("images pontoon.local/hello").contains("hello"));
 }
 
-fn a_setting_restores_the_pod_network(world: &World) {
-    world.kill("a");
-    world.start_with_variable("a", "PONTOON_DOCKER_POD_NETWORK", "true");
-    wait_until("the manager answers", || docker_on(world, "a", "node ls").ok.then_some(()));
-    let on_a = |line: &str| docker_on(world, "a", line).expect_ok().out;
-    for options in ["", "--network docker_gwbridge"] {
-        let seen = on_a(&format!("run --rm {options} box:1 busybox ip -o -4 address show eth0"));
-        assert!(seen.contains(" 10.244."), "{options}: {seen}");
-    }
-    on_a("network create --subnet 172.30.0.0/24 old");
-    assert!(world.kubectl("a", &["get", "networks"]).out.contains("172.30.0.0/24"));
-    on_a("run --detach --name member --network old --ip 172.30.0.2 box:1 sleep 600");
-    wait_until("a member is found by its name", || {
-        let found = on_a(&format!("run --rm --network old box:1 sh -c '{}'", look_up("member")));
-        (found == "172.30.0.2\n").then_some(())
-    });
-    on_a("rm --force member");
-    on_a("network rm old");
+fn a_container_can_join_the_pod_network(world: &World) {
+    let line = "run --rm --network docker_gwbridge box:1 busybox ip -o -4 address show eth0";
+    let seen = docker_on(world, "a", line).expect_ok().out;
+    assert!(seen.contains(" 10.244."), "{seen}");
 }
 
 fn containers_need_no_manager(world: &World) {

@@ -225,8 +225,7 @@ fn external_names_stay_in_their_namespace(pods: &Pods) {
         let backend = json!({"service": {"name": name, "port": {"number": port}}});
         let paths = json!([{"path": "/", "pathType": "Prefix", "backend": backend}]);
         let rules = json!([{"host": format!("{name}.test"), "http": {"paths": paths}}]);
-        let timeout = json!({"nginx.ingress.kubernetes.io/proxy-connect-timeout": "1"});
-        let meta = json!({"name": name, "annotations": timeout});
+        let meta = json!({"name": name});
         let ingresses = format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/ingresses");
         world.api_create("a", &ingresses, &json!({"metadata": meta, "spec": {"rules": rules}}));
     };
@@ -241,7 +240,7 @@ fn external_names_stay_in_their_namespace(pods: &Pods) {
     let detours = [
         ("by-name", "p.x.svc.cluster.local".to_owned(), 80),
         ("by-chain", "by-name.y.svc.cluster.local".to_owned(), 80),
-        ("by-pod", of_pod.clone(), 8080),
+        ("by-pod", of_pod, 8080),
         ("by-node", world.address("b").to_string(), 80),
     ];
 
@@ -256,15 +255,6 @@ fn external_names_stay_in_their_namespace(pods: &Pods) {
         let ingress = world.api_get("a", &format!("{path}?showBookkeeping=true"))?;
         ingress["metadata"].to_string().contains("leads to the namespace x").then_some(())
     });
-
-    world.pontoon("a", &["settings", "set", "ingress-cross-namespace=true"]).expect_ok();
-    ["by-name", "by-chain", "by-pod"].iter().for_each(|name| wait_for(name, 200));
-    // The request comes back to a proxy, again and again.
-    wait_for("by-node", 508);
-    // It opens no other port, not even at the pod's own node.
-    publish("y", "other-port", &of_pod, 9000);
-    wait_for("other-port", 504);
-    world.pontoon("a", &["settings", "unset", "ingress-cross-namespace"]).expect_ok();
 }
 
 /// Pods that connect as soon as they start. The server accepts all of them by their label, but

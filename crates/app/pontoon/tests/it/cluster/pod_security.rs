@@ -1,5 +1,5 @@
 //! Pod Security in a real cluster, whose namespace `default` enforces `baseline`: for controllers,
-//! for Docker's services, in the audit log, and switched off.
+//! for Docker's services, and in the audit log.
 
 use std::fs;
 use std::process::Command;
@@ -15,7 +15,6 @@ scenario!(baseline: set_up => [
     a_workload_is_warned_and_gets_no_pods,
     dockers_services_are_refused_at_once,
     no_level_limits_docker_run,
-    the_labels_can_be_switched_off,
 ]);
 
 const VIOLATES: &str = r#"violates PodSecurity "baseline:latest": "#;
@@ -107,12 +106,4 @@ fn no_level_limits_docker_run(world: &World) {
     docker(world, "rm --force own").expect_ok();
     let forged = format!("run forged --image pontoon.local/hello --privileged -l {label}=true");
     assert!(kubectl(world, &forged).expect_error().contains("only for the containers"));
-}
-
-fn the_labels_can_be_switched_off(world: &World) {
-    let line = "run root --image pontoon.local/hello --privileged --dry-run=server";
-    assert!(kubectl(world, line).expect_error().contains(VIOLATES));
-    world.kill("a");
-    world.start_with_variable("a", "PONTOON_NO_POD_SECURITY", "true");
-    wait_until("the pod is allowed", || kubectl(world, line).ok.then_some(()));
 }

@@ -279,15 +279,11 @@ pub(super) fn a_project_has_limits(cluster: &Cluster) {
     deploy(&mounts(250)).expect_ok();
 }
 
-pub(super) fn the_setting_lifts_grants_but_not_pod_security(cluster: &Cluster) {
+pub(super) fn grants_do_not_lift_pod_security(cluster: &Cluster) {
     let directory = project(cluster, "free", PRIVILEGED);
     assert_refused(cluster.dev(&directory, "deploy"), &["privilege=privileged", ADVICE]);
-    cluster.root("settings set stack-grants=false");
-    cluster.dev(&directory, "deploy").expect_ok();
 
     cluster.kubectl("create namespace strict");
     cluster.kubectl("label namespace strict pod-security.kubernetes.io/enforce=baseline");
-    assert_refused(deploy_as_root(cluster, "free", "-n strict"), &["violates PodSecurity"]);
-    cluster.root("settings set stack-grants=true");
     assert_refused(deploy_as_root(cluster, "free", "-n strict"), &["violates PodSecurity"]);
 }

@@ -30,10 +30,7 @@ pub(in crate::cluster::deploy) fn a_deployers_variables_choose_no_file_of_root(c
         let args = ["--as", "dev", "patch", "stack", "lodge", "--type", "json", "--patch", &patch];
         cluster.world.kubectl("a", &args).expect_ok();
     };
-    // The first write counts, too, although grants are off.
-    cluster.root("settings set stack-grants=false");
     set_as_deployer("EXTRA", &secret);
-    cluster.root("settings set stack-grants=true");
     assert_refused(deploy_as_root(cluster, "lodge", ""), &["that dev stored", &secret]);
 
     // The default file uses this path, but the deployer cannot have it read in another role.
