@@ -99,19 +99,8 @@ pub(super) async fn run(global: &Global, options: &cli::Upgrade) -> anyhow::Resu
         let runs = foreign.get(node).map_or(version.clone(), |file| file.display().to_string());
         note(&format!("{node} runs {runs}"));
     }
-    let advice = rollback_advice(&next.0, &version, &layout.rollback_binary());
-    output::print_result(global.output, &json!({ "nodes": nodes, "to": version }), &advice)
-}
-
-/// The advice how to roll back. Older versions have no `upgrade --rollback`.
-fn rollback_advice(binary: &Path, version: &str, previous: &Path) -> String {
-    match compatible::accepts(binary, &["upgrade", "--rollback"]) {
-        Ok(()) => "`pontoon upgrade --rollback` returns to the previous version.".to_owned(),
-        Err(_) => format!(
-            "pontoon {version} has no `upgrade --rollback`: run `{} install` on each node to roll back.",
-            previous.display()
-        ),
-    }
+    let advice = "`pontoon upgrade --rollback` returns to the previous version.";
+    output::print_result(global.output, &json!({ "nodes": nodes, "to": version }), advice)
 }
 
 /// The executables to install: the given files or, with `--rollback`, the one that was kept.
@@ -178,24 +167,18 @@ async fn install_and_restart(
     before: &Status,
     version: Option<&str>,
 ) -> anyhow::Result<()> {
-    if compatible::accepts(binary, &["install"]).is_err() {
-        // The first release has no `install`. It works with the units, manual page and completion
-        // that are installed.
-        copy_binary(binary, &layout.current_binary()?)?;
-    } else {
-        let out = Command::new(binary)
-            .args(["install", "--no-start", "--prefix"])
-            .arg(layout.prefix())
-            // Variables such as PONTOON_MAX_PODS would replace the saved options.
-            .env_clear()
-            .output()
-            .context("run the new binary")?;
-        if !out.status.success() {
-            bail!(
-                "the new binary cannot install itself: {}",
-                String::from_utf8_lossy(&out.stderr).trim()
-            );
-        }
+    let out = Command::new(binary)
+        .args(["install", "--no-start", "--prefix"])
+        .arg(layout.prefix())
+        // Variables such as PONTOON_MAX_PODS would replace the saved options.
+        .env_clear()
+        .output()
+        .context("run the new binary")?;
+    if !out.status.success() {
+        bail!(
+            "the new binary cannot install itself: {}",
+            String::from_utf8_lossy(&out.stderr).trim()
+        );
     }
     let run_dir = EnvironmentFile::read(layout)?.run_dir();
     service::running().context(NO_SERVICE_MANAGER)?.restart(&run_dir)?;
@@ -274,19 +257,6 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-
-    #[test]
-    fn the_rollback_advice_matches_the_installed_version() {
-        // The binary `true` accepts all arguments, as if it had `upgrade --rollback`; `false`
-        // none.
-        let advice = |binary| rollback_advice(Path::new(binary), "0.0.1", Path::new("/p/previous"));
-        assert_eq!(advice("true"), "`pontoon upgrade --rollback` returns to the previous version.");
-        let older = advice("false");
-        assert!(
-            older.contains("0.0.1 has no") && older.contains("`/p/previous install`"),
-            "{older}"
-        );
-    }
 
     #[test]
     fn a_node_must_be_as_healthy_as_before() {

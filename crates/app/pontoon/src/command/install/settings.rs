@@ -127,6 +127,12 @@ impl EnvironmentFile {
         split_words(self.get(OPTIONS).unwrap_or_default())
     }
 
+    /// The value of `--protocol`, or else of its variable.
+    pub(super) fn pinned_protocol(&self) -> Option<u32> {
+        let words = self.options();
+        option_value(&words, "--protocol").or_else(|| self.get("PONTOON_PROTOCOL"))?.parse().ok()
+    }
+
     pub(crate) fn data_dir(&self) -> PathBuf {
         self.dir("--data-dir", DATA_DIR, cli::DATA_DIR)
     }

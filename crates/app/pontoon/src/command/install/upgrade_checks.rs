@@ -3,27 +3,38 @@
 //! They can't be part of `upgrade`, because the old binary runs that command. It calls `install
 //! --no-start` of the new binary on each node, and prints the error if that fails. The daemon that
 //! the checks ask is still the old one, so they may only use requests that it knows.
+//!
+//! A package's `postinst` runs them before it restarts the daemon. Its `preinst` runs before the new
+//! binary is unpacked, and so repeats those for old nodes, protocols and pods in shell.
 
 mod old_nodes;
+mod this_node;
 
 use anyhow::bail;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pontoon_admin_types::cluster::status::Status;
+use semver::Version;
 
 use super::settings::EnvironmentFile;
 use crate::client::DaemonClient;
 use crate::command::upgrade::get_with_timeout;
 
 /// All checks, in the order of their messages.
-const CHECKS: &[Check] = &[|server| old_nodes::check(server).boxed()];
+const CHECKS: &[Check] = &[
+    |server| old_nodes::check(server).boxed(),
+    |server| this_node::check_protocol(server).boxed(),
+    |server| this_node::check_pods(server).boxed(),
+];
 
 /// Returns the reasons to refuse the upgrade. Each names what it is about, and says what to do.
 type Check = for<'s> fn(&'s Server) -> BoxFuture<'s, anyhow::Result<Vec<String>>>;
 
 /// The server before the upgrade.
 struct Server {
-    /// `None` if no daemon is running, as in an offline upgrade.
+    /// The options with which the daemon has run so far.
+    saved: EnvironmentFile,
+    /// `None` unless a daemon of an older version responds. In an offline upgrade, none does.
     daemon: Option<RunningDaemon>,
 }
 
@@ -33,13 +44,12 @@ struct RunningDaemon {
 }
 
 impl Server {
-    async fn inspect(settings: &EnvironmentFile) -> anyhow::Result<Self> {
-        let client = DaemonClient::new(&settings.run_dir());
-        if !client.is_up().await {
-            return Ok(Self { daemon: None });
-        }
-        let status = get_with_timeout(&client, "/pontoon/v1/status").await?;
-        Ok(Self { daemon: Some(RunningDaemon { client, status }) })
+    async fn inspect(saved: &EnvironmentFile) -> Self {
+        let client = DaemonClient::new(&saved.run_dir());
+        // `install` is also how you change options, roll back, or replace a daemon that hangs.
+        let status = get_with_timeout::<Status>(&client, "/pontoon/v1/status").await.ok();
+        let status = status.filter(|status| is_older(&status.version, env!("CARGO_PKG_VERSION")));
+        Self { saved: saved.clone(), daemon: status.map(|status| RunningDaemon { client, status }) }
     }
 
     /// The running daemon, if it is a manager. Only managers know the whole cluster.
@@ -48,12 +58,17 @@ impl Server {
     }
 }
 
+/// Whether `version` is older than `other`. An unknown version isn't.
+fn is_older(version: &str, other: &str) -> bool {
+    matches!((Version::parse(version), Version::parse(other)), (Ok(a), Ok(b)) if a < b)
+}
+
 /// Runs all checks on the server that has these saved settings.
 ///
 /// # Errors
 /// With all reasons to refuse the upgrade.
 pub(super) async fn run(settings: &EnvironmentFile) -> anyhow::Result<()> {
-    let server = Server::inspect(settings).await?;
+    let server = Server::inspect(settings).await;
     let mut reasons = Vec::new();
     for check in CHECKS {
         reasons.extend(check(&server).await?);
@@ -62,7 +77,7 @@ pub(super) async fn run(settings: &EnvironmentFile) -> anyhow::Result<()> {
         return Ok(());
     }
     bail!(
-        "this server can't be upgraded to {} yet, and nothing was installed:\n- {}",
+        "this server can't be upgraded to {} yet:\n- {}",
         env!("CARGO_PKG_VERSION"),
         reasons.join("\n- ")
     )

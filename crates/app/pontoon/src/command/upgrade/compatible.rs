@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, bail};
 use pontoon_admin_types::cluster::status::Status;
+use pontoon_config::OLDEST_PROTOCOL;
 
 use crate::command::install::EnvironmentFile;
 
@@ -27,9 +28,9 @@ pub(super) fn check(
             "pontoon {version} does not support the options in /etc/default/pontoon; change them first"
         )
     })?;
-    // The status of a worker has none, because workers do not use the managers' protocol.
-    let protocol = status.cluster_protocol.unwrap_or(1);
-    if protocol > 1 && accepts(binary, &["daemon", &format!("--protocol={protocol}")]).is_err() {
+    // A worker doesn't know the cluster's protocol, but its managers need at least this one.
+    let protocol = status.cluster_protocol.unwrap_or(OLDEST_PROTOCOL);
+    if accepts(binary, &["daemon", &format!("--protocol={protocol}")]).is_err() {
         bail!(
             "the cluster's data uses protocol version {protocol}, which pontoon {version} does \
              not support. Use a newer binary. To run {version} anyway, restore a backup from \
@@ -45,7 +46,7 @@ pub(super) fn check(
 ///
 /// # Errors
 /// The binary's error message.
-pub(super) fn accepts(binary: &Path, arguments: &[&str]) -> anyhow::Result<()> {
+fn accepts(binary: &Path, arguments: &[&str]) -> anyhow::Result<()> {
     let out = Command::new(binary).args(arguments).arg("--help").env_clear().output()?;
     if out.status.success() {
         return Ok(());
@@ -62,8 +63,8 @@ mod tests {
     use super::*;
     use crate::command::install::Layout;
 
-    /// A stub of the first release, which has neither `--protocol` nor `--max-pods`.
-    const FIRST_RELEASE: &str = "#!/bin/sh\nfor word; do\ncase $word in --protocol*|--max-pods*) \
+    /// A stub of a release that has neither protocol 11 nor `--max-pods`.
+    const OLD_RELEASE: &str = "#!/bin/sh\nfor word; do\ncase $word in --protocol=11|--max-pods*) \
                          echo \"error: unexpected argument '$word'\" >&2; exit 2;; esac\ndone\n";
 
     #[test]
@@ -72,7 +73,7 @@ mod tests {
         let binary = root.path().join("pontoon");
         // A child writes it. A command that another test starts would inherit a descriptor of this
         // process, and a file cannot be executed while it is open for writing.
-        let write = ["-c", "printf %s \"$0\" > \"$1\"", FIRST_RELEASE];
+        let write = ["-c", "printf %s \"$0\" > \"$1\"", OLD_RELEASE];
         assert!(Command::new("sh").args(write).arg(&binary).status().unwrap().success());
         fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
         fs::create_dir_all(root.path().join("etc/default")).unwrap();
@@ -81,13 +82,13 @@ mod tests {
             let status = Status { cluster_protocol, ..Status::default() };
             let text = format!("PONTOON_OPTIONS=\"{options}\"\n");
             fs::write(root.path().join("etc/default/pontoon"), text).unwrap();
-            check(&binary, "0.1.0", &EnvironmentFile::read(&layout).unwrap(), &status)
+            check(&binary, "0.6.0", &EnvironmentFile::read(&layout).unwrap(), &status)
         };
-        check("--node-name=a", Some(1)).unwrap();
+        check("--node-name=a", Some(10)).unwrap();
         check("", None).unwrap();
         let refused = format!("{:#}", check("--max-pods=9", None).unwrap_err());
         assert!(refused.contains("/etc/default/pontoon") && refused.contains("'--max-pods=9'"));
-        let refused = check("", Some(2)).unwrap_err().to_string();
-        assert!(refused.contains("version 2") && refused.contains("backup"), "{refused}");
+        let refused = check("", Some(11)).unwrap_err().to_string();
+        assert!(refused.contains("version 11") && refused.contains("backup"), "{refused}");
     }
 }

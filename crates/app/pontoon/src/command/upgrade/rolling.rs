@@ -21,7 +21,7 @@ use tokio_util::io::ReaderStream;
 
 use super::get_with_timeout;
 use crate::binaries::{Binaries, is_own};
-use crate::client::{DaemonClient, error_for_status, is_not_found, request};
+use crate::client::{DaemonClient, error_for_status, request};
 
 /// The interval of checks of another node's upgrade.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,7 +46,7 @@ fn foreign_binaries(
 ) -> anyhow::Result<BTreeMap<String, PathBuf>> {
     let mut foreign = BTreeMap::new();
     for node in &nodes.nodes {
-        // Earlier versions do not list it.
+        // A node that is still joining has not reported it.
         let Some(architecture) = node.architecture.as_deref().filter(|it| !is_own(it)) else {
             continue;
         };
@@ -86,7 +86,6 @@ fn upgrade_order(nodes: &NodeList) -> anyhow::Result<Vec<String>> {
 /// Whether the node can run pods. It does not have to take new ones: an upgrade does not wait until
 /// someone opens the node's firewall.
 fn keeps_pods(node: &NodeSummary) -> bool {
-    // The first release does not report `keepsPods`.
     node.status == "Ready" || node.keeps_pods
 }
 
@@ -111,15 +110,9 @@ pub(super) async fn upgrade_node(
     for _ in 0..CHECKS_MAX {
         tick.tick().await;
         if !has_ended {
-            let progress: UpgradeProgress = match get_with_timeout(client, &path).await {
-                Ok(progress) => progress,
-                // This is a downgrade to the first release, which has no such request: it runs now.
-                Err(error) if is_not_found(&error) => {
-                    has_ended = true;
-                    continue;
-                }
-                // The daemon is restarting.
-                Err(_) => continue,
+            // This fails while the daemon is restarting.
+            let Ok(progress) = get_with_timeout::<UpgradeProgress>(client, &path).await else {
+                continue;
             };
             has_ended = !progress.running;
             let output = progress.said.unwrap_or_default();
