@@ -123,9 +123,7 @@ impl Stack {
     #[must_use]
     pub fn limited_writer(&self) -> Option<&str> {
         let annotations = self.metadata.annotations.as_ref()?;
-        // Managers of 0.5.0 set only the second annotation.
-        let names = [ANNOTATION_LIMITED_WRITER, ANNOTATION_VARIABLES_SET_BY];
-        names.into_iter().find_map(|name| annotations.get(name)).map(String::as_str)
+        annotations.get(ANNOTATION_LIMITED_WRITER).map(String::as_str)
     }
 
     /// When it has last had a commit or a deployment, or else was created.

@@ -2,7 +2,9 @@
 
 mod backup_inventory;
 mod context;
+mod limited_writers;
 mod load_balancer_annotations;
+mod node_ports;
 mod runner;
 mod stack_grants;
 mod stack_pins;
@@ -17,9 +19,9 @@ pub use context::{Context, Failure};
 pub use runner::Migrator;
 
 /// All migrations, in the order in which they run. Add new ones at the end.
-pub const MIGRATIONS: &[Migration] = &[
+pub const MIGRATIONS: &[Migration] = &[node_ports::MIGRATION,
     stack_grants::MIGRATION,
-    stack_pins::MIGRATION,
+    stack_pins::MIGRATION, limited_writers::MIGRATION,
     backup_inventory::MIGRATION,
     traefik_ingresses::MIGRATION,
     load_balancer_annotations::MIGRATION,

@@ -44,8 +44,8 @@ const LOWER_BAND: u32 = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Allocation {
     Address(Ipv4Addr),
-    /// For this protocol, such as `TCP`. `None` is all of them, as 0.1.0 stored its allocations.
-    NodePort(u16, Option<&'static str>),
+    /// For this protocol, such as `TCP`.
+    NodePort(u16, &'static str),
     Member(Uuid, Ipv4Addr),
     PodRange(Ipv4Net),
 }
@@ -55,41 +55,22 @@ impl Allocation {
     pub(crate) fn key(self) -> String {
         match self {
             Self::Address(address) => format!("{ADDRESS_PREFIX}{address}"),
-            Self::NodePort(port, None) => format!("{PORT_PREFIX}{port}"),
-            Self::NodePort(port, Some(protocol)) => format!("{PORT_PREFIX}{port}/{protocol}"),
+            Self::NodePort(port, protocol) => format!("{PORT_PREFIX}{port}/{protocol}"),
             Self::Member(network, address) => format!("{NETWORK_PREFIX}{network}/{address}"),
             Self::PodRange(range) => format!("{POD_RANGES_PREFIX}{range}"),
-        }
-    }
-
-    /// The keys of which none may exist when this is allocated.
-    pub(crate) fn conflicting_keys(self) -> Vec<Range> {
-        let key = self.key();
-        match self {
-            Self::NodePort(port, Some(_)) => {
-                vec![Range::key(Self::NodePort(port, None).key()), Range::key(key)]
-            }
-            // With those for one protocol: `0` follows `/`.
-            Self::NodePort(_, None) => {
-                vec![Range { end: Some(format!("{key}0").into()), ..Range::key(key) }]
-            }
-            Self::Address(_) | Self::Member(..) | Self::PodRange(_) => vec![Range::key(key)],
         }
     }
 }
 
 /// Reads which of these new allocations others have. [`taken`] evaluates the responses.
 pub(crate) fn lookups(added: &BTreeSet<Allocation>) -> impl Iterator<Item = Op> {
-    let lookup = |range: Range| Op::Range(Range { keys_only: true, ..range });
-    added.iter().flat_map(|allocation| allocation.conflicting_keys()).map(lookup)
+    added.iter().map(|new| Op::Range(Range { keys_only: true, ..Range::key(new.key()) }))
 }
 
 /// The first of these new allocations that another object has.
 pub(crate) fn taken(added: &BTreeSet<Allocation>, responses: &[OpResponse]) -> Option<Allocation> {
-    // One for each lookup.
-    let copies = |allocation: &Allocation| vec![*allocation; allocation.conflicting_keys().len()];
-    let mut lookups = added.iter().flat_map(copies).zip(responses);
-    lookups.find(|(_, response)| has_keys(response)).map(|(allocation, _)| allocation)
+    let mut lookups = added.iter().zip(responses);
+    lookups.find(|(_, response)| has_keys(response)).map(|(allocation, _)| *allocation)
 }
 
 /// Whether a range was read that has keys.
@@ -136,9 +117,8 @@ impl AllocationChanges {
 
     /// The conditions of the transaction: above all, nobody else has the new allocations.
     pub(crate) fn compares(&self) -> impl Iterator<Item = Compare> {
-        let absent = |range: Range| Compare { end: range.end, ..Compare::absent(range.key) };
-        let conflicting = self.added.iter().flat_map(|allocation| allocation.conflicting_keys());
-        conflicting.map(absent).chain(self.conditions.iter().cloned())
+        let absent = self.added.iter().map(|allocation| Compare::absent(allocation.key()));
+        absent.chain(self.conditions.iter().cloned())
     }
 
     /// The write operations. The value of an allocation is the key of the object that has it.
@@ -165,18 +145,14 @@ async fn allocated(storage: &Storage, prefix: &str) -> Result<BTreeSet<Bytes>, S
     Ok(response.kvs.iter().map(|kv| kv.key.clone()).collect())
 }
 
-/// The stored allocations that exclude this one.
-pub(crate) async fn conflicting_allocations(
+/// The stored record of an allocation, if an object has it.
+pub(crate) async fn stored_allocation(
     storage: &Storage,
     allocation: Allocation,
     read: Read,
-) -> Result<Vec<Arc<KeyValue>>, Status> {
-    let mut stored = Vec::new();
-    for range in allocation.conflicting_keys() {
-        let response = storage.store().range(range, read).await.map_err(|e| read_error(&e))?;
-        stored.extend(response.kvs);
-    }
-    Ok(stored)
+) -> Result<Option<Arc<KeyValue>>, Status> {
+    let response = storage.store().range(Range::key(allocation.key()), read).await;
+    Ok(response.map_err(|e| read_error(&e))?.kvs.pop())
 }
 
 /// The first candidate that is not allocated, as far as this member knows. `allocation` makes
@@ -188,17 +164,12 @@ pub(crate) async fn first_free<T: Copy + Send>(
     allocation: impl Fn(T) -> Allocation + Send,
 ) -> Result<Option<T>, Status> {
     for candidate in candidates.clone().take(LOOKUPS) {
-        if conflicting_allocations(storage, allocation(candidate), Read::Local).await?.is_empty() {
+        if stored_allocation(storage, allocation(candidate), Read::Local).await?.is_none() {
             return Ok(Some(candidate));
         }
     }
     let allocated = allocated(storage, prefix).await?;
-    let is_free = |candidate: &T| {
-        allocation(*candidate)
-            .conflicting_keys()
-            .iter()
-            .all(|range| !allocated.contains(&range.key))
-    };
+    let is_free = |candidate: &T| !allocated.contains(allocation(*candidate).key().as_bytes());
     Ok(candidates.skip(LOOKUPS).find(is_free))
 }
 

@@ -1,8 +1,7 @@
 //! [`Allocator`]: decides what a write allocates, and releases what no object has.
 //!
-//! The transaction that deletes an object releases its allocations. So only two sorts are left
-//! over: those of objects that someone has deleted by hand, as with `etcdctl del`, and node ports
-//! that a former version has allocated for all protocols. The object then gets those that it uses.
+//! The transaction that deletes an object releases its allocations. So only those of
+//! objects that someone has deleted by hand are left over, as with `etcdctl del`.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +11,7 @@ use pontoon_model::names;
 use pontoon_model::object::{BadObject, Object};
 use pontoon_model::resource::{ALL, Admission, NAMESPACES, Resource};
 use pontoon_model::status::Status;
-use pontoon_store::{Compare, DeleteRange, KeyValue, Put, Range, Read, Txn, prefix_end};
+use pontoon_store::{Compare, DeleteRange, KeyValue, Range, Read, Txn, prefix_end};
 use serde_json::Value;
 use tokio::sync::Mutex;
 
@@ -20,7 +19,7 @@ use crate::allocation::networks;
 use crate::allocation::ranges::ServiceRanges;
 use crate::allocation::service::ServiceAllocator;
 use crate::allocation::{
-    Allocation, AllocationChanges, PREFIX, conflicting_allocations, pod_range, widening,
+    Allocation, AllocationChanges, PREFIX, pod_range, stored_allocation, widening,
 };
 use crate::error::read_error;
 use crate::options::WrittenPart;
@@ -166,19 +165,17 @@ impl<'s> Allocator<'s> {
         Ok(all)
     }
 
-    /// Releases the stored allocations that keep the object with the key `holder` from this one.
+    /// Releases the stored allocation that keeps the object with the key `holder` from this one.
     /// Returns false if another object has it.
     pub(crate) async fn release_for(
         &self,
         holder: &str,
         allocation: Allocation,
     ) -> Result<bool, Status> {
-        let mut is_free = true;
-        for stored in conflicting_allocations(self.storage, allocation, Read::Linearizable).await? {
-            // A concurrent change may have given it to the object itself.
-            is_free &= self.release_orphan(&stored).await? || stored.value == holder;
-        }
-        Ok(is_free)
+        let stored = stored_allocation(self.storage, allocation, Read::Linearizable).await?;
+        let Some(stored) = stored else { return Ok(true) };
+        // A concurrent change may have given it to the object itself.
+        Ok(self.release_orphan(&stored).await? || stored.value == holder)
     }
 
     /// Releases an allocation, if its object does not have it. Returns whether it did.
@@ -203,12 +200,6 @@ impl<'s> Allocator<'s> {
             return Ok(false);
         }
         txn.compare.push(Compare::unchanged(holder.clone(), stored.mod_revision));
-        // The object has a port for some protocols only.
-        for replacement in used {
-            if replacement.conflicting_keys().iter().any(|range| range.key == key) {
-                txn = txn.then(Put::new(replacement.key(), holder.clone()));
-            }
-        }
         Ok(self.storage.commit(txn).await?.succeeded)
     }
 }

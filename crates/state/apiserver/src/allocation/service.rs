@@ -141,7 +141,7 @@ impl ServiceAllocator<'_> {
 
     /// The node port of one of a service's ports, if it has one.
     fn port_allocation(&self, port: &Value) -> Option<Allocation> {
-        Some(Allocation::NodePort(node_port(port)?, Some(protocol(port))))
+        Some(Allocation::NodePort(node_port(port)?, protocol(port)))
     }
 
     /// Allocates the cluster IP and node ports that the Service lacks, and returns the changes to
@@ -262,7 +262,7 @@ impl ServiceAllocator<'_> {
         };
         let candidates = (0..count).map(port).filter(|port| !is_used(port));
         first_free(self.storage, PORT_PREFIX, candidates, |port| {
-            Allocation::NodePort(port, Some(protocol))
+            Allocation::NodePort(port, protocol)
         })
         .await
     }
@@ -343,7 +343,7 @@ pub(crate) fn already_allocated(name: &str, service: &Value, allocation: Allocat
         }
         Allocation::NodePort(number, allocated) => {
             let is_meant = |port: &Value| {
-                node_port(port) == Some(number) && allocated.is_none_or(|one| one == protocol(port))
+                node_port(port) == Some(number) && allocated == protocol(port)
             };
             let ports = service.pointer("/spec/ports").and_then(Value::as_array);
             let index = ports.and_then(|ports| ports.iter().position(is_meant));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use pontoon_model::resource::{NODES, SERVICES};
-use pontoon_store::{DeleteRange, Put, Range, Read, Txn};
+use pontoon_store::{Range, Read};
 use serde_json::{Value, json};
 
 use super::{ObjectsFixture, assert_refused, fixture, service};
@@ -240,30 +240,6 @@ async fn a_node_port_can_belong_to_one_service_for_each_protocol() {
     assert_eq!(allocated_ports(&fixture).await, ["30053/TCP", "30053/UDP"]);
     fixture.remove(SERVICES, "tcp", &DeleteOptions::default()).await.unwrap();
     assert!(allocated_ports(&fixture).await.is_empty());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn node_ports_of_former_versions_keep_only_their_protocol() {
-    let fixture = fixture().await;
-    for (name, port) in [("a", 30051), ("b", 30052), ("c", 30053)] {
-        fixture.make(SERVICES, service_at(name, "UDP", port)).await.unwrap();
-        // As a former version has stored it.
-        let key = format!("/pontoon/reservations/node-port/{port}");
-        let former = Put::new(key.clone(), SERVICES.key(Some("default"), name));
-        let txn = Txn::new().then(DeleteRange::key(format!("{key}/UDP"))).then(former);
-        fixture.store().txn(txn).await.unwrap();
-    }
-    assert_eq!(allocated_ports(&fixture).await, ["30051", "30052", "30053"]);
-    // `a` keeps its port, and another service gets the rest.
-    let taken = fixture.make(SERVICES, service_at("d", "UDP", 30051)).await;
-    assert_refused(taken, 422, "provided port is already allocated");
-    fixture.make(SERVICES, service_at("d", "TCP", 30051)).await.unwrap();
-    // The port of `b` is free after its deletion.
-    fixture.remove(SERVICES, "b", &DeleteOptions::default()).await.unwrap();
-    fixture.make(SERVICES, service_at("e", "UDP", 30052)).await.unwrap();
-    assert_eq!(fixture.allocator().release_orphans().await.unwrap(), 1, "the port of `c`");
-    let allocated = ["30051/TCP", "30051/UDP", "30052/UDP", "30053/UDP"];
-    assert_eq!(allocated_ports(&fixture).await, allocated);
 }
 
 #[tokio::test(flavor = "multi_thread")]
