@@ -41,7 +41,8 @@ mod tests {
         ];
         let store = TestStore::new().await;
         for (name, annotations, _) in &cases {
-            let metadata = json!({"namespace": "default", "name": name, "annotations": annotations});
+            let metadata =
+                json!({"namespace": "default", "name": name, "annotations": annotations});
             store.put(STACKS, json!({"metadata": metadata})).await;
         }
 
@@ -49,7 +50,10 @@ mod tests {
 
         for (name, _, writer) in cases {
             let stack = store.get(STACKS, "default", name).await;
-            assert_eq!(stack["metadata"]["annotations"][ANNOTATION_LIMITED_WRITER], writer, "{name}");
+            assert_eq!(
+                stack["metadata"]["annotations"][ANNOTATION_LIMITED_WRITER], writer,
+                "{name}"
+            );
         }
     }
 }

@@ -6,7 +6,6 @@ use std::fs::{self, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use pontoon_container::{Mount, Rootfs};
 
@@ -43,24 +42,9 @@ const WITH_TOKEN: SharedLayer = SharedLayer {
 };
 /// The files of all layers.
 const FILES: [&str; 3] = ["etc/hostname", "etc/hosts", "etc/resolv.conf"];
-/// The file that is written at the first start of a version which gives the directories of a
-/// `subPath` the mode of their volume. It is empty unless an earlier version has run before.
-const UPGRADED: &str = "upgraded";
-
-/// When the node was upgraded from a version that gave all directories of a `subPath` one mode.
-pub(crate) fn upgraded(data_dir: &Path) -> Option<SystemTime> {
-    let file = fs::metadata(data_dir.join(DIRECTORY).join(UPGRADED)).ok()?;
-    file.modified().ok().filter(|_| file.len() > 0)
-}
 
 /// Creates the layers, or completes them.
 pub(crate) fn create(data_dir: &Path) -> io::Result<()> {
-    let directory = data_dir.join(DIRECTORY);
-    if !directory.join(UPGRADED).exists() {
-        let had_pods = data_dir.join("pods").exists();
-        fs::create_dir_all(&directory)?;
-        fs::write(directory.join(UPGRADED), if had_pods { "yes\n" } else { "" })?;
-    }
     for layer in [PLAIN, DOCKER, WITH_TOKEN] {
         let root = data_dir.join(DIRECTORY).join(layer.name);
         for directory in layer.directories.iter().map(|path| root.join(path)) {
@@ -109,19 +93,6 @@ mod tests {
     use pontoon_container::MountKind;
 
     use super::*;
-
-    #[test]
-    fn only_a_node_that_had_pods_before_the_first_start_was_upgraded() {
-        for had_pods in [false, true] {
-            let dir = tempfile::tempdir().unwrap();
-            if !had_pods {
-                create(dir.path()).unwrap();
-            }
-            fs::create_dir(dir.path().join("pods")).unwrap();
-            create(dir.path()).unwrap();
-            assert_eq!(upgraded(dir.path()).is_some(), had_pods);
-        }
-    }
 
     #[test]
     fn containers_with_a_token_have_a_place_for_it() {

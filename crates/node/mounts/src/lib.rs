@@ -18,7 +18,6 @@ mod ephemeral;
 mod error;
 pub mod fill;
 mod handover;
-pub mod hidden_files;
 pub mod host_mounts;
 mod host_path;
 mod kubelet_logs;

@@ -18,7 +18,6 @@ mod endpoints;
 mod event_recorder;
 mod handover;
 mod health;
-mod hidden_files;
 mod hostname;
 mod named_volumes;
 mod networks;

@@ -342,9 +342,8 @@ pub(crate) fn already_allocated(name: &str, service: &Value, allocation: Allocat
             invalid_value("spec.clusterIPs", &format!("[\"{address}\"]"), &why)
         }
         Allocation::NodePort(number, allocated) => {
-            let is_meant = |port: &Value| {
-                node_port(port) == Some(number) && allocated == protocol(port)
-            };
+            let is_meant =
+                |port: &Value| node_port(port) == Some(number) && allocated == protocol(port);
             let ports = service.pointer("/spec/ports").and_then(Value::as_array);
             let index = ports.and_then(|ports| ports.iter().position(is_meant));
             let field = format!("spec.ports[{}].nodePort", index.unwrap_or(0));

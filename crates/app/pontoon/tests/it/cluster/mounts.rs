@@ -100,16 +100,8 @@ fn a_claim_below_a_later_volume_gets_the_data(world: &World) {
     start_pod(world, "writer", &volumes, &mounts);
     shell(world, "writer", "touch /app/own /app/data/a /run/app/b /srv/data/c");
     shell(world, "writer", "grep -q . /run/secrets/kubernetes.io/serviceaccount/token");
-    // In an earlier version, this list had put the files of `/all/one` into the claim.
-    fs::write(world.data_dir("a").join("mount-points/upgraded"), "yes").unwrap();
     start_pod(world, "reader", &volumes, &[["empty", "/all/one", ""], ["claim", "/all", ""]]);
     assert_eq!(shell(world, "reader", "ls /all/*/*"), "/all/four/c\n/all/three/b\n");
-    let event = wait_until("an event names the hidden files", || {
-        let events = world.kubectl_get("a", &["events", "--field-selector", "reason=HiddenFiles"]);
-        events["items"][0]["message"].as_str().map(str::to_owned)
-    });
-    let place = event.split(" a:").nth(1).and_then(|rest| rest.split(',').next()).unwrap();
-    assert!(fs::exists(format!("{place}/two/a")).unwrap(), "{event}");
 }
 
 fn mounts_below_a_config_map_outlast_its_update(world: &World) {

@@ -58,11 +58,6 @@ impl PodWorker {
             }
         }
         self.publish_ports();
-        for info in list.iter().filter(|info| info.state == ContainerPhase::Running) {
-            if let Some((name, _)) = parse_container_id(&info.id) {
-                self.report_hidden_files(name).await;
-            }
-        }
         info!(containers = list.len(), "pod recovered");
     }
 

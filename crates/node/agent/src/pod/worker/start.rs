@@ -213,7 +213,6 @@ impl PodWorker {
             sandbox.delete(&id).await.map_err(ContainerStartError::Create)?;
             return Err(error.into());
         }
-        self.report_hidden_files(name).await;
         if let Err(error) = fill(new_volumes, sandbox.rootfs_path(&id)).await {
             sandbox.delete(&id).await.map_err(ContainerStartError::Create)?;
             let text = format!("cannot copy the image's files to a new volume: {error}");
