@@ -14,6 +14,7 @@ mod releases;
 mod scripts;
 mod ssh_machines;
 mod terminal;
+mod workload;
 mod world;
 
 fn main() -> std::process::ExitCode {

@@ -14,6 +14,7 @@ use self::cert_manager::an_installed_cert_manager_keeps_its_secrets_and_challeng
 use self::gate::Gate;
 use self::servers::{DNS_PORT, PEBBLE_PORT, SECRET, Servers, curl};
 use crate::harness::scenario;
+use crate::workload::{Exposure, Workload};
 use crate::world::{CommandOutput, World, cluster_of_managers, text, wait_until};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
@@ -69,7 +70,7 @@ fn set_up_with_knot() -> Option<Sites> {
 impl Sites {
     fn new(nodes: &[&str], start: impl FnOnce(&mut Servers)) -> Option<Self> {
         let world = cluster_of_managers(nodes)?;
-        world.pontoon("a", &["run", "web", "--image", IMAGE, "--port", "8080"]).expect_ok();
+        world.run_app("a", "web", &Workload::hello().port(8080, 8080));
         let mut servers = Servers::beside(&world, "a");
         start(&mut servers);
         Some(Self { gate: Gate::start(&servers), servers, world })
@@ -189,8 +190,8 @@ fn one_line_gives_https_through_every_node(sites: &Sites) {
     let create = ["service", "create", "--detach", "--name", "blog", "--replicas", "3"];
     let create = [&create[..], &["--hostname", "blog", "--label", label, IMAGE]].concat();
     world.docker("a", &create).expect_ok();
-    let run = ["run", "shop", "--image", IMAGE, "--port", "8080", "--host", hosts[1]];
-    world.pontoon("b", &run).expect_ok();
+    let shop = Workload::hello().port(8080, 8080).exposed(Exposure::Host(hosts[1]));
+    world.run_app("b", "shop", &shop);
     sites.create_ingress("wiki", hosts[2], None);
     for (host, application) in hosts.iter().zip(["blog", "shop", "web"]) {
         sites.wait_for_site(host, &NODES, "root.pem", application);

@@ -8,6 +8,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use crate::harness::tests;
+use crate::workload::Workload;
 use crate::world::{World, machines_with_variable, wait_until};
 
 tests![no_other_program_is_executed];
@@ -33,7 +34,7 @@ fn no_other_program_is_executed() {
         world.pontoon("a", &["init"]).expect_ok();
         world.join("b", "a", "worker").expect_ok();
         world.wait_for_nodes("a", 2);
-        world.pontoon("a", &["run", "hello", "--replicas", "4", "--port", "80:8080"]).expect_ok();
+        world.run_app("a", "hello", &Workload::hello().replicas(4).port(80, 8080));
         let (client_pod, _) = world.wait_for_pods("a", "hello", 4).remove(0);
         wait_until("the service answers", || {
             world.responding_pod("a", &client_pod, "http://hello/").map(drop)

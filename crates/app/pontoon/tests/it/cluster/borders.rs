@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::etcd::{etcdctl, machines_with_etcd};
 use crate::api::send_request;
 use crate::harness::{require, scenario};
+use crate::workload::Workload;
 use crate::world::{World, in_network, wait_until};
 
 scenario!(one_address: start => [
@@ -31,8 +32,7 @@ fn start() -> Option<World> {
     world.pontoon("a", &["init"]).expect_ok();
     world.join("b", "a", "worker").expect_ok();
     world.wait_for_nodes("a", 2);
-    let run = ["run", "web", "--image", "pontoon.local/hello", "--replicas", "2", "--port", "8080"];
-    world.pontoon("a", &run).expect_ok();
+    world.run_app("a", "web", &Workload::hello().replicas(2).port(8080, 8080));
     world.wait_for_pods("a", "web", 2);
     Some(world)
 }

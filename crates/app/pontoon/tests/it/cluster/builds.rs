@@ -25,7 +25,6 @@ scenario!(two_nodes: set_up => [
     a_container_is_committed,
     failures_name_their_cause,
     own_commands::build_needs_no_docker,
-    own_commands::compose_replaces_what_has_changed,
     guest::secrets_stay_in_their_step,
     guest::no_name_leads_out_of_the_context,
     guest::urls_are_fetched_by_the_guest,

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::etcd::{address, etcdctl, machines_with_etcd};
 use crate::harness::{require, scenario};
 use crate::terminal::Background;
+use crate::workload::Workload;
 use crate::world::{CommandOutput, World, text, wait_until};
 
 scenario!(rotation: set_up => [
@@ -45,7 +46,7 @@ fn set_up() -> Option<Cluster> {
     world.pontoon("a", &["init"]).expect_ok();
     world.join("b", "a", "manager").expect_ok();
     world.wait_for_nodes("a", 2);
-    world.pontoon("a", &["run", "hello", "--replicas", "2", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().replicas(2).port(80, 8080));
     let pods = world.wait_for_pods("a", "hello", 2);
     wait_for_service(&world, &pods);
     wait_for_api_in_pods(&world, &pods);
@@ -230,7 +231,7 @@ fn nodes_and_pods_use_the_new_ca(Cluster { world, pods, .. }: &Cluster) {
     wait_for_service(world, pods);
     world.kill_daemon("b");
     world.wait_for_nodes("b", 3);
-    world.pontoon("a", &["run", "more", "--replicas", "3"]).expect_ok();
+    world.run_app("a", "more", &Workload::hello().replicas(3));
     let more_pods = world.wait_for_pods("a", "more", 3);
     wait_for_trusted_cas(world, 1);
     wait_for_api_in_pods(world, pods);
@@ -252,7 +253,7 @@ fn force_finishes_without_a_manager(Cluster { world, .. }: &Cluster) {
 fn force_finishes_without_a_worker(Cluster { world, .. }: &Cluster) {
     world.pontoon("b", &["leave"]).expect_ok();
     finish_without_c(world, &["a"]);
-    world.pontoon("a", &["run", "again", "--replicas", "2"]).expect_ok();
+    world.run_app("a", "again", &Workload::hello().replicas(2));
     let pods = world.wait_for_pods("a", "again", 2);
     assert!(pods.iter().any(|(_, node)| node == "c"), "{pods:?}");
 }
@@ -272,7 +273,7 @@ fn the_key_of_tokens_is_replaced(Cluster { world, .. }: &Cluster) {
     // New pods have tokens of the new key, and a daemon that starts renews those of its pods.
     ["a", "c"].iter().for_each(|node| world.kill_daemon(node));
     wait_for_api_in_pods(world, pods);
-    world.pontoon("a", &["run", "late", "--replicas", "2"]).expect_ok();
+    world.run_app("a", "late", &Workload::hello().replicas(2));
     wait_for_api_in_pods(world, &world.wait_for_pods("a", "late", 2));
 }
 

@@ -11,6 +11,7 @@ use super::etcd::{address, etcdctl, machines_with_etcd_and};
 use crate::api::send_request;
 use crate::harness::{require, scenario};
 use crate::terminal::Background;
+use crate::workload::Workload;
 use crate::world::{CURL_FOR_REFUSAL, CommandOutput, World, run_with_input, text, wait_until};
 
 scenario!(two_managers: set_up => [
@@ -173,7 +174,7 @@ fn all_certificates_are_revoked_and_replaced(Cluster { world, .. }: &Cluster) {
 
 /// Starts two requests to manager b that stay open: a watch, and `exec` with a server in a pod.
 fn start_open_requests(world: &World, kubeconfig: &str) -> [Background; 2] {
-    world.pontoon("a", &["run", "hello"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello());
     let (pod, _) = world.wait_for_pods("a", "hello", 1).remove(0);
     let start = |args: &[&str]| Background::spawn(&mut kubectl(world, "b", kubeconfig, args));
     // It prints the events of the watch itself, and no list before it.

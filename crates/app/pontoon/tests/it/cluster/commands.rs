@@ -10,12 +10,12 @@ use std::process::{Command, Stdio};
 use super::saved_images;
 use crate::harness::{require, scenario, tests};
 use crate::terminal::{Background, wait_for_exit};
+use crate::workload::Workload;
 use crate::world::{CommandOutput, World, binary, cluster_of_managers, text, wait_until};
 
 tests![the_demo_succeeds_and_cleans_up, an_interrupted_demo_cleans_up];
 
 scenario!(one_node: set_up => [
-    run_refuses_a_name_in_use,
     logs_prints_the_last_line,
     node_inspect_prints_the_object,
     the_demo_refuses_json,
@@ -29,10 +29,8 @@ scenario!(one_node: set_up => [
     ssh_keeps_the_working_directory,
     ssh_hides_tokens,
     images_are_loaded_tagged_and_removed,
-    compose::convert_prints_objects_for_kubectl,
-    compose::a_project_runs_and_is_removed,
+    compose::a_converted_project_runs_and_is_removed,
     compose::names_with_dots_resolve_in_a_large_network,
-    compose::a_port_is_published_once,
     compose::a_service_that_is_left_is_removed,
     a_restarted_machine_runs_the_same_pod,
     service_rm_removes_the_pods,
@@ -93,14 +91,9 @@ struct OneNode {
 
 fn set_up() -> Option<OneNode> {
     let world = cluster_of_managers(&["a"])?;
-    world.pontoon("a", &["run", "hello", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().port(80, 8080));
     let (pod, _) = world.wait_for_pods("a", "hello", 1).remove(0);
     Some(OneNode { world, pod })
-}
-
-fn run_refuses_a_name_in_use(OneNode { world, .. }: &OneNode) {
-    let exists = world.pontoon("a", &["run", "hello"]).expect_error();
-    assert!(exists.contains("`pontoon service rm hello`"), "{exists}");
 }
 
 fn logs_prints_the_last_line(OneNode { world, pod }: &OneNode) {
@@ -143,7 +136,7 @@ fn missing_objects_are_reported_with_advice(OneNode { world, .. }: &OneNode) {
         ("exec nobody -- true", "pod or application", "ps -A"),
         ("ps nobody", "application", "stack ls -A"),
         ("service rm nobody", "service", "service ls"),
-        ("volume backup nobody", "claim", "volume ls -A"),
+        ("volume export nobody", "claim", "volume ls -A"),
     ] {
         let error = world.pontoon("a", &command.split(' ').collect::<Vec<_>>()).expect_error();
         let expected =
@@ -158,7 +151,7 @@ fn missing_objects_are_reported_with_advice(OneNode { world, .. }: &OneNode) {
 }
 
 fn ps_names_a_failing_probe_and_a_missing_namespace(OneNode { world, .. }: &OneNode) {
-    world.pontoon("a", &["run", "deaf", "--port", "81"]).expect_ok();
+    world.run_app("a", "deaf", &Workload::hello().port(81, 81));
     wait_until("ps names the probe", || {
         let reasons = world.pontoon("a", &["ps"]).expect_ok().err;
         reasons.contains("Unhealthy: Container deaf is not ready: readiness probe").then_some(())
@@ -267,7 +260,7 @@ fn closed_pipes_are_no_error(OneNode { world, .. }: &OneNode) {
     }
     // A command that prints a line for each argument still handles all of them.
     for name in ["gone-1", "gone-2"] {
-        world.pontoon("a", &["run", name]).expect_ok();
+        world.run_app("a", name, &Workload::hello());
     }
     let mut command = world.pontoon_on_host_command(&["--run-dir"]);
     command.arg(world.run_dir("a")).args(["service", "rm", "gone-1", "gone-2"]);
@@ -376,7 +369,7 @@ fn all_machines_are_removed(OneNode { world, .. }: &OneNode) {
 
 /// `pontoon machine stop` says what it waits for. If it is interrupted, the pods run again.
 fn pods_run_again_after_an_interrupted_stop(OneNode { world, .. }: &OneNode) {
-    world.pontoon("a", &["run", "slow"]).expect_ok();
+    world.run_app("a", "slow", &Workload::hello());
     let (pod, _) = world.wait_for_pods("a", "slow", 1).remove(0);
     let signal_pods = |option: &str| {
         world.run_inside("a", &["pkill", option, "-x", "-f", "/pontoon hello"]).expect_ok();

@@ -17,6 +17,7 @@ use serde_json::Value;
 use super::certificates::assert_plaintext_access;
 use crate::api::send_request;
 use crate::harness::{require, scenario, tests};
+use crate::workload::Workload;
 use crate::world::{
     CommandOutput, World, cluster_of_managers, in_network, is_ready, machines_with_variables, text,
     wait_until,
@@ -297,7 +298,7 @@ fn expected_instances(world: &World, app: &str) -> Vec<CatalogInstance> {
 
 /// Each ready pod of a Service is an instance of the service in the catalog.
 fn ready_pods_are_instances(world: &World) {
-    world.pontoon("a", &["run", "hello", "--replicas", "6", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().replicas(6).port(80, 8080));
     let (deleted_pod, _) = world.wait_for_pods("a", "hello", 6).remove(0);
     for name in NAMES {
         wait_until(&format!("{name} has all instances"), || {

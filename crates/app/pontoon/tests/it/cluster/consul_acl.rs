@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::consul::command::consul_binary;
 use super::consul::{NAMES, consul_cluster, curl, get, lookup, put};
 use crate::harness::{require, scenario};
+use crate::workload::Workload;
 use crate::world::{World, text, wait_until};
 
 /// Sends a request to Consul's API as an unprivileged user of a machine. Returns the status code
@@ -209,7 +210,7 @@ fn dns_has_the_anonymous_permissions(Cluster { world, management_token }: &Clust
 
 /// Pods get into the catalog without a token, because the cluster's own components need none.
 fn pods_are_registered_without_a_token(Cluster { world, management_token }: &Cluster) {
-    world.pontoon("a", &["run", "hello", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().port(80, 8080));
     world.wait_for_pods("a", "hello", 1);
     let header = format!("X-Consul-Token: {management_token}");
     wait_until("its pod is in the catalog", || {

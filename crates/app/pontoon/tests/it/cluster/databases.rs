@@ -171,7 +171,7 @@ fn a_changed_variable_changes_the_password(shop: &Shop) {
     shop.pontoon(&format!("deploy {project} --name own -e PASSWORD=leaked")).expect_ok();
     wait_until("the first password works", || log_in("leaked").ok.then_some(()));
 
-    shop.pontoon("stack set own PASSWORD=fresh").expect_ok();
+    shop.pontoon("env set --stack own PASSWORD=fresh").expect_ok();
 
     // Without a health check, the deployment doesn't wait for the server.
     wait_until("the new password works", || log_in("fresh").ok.then_some(()));

@@ -14,6 +14,7 @@ use super::images::digest_of_box;
 use super::moving::change_address_of_stopped;
 use super::small_disk;
 use crate::harness::{scenario, tests};
+use crate::workload::Workload;
 use crate::world::{World, cluster_of_managers, machines, text, wait_until};
 
 scenario!(backup: set_up => [
@@ -174,7 +175,7 @@ fn set_up() -> Option<Cluster> {
     }
     world.wait_for_nodes("a", 4);
     create_config_maps(&world);
-    world.pontoon("a", &["run", "hello", "--replicas", "4"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().replicas(4));
     world.wait_for_pods("a", "hello", 4);
     Some(Cluster { world, newer_digest: None })
 }
@@ -374,7 +375,7 @@ fn one_manager_of_three_can_be_forced_to_continue() {
     let Some(world) = cluster_of_managers(&["a", "b", "c"]) else { return };
     create_config_maps(&world);
     let created = kept_names();
-    world.pontoon("a", &["run", "hello", "--replicas", "3"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().replicas(3));
     world.wait_for_pods("a", "hello", 3);
     // Not while there is a quorum, and not without `--yes`.
     let force = ["init", "--force-new-cluster", "--yes"];

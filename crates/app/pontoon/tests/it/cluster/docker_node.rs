@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::kubectl::clients::{DEADLINE, with_deadline};
 use super::kubectl::{box_archive, split_words};
 use crate::harness::{require, scenario};
+use crate::workload::Workload;
 use crate::world::{CommandOutput, World, machines, run_with_input, wait_until};
 
 /// Serves the text `served`, and at `/cgi-bin/client` the address of the client.
@@ -333,7 +334,7 @@ fn containers_go_on_in_a_cluster(world: &World) {
 fn containers_reach_the_cluster(world: &World) {
     let on_a = |line: &str| docker_on(world, "a", line).expect_ok().out;
     on_a(&format!("import {} box:1", world.machine_dir("a").join("box.tar").display()));
-    world.pontoon("a", &["run", "hello", "--replicas", "2", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().replicas(2).port(80, 8080));
     on_a("network create --driver overlay --attachable shop");
     on_a(&format!("service create --detach --name db --mode global --network shop box:1 {SERVE}"));
     let by_name = |name: &str| get(&format!("$({})", look_up(name)), 80, "/");

@@ -11,6 +11,7 @@ use super::acme::servers::{PEBBLE_PORT, Servers, curl};
 use super::kubectl::clients::Background;
 use super::kubectl::split_words;
 use crate::harness::{require, scenario};
+use crate::workload::Workload;
 use crate::world::{CommandOutput, World, machines, run, wait_until};
 
 const OUTSIDE: &str = "outside.test";
@@ -139,7 +140,7 @@ fn a_backup_is_saved(office: &Office) {
 
 fn a_certificate_is_issued(office: &Office) {
     let (node, root) = (office.world.address("a"), office.servers.path("root.pem"));
-    office.pontoon("run web --image pontoon.local/hello --port 8080").expect_ok();
+    office.world.run_app("a", "web", &Workload::hello().port(8080, 8080));
     for (name, host) in office.hosts() {
         let server = format!("--server https://{host}:{PEBBLE_PORT}/dir --ca-file CA_FILE");
         office.pontoon(&format!("acme enable --accept-terms {server}")).expect_ok();

@@ -121,22 +121,14 @@ fn import_late_image(world: &World, archive: &str) {
     assert_eq!(imported.err, "", "another node has a copy");
 }
 
-/// A failed pull of an image that does not exist here is reported at once, since the default
+/// A failed pull of an image that does not exist here is reported by `ps` and `logs`. The default
 /// registry does not respond.
 fn a_failed_pull_is_reported(Cluster { world, .. }: &Cluster) {
-    let error = world.pontoon("a", &["run", "web", "--image", "nginx"]).expect_error();
-    for text in ["web was not started", "ErrImagePull", "127.0.0.1:9", "pontoon image load"] {
-        assert!(error.contains(text), "{error}");
-    }
-    let path = "/apis/apps/v1/namespaces/default/deployments/web";
-    let (code, _) = world.api_request("a", "GET", path, &Value::Null).unwrap();
-    assert_eq!(code, 404, "`pontoon run` has removed the Deployment again");
-    // A pod that was created in another way stays, and `pontoon ps` and `logs` show the reason.
     run_on(world, "c", "nginx");
     let reasons = wait_until("`pontoon ps` shows the reason", || {
         Some(world.pontoon("a", &["ps"]).err).filter(|err| err.contains("127.0.0.1:9"))
     });
-    assert!(reasons.contains("on-c: "), "{reasons}");
+    assert!(reasons.contains("on-c: ") && reasons.contains("pontoon image load"), "{reasons}");
     // Repeat the command, because a pod has no reason while the next pull is attempted.
     wait_until("the error of `pontoon logs` names the reason", || {
         let logs = world.pontoon("a", &["logs", "on-c"]).expect_error();

@@ -10,6 +10,7 @@ mod traefik;
 use serde_json::{Value, json};
 
 use crate::harness::scenario;
+use crate::workload::Workload;
 use crate::world::{World, cluster_of_managers, wait_until};
 use client::get;
 use conformance::{
@@ -71,8 +72,7 @@ fn start_cluster() -> Option<World> {
 
 /// Runs an application with a Service of its name, and waits for its pods.
 fn run(world: &World, name: &str, replicas: usize) {
-    let count = replicas.to_string();
-    world.pontoon("a", &["run", name, "--replicas", &count, "--port", "80:8080"]).expect_ok();
+    world.run_app("a", name, &Workload::hello().replicas(replicas).port(80, 8080));
     world.wait_for_pods("a", name, replicas);
 }
 

@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::up::{CreatedByUp, assert_second_daemon_joins, join_target};
 use crate::harness::{require, scenario};
 use crate::terminal::Background;
+use crate::workload::Workload;
 use crate::world::{CommandOutput, World, in_network, machines, text, wait_until};
 
 scenario!(tokens: two_clusters => [
@@ -207,7 +208,7 @@ impl Drop for Immutable {
 /// The cleanup of a node that has left continues until it is complete.
 fn after_an_interrupted_cleanup(world: &World) {
     join_b(world);
-    world.pontoon("a", &["run", "hello", "--replicas", "4"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().replicas(4));
     world.wait_for_pods("a", "hello", 4);
     assert!(!world.pod_processes("b").is_empty(), "b has pods");
     // The daemon cannot delete an immutable directory. So b leaves the cluster, but its cleanup
@@ -271,7 +272,7 @@ fn under_the_old_name(world: &World) {
         world.json_or_null("b", &["status"]).get("cluster")?.is_null().then_some(())
     });
     join_b(world);
-    world.pontoon("a", &["run", "last", "--replicas", "2"]).expect_ok();
+    world.run_app("a", "last", &Workload::hello().replicas(2));
     let pods = world.wait_for_pods("a", "last", 2);
     assert!(pods.iter().any(|(_, node)| node == "b"), "{pods:?}");
 }

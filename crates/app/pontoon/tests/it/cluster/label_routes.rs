@@ -1,5 +1,4 @@
-//! The short ways to an Ingress: the label of a Docker service, `x-ports`, Traefik's labels and
-//! `pontoon run --host`.
+//! The short ways to an Ingress: the label of a Docker service, `x-ports` and Traefik's labels.
 
 use std::fs;
 use std::process::Command;
@@ -8,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::kubectl::split_words;
 use crate::harness::{require, scenario};
-use crate::terminal::{Size, Terminal};
+use crate::workload::{Exposure, Workload};
 use crate::world::{CommandOutput, World, cluster_of_managers, run, text, wait_until};
 
 const INGRESSES: &str = "/apis/networking.k8s.io/v1/namespaces/default/ingresses";
@@ -17,8 +16,7 @@ const SERVICES: &str = "/api/v1/namespaces/default/services";
 scenario!(one_node: set_up => [
     a_label_comes_and_goes_without_new_tasks,
     x_ports_end_with_their_stack,
-    run_creates_and_removes_its_own_ingress,
-    run_waits_and_names_the_cause,
+    service_rm_removes_only_its_own_ingress,
     a_wrong_port_of_a_label_is_a_problem,
     traefiks_labels_open_and_close_routes,
     labels_protect_and_tune_a_site,
@@ -118,72 +116,34 @@ fn a_label_comes_and_goes_without_new_tasks(world: &World) {
 
 /// The tasks are in an internal network alone, which only the proxy enters.
 fn x_ports_end_with_their_stack(world: &World) {
-    let file = world.machine_dir("a").join("compose.yaml");
+    let directory = world.machine_dir("a").join("shop");
     let project = "name: shop
 services:
   web: {image: pontoon.local/hello, x-ports: ['shop.test:8080/https']}
 networks:
   default: {internal: true}";
-    fs::write(&file, project).unwrap();
-    pontoon(world, &format!("compose -f {} up", file.display())).expect_ok();
+    fs::create_dir(&directory).unwrap();
+    fs::write(directory.join("compose.yaml"), project).unwrap();
+    pontoon(world, &format!("deploy --no-site-check {}", directory.display())).expect_ok();
     wait_for_answers(world, &[("https://shop.test/", "200 /")]);
-    docker(world, "stack rm shop");
+    pontoon(world, "stack rm shop").expect_ok();
     wait_until_nothing_is_left(world);
 }
 
-fn run_creates_and_removes_its_own_ingress(world: &World) {
-    let line = "run site --port 80:8080 --host site.test --host www.site.test";
-    let printed = pontoon(world, line).expect_ok().out;
-    assert!(printed.contains("at https://site.test and https://www.site.test"), "{printed}");
-    wait_for_answers(
-        world,
-        &[("https://site.test/", "200 /"), ("https://www.site.test/", "200 /")],
-    );
+fn service_rm_removes_only_its_own_ingress(world: &World) {
+    let site = Workload::hello().port(80, 8080);
+    world.run_app("a", "site", &site.exposed(Exposure::Host("site.test")));
+    wait_for_answers(world, &[("https://site.test/", "200 /")]);
     pontoon(world, "service rm site").expect_ok();
     assert!(hosts(world).is_empty());
-
-    let without_image = "run lost --image missing:1 --port 80 --host lost.test";
-    let error = pontoon(world, without_image).expect_error();
-    assert!(error.contains("was not started") && hosts(world).is_empty(), "{error}");
 
     // Somebody else's Ingress has the name.
     let other = json!({"metadata": {"name": "site"}, "spec": {"rules": [{"host": "other.test"}]}});
     world.api_create("a", INGRESSES, &other);
-    let error = pontoon(world, line).expect_error();
-    assert!(error.contains("an Ingress has this name"), "{error}");
-    pontoon(world, "run site --port 80:8080").expect_ok();
+    world.run_app("a", "site", &site);
     pontoon(world, "service rm site").expect_ok();
     assert_eq!(hosts(world), ["other.test"]);
     world.api_request("a", "DELETE", &format!("{INGRESSES}/site"), &Value::Null).unwrap();
-}
-
-fn run_waits_and_names_the_cause(world: &World) {
-    pontoon(world, "run blog --wait --port 8080 --host blog.test").expect_ok();
-    assert_eq!(answer(world, "https://blog.test/"), "200 /");
-    let error = pontoon(world, "run blog --image blog:2").expect_error();
-    assert!(error.contains("`kubectl set image deployment/blog blog=blog:2`"), "{error}");
-
-    for (line, cause) in [
-        ("other --wait --port 8080 --host blog.test", "the older Ingress default/blog has"),
-        ("wrong --wait --port 80", "does not listen on port 80, but on 8080"),
-        (
-            "crash --wait -- get http://127.0.0.1:1/",
-            "exited with code 1, after printing:\n    error: ",
-        ),
-    ] {
-        let error = pontoon(world, &format!("run {line}")).expect_error();
-        assert!(error.contains(cause), "{error}");
-    }
-
-    // Without an option, only a terminal waits.
-    let crash = "-- get http://127.0.0.1:1/";
-    pontoon(world, &format!("run script {crash}")).expect_ok();
-    let mut command = Command::new(crate::world::binary());
-    command.arg("--run-dir").arg(world.run_dir("a")).args(["run", "typed"]).args(crash.split(' '));
-    let terminal = Terminal::spawn(&command, Size { columns: 80, rows: 24 });
-    terminal.wait_for("typed does not work: its program exited with code 1");
-    assert_eq!(terminal.exit_code(), Some(1));
-    pontoon(world, "service rm other blog wrong crash script typed").expect_ok();
 }
 
 fn a_wrong_port_of_a_label_is_a_problem(world: &World) {
@@ -229,7 +189,10 @@ const TRAEFIK_STACK: &str = "services:
 fn traefiks_labels_open_and_close_routes(world: &World) {
     let file = world.machine_dir("a").join("stack.yaml");
     fs::write(&file, TRAEFIK_STACK).unwrap();
-    pontoon(world, &format!("compose -p old -f {} up", file.display())).expect_ok();
+    docker(
+        world,
+        &format!("stack deploy --detach --resolve-image=never -c {} old", file.display()),
+    );
     assert!(hosts(world).is_empty());
     let hint = "ingress-traefik-labels=true";
     wait_until("the list of hosts names the setting", || {
@@ -294,7 +257,10 @@ fn labels_protect_and_tune_a_site(world: &World) {
     let file = world.machine_dir("a").join("tuned.yaml");
     fs::write(&file, TUNED_STACK).unwrap();
     pontoon(world, "settings set ingress-traefik-labels=true").expect_ok();
-    pontoon(world, &format!("compose -p tuned -f {} up", file.display())).expect_ok();
+    docker(
+        world,
+        &format!("stack deploy --detach --resolve-image=never -c {} tuned", file.display()),
+    );
     wait_for_answers(world, &[("https://tuned.test/", "401 /401.html")]);
 
     let user = "ann:a long, long pässword";

@@ -122,9 +122,9 @@ networks: {default: {name: resident_default, external: true}}";
 
 fn previews(world: &World) {
     assert_no_leak(world, |number| {
-        pontoon(world, "stack previews resident --domain preview.example --copy-volumes");
+        pontoon(world, "preview enable --stack resident --domain preview.example --copy-volumes");
         deploy(world, "resident", RESIDENT, &format!("--preview branch{number}"));
-        pontoon(world, "stack previews resident --off");
+        pontoon(world, "preview disable --stack resident");
     });
 }
 
@@ -154,7 +154,7 @@ fn backups(world: &World) {
     assert_no_leak(world, |_| {
         pontoon(world, "backup now");
         pontoon(world, "backup prune");
-        pontoon(world, "volume backup resident_data");
+        pontoon(world, "volume export resident_data");
     });
 }
 

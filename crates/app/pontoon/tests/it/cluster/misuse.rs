@@ -7,6 +7,7 @@ use std::process::Command;
 
 use crate::harness::{require, scenario};
 use crate::terminal::Background;
+use crate::workload::Workload;
 use crate::world::{World, binary, in_network, machines, wait_until};
 
 scenario!(two_machines: set_up => [
@@ -175,7 +176,7 @@ fn a_node_waits_for_dns_and_vxlan_ports(world: &World) {
     wait_until_healthy(world);
     // With these ranges, a pod reaches itself by the service. It finds the name although another
     // program has port 53.
-    world.pontoon("a", &["run", "hello", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().port(80, 8080));
     let (pod, _) = world.wait_for_pods("a", "hello", 1).remove(0);
     wait_until("the service answers", || {
         (world.responding_pod("a", &pod, "http://hello/")? == pod).then_some(())

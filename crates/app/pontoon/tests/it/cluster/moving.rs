@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::etcd::{address, etcdctl, machines_with_etcd, member_id};
 use crate::harness::{require, scenario, tests};
+use crate::workload::Workload;
 use crate::world::{CommandOutput, World, machines, text, wait_until};
 
 tests![nodes_follow_address_changes];
@@ -63,7 +64,7 @@ fn nodes_follow_address_changes() {
     world.pontoon("a", &["init"]).expect_ok();
     world.join("b", "a", "worker").expect_ok();
     world.wait_for_nodes("a", 2);
-    world.pontoon("a", &["run", "before", "--replicas", "2"]).expect_ok();
+    world.run_app("a", "before", &Workload::hello().replicas(2));
     world.wait_for_pods("a", "before", 2);
     let counter_of_b = world.data_dir("b").join("disk-counter.json");
     let old_counter = wait_until("b has a disk counter", || fs::read(&counter_of_b).ok());
@@ -80,7 +81,7 @@ fn nodes_follow_address_changes() {
     wait_for_address(&world, "a", "b", &new_address_of_b);
     // Old and new pods work.
     world.wait_for_pods("a", "before", 2);
-    world.pontoon("a", &["run", "hello", "--replicas", "4", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().replicas(4).port(80, 8080));
     for (client_pod, node) in world.wait_for_pods("a", "hello", 4) {
         wait_until(&format!("{client_pod} on {node} reaches all four"), || {
             // The service balances over its pods in turn, so that each gets two requests.

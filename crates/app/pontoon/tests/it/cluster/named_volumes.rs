@@ -161,10 +161,10 @@ fn a_name_on_two_nodes_needs_a_choice(world: &World) {
     wait_until("both have a claim", || (listed(world, "twin").len() == 2).then_some(()));
     world.kubectl("a", &["delete", "quota", "none"]).expect_ok();
 
-    let error = pontoon(world, "volume backup twin").expect_error();
+    let error = pontoon(world, "volume export twin").expect_error();
     assert!(error.contains("choose one of twin@a, twin@b"), "{error}");
     assert!(pontoon(world, "volume ls").expect_ok().out.contains("twin@b"));
-    assert!(pontoon(world, "volume backup twin@b").expect_ok().out.contains("from-b"));
+    assert!(pontoon(world, "volume export twin@b").expect_ok().out.contains("from-b"));
     let error = pontoon(world, "volume move twin@a b").expect_error();
     assert!(error.contains("b already has a volume with this name"), "{error}");
 }
@@ -178,7 +178,8 @@ fn a_service_follows_its_volume(world: &World) {
     let deploy = |labels: Value| {
         let volumes = json!({"db": {"labels": labels}});
         let file = json!({"services": {"db": appender("db")}, "volumes": volumes});
-        pontoon(world, &format!("compose -p shop -f {} up", compose_file(world, &file)))
+        let file = compose_file(world, &file);
+        docker(world, "a", &format!("stack deploy --detach --resolve-image=never -c {file} shop"))
     };
     let error = deploy(json!({"pontoon.io/copies": "every=1"})).expect_error();
     assert!(error.contains("every=1 is not a duration"), "{error}");
@@ -203,7 +204,7 @@ fn a_service_follows_its_volume(world: &World) {
     deploy(json!({})).expect_ok();
     wait_for_entry(world, "shop_db", "schedule", &Value::Null);
     wait_for_log(world, "a", "shop_db", "old\nstart\nstart\nstart\n");
-    pontoon(world, "compose -p shop down").expect_ok();
+    pontoon(world, "service rm --project shop").expect_ok();
 }
 
 fn a_class_is_a_driver(world: &World) {
@@ -229,7 +230,7 @@ fn a_class_is_a_driver(world: &World) {
     deploy("fast", "5Mi").expect_ok();
     wait_for_entry(world, "bank_db", "capacity", &json!("5Mi"));
     wait_until("the task has written to the claim", || {
-        pontoon(world, "volume backup bank_db").out.contains("start\n").then_some(())
+        pontoon(world, "volume export bank_db").out.contains("start\n").then_some(())
     });
     deploy("fast", "6Mi").expect_ok();
     wait_for_entry(world, "bank_db", "capacity", &json!("6Mi"));

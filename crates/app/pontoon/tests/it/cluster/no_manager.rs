@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::consul::{DbRecord, assert_dns_of_pods};
 use super::joining::{NFTABLES_TABLES, nftables_tables};
 use crate::harness::{require, scenario};
+use crate::workload::Workload;
 use crate::world::{World, machines, text, wait_until};
 
 /// A pod on b that sends requests to the service `hello` continuously, but not as many as it could.
@@ -68,7 +69,7 @@ fn start_cluster() -> Option<Cluster> {
     world.pontoon("a", &["init"]).expect_ok();
     world.join("b", "a", "worker").expect_ok();
     world.wait_for_nodes("a", 2);
-    world.pontoon("a", &["run", "hello", "--replicas", "4", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().replicas(4).port(80, 8080));
     world.wait_for_pods("a", "hello", 4);
     Some(Cluster { world, db_record: None })
 }

@@ -11,6 +11,7 @@ use super::consul::curl;
 use super::failure::{other_names, wait_for_leader};
 use super::traffic::{run_hello, spread_hello};
 use crate::harness::{require, scenario};
+use crate::workload::Workload;
 use crate::world::{World, cluster_of_managers, text, wait_until};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -190,7 +191,7 @@ fn a_follower_that_cannot_send_recovers(Cluster { world, client_pods }: &Cluster
     });
     let revision = || world.json(&leader_name, &["status"])["revision"].as_u64();
     let revision_before = revision();
-    world.pontoon(&leader_name, &["run", "more"]).expect_ok();
+    world.run_app(&leader_name, "more", &Workload::hello());
     assert!(revision() > revision_before, "the store accepts writes");
     drop(partition);
     let connected_at = Instant::now();

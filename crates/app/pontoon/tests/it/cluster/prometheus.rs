@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::api::send_request;
 use crate::harness::{require, scenario};
+use crate::workload::Workload;
 use crate::world::{World, in_network, machines, run, run_with_input, text, wait_until};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../examples/monitoring");
@@ -91,7 +92,7 @@ fn start() -> Option<Monitored> {
         json!({"metadata": {"name": "web"}, "type": "kubernetes.io/tls", "stringData": data});
     world.api_create("a", "/api/v1/namespaces/default/secrets", &secret);
     apply(OBJECTS);
-    world.pontoon("a", &["run", "web", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", "web", &Workload::hello().port(80, 8080));
     let address = wait_until("Prometheus is ready", || {
         let endpoints = world.api_get("a", "/api/v1/namespaces/monitoring/endpoints/prometheus")?;
         endpoints["subsets"][0]["addresses"][0]["ip"].as_str()?.parse().ok()

@@ -11,6 +11,7 @@ use super::hostile::assert_pods_are_restricted;
 use super::joining::{NFTABLES_TABLES, cgroups, host_state, nftables_tables};
 use super::outage::gossip_status;
 use crate::harness::{require, scenario};
+use crate::workload::Workload;
 use crate::world::{World, machines, text, wait_until};
 
 scenario!(two_nodes: set_up => [
@@ -42,7 +43,7 @@ pub(super) fn gossip_key(world: &World, machine: &str) -> String {
 
 /// Runs four pods of an application. At least one is on node b.
 fn run_pods(world: &World, app: &str) {
-    world.pontoon("a", &["run", app, "--replicas", "4", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", app, &Workload::hello().replicas(4).port(80, 8080));
     let pods = world.wait_for_pods("a", app, 4);
     assert!(pods.iter().any(|(_, node)| node == "b"), "{pods:?}");
 }

@@ -7,6 +7,7 @@ use serde_json::json;
 use super::removal::{gossip_key, wait_for_removal};
 use crate::harness::{require, scenario};
 use crate::terminal::Background;
+use crate::workload::Workload;
 use crate::world::{
     ContainerStart, World, cluster_of_managers, machines_with_variable, text, wait_until,
 };
@@ -43,7 +44,7 @@ fn set_up_workers() -> Option<Cluster> {
         world.join(worker, "a", "worker").expect_ok();
     }
     world.wait_for_nodes("a", 3);
-    world.pontoon("a", &["run", "hello", "--replicas", "5", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().replicas(5).port(80, 8080));
     world.wait_for_pods("a", "hello", 5);
     let starts = world.container_starts("a", "hello");
     assert_eq!(starts.len(), 5);
@@ -139,7 +140,7 @@ fn a_drain_waits_for_the_disruption_budget(Cluster { world, .. }: &Cluster) {
 /// which are rebalanced when all nodes have been ready for a minute.
 fn an_activated_node_gets_pods(Cluster { world, .. }: &Cluster) {
     world.pontoon("a", &["node", "activate", "b"]).expect_ok();
-    world.pontoon("a", &["run", "more", "--replicas", "4"]).expect_ok();
+    world.run_app("a", "more", &Workload::hello().replicas(4));
     for app in ["more", "hello"] {
         wait_until(&format!("a pod of {app} runs on b"), || {
             world.ready_pods("a", app).iter().any(|(_, node)| node == "b").then_some(())
@@ -175,7 +176,7 @@ fn the_last_manager_is_not_demoted(world: &World) {
 /// The first manager is demoted, and promoted again. The first log entry has a raft membership with
 /// only that manager. If it rejoined with its old raft id and an empty log, it would elect itself.
 fn the_first_manager_is_demoted_and_promoted(world: &World) {
-    world.pontoon("a", &["run", "hello", "--replicas", "6"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().replicas(6));
     let pods = world.wait_for_pods("a", "hello", 6);
     let has_role =
         |role: &str| (world.json_or_null("a", &["status"])["role"] == role).then_some(());

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::consul::curl;
 use crate::harness::{require, scenario, tests};
+use crate::workload::Workload;
 use crate::world::{World, in_network, machines, run, text, wait_until};
 use client::{Reply, Tab, link};
 
@@ -53,7 +54,7 @@ fn set_up() -> Option<World> {
         world.join(name, "a", "manager").expect_ok();
     }
     world.wait_for_nodes("a", MANAGERS.len());
-    world.pontoon("a", &["run", "hello", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().port(80, 8080));
     world.wait_for_pods("a", "hello", 1);
     wait_until("a serves the page", || world.json("a", &["status"])["page"].as_str().map(drop));
     Some(world)

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::workload::{Exposure, Workload};
 use crate::world::{World, text, wait_until};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -9,7 +10,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 /// Runs six pods of the built-in image with the service `hello`, and returns their names and nodes.
 /// In a cluster of three nodes each gets two.
 pub(super) fn run_hello(world: &World, at: &str) -> Vec<(String, String)> {
-    world.pontoon(at, &["run", "hello", "--replicas", "6", "--port", "80:8080"]).expect_ok();
+    world.run_app(at, "hello", &Workload::hello().replicas(6).port(80, 8080));
     world.wait_for_pods(at, "hello", 6)
 }
 
@@ -103,7 +104,7 @@ pub(super) fn pods_are_reachable_by_address_and_name(world: &World) {
 
 /// The service `open` has a NodePort, which is reachable at every node's address from every node.
 pub(super) fn a_node_port_is_open_on_all_nodes(world: &World) {
-    world.pontoon("a", &["run", "open", "--port", "80:8080", "--node-port"]).expect_ok();
+    world.run_app("a", "open", &Workload::hello().port(80, 8080).exposed(Exposure::NodePort));
     world.wait_for_pods("a", "open", 1);
     let services = world.json("a", &["service", "ls"]);
     let mut services = services["items"].as_array().unwrap().iter();

@@ -7,6 +7,7 @@ use std::process::Command;
 use super::misuse::{ListenerProtocol, occupy_port};
 use crate::harness::{require, tests};
 use crate::terminal::Background;
+use crate::workload::Workload;
 use crate::world::{World, machines_with_variables, text, wait_until};
 
 tests![a_node_can_join_with_other_ports];
@@ -148,7 +149,7 @@ fn a_node_can_join_with_other_ports() {
     });
     // Waits until `exec` works in the pods. On the second node it needs the node API, and so that
     // node's own port.
-    world.pontoon("a", &["run", "hello", "--replicas", "2", "--port", "80:8080"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().replicas(2).port(80, 8080));
     let pods = world.wait_for_pods("a", "hello", 2);
     assert_ne!(pods[0].1, pods[1].1, "each node has a pod");
     world.wait_for_adoption("a", pods.iter().map(|(pod, _)| pod));

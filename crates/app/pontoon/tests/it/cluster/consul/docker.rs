@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use super::{command, get};
 use crate::cluster::kubectl::box_archive;
 use crate::harness::{require, scenario, skip};
+use crate::workload::{Exposure, Workload};
 use crate::world::{
     CommandOutput, World, binary, machines_with_variable, pod_in_response, text, wait_until,
 };
@@ -174,7 +175,11 @@ fn exchange_images_through_a_node(engines: &Engines) {
 fn a_firewall_lets_pods_through(engines: &Engines) {
     require("iptables");
     let world = &engines.world;
-    world.pontoon("a", &["run", "hello", "--publish", "80:8080", "--replicas", "2"]).expect_ok();
+    world.run_app(
+        "a",
+        "hello",
+        &Workload::hello().port(80, 8080).replicas(2).exposed(Exposure::Published),
+    );
     let pods = world.wait_for_pods("a", "hello", 2);
     let default_options = "";
     engines.start("a", default_options);

@@ -40,7 +40,7 @@ pub(super) fn the_example_is_shipped_changed_and_rolled_back(cluster: &Cluster) 
     cluster.wait_for_page(url, "Hello, world");
 
     cluster.without_a_failed_request(url, || {
-        dev("stack set greeter GREETING=A$$hoy").expect_ok();
+        dev("env set --stack greeter GREETING=A$$hoy").expect_ok();
         cluster.write("greeter", &[("app.py", &source.replace("world", "sailor"))]);
         dev("deploy").expect_ok();
         cluster.wait_for_page(url, "A$$hoy, sailor");

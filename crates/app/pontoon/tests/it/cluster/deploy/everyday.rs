@@ -96,7 +96,7 @@ fn a_terminal_shows_only_the_log_that_matters(cluster: &Cluster) {
     let shown = on_terminal(cluster, &directory, "deploy");
     assert!(shown.contains("shop runs at") && !shown.contains("COPY page"), "{shown}");
     assert!(shown.lines().count() <= 12, "{shown}");
-    assert!(on_terminal(cluster, &directory, "ps shop").contains("shop_web.2"));
+    assert!(cluster.root("ps shop").contains("shop_web.2"));
 
     let broken = "FROM box:1\nRUN echo fine-$((1+1))\nRUN echo broken-$((1+2)); false";
     cluster.write("shop", &[("Dockerfile", broken)]);

@@ -82,7 +82,7 @@ pub(super) fn a_push_changes_the_site_without_a_failed_request(cluster: &Cluster
     // A rollback lasts, although the branch is ahead.
     root("rollback news").expect_ok();
     assert!(hook(6443, secret).ends_with(" 200"));
-    root("stack set news EDITION=late").expect_ok();
+    root("env set --stack news EDITION=late").expect_ok();
     cluster.wait_for_page(URL, "second");
     assert_eq!(
         cluster.history("news")[4..],

@@ -54,7 +54,7 @@ pub(super) fn each_has_its_own_stacks_volumes_and_quota(cluster: &Cluster) {
     assert_names(cluster);
     assert_commands_take_the_names(cluster);
 
-    cluster.root("stack set depot ROW=later -n east");
+    cluster.root("env set --stack depot ROW=later -n east");
     wait_for_rows("east", "seed\neast\nlater\n");
 
     cluster.kubectl("-n east create quota small --hard persistentvolumeclaims=1");

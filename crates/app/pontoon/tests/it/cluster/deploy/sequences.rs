@@ -184,11 +184,16 @@ impl<'s> Sequence<'s> {
             Step::Set => {
                 let variable = ["KEY", "PASSWORD"][self.random.random_range(0..2)];
                 self.said.variables.insert(variable.to_owned(), json!(format!("hush{clock}")));
-                (format!("stack set {name} {variable}=hush{clock}"), code)
+                (format!("env set --stack {name} {variable}=hush{clock}"), code)
             }
             Step::Domain => {
                 self.said.domains.insert(format!("www{clock}.{name}.test"));
-                (format!("stack domain {name} www{clock}.{name}.test web:80"), code)
+                (
+                    format!(
+                        "domain add --no-site-check --stack {name} www{clock}.{name}.test web:80"
+                    ),
+                    code,
+                )
             }
             Step::Rollback => {
                 let mut targets = self.good.clone();

@@ -60,9 +60,10 @@ pub(super) fn a_password_and_a_domain_outlast_a_deployment(cluster: &Cluster) {
     let objects = cluster.kubectl("get deployments,replicasets,pods,configmaps -o json");
     assert!(objects.contains("guests_web") && !objects.contains(&password), "{objects}");
 
-    let error = dev("stack domain guests visitors.test wbe:8080").expect_error();
+    let error =
+        dev("domain add --no-site-check --stack guests visitors.test wbe:8080").expect_error();
     assert!(error.contains("wbe"), "{error}");
-    dev("stack domain guests visitors.test web:8080").expect_ok();
+    dev("domain add --no-site-check --stack guests visitors.test web:8080").expect_ok();
     cluster.wait_for_page("https://visitors.test/", &format!("Ahoy {password}"));
 
     cluster.root("deploy --template guestbook --name guests --env GREETING=Moin");
@@ -72,7 +73,7 @@ pub(super) fn a_password_and_a_domain_outlast_a_deployment(cluster: &Cluster) {
 
     let logs = cluster.root("logs guests");
     assert!(logs.contains(&format!("| Moin {password}")), "{logs}");
-    let warning = dev("stack set guests GRETING=Hej").expect_ok().err;
+    let warning = dev("env set --stack guests GRETING=Hej").expect_ok().err;
     assert!(warning.contains("GRETING has no effect"), "{warning}");
 
     an_app_of_a_catalog_needs_its_grant(cluster);

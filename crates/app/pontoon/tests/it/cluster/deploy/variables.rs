@@ -95,7 +95,7 @@ pub(super) fn values_arrive_unchanged_and_only_in_secrets(cluster: &Cluster) {
     assert!(words.ends_with(&format!("\0hush-shell\0--key={VALUE}\0")), "{words:?}");
     assert_eq!(read(&web, "/note"), format!("key={VALUE}"));
 
-    cluster.dev(&directory, "stack set diary GIVEN=hush-set").expect_ok();
+    cluster.dev(&directory, "env set --stack diary GIVEN=hush-set").expect_ok();
     assert_eq!(read(&cluster.task("default", "diary_web"), "/note"), "key=hush-set");
     assert_eq!(cluster.task("default", "diary_other"), other);
     assert_hidden(cluster);
@@ -114,7 +114,7 @@ fn only_its_owner_and_ci_replace_an_env_file(cluster: &Cluster) {
     assert!(edited.contains("change variable KEY") && !edited.contains("your .env"), "{edited}");
 
     // `.env` doesn't name this variable.
-    let plan = cluster.dev(Path::new("/"), "stack set memo EXTRA=1").expect_ok().err;
+    let plan = cluster.dev(Path::new("/"), "env set --stack memo EXTRA=1").expect_ok().err;
     assert!(plan.contains("change service"), "{plan}");
 
     let refused = cluster.pontoon_as("colleague", &checkout("memo-copy", "KEY=third"), "deploy");

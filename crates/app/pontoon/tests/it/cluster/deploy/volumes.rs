@@ -33,7 +33,7 @@ pub(super) fn data_is_shared_and_outlives_its_task(cluster: &Cluster) {
     assert_eq!(exec("tally_reader", "cat /shared/rows"), "row\n");
 
     let first = cluster.task("default", "tally_db");
-    cluster.dev(&directory, "stack set tally EPHEMERAL=/none").expect_ok();
+    cluster.dev(&directory, "env set --stack tally EPHEMERAL=/none").expect_ok();
     assert_ne!(cluster.task("default", "tally_db"), first);
     assert_eq!(exec("tally_db", &format!("cat {FILES}")), "row\n".repeat(4));
     cluster.remove("tally");

@@ -22,8 +22,8 @@ const BLOG: Application = Application {
 const UPLOAD: &str = "The boat is afloat.\n";
 
 scenario!(keeps_its_data: || cluster_for(&BLOG) => [
+    with_pontoon_deploy,
     with_docker_compose,
-    with_pontoon_compose,
     with_helm,
     templates::mariadb,
 ]);
@@ -33,8 +33,8 @@ fn with_docker_compose(world: &World) {
     assert_upload_is_in_its_volume(world, "a");
 }
 
-fn with_pontoon_compose(world: &World) {
-    keeps_its_data(world, &BLOG, Form::PontoonCompose).down();
+fn with_pontoon_deploy(world: &World) {
+    keeps_its_data(world, &BLOG, Form::PontoonDeploy).down();
     assert_upload_is_in_its_volume(world, "b");
 }
 

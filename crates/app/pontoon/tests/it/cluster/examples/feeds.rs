@@ -18,8 +18,8 @@ const FEEDS: Application = Application {
 };
 
 scenario!(keeps_its_data: || cluster_for(&FEEDS) => [
+    with_pontoon_deploy,
     with_docker_compose,
-    with_pontoon_compose,
     with_kubectl,
     templates::postgres,
     previews::a_branch_gets_a_copy_of_the_rows_and_leaves_nothing,
@@ -29,8 +29,8 @@ fn with_docker_compose(world: &World) {
     keeps_its_data(world, &FEEDS, Form::DockerCompose).down();
 }
 
-fn with_pontoon_compose(world: &World) {
-    keeps_its_data(world, &FEEDS, Form::PontoonCompose).down();
+fn with_pontoon_deploy(world: &World) {
+    keeps_its_data(world, &FEEDS, Form::PontoonDeploy).down();
 }
 
 fn with_kubectl(world: &World) {

@@ -22,7 +22,7 @@ pub(super) const PASSWORD: &str = "5f1c09d7e3b2a846";
 pub(super) enum Form {
     /// On the node a.
     DockerCompose,
-    PontoonCompose,
+    PontoonDeploy,
     DockerStack,
     Kubectl,
     Helm,
@@ -43,7 +43,9 @@ impl Drop for Installation<'_> {
         }
         let pods = self.world.pontoon("a", &["ps", "-o", "wide"]).out;
         eprintln!("{pods}");
-        for pod in pods.lines().skip(1).filter_map(|line| line.split_whitespace().next()) {
+        let pods = self.world.json_or_null("a", &["ps", "-A"]);
+        for pod in pods["items"].as_array().into_iter().flatten() {
+            let pod = &text(&pod["metadata"]["name"]);
             let log = self.world.pontoon("a", &["logs", "--tail", "15", pod]);
             eprintln!("--- the end of the log of {pod}\n{}{}", log.out, log.err);
         }
@@ -74,7 +76,7 @@ impl<'w> Installation<'w> {
         let name = self.application.name;
         let line = match self.form {
             Form::DockerCompose => "docker compose up --wait",
-            Form::PontoonCompose => "pontoon compose up",
+            Form::PontoonDeploy => "pontoon deploy",
             Form::DockerStack => &format!("docker stack deploy -c compose.yaml {name}"),
             Form::Kubectl => "kubectl apply -f kubernetes.yaml",
             Form::Helm => &format!("helm upgrade --install {name} ./chart --wait"),
@@ -84,8 +86,14 @@ impl<'w> Installation<'w> {
 
     /// Removes the containers and networks of a Compose file, which frees their names and ports.
     pub(super) fn down(&self) {
-        let client = if let Form::DockerCompose = self.form { "docker" } else { "pontoon" };
-        self.run(&format!("{client} compose down")).expect_ok();
+        let name = self.application.name;
+        let line = match self.form {
+            Form::DockerCompose => "docker compose down",
+            Form::PontoonDeploy => &format!("pontoon stack rm {name}"),
+            Form::DockerStack => &format!("docker stack rm {name}"),
+            Form::Kubectl | Form::Helm => panic!("{:?} has no Compose file", self.form),
+        };
+        self.run(line).expect_ok();
         wait_until("no pod is left", || {
             self.world.json_or_null("a", &["ps", "-A"])["items"]
                 .as_array()?
@@ -114,7 +122,7 @@ impl<'w> Installation<'w> {
     pub(super) fn nodes_with_data(&self) -> BTreeSet<String> {
         let nodes: BTreeSet<String> = match self.form {
             Form::DockerCompose => ["a".to_owned()].into(),
-            Form::PontoonCompose | Form::DockerStack => ["b".to_owned()].into(),
+            Form::PontoonDeploy | Form::DockerStack => ["b".to_owned()].into(),
             Form::Kubectl | Form::Helm => {
                 let claims = self.world.kubectl_get("a", &["persistentvolumeclaims"]);
                 let annotation = "volume.kubernetes.io/selected-node";
@@ -132,7 +140,10 @@ impl<'w> Installation<'w> {
     pub(super) fn exec(&self, part: &Part, script: &str) -> Option<String> {
         let exec = match self.form {
             Form::DockerCompose => format!("docker compose exec -T {}", part.service),
-            Form::PontoonCompose | Form::DockerStack => {
+            Form::PontoonDeploy => {
+                format!("pontoon exec {}_{} --", self.application.name, part.service)
+            }
+            Form::DockerStack => {
                 let service = format!("{}_{}", self.application.name, part.service);
                 let tasks = format!("docker service ps -q -f desired-state=running {service}");
                 format!("docker exec {service}.1.{}", self.run(&tasks).out.lines().next()?)

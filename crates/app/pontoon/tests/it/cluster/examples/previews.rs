@@ -46,12 +46,13 @@ pub(super) fn a_branch_gets_a_copy_of_the_rows_and_leaves_nothing(world: &World)
     assert_eq!(add(world, "notes.test", ":", "a"), "live: a");
 
     pontoon(
-        "stack previews notes --domain p.test --branches feat/* --copy-volumes --inherit PASSWORD",
+        "preview enable --stack notes --domain p.test --branches feat/* --copy-volumes --inherit PASSWORD",
     );
     let before = inventory(world);
     repository.git("push origin HEAD:refs/heads/feat/x");
     let preview = wait_until("the preview runs", || {
-        let preview = world.json("a", &["stack", "previews", "notes"])["previews"][0].clone();
+        let preview =
+            world.json("a", &["preview", "list", "--stack", "notes"])["previews"][0].clone();
         (preview["state"] == "Succeeded").then_some(preview)
     });
 

@@ -184,7 +184,7 @@ fn an_archive_and_a_move_keep_the_data(kubectl: &Kubectl) {
     kubectl.apply(&stateful_set("db", &["data"], "sleep 3600", &json!({})).to_string());
     in_pod(kubectl, "db", "echo saved > /data/file");
     let archive = kubectl.world.machine_dir("a").join("db.tar").display().to_string();
-    pontoon(kubectl, &format!("volume backup data-db-0 --file {archive}")).expect_ok();
+    pontoon(kubectl, &format!("volume export data-db-0 --file {archive}")).expect_ok();
     in_pod(kubectl, "db", "echo spoiled > /data/file");
     pontoon(kubectl, &format!("volume restore data-db-0 {archive}")).expect_ok();
     // The new pod has no node until the scheduler has seen the end of the restore.

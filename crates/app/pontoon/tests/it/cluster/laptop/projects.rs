@@ -24,7 +24,7 @@ pub(super) fn a_preview_lacks_the_variable_file_of_its_parent(laptop: &Laptop) {
     laptop.write("../wiki/page", "hello");
     laptop.write("../wiki/live.cfg", "KEY=live");
     laptop.pontoon("deploy ../wiki --env-file ../wiki/live.cfg").expect_ok();
-    laptop.pontoon("stack previews wiki --domain p.test").expect_ok();
+    laptop.pontoon("preview enable --stack wiki --domain p.test").expect_ok();
 
     let refusal = laptop.pontoon("deploy ../wiki --preview draft").expect_error();
     assert!(refusal.contains("live.cfg") && refusal.contains("not found"), "{refusal}");

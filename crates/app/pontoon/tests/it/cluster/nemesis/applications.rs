@@ -20,6 +20,7 @@ use super::accidents::{Accident, PODS};
 use super::postgres::Postgres;
 use super::{NAMES, SECONDS, number_in_variable};
 use crate::harness::{require, skip, tests};
+use crate::workload::Workload;
 use crate::world::{World, disk_with_room, small_machines, wait_until};
 
 const SWARM_PORT: u16 = 15432;
@@ -84,7 +85,7 @@ fn set_up() -> Option<World> {
     fs::create_dir(shared_dir(&world)).unwrap();
     fs::write(shared_dir(&world).join("hba.conf"), "host all all all trust\n").unwrap();
     start_databases(&world);
-    world.pontoon("a", &["run", "hello", "--replicas", "3"]).expect_ok();
+    world.run_app("a", "hello", &Workload::hello().replicas(3));
     Some(world)
 }
 

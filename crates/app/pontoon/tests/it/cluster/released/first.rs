@@ -12,6 +12,7 @@ use super::{
 use crate::api::send_request;
 use crate::cluster::consul::get;
 use crate::harness::scenario;
+use crate::workload::Workload;
 use crate::world::{
     WAIT_TIMEOUT, World, binary, in_network, machines_with_variables, text, wait_until,
 };
@@ -128,7 +129,7 @@ fn managers_of_two_protocols_work_together(world: &World) {
         world.wait_for_nodes("n1", 2);
     };
     wait_for_managers(false);
-    world.pontoon("n2", &["run", "both", "--replicas", "2", "--port", "80:8080"]).expect_ok();
+    world.run_app("n2", "both", &Workload::hello().replicas(2).port(80, 8080));
     let pods = world.wait_for_pods("n1", "both", 2);
     assert_ne!(pods[0].1, pods[1].1, "each node has a pod");
     for (client, server) in [(0, 1), (1, 0)] {

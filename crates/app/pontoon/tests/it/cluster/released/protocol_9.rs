@@ -125,7 +125,7 @@ fn stacks_of_two_namespaces(world: &World) {
 
 fn preview(world: &World) {
     let has_expired = jiff::Timestamp::now() >= PREVIEW_EXPIRES.parse().unwrap();
-    let previews = world.json(NODE, &["stack", "previews", "notes"]).to_string();
+    let previews = world.json(NODE, &["preview", "list", "--stack", "notes"]).to_string();
     assert!(previews.contains("preview.example"), "{previews}");
     assert!(previews.contains("notes-cart-8ada1d") || has_expired, "{previews}");
 }

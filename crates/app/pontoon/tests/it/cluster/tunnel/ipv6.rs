@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::mesh::{Capture, Mesh};
 use crate::harness::{require, scenario, tests};
+use crate::workload::Workload;
 use crate::world::{World, binary, machines, text, wait_until};
 
 const NODES: [&str; 4] = ["a", "b", "c", "home"];
@@ -101,7 +102,7 @@ fn the_leader_is_replaced(mesh: &Mesh) {
 fn a_backup_is_restored_on_a_new_server() {
     let Some(world) = machines_without_ipv4(&["lost", "new", "worker"]) else { return };
     world.form_cluster(&["lost"]);
-    world.pontoon("lost", &["run", "web", "--image", "pontoon.local/hello"]).expect_ok();
+    world.run_app("lost", "web", &Workload::hello());
     let [target, password] = ["backups", "password"]
         .map(|name| world.machine_dir("new").join(name).display().to_string());
     std::fs::write(&password, "a long password").unwrap();

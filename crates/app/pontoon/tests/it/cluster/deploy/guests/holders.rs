@@ -49,8 +49,8 @@ pub(in crate::cluster::deploy) fn only_holders_of_its_grants_touch_a_stack(clust
     let (directory, before) = (project(cluster, "usurper", IDLE), cluster.stack("inn_safe"));
     for line in [
         "deploy --name inn_safe",
-        "stack set inn_safe PASSWORD=known",
-        "stack domain inn_safe safe.test db:80",
+        "env set --stack inn_safe PASSWORD=known",
+        "domain add --no-site-check --stack inn_safe safe.test db:80",
         "stack redeploy inn_safe",
         "rollback inn_safe --to 1",
         &format!("stack revoke inn_safe {grant}"),

@@ -52,7 +52,7 @@ pub(super) fn a_moved_tag_waits_for_an_update(Cluster { kubectl, .. }: &Cluster)
     let first = move_tag(kubectl, "1");
     pontoon(&format!("deploy {}", directory.display()));
     let second = move_tag(kubectl, "2");
-    assert_contains(&text(&pontoon("stack set wiki MODE=b")["images"]["db"]), &first);
+    assert_contains(&text(&pontoon("env set --stack wiki MODE=b")["images"]["db"]), &first);
     let listed = &pontoon("updates")["stacks"][0]["images"][0];
     assert_eq!([text(&listed["current"]), text(&listed["latest"])], [first, second.clone()]);
 

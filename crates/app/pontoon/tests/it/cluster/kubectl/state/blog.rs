@@ -159,8 +159,8 @@ fn steps_of_move(kubectl: &Kubectl, node: &str) -> String {
 pub(super) fn a_volume_is_backed_up_moved_and_restored(kubectl: &Kubectl) {
     let archive = kubectl.world.machine_dir("a").join("posts.tar");
     let archive = archive.to_str().unwrap();
-    volume(kubectl, "backup", &["--file", archive]).expect_ok();
-    let error = volume(kubectl, "backup", &["--file", archive]).expect_error();
+    volume(kubectl, "export", &["--file", archive]).expect_ok();
+    let error = volume(kubectl, "export", &["--file", archive]).expect_error();
     assert_contains(&error, "exists");
     add_post(kubectl, "second");
     let target = if volume_node(kubectl) == "b" { "c" } else { "b" };
