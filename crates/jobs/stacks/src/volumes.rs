@@ -22,7 +22,7 @@ use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_controllers::volumes::{is_split, nodes_meeting, services_by_node};
 use pontoon_docker_types::app::AppService;
 use pontoon_image::ImageConfig;
-use pontoon_services::{UpdateEffect, effect, mounted, named};
+use pontoon_services::{mounted, named};
 use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 
 pub(crate) use self::copies::{Copies, claims_of};
@@ -48,39 +48,19 @@ pub(crate) fn complete(
     cache: &Cache,
 ) -> Result<Vec<String>, String> {
     let (stack, mut notices) = (&desired.name, Vec::new());
-    // The services that stay as they are for now, by their positions.
-    let mut deferred = Vec::new();
-    for (position, service) in desired.services.iter_mut().enumerate() {
+    for service in &mut desired.services {
         let found = named(cache, &stack.namespace, &service.spec.name);
         let present =
             found.as_ref().and_then(|found| AppService::read(&found.workload, None, cache));
         let has_step = desired.steps.iter().any(|step| step.name == service.name);
         let naming = Naming { stack, configs, present: present.as_ref(), is_way_back, has_step };
         let (spec, own_notices) = naming.apply(service);
-        let original = std::mem::replace(&mut service.spec, spec);
-
-        let Some(node) = handover::outdated_node(&stack.namespace, &service.spec, cache) else {
-            notices.extend(own_notices);
-            continue;
-        };
-        let why = format!(
-            "the anonymous volumes of {} won't keep their data until the node {node} is upgraded",
-            service.name
-        );
-        let effect = found.map(|found| effect(&found, &original, cache));
-        let is_stopped = original.mode.tasks_at_once() == Some(0);
-        if !is_way_back && (is_stopped || effect == Some(UpdateEffect::Tasks)) {
-            return Err(format!("{}: {why}; {}", service.place, unnamed::opt_out("all")));
-        }
-        notices.push(why);
-        deferred.push((position, original));
+        service.spec = spec;
+        notices.extend(own_notices);
     }
 
     if !is_way_back {
         notices.extend(unsaved::check(desired, configs, cache)?);
-    }
-    for (position, original) in deferred {
-        desired.services[position].spec = original;
     }
     harms::release_nodes(desired, is_way_back, cache);
     groups::label(desired);

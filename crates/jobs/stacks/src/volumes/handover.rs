@@ -1,7 +1,9 @@
-//! Saves the data of tasks whose unnamed volumes still end with them, such as those that an earlier
-//! release has started. Their nodes move the files into the volumes of the next tasks.
+//! Saves the data of tasks whose unnamed volumes still end with them. Their nodes move the files
+//! into the volumes of the next tasks.
+//!
+//! A task runs like that if its image couldn't be read during the deployment, if its volumes were
+//! labelled as ephemeral, or if `docker stack deploy` created its service.
 
-use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,8 +17,8 @@ use pontoon_docker_types::names::{object_name, text};
 use pontoon_model::docker::{self, ContainerSettings};
 use pontoon_model::docker_volumes::has_run;
 use pontoon_model::names::{
-    ANNOTATION_CONTAINER, ANNOTATION_HANDOVERS, ANNOTATION_SELECTED_NODE,
-    ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SLOT, PROVISIONER_LOCAL,
+    ANNOTATION_CONTAINER, ANNOTATION_HANDOVERS, ANNOTATION_SELECTED_NODE, ANNOTATION_SLOT,
+    PROVISIONER_LOCAL,
 };
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::replicated::is_replicated_class;
@@ -77,34 +79,7 @@ pub(super) fn inherits(
             && !volume.name().contains("{{")
             && volume.mount.volume_options.subpath.is_empty()
             && volume.nodes(&desired.name.namespace, cache).is_none()
-            && node_without_handovers(
-                &desired.name.namespace,
-                &service.spec,
-                from_ref(volume),
-                cache,
-            )
-            .is_none()
             && users() == 1)
-}
-
-/// A node that would have to hand over an unnamed volume of this service, and whose version cannot.
-pub(super) fn outdated_node(namespace: &str, spec: &AppService, cache: &Cache) -> Option<String> {
-    let unnamed = Vec::from_iter(Mounted::all(spec).into_iter().filter(Mounted::is_unnamed));
-    node_without_handovers(namespace, spec, &unnamed, cache)
-}
-
-fn node_without_handovers(
-    namespace: &str,
-    spec: &AppService,
-    volumes: &[Mounted],
-    cache: &Cache,
-) -> Option<String> {
-    tasks_lacking(namespace, spec, volumes, cache).into_iter().find_map(|(pod, _)| {
-        let node = &cache.node(pod.node_name()?)?.metadata;
-        let is_able =
-            node.annotations.iter().any(|all| all.contains_key(ANNOTATION_SERVES_HANDOVERS));
-        node.name.clone().filter(|_| !is_able)
-    })
 }
 
 /// The tasks that have run without some of these volumes, each with those that it lacks.

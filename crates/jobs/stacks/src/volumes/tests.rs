@@ -4,12 +4,12 @@ use pontoon_controllers::volumes::{record_on, twin_in_use};
 use pontoon_docker_types::names::object_name;
 use pontoon_model::names::{
     ANNOTATION_CONTAINER, ANNOTATION_DOCKER_VOLUME, ANNOTATION_DOCKER_VOLUME_USE,
-    ANNOTATION_PROVISIONED_BY, ANNOTATION_SERVES_HANDOVERS, LABEL_DOCKER_SERVICE, LABEL_HOSTNAME,
-    LABEL_LEAVE_VOLUMES, LABEL_VOLUME_GROUP, PROVISIONER_DOCKER,
+    ANNOTATION_PROVISIONED_BY, LABEL_DOCKER_SERVICE, LABEL_HOSTNAME, LABEL_LEAVE_VOLUMES,
+    LABEL_VOLUME_GROUP, PROVISIONER_DOCKER,
 };
 use pontoon_model::resource::{NODES, PERSISTENT_VOLUMES, PODS};
 use pontoon_services::left_data;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::*;
 use crate::needs::tests::{cache_with, desired, insert};
@@ -65,10 +65,10 @@ fn cluster(services: &str) -> Cache {
     cache
 }
 
-/// An earlier release has started `db`, on a node with these annotations.
-fn cluster_before_upgrade(services: &str, annotations: &Value) -> Cache {
+/// `db` runs with unnamed volumes that end with its task.
+fn cluster_without_names(services: &str) -> Cache {
     let mut cache = cache_with(&[&stack(services)]);
-    insert(&mut cache, NODES, json!({"metadata": {"name": "a", "annotations": annotations}}));
+    insert(&mut cache, NODES, json!({"metadata": {"name": "a"}}));
     let metadata = json!({
         "name": "task", "namespace": "default", "annotations": {ANNOTATION_CONTAINER: "{}"},
         "labels": {LABEL_DOCKER_SERVICE: object_name("shop_db")},
@@ -131,17 +131,6 @@ fn only_the_way_back_from_a_failure_takes_the_volume_of_an_image_away() {
         complete(&mut stack, &configs(), is_way_back, &cache).unwrap();
         assert_eq!(unnamed_paths(&stack), expected, "{image}");
     }
-}
-
-#[test]
-fn a_task_is_not_replaced_while_its_node_cannot_save_its_data() {
-    let cache = cluster_before_upgrade("db: {image: pg}", &json!({}));
-    let mut changed = stack("db: {image: pg, command: other}");
-    let error = complete(&mut changed.clone(), &configs(), false, &cache).unwrap_err();
-    assert!(error.contains("the node a is upgraded"), "{error}");
-
-    complete(&mut changed, &configs(), true, &cache).unwrap();
-    assert_eq!(unnamed_paths(&changed), "");
 }
 
 #[test]
@@ -245,9 +234,9 @@ fn only_data_that_is_left_behind_is_harm() {
 }
 
 #[test]
-fn the_unnamed_volume_of_an_earlier_release_needs_an_heir() {
+fn a_volume_that_ends_with_its_task_needs_an_heir() {
     for before in ["db: {image: pg}", "db: {image: app, volumes: [/data]}"] {
-        let cache = cluster_before_upgrade(before, &json!({ANNOTATION_SERVES_HANDOVERS: "true"}));
+        let cache = cluster_without_names(before);
         for (after, is_refused) in [
             (before, false),
             ("db: {image: pg, volumes: ['z:/data']}", false),

@@ -192,7 +192,7 @@ fn announce(name: &str, path: &str) -> String {
     )
 }
 
-pub(super) fn opt_out(paths: &str) -> String {
+fn opt_out(paths: &str) -> String {
     format!(
         "if you don't need this data, set the label {LABEL_EPHEMERAL_VOLUMES}={paths}. A \
          replica's data is then deleted when the replica is removed"
