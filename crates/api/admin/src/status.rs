@@ -128,7 +128,7 @@ fn describe(Problem { subject, severity, verdict, cause, .. }: &Problem) -> Netw
 
 async fn add_member(status: &mut Status, member: &Member) -> Result<(), RpcError> {
     let readiness = member.running.readiness();
-    status.ready = readiness.ready.into();
+    status.ready = Some(readiness.ready).into();
     status.waits_for = Some(readiness.waits_for);
     status.served_by = member.running.served_by();
     status.tunnel = member.running.tunnel().into();

@@ -6,6 +6,7 @@ mod advice;
 mod choice;
 mod connection;
 pub(crate) mod contexts;
+mod floor;
 pub(crate) mod kubeconfig;
 pub(crate) mod login;
 pub(crate) mod pin;
@@ -303,10 +304,12 @@ impl DaemonClient {
     /// When the daemon cannot be reached.
     pub async fn send(&self, request: Request<Body>) -> anyhow::Result<Response<Incoming>> {
         let Some(remote) = &self.remote else {
-            let sent = client::send(self.connect().await?, request).await;
-            let (response, connection) = sent.context("send a request to the daemon")?;
-            connection.detach();
-            return Ok(response);
+            // Only the commands that manage this server, such as `install`, work with any daemon.
+            if self.chosen_from.is_some() && is_change(&request) {
+                let version = self::request(Method::GET, floor::VERSION_PATH, full(""))?;
+                floor::check(&floor::read_answer(self.send_to_socket(version).await?).await)?;
+            }
+            return self.send_to_socket(request).await;
         };
 
         if is_change(&request) {
@@ -318,6 +321,13 @@ impl DaemonClient {
         {
             response.extensions_mut().insert(EndedLogin(message));
         }
+        Ok(response)
+    }
+
+    async fn send_to_socket(&self, request: Request<Body>) -> anyhow::Result<Response<Incoming>> {
+        let sent = client::send(self.connect().await?, request).await;
+        let (response, connection) = sent.context("send a request to the daemon")?;
+        connection.detach();
         Ok(response)
     }
 

@@ -144,6 +144,8 @@ struct MemberProblems {
     lost_managers: Mutex<Option<String>>,
     /// Why the node's certificate is out of date. A corrected clock ends only this problem.
     dates: Mutex<Option<String>>,
+    /// What to do, while the managers are too old for this node.
+    old_managers: Mutex<Option<String>>,
     /// The result of the last costly checks.
     surveyed: watch::Sender<Conditions>,
     clocks: watch::Sender<clocks::Rota>,
@@ -457,7 +459,8 @@ impl ClusterMember {
     /// The problem that keeps this node from working in the cluster, if any.
     #[must_use]
     pub(crate) fn problem(&self) -> Option<String> {
-        [&self.inner.problems.dates, &self.inner.problems.address]
+        let problems = &self.inner.problems;
+        [&problems.dates, &problems.address, &problems.old_managers]
             .into_iter()
             .find_map(|problem| problem.lock().clone())
     }

@@ -73,9 +73,8 @@ fn of_node(change: &CacheChange, cache: &Cache) -> BTreeSet<String> {
         let in_use = node.into_iter().flat_map(csi::in_use_on).map(|name| (name, false));
         attached.chain(in_use).collect::<BTreeSet<_>>()
     });
-    let [was, is] = [old, new].map(|node| {
-        node.map(|node| (csi::is_served_on(node), node.spec.as_ref().map(|spec| &spec.taints)))
-    });
+    let [was, is] =
+        [old, new].map(|node| node.map(|node| node.spec.as_ref().map(|spec| &spec.taints)));
     let to_name = |(name, _): &(&str, bool)| (*name).to_owned();
     let attachments = || with(Relation::AttachedTo(change.key.name.clone()), cache);
 

@@ -51,7 +51,7 @@ fn is_relevant_node_change(change: &CacheChange) -> bool {
         let node = state.as_ref()?.get::<Node>()?;
         let mut info = NodeInfo::default();
         info.refresh(node);
-        Some((info.labels, info.taints, info.unschedulable, info.has_volumes, info.docker))
+        Some((info.labels, info.taints, info.unschedulable, info.docker))
     };
     relevant_fields(&change.old) != relevant_fields(&change.new)
 }

@@ -39,7 +39,6 @@ mod label_autoscalers;
 pub mod label_routes;
 pub mod load_balancer;
 mod namespace;
-mod network_policy;
 mod network_protection;
 mod network_slices;
 mod node_ipam;
@@ -271,12 +270,6 @@ pub const ALL: &[Controller] = &[
         watches: &[resource::NETWORKS, resource::PODS, resource::NODES, resource::ENDPOINT_SLICES],
         keys: network_slices::keys,
         reconcile: network_slices::reconcile,
-    },
-    Controller {
-        name: "network-policy-controller",
-        watches: &[resource::NETWORK_POLICIES, resource::PODS],
-        keys: network_policy::keys,
-        reconcile: network_policy::reconcile,
     },
     Controller {
         name: "network-protection-controller",

@@ -98,7 +98,6 @@ pub(crate) fn reconcile(now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
     let mut nodes = Candidates::new(now, cache, &served);
     let mut ports = NodePorts::new(cache, served.iter().chain(&others).copied());
     let mut pool = Pool::new(&allowed, cache, &served, &others);
-    let masquerades = nodes.has_older_version();
     let mut holders: BTreeMap<Ipv4Addr, Vec<String>> = BTreeMap::new();
     for service in served {
         let decision = if wants_pool(service, &allowed) {
@@ -112,7 +111,7 @@ pub(crate) fn reconcile(now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
             let ports = ports.claim(service);
             ports.map(|ports| (nodes.addresses(service), Placement::Nodes { ports }))
         };
-        let granted = |(addresses, placement)| (addresses, Grant { placement, masquerades });
+        let granted = |(addresses, placement)| (addresses, Grant { placement });
         let (decision, notice) = match decision {
             // The Service loses its address, and MetalLB may have the one that it requests.
             Err(_) if has_metallb && has_no_class(service) => (Err(left_to_metallb()), None),

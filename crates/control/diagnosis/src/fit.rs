@@ -36,7 +36,6 @@ pub fn findings(pod: &PodInfo, node: &NodeInfo, verdict: Verdict) -> Vec<Finding
         Verdict::Rejected(Rejection::Cordoned) => Misfit::Cordoned,
         Verdict::Rejected(Rejection::OtherNode) => Misfit::OtherNode,
         Verdict::Rejected(Rejection::Ports) => Misfit::PortTaken,
-        Verdict::Rejected(Rejection::OlderVersion) => Misfit::OlderVersion,
         Verdict::Rejected(Rejection::Volumes(words)) => Misfit::Volume(words),
         Verdict::Rejected(Rejection::Topology(violation)) => Misfit::OtherPods(violation),
         Verdict::Rejected(Rejection::Platform) | Verdict::Refused(TaskRefusal::Platform) => {

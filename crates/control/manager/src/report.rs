@@ -3,6 +3,7 @@
 //! bound to it.
 
 mod csi;
+mod floor;
 mod limiter;
 mod verdict;
 mod volumes;
@@ -298,6 +299,7 @@ impl ReportHandler {
                     annotations.insert(ANNOTATION_SERVES_CSI.to_owned(), String::new());
                 }
                 (status.volumes_attached, status.volumes_in_use) = (None, None);
+                floor::mark_if_too_old(&mut status);
 
                 let written = self.apply_node_status(reporter, &status, labels, &annotations).await;
                 // The node takes success for a heartbeat, which extends its lease on pods.

@@ -32,7 +32,7 @@
 //!
 //! For Docker, `task=SERVICE` makes a pod a task, whose placement is in the field `placement`, and
 //! the settings of its container in `settings`. A node can have `ip=`, `arch=`, and labels that
-//! Kubernetes refuses: `@key:value`. It is one of the first release unless it is `newer`.
+//! Kubernetes refuses: `@key:value`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use pontoon_model::names::{
     ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS, ANNOTATION_FOREIGN_IMAGES,
-    ANNOTATION_PLACEMENT, ANNOTATION_VOLUMES_DIRECTORY, LABEL_DOCKER_SERVICE,
+    ANNOTATION_PLACEMENT, LABEL_DOCKER_SERVICE,
 };
 use pontoon_model::node_images::{self, ImageKey, NodeImage};
 use serde_json::{Value, json};
@@ -296,8 +296,6 @@ fn node(description: &str) -> Node {
             node["status"]["allocatable"][name] = json!(amount);
         } else if let Some((key, value)) = word.split_once(':') {
             node["metadata"]["labels"][key] = json!(value);
-        } else if *word == "newer" {
-            node["metadata"]["annotations"][ANNOTATION_VOLUMES_DIRECTORY] = json!("/volumes");
         } else if *word == "cordoned" {
             node["spec"]["unschedulable"] = json!(true);
         } else {

@@ -5,7 +5,6 @@ use crate::pod_info::PodInfo;
 use crate::topology::{Topology, Violation};
 use crate::volume_use::NO_STORAGE;
 
-const OLDER_VERSION: &str = "node(s) ran an older version, which does not support the pod";
 const FOREIGN: &str = "node(s) had an architecture for which the pod's image has no version";
 
 /// The filter that rejects a node.
@@ -22,7 +21,6 @@ pub enum Rejection {
     Ports,
     /// [`crate::Resources::lacking`] says which.
     Resources,
-    OlderVersion,
     /// With the words of kube-scheduler.
     Volumes(&'static str),
     /// Affinity to other pods, or spread constraints.
@@ -34,7 +32,6 @@ pub(crate) fn passes_static_filters(pod: &PodInfo, node: &NodeInfo) -> bool {
     tolerates_node(pod, node)
         && pod.matches_node(&node.name, &node.labels)
         && !pod.foreign_nodes.contains(&node.name)
-        && pod.is_known_to(node)
         && pod.task_rules.as_ref().is_none_or(|rules| rules.accept(node))
         && volume_mismatch(pod, node).is_none()
 }
@@ -42,9 +39,7 @@ pub(crate) fn passes_static_filters(pod: &PodInfo, node: &NodeInfo) -> bool {
 /// Why the pod's volumes cannot be used on the node, whatever other pods use.
 pub(crate) fn volume_mismatch(pod: &PodInfo, node: &NodeInfo) -> Option<&'static str> {
     let needs = pod.volumes.as_ref()?;
-    if !node.has_volumes || (needs.needs_csi && !node.has_csi) {
-        Some(OLDER_VERSION)
-    } else if !needs.accept(&node.name, &node.labels) {
+    if !needs.accept(&node.name, &node.labels) {
         Some("node(s) didn't match PersistentVolume's node affinity")
     } else if !needs.have_choices(&node.name, &node.labels) {
         Some("node(s) didn't find available persistent volumes to bind")
@@ -99,8 +94,6 @@ pub(crate) fn rejection(
         Some(Rejection::Ports)
     } else if !node.allocatable.has_room(&node.requested, &pod.requests) {
         Some(Rejection::Resources)
-    } else if !pod.is_known_to(node) {
-        Some(Rejection::OlderVersion)
     } else if let Some(mismatch) = volume_mismatch(pod, node) {
         Some(Rejection::Volumes(mismatch))
     } else {
@@ -121,7 +114,6 @@ pub(crate) fn reasons(pod: &PodInfo, node: &NodeInfo, rejection: Rejection) -> V
         Rejection::Selector => "node(s) didn't match Pod's node affinity/selector",
         Rejection::Platform => FOREIGN,
         Rejection::Ports => "node(s) didn't have free ports for the requested pod ports",
-        Rejection::OlderVersion => OLDER_VERSION,
         Rejection::Volumes(reason) => reason,
         Rejection::Topology(violation) => violation.message(),
     };

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{ContainerPort, Node, Pod};
 use pontoon_model::names::{
-    ANNOTATION_VOLUMES_DIRECTORY, RESOURCE_VOLUMES, TAINT_DISK_PRESSURE, TAINT_MEMORY_PRESSURE,
-    TAINT_NOT_READY, TAINT_PID_PRESSURE, TAINT_UNREACHABLE, TAINT_UNSCHEDULABLE,
+    RESOURCE_VOLUMES, TAINT_DISK_PRESSURE, TAINT_MEMORY_PRESSURE, TAINT_NOT_READY,
+    TAINT_PID_PRESSURE, TAINT_UNREACHABLE, TAINT_UNSCHEDULABLE,
 };
 use pontoon_model::node_images::{self, NodeImage};
 use pontoon_model::node_state::NodeExt;
@@ -110,11 +110,6 @@ pub struct NodeInfo {
     pub taints: Vec<Taint>,
     /// The node is cordoned.
     pub unschedulable: bool,
-    /// The node can use claims, NFS volumes and mount propagation, and has a lease on pods that
-    /// must not run on two nodes. Older versions do not support that.
-    pub has_volumes: bool,
-    /// The node serves CSI drivers and `volumeDevices`.
-    pub has_csi: bool,
     /// What Docker's services can ask about the node.
     pub docker: DockerNodeInfo,
     /// The images that have no version for the node's platform, as far as it has tried them.
@@ -140,10 +135,6 @@ impl NodeInfo {
         self.present = true;
         self.labels = node.metadata.labels.clone().unwrap_or_default();
         self.unschedulable = spec.and_then(|s| s.unschedulable).unwrap_or(false);
-        let annotations = node.metadata.annotations.as_ref();
-        self.has_volumes =
-            annotations.is_some_and(|a| a.contains_key(ANNOTATION_VOLUMES_DIRECTORY));
-        self.has_csi = pontoon_model::csi::is_served_on(node);
         self.docker = DockerNodeInfo::of(node);
         self.foreign_images = foreign_images(node);
         self.images = node_images::of_node(node);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::{
     NodeSelectorTerm, Pod, PodSpec, Toleration, TopologySpreadConstraint,
 };
-use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_NETWORKS, LABEL_DOCKER_SERVICE};
+use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::volumes::claim_names;
 
 use crate::node_info::{HostPort, NodeInfo, Taint, TaintEffect};
@@ -158,9 +158,6 @@ pub struct PodInfo {
     pub(crate) pressure_exemptions: BTreeSet<String>,
     /// The rules of the Docker service that the pod belongs to.
     pub(crate) task_rules: Option<Box<TaskRules>>,
-    /// The pod has settings of Docker or is in a `Network`, which nodes of the first release
-    /// ignore.
-    pub(crate) needs_newer_node: bool,
 }
 
 impl PodInfo {
@@ -179,7 +176,6 @@ impl PodInfo {
             .and_then(|n| n.preferred_during_scheduling_ignored_during_execution.as_ref())
             .map(|p| p.iter().map(|t| (t.weight, NodeTerm::of(&t.preference))).collect());
         let spread = spec.topology_spread_constraints.iter().flatten();
-        let annotations = pod.metadata.annotations.as_ref();
         Self {
             workload: workload(pod, &labels),
             requests: Resources::of_pod(spec),
@@ -201,18 +197,9 @@ impl PodInfo {
             foreign_nodes: BTreeSet::new(),
             pressure_exemptions: BTreeSet::new(),
             task_rules: TaskRules::of(pod).map(Box::new),
-            needs_newer_node: [ANNOTATION_CONTAINER, ANNOTATION_NETWORKS]
-                .iter()
-                .any(|name| annotations.is_some_and(|all| all.contains_key(*name))),
             namespace,
             labels,
         }
-    }
-
-    /// Whether the node's version supports all features that the pod's annotations request.
-    pub fn is_known_to(&self, node: &NodeInfo) -> bool {
-        // The first release did not have volumes either.
-        !self.needs_newer_node || node.has_volumes
     }
 
     /// Whether a node meets the constraints of the pod's Docker service. They count while the pod

@@ -85,7 +85,7 @@ pub(crate) fn refusal(
         || pod.matches_node(&node.name, &node.labels) && pod.meets_constraints(node);
     let is_closed = node.is_cordoned_for(&pod.tolerances)
         || filter::blocking_taints(pod, node).any(|taint| !taint.is_pressure());
-    if is_closed || !pod.is_known_to(node) {
+    if is_closed {
         Some(TaskRefusal::Unavailable)
     } else if let Some(pressure) = filter::blocking_taints(pod, node).next() {
         Some(match pressure.key.as_str() {

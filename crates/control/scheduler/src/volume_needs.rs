@@ -25,8 +25,6 @@ pub struct VolumeNeeds {
     pub exclusive: Vec<(String, Sharing)>,
     /// Pods of a namespace with the same value get the same node, until the first of them is bound.
     pub group: Option<String>,
-    /// Whether only nodes that serve CSI can run the pod.
-    pub needs_csi: bool,
     /// The CSI drivers that the node must run, each with the volumes that count for its limit.
     pub drivers: BTreeMap<String, BTreeSet<String>>,
     /// For each volume that a driver with published capacity has to create, where it has room.
@@ -90,7 +88,6 @@ mod tests {
                 "metadata": {
                     "name": name,
                     "labels": {"kubernetes.io/hostname": name},
-                    "annotations": {"pontoon.io/volumes-directory": "/volumes"},
                 },
                 "status": {
                     "allocatable": {"pods": "10", "pontoon.io/volumes": bytes.to_string()},

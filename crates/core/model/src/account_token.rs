@@ -90,28 +90,6 @@ fn in_volume(volume: &Value) -> impl Iterator<Item = &Value> {
     sources.into_iter().flatten().filter_map(|source| source.get("serviceAccountToken"))
 }
 
-/// Removes the volume that [`mount`] has added, for a node whose version cannot serve it. Returns
-/// false if the pod has none.
-pub fn unmount(pod: &mut Value) -> bool {
-    let Some(spec) = pod.get_mut("spec").and_then(Value::as_object_mut) else { return false };
-    let Some(Value::Array(volumes)) = spec.get_mut("volumes") else { return false };
-    let name_of = |volume: &Value| volume["name"].as_str().unwrap_or_default().to_owned();
-    let is_added = |volume: &Value| {
-        name_of(volume).starts_with(VOLUME_PREFIX) && in_volume(volume).next().is_some()
-    };
-    let Some(index) = volumes.iter().position(is_added) else { return false };
-    let name = name_of(&volumes.remove(index));
-    for list in ["initContainers", "containers"] {
-        let containers = spec.get_mut(list).and_then(Value::as_array_mut);
-        for container in containers.into_iter().flatten() {
-            if let Some(Value::Array(mounts)) = container.get_mut("volumeMounts") {
-                mounts.retain(|mount| mount["name"] != name);
-            }
-        }
-    }
-    true
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -158,12 +136,6 @@ mod tests {
         let before = pod.clone();
         mount(&mut pod, "kube-api-access-x2");
         assert_eq!(pod, before);
-
-        assert!(unmount(&mut pod));
-        assert_eq!(pod["spec"]["volumes"], original["spec"]["volumes"]);
-        assert_eq!(pod["spec"]["containers"][0]["volumeMounts"], json!([]));
-        assert_eq!(pod["spec"]["containers"][1], original["spec"]["containers"][1]);
-        assert!(!unmount(&mut pod));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::names::{ANNOTATION_SERVES_CSI, ANNOTATION_VOLUMES_REPORT};
+use crate::names::ANNOTATION_VOLUMES_REPORT;
 use crate::volumes::{capacity, claimed_size, volume_name};
 
 /// The most drivers on a node.
@@ -105,12 +105,6 @@ pub fn detach_error(attachment: &VolumeAttachment) -> Option<&str> {
     attachment.status.as_ref()?.detach_error.as_ref()?.message.as_deref()
 }
 
-/// Whether the node's version serves CSI drivers, and all managers do.
-#[must_use]
-pub fn is_served_on(node: &Node) -> bool {
-    node.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(ANNOTATION_SERVES_CSI))
-}
-
 /// The names in `status.volumesAttached`.
 pub fn attached_to(node: &Node) -> impl Iterator<Item = &str> {
     let volumes = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten());
@@ -156,14 +150,6 @@ pub fn node_secrets(volume: &PersistentVolume) -> impl Iterator<Item = (&str, &s
 pub fn inline_drivers(pod: &Pod) -> impl Iterator<Item = &str> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.filter_map(|volume| Some(volume.csi.as_ref()?.driver.as_str()))
-}
-
-/// Whether a container of the pod has `volumeDevices`, which nodes before protocol version 8 ignore.
-#[must_use]
-pub fn has_volume_devices(pod: &Pod) -> bool {
-    let Some(spec) = &pod.spec else { return false };
-    let mut containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    containers.any(|container| container.volume_devices.as_ref().is_some_and(|all| !all.is_empty()))
 }
 
 /// The audiences and lifetimes of the tokens that the driver gets for a pod. A node gets exactly

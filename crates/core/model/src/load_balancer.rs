@@ -40,15 +40,12 @@ const PORTS: &str = "the nodes have the ports ";
 const HOLDERS: &str = "held by ";
 const NEXT_HOLDER: &str = ", then ";
 const NO_HOLDER: &str = "no node can hold the address";
-const MASQUERADES: &str = "; clients are masqueraded until all nodes are upgraded";
 
 /// What the controller has granted a Service. Its text is the message of the [`CONDITION`], which
 /// changes together with the address, and which those who edit the Service cannot write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     pub placement: Placement,
-    /// Whether a node of an earlier version may have pods, and no return paths for their clients.
-    pub masquerades: bool,
 }
 
 /// Where clients reach a load balancer.
@@ -65,10 +62,8 @@ impl Grant {
     #[must_use]
     pub fn of(service: &Service) -> Option<Self> {
         let condition = condition(service).filter(|_| is_served(service))?;
-        let rest = condition.message.strip_suffix(MASQUERADES);
-        let message = rest.unwrap_or(&condition.message);
         let list = |prefix: &str, separator: &str| {
-            let items = message.strip_prefix(prefix).map(|items| items.split(separator));
+            let items = condition.message.strip_prefix(prefix).map(|items| items.split(separator));
             items.into_iter().flatten().map(str::to_owned).collect()
         };
         let placement = match condition.reason.as_str() {
@@ -76,7 +71,7 @@ impl Grant {
             IN_POOL => Placement::Pool { holders: list(HOLDERS, NEXT_HOLDER) },
             _ => return None,
         };
-        Some(Self { placement, masquerades: rest.is_some() })
+        Some(Self { placement })
     }
 
     /// The reason of the condition.
@@ -107,11 +102,10 @@ impl Grant {
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.placement {
-            Placement::Nodes { ports } => write!(f, "{PORTS}{}", ports.join(", "))?,
-            Placement::Pool { holders } if holders.is_empty() => f.write_str(NO_HOLDER)?,
-            Placement::Pool { holders } => write!(f, "{HOLDERS}{}", holders.join(NEXT_HOLDER))?,
+            Placement::Nodes { ports } => write!(f, "{PORTS}{}", ports.join(", ")),
+            Placement::Pool { holders } if holders.is_empty() => f.write_str(NO_HOLDER),
+            Placement::Pool { holders } => write!(f, "{HOLDERS}{}", holders.join(NEXT_HOLDER)),
         }
-        f.write_str(if self.masquerades { MASQUERADES } else { "" })
     }
 }
 
@@ -132,7 +126,7 @@ pub fn condition(service: &Service) -> Option<&Condition> {
 pub fn without_holders(service: &Service, is_dead: impl Fn(&String) -> bool) -> Option<Service> {
     let grant = Grant::of(service).filter(|grant| grant.holders().iter().any(&is_dead))?;
     let holders = grant.holders().iter().filter(|node| !is_dead(node)).cloned().collect();
-    let grant = Grant { placement: Placement::Pool { holders }, ..grant };
+    let grant = Grant { placement: Placement::Pool { holders } };
     let mut service = service.clone();
     let conditions = service.status.as_mut()?.conditions.as_mut()?;
     conditions.iter_mut().find(|one| one.type_ == CONDITION)?.message = grant.to_string();
@@ -278,18 +272,16 @@ mod tests {
     fn a_grant_is_read_back_from_its_condition() {
         let ports = Placement::Nodes { ports: vec!["80/TCP".into(), "53/UDP".into()] };
         for placement in [ports, pool(&[]), pool(&["then"]), pool(&["a", "then", "c"])] {
-            for masquerades in [false, true] {
-                let grant = Grant { placement: placement.clone(), masquerades };
-                let service = granted(&grant, &json!({"type": "LoadBalancer"}));
-                assert_eq!(Grant::of(&service).as_ref(), Some(&grant));
-                assert_eq!(Grant::of(&granted(&grant, &json!({"type": "NodePort"}))), None);
-            }
+            let grant = Grant { placement };
+            let service = granted(&grant, &json!({"type": "LoadBalancer"}));
+            assert_eq!(Grant::of(&service).as_ref(), Some(&grant));
+            assert_eq!(Grant::of(&granted(&grant, &json!({"type": "NodePort"}))), None);
         }
     }
 
     #[test]
     fn dead_holders_leave_the_others_in_their_order() {
-        let grant = Grant { placement: pool(&["a", "b", "c"]), masquerades: false };
+        let grant = Grant { placement: pool(&["a", "b", "c"]) };
         let service = granted(&grant, &json!({"type": "LoadBalancer"}));
         let rest = without_holders(&service, |node| node == "a").unwrap();
         assert_eq!(Grant::of(&rest).unwrap().holders(), ["b", "c"]);

@@ -69,6 +69,9 @@ pub const FINALIZER_TASK_HISTORY: &str = "pontoon.io/task-history";
 pub const FIREWALL_BLOCKS_PODS: &str = "FirewallBlocksPods";
 /// The condition of a node that cannot start a test pod. It is not ready, but its pods stay.
 pub const SELF_TEST_FAILED: &str = "SelfTestFailed";
+/// The reason for which a node is not ready while its version is [too old](crate::version). It gets
+/// no new pods, but keeps those that it has.
+pub const VERSION_TOO_OLD: &str = "VersionTooOld";
 /// What the Ready condition of a node or pod will say after the grace period of a node that does
 /// not respond. Only the node lifecycle controller writes it, and it is never true.
 pub const CONDITION_NODE_RESPONDING: &str = "pontoon.io/NodeResponding";
@@ -223,9 +226,9 @@ pub const ANNOTATION_CERTIFICATE_PROBLEM_KIND: &str = "pontoon.io/certificate-pr
 pub const ANNOTATION_ACME_THUMBPRINT: &str = "pontoon.io/acme-thumbprint";
 /// `true` on that namespace while DNS-01 is set up, so that the cluster can order wildcards.
 pub const ANNOTATION_ACME_WILDCARDS: &str = "pontoon.io/acme-wildcards";
-/// `true` on a node whose version serves Ingresses, load balancers and NetworkPolicies.
+/// `true` on a node that runs Pontoon, rather than one that a user has created as an object.
 pub const ANNOTATION_SERVES_TRAFFIC: &str = "pontoon.io/serves-traffic";
-/// `true` on a node whose version can encrypt its traffic.
+/// `true` on every node. Only managers of 0.6.0 read it.
 pub const ANNOTATION_SERVES_TUNNEL: &str = "pontoon.io/serves-tunnel";
 /// On a node: its host's [addresses and routes](crate::host_networks::HostNetworks).
 pub const ANNOTATION_HOST_NETWORKS: &str = "pontoon.io/host-networks";
@@ -254,7 +257,7 @@ pub const ANNOTATION_NO_NODE_EXPANSION: &str = "volume.kubernetes.io/node-expans
 pub const ANNOTATIONS_STORAGE_PROVISIONER: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 
-/// `true` on a node that serves CSI drivers, once all managers do.
+/// `true` on every node. Only managers of 0.6.0 read it.
 pub const ANNOTATION_SERVES_CSI: &str = "pontoon.io/serves-csi";
 /// On a node: the names by which its CSI drivers know it, as a JSON object by driver.
 pub const ANNOTATION_CSI_NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
@@ -265,8 +268,7 @@ pub const CONDITION_ATTACH_ERROR: &str = "AttachError";
 /// Keeps a VolumeAttributesClass as long as a claim or a volume has it.
 pub const FINALIZER_ATTRIBUTES_PROTECTION: &str = "kubernetes.io/vac-protection";
 
-/// The directory in which a node keeps volumes. Nodes before protocol version 5 do not report it:
-/// they can use no PersistentVolumes.
+/// The directory in which a node keeps volumes.
 pub const ANNOTATION_VOLUMES_DIRECTORY: &str = "pontoon.io/volumes-directory";
 /// Who holds a PersistentVolume whose data is being moved or restored, and when that was renewed.
 /// No pod may use the volume meanwhile.
@@ -423,11 +425,11 @@ pub const LABEL_UNNAMED_VOLUME: &str = "pontoon.unnamed";
 pub const LABEL_EPHEMERAL_VOLUMES: &str = "pontoon.ephemeral-volumes";
 /// The [`crate::stack_volumes::Handover`]s of a task's pod.
 pub const ANNOTATION_HANDOVERS: &str = "pontoon.io/handovers";
-/// `true` on a node whose version carries them out.
+/// `true` on every node. Only managers of 0.6.0 read it.
 pub const ANNOTATION_SERVES_HANDOVERS: &str = "pontoon.io/serves-handovers";
 /// On a volume, the path of the project that it stands for. A claim has it as an annotation.
 pub const LABEL_PROJECT_PATH: &str = "pontoon.project-path";
-/// `true` on a node whose version runs stacks with Compose semantics.
+/// `true` on every node. Only managers of 0.6.0 read it.
 pub const ANNOTATION_SERVES_COMPOSE: &str = "pontoon.io/serves-compose";
 /// The nodes to which host paths tie the services of a stack. The leader sets it on the stack.
 pub const ANNOTATION_PINS: &str = "pontoon.io/pins";

@@ -13,7 +13,7 @@ use crate::api_enum::api_enum;
 use crate::conditions::{self, ConditionExt};
 use crate::names::{
     CONDITION_NODE_RESPONDING, CONDITION_STORE_STALLED, FIREWALL_BLOCKS_PODS, SELF_TEST_FAILED,
-    TAINT_NOT_READY, TAINT_UNREACHABLE,
+    TAINT_NOT_READY, TAINT_UNREACHABLE, VERSION_TOO_OLD,
 };
 
 /// The reason of a node's conditions that are Unknown because the node is lost.
@@ -92,8 +92,8 @@ pub trait NodeExt {
         self.ready_condition().is_some_and(ConditionExt::is_true)
     }
 
-    /// Whether the node can run pods. A node whose firewall drops pods' packets, or whose self-test
-    /// fails, is not ready, so that it gets no new pods, but those that it has stay.
+    /// Whether the node can run pods. A node whose firewall drops pods' packets, whose self-test
+    /// fails, or whose version is too old isn't ready. It gets no new pods, but keeps its own.
     fn can_run_pods(&self) -> bool {
         can_run_pods_with(self.conditions())
     }
@@ -152,7 +152,8 @@ pub fn ready_among(all: &[NodeCondition]) -> Option<&NodeCondition> {
 /// [`NodeExt::can_run_pods`] for conditions that are not written yet.
 pub fn can_run_pods_with(conditions: &[NodeCondition]) -> bool {
     ready_among(conditions).is_some_and(|ready| {
-        ready.is_true() || [FIREWALL_BLOCKS_PODS, SELF_TEST_FAILED].contains(&ready.reason())
+        ready.is_true()
+            || [FIREWALL_BLOCKS_PODS, SELF_TEST_FAILED, VERSION_TOO_OLD].contains(&ready.reason())
     })
 }
 

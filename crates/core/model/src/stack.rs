@@ -61,13 +61,6 @@ pub use version::{
     DomainTarget, ProjectOrigin, RECIPE_KEPT, ServiceImage, StackVersion, is_generated_recipe,
 };
 
-/// The first protocol version in which all managers know stacks, and encrypt them like Secrets.
-pub const STACKS_PROTOCOL: u32 = 8;
-/// The first one in which stacks can be in any namespace, follow repositories over SSH, and keep
-/// their variables in Secrets.
-pub const STACK_SECRETS_PROTOCOL: u32 = 9;
-/// The first one in which deployments store their app, and stacks can have Compose semantics.
-pub const STACK_APPS_PROTOCOL: u32 = 10;
 /// The user who has written the files of a stack's version. The API server sets it.
 pub const ANNOTATION_AUTHOR: &str = "pontoon.io/author";
 /// The kinds of grants that the first commit of a newly followed repository gets without approval:

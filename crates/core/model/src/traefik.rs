@@ -3,9 +3,6 @@
 
 use serde_json::{Value, json};
 
-/// The first protocol version in which all managers know these kinds and the class `traefik`.
-pub const TRAEFIK_PROTOCOL: u32 = 10;
-
 pub const GROUP: &str = "traefik.io";
 /// The group of Traefik 2.9 and earlier.
 pub const LEGACY_GROUP: &str = "traefik.containo.us";

@@ -11,8 +11,6 @@ use data_encoding::BASE64;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-/// The first protocol version in which managers and nodes know the tunnel.
-pub const TUNNEL_PROTOCOL: u32 = 8;
 /// The default UDP port. WireGuard's usual one, 51820, is left to the server's owner.
 pub const DEFAULT_PORT: u16 = 51_877;
 

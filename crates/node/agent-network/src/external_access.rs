@@ -128,7 +128,7 @@ pub(crate) fn keeps_client_address(
         port.node_port.is_some_and(|port| port != 0) || external_ips.is_some_and(|a| !a.is_empty());
     // With `Local`, no other node is involved.
     let policy = service.spec.as_ref().and_then(|spec| spec.external_traffic_policy.as_deref());
-    let is_default = grant.is_some_and(|grant| !grant.masquerades)
+    let is_default = grant.is_some()
         && policy != Some("Local")
         && !is_of_ingress(service)
         && !is_of_gateway(service);

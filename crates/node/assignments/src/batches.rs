@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use pontoon_cache::{CacheChange, Key};
 use pontoon_manager::view::ChangeBatch;
-use pontoon_store::PROTOCOL;
 
 use crate::compressed::shared_lines;
-use crate::encode::{ServedFeatures, put_event};
+use crate::encode::put_event;
 use crate::{AssignedKind, AssignmentEvent, EndpointChange};
 
 /// The events for a node that reads [`AssignmentEvent::Endpoints`] and compressed events. Its own
@@ -30,5 +29,5 @@ fn event(change: &CacheChange) -> Option<AssignmentEvent> {
         return Some(AssignmentEvent::Gone { kind, namespace, name });
     };
     let no_node = "";
-    put_event(kind, entry, no_node, ServedFeatures::of(PROTOCOL))
+    put_event(kind, entry, no_node)
 }

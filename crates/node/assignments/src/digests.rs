@@ -15,8 +15,7 @@ use sha2::{Digest, Sha256};
 
 use crate::{AssignedKind, dns};
 
-/// The request header with a node's [`BucketDigests`]. Managers before protocol version 9 ignore
-/// it, while they would misread a further parameter in the query.
+/// The request header with a node's [`BucketDigests`].
 pub const HEADER: HeaderName = HeaderName::from_static("pontoon-digests");
 
 const BUCKETS: usize = 1 << u8::BITS;

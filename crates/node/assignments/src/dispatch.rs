@@ -13,7 +13,6 @@ use pontoon_discovery::dns::LatestDnsRecords;
 use pontoon_manager::view::{ChangeBatch, Lagged, NodeChange, NodeChanges, View, is_of_node};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource;
-use pontoon_store::PROTOCOL;
 use tokio::sync::{mpsc, watch};
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
@@ -23,7 +22,7 @@ use crate::batches::shared_events;
 use crate::compressed::ChangeEncoder;
 use crate::digests::{BucketDigests, NodeDigests};
 use crate::dns::{DnsFeed, SharedDns};
-use crate::encode::{ServedFeatures, put_event};
+use crate::encode::put_event;
 use crate::ingresses::IngressFeed;
 use crate::node_list::NodeList;
 use crate::pacing::{StreamPacing, not_before};
@@ -69,8 +68,6 @@ pub enum StreamReader {
     /// The node of this manager.
     OwnNode,
     OtherNode {
-        /// The newest protocol version that it supports.
-        protocol: u32,
         /// Whether it can read [`AssignmentEvent::Compressed`].
         decompresses: bool,
     },
@@ -109,7 +106,6 @@ struct NodeWatch {
     is_own: bool,
     /// Whether the node can read compressed events.
     decompresses: bool,
-    serves: ServedFeatures,
     /// What the node had when it connected.
     digests: Option<BucketDigests>,
     out: mpsc::Sender<AssignmentEvent>,
@@ -127,14 +123,10 @@ impl NodeWatch {
         reader: StreamReader,
         out: mpsc::Sender<AssignmentEvent>,
     ) -> Self {
-        let (protocol, decompresses) = match reader {
-            StreamReader::OwnNode => (PROTOCOL, false),
-            StreamReader::OtherNode { protocol, decompresses } => (protocol, decompresses),
-        };
+        let decompresses = reader == StreamReader::OtherNode { decompresses: true };
         let is_own = reader == StreamReader::OwnNode;
         // A manager already has the DNS records that it sends.
         let domain = source.domain.filter(|_| !is_own);
-        let serves = ServedFeatures::of(protocol);
         let records = RecordReceivers {
             nodes: source.node_records.clone(),
             gossip_keys: source.gossip_keys.clone(),
@@ -142,22 +134,17 @@ impl NodeWatch {
         };
 
         Self {
-            policies: PolicyStream::new(&source.view, serves),
-            ingresses: IngressFeed::new(&node.name, serves),
-            records: RecordFeed::new(node, serves, records),
-            references: ReferenceFeed::new(&source.view, &node.name, serves),
+            policies: PolicyStream::new(&source.view),
+            ingresses: IngressFeed::new(&node.name),
+            records: RecordFeed::new(node, records),
+            references: ReferenceFeed::new(&source.view, &node.name),
             source: AssignmentSource { domain, ..source },
             node: node.name.clone(),
             is_own,
             decompresses,
-            serves,
             digests: None,
             out,
-            dns: DnsFeed {
-                decompresses,
-                keeps_digest: serves.endpoint_changes,
-                ..DnsFeed::default()
-            },
+            dns: DnsFeed { decompresses, ..DnsFeed::default() },
         }
     }
 
@@ -260,9 +247,7 @@ impl NodeWatch {
     }
 
     async fn send_keepalive(&self, changes: &NodeChanges) -> Result<(), Ended> {
-        let is_current = self.serves.volumes
-            && *self.source.leader_contact.borrow()
-            && !changes.is_holding_back();
+        let is_current = *self.source.leader_contact.borrow() && !changes.is_holding_back();
         self.send(if is_current { AssignmentEvent::Current } else { AssignmentEvent::Ping }).await
     }
 
@@ -270,7 +255,7 @@ impl NodeWatch {
     async fn send_full_list(&mut self) -> Result<(), Ended> {
         self.send(AssignmentEvent::Begin).await?;
         let view = Arc::clone(&self.source.view);
-        self.references = ReferenceFeed::new(&view, &self.node, self.serves);
+        self.references = ReferenceFeed::new(&view, &self.node);
         self.policies.restart(&view, &self.node);
         self.records.restart();
         self.send_policies().await?;
@@ -278,8 +263,8 @@ impl NodeWatch {
 
         let (shared, digests) = (&self.source.shared.objects, self.digests.as_ref());
         let mut events = match self.decompresses {
-            true => shared.events(&view, self.serves, digests).await,
-            false => plain_events(&view, self.serves),
+            true => shared.events(&view, digests).await,
+            false => plain_events(&view),
         };
         events.extend(self.ingresses.list(&view.read()));
         self.send_all(events).await?;
@@ -323,7 +308,7 @@ impl NodeWatch {
 
     /// Sends the lines that all streams share, or else the whole objects.
     async fn send_batch(&mut self, batch: &ChangeBatch) -> Result<(), Ended> {
-        if self.serves.endpoint_changes && self.decompresses && !batch.has_node(&self.node) {
+        if self.decompresses && !batch.has_node(&self.node) {
             return self.send_all(shared_events(batch)).await;
         }
         for change in batch.latest() {
@@ -370,20 +355,14 @@ impl NodeWatch {
         key: &Key,
         entry: Option<&Arc<CachedObject>>,
     ) -> Result<(), Ended> {
-        let kind = AssignedKind::of(key.resource).filter(|kind| self.serves.knows(*kind));
-        let Some(kind) = kind else { return Ok(()) };
+        let Some(kind) = AssignedKind::of(key.resource) else { return Ok(()) };
         let Some(entry) = entry else {
             self.policies.remove(key);
             let Key { namespace, name, .. } = key.clone();
             return self.send(AssignmentEvent::Gone { kind, namespace, name }).await;
         };
-        if let Some(obstacle) = self.serves.obstacle(entry) {
-            let (node, pod) = (&self.node, &key.name);
-            tracing::warn!(node, pod, "a pod waits, because its node's version {obstacle}");
-            return Ok(());
-        }
 
-        let Some(event) = put_event(kind, entry, &self.node, self.serves) else { return Ok(()) };
+        let Some(event) = put_event(kind, entry, &self.node) else { return Ok(()) };
         if kind == AssignedKind::Slice && self.decompresses {
             return self.send_all(self.source.shared.slices.encode(vec![event])).await;
         }

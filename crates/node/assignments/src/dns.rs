@@ -56,8 +56,6 @@ impl SharedDns {
 pub(crate) struct DnsFeed {
     /// Whether the node can read compressed events.
     pub decompresses: bool,
-    /// Whether it uses [`AssignmentEvent::DnsDigest`].
-    pub keeps_digest: bool,
     /// The digest of the records that it had when it connected.
     pub first_digest: Option<u64>,
     /// `None` before the first records were sent.
@@ -71,9 +69,7 @@ impl DnsFeed {
         shared: &SharedDns,
         records: &Arc<dyn DnsRecords>,
     ) -> Vec<AssignmentEvent> {
-        if self.keeps_digest {
-            shared.remember(records);
-        }
+        shared.remember(records);
         let earlier = self.sent.replace(Arc::clone(records));
         let earlier = earlier.or_else(|| shared.find(self.first_digest?));
 
@@ -82,7 +78,7 @@ impl DnsFeed {
             None => shared.compressed_list(records),
             earlier => shared.changes.encode(plain_events(&**records, earlier)),
         };
-        if self.keeps_digest && !events.is_empty() {
+        if !events.is_empty() {
             events.push(AssignmentEvent::DnsDigest(records.digest()));
         }
         events
@@ -129,12 +125,7 @@ mod tests {
         manager: &SharedDns,
         version: u64,
     ) -> Vec<AssignmentEvent> {
-        let mut feed = DnsFeed {
-            decompresses: true,
-            keeps_digest: true,
-            first_digest: node.dns_digest(),
-            sent: None,
-        };
+        let mut feed = DnsFeed { decompresses: true, first_digest: node.dns_digest(), sent: None };
         feed.events(manager, &(Arc::new(Version(version)) as _))
     }
 

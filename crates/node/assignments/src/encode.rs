@@ -3,89 +3,17 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::Ingress;
-use pontoon_apiserver::{
-    DOCKER_PROTOCOL, STORAGE_PROTOCOL, TOKENS_PROTOCOL, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL,
-};
 use pontoon_cache::CachedObject;
 use pontoon_codec::Codec;
-use pontoon_model::csi::has_volume_devices;
-use pontoon_model::names::{
-    ANNOTATION_ATTACHMENTS, ANNOTATION_LAST_APPLIED, ANNOTATION_RUNTIME_HANDLER,
-};
+use pontoon_model::names::ANNOTATION_LAST_APPLIED;
 use pontoon_model::node_paths::current_offer;
-use pontoon_model::runtime_class::HANDLERS;
 use pontoon_model::traefik::ANNOTATION_ROUTER;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::older_nodes::{without_other_ports, without_token};
 use crate::{AssignedKind, AssignmentEvent, other_node};
-
-/// The first protocol version with [`AssignmentEvent::NodesChanged`].
-const NODE_CHANGES_PROTOCOL: u32 = 9;
-/// The same for [`AssignmentEvent::Endpoints`].
-const ENDPOINT_CHANGES_PROTOCOL: u32 = 10;
-
-/// What the version of a node can serve.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ServedFeatures {
-    /// Tokens of service accounts in volumes.
-    pub tokens: bool,
-    /// Claims and volumes.
-    pub volumes: bool,
-    /// `Network`s, and host processes that stay reachable at their ports.
-    pub networks: bool,
-    /// Ingresses, load balancers, NetworkPolicies and the cluster's settings.
-    pub traffic: bool,
-    /// CSI drivers and `volumeDevices`.
-    pub csi: bool,
-    /// Differences of the list of nodes.
-    pub node_changes: bool,
-    /// Differences of EndpointSlices, and digests of DNS records.
-    pub endpoint_changes: bool,
-}
-
-impl ServedFeatures {
-    /// Those of a node whose newest protocol version is this one.
-    pub(crate) fn of(protocol: u32) -> Self {
-        Self {
-            tokens: protocol >= TOKENS_PROTOCOL,
-            volumes: protocol >= VOLUMES_PROTOCOL,
-            networks: protocol >= DOCKER_PROTOCOL,
-            traffic: protocol >= TRAFFIC_PROTOCOL,
-            csi: protocol >= STORAGE_PROTOCOL,
-            node_changes: protocol >= NODE_CHANGES_PROTOCOL,
-            endpoint_changes: protocol >= ENDPOINT_CHANGES_PROTOCOL,
-        }
-    }
-
-    /// Whether the node gets objects of this kind.
-    pub(crate) fn knows(self, kind: AssignedKind) -> bool {
-        match kind {
-            AssignedKind::Claim | AssignedKind::Volume => self.volumes,
-            AssignedKind::Namespace => self.traffic,
-            AssignedKind::Driver | AssignedKind::Attachment => self.csi,
-            _ => true,
-        }
-    }
-
-    /// Why the node's version must not get this object, if it is a pod.
-    pub(crate) fn obstacle(self, entry: &CachedObject) -> Option<&'static str> {
-        let (pod, annotations) = (entry.get::<Pod>()?, &entry.meta().annotations);
-        let handler = || annotations.get(ANNOTATION_RUNTIME_HANDLER).map(String::as_str);
-        if !self.csi && has_volume_devices(pod) {
-            Some("would ignore its volumeDevices")
-        } else if !self.networks && annotations.contains_key(ANNOTATION_ATTACHMENTS) {
-            Some("cannot connect it to its networks")
-        } else if !self.traffic && handler().is_some_and(|handler| !HANDLERS.contains(&handler)) {
-            Some("would ignore its RuntimeClass")
-        } else {
-            None
-        }
-    }
-}
 
 /// Encodes an event once for many streams.
 pub(crate) fn encoded(event: &AssignmentEvent) -> AssignmentEvent {
@@ -126,12 +54,11 @@ pub(crate) fn put_event(
     kind: AssignedKind,
     entry: &Arc<CachedObject>,
     receiver: &str,
-    serves: ServedFeatures,
 ) -> Option<AssignmentEvent> {
-    if kind == AssignedKind::Pod && serves.tokens {
+    if kind == AssignedKind::Pod {
         return Some(AssignmentEvent::PutPod(Arc::clone(entry)));
     }
-    let object = assigned_json(kind, entry, receiver, serves);
+    let object = assigned_json(kind, entry, receiver);
     if object.is_none() {
         let name = &entry.meta().name;
         tracing::error!(name, "an object in the store is not valid JSON and is not sent to nodes");
@@ -144,11 +71,8 @@ fn assigned_json(
     kind: AssignedKind,
     entry: &CachedObject,
     receiver: &str,
-    serves: ServedFeatures,
 ) -> Option<Arc<RawValue>> {
     match kind {
-        AssignedKind::Pod if !serves.tokens => raw(&without_token(entry)),
-        AssignedKind::Service if !serves.networks => raw(&without_other_ports(entry)),
         AssignedKind::Service => entry.shared_json(whole),
         AssignedKind::Slice => slice_json(entry),
         AssignedKind::Ingress => entry.shared_json(ingress_json),
@@ -210,7 +134,6 @@ mod tests {
     use pontoon_cache::Key;
     use pontoon_model::object::Object;
     use pontoon_model::resource;
-    use pontoon_store::PROTOCOL;
     use serde_json::json;
 
     use super::*;
@@ -222,10 +145,7 @@ mod tests {
             let object = Object::from_stored(resource, stored.into(), 1).unwrap();
             let entry = Arc::new(CachedObject::read(&Key::of(&object), object).unwrap());
             let (kind, mut line) = (AssignedKind::of(resource).unwrap(), Vec::new());
-            put_json(
-                &put_event(kind, &entry, "this", ServedFeatures::of(PROTOCOL)).unwrap(),
-                &mut line,
-            );
+            put_json(&put_event(kind, &entry, "this").unwrap(), &mut line);
             assert!(!line.contains(&b'\n'), "{resource}");
             let sent: Value = serde_json::from_slice(&line).unwrap();
             assert_eq!(sent["put"]["object"]["metadata"]["name"], "a");
@@ -264,8 +184,7 @@ mod tests {
             let object = Object::from_value(resource::NODES, node, 1).unwrap();
             let key = Key::new(resource::NODES, None, "other");
             let entry = CachedObject::read(&key, object).unwrap();
-            let sent =
-                assigned_json(AssignedKind::Node, &entry, "this", ServedFeatures::of(PROTOCOL));
+            let sent = assigned_json(AssignedKind::Node, &entry, "this");
             serde_json::from_str(sent.unwrap().get()).unwrap()
         };
         let ready = sent(&json!([{ "type": "Ready", "status": "True" }]));

@@ -13,7 +13,7 @@ use pontoon_model::resource::PODS;
 use pontoon_store::{Range, Read, Store};
 use tokio::time::{sleep, timeout};
 
-/// The request header with the node's revision. Managers before protocol version 10 ignore it.
+/// The request header with the node's revision.
 pub const HEADER: HeaderName = HeaderName::from_static("pontoon-pods-revision");
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

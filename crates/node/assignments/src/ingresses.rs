@@ -17,20 +17,19 @@ use pontoon_controllers::ingress::{
 use pontoon_model::resource;
 use pontoon_routes::gateway::Served;
 
-use crate::encode::{ServedFeatures, put_event};
+use crate::encode::put_event;
 use crate::{AssignedKind, AssignmentEvent};
 
 /// The part of one stream.
 pub(crate) struct IngressFeed {
     node: String,
-    features: ServedFeatures,
     /// Whether the node was told that it serves.
     is_serving: bool,
 }
 
 impl IngressFeed {
-    pub(crate) fn new(node: &str, features: ServedFeatures) -> Self {
-        Self { node: node.to_owned(), features, is_serving: false }
+    pub(crate) fn new(node: &str) -> Self {
+        Self { node: node.to_owned(), is_serving: false }
     }
 
     /// The events of a full list.
@@ -55,7 +54,6 @@ impl IngressFeed {
             return Vec::from_iter(self.secret(cache, key));
         }
         let keys = match key.is(resource::INGRESSES) {
-            _ if !self.features.traffic => Vec::new(),
             true => Vec::from_iter((!has_same_routes(change)).then(|| key.clone())),
             false => gateway_routes::dependents(change, cache),
         };
@@ -67,9 +65,6 @@ impl IngressFeed {
 
     /// The state of all Ingresses and their Secrets.
     fn all(&mut self, cache: &Cache) -> Vec<AssignmentEvent> {
-        if !self.features.traffic {
-            return Vec::new();
-        }
         let serves = may_serve(cache, &self.node);
         let is_new = std::mem::replace(&mut self.is_serving, serves) != serves;
         let ingresses = cache.entries(resource::INGRESSES, None).map(|(key, _)| key);
@@ -124,7 +119,7 @@ impl IngressFeed {
         entry: Option<&Arc<CachedObject>>,
     ) -> Option<AssignmentEvent> {
         match entry {
-            Some(entry) => put_event(kind, entry, &self.node, self.features),
+            Some(entry) => put_event(kind, entry, &self.node),
             None => Some(AssignmentEvent::Gone {
                 kind,
                 namespace: key.namespace.clone(),
@@ -160,7 +155,7 @@ mod tests {
     #[test]
     fn only_a_node_that_serves_has_the_secrets_of_served_ingresses() {
         let mut cache = Cache::new(ClusterSettings::default());
-        let mut feed = IngressFeed::new("here", ServedFeatures::of(u32::MAX));
+        let mut feed = IngressFeed::new("here");
         let mut revision = 0;
         let mut put = |resource: &'static Resource, name: &str, mut body: Value| {
             let namespace = (resource != NODES).then_some("n");

@@ -16,7 +16,6 @@ pub mod freshness;
 mod ingresses;
 pub mod leaderless;
 mod node_list;
-mod older_nodes;
 mod pacing;
 pub mod pod_lease;
 mod policies;
@@ -63,16 +62,15 @@ pub enum AssignmentEvent {
     /// [`encode::put_json`] makes it a `Put`.
     #[serde(skip)]
     PutPod(Arc<CachedObject>),
-    /// Some endpoints of a slice have changed. Nodes before protocol version 10 get a `Put`.
+    /// Some endpoints of a slice have changed.
     Endpoints(Box<EndpointChange>),
     /// An object was deleted, or the node does not need it any more.
     Gone { kind: AssignedKind, namespace: Option<String>, name: String },
-    /// A change of the NetworkPolicies or their sets. Nodes before protocol version 7 get none.
+    /// A change of the NetworkPolicies or their sets.
     Policy(PolicyChange),
     /// The full list ends.
     Complete,
-    /// The managers' addresses, and the certificate authorities to trust. Managers before protocol
-    /// version 3 do not send the CAs.
+    /// The managers' addresses, and the certificate authorities to trust, once they are known.
     Managers {
         managers: Vec<ManagerAddress>,
         #[serde(rename = "authorities")]
@@ -84,7 +82,7 @@ pub enum AssignmentEvent {
         #[serde(default, skip_serializing_if = "TunnelPeers::is_empty")]
         tunnel: TunnelPeers,
     },
-    /// A change of those. Nodes before protocol version 9 get all nodes again instead.
+    /// A change of those.
     NodesChanged(NodeListChange),
     /// The JSON of another event, which many streams share.
     #[serde(skip)]
@@ -99,14 +97,13 @@ pub enum AssignmentEvent {
     #[serde(rename = "name")]
     DnsChange(Arc<RawValue>),
     /// The digest of the DNS records after the changes so far, for the node's [next stream](dns).
-    /// Nodes before protocol version 10 get none.
     DnsDigest(u64),
     /// Many events, compressed. Only nodes that ask for it with the `Accept` header get it.
     Compressed(Arc<str>),
     /// A keepalive.
     Ping,
     /// A keepalive of a manager that has contact with the leader: the node has received all changes
-    /// of its own pods up to now. Nodes before protocol version 5 get a [`AssignmentEvent::Ping`].
+    /// of its own pods up to now.
     Current,
 }
 
@@ -134,18 +131,18 @@ pub enum AssignedKind {
     Service,
     Slice,
     Node,
-    /// A PersistentVolumeClaim. Nodes before protocol version 5 get no claims and volumes.
+    /// A PersistentVolumeClaim.
     Claim,
     /// A PersistentVolume.
     Volume,
-    /// The namespace `kube-system`, for the settings, from protocol version 7 on.
+    /// The namespace `kube-system`, for the settings.
     Namespace,
     /// An Ingress, and a Secret that it or a Gateway names. The same holds for them.
     Ingress,
     IngressSecret,
     /// A Gateway or a route of Gateway API, as [`Served`](pontoon_routes::gateway::Served).
     Gateway,
-    /// A CSIDriver, and a VolumeAttachment to the node, from protocol version 8 on.
+    /// A CSIDriver, and a VolumeAttachment to the node.
     Driver,
     Attachment,
 }

@@ -57,14 +57,9 @@ impl NodeList {
     }
 
     /// The events for a node that has the generation `sent`, which this advances.
-    pub(crate) fn events(
-        &mut self,
-        sent: &mut Option<usize>,
-        reads_changes: bool,
-    ) -> Vec<AssignmentEvent> {
+    pub(crate) fn events(&mut self, sent: &mut Option<usize>) -> Vec<AssignmentEvent> {
         let missed = sent.replace(self.generation).map(|sent| self.generation - sent);
-        let usable = if reads_changes { self.changes.len() } else { 0 };
-        if let Some(missed) = missed.filter(|missed| *missed <= usable) {
+        if let Some(missed) = missed.filter(|missed| *missed <= self.changes.len()) {
             return self.changes.range(self.changes.len() - missed..).cloned().collect();
         }
 
@@ -132,23 +127,23 @@ mod tests {
     fn a_join_is_encoded_once_and_names_only_the_new_node() {
         let (mut list, mut sent) = (NodeList::default(), None);
         grow(&mut list, 100);
-        list.events(&mut sent, true);
+        list.events(&mut sent);
         grow(&mut list, 101);
 
-        let [first, second, older] = [(sent, true), (sent, true), (sent, false)]
-            .map(|(mut sent, reads_changes)| only_line(&list.events(&mut sent, reads_changes)));
+        let [first, second, whole] =
+            [sent, sent, None].map(|mut sent| only_line(&list.events(&mut sent)));
         assert!(Arc::ptr_eq(&first, &second));
-        assert_eq!([first, older].map(|line| line.matches("name").count()), [1, 101]);
+        assert_eq!([first, whole].map(|line| line.matches("name").count()), [1, 101]);
     }
 
     #[test]
     fn a_stream_that_is_far_behind_gets_the_whole_list() {
         let (mut list, mut sent) = (NodeList::default(), None);
         grow(&mut list, 1);
-        list.events(&mut sent, true);
+        list.events(&mut sent);
         (2..=CHANGES_KEPT + 2).for_each(|count| grow(&mut list, count));
 
-        assert!(only_line(&list.events(&mut sent, true)).starts_with(r#"{"nodes":"#));
-        assert!(list.events(&mut sent, false).is_empty());
+        assert!(only_line(&list.events(&mut sent)).starts_with(r#"{"nodes":"#));
+        assert!(list.events(&mut sent).is_empty());
     }
 }

@@ -10,18 +10,16 @@ use pontoon_model::resource::PODS;
 use tokio::sync::watch;
 
 use crate::AssignmentEvent;
-use crate::encode::ServedFeatures;
 
 /// What a node has received of the policies.
 pub(crate) struct PolicyStream {
-    /// `None` if the node's version does not enforce them.
-    newest: Option<watch::Receiver<Policies>>,
+    newest: watch::Receiver<Policies>,
     feed: PolicyFeed,
 }
 
 impl PolicyStream {
-    pub(crate) fn new(view: &View, serves: ServedFeatures) -> Self {
-        Self { newest: serves.traffic.then(|| view.policies()), feed: PolicyFeed::default() }
+    pub(crate) fn new(view: &View) -> Self {
+        Self { newest: view.policies(), feed: PolicyFeed::default() }
     }
 
     /// Begins a full list. With all pods at once, their needs are computed only once.
@@ -53,18 +51,14 @@ impl PolicyStream {
 
     /// Waits until there may be new events. Cancel safe.
     pub(crate) async fn changed(&mut self) {
-        if let Some(newest) = &mut self.newest
-            && newest.changed().await.is_ok()
-        {
-            return;
+        if self.newest.changed().await.is_err() {
+            std::future::pending::<()>().await;
         }
-        std::future::pending().await
     }
 
     /// The events that bring the node up to date.
     pub(crate) fn events(&mut self) -> Vec<AssignmentEvent> {
-        let Some(newest) = &mut self.newest else { return Vec::new() };
-        let newest = newest.borrow_and_update().clone();
+        let newest = self.newest.borrow_and_update().clone();
         self.feed.changes(&newest).into_iter().map(AssignmentEvent::Policy).collect()
     }
 }

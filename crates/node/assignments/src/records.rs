@@ -1,7 +1,6 @@
 //! The cluster's records on a node's stream: managers, nodes, the node's role and the gossip keys.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use pontoon_cluster::gossip_keys::GossipKeys;
@@ -12,13 +11,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::AssignmentEvent;
-use crate::encode::ServedFeatures;
 use crate::node_list::NodeList;
 use crate::pacing::not_before;
-
-/// For a node that gets the whole list of nodes with each join, the minimum interval between two
-/// lists, per node in the list.
-const PAUSE_PER_NODE: Duration = Duration::from_millis(1);
 
 /// Why a stream ends: the node has disconnected, lags or was removed, or this manager stops.
 pub(crate) struct Ended;
@@ -33,14 +27,10 @@ pub(crate) struct RecordReceivers {
 /// The part of one stream.
 pub(crate) struct RecordFeed {
     node: KnownNode,
-    serves: ServedFeatures,
     newest: RecordReceivers,
     /// Whether this manager has seen the node's record. If it never has, the node may be new rather
     /// than removed.
     has_seen_record: bool,
-    /// Whether the nodes' records have changed since they were sent, and when they may be sent.
-    has_unsent_nodes: bool,
-    nodes_from: Instant,
     sent: SentRecords,
 }
 
@@ -54,14 +44,11 @@ struct SentRecords {
 }
 
 impl RecordFeed {
-    pub(crate) fn new(node: &NodeRecord, serves: ServedFeatures, newest: RecordReceivers) -> Self {
+    pub(crate) fn new(node: &NodeRecord, newest: RecordReceivers) -> Self {
         Self {
             node: KnownNode { name: node.name.clone(), node_id: node.node_id },
-            serves,
             newest,
             has_seen_record: false,
-            has_unsent_nodes: false,
-            nodes_from: Instant::now(),
             sent: SentRecords::default(),
         }
     }
@@ -74,19 +61,13 @@ impl RecordFeed {
     /// Waits until there may be new events. Changes of nodes wait for `next_batch`. A removal does
     /// not, because it also changes the gossip keys. Cancel safe.
     pub(crate) async fn changed(&mut self, next_batch: Instant) -> Result<(), Ended> {
-        loop {
-            tokio::select! {
-                biased;
-                changed = self.newest.gossip_keys.changed() => return changed.map_err(|_| Ended),
-                changed = self.newest.ca_bundle.changed() => return changed.map_err(|_| Ended),
-                () = not_before(self.nodes_from, async {}), if self.has_unsent_nodes => {
-                    return Ok(());
-                }
-                changed = not_before(next_batch, self.newest.nodes.changed()) => {
-                    changed.map_err(|_| Ended)?;
-                    self.check_membership()?;
-                    self.has_unsent_nodes = true;
-                }
+        tokio::select! {
+            biased;
+            changed = self.newest.gossip_keys.changed() => changed.map_err(|_| Ended),
+            changed = self.newest.ca_bundle.changed() => changed.map_err(|_| Ended),
+            changed = not_before(next_batch, self.newest.nodes.changed()) => {
+                changed.map_err(|_| Ended)?;
+                self.check_membership()
             }
         }
     }
@@ -108,12 +89,6 @@ impl RecordFeed {
         let role = self.own_role(&records)?;
         list.update(&records);
 
-        self.has_unsent_nodes = false;
-        if !self.serves.node_changes {
-            let node_count = u32::try_from(records.len()).unwrap_or(u32::MAX);
-            self.nodes_from = Instant::now() + PAUSE_PER_NODE * node_count;
-        }
-
         let mut events = Vec::new();
         let ca_revision = ca_bundle.as_ref().map(|bundle| bundle.revision);
         let managers = Some((list.managers().to_vec(), ca_revision));
@@ -122,7 +97,7 @@ impl RecordFeed {
             events
                 .push(AssignmentEvent::Managers { managers: list.managers().to_vec(), ca_bundle });
         }
-        events.extend(list.events(&mut self.sent.nodes, self.serves.node_changes));
+        events.extend(list.events(&mut self.sent.nodes));
 
         // Without a role, this function is called again when the nodes' records change.
         let Some(role) = role else { return Ok(events) };

@@ -21,7 +21,6 @@ use pontoon_model::volumes::volume_name;
 use pontoon_model::{csi, pod_references};
 
 use crate::AssignedKind;
-use crate::encode::ServedFeatures;
 
 /// An object that a node must get, or with `None` must drop.
 pub(crate) type ObjectUpdate = (Key, Option<Arc<CachedObject>>);
@@ -29,27 +28,26 @@ pub(crate) type ObjectUpdate = (Key, Option<Arc<CachedObject>>);
 /// The part of one stream.
 pub(crate) struct ReferenceFeed {
     node: String,
-    serves: ServedFeatures,
     interests: NodeInterests,
     /// The revisions of the objects that the node has.
     sent: BTreeMap<Key, u64>,
 }
 
 impl ReferenceFeed {
-    pub(crate) fn new(view: &View, node: &str, serves: ServedFeatures) -> Self {
+    pub(crate) fn new(view: &View, node: &str) -> Self {
         let interests = view.node_interests(node);
-        Self { node: node.to_owned(), serves, interests, sent: BTreeMap::new() }
+        Self { node: node.to_owned(), interests, sent: BTreeMap::new() }
     }
 
     /// All that the node needs and does not have.
     pub(crate) fn add_all(&mut self, cache: &Cache) -> Vec<ObjectUpdate> {
-        let keys = needed_by_node(cache, &self.node, self.serves).collect();
+        let keys = needed_by_node(cache, &self.node).collect();
         self.add(cache, keys)
     }
 
     /// What the node must get before this pod.
     pub(crate) fn add_pod(&mut self, cache: &Cache, pod: &Pod) -> Vec<ObjectUpdate> {
-        self.add(cache, needed_by_pod(cache, pod, self.serves))
+        self.add(cache, needed_by_pod(cache, pod))
     }
 
     /// The updates after a change of this object.
@@ -70,7 +68,7 @@ impl ReferenceFeed {
     /// Removes what the node does not need any more, so that it does not see later changes.
     pub(crate) fn remove_unused(&mut self, cache: &Cache) -> Vec<ObjectUpdate> {
         let mut unused: BTreeSet<&Key> = self.interests.keys().iter().collect();
-        let mut needed = needed_by_node(cache, &self.node, self.serves);
+        let mut needed = needed_by_node(cache, &self.node);
         while !unused.is_empty()
             && let Some(key) = needed.next()
         {
@@ -88,7 +86,7 @@ impl ReferenceFeed {
     fn add(&mut self, cache: &Cache, keys: Vec<Key>) -> Vec<ObjectUpdate> {
         let mut updates = Vec::new();
         for key in in_order(keys) {
-            if AssignedKind::of(key.resource).is_some_and(|kind| self.serves.knows(kind)) {
+            if AssignedKind::of(key.resource).is_some() {
                 self.interests.insert(&key);
                 updates.extend(self.update(cache, key));
             }
@@ -118,7 +116,7 @@ fn in_order(mut keys: Vec<Key>) -> Vec<Key> {
     keys
 }
 
-fn needed_by_node(cache: &Cache, node: &str, serves: ServedFeatures) -> impl Iterator<Item = Key> {
+fn needed_by_node(cache: &Cache, node: &str) -> impl Iterator<Item = Key> {
     let mut keys = volumes_on(cache, node);
     keys.extend(cache.entries(CSI_DRIVERS, None).map(|(key, _)| key.clone()));
     for attachment in cache.related::<VolumeAttachment>(&Relation::AttachedTo(node.to_owned())) {
@@ -126,12 +124,12 @@ fn needed_by_node(cache: &Cache, node: &str, serves: ServedFeatures) -> impl Ite
         keys.push(Key::new(VOLUME_ATTACHMENTS, None, name));
     }
 
-    let of_pods = cache.pods_on(node).flat_map(move |pod| needed_by_pod(cache, pod, serves));
+    let of_pods = cache.pods_on(node).flat_map(move |pod| needed_by_pod(cache, pod));
     keys.into_iter().chain(of_pods)
 }
 
 /// What a pod references, and the volumes of its claims with their Secrets.
-fn needed_by_pod(cache: &Cache, pod: &Pod, serves: ServedFeatures) -> Vec<Key> {
+fn needed_by_pod(cache: &Cache, pod: &Pod) -> Vec<Key> {
     let (namespace, mut keys) = (pod.metadata.namespace.as_deref(), Vec::new());
     for reference in pod_references::of_pod(pod) {
         keys.push(Key::new(reference.resource, namespace, &reference.name));
@@ -143,7 +141,7 @@ fn needed_by_pod(cache: &Cache, pod: &Pod, serves: ServedFeatures) -> Vec<Key> {
 
             // The Secrets may be in any namespace, so only a bound claim leads to them.
             let volume = cache.get::<PersistentVolume>(None, volume);
-            let bound = volume.filter(|volume| serves.csi && csi::are_bound(claim, volume));
+            let bound = volume.filter(|volume| csi::are_bound(claim, volume));
             let secrets = bound.into_iter().flat_map(|volume| csi::node_secrets(volume));
             keys.extend(secrets.map(|(namespace, name)| Key::new(SECRETS, Some(namespace), name)));
         }

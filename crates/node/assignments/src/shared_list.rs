@@ -13,7 +13,7 @@ use tokio::task::yield_now;
 
 use crate::compressed::compress;
 use crate::digests::{BucketDigests, bucket_of, digest_of};
-use crate::encode::{ServedFeatures, put_event};
+use crate::encode::put_event;
 use crate::{AssignedKind, AssignmentEvent};
 
 /// How many buckets a stream compresses before it lets other tasks run.
@@ -23,9 +23,7 @@ const BUCKETS_PER_TURN: usize = 64;
 /// a busy manager, the nodes behind it would time out, and queue again.
 #[derive(Default)]
 pub(crate) struct SharedList {
-    current: Mutex<BucketedList>,
-    /// For nodes without [`ServedFeatures::networks`], whose Services differ.
-    older: Mutex<BucketedList>,
+    list: Mutex<BucketedList>,
 }
 
 #[derive(Default)]
@@ -54,11 +52,10 @@ impl SharedList {
     pub(crate) async fn events(
         &self,
         view: &View,
-        serves: ServedFeatures,
         received: Option<&BucketDigests>,
     ) -> Vec<AssignmentEvent> {
-        let list = if serves.networks { &self.current } else { &self.older };
-        list.lock().catch_up(view, serves);
+        let list = &self.list;
+        list.lock().catch_up(view);
 
         // Other streams may outdate buckets meanwhile, so the turns are limited.
         for _ in 0..usize::from(u8::MAX) / BUCKETS_PER_TURN {
@@ -102,7 +99,7 @@ impl BucketedList {
         events
     }
 
-    fn catch_up(&mut self, view: &View, serves: ServedFeatures) {
+    fn catch_up(&mut self, view: &View) {
         let (generation, changed) = view.shared_changes_since(self.generation);
         let changed: BTreeSet<Key> = changed.unwrap_or_else(|| {
             let listed = self.buckets.values().flat_map(|bucket| bucket.objects.keys());
@@ -110,7 +107,7 @@ impl BucketedList {
         });
 
         for key in changed {
-            let event = shared_event(view, &key, serves);
+            let event = shared_event(view, &key);
             self.set(key, event);
         }
         self.generation = Some(generation);
@@ -151,8 +148,8 @@ impl ListedObject {
 }
 
 /// The list for a node that does not decompress.
-pub(crate) fn plain_events(view: &View, serves: ServedFeatures) -> Vec<AssignmentEvent> {
-    all_keys(view).iter().filter_map(|key| shared_event(view, key, serves)).collect()
+pub(crate) fn plain_events(view: &View) -> Vec<AssignmentEvent> {
+    all_keys(view).iter().filter_map(|key| shared_event(view, key)).collect()
 }
 
 fn all_keys(view: &View) -> Vec<Key> {
@@ -162,10 +159,10 @@ fn all_keys(view: &View) -> Vec<Key> {
 }
 
 /// The event with an object, if it exists.
-fn shared_event(view: &View, key: &Key, serves: ServedFeatures) -> Option<AssignmentEvent> {
+fn shared_event(view: &View, key: &Key) -> Option<AssignmentEvent> {
     let entry = view.read().entry(key).cloned()?;
     let no_node = "";
-    put_event(AssignedKind::of(key.resource)?, &entry, no_node, serves)
+    put_event(AssignedKind::of(key.resource)?, &entry, no_node)
 }
 
 #[cfg(test)]
@@ -173,7 +170,6 @@ mod tests {
     use pontoon_cache::ClusterSettings;
     use pontoon_model::object::Object;
     use pontoon_model::resource;
-    use pontoon_store::PROTOCOL;
     use serde_json::json;
 
     use super::*;
@@ -186,7 +182,7 @@ mod tests {
                 json!({"metadata": {"name": format!("n{revision}"), "uid": revision.to_string()}});
             view.apply_written(Object::from_value(resource::NODES, node, revision).unwrap());
         }
-        let events = || list.events(&view, ServedFeatures::of(PROTOCOL), None);
+        let events = || list.events(&view, None);
 
         let mut stalled = std::pin::pin!(events());
         assert!(futures::poll!(&mut stalled).is_pending());
@@ -202,7 +198,7 @@ mod tests {
             let status = json!({"addresses": [{"type": "InternalIP", "address": address}]});
             let node = json!({"metadata": {"name": "a", "uid": "u"}, "status": status});
             view.apply_written(Object::from_value(resource::NODES, node, revision).unwrap());
-            match list.events(&view, ServedFeatures::of(PROTOCOL), None).await.as_slice() {
+            match list.events(&view, None).await.as_slice() {
                 [AssignmentEvent::Put { object, .. }] => Arc::clone(object),
                 _ => panic!("one node is listed"),
             }

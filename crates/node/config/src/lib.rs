@@ -15,7 +15,7 @@ pub use ipnet::Ipv4Net;
 pub use pontoon_cluster::ports::{
     ClusterPorts, GOSSIP_PORT, KUBE_PORT, MANAGER_PORT, NODE_PORT, Ports,
 };
-pub use pontoon_store::{FIRST_PROTOCOL, OLDEST_PROTOCOL, PROTOCOL};
+pub use pontoon_store::{OLDEST_PROTOCOL, PROTOCOL};
 
 pub use audit::{AuditLevel, AuditOptions, DEFAULT_AUDIT_LOG_MAXBACKUP, DEFAULT_AUDIT_LOG_MAXSIZE};
 pub use consul::{CONSUL_DNS_PORT, CONSUL_PORT, ConsulOptions};

@@ -157,11 +157,10 @@ impl Images {
     }
 
     /// The origin of an image that a peer has and that is not in the list of loaded images. It was
-    /// pulled from a registry. But managers of earlier versions do not send that list, and then a
-    /// name without a registry may be that of a loaded image.
+    /// pulled from a registry. But until that list has arrived, a name without a registry may be
+    /// that of a loaded image.
     fn origin_at_peers(&self, reference: &ImageReference) -> Origin {
-        let knows_loaded_images =
-            self.peers.as_ref().is_some_and(|peers| peers.shared.borrow().is_some());
+        let knows_loaded_images = self.peers.as_ref().is_some_and(Peers::know_all_loaded_images);
         if knows_loaded_images || reference.registry().is_some() {
             Origin::Pulled
         } else {

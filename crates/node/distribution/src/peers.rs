@@ -13,10 +13,7 @@ use hyper::body::Incoming;
 use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::{KnownNode, KnownNodes};
-use pontoon_cluster::quorum::is_alive;
-use pontoon_cluster::tags;
 use pontoon_cluster::tls::Tls;
-use pontoon_config::FIRST_PROTOCOL;
 use pontoon_gossip::{GossipMember, GossipStatus};
 use pontoon_http::{BoxedStream, client, full, percent};
 use pontoon_image::{BlobSource, Digest, ImageReference};
@@ -87,16 +84,9 @@ impl Peers {
         self.dialer.connect_exactly(&peer.node).await
     }
 
-    /// Whether this node knows all loaded images. Managers of protocol version 1 do not send the
-    /// list.
+    /// Whether this node has received the list of loaded images.
     pub(crate) fn know_all_loaded_images(&self) -> bool {
-        let known_nodes = self.known_nodes.borrow().clone();
-        let is_manager_without_list = |member: &GossipMember| {
-            is_alive(member)
-                && tags::protocol(member) == FIRST_PROTOCOL
-                && known_nodes.find(&member.name).is_some_and(|(_, role)| role == NodeRole::Manager)
-        };
-        self.shared.borrow().is_some() && !self.members.borrow().iter().any(is_manager_without_list)
+        self.shared.borrow().is_some()
     }
 
     /// Whether this node is a manager.
@@ -123,7 +113,6 @@ impl BlobPeer {
         let request = Request::builder()
             .uri(path)
             .header(http::header::HOST, name)
-            // Earlier versions ignore this and send the manifest of their own platform.
             .header(http::header::ACCEPT, INDEX_TYPE)
             .body(full(""))
             .map_err(io::Error::other)?;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
-use http::{Method, StatusCode};
+use http::Method;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_image::{BlobSource, Digest, Image, ImageNeeds, ImageReference};
@@ -68,10 +68,6 @@ impl Images {
             Ok(needs) => {
                 retention.dropped.lock().await.retain(|name| needs.retained.contains(name));
                 Some(needs)
-            }
-            // Managers before 0.6.0 don't list needs. Unused pulled images go, and all builds stay.
-            Err(error) if error.status == StatusCode::NOT_FOUND.as_u16() => {
-                Some(ImageNeeds::default())
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot find out which images the cluster needs");

@@ -5,55 +5,29 @@ use std::net::{IpAddr, SocketAddr};
 use jiff::Timestamp;
 use pontoon_cluster::address;
 use pontoon_cluster::identity::NodeRole;
-use pontoon_cluster::ports::PORTS_PROTOCOL;
-use pontoon_cluster::records::{
-    ClusterRecord, ClusterRecords, NodeRecord, ROTATION_PROTOCOL, new_id,
-};
+use pontoon_cluster::records::{ClusterRecord, ClusterRecords, NodeRecord, new_id};
 use pontoon_cluster::rpc::{RpcError, RpcReason};
 use pontoon_cluster::signing::sign;
-use pontoon_config::ClusterPorts;
-use pontoon_model::tunnel::TUNNEL_PROTOCOL;
-use pontoon_store::{FIRST_PROTOCOL, Read};
+use pontoon_store::{OLDEST_PROTOCOL, Read};
 
 use crate::messages::{JoinRequest, JoinResponse, check_name, digest};
 
 const ENCRYPT_FIRST: &str =
     "run `pontoon settings set encryption=true` on a manager, and join again";
 
-/// What goes through the tunnel in a cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encryption {
-    Off,
-    SomeNetworks,
-    On,
-}
-
-/// The oldest protocol version that a new node may have, by its role.
-#[derive(Clone, Copy)]
-struct RequiredProtocols {
-    manager: u32,
-    worker: u32,
-}
-
-/// Fails if the node's version does not support the protocol version that its role requires, or the
-/// cluster's ports.
-fn check_version(
-    protocol: u32,
-    role: NodeRole,
-    required: RequiredProtocols,
-    ports: ClusterPorts,
-) -> Result<(), RpcError> {
+/// Fails if the node's protocol version is too old for its role. A manager must support the
+/// version that the cluster uses.
+fn check_version(protocol: u32, role: NodeRole, cluster_protocol: u32) -> Result<(), RpcError> {
     let needed = match role {
-        NodeRole::Manager => required.manager,
-        NodeRole::Worker if ports.are_default() => required.worker,
-        NodeRole::Worker => required.worker.max(PORTS_PROTOCOL),
+        NodeRole::Manager => cluster_protocol,
+        NodeRole::Worker => OLDEST_PROTOCOL,
     };
     if protocol >= needed {
         return Ok(());
     }
     Err(RpcError::conflict(format!(
-        "join: Pontoon on this node supports protocol version {protocol}, but a {role} of this cluster needs {needed}: \
-         install the version of Pontoon that the managers have"
+        "join: Pontoon on this node is too old. It supports protocol version {protocol}, but a \
+         {role} of this cluster needs {needed}: install the version that the managers run"
     ))
     .with_reason(RpcReason::JoinRefused))
 }
@@ -68,21 +42,14 @@ pub async fn admit(
     records: &ClusterRecords,
     request: JoinRequest,
     from: Option<IpAddr>,
-    encryption: Encryption,
+    is_encrypted: bool,
 ) -> Result<JoinResponse, RpcError> {
     check_name(&request.name)?;
     let cluster = records.cluster().await?;
     let role = role_of(&cluster, &request)?;
-    // During a CA rotation, all nodes must support two CAs.
-    let is_rotation = cluster.former_ca.is_some();
-    let worker = if is_rotation { ROTATION_PROTOCOL } else { FIRST_PROTOCOL };
-    let worker = if encryption == Encryption::Off { worker } else { TUNNEL_PROTOCOL };
     // The managers may agree on a newer version meanwhile, so `add_node` checks again.
-    let check_protocol = |manager| {
-        check_version(request.protocol, role, RequiredProtocols { manager, worker }, cluster.ports)
-    };
+    let check_protocol = |cluster_protocol| check_version(request.protocol, role, cluster_protocol);
     check_protocol(records.protocol())?;
-    address::check_node_ports(request.ports, records.protocol())?;
     let mut node = NodeRecord {
         name: request.name,
         node_id: new_id(),
@@ -104,7 +71,7 @@ pub async fn admit(
         from,
         may_be_behind_nat: request.may_be_behind_nat,
         needs_internal: request.needs_internal || node.address.is_ipv6(),
-        is_encrypted: encryption == Encryption::On,
+        is_encrypted,
     };
     path.place(records, &mut node).await?;
     let known = records.node(&node.name, Read::Linearizable).await?;
@@ -267,38 +234,26 @@ mod tests {
         let other_server = address::serve_proof_during(
             node_api,
             "the proof of another server",
-            admit(&records, request(), from, Encryption::On),
+            admit(&records, request(), from, true),
         );
         let error = other_server.await.err().unwrap().message;
         assert!(error.contains("cannot reach this node at 192.0.2.1"), "{error}");
         assert!(records.nodes(Read::Local).await.unwrap().is_empty(), "it has no record");
         let secret = digest(&request_pem);
-        let joined = address::serve_proof_during(
-            node_api,
-            &secret,
-            admit(&records, request(), from, Encryption::On),
-        );
+        let joined =
+            address::serve_proof_during(node_api, &secret, admit(&records, request(), from, true));
         assert_eq!(joined.await.unwrap().role, NodeRole::Worker);
     }
 
     #[test]
     fn an_outdated_version_is_rejected_with_advice() {
-        let (default, custom) =
-            (ClusterPorts::default(), ClusterPorts { kube: 6443, vxlan: 14_789 });
-        let required = |manager, worker| RequiredProtocols { manager, worker };
-        assert!(check_version(1, NodeRole::Manager, required(1, 1), default).is_ok());
-        assert!(
-            check_version(1, NodeRole::Worker, required(2, 1), default).is_ok(),
-            "only managers need the agreed version"
-        );
-        assert!(check_version(2, NodeRole::Manager, required(2, 1), custom).is_ok());
-        for (role, worker, ports) in [
-            (NodeRole::Manager, 1, default),
-            (NodeRole::Worker, 1, custom),
-            (NodeRole::Worker, 2, default),
-        ] {
-            let error = check_version(1, role, required(2, worker), ports).unwrap_err().message;
-            assert!(error.contains("needs 2: install"), "{error}");
+        assert!(check_version(OLDEST_PROTOCOL, NodeRole::Worker, OLDEST_PROTOCOL + 1).is_ok());
+        assert!(check_version(OLDEST_PROTOCOL, NodeRole::Manager, OLDEST_PROTOCOL).is_ok());
+        for (protocol, role) in
+            [(OLDEST_PROTOCOL, NodeRole::Manager), (OLDEST_PROTOCOL - 1, NodeRole::Worker)]
+        {
+            let error = check_version(protocol, role, OLDEST_PROTOCOL + 1).unwrap_err().message;
+            assert!(error.contains(&format!("needs {}: install", protocol + 1)), "{error}");
         }
     }
 }

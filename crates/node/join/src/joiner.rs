@@ -11,7 +11,7 @@ use pontoon_cluster::identity::token::JoinToken;
 use pontoon_cluster::membership::{FORMAT as MEMBERSHIP_FORMAT, Membership};
 use pontoon_cluster::rpc::{RpcError, RpcReason, client};
 use pontoon_config::DaemonConfig;
-use pontoon_model::tunnel::is_tunnel_address;
+use pontoon_store::OLDEST_PROTOCOL;
 use serde::Serialize;
 
 use crate::host;
@@ -130,9 +130,7 @@ impl Joiner<'_> {
             ca_bundle_revision: 0,
             manager_name: None,
         };
-        if let Err(error) =
-            self.check_ports(&membership, protocol).and(check_internal(&membership, needs_internal))
-        {
+        if let Err(error) = self.check_cluster(&membership, protocol) {
             // The manager has already written this node's record.
             membership.deregister_node().await?;
             return Err(error);
@@ -140,12 +138,17 @@ impl Joiner<'_> {
         Ok(membership)
     }
 
-    /// Fails if the other nodes could not use this node's ports. `protocol` is the managers'
-    /// protocol version. Those that speak version 1 have ignored the ports in the request.
-    fn check_ports(&self, membership: &Membership, protocol: u32) -> Result<(), RpcError> {
+    /// Fails if this node can't be a member of the cluster, which uses this protocol version.
+    fn check_cluster(&self, membership: &Membership, protocol: u32) -> Result<(), RpcError> {
+        if protocol < OLDEST_PROTOCOL {
+            return Err(RpcError::conflict(format!(
+                "join: the cluster is too old. It uses protocol version {protocol}, but this node \
+                 needs {OLDEST_PROTOCOL}: upgrade the cluster first, or install the version that \
+                 its managers run"
+            )));
+        }
         let checked = self.config.check_cluster_ports(membership.cluster_ports);
-        checked.map_err(|message| RpcError::conflict(format!("join: {message}")))?;
-        address::check_node_ports(self.config.ports, protocol)
+        checked.map_err(|message| RpcError::conflict(format!("join: {message}")))
     }
 
     /// The certificate request: that of an interrupted attempt, or a new one. Saved before it is
@@ -176,14 +179,6 @@ async fn check_admitted(
         Ok(warnings) => Ok((membership, warnings)),
         Err(refusal) => membership.deregister_node().await.and(Err(refusal)),
     }
-}
-
-/// Fails if the manager is too old to know that the node needs an address in the tunnel.
-fn check_internal(membership: &Membership, is_needed: bool) -> Result<(), RpcError> {
-    if !is_needed || is_tunnel_address(membership.addresses().underlay) {
-        return Ok(());
-    }
-    Err(RpcError::conflict("join: the managers do not support translated addresses; upgrade them"))
 }
 
 /// The kernel prefers a temporary IPv6 address as the source, which would soon be gone.

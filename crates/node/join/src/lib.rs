@@ -19,7 +19,7 @@ mod messages;
 pub mod resolve;
 pub mod trial;
 
-pub use admission::{Encryption, admit};
+pub use admission::admit;
 pub use bootstrap::{bootstrap_cluster, first_internal_address};
 pub use joiner::Joiner;
 pub use messages::{JoinRequest, JoinResponse, check_name};

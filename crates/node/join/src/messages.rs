@@ -9,7 +9,6 @@ use pontoon_cluster::identity::token::JoinToken;
 use pontoon_cluster::known_nodes::ManagerAddress;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{ClusterPorts, Ports, check_node_name};
-use pontoon_store::FIRST_PROTOCOL;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -21,8 +20,8 @@ pub struct JoinRequest {
     pub address: IpAddr,
     #[serde(default)]
     pub ports: Ports,
-    /// The newest protocol version that the node supports.
-    #[serde(default = "first_protocol")]
+    /// The newest protocol version that the node supports, or 0 if it doesn't say.
+    #[serde(default)]
     pub protocol: u32,
     /// The certificate request.
     pub request_pem: String,
@@ -32,10 +31,6 @@ pub struct JoinRequest {
     /// Whether the node needs an address in the tunnel beside its own.
     #[serde(default)]
     pub needs_internal: bool,
-}
-
-fn first_protocol() -> u32 {
-    FIRST_PROTOCOL
 }
 
 /// The response to an admitted node.
@@ -56,8 +51,8 @@ pub struct JoinResponse {
     pub service_cidr: ipnet::Ipv4Net,
     #[serde(default)]
     pub ports: ClusterPorts,
-    /// The protocol version that the managers have agreed on.
-    #[serde(default = "first_protocol")]
+    /// The protocol version that the managers have agreed on, or 0 if they don't say.
+    #[serde(default)]
     pub protocol: u32,
     /// The address that a node behind NAT advertises instead of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]

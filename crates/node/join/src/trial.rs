@@ -116,12 +116,7 @@ pub(crate) struct Trial<'a> {
 
 impl Trial<'_> {
     pub(crate) async fn plan(&self) -> Result<Plan, RpcError> {
-        self.call(manager::PLAN_PATH, self.token).await.map_err(|error| {
-            match error.status == StatusCode::FORBIDDEN {
-                true => RpcError::conflict("the manager's version is too old for that"),
-                false => error,
-            }
-        })
+        self.call(manager::PLAN_PATH, self.token).await
     }
 
     /// Tries the manager's address, and the paths of pods.

@@ -11,7 +11,6 @@ use tokio::net::TcpStream;
 
 use crate::identity::{NodeRole, node_dns_name};
 use crate::listen;
-use crate::ports::{GOSSIP_PORT, MANAGER_PORT, NODE_PORT, PORTS_PROTOCOL, Ports};
 use crate::records::{AddressClaim, ClusterRecord, ClusterRecords, NodeEndpoint, NodeRecord};
 use crate::rpc::{RpcError, error_chain};
 use crate::tls::{ALPN_HTTP1, Tls};
@@ -67,7 +66,6 @@ pub async fn set_endpoint(
             "this node has joined from behind NAT; for another address, leave and join again",
         ));
     }
-    check_node_ports(endpoint.ports, store.protocol())?;
     update_store_member(store, &records.update_endpoint(node, endpoint, claim).await?).await
 }
 
@@ -170,22 +168,6 @@ pub fn check_family(address: IpAddr, member: IpAddr) -> Result<(), RpcError> {
     )))
 }
 
-/// Fails for non-default ports while there may be managers that do not support them. `protocol` is
-/// the protocol version that the managers use.
-///
-/// # Errors
-/// With what to do.
-pub fn check_node_ports(ports: Ports, protocol: u32) -> Result<(), RpcError> {
-    if ports.are_default() || protocol >= PORTS_PROTOCOL {
-        return Ok(());
-    }
-    Err(RpcError::conflict(format!(
-        "the managers use protocol version {protocol}, which supports only the default ports ({MANAGER_PORT}, \
-         {GOSSIP_PORT}, {NODE_PORT}): upgrade all managers first (`pontoon node ls -o wide` shows their versions), which \
-         use the next version an hour later, or start this daemon without --manager-port, --gossip-port and --node-api-port"
-    )))
-}
-
 /// The unspecified address (0.0.0.0 or ::) of the same family.
 pub fn unspecified(address: IpAddr) -> IpAddr {
     match address {
@@ -215,15 +197,5 @@ mod tests {
         assert_eq!(serve_proof_during(node_api, "word", verify).await, [true, false, false]);
         assert!(listen::bind(node_api).await.is_ok(), "the port is free for the node API");
         assert!(!verify_proof(node_api, "word").await, "the secret is not served any more");
-    }
-
-    #[test]
-    fn non_default_ports_need_protocol_version_2() {
-        let ports = Ports { gossip: 17_946, ..Ports::default() };
-        assert!(
-            check_node_ports(Ports::default(), 1).is_ok() && check_node_ports(ports, 2).is_ok()
-        );
-        let error = check_node_ports(ports, 1).unwrap_err().message;
-        assert!(error.contains("upgrade all managers first"), "{error}");
     }
 }

@@ -22,9 +22,6 @@ use crate::rpc::RpcError;
 const CERTIFICATES_MAX: usize = 1000;
 /// How many of them are kept free for the managers' own certificates.
 const RESERVED: usize = 100;
-/// The protocol version from which on certificates can name a user. Older managers would drop that
-/// name when they change the list.
-pub const USERS_PROTOCOL: u32 = 4;
 /// The most hexadecimal digits of a serial number, which has up to 20 bytes (RFC 5280).
 pub const SERIAL_DIGITS: usize = 40;
 

@@ -13,9 +13,6 @@ pub const NODE_PORT: u16 = 10250;
 /// UDP port of the VXLAN overlay.
 pub const VXLAN_PORT: u16 = 4789;
 
-/// The first protocol version that supports ports other than the default ones.
-pub const PORTS_PROTOCOL: u32 = 2;
-
 /// The ports that can differ between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use crate::dialer::NodeDialer;
@@ -17,14 +16,13 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeReadiness {
-    /// `None` if the node's version does not report its readiness. The other fields are empty then.
-    pub ready: Option<bool>,
+    pub ready: bool,
     /// What the node is waiting for, one sentence each.
     pub waits_for: Vec<String>,
     /// The version of Pontoon.
-    pub version: Option<String>,
+    pub version: String,
     /// The newest protocol version that it supports.
-    pub protocol: Option<u32>,
+    pub protocol: u32,
 }
 
 /// Requests a node's readiness.
@@ -32,12 +30,5 @@ pub struct NodeReadiness {
 /// # Errors
 /// When it does not respond, or rejects this node's certificate.
 pub async fn request(dialer: &NodeDialer, node: &str) -> Result<NodeReadiness, RpcError> {
-    match dialer.get(node, PATH, TIMEOUT).await {
-        // An old version does not know this request.
-        Err(error) if error.status == StatusCode::NOT_FOUND.as_u16() => {
-            let (version, protocol) = (None, None);
-            Ok(NodeReadiness { ready: None, waits_for: Vec::new(), version, protocol })
-        }
-        response => response,
-    }
+    dialer.get(node, PATH, TIMEOUT).await
 }

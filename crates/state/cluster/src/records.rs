@@ -25,7 +25,7 @@ use pontoon_store::{Compare, Put, Range, Read, Store, StoreRole, Txn};
 use serde::{Deserialize, Serialize};
 
 pub use addresses::{AddressClaim, NodeEndpoint, address_key, address_taken, manager_addresses};
-pub use ca_rotation::{CaBundle, ROTATION_PROTOCOL, no_rotation};
+pub use ca_rotation::{CaBundle, no_rotation};
 pub use follow::RecordSenders;
 pub use proxy_cas::{PROXY_CLIENT, ProxyCas};
 pub use token_times::TokenTimes;
@@ -112,7 +112,6 @@ pub struct NodeRecord {
     /// If no device of the node has that as an IPv4 address, the node's address in the tunnel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub internal: Option<Ipv4Addr>,
-    /// Managers that speak protocol version 1 drop them when they write the record.
     #[serde(default, skip_serializing_if = "Ports::are_default")]
     pub ports: Ports,
     /// Digest of the certificate request with which the node joined. A node that did not receive

@@ -9,7 +9,7 @@ use crate::dialer::{AddressSource, NodeDialer};
 use crate::identity::NodeRole;
 use crate::identity::certificate::{CertificateRequest, NodeCredentials};
 use crate::readiness;
-use crate::records::{ClusterRecord, ClusterRecords, NodeRecord, ROTATION_PROTOCOL};
+use crate::records::{ClusterRecord, ClusterRecords, NodeRecord};
 use crate::rpc::RpcError;
 use crate::signing::sign_by;
 use crate::tls::Tls;
@@ -28,8 +28,6 @@ pub enum RotationState {
     Ready,
     /// It responds, but still needs the former CA.
     Waiting,
-    /// Its version does not support CA rotation.
-    Outdated,
     /// It does not respond.
     Silent,
 }
@@ -46,21 +44,10 @@ pub struct NodeRotation {
 }
 
 impl RotationState {
-    /// The state of a node that still needs the former CA. `protocol` is the newest protocol
-    /// version that it supports, or `None` if it does not respond at all.
-    fn of_unready(protocol: Option<u32>) -> Self {
-        match protocol {
-            None => Self::Silent,
-            Some(protocol) if protocol < ROTATION_PROTOCOL => Self::Outdated,
-            Some(_) => Self::Waiting,
-        }
-    }
-
     fn advice(self) -> &'static str {
         match self {
             Self::Ready => "needs nothing",
             Self::Waiting => "has no certificate of the new CA yet: try again in a minute",
-            Self::Outdated => "runs an older version of Pontoon: upgrade it",
             Self::Silent => {
                 "does not answer: start it, or remove it with `pontoon node rm NAME --force`"
             }
@@ -91,20 +78,16 @@ pub async fn progress(
     let (before_rotation, after_rotation) = (dialer(tls), dialer(&tls_after_rotation));
 
     let check = async |node: NodeRecord| {
-        let state = match readiness::request(&after_rotation, &node.name).await {
-            Ok(_) => RotationState::Ready,
-            Err(_) => {
-                let readiness = readiness::request(&before_rotation, &node.name).await.ok();
-                // A version that does not report its protocol version counts as 0.
-                let protocol = readiness.map(|readiness| readiness.protocol.unwrap_or(0));
-                // The first request may have failed because the node was busy.
-                let is_ready = protocol.is_some()
-                    && readiness::request(&after_rotation, &node.name).await.is_ok();
-                match is_ready {
-                    true => RotationState::Ready,
-                    false => RotationState::of_unready(protocol),
-                }
-            }
+        let with_new_ca = || readiness::request(&after_rotation, &node.name);
+        let state = if with_new_ca().await.is_ok() {
+            RotationState::Ready
+        } else if readiness::request(&before_rotation, &node.name).await.is_err() {
+            RotationState::Silent
+        } else if with_new_ca().await.is_ok() {
+            // The first request may have failed because the node was busy.
+            RotationState::Ready
+        } else {
+            RotationState::Waiting
         };
         let is_voter = node.is_voter();
         NodeRotation { name: node.name, role: node.role, state, is_voter }
@@ -162,7 +145,7 @@ pub fn forced_finish_warning(nodes: &[NodeRotation]) -> Option<String> {
         names.map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ")
     };
     let silent = names_in(&[RotationState::Silent]);
-    let locked_out = names_in(&[RotationState::Waiting, RotationState::Outdated]);
+    let locked_out = names_in(&[RotationState::Waiting]);
     let mut parts = Vec::new();
     if !locked_out.is_empty() {
         parts.push(format!("locked out, because they still needed the former CA: {locked_out}"));
@@ -186,22 +169,18 @@ mod tests {
             is_voter: false,
         };
         let ready = RotationState::Ready;
-        let silent = RotationState::of_unready(None);
-        let outdated = RotationState::of_unready(Some(ROTATION_PROTOCOL - 1));
-        let waiting = RotationState::of_unready(Some(ROTATION_PROTOCOL));
+        let silent = RotationState::Silent;
+        let waiting = RotationState::Waiting;
         assert!(check_rotation_finished(&[node("a", ready), node("b", ready)]).is_ok());
-        for (state, expected) in [
-            (outdated, "b runs an older"),
-            (silent, "b does not answer"),
-            (waiting, "b has no certificate"),
-        ] {
+        for (state, expected) in [(silent, "b does not answer"), (waiting, "b has no certificate")]
+        {
             let error =
                 check_rotation_finished(&[node("a", ready), node("b", state)]).unwrap_err().message;
             assert!(error.contains(expected) && error.contains("--force"), "{error}");
             assert!(!error.contains("a needs"), "{error}");
         }
         assert_eq!(forced_finish_warning(&[node("a", ready)]), None);
-        let all = [node("a", ready), node("b", silent), node("c", waiting), node("d", outdated)];
+        let all = [node("a", ready), node("b", silent), node("c", waiting), node("d", waiting)];
         let message = forced_finish_warning(&all).unwrap();
         assert!(message.contains("CA: c, d;") && message.contains("rotation: b;"), "{message}");
     }

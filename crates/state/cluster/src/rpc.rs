@@ -22,7 +22,6 @@ pub const BODY_BYTES_MAX: usize = 4 << 20;
 /// Why a request failed: an HTTP status and a message for the user.
 #[derive(Clone, Debug, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error("{message}")]
-#[serde(from = "ReceivedError")]
 pub struct RpcError {
     /// The HTTP status code.
     pub status: u16,
@@ -31,20 +30,6 @@ pub struct RpcError {
     /// For callers that treat this error specially. They never look at the message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<RpcReason>,
-}
-
-/// An [`RpcError`] as any version sends it.
-#[derive(serde::Deserialize)]
-struct ReceivedError {
-    status: u16,
-    message: String,
-    reason: Option<RpcReason>,
-}
-
-impl From<ReceivedError> for RpcError {
-    fn from(ReceivedError { status, message, reason }: ReceivedError) -> Self {
-        Self { status, reason: reason.or_else(|| RpcReason::of_old_message(&message)), message }
-    }
 }
 
 impl RpcError {
@@ -225,21 +210,10 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_other_versions_are_understood() {
-        let reason = |message: &str, reason: Option<&str>| {
-            let mut error = serde_json::json!({"status": 503, "message": message});
-            if let Some(reason) = reason {
-                error["reason"] = reason.into();
-            }
-            serde_json::from_str::<RpcError>(&error.to_string()).unwrap().reason
-        };
-        let locked_out = "this manager does not know the authority that signed the certificates of \
-                          b; if the cluster's certificate authority was replaced while this node \
-                          was off, run `pontoon leave --force` here";
-        assert_eq!(reason(locked_out, None), Some(RpcReason::UnknownCa));
-        assert_eq!(reason("join: this token is not valid", None), Some(RpcReason::JoinRefused));
-        assert_eq!(reason("no leader", None), None);
-        assert_eq!(reason("join: no", Some("OfALaterVersion")), Some(RpcReason::Other));
+    fn an_unknown_reason_is_accepted() {
+        let error = r#"{"status": 503, "message": "no", "reason": "OfALaterVersion"}"#;
+        let error: RpcError = serde_json::from_str(error).unwrap();
+        assert_eq!(error.reason, Some(RpcReason::Other));
     }
 
     #[test]

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use pontoon_gossip::GossipMember;
-use pontoon_store::FIRST_PROTOCOL;
 
 use crate::node_addresses::NodeAddresses;
 use crate::ports::Ports;
@@ -32,12 +31,12 @@ pub fn for_node(ports: Ports, protocol: u32, boot_id: String) -> BTreeMap<String
     tags
 }
 
-/// The newest protocol version that a node supports. Nodes of the first release do not send it.
+/// The newest protocol version that a node supports, or 0 if it doesn't say.
 pub fn protocol(member: &GossipMember) -> u32 {
-    number(member, PROTOCOL).unwrap_or(FIRST_PROTOCOL)
+    number(member, PROTOCOL).unwrap_or_default()
 }
 
-/// A node's boot ID. Earlier versions do not send it.
+/// A node's boot ID.
 pub fn boot_id(member: &GossipMember) -> Option<&str> {
     member.meta.tags.get(BOOT).map(String::as_str)
 }
@@ -78,7 +77,7 @@ mod tests {
     #[test]
     fn missing_tags_mean_the_defaults() {
         let without_tags = member(BTreeMap::new());
-        assert_eq!(protocol(&without_tags), FIRST_PROTOCOL);
+        assert_eq!(protocol(&without_tags), 0);
         assert_eq!(boot_id(&without_tags), None);
         assert_eq!(manager_address(&without_tags), "192.0.2.1:2377".parse().unwrap());
         assert_eq!(node_api_address(&without_tags), "192.0.2.1:10250".parse().unwrap());

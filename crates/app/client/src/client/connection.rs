@@ -16,6 +16,7 @@ use rustls::server::ParsedCertificate;
 use serde_json::Value;
 use tokio::process::Child;
 
+use super::floor::{self, VERSION_PATH};
 use super::kubeconfig::ClusterContext;
 use super::login::{ANY_MANAGER, LOGIN_PATH};
 use super::route::{CONNECT_TIMEOUT, HTTP1, HTTP2, Route};
@@ -29,7 +30,6 @@ const SETTINGS: Http2Settings = Http2Settings {
         ping_timeout: Duration::from_mins(1),
     }),
 };
-const VERSION_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Connection {
     context: Arc<ClusterContext>,
@@ -72,25 +72,31 @@ impl Connection {
         };
 
         // A manager is asked, too: TLS 1.3 refuses a client's certificate after the handshake.
-        let answer = tokio::time::timeout(CONNECT_TIMEOUT, anonymous.answers_as_pontoon()).await;
+        let answer = tokio::time::timeout(CONNECT_TIMEOUT, anonymous.identify()).await;
+        let answer = answer.context("the server is not responding")??;
+        let version = answer["gitVersion"].as_str().unwrap_or_default();
         ensure!(
-            answer.context("the server is not responding")?? || is_manager,
+            version.contains("+pontoon-") || answer["product"] == "pontoon" || is_manager,
             "the server doesn't look like a Pontoon cluster, so nothing was sent; run `pontoon \
              login USER@SERVER`, or choose another cluster with --context"
         );
-        Ok(Self { credentials, ..anonymous })
+        floor::check(&answer)?;
+
+        let connection = Self { credentials, ..anonymous };
+        // The dashboard's port only tells its version to a user who is signed in.
+        if matches!(connection.route, Route::Page(_)) && !connection.credentials.is_empty() {
+            let response = connection.send(Request::get(VERSION_PATH).body(full(""))?).await?;
+            floor::check(&floor::read_answer(response).await)?;
+        }
+        Ok(connection)
     }
 
-    async fn answers_as_pontoon(&self) -> anyhow::Result<bool> {
-        let path = if matches!(self.route, Route::Page(_)) { LOGIN_PATH } else { "/version" };
+    async fn identify(&self) -> anyhow::Result<Value> {
+        let path = if matches!(self.route, Route::Page(_)) { LOGIN_PATH } else { VERSION_PATH };
         let response = self.send(Request::get(path).body(full(""))?).await?;
         let status = response.status();
         ensure!(!status.is_server_error(), "the server returned {status}");
-
-        let body = client::read_body(response.into_body(), VERSION_BYTES_MAX).await;
-        let answer: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
-        let version = answer["gitVersion"].as_str().unwrap_or_default();
-        Ok(version.contains("+pontoon-") || answer["product"] == "pontoon")
+        Ok(floor::read_answer(response).await)
     }
 
     pub(super) fn is_closed(&self) -> bool {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use http::{Method, StatusCode};
 use pontoon_agent_state::NodeMap;
 use pontoon_backoff::{Backoff, Schedule};
-use pontoon_cluster::address::{check_node_ports, claim_endpoint};
+use pontoon_cluster::address::claim_endpoint;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::ManagerAddress;
 use pontoon_cluster::membership::Membership;
@@ -19,7 +19,7 @@ use pontoon_cluster::transport::gossiped_manager_address;
 use pontoon_config::GOSSIP_PORT;
 use pontoon_gossip::GossipMember;
 use pontoon_join::host;
-use pontoon_store::{FIRST_PROTOCOL, Read};
+use pontoon_store::Read;
 
 use super::manager::Manager;
 use super::{ClusterMember, other_managers};
@@ -87,15 +87,7 @@ pub(super) async fn run(member: ClusterMember) {
 async fn announce(member: &ClusterMember, advertised: IpAddr) -> bool {
     let endpoint = NodeEndpoint { address: advertised, ports: member.membership().ports };
     let client = &member.inner.client;
-    let mut response = client.call::<_, ()>(Method::PUT, "/v1/place", &endpoint).await;
-    let is_unknown_request = |error: &RpcError| error.status == StatusCode::NOT_FOUND.as_u16();
-    if response.as_ref().is_err_and(is_unknown_request) {
-        // A manager that speaks protocol version 1.
-        response = match check_node_ports(endpoint.ports, FIRST_PROTOCOL) {
-            Ok(()) => client.call(Method::PUT, "/v1/address", &advertised).await,
-            refused => refused,
-        };
-    }
+    let response = client.call::<_, ()>(Method::PUT, "/v1/place", &endpoint).await;
     let announced = match (response, &member.inner.manager) {
         // No other manager can do it: this is the only one, or it is the leader, without which the
         // others cannot write, and which they still look for at its old address.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Method;
+use http::{Method, StatusCode};
 use pontoon_agent_state::Assignments;
 use pontoon_assignments::compressed::decompress;
 use pontoon_assignments::digests::NodeDigests;
@@ -14,6 +14,7 @@ use pontoon_assignments::follow::{AssignmentReceiver, NodeUpdate};
 use pontoon_assignments::leaderless::FailureDetector;
 use pontoon_assignments::{AssignmentEvent, digests, dns, freshness};
 use pontoon_backoff::Schedule;
+use pontoon_cluster::rpc::client::READY_PATH;
 use pontoon_cluster::rpc::lines::{ACCEPT_COMPRESSED, JsonLines};
 use pontoon_cluster::rpc::{RpcError, spread};
 use pontoon_store::PROTOCOL;
@@ -29,6 +30,9 @@ const BACKOFF: Schedule = Schedule::new(Duration::from_millis(50), Duration::fro
 /// How long a manager that was stalled must be in contact with the leader before its node trusts
 /// its watch cache again. An older list than the node has would stop new pods.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
+
+const OLD_MANAGERS: &str = "the managers are too old for this node, so it keeps its pods as they \
+    are and gets no new ones; upgrade the managers";
 
 /// The stream of this node's assignments.
 pub(super) struct AssignmentStream {
@@ -201,8 +205,20 @@ impl AssignmentStream {
         }
         let path = format!("/v1/assignments?protocol={PROTOCOL}");
         let response = client.send_checked(Method::GET, &path, bytes::Bytes::new()).await?;
+        self.check_manager_version().await?;
         self.set_ahead(self.member.inner.manager.is_some());
         Ok(JsonLines::new(response.into_body()))
+    }
+
+    /// Refuses the assignments of a manager that is too old. The node then keeps its pods as they
+    /// are, as it does in an outage of the managers.
+    async fn check_manager_version(&self) -> Result<(), RpcError> {
+        let inner = &self.member.inner;
+        // Exactly the supported managers have this path, whether they are ready or not.
+        let answer = inner.client.probe(Method::GET, READY_PATH).await;
+        let is_too_old = answer.is_err_and(|error| error.status == StatusCode::NOT_FOUND);
+        *inner.problems.old_managers.lock() = is_too_old.then(|| OLD_MANAGERS.to_owned());
+        if is_too_old { Err(RpcError::conflict(OLD_MANAGERS)) } else { Ok(()) }
     }
 
     /// Applies another manager's events until they end. Returns their number.

@@ -25,7 +25,6 @@ use pontoon_cluster::rpc::{RpcError, decode_json, error_chain, json, lines, read
 use pontoon_cluster::signing::{RenewRequest, RenewResponse, sign};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_STORE, Tls};
 use pontoon_cluster::{address, expired_certificate, listen};
-use pontoon_config::Ports;
 use pontoon_dialect::{Dialects, Requester};
 use pontoon_distribution::deployed::tags::{TAG_PATH, TagRecords};
 use pontoon_distribution::records::ImageRecords;
@@ -34,7 +33,7 @@ use pontoon_distribution::shared;
 use pontoon_http::{Body, in_own_task};
 use pontoon_join::doctor::probe;
 use pontoon_join::trial::manager::{PLAN_PATH, PORTS_PATH, ROUND_PATH, TrialHost};
-use pontoon_join::{Encryption, JoinRequest, admit};
+use pontoon_join::{JoinRequest, admit};
 use pontoon_manager::node_removal::NodeRemoval;
 use pontoon_manager::path_survey::{PathSurveyor, SURVEY_PATH};
 use pontoon_manager::report::{self, ReportLimiter, Reporter, WireReport};
@@ -43,12 +42,10 @@ use pontoon_manager::usage::{self, ClusterUsage};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::node_paths::current_report;
 use pontoon_model::node_state::NodeExt;
-use pontoon_model::rehearsal::Rehearsal;
-use pontoon_model::resource::{NAMESPACES, NETWORKS};
+use pontoon_model::resource::NAMESPACES;
 use pontoon_model::settings::ENCRYPTION;
-use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use pontoon_rewind::RewindRecords;
-use pontoon_store::{FIRST_PROTOCOL, Read, Store};
+use pontoon_store::{OLDEST_PROTOCOL, Read, Store};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_rustls::server::TlsStream;
@@ -189,13 +186,6 @@ impl ManagerService {
                 Ok(json(&()))
             }
             (&Method::POST, "/v1/renew") => self.renew(&node, read_json(body).await?).await,
-            // Protocol version 1, in which all nodes use the default ports.
-            (&Method::PUT, "/v1/address") => {
-                let endpoint =
-                    NodeEndpoint { address: read_json(body).await?, ports: Ports::default() };
-                self.claim_endpoint(&node, endpoint).await
-            }
-            // Since protocol version 2, a node reports its ports, too.
             (&Method::PUT, "/v1/place") => self.claim_endpoint(&node, read_json(body).await?).await,
             (&Method::PUT, TUNNEL_PATH) => {
                 Ok(json(&self.records.accept_offer(&node, read_json(body).await?).await?))
@@ -305,35 +295,11 @@ impl ManagerService {
         self.records.authorize_node(peer).await
     }
 
-    /// As of now: a user may have changed the setting for the node that joins next.
-    async fn encryption(&self) -> Result<Encryption, RpcError> {
+    /// Whether encryption is on as of now: a user may have turned it on for the next node to join.
+    async fn is_encrypted(&self) -> Result<bool, RpcError> {
         let system = self.reports.objects.get(NAMESPACES, None, NAMESPACE_SYSTEM).await;
         let system = system.map_err(|status| RpcError::unavailable(status.message))?;
-        if ENCRYPTION.is_on(Some(&system.meta.annotations)) {
-            return Ok(Encryption::On);
-        }
-
-        let view = self.reports.view.read();
-        let mut networks =
-            view.entries(NETWORKS, None).filter_map(|(_, entry)| entry.object.value().ok());
-        let has_some = networks.any(|network| network["spec"]["encrypted"] == true);
-        Ok(if has_some { Encryption::SomeNetworks } else { Encryption::Off })
-    }
-
-    /// Fails if a joining node is too old to keep the silence of a rehearsal.
-    async fn check_rehearsal(&self, request: &JoinRequest) -> Result<(), RpcError> {
-        if request.protocol >= STACK_SECRETS_PROTOCOL {
-            return Ok(());
-        }
-
-        let system = self.reports.objects.get(NAMESPACES, None, NAMESPACE_SYSTEM).await;
-        let system = system.map_err(|status| RpcError::unavailable(status.message))?;
-        match Rehearsal::of(Some(&system.meta.annotations)) {
-            Some(rehearsal) if !rehearsal.closed().is_empty() => Err(RpcError::conflict(
-                "the cluster is a rehearsal, and this node's version would not keep silent; upgrade it first",
-            )),
-            _ => Ok(()),
-        }
+        Ok(ENCRYPTION.is_on(Some(&system.meta.annotations)))
     }
 
     async fn probe(
@@ -342,7 +308,7 @@ impl ManagerService {
         from: Option<IpAddr>,
     ) -> Result<Response<Body>, RpcError> {
         let (_permit, request) = self.read_unauthenticated(body).await?;
-        let is_encrypted = self.encryption().await? == Encryption::On;
+        let is_encrypted = self.is_encrypted().await?;
         Ok(json(&probe::handle(&self.records, request, from, is_encrypted).await?))
     }
 
@@ -352,7 +318,7 @@ impl ManagerService {
         from: Option<IpAddr>,
     ) -> Result<Response<Body>, RpcError> {
         let (_permit, token) = self.read_unauthenticated(body).await?;
-        let is_encrypted = self.encryption().await? == Encryption::On;
+        let is_encrypted = self.is_encrypted().await?;
 
         // A node that is broken already says nothing about the new one.
         let is_sound = |name: &str| {
@@ -390,10 +356,9 @@ impl ManagerService {
         client_address: Option<IpAddr>,
     ) -> Result<Response<Body>, RpcError> {
         let (_permit, request) = self.read_unauthenticated::<JoinRequest>(body).await?;
-        self.check_rehearsal(&request).await?;
         let name = request.name.clone();
         let response =
-            admit(&self.records, request, client_address, self.encryption().await?).await?;
+            admit(&self.records, request, client_address, self.is_encrypted().await?).await?;
         tracing::info!(node = name, role = %response.role, "a node has joined");
         Ok(json(&response))
     }
@@ -443,13 +408,13 @@ impl ManagerService {
         node: &NodeRecord,
         request: &Parts,
     ) -> Result<Response<Body>, RpcError> {
+        check_protocol(&request.uri, node.role)?;
         self.leader_contact.check()?;
         freshness::wait_for_view(&self.assignment_source.view, &self.store, &request.headers)
             .await?;
         let decompresses =
             request.headers.get(ACCEPT).is_some_and(|accept| accept == lines::ACCEPT_COMPRESSED);
-        let reader =
-            StreamReader::OtherNode { protocol: supported_protocol(&request.uri), decompresses };
+        let reader = StreamReader::OtherNode { decompresses };
         let digests = NodeDigests::from_headers(&request.headers);
         let events = self.assignment_source.events(node, reader, digests, self.stop.child_token());
         Ok(lines::stream_encoded(events, put_json, self.leader_contact.wait_until_lost()))
@@ -505,11 +470,19 @@ impl ManagerService {
     }
 }
 
-/// The newest protocol version that the node supports, as the query of its request says. Nodes send
-/// it since version 4, the first version that makes a difference here.
-fn supported_protocol(uri: &Uri) -> u32 {
-    let version = uri.query().and_then(|query| query.strip_prefix("protocol=")?.parse().ok());
-    version.unwrap_or(FIRST_PROTOCOL)
+/// Refuses assignments to a node whose protocol version, as its query gives it, is too old. Such a
+/// node treats this like an outage of the managers: it keeps its pods and data, and asks again. The
+/// status must never be 410, which tells a node that it was removed.
+fn check_protocol(uri: &Uri, role: NodeRole) -> Result<(), RpcError> {
+    let protocol = uri.query().and_then(|query| query.strip_prefix("protocol=")?.parse().ok());
+    // A manager of 0.6.0 sends no query when it only asks whether this one has a leader.
+    let is_probe = role == NodeRole::Manager && uri.query().is_none();
+    if is_probe || protocol >= Some(OLDEST_PROTOCOL) {
+        return Ok(());
+    }
+    Err(RpcError::conflict(
+        "Pontoon on this node is too old for its managers; install the version that they run",
+    ))
 }
 
 /// Fails unless the calling node is a manager according to its record.
@@ -521,4 +494,26 @@ fn check_manager(node: &NodeRecord) -> Result<(), RpcError> {
         "{0} is a worker; `pontoon node promote {0}` makes it a manager",
         node.name
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_node_gets_no_assignments_and_is_not_told_to_leave() {
+        let check = |query: &str, role| {
+            check_protocol(&format!("/v1/assignments{query}").parse().unwrap(), role)
+        };
+        let oldest = format!("?protocol={OLDEST_PROTOCOL}");
+        let too_old = format!("?protocol={}", OLDEST_PROTOCOL - 1);
+
+        assert!(check(&oldest, NodeRole::Worker).is_ok());
+        assert!(check("", NodeRole::Manager).is_ok());
+        for (query, role) in
+            [(&*too_old, NodeRole::Worker), (&*too_old, NodeRole::Manager), ("", NodeRole::Worker)]
+        {
+            assert!(!check(query, role).unwrap_err().is_removed(), "{query} {role}");
+        }
+    }
 }

@@ -8,7 +8,7 @@ use http::Method;
 use pontoon_cluster::known_nodes::ManagerAddress;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::GOSSIP_PORT;
-use pontoon_store::{Store, StoreRole};
+use pontoon_store::{PROTOCOL, Store, StoreRole};
 
 use super::ClusterMember;
 
@@ -67,7 +67,8 @@ impl ClusterMember {
     /// The name of another manager that has a leader, if there is one.
     pub(crate) async fn leader_elsewhere(&self) -> Option<String> {
         // Without a leader, a manager refuses to serve assignments.
-        let managers = self.ask_each("/v1/assignments", TIMEOUT, |response| response.is_ok()).await;
+        let path = format!("/v1/assignments?protocol={PROTOCOL}");
+        let managers = self.ask_each(&path, TIMEOUT, |response| response.is_ok()).await;
         managers.into_iter().next()
     }
 
@@ -75,7 +76,7 @@ impl ClusterMember {
     /// passes the filter.
     async fn ask_each(
         &self,
-        path: &'static str,
+        path: &str,
         timeout: Duration,
         filter: impl Fn(Result<(), RpcError>) -> bool,
     ) -> Vec<String> {

@@ -20,10 +20,10 @@ impl ClusterMember {
             waits_for.push(manager.quorum.problem().unwrap_or_else(lags_behind));
         }
         NodeReadiness {
-            ready: Some(waits_for.is_empty()),
+            ready: waits_for.is_empty(),
             waits_for,
-            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
-            protocol: Some(self.inner.config.protocol),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            protocol: self.inner.config.protocol,
         }
     }
 }

@@ -12,7 +12,7 @@ use pontoon_admin_types::cluster::status::Status;
 use pontoon_config::node_meta::NodeMeta;
 use pontoon_config::{
     AuditLevel, AuditOptions, ConsulOptions, DaemonConfig, ETCD_PORT, EtcdListen, EvictionOptions,
-    FIRST_PROTOCOL, PageOptions, Ports, audit_log_in, parse_address,
+    PageOptions, Ports, audit_log_in, parse_address,
 };
 use pontoon_daemon::daemon::Daemon;
 use tokio::signal::unix::{SignalKind, signal};
@@ -68,7 +68,7 @@ async fn run_with(
 /// When they contradict each other.
 pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Result<DaemonConfig> {
     let etcd = etcd_listen(&options.etcd)?;
-    let ports = node_ports(&options)?;
+    let ports = node_ports(&options);
     let client_addr = options.client_addr;
     let consul_listener = |port| (port != 0).then(|| SocketAddr::new(client_addr, port));
     let listen = options.listen_addr.filter(|address| !address.is_unspecified());
@@ -229,26 +229,9 @@ pub(super) fn check_range(
 }
 
 /// The ports of this node.
-///
-/// # Errors
-/// When the protocol version supports only the default ports.
-fn node_ports(options: &cli::DaemonOptions) -> anyhow::Result<Ports> {
-    let port_options = &options.ports;
-    let ports = Ports {
-        manager: port_options.manager_port,
-        gossip: port_options.gossip_port,
-        node_api: port_options.node_api_port,
-    };
-    let has_port_options = !ports.are_default()
-        || port_options.kube_port.is_some()
-        || port_options.vxlan_port.is_some();
-    if has_port_options && options.protocol == FIRST_PROTOCOL {
-        bail!(
-            "--protocol {FIRST_PROTOCOL} cannot be combined with port options: that protocol \
-             version supports only the default ports"
-        );
-    }
-    Ok(ports)
+fn node_ports(options: &cli::DaemonOptions) -> Ports {
+    let ports = &options.ports;
+    Ports { manager: ports.manager_port, gossip: ports.gossip_port, node_api: ports.node_api_port }
 }
 
 /// The listener of etcd's API, if it is enabled.

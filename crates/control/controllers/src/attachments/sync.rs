@@ -173,8 +173,7 @@ impl<'c> VolumeSync<'c> {
     fn needing_node<'p>(&self, pod: &'p Pod) -> Option<&'p str> {
         let has_ended =
             pod.is_finished() || (pod.is_terminating() && fencing::has_stopped(self.cache, pod));
-        let can_mount = |node: &&str| self.cache.node(node).is_some_and(|n| csi::is_served_on(n));
-        pod.node_name().filter(can_mount).filter(|_| !has_ended)
+        pod.node_name().filter(|node| self.cache.node(node).is_some() && !has_ended)
     }
 
     /// Takes the volume from a node whose pods do not need it, once the node has unmounted it or is

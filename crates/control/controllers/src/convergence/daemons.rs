@@ -50,27 +50,6 @@ fn images(world: &SimulatedWorld) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn an_upgraded_node_gets_the_pods_that_it_did_not_support() {
-    let mut world = SimulatedWorld::with_nodes(1, 2);
-    let node = Key::new(resource::NODES, None, "b");
-    // Nodes of the first release do not have the annotation.
-    let report = |directory: Value| {
-        let annotations = json!({names::ANNOTATION_VOLUMES_DIRECTORY: directory});
-        json!({"metadata": {"annotations": annotations}})
-    };
-    world.patch(&node, report(Value::Null));
-    let mut set = daemon_set(DEFAULT_STRATEGY);
-    let settings = json!({names::ANNOTATION_CONTAINER: "{}"});
-    set["spec"]["template"]["metadata"]["annotations"] = settings;
-    world.create(resource::DAEMON_SETS, Some("default"), set);
-    world.settle(30);
-    assert_eq!(world.pods().len(), 1);
-    world.patch(&node, report(json!("/volumes")));
-    world.settle(30);
-    assert_eq!(world.pods().len(), 2);
-}
-
-#[test]
 fn new_nodes_get_a_daemon_pod() {
     for seed in 0..SEEDS {
         let mut world = start(seed, 3, DEFAULT_STRATEGY);

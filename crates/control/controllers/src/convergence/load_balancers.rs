@@ -99,13 +99,12 @@ fn the_nodes_that_can_serve_a_load_balancer_are_its_addresses() {
         world.stop_node("c");
         world.settle(1);
         assert_eq!(state(&world, "web"), "203.0.113.1");
-        assert!(!Grant::of(&read(&world, "web")).unwrap().masquerades);
-        let older = json!({"metadata": {"annotations": {ANNOTATION_SERVES_TRAFFIC: null}}});
+        let without_daemon =
+            json!({"metadata": {"annotations": {ANNOTATION_SERVES_TRAFFIC: null}}});
         world.start_node("c");
-        world.patch(&node_key("c"), older);
+        world.patch(&node_key("c"), without_daemon);
         world.settle(1);
         assert_eq!(state(&world, "web"), "203.0.113.1");
-        assert!(Grant::of(&read(&world, "web")).unwrap().masquerades);
         set(&mut world, "load-balancer", "false");
         assert_eq!(state(&world, "web"), "");
     }

@@ -56,7 +56,6 @@ impl DaemonTemplate {
         let mut info = NodeInfo::unknown(node.metadata.name.as_deref().unwrap_or_default());
         info.refresh(node);
         let matches = self.pod_info.matches_node(&info.name, &info.labels)
-            && self.pod_info.is_known_to(&info)
             && self.pod_info.meets_constraints(&info);
         let tolerances = &self.pod_info.tolerances;
         let admits_new_pods =

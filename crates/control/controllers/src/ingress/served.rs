@@ -80,7 +80,7 @@ pub fn changes_node_labels(change: &CacheChange) -> bool {
     change.old.as_deref().and_then(ingress_label) != change.new.as_deref().and_then(ingress_label)
 }
 
-/// Whether a node's version has a proxy, and its machine responds.
+/// Whether a node runs Pontoon, and its machine responds.
 pub(super) fn is_up(node: &Node) -> bool {
     let annotations = node.metadata.annotations.as_ref();
     annotations.is_some_and(|all| all.contains_key(ANNOTATION_SERVES_TRAFFIC))

@@ -92,7 +92,6 @@ pub(super) struct Candidates<'c> {
     nodes: BTreeMap<&'c str, Facts<'c>>,
     /// How often each node is at each place in the lists of holders.
     loads: [BTreeMap<String, usize>; HOLDERS_MAX],
-    has_older_version: bool,
     next_expiry: Option<Duration>,
 }
 
@@ -100,8 +99,6 @@ impl<'c> Candidates<'c> {
     pub(super) fn new(now: Timestamp, cache: &'c Cache, services: &[&Service]) -> Self {
         let named = |node: &'c Arc<Node>| Some((node.metadata.name.as_deref()?, Facts::of(node)));
         let mut nodes: BTreeMap<_, _> = cache.list::<Node>(None).filter_map(named).collect();
-        let has_older_version =
-            nodes.values().any(|node| !node.serves_traffic && node.address.is_some());
         nodes.retain(|name, node| {
             // A new leader does not know the liveness yet.
             let is_lost = cache.liveness(name).map_or(node.is_recorded_lost, |liveness| {
@@ -115,12 +112,7 @@ impl<'c> Candidates<'c> {
                 *load.entry(node.clone()).or_default() += 1;
             }
         }
-        Self { now, cache, nodes, loads, has_older_version, next_expiry: None }
-    }
-
-    /// Whether a node runs a version without load balancers.
-    pub(super) fn has_older_version(&self) -> bool {
-        self.has_older_version
+        Self { now, cache, nodes, loads, next_expiry: None }
     }
 
     /// When the first holder that is not ready loses its address.

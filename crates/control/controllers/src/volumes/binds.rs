@@ -68,11 +68,6 @@ fn limits(cache: &Cache, pod: &Pod) -> Vec<(RequirementOperator, String)> {
             pins::limit(cache, pod).map(|(nodes, why)| (RequirementOperator::In(nodes), why)),
         );
     }
-    let outdated = pins::outdated_nodes(cache, pod);
-    if let Some(node) = outdated.first() {
-        let why = format!("node {node} is too old for Compose semantics; see `pontoon upgrade`");
-        limits.push((RequirementOperator::NotIn(outdated), why));
-    }
     limits
 }
 

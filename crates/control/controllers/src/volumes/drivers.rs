@@ -24,7 +24,6 @@ pub(super) fn add_drivers(cache: &Cache, pod: &Pod, needs: &mut VolumeNeeds) {
     for (driver, claim) in claims_by_driver(cache, pod) {
         needs.drivers.entry(driver.to_owned()).or_default().insert(claim);
     }
-    needs.needs_csi = !needs.drivers.is_empty() || csi::has_volume_devices(pod);
 }
 
 /// The pod's claims that CSI drivers serve, each as `NAMESPACE/NAME` after its driver.

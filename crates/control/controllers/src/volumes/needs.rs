@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
-    PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, TopologySelectorTerm, Volume,
+    PersistentVolume, PersistentVolumeClaim, Pod, TopologySelectorTerm, Volume,
 };
 use pontoon_cache::Cache;
 use pontoon_model::names::{
@@ -126,14 +126,10 @@ fn needs_of(cache: &Cache, snapshot: &ClusterSnapshot, pod: &Pod) -> Option<Volu
     drivers::add_drivers(cache, pod, &mut needs);
     binds::add_needs(cache, pod, &mut needs);
     add_named_volumes(tasks::nodes_of_task(cache, snapshot, pod), &mut needs);
-    // Former versions have no lease on the pods of StatefulSets.
-    let needs_lease = volumes::runs_once(pod, |_| None);
     if claims.is_empty()
         && needs.affinity.is_empty()
         && needs.group.is_none()
-        && !needs_lease
-        && !has_new_mounts(spec)
-        && !needs.needs_csi
+        && needs.drivers.is_empty()
     {
         return None;
     }
@@ -160,14 +156,6 @@ fn add_named_volumes(nodes: tasks::TaskNodes, needs: &mut VolumeNeeds) {
         let fields = vec![Requirement { key: "metadata.name".to_owned(), operator }];
         needs.affinity.push(vec![NodeTerm { labels: Vec::new(), fields }]);
     }
-}
-
-/// Whether the pod has NFS volumes or mount propagation, which former versions do not support.
-fn has_new_mounts(spec: &PodSpec) -> bool {
-    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let mut mounts = containers.flat_map(|container| container.volume_mounts.iter().flatten());
-    spec.volumes.iter().flatten().any(|volume| volume.nfs.is_some())
-        || mounts.any(|mount| mount.mount_propagation.as_deref().is_some_and(|mode| mode != "None"))
 }
 
 /// The claim, if the pod may use it.

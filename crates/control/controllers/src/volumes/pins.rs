@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::{Cache, Key};
-use pontoon_model::docker::{self, ComposeSettings};
-use pontoon_model::names::{
-    ANNOTATION_PINS, ANNOTATION_SERVES_COMPOSE, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK,
-};
+use pontoon_model::docker::{self};
+use pontoon_model::names::{ANNOTATION_PINS, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::{DAEMON_SETS, STACKS};
 use pontoon_model::stack::StackName;
@@ -22,12 +20,6 @@ use crate::task_history::workload_of;
 pub fn pins_of(cache: &Cache, stack: &StackName) -> Option<Pins> {
     let entry = cache.entry(&Key::new(STACKS, Some(&stack.namespace), &stack.name))?;
     docker::annotation(Some(&entry.meta().annotations), ANNOTATION_PINS)
-}
-
-/// Whether a node's version runs containers with Compose semantics.
-#[must_use]
-pub fn serves_compose(node: &Node) -> bool {
-    node.metadata.annotations.iter().any(|all| all.contains_key(ANNOTATION_SERVES_COMPOSE))
 }
 
 /// The pin of the service that this pod is a task of.
@@ -65,13 +57,4 @@ pub(super) fn limit(cache: &Cache, pod: &Pod) -> Option<(Vec<String>, String)> {
     let what = pin.data.first().or(pin.needs.first()).map_or("its data", String::as_str);
     let why = format!("waiting for node {}, which has {what}", nodes.first()?);
     Some((nodes, why))
-}
-
-/// The nodes that would start this task without its uploads.
-pub(super) fn outdated_nodes(cache: &Cache, pod: &Pod) -> Vec<String> {
-    if ComposeSettings::of(&pod.metadata).is_none() {
-        return Vec::new();
-    }
-    let outdated = cache.list::<Node>(None).filter(|node| !serves_compose(node));
-    outdated.filter_map(|node| node.metadata.name.clone()).collect()
 }

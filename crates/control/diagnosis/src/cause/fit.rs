@@ -14,7 +14,6 @@ pub enum Misfit {
     Cordoned,
     OtherNode,
     PortTaken,
-    OlderVersion,
     /// The node has as many pods as it may have.
     PodLimit(i64),
     Lacks(Vec<Lack>),
@@ -49,7 +48,6 @@ impl Misfit {
             Self::Cordoned => "Cordoned",
             Self::OtherNode => "Other node",
             Self::PortTaken => "Port taken",
-            Self::OlderVersion => "Older version",
             Self::PodLimit(_) | Self::Lacks(_) => "No room",
             Self::Insufficient(words) => words,
             Self::Volume(_) | Self::AwaitsVolume(_) => "Volume",
@@ -72,7 +70,6 @@ impl Misfit {
             Self::Cordoned => "the node is uncordoned".to_owned(),
             Self::OtherNode => "it isn't pinned to a node".to_owned(),
             Self::PortTaken => "it uses another host port".to_owned(),
-            Self::OlderVersion => "the node is upgraded".to_owned(),
             Self::PodLimit(_) => "another pod leaves the node".to_owned(),
             Self::Lacks(all) => format!("it requests at most {}", amounts(all, |lack| lack.free)),
             Self::Insufficient(_)
@@ -104,7 +101,6 @@ impl Misfit {
             Self::Cordoned => "The node is cordoned".to_owned(),
             Self::OtherNode => "The pod is pinned to another node".to_owned(),
             Self::PortTaken => "Another pod is using one of its host ports".to_owned(),
-            Self::OlderVersion => "The node's version does not support the pod".to_owned(),
             Self::PodLimit(limit) => format!("The node has reached its limit of {limit} pods"),
             Self::Lacks(all) => format!(
                 "The pod requests {}, but the node has {} free",

@@ -20,8 +20,7 @@ use crate::encode::put_json;
 use crate::follow::AssignmentReceiver;
 use crate::pacing::LISTS_MAX;
 
-const OTHER_NODE: StreamReader =
-    StreamReader::OtherNode { protocol: PROTOCOL, decompresses: false };
+const OTHER_NODE: StreamReader = StreamReader::OtherNode { decompresses: false };
 
 /// Creates, changes or (without a body) deletes an object in the namespace `n` of the watch
 /// cache.
@@ -156,24 +155,6 @@ async fn nodes_that_do_not_read_their_lists_do_not_block_others() {
     tokio::spawn(stream.list_and_watch());
     let list = tokio::time::timeout(Duration::from_secs(60), next_nodes(&mut events));
     assert_eq!(list.await.unwrap().unwrap(), ["here"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_node_gets_one_list_for_nodes_that_join_together() {
-    let fixture = SourceFixture::new();
-    fixture.publish(&["here"]);
-    let (out, mut events) = mpsc::channel(EVENTS_BUFFERED);
-    let reader = StreamReader::OtherNode { protocol: 8, decompresses: true };
-    let stream = NodeWatch::new(fixture.source.clone(), &record("here"), reader, out);
-    tokio::spawn(stream.list_and_watch());
-    assert_eq!(next_nodes(&mut events).await.unwrap(), ["here"]);
-    for joined in [&["a", "here"][..], &["a", "b", "here"], &["a", "b", "c", "here"]] {
-        fixture.publish(joined);
-        tokio::task::yield_now().await;
-    }
-    assert_eq!(next_nodes(&mut events).await.unwrap(), ["a", "b", "c", "here"]);
-    fixture.publish(&["a", "b", "c"]);
-    assert_eq!(next_nodes(&mut events).await, None, "the node was removed");
 }
 
 #[tokio::test]
@@ -323,7 +304,7 @@ async fn a_compressed_list_has_the_same_objects_and_the_whole_own_node() {
     let mut lists = Vec::new();
     for decompresses in [false, true] {
         let (out, mut events) = mpsc::channel(2 * CHUNK_EVENTS);
-        let reader = StreamReader::OtherNode { protocol: PROTOCOL, decompresses };
+        let reader = StreamReader::OtherNode { decompresses };
         let mut stream = NodeWatch::new(fixture.source.clone(), &record("here"), reader, out);
         assert!(stream.send_full_list().await.is_ok());
         let mut is_compressed = false;
@@ -346,7 +327,7 @@ async fn a_compressed_list_has_the_same_objects_and_the_whole_own_node() {
 }
 
 #[tokio::test]
-async fn sets_and_policies_come_before_their_pod_and_not_to_older_nodes() {
+async fn sets_and_policies_come_before_their_pod() {
     let fixture = SourceFixture::new();
     let view = &fixture.source.view;
     let add = |resource, body: Value| {
@@ -358,17 +339,13 @@ async fn sets_and_policies_come_before_their_pod_and_not_to_older_nodes() {
     add(resource::NETWORK_POLICIES, json!({ "metadata": meta("policy"), "spec": spec }));
     add(resource::PODS, json!({ "metadata": meta("far"), "status": { "podIP": "10.0.0.2" } }));
     add(resource::PODS, pod("near", "s").unwrap());
-    for (protocol, expected) in [(PROTOCOL, &["added", "policy", "pod"][..]), (6, &["pod"])] {
-        let (out, mut events) = mpsc::channel(EVENTS_BUFFERED);
-        let reader = StreamReader::OtherNode { protocol, decompresses: false };
-        let mut stream = NodeWatch::new(fixture.source.clone(), &record("here"), reader, out);
-        assert!(stream.send_full_list().await.is_ok());
-        let mut kinds = Vec::new();
-        while let Ok(event) = events.try_recv() {
-            let event = json!(transmit(&event));
-            kinds.extend(event["policy"].as_object().into_iter().flatten().map(|(k, _)| k.clone()));
-            kinds.extend(event["put"]["kind"].as_str().map(str::to_owned));
-        }
-        assert_eq!(kinds, expected);
+    let (mut stream, mut events) = fixture.stream();
+    assert!(stream.send_full_list().await.is_ok());
+    let mut kinds = Vec::new();
+    while let Ok(event) = events.try_recv() {
+        let event = json!(transmit(&event));
+        kinds.extend(event["policy"].as_object().into_iter().flatten().map(|(k, _)| k.clone()));
+        kinds.extend(event["put"]["kind"].as_str().map(str::to_owned));
     }
+    assert_eq!(kinds, ["added", "policy", "pod"]);
 }

@@ -13,9 +13,6 @@ use crate::gossip_keys::GossipKey;
 use crate::identity::NodeRole;
 use crate::rpc::RpcError;
 
-/// The first protocol version in which managers support two CAs.
-pub const ROTATION_PROTOCOL: u32 = 3;
-
 /// The CAs that all nodes trust.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct CaBundle {
@@ -68,15 +65,8 @@ impl ClusterRecords {
     /// Starts the rotation to a new CA. The current one stays accepted.
     ///
     /// # Errors
-    /// When a rotation is in progress, a manager's version is too old, or the store fails.
+    /// When a rotation is in progress, or the store fails.
     pub async fn replace_ca(&self, now: i64) -> Result<(), RpcError> {
-        let protocol = self.protocol();
-        if protocol < ROTATION_PROTOCOL {
-            return Err(RpcError::conflict(format!(
-                "the managers use protocol version {protocol}, but a rotation of the certificate authority needs {ROTATION_PROTOCOL}: \
-                 upgrade all managers (`pontoon node ls -o wide` shows their versions); an hour later they use the newer version"
-            )));
-        }
         loop {
             let certificates = self.admin_certificates(Read::Linearizable).await?.list;
             let admin_serials = certificates.into_iter().map(|admin| admin.serial).collect();

@@ -60,7 +60,7 @@ impl ClusterRecords {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_store::{StoreConfig, StoreRole};
+    use pontoon_store::{OLDEST_PROTOCOL, PROTOCOL, StoreConfig, StoreRole};
     use tokio::runtime::Handle;
 
     use super::*;
@@ -76,10 +76,10 @@ mod tests {
         }
     }
 
-    /// The version check of a node that supports only protocol version 1, for
+    /// The version check of a node that supports only the oldest protocol version, for
     /// [`ClusterRecords::add_node`] and [`ClusterRecords::promote`].
     fn check_outdated_node(required: u32) -> Result<(), RpcError> {
-        if required == 1 { Ok(()) } else { Err(RpcError::conflict(format!("needs {required}"))) }
+        if required == OLDEST_PROTOCOL { Ok(()) } else { Err(RpcError::conflict("too old")) }
     }
 
     /// Runs a future to its end in a synchronous callback.
@@ -90,7 +90,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn an_outdated_manager_cannot_join_while_the_version_is_raised() {
         let dir = tempfile::tempdir().unwrap();
-        let config = StoreConfig { protocol: 1, ..StoreConfig::new(dir.path(), 1) };
+        let config = StoreConfig { protocol: OLDEST_PROTOCOL, ..StoreConfig::new(dir.path(), 1) };
         let store = testing::store(config).await;
         let records = ClusterRecords::new(store.clone());
         records.add_node(&node(1, NodeRole::Manager), check_outdated_node).await.unwrap();
@@ -100,29 +100,29 @@ mod tests {
         // one. So the version is not raised.
         let add_manager = |_: &[NodeRecord]| {
             block_on(records.add_node(&node(3, NodeRole::Manager), check_outdated_node)).unwrap();
-            Some(2)
+            Some(PROTOCOL)
         };
         assert!(!records.raise_protocol(add_manager).await.unwrap());
         let promote_worker = |_: &[NodeRecord]| {
             block_on(records.promote("n2", StoreRole::Voter, check_outdated_node)).unwrap();
-            Some(2)
+            Some(PROTOCOL)
         };
         assert!(!records.raise_protocol(promote_worker).await.unwrap());
-        assert_eq!(records.required_protocol().await.unwrap().0, 1);
+        assert_eq!(records.required_protocol().await.unwrap().0, OLDEST_PROTOCOL);
 
         // The version is raised after a node was checked and before its record is written. So the
         // node is checked again, and refused.
         let raise_after_check = |required| {
-            if required == 1 {
-                assert!(block_on(records.raise_protocol(|_| Some(2))).unwrap());
+            if required == OLDEST_PROTOCOL {
+                assert!(block_on(records.raise_protocol(|_| Some(PROTOCOL))).unwrap());
             }
             check_outdated_node(required)
         };
         let error =
             records.add_node(&node(4, NodeRole::Manager), raise_after_check).await.unwrap_err();
-        assert_eq!(error.message, "needs 2");
+        assert_eq!(error.message, "too old");
         let error = records.promote("n1", StoreRole::Voter, check_outdated_node).await.unwrap_err();
-        assert_eq!(error.message, "needs 2");
+        assert_eq!(error.message, "too old");
         assert_eq!(records.nodes(Read::Linearizable).await.unwrap().len(), 3);
         store.shutdown().await;
     }

@@ -3,9 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use pontoon_model::tunnel::{
-    ADDRESSES, TUNNEL_PROTOCOL, TunnelOffer, TunnelPeer, TunnelPeers, is_tunnel_address,
-};
+use pontoon_model::tunnel::{ADDRESSES, TunnelOffer, TunnelPeer, TunnelPeers, is_tunnel_address};
 use pontoon_store::{Compare, Put, Read, Txn};
 use serde::{Deserialize, Serialize};
 
@@ -82,10 +80,6 @@ impl ClusterRecords {
         node: &NodeRecord,
         offer: TunnelOffer,
     ) -> Result<(), RpcError> {
-        if self.protocol() < TUNNEL_PROTOCOL {
-            return Err(RpcError::conflict("some managers do not know the tunnel yet"));
-        }
-
         // With the key of another node, this one would get its packets dropped.
         let has_key = |other: &NodeRecord| {
             let key = other.tunnel.as_ref().map(|tunnel| tunnel.offer.public_key);

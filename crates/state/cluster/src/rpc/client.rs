@@ -50,8 +50,7 @@ pub(crate) const UNKNOWN_CA_ADVICE: &str = "if the cluster's certificate authori
 /// How long callers get the same error after all managers failed, instead of trying them all again.
 const ERROR_CACHE_DURATION: Duration = Duration::from_millis(200);
 
-/// A manager responds with success at this path if it can serve assignments. Managers before
-/// protocol version 10 don't have it, so no worker moves to them.
+/// A manager responds with success at this path if it can serve assignments.
 pub const READY_PATH: &str = "/v1/ready";
 /// How long a manager has to say that it is ready for this node to move there.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 /// Why a request failed, where the status does not say enough. The names are sent to other nodes.
-/// Versions 0.1.0 and 0.2.0 ignore them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RpcReason {
     /// A manager does not admit a node, because of its token or its version. The message begins
@@ -18,19 +17,4 @@ pub enum RpcReason {
     /// A reason of a later version.
     #[serde(other)]
     Other,
-}
-
-impl RpcReason {
-    /// The reason of an error from version 0.1.0 or 0.2.0, which send only the message. The texts
-    /// here are those of these versions, and must not follow changes of today's messages.
-    pub(super) fn of_old_message(message: &str) -> Option<Self> {
-        if message.starts_with("join: ") {
-            return Some(Self::JoinRefused);
-        }
-        if message.contains(" has active endpoints: ") && message.contains(" container ") {
-            return Some(Self::NetworkHasContainer);
-        }
-        let advice = "certificate authority was replaced while this node was off";
-        message.contains(advice).then_some(Self::UnknownCa)
-    }
 }

@@ -95,9 +95,9 @@ struct FollowingNode {
 }
 
 impl FollowingNode {
-    fn new(cluster: &ChangingCluster, protocol: u32, decompresses: bool) -> Self {
+    fn new(cluster: &ChangingCluster, decompresses: bool) -> Self {
         let mut node = Self {
-            reader: StreamReader::OtherNode { protocol, decompresses },
+            reader: StreamReader::OtherNode { decompresses },
             events: mpsc::channel(1).1,
             receiver: AssignmentReceiver::new("here", Assignments::default()),
             known: KnownNodes::default(),
@@ -111,7 +111,7 @@ impl FollowingNode {
         let (out, events) = mpsc::channel(EVENTS_BUFFERED);
         let source = cluster.fixture.source.clone();
         let mut stream = NodeWatch::new(source, &record("here"), self.reader, out);
-        stream.digests = stream.serves.node_changes.then(|| self.receiver.digests());
+        stream.digests = Some(self.receiver.digests());
         tokio::spawn(stream.list_and_watch());
         self.events = events;
     }
@@ -176,11 +176,11 @@ fn includes<K: PartialEq>(all: &ObjectMap<K>, part: &ObjectMap<K>) -> bool {
 }
 
 /// With ten or more `other_streams`, changes come in batches.
-async fn check_steps(steps: Vec<StreamStep>, protocol: u32, other_streams: usize) {
+async fn check_steps(steps: Vec<StreamStep>, other_streams: usize) {
     let mut cluster = ChangingCluster::new();
     let view = &cluster.fixture.source.view;
     let _others = Vec::from_iter((0..other_streams).map(|_| view.subscribe_node("other")));
-    let mut node = FollowingNode::new(&cluster, protocol, true);
+    let mut node = FollowingNode::new(&cluster, true);
     for step in steps {
         match step {
             StreamStep::Object(resource, name, target) => cluster.set(resource, name, target),
@@ -190,7 +190,7 @@ async fn check_steps(steps: Vec<StreamStep>, protocol: u32, other_streams: usize
         }
     }
 
-    let mut new_node = FollowingNode::new(&cluster, protocol, false);
+    let mut new_node = FollowingNode::new(&cluster, false);
     let (followed, listed) = (node.settled().await, new_node.settled().await);
     assert!(listed.complete);
     assert!(includes(&followed.config_maps, &listed.config_maps));
@@ -210,12 +210,11 @@ proptest! {
     #[test]
     fn changes_add_up_to_a_full_list(
         steps in prop::collection::vec(step(), 0..100),
-        protocol in 8..=PROTOCOL,
         other_streams in 0..30_usize,
     ) {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
-        runtime.block_on(check_steps(steps, protocol, other_streams));
+        runtime.block_on(check_steps(steps, other_streams));
     }
 }
 
@@ -226,45 +225,39 @@ async fn another_manager_lists_only_the_buckets_that_differ() {
         (0..1000).for_each(|number| cluster.set(resource::SERVICES, &number.to_string(), Some("")));
         cluster
     });
-    let mut node = FollowingNode::new(&first, PROTOCOL, true);
+    let mut node = FollowingNode::new(&first, true);
     assert_eq!(node.read(usize::MAX).await, 1000);
 
     second.set(resource::SERVICES, "1", None);
     second.set(resource::SERVICES, "new", Some(""));
     node.connect(&second);
     assert!(node.read(usize::MAX).await < 20);
-    let listed = FollowingNode::new(&second, PROTOCOL, false).settled().await;
+    let listed = FollowingNode::new(&second, false).settled().await;
     assert_eq!(node.settled().await.services, listed.services);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_lags_reconnects_if_it_has_digests() {
+async fn a_node_that_lags_reconnects() {
     let mut cluster = ChangingCluster::new();
-    let mut nodes = [8, PROTOCOL].map(|protocol| FollowingNode::new(&cluster, protocol, true));
-    for node in &mut nodes {
-        node.settled().await;
-    }
+    let mut node = FollowingNode::new(&cluster, true);
+    node.settled().await;
 
     (0..5000).for_each(|_| cluster.set(resource::SERVICES, "busy", Some("")));
-    let [older, newer] = &mut nodes;
-    assert_eq!(older.settled().await.services.len(), 1);
-    newer.settled().await;
-    assert!(newer.events.is_closed());
-    newer.connect(&cluster);
-    assert_eq!(newer.settled().await.services.len(), 1);
+    node.settled().await;
+    assert!(node.events.is_closed());
+    node.connect(&cluster);
+    assert_eq!(node.settled().await.services.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_older_nodes_get_a_whole_slice_again() {
+async fn a_changed_slice_is_not_sent_whole_again() {
     let mut cluster = ChangingCluster::new();
     cluster.set(resource::ENDPOINT_SLICES, "web", Some(""));
-    let mut nodes = [9, PROTOCOL].map(|protocol| FollowingNode::new(&cluster, protocol, true));
-    for node in &mut nodes {
-        node.settled().await;
-    }
+    let mut node = FollowingNode::new(&cluster, true);
+    node.settled().await;
 
     (0..2).for_each(|_| cluster.set(resource::ENDPOINT_SLICES, "web", Some("")));
-    let [older, newer] = &mut nodes;
-    assert_eq!((older.read(usize::MAX).await, newer.read(usize::MAX).await), (2, 0));
-    assert_eq!(older.settled().await.slices, newer.settled().await.slices);
+    assert_eq!(node.read(usize::MAX).await, 0);
+    let listed = FollowingNode::new(&cluster, false).settled().await;
+    assert_eq!(node.settled().await.slices, listed.slices);
 }

@@ -65,8 +65,13 @@ pub(super) fn another_kind_of_cluster_gets_no_token(laptop: &Laptop) {
     assert!(heads.len() == 1 && heads[0].starts_with("GET /version "), "{heads:?}");
     assert!(!heads[0].contains("hush"), "{heads:?}");
 
+    let heads = start_cluster(laptop, "v1.36.0+pontoon-0.5.0");
+    let error = laptop.pontoon_as("kim", "stack ls").expect_error();
+    assert!(error.contains("runs Pontoon 0.5.0") && error.contains("upgrade"), "{error}");
+    assert_eq!(heads.try_iter().count(), 1);
+
     // As a released manager answers behind a proxy without HTTP/2.
-    let heads = start_cluster(laptop, "v1.36.0+pontoon-0.4.0");
+    let heads = start_cluster(laptop, "v1.36.0+pontoon-0.6.0");
     laptop.pontoon_as("kim", "stack ls").expect_ok();
     assert!(heads.try_iter().any(|head| head.contains("Bearer hush-bearer")));
 }
