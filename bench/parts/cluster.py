@@ -15,6 +15,7 @@ IMAGE = "bench/box:1"
 IDLE = ["sh", "-c", 'trap "exit 0" TERM; while :; do sleep 3600 & wait; done']
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 PODS = "/api/v1/namespaces/default/pods"
+SERVICES = "/api/v1/namespaces/default/services"
 # Seconds.
 TIMEOUT = 120
 
@@ -144,9 +145,22 @@ class Cluster:
 
     def deploy(self, name, replicas, image=IMAGE, args=IDLE, port=None):
         """Creates a Deployment, and a Service if `port` is given."""
-        command = ["run", name, "--image", image, "--replicas", str(replicas)]
-        command += ["--port", port] if port else []
-        self.on(self.names[0], *command, *(["--", *args] if args else []))
+        labels = {"app": name}
+        metadata = {"name": name, "labels": labels}
+        fields = {"POD_NAME": "metadata.name", "POD_IP": "status.podIP", "NODE_NAME": "spec.nodeName"}
+        env = [{"name": key, "valueFrom": {"fieldRef": {"fieldPath": path}}} for key, path in fields.items()]
+        container = {"name": name, "image": image, "args": args or [], "env": env}
+        if port:
+            outer, inner = map(int, port.split(":"))
+            container["ports"] = [{"containerPort": inner}]
+            container["readinessProbe"] = {"tcpSocket": {"port": inner}, "periodSeconds": 1}
+
+        template = {"metadata": {"labels": labels}, "spec": {"containers": [container]}}
+        spec = {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}
+        self.api(self.names[0], "POST", DEPLOYMENTS, body={"metadata": metadata, "spec": spec})
+        if port:
+            spec = {"selector": labels, "ports": [{"port": outer, "targetPort": inner}]}
+            self.api(self.names[0], "POST", SERVICES, body={"metadata": metadata, "spec": spec})
 
     def pods(self, app, at=None, timeout=TIMEOUT):
         path = f"{PODS}?labelSelector=app%3D{app}"

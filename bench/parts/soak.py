@@ -85,7 +85,7 @@ class Soak:
             case "build":
                 self.deploy(stack, "[ ! -d /data ] || busybox date >>/data/migrations")
             case "set":
-                self.pontoon("stack", "set", stack, f"CHANGED={time.time_ns()}")
+                self.pontoon("env", "set", "--stack", stack, f"CHANGED={time.time_ns()}")
             case "fail":
                 self.deploy_broken(stack)
             case "rollback":

@@ -154,7 +154,7 @@ def power_off(cluster: Cluster, victim: str, addresses: list[tuple[str, int]]) -
 def create_balancer(cluster: Cluster, address: str) -> None:
     first = cluster.names[0]
     cluster.on(first, "settings", "set", f"load-balancer-pool={address}")
-    cluster.on(first, "run", APP, "--replicas", str(REPLICAS), "--port", "80:8080")
+    cluster.deploy(APP, REPLICAS, image="pontoon.local/hello", args=None, port="80:8080")
     service = cluster.api(first, "GET", SERVICE)
     service["spec"]["type"] = "LoadBalancer"
     cluster.api(first, "PUT", SERVICE, body=service)

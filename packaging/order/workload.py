@@ -8,6 +8,7 @@ namespaces of their own.
 import http.client
 import json
 import shutil
+import socket
 import ssl
 import subprocess
 import sys
@@ -92,6 +93,19 @@ class Cluster:
     def ask(self, *arguments: str) -> dict[str, Any]:
         return dict(json.loads(self.on(MANAGERS[0], *arguments, "--output", "json")))
 
+    def create(self, path: str, name: str, spec: dict[str, Any]) -> None:
+        """Creates an object through the Kubernetes API on the first manager's socket."""
+        with socket.socket(socket.AF_UNIX) as stream:
+            stream.settimeout(TIMEOUT_SECONDS)
+            stream.connect(str(self.data / "machines" / MANAGERS[0] / "run/pontoon.sock"))
+            connection = http.client.HTTPConnection("localhost")
+            connection.sock = stream
+            body = json.dumps({"metadata": {"name": name}, "spec": spec})
+            connection.request("POST", path, body, {"Content-Type": "application/json"})
+            response = connection.getresponse()
+            if response.status != http.HTTPStatus.CREATED:
+                raise OSError(f"POST {path}: {response.status} {response.read().decode()}")
+
     def wait_for_nodes(self) -> None:
         def are_ready() -> bool:
             states = [node["status"] for node in self.ask("node", "ls")["nodes"]]
@@ -148,13 +162,28 @@ def site_answers(address: str) -> bool:
     return True
 
 
+def run_pods(cluster: Cluster) -> None:
+    """Unlike a stack's tasks, these pods have what Kubernetes adds, such as a token."""
+    labels = {"app": "pods"}
+    container = {
+        "name": "pods",
+        "image": "web:1",
+        "args": ["sh", "-c", "trap exit TERM; sleep 3600 & wait"],
+        "env": [{"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}],
+        "readinessProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1},
+    }
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [container]}}
+    deployment = {"replicas": 8, "selector": {"matchLabels": labels}, "template": template}
+    cluster.create("/apis/apps/v1/namespaces/default/deployments", "pods", deployment)
+    service = {"selector": labels, "ports": [{"port": 81, "targetPort": 8080}]}
+    cluster.create("/api/v1/namespaces/default/services", "pods", service)
+
+
 def run_site(cluster: Cluster) -> None:
     site, manager = cluster.scratch / "site", partial(cluster.on, MANAGERS[0])
     site.mkdir()
     (site / "compose.yaml").write_text(COMPOSE)
-    # Unlike a stack's tasks, these pods have what Kubernetes adds, such as a token.
-    sleeper = ("sh", "-c", "trap exit TERM; sleep 3600 & wait")
-    manager("run", "pods", "--image=web:1", "--replicas=8", "--port=81:8080", "--", *sleeper)
+    run_pods(cluster)
     manager("deploy", site)
 
     address = cluster.machine("ip", WORKER).strip()

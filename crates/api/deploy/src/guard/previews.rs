@@ -62,7 +62,8 @@ impl StackGuard {
         parent: &Stack,
         siblings: &[Stack],
     ) -> Result<Stack, String> {
-        let command = format!("pontoon stack previews {}", StackName::of(parent).argument());
+        let command =
+            format!("pontoon preview enable --stack {}", StackName::of(parent).argument());
         let is_staying = |stack: &&Stack| stack.metadata.deletion_timestamp.is_none();
         let is_kept = is_staying(&parent) && parent.status.previews.is_some();
         let Some(settings) = parent.spec.previews.as_ref().filter(|_| is_kept) else {

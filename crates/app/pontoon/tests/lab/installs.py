@@ -4,6 +4,7 @@ from pathlib import Path
 
 from machines import Server, run, until
 from servers import REPOSITORY, SHARE, Lab, check, check_equal, has_binary, say
+from workloads import APPS, create, exists, template
 
 #: A binary that passes the checks before an upgrade, but whose daemon does not start.
 BROKEN_BINARY = """#!/bin/sh
@@ -43,7 +44,9 @@ def hello_process(server: Server) -> str:
 
 
 def run_hello(server: Server) -> str:
-    server.sh("pontoon ps | grep ^hello || pontoon run hello --port 80:8080")
+    if not exists(server, f"{APPS}/deployments", "hello"):
+        pod = {"containers": [{"name": "hello", "image": "pontoon.local/hello"}]}
+        create(server, f"{APPS}/deployments", "hello", template("hello", pod))
     return hello_process(server)
 
 

@@ -160,7 +160,7 @@ def conversions_and_a_restore_keep_the_data(cluster: Cluster, client: Client) ->
     check_equal("lost rows", client.lost_rows(), set())
 
     cluster.scale(0)
-    manager.sh(f"rm -f db.tar; pontoon volume backup {CLAIM} --file db.tar")
+    manager.sh(f"rm -f db.tar; pontoon volume export {CLAIM} --file db.tar")
     cluster.scale(1)
     client.wait_for_rows()
 
@@ -180,7 +180,7 @@ def a_service_fails_over_and_a_stale_copy_is_promoted(cluster: Cluster, _: Clien
 
     manager = cluster.manager
     load_nginx(cluster.lab, manager)
-    manager.sh("pontoon compose -p app -f - up", stdin=STACK)
+    manager.sh("mkdir -p app; cat > app/compose.yaml; pontoon deploy app", stdin=STACK)
     claim = until(
         "it has a claim",
         lambda: next(
@@ -217,7 +217,7 @@ def a_service_fails_over_and_a_stale_copy_is_promoted(cluster: Cluster, _: Clien
     cluster.lab.up(3)
     until("its volume is mirrored", partial(cluster.check_mirrored, claim))
     name = cluster.volume(claim)["metadata"]["name"]
-    manager.sh("pontoon compose -p app down")
+    manager.sh("pontoon stack rm app")
     manager.request("DELETE", f"{CLAIMS}/{claim}")
     until("the volume is gone", lambda: name not in str(manager.get("/api/v1/persistentvolumes")))
     for worker in cluster.workers:

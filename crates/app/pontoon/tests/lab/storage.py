@@ -107,7 +107,7 @@ def check_quotas(server: Server) -> None:
     until("the volume has grown", lambda: server.succeeds(write("more", 11)))
     check(refuses(13), "the larger volume has no limit")
     server.sh(write("more", 1))
-    server.sh("pontoon volume backup data --file data.tar; pontoon volume restore data data.tar")
+    server.sh("pontoon volume export data --file data.tar; pontoon volume restore data data.tar")
     until("the restored volume is limited", lambda: refuses(13))
     server.sh(f"{write('more', 11)}; rm data.tar")
     say("the limit holds after an expansion and after a restore")
