@@ -28,6 +28,9 @@ pub struct AppSettings {
     /// The image to run in place of a build.
     #[serde(skip_serializing_if = "is_default")]
     pub image: String,
+    /// The arguments that replace that image's `CMD`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub args: Vec<String>,
     /// Its path in the project's directory. With it, a Compose file there is not read.
     #[serde(skip_serializing_if = "is_default")]
     pub dockerfile: String,

@@ -73,10 +73,14 @@ fn external_networks(app: &AppSettings) -> impl Iterator<Item = (String, &String
     app.networks.iter().enumerate().map(|(index, name)| (format!("network-{}", index + 1), name))
 }
 
-/// A service with only its image or its build.
+/// A service with only its image and arguments, or its build.
 fn source(app: &AppSettings) -> Value {
     if !app.image.is_empty() {
-        return json!({"image": app.image});
+        let mut service = json!({"image": app.image});
+        if !app.args.is_empty() {
+            service["command"] = json!(app.args);
+        }
+        return service;
     }
 
     let fields = [("context", "."), ("dockerfile", &app.dockerfile), ("target", &app.target)];
@@ -122,4 +126,25 @@ fn service(app: &AppSettings, version: &StackVersion) -> ComposeResult<Value> {
         None => json!([]),
     };
     Ok(service)
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::StackName;
+
+    use super::*;
+    use crate::load_kept;
+
+    #[test]
+    fn arguments_replace_the_images_command_and_stay_literal() {
+        let args = vec!["serve".to_owned(), "$HOME and more".to_owned()];
+        let app =
+            AppSettings { image: "a".to_owned(), args: args.clone(), ..AppSettings::default() };
+        let version = StackVersion { app: Some(app), ..StackVersion::default() };
+
+        let app = load_kept(&StackName::new("default", "shop"), &version).unwrap();
+        let config = &app.services[0].spec.container.config;
+        assert_eq!(config.args, args);
+        assert!(config.command.is_empty(), "the entrypoint stays");
+    }
 }
