@@ -62,14 +62,14 @@ mod tests {
 
     #[test]
     fn the_line_lacks_the_context_and_passes_two_shells() {
-        let words = ["run", "--context", "prod", "--kubeconfig=a", "a b", "--", "--context"];
+        let words = ["lock", "--context", "prod", "--kubeconfig=a", "a b", "--", "--context"];
         let mut choice = ClusterChoice::default();
         let arguments = take_choice(words.into_iter().map(str::to_owned), &mut choice);
         assert_eq!(choice.context.as_deref(), Some("prod"));
 
         let destination = "eve@a".to_owned();
         let host = SshHost { destination, port: Some(2), uses_sudo: true, ..SshHost::default() };
-        let expected = r#"ssh -p 2 -t eve@a sudo pontoon run "'a b'" -- --context"#;
+        let expected = r#"ssh -p 2 -t eve@a sudo pontoon lock "'a b'" -- --context"#;
         assert_eq!(ssh_line(&host, &arguments), expected);
     }
 }

@@ -51,7 +51,7 @@ impl AppService {
         if !has_routes && let Some(name) = label_with(option_names::PREFIX) {
             let error = invalid(format!(
                 "the label {name} has no effect without the label {LABEL_ROUTES}; for a site from \
-                 `pontoon run --host` or an Ingress, run `kubectl annotate ingress NAME {name}=VALUE`"
+                 an Ingress, run `kubectl annotate ingress NAME {name}=VALUE`"
             ));
             return Err(error).in_part(ServicePart::Label(name.clone()));
         }
