@@ -20,7 +20,7 @@ use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, BuiltInMutation, Obje
 use pontoon_dialect::KubernetesApi;
 use pontoon_model::grant::{self, Grant, Grants, RESOURCE_GRANTS};
 use pontoon_model::resource::{PODS, Resource, SECRETS, STACKS};
-use pontoon_model::stack::{GitSource, RESOURCE_BUILDS, Stack, StackName};
+use pontoon_model::stack::{GitSource, RESOURCE_BUILDS, Stack, StackDeployment, StackName};
 use pontoon_model::status::Status;
 use pontoon_rbac::AccessRequest;
 use pontoon_stacks::databases::{check_removal, read_retained};
@@ -80,7 +80,6 @@ impl StackGuard {
         semantics::keep_pins(old.as_ref(), &mut new);
         controls::keep(old.as_ref(), &mut new);
         environment::record_user(&mut new, &request.user.user);
-        environment::extend_env_file(old.as_ref(), &mut new);
         if !request.user.is_master() {
             semantics::refuse_takeover(old.as_ref(), &mut new)
                 .map_err(|why| Status::forbidden(STACKS, &name.name, why))?;
@@ -102,17 +101,15 @@ impl StackGuard {
             None => Vec::new(),
         };
         plan::settle_rollback(old.as_ref(), &mut new, &history);
-        let check = || self.reader.check_compose(&name);
-        semantics::settle(old.as_ref().map(|old| &old.spec), &mut new.spec, check)
-            .map_err(|why| Status::forbidden(STACKS, &name.name, &why.to_string()))?;
 
         let retained = read_retained(&self.objects, &self.reader.view, &new, &history).await?;
         controls::settle(old.as_ref(), &mut new, &history, retained.as_ref()).await?;
+        semantics::settle_format(old.as_ref(), &mut new, self.objects.store().protocol());
         restore::admit(&caller, old.as_ref(), &mut new, &history)?;
         images::settle(old.as_ref(), &mut new);
         images::check_time_zone(old.as_ref(), &new).await?;
 
-        let needs = self.needs(&name, old.as_ref(), &new).await;
+        let needs = self.needs(&name, old.as_ref(), &new, &history).await;
         let change = Change { name: &name, old: old.as_ref(), needs: &needs };
         change
             .admit(&mut new, &caller)
@@ -130,7 +127,13 @@ impl StackGuard {
     }
 
     /// A version that cannot be read needs nothing: its deployment fails.
-    async fn needs(&self, name: &StackName, old: Option<&Stack>, new: &Stack) -> Grants {
+    async fn needs(
+        &self,
+        name: &StackName,
+        old: Option<&Stack>,
+        new: &Stack,
+        history: &[StackDeployment],
+    ) -> Grants {
         let is_same = |old: &Stack| {
             old.spec.version == new.spec.version
                 && old.spec.request == new.spec.request
@@ -138,7 +141,7 @@ impl StackGuard {
         };
         let mut needs = match old.is_some_and(is_same) || !new.spec.version.is_deployable() {
             true => Grants::new(),
-            false => self.reader.needs(name, &new.spec.version).await.unwrap_or_default(),
+            false => self.reader.needs_of_next(new, history).await.unwrap_or_default(),
         };
         match old.map(|old| old.spec.granted()) {
             None => needs.extend(self.reader.takeover_needs(name)),

@@ -80,9 +80,6 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
         lasting(AppCause::PasswordRejected(rejected.to_string())).since(since)
     }));
     all.extend(restarts(stack).map(|(cause, since)| lasting(cause).since(Some(since))));
-    if status.has_plain_variables {
-        all.push(lasting(AppCause::PlainVariables { stack: name }));
-    }
     all
 }
 

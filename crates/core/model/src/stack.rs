@@ -12,6 +12,7 @@ mod images;
 mod log_tail;
 mod logins;
 mod name;
+mod previous_release;
 mod procfile;
 mod project;
 mod replica;
@@ -49,10 +50,10 @@ pub use images::{
 pub use log_tail::LogTail;
 pub use logins::{LoginState, LoginStatus};
 pub use name::{StackName, build_namespace, build_prefix};
+pub use previous_release::{AlwaysTrue, COMPOSE_ONLY_PROTOCOL, VersionFormat};
 pub use procfile::{AppProcess, AppProcesses};
 pub use project::{
-    ContainerEngine, FileAccess, OriginalContainer, OriginalMount, ProjectVolume, Semantics,
-    Takeover,
+    ContainerEngine, FileAccess, OriginalContainer, OriginalMount, ProjectVolume, Takeover,
 };
 pub use replica::{ANNOTATION_STACK_REPLICA, StackReplica};
 pub use servers::{PostgresInstance, ServerRestart, ServerStatus};
@@ -232,9 +233,6 @@ pub struct StackStatus {
     /// How the services differ from what was deployed, a clause for each.
     #[serde(skip_serializing_if = "is_default")]
     pub drift: Vec<String>,
-    /// Whether its workloads have the values of variables, as those of an older version do.
-    #[serde(skip_serializing_if = "is_default")]
-    pub has_plain_variables: bool,
     /// Set from when it begins to fall asleep until it is awake again.
     #[serde(skip_serializing_if = "is_default")]
     pub asleep_since: Option<Timestamp>,

@@ -10,7 +10,6 @@ fn source(version: &StackVersion) -> StackVersion {
     let mut source = version.inheriting(&StackVersion::default());
     (source.stopped, source.origin) = (false, None);
     source.takeover = None;
-    source.extends_env_file = false;
     source.forget_embedded_values();
     source.forget_base_images();
     source.app.iter_mut().for_each(|app| app.hosts.clear());

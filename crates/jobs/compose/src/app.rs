@@ -21,6 +21,7 @@ use crate::names::dns_name;
 use crate::networks::{AppNetwork, read_network};
 use crate::objects::{DeclaredObject, ProjectScope, read_section, read_volume};
 use crate::project::is_active;
+use crate::reading::KeptCopy;
 use crate::semantics::{self, ProjectPath};
 use crate::service::{
     self, DEFAULT_NETWORK, DeclaredObjects, NO_NETWORK, StackService, lone_network,
@@ -42,9 +43,16 @@ pub struct App {
     pub notices: Vec<String>,
     /// The paths of the project that are volumes.
     pub project_paths: Vec<ProjectPath>,
-    /// The files that services get copies of, with Compose semantics.
+    /// The files that services get copies of.
     #[serde(skip)]
     pub(crate) copied_files: BTreeMap<String, FileAccess>,
+    #[serde(skip)]
+    pub(crate) kept_copies: BTreeSet<KeptCopy>,
+    /// Whether its services are plain Swarm services, with read-only copies of all relative paths.
+    /// Earlier releases deployed stacks that way. Such a deployment keeps that form in rollbacks
+    /// and adjustments, so that those restart nothing else and open no port.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_swarm_form: bool,
     pub(crate) networks: Vec<AppNetwork>,
     /// The names of the networks that have to exist already.
     pub(crate) external_networks: Vec<String>,
@@ -57,8 +65,7 @@ pub struct App {
     /// The names of all services in the files, also of those whose profiles are off.
     pub(crate) declared: BTreeSet<String>,
     /// The file, line and path of each object, by its kind and its name in the cluster.
-    #[serde(skip)]
-    pub(crate) places: BTreeMap<(&'static str, String), String>,
+    pub(crate) places: BTreeMap<String, String>,
     /// The missing env files for which the variables of a kept stack stand in.
     pub(crate) replaced_files: BTreeSet<PathBuf>,
     /// The files from which a kept stack has variables or secrets.
@@ -100,8 +107,8 @@ impl App {
 
     /// The place in the files, or else the kind and the name.
     pub(crate) fn place(&self, kind: &'static str, name: &str) -> String {
-        let place = self.places.get(&(kind, name.to_owned()));
-        place.cloned().unwrap_or_else(|| format!("{kind} {name}"))
+        let key = format!("{kind} {name}");
+        self.places.get(&key).cloned().unwrap_or(key)
     }
 
     /// An error with such a message.
@@ -190,7 +197,7 @@ pub(crate) fn translate(
     }
     notices.extend(add_places("config", &objects.configs, &mut places));
     for (name, field) in &active {
-        places.insert(("service", dns_name(&scope.scoped(name))), field.place());
+        places.insert(format!("service {}", dns_name(&scope.scoped(name))), field.place());
     }
     let external = objects.networks.values().filter(|network| network.request.is_none());
     let external_networks = external.map(|network| network.name.clone()).collect();
@@ -206,6 +213,7 @@ pub(crate) fn translate(
         declared: names,
         project_paths: placed.volumes,
         copied_files: placed.copies,
+        kept_copies: placed.kept_copies,
         places,
         ..App::default()
     })
@@ -220,9 +228,9 @@ fn requests<T>(objects: BTreeMap<String, DeclaredObject<T>>) -> Vec<T> {
 fn add_places<T>(
     kind: &'static str,
     objects: &BTreeMap<String, DeclaredObject<T>>,
-    places: &mut BTreeMap<(&'static str, String), String>,
+    places: &mut BTreeMap<String, String>,
 ) -> Vec<String> {
-    places.extend(objects.values().map(|it| ((kind, it.name.clone()), it.place.clone())));
+    places.extend(objects.values().map(|it| (format!("{kind} {}", it.name), it.place.clone())));
     let problems = objects.values().filter_map(|object| object.problem.as_ref());
     problems.map(|why| format!("{why}; skipping it because no service uses it")).collect()
 }

@@ -49,7 +49,7 @@ pub(crate) fn read_content(
         object.problem = Some(field.error(plain_message(&error.message)));
         object.request = None;
     }
-    if kind == ReferenceKind::Config && object.has_variable && scope.hides_variables() {
+    if kind == ReferenceKind::Config && object.has_variable && scope.has_values_in_secrets() {
         hide_config(&mut object, scope, field, notices);
     }
     Ok(object)

@@ -146,7 +146,6 @@ pub fn copy_name(database: &str) -> String {
 struct RenderContext<'c> {
     stack: &'c StackName,
     version: &'c StackVersion,
-    hides_variables: bool,
 }
 
 impl App {
@@ -155,9 +154,8 @@ impl App {
         &mut self,
         stack: &StackName,
         version: &StackVersion,
-        hides_variables: bool,
     ) -> ComposeResult<()> {
-        let context = RenderContext { stack, version, hides_variables };
+        let context = RenderContext { stack, version };
         added::add_services(self, &context)?;
 
         let mut services = std::mem::take(&mut self.services);

@@ -7,13 +7,14 @@ use std::path::{Component, Path, PathBuf};
 
 use pontoon_model::docker::CopiedEntries;
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::{ProjectVolume, Semantics};
+use pontoon_stack_types::ProjectVolume;
 
 use crate::budget::Budget;
 use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
-use crate::env_usage::{EnvFileRule, EnvFileUse};
+use crate::env_usage::EnvFileUse;
 use crate::error::{ComposeError, ComposeResult};
-use crate::listing::{DetailedListing, FileListing, copied_entries};
+use crate::listing::{DetailedListing, copied_entries};
+use crate::reading::Reading;
 use crate::variables::{ComposeVariables, Expander, VariableLookups};
 use crate::yaml::{self, YamlNode};
 
@@ -34,18 +35,11 @@ pub trait ProjectFiles {
     /// If it cannot be read.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
 
-    /// The files in a directory and below it, without `.git` and the `skipped` paths in it.
+    /// A single file, or the files in a directory and below it, without `.git` and the `skipped`
+    /// paths in it.
     ///
     /// # Errors
     /// If it cannot be read, is too large, or has something that cannot be copied.
-    fn list(&self, _directory: &Path, _skipped: &[PathBuf]) -> io::Result<FileListing> {
-        Err(ErrorKind::NotFound.into())
-    }
-
-    /// The details of the same files, or of a single file.
-    ///
-    /// # Errors
-    /// As for [`Self::list`].
     fn describe(&self, _path: &Path, _skipped: &[PathBuf]) -> io::Result<DetailedListing> {
         Err(ErrorKind::NotFound.into())
     }
@@ -87,10 +81,6 @@ impl ProjectFiles for LocalFiles {
         Ok(content)
     }
 
-    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
-        pontoon_build_wire::list_files(directory, skipped)
-    }
-
     fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {
         pontoon_build_wire::describe_files(path, skipped)
     }
@@ -128,13 +118,11 @@ pub(crate) struct FileLoader<'l> {
 /// How a project that the cluster keeps is read.
 pub(crate) struct KeptProject {
     pub name: StackName,
-    /// Whether the values of variables are left out of the specifications.
-    pub hides_variables: bool,
+    pub reading: Reading,
     /// Whether its Compose file is generated, so that all values in `environment` are variables.
     pub is_app: bool,
     /// Whether it runs beside another stack of the same files.
     pub is_preview: bool,
-    pub semantics: Semantics,
     /// The directory of the first Compose file.
     pub anchor: PathBuf,
     /// The paths that are volumes already.
@@ -143,7 +131,6 @@ pub(crate) struct KeptProject {
     pub directory: PathBuf,
     /// The stack's own variables.
     pub variables: BTreeMap<String, String>,
-    pub env_rule: EnvFileRule,
     /// The missing env files for which those have stood in.
     pub replaced_files: RefCell<BTreeSet<PathBuf>>,
     /// The env files that were read, relative to the working directory.
@@ -168,8 +155,9 @@ impl<'l> FileLoader<'l> {
         }
     }
 
+    /// False for the files that are read as `docker stack deploy` reads them.
     pub(crate) fn has_compose_semantics(&self) -> bool {
-        self.kept.as_ref().is_some_and(|kept| kept.semantics == Semantics::Compose)
+        self.kept.as_ref().is_some_and(|kept| !kept.reading.has_swarm_form)
     }
 
     /// A path for messages. The root of a kept project's paths means nothing to its user.
@@ -379,12 +367,18 @@ pub(crate) mod tests {
         }
 
         /// Scripts are executable.
-        fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
-            let files = self.0.iter().map(|(path, content)| match content.starts_with(b"#!") {
-                true => (path.clone(), 0o755),
-                false => (path.clone(), 0o644),
-            });
-            Ok(crate::listing::select(files, directory, skipped))
+        fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {
+            let mut listing = DetailedListing::new();
+            for (file, content) in &self.0 {
+                let Ok(inside) = file.strip_prefix(path) else { continue };
+                let mode = if content.starts_with(b"#!") { 0o755 } else { 0o644 };
+                let size = content.len() as u64;
+                if !skipped.iter().any(|other| inside.starts_with(other)) {
+                    let details = crate::listing::FileDetails { size, mode, uid: 0, gid: 0 };
+                    listing.insert(inside.display().to_string(), details);
+                }
+            }
+            Ok(listing)
         }
     }
 

@@ -18,16 +18,19 @@ mod preview_files;
 mod processes;
 mod settings;
 mod stored;
+mod swarm;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::ByteString;
 use pontoon_model::docker::CopiedEntries;
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::{AppSettings, StackControls, StackVersion, VERSION_BYTES_MAX};
+use pontoon_stack_types::{
+    AppSettings, FileAccess, StackControls, StackVersion, VERSION_BYTES_MAX,
+};
 use serde_json::json;
 
 pub use self::controls::AdjustmentError;
@@ -43,13 +46,14 @@ use self::settings::AppFiles;
 use crate::app::App;
 use crate::built::ImageBuild;
 use crate::databases;
-use crate::env_usage::EnvFileRule;
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{FileLoader, KeptProject, ProjectFiles, STDIN, normal, relative};
 use crate::lifetime;
-use crate::listing::{self, DetailedListing, FileDetails, FileListing};
+use crate::listing::{DetailedListing, FileDetails};
 use crate::project::{self, DEFAULT_FILES, ProjectOptions, VARIABLE_FILES};
+use crate::reading::{KeptCopy, Reading, VariableValues};
 use crate::semantics::{self, ProjectPath};
+use crate::service::BOUND_FILE_MODE;
 use crate::variables::{ComposeVariables, VariableLookups};
 
 const DOCKERFILES: [&str; 2] = ["Dockerfile", "dockerfile"];
@@ -122,10 +126,8 @@ pub fn snapshot(
         profiles: options.profiles.clone(),
         build_args: earlier.build_args.clone(),
         variables: earlier.variables.clone(),
-        extends_env_file: true,
         domains: earlier.domains.clone(),
         preview: earlier.preview.clone(),
-        semantics: earlier.semantics,
         project_volumes: earlier.project_volumes.clone(),
         app: is_app.then(|| earlier.app.clone().unwrap_or_default()),
         controls: database_controls(earlier),
@@ -133,7 +135,8 @@ pub fn snapshot(
     };
 
     let recorder = Recorder::new(files);
-    let (mut stack, variables) = load_with(name, options.clone(), &recorder, &version, false)?;
+    let reading = Reading::of_project(kept_copies(name, earlier));
+    let (mut stack, variables) = load_with(name, options.clone(), &recorder, &version, reading)?;
     env_files::check_none_is_lost(&stack, earlier)?;
     let record = |path: &ProjectPath| {
         (path.key.clone(), earlier.project_volumes.get(&path.key).cloned().unwrap_or_default())
@@ -146,7 +149,7 @@ pub fn snapshot(
     version.environment.retain(|name, _| variables.was_read(name) && !stored.contains_key(name));
     preview_files::check_shell(&version)?;
 
-    let (mut read, listed) = (recorder.read.into_inner(), recorder.listed.into_inner());
+    let mut read = recorder.read.into_inner();
     for secret in take_build_secrets(&mut stack) {
         read.retain(|_, content| *content != secret);
         version.environment.retain(|_, value| value.as_bytes() != secret);
@@ -155,9 +158,9 @@ pub fn snapshot(
     // The files keep their whole paths only if one of them is named by that.
     let mut roots = options.directory.ancestors();
     let root = roots.find(|root| read.keys().all(|path| path.starts_with(root)));
-    let mut kept = below(root.unwrap_or(Path::new("/")), options, &read, &listed, version.clone());
+    let mut kept = below(root.unwrap_or(Path::new("/")), options, &read, version.clone());
     let is_whole = |kept: &StackVersion| {
-        load_files(name, kept, false).is_ok_and(|mut same| {
+        load_files(name, kept).is_ok_and(|mut same| {
             take_build_secrets(&mut same);
             let mut pairs = same.containers().zip(stack.containers());
             same.networks == stack.networks
@@ -167,7 +170,7 @@ pub fn snapshot(
         })
     };
     if !is_whole(&kept) {
-        kept = below(Path::new("/"), options, &read, &listed, version);
+        kept = below(Path::new("/"), options, &read, version);
     }
     if !is_whole(&kept) {
         return Err(ComposeError::new(
@@ -176,6 +179,7 @@ pub fn snapshot(
         ));
     }
 
+    swarm::keep_format(&mut kept, earlier)?;
     if kept.bytes() > VERSION_BYTES_MAX {
         return Err(ComposeError::new(format!(
             "the Compose files and everything they reference (variables, secrets, configs and \
@@ -185,6 +189,19 @@ pub fn snapshot(
     }
     domains::add(&mut stack, &kept.domains)?;
     Ok((stack, kept))
+}
+
+/// The paths that a version has as copies, although they would become volumes today.
+fn kept_copies(name: &StackName, version: &StackVersion) -> BTreeSet<KeptCopy> {
+    if version.files.is_empty() && version.binary_files.is_empty() {
+        return BTreeSet::new();
+    }
+    let options = ProjectOptions { fills_unset_variables: true, ..options_of(version) };
+    let reading =
+        Reading { has_swarm_form: false, ..Reading::of_version(version, VariableValues::Revealed) };
+    // If its files are invalid, the plan still notices a copy that becomes a volume.
+    let loaded = load_with(name, options, version, version, reading);
+    loaded.map(|(app, _)| app.kept_copies).unwrap_or_default()
 }
 
 /// A new version needs these before it inherits its controls, because its files can use the URLs.
@@ -230,7 +247,7 @@ pub fn scan(
     let app = is_app(options, files, settings)?.then(|| settings.app.clone().unwrap_or_default());
     let version = StackVersion { app, ..settings.clone() };
     let options = ProjectOptions { fills_unset_variables: true, ..options.clone() };
-    let (stack, _) = load_with(name, options, files, &version, false)?;
+    let (stack, _) = load_with(name, options, files, &version, Reading::of_project([].into()))?;
     stack.all_builds()
 }
 
@@ -315,7 +332,6 @@ fn below(
     root: &Path,
     options: &ProjectOptions,
     read: &BTreeMap<PathBuf, Vec<u8>>,
-    listed: &FileListing,
     mut version: StackVersion,
 ) -> StackVersion {
     let inside =
@@ -331,7 +347,6 @@ fn below(
         true => format!("/{}", inside(&normal(path))),
         false => inside(path),
     };
-    version.file_modes = listed.iter().map(|(path, mode)| (inside(path), *mode)).collect();
     version.copied_files = version
         .copied_files
         .into_iter()
@@ -350,9 +365,8 @@ fn below(
 /// # Errors
 /// If its files are invalid, or a service lacks its build.
 pub fn load_kept(name: &StackName, version: &StackVersion) -> Result<App, ComposeError> {
-    let mut app = App::resolve(name, version, false)?;
-    app.complete(name, version, false)?;
-    Ok(app)
+    let reading = Reading::of_version(version, VariableValues::Revealed);
+    App::read(name, version, reading)?.completed(name, version)
 }
 
 /// The builds that a deploy of this version's files would run.
@@ -364,7 +378,7 @@ pub fn kept_builds(
     version: &StackVersion,
 ) -> Result<Vec<ImageBuild>, ComposeError> {
     let unbuilt = StackVersion { builds: BTreeMap::new(), ..version.clone() };
-    load_files(name, &unbuilt, false)?.all_builds()
+    load_files(name, &unbuilt)?.all_builds()
 }
 
 /// The files from which a version has variables or secrets, from its first Compose file.
@@ -377,7 +391,7 @@ pub fn private_files(
 ) -> Result<Vec<PathBuf>, ComposeError> {
     let directory = Path::new("/").join(&version.directory);
     let directory = preview_files::anchor(&directory, &version.compose_files);
-    let files = load_files(name, version, false)?.private_files;
+    let files = load_files(name, version)?.private_files;
     Ok(files.iter().map(|path| relative(path, &directory)).collect())
 }
 
@@ -386,15 +400,30 @@ impl App {
     ///
     /// # Errors
     /// If they are invalid, or a service lacks its build.
-    pub fn resolve(
+    pub fn resolve(name: &StackName, version: &StackVersion) -> Result<Self, ComposeError> {
+        Self::read(name, version, Reading::of_version(version, VariableValues::InSecrets))
+    }
+
+    /// Reads a version with the same source as this app's, and keeps the form of its services.
+    ///
+    /// # Errors
+    /// As for [`Self::resolve`].
+    pub fn resolve_again(
+        &self,
         name: &StackName,
         version: &StackVersion,
-        hides_variables: bool,
     ) -> Result<Self, ComposeError> {
+        let mut reading = Reading::of_version(version, VariableValues::InSecrets);
+        reading.has_swarm_form |= self.has_swarm_form;
+        Self::read(name, version, reading)
+    }
+
+    fn read(name: &StackName, version: &StackVersion, reading: Reading) -> ComposeResult<Self> {
         if version.has_only_databases() {
-            return Ok(Self { name: name.name.clone(), ..Self::default() });
+            let has_swarm_form = reading.has_swarm_form;
+            return Ok(Self { name: name.name.clone(), has_swarm_form, ..Self::default() });
         }
-        let mut app = load_files(name, version, hides_variables)?;
+        let mut app = load_as(name, version, reading)?;
         for path in
             app.project_paths.iter().filter(|it| !version.project_volumes.contains_key(&it.key))
         {
@@ -418,16 +447,18 @@ impl App {
 
     /// Adds the stack's domains and databases, which a rollback keeps, and the defaults that depend
     /// on them.
-    fn complete(
-        &mut self,
+    ///
+    /// # Errors
+    /// If a domain leads to no service, or a database's record is invalid.
+    pub fn completed(
+        mut self,
         name: &StackName,
         version: &StackVersion,
-        hides_variables: bool,
-    ) -> ComposeResult<()> {
+    ) -> Result<Self, ComposeError> {
         if !version.has_only_databases() {
-            domains::add(self, &version.domains)?;
+            domains::add(&mut self, &version.domains)?;
         }
-        self.add_databases(name, version, hides_variables)?;
+        self.add_databases(name, version)?;
         for service in &mut self.services {
             defaults::leave_no_gap(service, &self.sidecars);
             if let Some(compose) = &mut service.spec.container.compose {
@@ -438,26 +469,28 @@ impl App {
                     .extend(followed.map(|it| (it.service.clone(), String::new())));
             }
         }
-        // Older managers don't know that option, and a version that they have deployed lacks it.
-        if hides_variables {
-            defaults::expect_ports(&mut self.services, &version.builds);
-        }
+        defaults::expect_ports(&mut self.services, &version.builds);
         if version.app.is_none() {
             semantics::allow_one_shots(&mut self.services, &self.sidecars);
         }
         for service in &mut self.services {
             lifetime::allow_end(service, &["none", "on-failure"]);
         }
-        Ok(())
+        Ok(self)
     }
 }
 
-pub(crate) fn load_files(
+/// Only reads the files, with the values of variables in place.
+fn load_files(name: &StackName, version: &StackVersion) -> ComposeResult<App> {
+    load_as(name, version, Reading::of_version(version, VariableValues::Revealed))
+}
+
+pub(crate) fn load_as(
     name: &StackName,
     version: &StackVersion,
-    hides_variables: bool,
+    reading: Reading,
 ) -> ComposeResult<App> {
-    load_with(name, options_of(version), version, version, hides_variables).map(|(stack, _)| stack)
+    load_with(name, options_of(version), version, version, reading).map(|(stack, _)| stack)
 }
 
 fn options_of(version: &StackVersion) -> ProjectOptions {
@@ -478,7 +511,7 @@ fn load_with(
     mut options: ProjectOptions,
     files: &dyn ProjectFiles,
     version: &StackVersion,
-    hides_variables: bool,
+    reading: Reading,
 ) -> ComposeResult<(App, ComposeVariables)> {
     options.name = Some(name.name.clone());
     let variables = databases::variables_with_urls(name, version);
@@ -489,15 +522,13 @@ fn load_with(
     let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
     loader.kept = Some(KeptProject {
         name: name.clone(),
-        hides_variables,
+        reading,
         is_app: app.is_some(),
         is_preview: version.preview.is_some(),
-        semantics: version.semantics,
         anchor: normal(&preview_files::anchor(&options.directory, &options.files)),
         volumes: version.project_volumes.clone(),
         directory: options.directory.clone(),
         variables,
-        env_rule: EnvFileRule::of(version),
         replaced_files: RefCell::default(),
         env_files: RefCell::default(),
     });
@@ -506,9 +537,19 @@ fn load_with(
     if let Some(kept) = loader.kept {
         stack.replaced_files = kept.replaced_files.take();
         stack.env_files = kept.env_files.take();
+        stack.has_swarm_form = kept.reading.has_swarm_form;
     }
 
     Ok((stack, loader.variables))
+}
+
+/// The files of which a version that was not made from a project can give copies.
+fn listed_by_hand(version: &StackVersion, path: &Path) -> BTreeMap<String, FileAccess> {
+    let access = |mode| FileAccess { mode, ..FileAccess::default() };
+    if version.read(path).is_ok() {
+        return [(path.display().to_string(), access(BOUND_FILE_MODE))].into();
+    }
+    version.file_modes.iter().map(|(file, mode)| (file.clone(), access(*mode))).collect()
 }
 
 impl ProjectFiles for StackVersion {
@@ -520,21 +561,11 @@ impl ProjectFiles for StackVersion {
         content.ok_or_else(|| io::Error::new(ErrorKind::NotFound, "the stack has no such file"))
     }
 
-    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
-        let mut prefix = directory.to_string_lossy().trim_matches('/').to_owned();
-        if !prefix.is_empty() {
-            prefix.push('/');
-        }
-
-        let following = self.file_modes.range(prefix.clone()..);
-        let inside = following.take_while(|(path, _)| path.starts_with(&prefix));
-        let files = inside.map(|(path, mode)| (Path::new("/").join(path), *mode));
-        Ok(listing::select(files, directory, skipped))
-    }
-
     fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {
+        let is_by_hand = self.copied_files.is_empty() && self.project_volumes.is_empty();
+        let by_hand = is_by_hand.then(|| listed_by_hand(self, path));
         let mut listing = DetailedListing::new();
-        for (file, access) in &self.copied_files {
+        for (file, access) in by_hand.as_ref().unwrap_or(&self.copied_files) {
             let file = Path::new("/").join(file);
             let Ok(inside) = file.strip_prefix(path) else { continue };
             if !skipped.iter().any(|other| inside.starts_with(other)) {
@@ -563,18 +594,12 @@ impl ProjectFiles for StackVersion {
 struct Recorder<'r> {
     files: &'r dyn ProjectFiles,
     read: RefCell<BTreeMap<PathBuf, Vec<u8>>>,
-    listed: RefCell<FileListing>,
     entries: RefCell<BTreeMap<String, CopiedEntries>>,
 }
 
 impl<'r> Recorder<'r> {
     fn new(files: &'r dyn ProjectFiles) -> Self {
-        Self {
-            files,
-            read: RefCell::default(),
-            listed: RefCell::default(),
-            entries: RefCell::default(),
-        }
+        Self { files, read: RefCell::default(), entries: RefCell::default() }
     }
 }
 
@@ -583,13 +608,6 @@ impl ProjectFiles for Recorder<'_> {
         let content = self.files.read(path)?;
         self.read.borrow_mut().insert(normal(path), content.clone());
         Ok(content)
-    }
-
-    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
-        let listing = self.files.list(directory, skipped)?;
-        let files = listing.iter().map(|(path, mode)| (directory.join(path), *mode));
-        self.listed.borrow_mut().extend(files);
-        Ok(listing)
     }
 
     fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {

@@ -32,6 +32,7 @@ mod networks;
 mod objects;
 mod pasted;
 mod project;
+mod reading;
 mod removal;
 mod semantics;
 mod service;
@@ -63,7 +64,7 @@ pub use kept::{
     private_files, read_env_file, scan, snapshot, stored_file,
 };
 pub use lifetime::Lifetime;
-pub use listing::{DetailedListing, FileListing, copied_entries};
+pub use listing::{DetailedListing, copied_entries};
 pub use pasted::load_pasted;
 pub use project::{ProjectOptions, load};
 pub use removal::remove_project;

@@ -8,8 +8,6 @@ use crate::files::FileLoader;
 pub(crate) const SERVICES: Limit = Limit { most: 500, what: "services in a project" };
 pub(crate) const OBJECTS: Limit = Limit { most: 1_000, what: "entries in this section" };
 pub(crate) const MOUNTS: Limit = Limit { most: 250, what: "entries in this list" };
-pub(crate) const COPIES: Limit =
-    Limit { most: 1_000, what: "files in the directories of a service" };
 pub(crate) const PORTS: Limit = Limit { most: 5_000, what: "published ports in a project" };
 pub(crate) const WORDS: Limit = Limit { most: 1_000, what: "words in a command" };
 

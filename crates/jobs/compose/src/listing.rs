@@ -1,9 +1,6 @@
 //! The files in a directory that a service binds.
 
-use std::path::{Path, PathBuf};
-
 pub(crate) use pontoon_build_wire::FileDetails;
-pub use pontoon_build_wire::FileListing;
 use pontoon_build_wire::{Content, Entry, Manifest, Owner};
 use pontoon_model::docker::{CopiedEntries, CopiedEntry, CopiedKind};
 
@@ -23,17 +20,4 @@ pub fn copied_entries(manifest: Manifest) -> CopiedEntries {
         CopiedEntry { kind, mode, uid, gid }
     };
     manifest.0.into_iter().map(|(path, entry)| (path, copied(entry))).collect()
-}
-
-/// The listing of a directory, from the paths and modes of all files.
-pub(crate) fn select(
-    files: impl Iterator<Item = (PathBuf, u32)>,
-    directory: &Path,
-    skipped: &[PathBuf],
-) -> FileListing {
-    let inside = |(path, mode): (PathBuf, u32)| {
-        let path = path.strip_prefix(directory).ok()?;
-        (!skipped.iter().any(|other| path.starts_with(other))).then(|| (path.to_owned(), mode))
-    };
-    files.filter_map(inside).collect()
 }

@@ -10,6 +10,7 @@ use crate::error::{ComposeError, ComposeResult};
 use crate::fields::{ComposeField, FieldReader};
 use crate::files::FileLoader;
 use crate::limits;
+use crate::reading::VariableValues;
 
 /// The label by which Docker's clients find the objects of a stack.
 pub(crate) const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -35,8 +36,9 @@ impl ProjectScope<'_> {
     }
 
     /// Whether the values of variables are left out of the specifications.
-    pub(crate) fn hides_variables(&self) -> bool {
-        self.loader.kept.as_ref().is_some_and(|kept| kept.hides_variables)
+    pub(crate) fn has_values_in_secrets(&self) -> bool {
+        let kept = self.loader.kept.as_ref();
+        kept.is_some_and(|kept| kept.reading.values == VariableValues::InSecrets)
     }
 
     /// Whether the project's volumes are claims: Docker's named volumes belong to `default`.
@@ -74,7 +76,9 @@ impl<T> DeclaredObject<T> {
     /// Whether a config is kept as a secret, because it has the value of a variable. Others may use
     /// one with a name of its own, so that stays a config.
     pub(crate) fn is_hidden(&self, scope: &ProjectScope<'_>) -> bool {
-        self.has_variable && scope.hides_variables() && self.name.starts_with(&scope.scoped(""))
+        self.has_variable
+            && scope.has_values_in_secrets()
+            && self.name.starts_with(&scope.scoped(""))
     }
 
     /// An object that exists already.
@@ -153,8 +157,7 @@ pub(crate) fn read_volume(
     let (name, mut labels, is_external) = read_common(scope, name, &mut fields)?;
     let mut options = VolumeMountSettings::default();
     if !is_external {
-        // The label restarts the tasks, so it comes with the move of their variables.
-        if scope.hides_variables() && !scope.has_claims() {
+        if scope.loader.kept.is_some() && !scope.has_claims() {
             labels.insert(LABEL_EXACT_DEVICE.to_owned(), "true".to_owned());
         }
         options.labels = scope.labels(labels);

@@ -1,5 +1,5 @@
-//! What Compose semantics add to those of Swarm. A container has [`ComposeSettings`] only if its
-//! stack has Compose semantics, and everything else depends on that.
+//! What a stack adds to a Swarm service, so that it behaves as it does under Docker Compose. All of
+//! that depends on a container's [`ComposeSettings`].
 
 mod addresses;
 mod binds;
@@ -23,7 +23,7 @@ use crate::fields::{ComposeField, FieldReader};
 use crate::limits;
 use crate::service::{DependencyCondition, ServiceContext, StackService};
 
-/// Reads the fields that Swarm has no place for. `None` with Swarm semantics.
+/// Reads the fields that Swarm has no place for. `None` for a Swarm service.
 pub(crate) fn read_fields(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,

@@ -32,7 +32,7 @@ use crate::networks::AppNetwork;
 use crate::objects::{DeclaredObject, DeclaredVolume, ProjectScope};
 use crate::semantics::{self, RelativeBind};
 pub use build::{BuildSource, ServiceBuild};
-pub(crate) use copies::{CopiedDirectory, CopiedFile};
+pub(crate) use copies::{BOUND_FILE_MODE, CopiedDirectory, CopiedFile};
 pub(crate) use deploy::MONITOR;
 pub use places::ServicePlaces;
 use program::PreDeploy;
@@ -42,7 +42,7 @@ pub(crate) use reach::{DEFAULT_NETWORK, NO_NETWORK, lone_network};
 const NO_SOURCE: &str =
     "a pasted file has no source to build; run `pontoon deploy` in its directory";
 const ONLY_FOR_STACKS: &str = "it only applies to stacks, which `pontoon deploy` creates";
-const ONLY_WITH_COMPOSE: &str = "it only applies to stacks with Compose semantics";
+const ONLY_WITH_COMPOSE: &str = "Swarm services don't support it";
 const NO_TUNING: &str = "use `deploy.resources`";
 const OWN_NAMESPACE: &str = "each replica always gets Linux namespaces of its own";
 
@@ -167,7 +167,7 @@ pub(crate) struct StackService {
     pub exposed_port: Option<u16>,
     pub lifetime: Lifetime,
     pub pull_policy: PullPolicy,
-    /// Its relative paths with Compose semantics, until they have become copies or volumes.
+    /// Its relative paths, until they have become copies or volumes.
     #[serde(skip)]
     pub binds: Vec<RelativeBind>,
     /// Whether the file has `devices` or a limit of replicas per node, even an empty one.
@@ -260,7 +260,7 @@ fn read(
         notices.push(build.message(format!("the service runs the image {image}; {NO_SOURCE}")));
     }
 
-    let hidden = hidden::HiddenValues::new(scope.hides_variables());
+    let hidden = hidden::HiddenValues::new(scope.has_values_in_secrets());
     let mut context = ServiceContext { name, scope, objects, notices, hidden };
     let build =
         build.filter(|_| !scope.loader.is_pasted).map(|field| build::read(&field, &context));

@@ -111,8 +111,7 @@ impl Template {
         mut fill: impl FnMut(VariableKind) -> Option<String>,
     ) -> Result<StackVersion, ComposeError> {
         let files = [("compose.yaml".to_owned(), self.text.clone())].into();
-        let version =
-            StackVersion { files, semantics: earlier.semantics, ..StackVersion::default() };
+        let version = StackVersion { files, format: earlier.format, ..StackVersion::default() };
         let mut version = version.inheriting(earlier);
         for TemplateVariable { name, kind, default, .. } in &self.variables {
             let known = version.variables.get(name).or(default.as_ref()).cloned();

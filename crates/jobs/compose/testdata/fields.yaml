@@ -208,7 +208,7 @@
   task: {LogDriver: {Name: json-file, Options: {max-size: 10m}}}
 
 - fields: {cpu_shares: 5}
-  notice: only applies to stacks with Compose semantics
+  notice: Swarm services don't support it
 - fields: {cpu_quota: 5}
   notice: use `deploy.resources`
 - fields: {image: , build: .}

@@ -6,6 +6,7 @@ mod limited_writers;
 mod load_balancer_annotations;
 mod node_ports;
 mod runner;
+mod stack_apps;
 mod stack_grants;
 mod stack_pins;
 #[cfg(test)]
@@ -27,6 +28,7 @@ pub const MIGRATIONS: &[Migration] = &[
     backup_inventory::MIGRATION,
     traefik_ingresses::MIGRATION,
     load_balancer_annotations::MIGRATION,
+    stack_apps::MIGRATION,
 ];
 
 /// One change of the stored format. It must be idempotent, because it can be interrupted at any

@@ -5,6 +5,7 @@ use pontoon_compose::load_kept;
 use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_stack_types::{Adjustment, Stack, StackControls, StackDeployment, StackVersion};
 
+use crate::apps::deployed_app;
 use crate::blocking::off_runtime;
 use crate::{databases, history};
 
@@ -87,7 +88,8 @@ pub async fn adjust(
         (Some(scale @ Adjustment::Scale(_)), Adjustment::Scale(_)) => Some(scale.clone()),
         _ => return Err(NotAdjustable::Deploying),
     };
-    let current = &history::current(history).ok_or(NotAdjustable::NeverDeployed)?.spec;
+    let running = history::current(history).ok_or(NotAdjustable::NeverDeployed)?;
+    let current = &running.spec;
     if current.version.stopped && matches!(adjustment, Adjustment::Restart(_)) {
         return Err(NotAdjustable::Stopped(name.argument()));
     }
@@ -95,8 +97,10 @@ pub async fn adjust(
     let mut version = current.version.clone();
     version.preview.clone_from(&old.spec.version.preview);
 
+    let running = running.clone();
     let adjusted = off_runtime(move || {
-        let app = load_kept(&name, &version).map_err(|why| why.to_string())?;
+        let app =
+            deployed_app(&running)?.completed(&name, &version).map_err(|why| why.to_string())?;
         app.adjust(&mut version.controls, &adjustment).map_err(|why| why.to_string())?;
         Ok(version)
     });

@@ -15,7 +15,7 @@ use pontoon_model::ingress_label::Scheme;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::stack::{
     Adjustment, DeploymentPhase, DeploymentStatus, ImageRequest, Stack, StackDeployment,
-    StackVersion, TIMEOUT_SECONDS_DEFAULT, Takeover,
+    TIMEOUT_SECONDS_DEFAULT, Takeover,
 };
 use pontoon_model::stack_plan::ACCEPT_ALL;
 use pontoon_model::stack_plan::refusal;
@@ -52,7 +52,6 @@ struct Run<'r> {
     salt: &'r str,
     grants: Grants,
     generation: Option<i64>,
-    hides_variables: bool,
     /// Whether the services that exist have proven that they keep running.
     is_settled: bool,
     was_asleep: bool,
@@ -89,7 +88,6 @@ pub(crate) async fn carry_out(
             .metadata
             .generation
             .filter(|_| history::is_wanted(stack, &deployment.spec)),
-        hides_variables: true,
         is_settled: follows_success && deployment.status == DeploymentStatus::default(),
         was_asleep: stack.status.asleep_since.is_some(),
         desired: OnceCell::new(),
@@ -131,8 +129,6 @@ impl Run<'_> {
             self.status.send_modify(|status| {
                 (status.phase, status.finished_at) = (next, next.is_final().then(Timestamp::now));
                 status.progress.clear();
-                status.hides_variables |=
-                    next == DeploymentPhase::Superseded && self.hides_variables;
             });
             self.save().await?;
             if phase == DeploymentPhase::Preparing {
@@ -203,9 +199,7 @@ impl Run<'_> {
 
     /// Records the cause of a failure, and returns the phase after it.
     fn fail(&self, cause: String) -> DeploymentPhase {
-        self.status.send_modify(|status| {
-            (status.cause, status.hides_variables) = (cause, self.hides_variables)
-        });
+        self.status.send_modify(|status| status.cause = cause);
         match history::current_app(self.earlier) {
             Some(_) => DeploymentPhase::RollingBack,
             None if self.deployment.is_database_change() => DeploymentPhase::RollingBack,
@@ -260,28 +254,25 @@ impl Run<'_> {
         }
     }
 
-    /// The objects of a version in a deployment. One that has run gives it the images that it had,
-    /// and runs no job again.
+    /// The objects of `source`'s version in a deployment. One that has run gives it the images that
+    /// it had, and runs no job again.
     async fn load(
         &self,
-        version: &StackVersion,
+        source: &StackDeployment,
         deployment: &StackDeployment,
-        hides_variables: bool,
         report: &StackReporter<'_>,
     ) -> Result<Arc<DesiredStack>, String> {
         let (host, number) = (&self.keeper.host, deployment.spec.number);
         let has_run = number != self.deployment.spec.number;
         let inputs = DeploymentInputs {
             salt: self.salt.to_owned(),
-            hides_variables,
             nodes: host.view.read().list::<Node>(None).count() as u64,
             number,
             former_images: has_run.then(|| deployment.status.images.clone()),
         };
 
-        // A new version is read from its files, so that errors have exact source locations.
-        let stored = if has_run { history::stored_app(deployment, version) } else { "" };
-        let mut desired = StackReader::render(&self.keeper.name, version, stored, inputs).await?;
+        let version = &source.spec.version;
+        let mut desired = StackReader::deployed(&self.keeper.name, source, inputs).await?;
         if !has_run && self.status.borrow().log.text.is_empty() {
             desired.notices.iter().for_each(|notice| report(StackEvent::Notice(notice.clone())));
         }
@@ -341,12 +332,7 @@ impl Run<'_> {
     /// The objects that this deployment is to bring about.
     async fn desired(&self, report: &StackReporter<'_>) -> Result<Arc<DesiredStack>, String> {
         let deployment = history::reused(self.deployment, self.earlier).unwrap_or(self.deployment);
-        self.desired
-            .get_or_init(|| {
-                self.load(&self.deployment.spec.version, deployment, self.hides_variables, report)
-            })
-            .await
-            .clone()
+        self.desired.get_or_init(|| self.load(self.deployment, deployment, report)).await.clone()
     }
 
     /// Refuses what can be known beforehand, and runs the steps.
@@ -509,6 +495,9 @@ impl Run<'_> {
         let (host, desired) = (&self.keeper.host, self.desired(report).await?);
         let account = self.account_for(&desired);
         let controls = &self.deployment.spec.version.controls;
+        // The first deployment may take over services of `docker stack deploy`.
+        let has_plain_revisions = history::current(self.earlier).is_none()
+            || rollout::moves_variables(&desired, &host.view.read());
         let rollout = self.rollout(&account, &desired, report);
         match &controls.adjustment {
             Some(Adjustment::Database(_)) => {
@@ -537,21 +526,14 @@ impl Run<'_> {
             report(StackEvent::Notice(warning));
         }
 
-        // The first deployment may have taken over services of `docker stack deploy`.
-        let was_hidden =
-            history::current(self.earlier).is_some_and(|good| good.status.hides_variables);
-        let is_hidden = self.hides_variables
-            && (was_hidden || rollout::forget_revisions(&account, &desired, report).await);
-        if !self.hides_variables && !self.deployment.spec.version.variables.is_empty() {
-            let until = "until one hour after all managers are upgraded to a version that stores \
-                         them in Secrets";
-            report(StackEvent::Notice(format!("environment variables are in plain text {until}")));
+        if has_plain_revisions {
+            rollout::forget_revisions(&account, &desired, report).await;
         }
 
         let urls = services.iter().flat_map(|service| self.urls(service)).collect();
         let images = desired.services.iter().flat_map(|service| service.images()).collect();
         self.status.send_modify(|status| (status.urls, status.images) = (urls, images));
-        self.record(&desired, is_hidden);
+        self.record(&desired);
         Ok(())
     }
 
@@ -585,8 +567,7 @@ impl Run<'_> {
 
         // In the form that it had, so that the services which were not touched stay.
         let restore = async {
-            let desired =
-                self.load(&good.spec.version, good, good.status.hides_variables, report).await?;
+            let desired = self.load(good, good, report).await?;
             let account = self.account_for(&desired);
             hosts::restore_pins(account.host, &desired).await?;
             let databases = self.databases(&account, &desired, report);
@@ -601,7 +582,7 @@ impl Run<'_> {
                 report(StackEvent::Notice(why));
             }
             rollout::remove_others(&account, &desired, report).await;
-            self.record(&desired, good.status.hides_variables);
+            self.record(&desired);
             Box::pin(databases.finish()).await;
             Ok::<(), String>(())
         };
@@ -613,11 +594,9 @@ impl Run<'_> {
     }
 
     /// Notes the state of the services, from which they can drift.
-    fn record(&self, desired: &DesiredStack, hides_variables: bool) {
+    fn record(&self, desired: &DesiredStack) {
         let services = Some(drift::records(desired, &self.keeper.host.view.read()));
-        self.status.send_modify(|status| {
-            (status.services, status.hides_variables) = (services, hides_variables)
-        });
+        self.status.send_modify(|status| status.services = services);
     }
 
     fn urls(&self, service: &RunningService) -> Vec<String> {

@@ -18,8 +18,7 @@ use pontoon_git::GitCommit;
 use pontoon_image::Digest;
 use pontoon_model::grant;
 use pontoon_model::stack::{
-    GitSource, GitStatus, POLL_SECONDS_DEFAULT, ProjectOrigin, Semantics, Stack, StackName,
-    StackVersion,
+    GitSource, GitStatus, POLL_SECONDS_DEFAULT, ProjectOrigin, Stack, StackName, StackVersion,
 };
 use pontoon_model::stack_git::project_name;
 use pontoon_model::stack_plan::ANNOTATION_ACCEPT;
@@ -349,9 +348,7 @@ pub async fn build_commit(
     }
     // A new preview has no files yet to show that its parent uses a Compose file.
     let is_compose_preview = earlier.preview.is_some() && earlier.app.is_none();
-    let semantics = if git.compose_semantics { Semantics::Compose } else { earlier.semantics };
-    let earlier =
-        &mut StackVersion { app, semantics, build_args: git.build_args.clone(), ..earlier.clone() };
+    let earlier = &mut StackVersion { app, build_args: git.build_args.clone(), ..earlier.clone() };
     let tree = &SourceTree::Confined(files.to_owned());
     if !is_compose_preview {
         ignore_development_file(tree, options, earlier, builder).await?;

@@ -28,15 +28,6 @@ pub(crate) fn current_app(history: &[StackDeployment]) -> Option<&StackDeploymen
     current(history).filter(|current| !current.spec.version.has_only_databases())
 }
 
-/// Whether no workload and no revision has the value of a variable, as far as the history shows.
-/// A deployment that has not succeeded has replaced nothing for good.
-pub(crate) fn hides_variables(history: &[StackDeployment]) -> bool {
-    match current(history) {
-        Some(current) => current.status.hides_variables,
-        None => history.iter().all(|deployment| deployment.status.hides_variables),
-    }
-}
-
 /// The names of the services that these deployments have left.
 pub(crate) fn services(history: &[StackDeployment]) -> BTreeSet<&str> {
     let records = history.iter().flat_map(|deployment| deployment.status.services.iter().flatten());
@@ -68,18 +59,7 @@ pub(crate) fn reused<'h>(
     earlier.iter().find(|one| Some(one.spec.number) == deployment.spec.rollback_to)
 }
 
-/// The app of a deployment, for a version with the same source. It is empty if settings that a
-/// rollback keeps have changed since: a variable can affect any field.
-pub(crate) fn stored_app<'d>(deployment: &'d StackDeployment, version: &StackVersion) -> &'d str {
-    let then = &deployment.spec.version;
-    let is_current = then.variables == version.variables
-        && then.extends_env_file == version.extends_env_file
-        && then.app == version.app
-        && then.preview == version.preview;
-    if is_current { &deployment.spec.resolved_app } else { "" }
-}
-
-/// The deployment that a stack lacks.
+/// The deployment that a stack lacks, without its app.
 pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDeployment> {
     let last = history.last();
     let spec = &*data_rollback::next_spec(&stack.spec, history)?;
@@ -119,7 +99,7 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
             images: spec.image_request().cloned(),
             rollback_to,
             version: spec.version.clone(),
-            resolved_app: origin.map_or("", |origin| stored_app(origin, &spec.version)).to_owned(),
+            resolved_app: String::new(),
         },
         ..StackDeployment::default()
     })

@@ -59,7 +59,7 @@ impl Survey {
             false => Hosts::new(&host.volumes).inspect_hosts(&query).await,
         };
 
-        takeover::check_writers(desired, &present, takeover, &facts, &host.view.read())?;
+        takeover::check_writers(desired, &present, takeover, &facts)?;
         let cache = &host.view.read();
         let networks = networks::plan(desired, &facts, takeover, cache)?;
         let provided = networks.iter().map(|network| network.name.clone()).collect();
@@ -104,20 +104,7 @@ impl Survey {
             network.create(account).await?;
             report(StackEvent::Done(format!("created network {}", network.name)));
         }
-        self.save_pins(host, account.stack).await
-    }
-
-    pub(crate) async fn save_pins(
-        &self,
-        host: &StackHost,
-        stack: &StackName,
-    ) -> Result<(), String> {
-        let Locations { pins, has_spread, has_unknown, .. } = &self.locations;
-        // Without an annotation, the stack is surveyed again later.
-        if *has_spread && !has_unknown && pins_of(&host.view.read(), stack).is_none() {
-            return write_pins(host, stack, pins).await;
-        }
-        save_pins(host, stack, pins).await
+        save_pins(host, account.stack, &self.locations.pins).await
     }
 }
 
@@ -149,10 +136,6 @@ async fn save_pins(host: &StackHost, stack: &StackName, pins: &Pins) -> Result<(
     if pins_of(&host.view.read(), stack).unwrap_or_default() == *pins {
         return Ok(());
     }
-    write_pins(host, stack, pins).await
-}
-
-async fn write_pins(host: &StackHost, stack: &StackName, pins: &Pins) -> Result<(), String> {
     let annotations = json!({ANNOTATION_PINS: json!(pins).to_string()});
     let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
     let options = WriteOptions::default();

@@ -23,6 +23,8 @@ use serde_json::{Value, json};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::account::Account;
+use crate::apps::NextApp;
+use crate::blocking::off_runtime;
 use crate::reader::StackReader;
 use crate::retention::BUILD_LIFETIME;
 use crate::sleep::{self, SleepState};
@@ -150,7 +152,7 @@ impl Keeper {
                         .await?;
                 match databases::corrected(&stack, &history, retained.as_ref()) {
                     Some(corrected) => drop(self.objects().update_as(&corrected).await?),
-                    None => self.create(&stack, next).await?,
+                    None => self.create(&stack, next, &history).await?,
                 }
             } else {
                 self.prune(&stack, &history).await?;
@@ -169,11 +171,17 @@ impl Keeper {
         Ok(own)
     }
 
-    async fn create(&self, stack: &Stack, mut next: StackDeployment) -> Result<(), Status> {
+    async fn create(
+        &self,
+        stack: &Stack,
+        mut next: StackDeployment,
+        history: &[StackDeployment],
+    ) -> Result<(), Status> {
         next.metadata.owner_references = Some(vec![previews::owner_reference(stack)]);
-        if next.spec.resolved_app.is_empty() {
-            next.spec.resolved_app = StackReader::store(&self.name, &next.spec.version).await;
-        }
+        let origin = history::reused(&next, history);
+        let app = NextApp::new(&self.name, &next.spec.version, origin, history);
+        // The deployment reports files that are invalid.
+        next.spec.resolved_app = off_runtime(move || app.store()).await.unwrap_or_default();
         let created = self.objects().create_as(&next).await.map(drop);
 
         // A quota or a policy may refuse it for good, which the user must learn.
@@ -285,8 +293,7 @@ impl Keeper {
         history: &[StackDeployment],
     ) -> Result<(), String> {
         // A deployment that has failed has no records.
-        let desired =
-            StackReader::desired(&self.name, &stack.spec.version, Default::default()).await;
+        let desired = StackReader::next(stack, history, Default::default()).await;
         let mut services = history::services(history);
         services.extend(desired.iter().flat_map(|desired| &desired.declared).map(String::as_str));
 

@@ -2,6 +2,7 @@
 //! built and deployed.
 
 mod account;
+mod apps;
 mod blocking;
 mod checkout;
 mod controls;
@@ -58,6 +59,7 @@ use pontoon_volumes::VolumeCoordinator;
 use tokio_util::sync::CancellationToken;
 
 pub use account::{StackWrite, account_of};
+pub use apps::deployed_app;
 pub use blocking::off_runtime;
 pub use checkout::{Checkout, build_checkout};
 pub use controls::{NotAdjustable, adjust, inherit_controls};
@@ -71,10 +73,10 @@ pub use plan::obstacles;
 pub use planner::{Forecast, Planner};
 pub use previews::{NewPreview, labels_in_use, read_previews, running_parent};
 pub use promotion::{Promotion, PromotionError};
-pub use reader::{NeedsSwarm, StackReader};
+pub use reader::StackReader;
 pub use retention::{check_rollback_builds, read_image_needs};
 pub use site::ServedRequest;
-pub use source::{Generated, Source, SourceBuilder, build_of, ignore_development_file};
+pub use source::{Generated, Source, SourceBuilder, ignore_development_file};
 pub use source_tree::{ClientTree, SourceTree};
 pub use store::{patch_status, read_history};
 pub use updates::check_updates;

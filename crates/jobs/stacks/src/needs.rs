@@ -123,7 +123,7 @@ impl Scope {
             names,
             objects: objects.collect(),
             services: desired.services.iter().flat_map(names_of).collect(),
-            volumes: OwnVolumes::new(&desired.name, desired.hides_variables, cache),
+            volumes: OwnVolumes::new(&desired.name, true, cache),
         }
     }
 

@@ -9,6 +9,7 @@ mod databases;
 mod env_files;
 mod services;
 mod source;
+mod swarm_services;
 #[cfg(test)]
 mod tests;
 mod upgrades;
@@ -103,10 +104,10 @@ impl Transition<'_> {
         harms.extend(databases::newly_published(desired, &before, cache));
         let mut findings = Findings { harms, questions: Vec::new() };
         findings.extend(env_files::check(self));
+        findings.extend(swarm_services::check(desired, &before));
 
         let mut changes = Vec::from_iter(source::change(self));
         changes.extend(source::uncommitted(self));
-        changes.extend(source::semantics(self));
         changes.extend(services::changes(desired, &before, cache));
         controls::explain(self, &mut changes);
         changes.extend(variables::changes(self, &before, &after, cache));

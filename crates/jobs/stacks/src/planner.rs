@@ -45,14 +45,12 @@ impl Planner<'_> {
         let origin = history::origin(stack.spec.rollback_to, version, history);
         let inputs = DeploymentInputs {
             salt: stack.metadata.uid.clone().unwrap_or_default(),
-            hides_variables: true,
             nodes: self.reader.view.read().list::<Node>(None).count() as u64,
             number: history.last().map_or(1, |last| last.spec.number.saturating_add(1)),
             former_images: origin.map(|origin| origin.status.images.clone()),
         };
 
-        let stored = origin.map_or("", |origin| history::stored_app(origin, version));
-        let mut desired = StackReader::render(&name, version, stored, inputs).await?;
+        let mut desired = StackReader::next(stack, history, inputs).await?;
         let warnings = Mutex::new(std::mem::take(&mut desired.notices));
         let report = |event| {
             if let StackEvent::Notice(text) = event {

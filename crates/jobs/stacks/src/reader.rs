@@ -6,24 +6,15 @@ use pontoon_compose::{App, DeploymentInputs, DesiredStack};
 use pontoon_manager::view::View;
 use pontoon_model::grant::Grants;
 use pontoon_model::rehearsal::Outlet;
-use pontoon_model::stack::{Semantics, Stack, StackName, StackVersion};
+use pontoon_model::stack::{Stack, StackDeployment, StackName, StackVersion};
 
+use crate::apps::{NextApp, deployed_app};
 use crate::blocking::off_runtime;
 use crate::databases::attachment_grant;
+use crate::history;
 use crate::isolation::{check_needs, isolate};
 use crate::needs::{self, ImageNames, Scope};
 use crate::version::stop;
-
-/// Why a new stack cannot have Compose semantics.
-#[derive(Debug, thiserror::Error)]
-pub enum NeedsSwarm {
-    /// They may be writing to the paths that would be copied to volumes.
-    #[error(
-        "the stack has running Swarm services, which can't switch to Compose semantics; remove \
-         those services first"
-    )]
-    RunningServices,
-}
 
 /// Finds the objects of versions, and the grants that they need. Cheap to clone.
 #[derive(Clone)]
@@ -33,59 +24,54 @@ pub struct StackReader {
 }
 
 impl StackReader {
-    /// Checks that a new stack can have Compose semantics.
-    ///
-    /// # Errors
-    /// Why it gets Swarm semantics instead.
-    pub fn check_compose(&self, name: &StackName) -> Result<(), NeedsSwarm> {
-        let cache = self.view.read();
-        // The databases that were added before the first deploy have these semantics already.
-        let has_them = cache.get::<Stack>(Some(&name.namespace), &name.name).is_some_and(|stack| {
-            let version = &stack.spec.version;
-            version.has_only_databases() && version.semantics == Semantics::Compose
-        });
-        if !has_them && needs::workloads_of(name, &cache).next().is_some() {
-            return Err(NeedsSwarm::RunningServices);
-        }
-        Ok(())
-    }
-
     /// False in a rehearsal that does not allow Git.
     #[must_use]
     pub fn may_fetch(&self) -> bool {
         !Outlet::Git.is_closed(self.view.read().setting_annotations())
     }
 
-    /// The app to store with a deployment. It is empty for invalid files, which that one reports.
-    pub(crate) async fn store(name: &StackName, version: &StackVersion) -> String {
-        let (name, version) = (name.clone(), version.clone());
-        let store = move || App::store(&name, &version).map_err(|why| why.to_string());
-        off_runtime(store).await.unwrap_or_default()
-    }
-
+    /// The objects of a version that has no deployment.
     pub(crate) async fn desired(
         name: &StackName,
         version: &StackVersion,
         inputs: DeploymentInputs,
     ) -> Result<DesiredStack, String> {
-        Self::render(name, version, "", inputs).await
+        let next = NextApp::new(name, version, None, &[]);
+        Self::render(name, version, move || next.resolve(), inputs).await
     }
 
-    /// Renders a stored app, or reads the files of the version if that is empty.
-    pub(crate) async fn render(
+    /// The objects of a deployment.
+    pub(crate) async fn deployed(
         name: &StackName,
-        version: &StackVersion,
-        stored_app: &str,
+        deployment: &StackDeployment,
         inputs: DeploymentInputs,
     ) -> Result<DesiredStack, String> {
-        let (name, version, stored_app) = (name.clone(), version.clone(), stored_app.to_owned());
+        let own = deployment.clone();
+        Self::render(name, &deployment.spec.version, move || deployed_app(&own), inputs).await
+    }
+
+    /// The objects of the deployment that a stack asks for after these.
+    pub(crate) async fn next(
+        stack: &Stack,
+        history: &[StackDeployment],
+        inputs: DeploymentInputs,
+    ) -> Result<DesiredStack, String> {
+        let name = StackName::of(stack);
+        let version = &stack.spec.version;
+        let origin = history::origin(stack.spec.rollback_to, version, history);
+        let next = NextApp::new(&name, version, origin, history);
+        Self::render(&name, version, move || next.resolve(), inputs).await
+    }
+
+    async fn render(
+        name: &StackName,
+        version: &StackVersion,
+        app: impl FnOnce() -> Result<App, String> + Send + 'static,
+        inputs: DeploymentInputs,
+    ) -> Result<DesiredStack, String> {
+        let (name, version) = (name.clone(), version.clone());
         off_runtime(move || {
-            let desired = match App::from_stored(&stored_app, &version) {
-                Some(app) if inputs.hides_variables => {
-                    DesiredStack::render(app, &name, &version, &inputs)
-                }
-                _ => DesiredStack::of(&name, &version, &inputs),
-            };
+            let desired = DesiredStack::render(app()?, &name, &version, &inputs);
             let mut desired = desired.map_err(|why| why.to_string())?;
             desired.change_forms(|form| {
                 if let Some(preview) = &version.preview {
@@ -106,9 +92,29 @@ impl StackReader {
     /// # Errors
     /// If its files are invalid, or it is a preview that needs more than its sites.
     pub async fn needs(&self, name: &StackName, version: &StackVersion) -> Result<Grants, String> {
-        let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
-        let mut needs =
-            self.needs_of(Arc::new(Self::desired(name, version, inputs).await?)).await?;
+        let desired = Self::desired(name, version, DeploymentInputs::default()).await?;
+        self.needs_with_attachments(desired, version).await
+    }
+
+    /// The grants for the deployment that a stack asks for after these.
+    ///
+    /// # Errors
+    /// As for [`Self::needs`].
+    pub async fn needs_of_next(
+        &self,
+        stack: &Stack,
+        history: &[StackDeployment],
+    ) -> Result<Grants, String> {
+        let desired = Self::next(stack, history, DeploymentInputs::default()).await?;
+        self.needs_with_attachments(desired, &stack.spec.version).await
+    }
+
+    async fn needs_with_attachments(
+        &self,
+        desired: DesiredStack,
+        version: &StackVersion,
+    ) -> Result<Grants, String> {
+        let mut needs = self.needs_of(Arc::new(desired)).await?;
         let attached = version.controls.attached.values().filter(|_| version.preview.is_none());
         needs.extend(attached.map(|it| attachment_grant(&it.stack, &it.service)));
         Ok(needs)

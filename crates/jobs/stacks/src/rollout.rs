@@ -25,7 +25,8 @@ use pontoon_services::{FoundService, ServiceChange, WrittenService, already_exis
 use pontoon_stack_types::Adjustment;
 
 pub(crate) use self::cleanup::{
-    forget_revisions, remove_all, remove_leftovers, remove_others, remove_service, remove_steps,
+    forget_revisions, moves_variables, remove_all, remove_leftovers, remove_others, remove_service,
+    remove_steps,
 };
 pub(crate) use self::displaced::displaced_by;
 use self::failure::LINES_OF_STEP;

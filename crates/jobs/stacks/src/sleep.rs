@@ -148,8 +148,7 @@ impl<'v> IdleWatcher<'v> {
                 "it was deployed by an older release",
             )),
             Ok(current) => {
-                let inputs = DeploymentInputs { hides_variables: true, ..Default::default() };
-                StackReader::desired(&keeper.name, &current.spec.version, inputs).await
+                StackReader::deployed(&keeper.name, &current, DeploymentInputs::default()).await
             }
         };
         Ok(Self { keeper, desired, completed: OnceCell::new() })

@@ -19,7 +19,7 @@ use pontoon_compose::{
 };
 use pontoon_model::stack::{StackName, build_prefix};
 use pontoon_recipe::{ARGUMENT_PORT, private_patterns};
-use pontoon_stack_types::{Semantics, ServiceImage, StackVersion, VARIABLE_COMMIT};
+use pontoon_stack_types::{ServiceImage, StackVersion, VARIABLE_COMMIT};
 
 pub use self::development::ignore_development_file;
 pub(crate) use self::embedded::{embedded_values, is_public};
@@ -66,7 +66,7 @@ fn read_dockerfile(tree: &SourceTree, path: &Path, build: &mut LocalBuild) -> Re
 ///
 /// # Errors
 /// If its Dockerfile or a context is missing.
-pub fn build_of(tree: &SourceTree, wanted: &ImageBuild) -> Result<LocalBuild, String> {
+fn build_of(tree: &SourceTree, wanted: &ImageBuild) -> Result<LocalBuild, String> {
     let from = wanted.build.clone();
     let mut build = LocalBuild {
         order: BuildOrder {
@@ -279,7 +279,7 @@ impl Source<'_> {
         &self,
         builder: &mut (dyn SourceBuilder + Send),
     ) -> Result<Project, String> {
-        let mut settings = self.settings(builder);
+        let mut settings = self.settings();
         let (builds, paths, version) = self.read(settings.clone()).await?;
         let existing = match paths.is_empty() {
             true => Vec::new(),
@@ -296,22 +296,12 @@ impl Source<'_> {
         self.read(settings).await
     }
 
-    /// The settings of the earlier version, with the semantics that a new stack can get.
-    fn settings(&self, builder: &mut dyn SourceBuilder) -> StackVersion {
+    /// The settings of the earlier version.
+    fn settings(&self) -> StackVersion {
         let mut settings = self.earlier.clone();
         // New files end these variables, so the shell's values are needed again.
         let kept = &self.earlier.controls.kept_variables;
         settings.variables.retain(|name, _| !kept.contains(name));
-        if settings.semantics == Semantics::Compose
-            && !settings.is_deployable()
-            && settings.preview.is_none()
-        {
-            let host = builder.data_options().host;
-            if let Err(why) = host.reader.check_compose(self.stack) {
-                builder.note(&format!("warning: {} gets Swarm semantics: {why}", self.stack.name));
-                settings.semantics = Semantics::Swarm;
-            }
-        }
         settings
     }
 

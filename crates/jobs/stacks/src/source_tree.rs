@@ -7,9 +7,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use pontoon_compose::{
-    DetailedListing, FileListing, LocalFiles, ProjectFiles, ProjectOptions, VariableLookups,
-};
+use pontoon_compose::{DetailedListing, LocalFiles, ProjectFiles, ProjectOptions, VariableLookups};
 use pontoon_model::docker::CopiedEntries;
 use pontoon_uploads::Manifest;
 use tokio::io::AsyncWriteExt;
@@ -25,8 +23,6 @@ const ATTEMPTS_MAX: usize = 1_000;
 /// Where the paths of a project lead.
 #[derive(Clone)]
 pub enum SourceTree {
-    /// To this computer's files.
-    Local,
     /// To the files in this directory, whose path has no symlink, and never out of it. Nothing
     /// changes them meanwhile.
     Confined(PathBuf),
@@ -71,11 +67,7 @@ impl SourceTree {
 
     /// The place of a path on this computer.
     fn locate(&self, path: &Path) -> io::Result<PathBuf> {
-        let root = match self {
-            Self::Local => return Ok(path.to_owned()),
-            Self::Confined(root) => root,
-            Self::Client(_) => return Err(ErrorKind::Unsupported.into()),
-        };
+        let Self::Confined(root) = self else { return Err(ErrorKind::Unsupported.into()) };
         let parts = path.components().filter(|part| *part != Component::RootDir);
         let place = std::fs::canonicalize(root.join(PathBuf::from_iter(parts)))?;
         // The same error as for a missing file, which tells nothing about this machine.
@@ -85,7 +77,7 @@ impl SourceTree {
     /// A path for messages. Users name those of a repository without a leading slash.
     pub(crate) fn shown<'p>(&self, path: &'p Path) -> std::path::Display<'p> {
         match self {
-            Self::Local | Self::Client(_) => path.display(),
+            Self::Client(_) => path.display(),
             Self::Confined(_) => path.strip_prefix("/").unwrap_or(path).display(),
         }
     }
@@ -165,21 +157,13 @@ impl ProjectFiles for SourceTree {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         match self {
             Self::Client(client) => client.read(path),
-            _ => LocalFiles.read(&self.locate(path)?),
-        }
-    }
-
-    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
-        match self {
-            Self::Client(client) => client.list(directory, skipped),
-            _ => LocalFiles.list(&self.locate(directory)?, skipped),
+            Self::Confined(_) => LocalFiles.read(&self.locate(path)?),
         }
     }
 
     fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {
         match self {
             Self::Client(client) => client.describe(path, skipped),
-            Self::Local => LocalFiles.describe(path, skipped),
             Self::Confined(_) => {
                 let mut listing = LocalFiles.describe(&self.locate(path)?, skipped)?;
                 listing.values_mut().for_each(|file| file.mode = git_mode(file.mode));
@@ -191,7 +175,6 @@ impl ProjectFiles for SourceTree {
     fn entries(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<CopiedEntries> {
         match self {
             Self::Client(client) => client.entries(path, skipped),
-            Self::Local => LocalFiles.entries(path, skipped),
             Self::Confined(_) => {
                 let mut entries = LocalFiles.entries(&self.locate(path)?, skipped)?;
                 for entry in entries.values_mut() {
@@ -206,7 +189,7 @@ impl ProjectFiles for SourceTree {
     fn names(&self, directory: &Path) -> io::Result<Vec<String>> {
         match self {
             Self::Client(client) => client.names(directory),
-            _ => LocalFiles.names(&self.locate(directory)?),
+            Self::Confined(_) => LocalFiles.names(&self.locate(directory)?),
         }
     }
 
@@ -241,7 +224,7 @@ mod tests {
         for path in [Path::new("/../secret"), Path::new("/up/secret"), &outside.join("secret")] {
             assert_eq!(tree.read(path).unwrap_err().kind(), ErrorKind::NotFound);
         }
-        assert_eq!(tree.list(Path::new("/up"), &[]).unwrap_err().kind(), ErrorKind::NotFound);
+        assert_eq!(tree.describe(Path::new("/up"), &[]).unwrap_err().kind(), ErrorKind::NotFound);
         assert!(tree.context(Path::new("/up")).is_err());
         assert!(tree.context(Path::new("/")).unwrap_err().contains(".dockerignore"));
     }

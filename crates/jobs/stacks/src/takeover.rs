@@ -13,7 +13,7 @@ use pontoon_local_volumes::host::HostChange;
 use pontoon_model::docker::ComposeSettings;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::pod_state::PodExt;
-use pontoon_stack_types::{Semantics, Stack, StackDeployment, StackVersion, Takeover};
+use pontoon_stack_types::{Stack, StackDeployment, StackVersion, Takeover};
 use pontoon_volumes::Hosts;
 
 pub(crate) use self::plan::{check_writers, describe, has_path, writers_query};
@@ -40,7 +40,7 @@ pub(crate) async fn find(
     paths: &[ProjectPath],
 ) -> Result<Option<Takeover>, String> {
     let name = &desired.name;
-    if !options.may_take_over || desired.semantics != Semantics::Compose || desired.is_preview {
+    if !options.may_take_over || desired.is_preview {
         return Ok(None);
     }
     // A failed takeover removes all services, so there must be none from before.
@@ -74,7 +74,10 @@ pub(crate) async fn find(
             continue;
         }
         match &found {
-            None => found = Some(Takeover { node, containers, volumes: facts.volumes }),
+            None => {
+                let volumes = facts.volumes;
+                found = Some(Takeover { node, containers, volumes, ..Takeover::default() });
+            }
             // Nodes on one machine see the same dockerd.
             Some(first) if !containers.is_empty() && first.containers == containers => {}
             Some(first) => {

@@ -42,9 +42,10 @@ pub async fn check_updates(
     };
     let Some(current) = history::current(history) else { return report };
 
-    let version = StackVersion { stopped: false, ..current.spec.version.clone() };
-    let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
-    let desired = match StackReader::desired(&name, &version, inputs).await {
+    let mut started = current.clone();
+    started.spec.version.stopped = false;
+    let version = started.spec.version.clone();
+    let desired = match StackReader::deployed(&name, &started, DeploymentInputs::default()).await {
         Ok(desired) => desired,
         Err(obstacle) => return UpdateReport { obstacle, ..report },
     };

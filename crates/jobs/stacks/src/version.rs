@@ -14,7 +14,6 @@ pub(crate) fn has_same_content(old: &StackVersion, new: &StackVersion) -> bool {
         content.forget_embedded_values();
         content.forget_base_images();
         content.forget_checkout();
-        content.extends_env_file = false;
         content
     };
     content(old) == content(new)
@@ -36,10 +35,6 @@ pub fn complete_rollback(old: &StackSpec, new: &mut StackSpec, history: &[StackD
         && origin.status.images == current.status.images;
     if !undoes_variables {
         version.variables.extend(old.version.variables.clone());
-        // Newer variables may only reach their services under the newer rule for `.env`.
-        if version.variables != origin.spec.version.variables {
-            version.extends_env_file |= old.version.extends_env_file;
-        }
     }
 
     copy_build_options(version, served);
@@ -77,7 +72,6 @@ mod tests {
     use crate::needs::tests::desired;
 
     /// From words: a file, variables such as `A=1`, build arguments such as `ARG=1`, and domains.
-    /// `extends` turns on the newer rule for `.env`.
     fn version(words: &str) -> StackVersion {
         let mut version = StackVersion::default();
         let web = DomainTarget { service: "web".to_owned(), port: 80 };
@@ -85,7 +79,6 @@ mod tests {
             match word.split_once('=') {
                 Some(("ARG", value)) => drop(version.build_args.insert("A".into(), value.into())),
                 Some((name, value)) => drop(version.variables.insert(name.into(), value.into())),
-                None if word == "extends" => version.extends_env_file = true,
                 None if word.contains('.') => {
                     drop(version.domains.insert(word.into(), web.clone()))
                 }
@@ -127,15 +120,6 @@ mod tests {
         let versions = ["v1 A=good", "v1 A=bad new.test"];
         assert_eq!(back_to_first(versions, None), version("v1 A=good new.test"));
         assert_eq!(back_to_first(versions, Some(1)), version(versions[1]));
-    }
-
-    #[test]
-    fn a_rollback_keeps_the_newer_env_file_rule_only_for_newer_variables() {
-        assert_eq!(back_to_first(["v1 A=1", "v2 A=1 extends"], None), version("v1 A=1"));
-        assert_eq!(
-            back_to_first(["v1 A=1", "v2 B=1 extends"], None),
-            version("v1 A=1 B=1 extends")
-        );
     }
 
     #[test]

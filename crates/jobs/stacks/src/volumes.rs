@@ -29,6 +29,7 @@ pub(crate) use self::copies::{Copies, claims_of};
 pub(crate) use self::deleted::undelete_warnings;
 pub(crate) use self::groups::linked_services;
 pub(crate) use self::handover::hand_over;
+pub(crate) use self::harms::has_copy_at;
 use self::mounted::{Mounted, Storage, constraints};
 pub(crate) use self::scope::{SnapshotScope, has_data};
 use self::unnamed::Naming;

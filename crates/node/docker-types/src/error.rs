@@ -25,7 +25,7 @@ pub struct DockerError {
 }
 
 /// A part of a service. A Compose file has a source location for each.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum ServicePart {
     Image,
     StopSignal,

@@ -107,7 +107,6 @@ fn of_apps() -> impl Iterator<Item = AppCause> {
         AppCause::Drifted { stack: text(), differences: text() },
         AppCause::PasswordRejected(text()),
         AppCause::DatabaseRestarted(text()),
-        AppCause::PlainVariables { stack: text() },
     ])
 }
 

@@ -171,7 +171,6 @@ impl Change<'_> {
             variables: [].into(),
             domains: [].into(),
             stopped: false,
-            extends_env_file: false,
             controls: StackControls::default(),
             ..version.clone()
         };

@@ -1,8 +1,7 @@
-//! Admits what comes with Compose semantics: the semantics themselves, pins and takeovers.
+//! Admits a stack's pins, its takeover and the format of its version.
 
 use pontoon_model::names::ANNOTATION_PINS;
-use pontoon_stack_types::{Semantics, Stack, StackSpec, StackVersion};
-use pontoon_stacks::NeedsSwarm;
+use pontoon_stack_types::{COMPOSE_ONLY_PROTOCOL, Stack, VersionFormat};
 
 use super::plan::is_deployment;
 
@@ -25,101 +24,35 @@ pub(super) fn refuse_takeover(old: Option<&Stack>, new: &mut Stack) -> Result<()
     Ok(())
 }
 
-fn has_git_option(spec: &StackSpec) -> bool {
-    spec.git.iter().any(|git| git.compose_semantics)
-}
-
-fn inherit(old: &StackVersion, new: &mut StackVersion) {
-    new.semantics = old.semantics;
-    if new.project_volumes.is_empty() {
-        new.project_volumes.clone_from(&old.project_volumes);
-    }
-    if new.copied_files.is_empty() {
-        new.copied_entries.clone_from(&old.copied_entries);
-        new.copied_files.clone_from(&old.copied_files);
-        new.copied_files
-            .retain(|path, _| new.files.contains_key(path) || new.binary_files.contains_key(path));
-    }
-}
-
-/// Decides the semantics of a write. `check` says whether a new stack could have those of Compose.
-pub(super) fn settle(
-    old: Option<&StackSpec>,
-    new: &mut StackSpec,
-    check: impl FnOnce() -> Result<(), NeedsSwarm>,
-) -> Result<(), NeedsSwarm> {
-    let deployed = old.map(|old| &old.version).filter(|version| version.is_deployable());
-    if let Some(old) = deployed.filter(|old| old.semantics == Semantics::Compose) {
-        // A client that doesn't know these fields leaves them out.
-        if new.version.semantics == Semantics::Swarm && new.rollback_to.is_none() {
-            inherit(old, &mut new.version);
-        }
-        return Ok(());
-    }
-    let adds_git_option = has_git_option(new) && !old.is_some_and(has_git_option);
-    if new.version.semantics == Semantics::Swarm && !adds_git_option {
-        return Ok(());
-    }
-
-    let version = &mut new.version;
-    let depends_on_them = adds_git_option
-        || deployed.is_some()
-        || version.preview.is_some()
-        || version.takeover.is_some()
-        || !version.project_volumes.is_empty()
-        || !version.copied_files.is_empty();
-    match check() {
-        Err(NeedsSwarm::RunningServices) if deployed.is_some() => Ok(()),
-        // Clients ask for Compose semantics for every new stack.
-        Err(_) if !depends_on_them => {
-            version.semantics = Semantics::Swarm;
-            Ok(())
-        }
-        result => result,
+/// A stack keeps the format of Swarm semantics while 0.6.0 may come back. Any other version without
+/// the field `semantics` was written by hand, and gets today's format.
+pub(super) fn settle_format(old: Option<&Stack>, new: &mut Stack, protocol: u32) {
+    let is_old =
+        old.is_some_and(|old| old.spec.version.format.is_swarm()) || new.spec.rollback_to.is_some();
+    if !is_old || protocol >= COMPOSE_ONLY_PROTOCOL {
+        new.spec.version.format = VersionFormat::Current;
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use NeedsSwarm::RunningServices;
-    use Semantics::{Compose, Swarm};
+    use serde_json::json;
 
     use super::*;
 
-    fn spec(semantics: Semantics) -> StackSpec {
-        let mut spec = StackSpec::default();
-        spec.version.files.insert("compose.yaml".to_owned(), String::new());
-        spec.version.semantics = semantics;
-        spec
-    }
-
     #[test]
-    fn only_a_new_stack_falls_back_to_swarm() {
-        for (old, asked, cluster, expected) in [
-            (None, Compose, Ok(()), Some(Compose)),
-            (None, Swarm, Ok(()), Some(Swarm)),
-            (None, Compose, Err(RunningServices), Some(Swarm)),
-            (Some(Swarm), Swarm, Ok(()), Some(Swarm)),
-            (Some(Swarm), Compose, Err(RunningServices), Some(Compose)),
-            (Some(Compose), Swarm, Err(RunningServices), Some(Compose)),
+    fn only_an_existing_stack_keeps_the_old_format_until_the_upgrade_is_final() {
+        let swarm: Stack = serde_json::from_value(json!({"spec": {"version": {}}})).unwrap();
+        let compose = Stack::default();
+        for (old, protocol, is_swarm) in [
+            (Some(&swarm), 10, true),
+            (Some(&swarm), 11, false),
+            (Some(&compose), 10, false),
+            (None, 10, false),
         ] {
-            let mut new = spec(asked);
-            let result = settle(old.map(spec).as_ref(), &mut new, || cluster);
-            assert_eq!(result.ok().map(|()| new.version.semantics), expected, "{old:?} {asked:?}");
+            let mut new = swarm.clone();
+            settle_format(old, &mut new, protocol);
+            assert_eq!(new.spec.version.format.is_swarm(), is_swarm, "{protocol}");
         }
-    }
-
-    #[test]
-    fn a_rollback_can_undo_the_switch() {
-        let mut new = StackSpec { rollback_to: Some(1), ..spec(Swarm) };
-        settle(Some(&spec(Compose)), &mut new, || Ok(())).unwrap();
-        assert_eq!(new.version.semantics, Swarm);
-    }
-
-    #[test]
-    fn a_version_with_uploads_does_not_fall_back() {
-        let mut new = spec(Compose);
-        new.version.project_volumes.entry("data".to_owned()).or_default();
-        assert!(settle(None, &mut new, || Err(RunningServices)).is_err());
     }
 }

@@ -180,8 +180,7 @@ fn is_unused(stack: &StackName, version: &StackVersion, name: &str) -> bool {
     }
 
     let loaded = |value: &str| {
-        // Setting a variable also gives an older stack the current rule for `.env`.
-        let mut version = StackVersion { extends_env_file: true, ..version.clone() };
+        let mut version = version.clone();
         version.variables.insert(name.to_owned(), value.to_owned());
         load_kept(stack, &version).ok()
     };

@@ -38,7 +38,7 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
 /**
  * @typedef {{metadata: StackName & {uid?: string, deletionTimestamp?: string, annotations?: Record<string, string | undefined>}, spec: StackSpec,
  *   status?: {latest: number, current: number, phase?: string, git?: GitStatus, drift?: string[],
- *   hasPlainVariables?: boolean, sleepObstacle?: string, updates?: {nextRun?: string}}}} Stack
+ *   sleepObstacle?: string, updates?: {nextRun?: string}}}} Stack
  */
 /**
  * @typedef {{metadata: {creationTimestamp: string},

@@ -50,9 +50,9 @@ function scale(app) {
   const { swarm, autoscale } = app;
   const { open, waits } = stackOfApp(app);
   if (waits) return undefined;
-  // Scaling the stack would discard a failed version's settings. And an older stack may be on a cluster that can't scale it yet.
+  // Scaling the stack would discard a failed version's settings.
   const hasFailed = ['Failed', 'RolledBack'].includes(open?.stack.status?.phase ?? '');
-  const service = open?.mayEdit && !autoscale && !hasFailed && open.stack.spec.version.semantics === 'compose' && open.service;
+  const service = open?.mayEdit && !autoscale && !hasFailed && open.service;
   const form = {
     label: 'Scale',
     title: `Scale ${nameOf(app)}`,

@@ -87,12 +87,9 @@ export function appVariables(app) {
   if (!object || waits) return awaited(error);
   const containers = containersOf(object);
   const mayEdit = !open && may('patch', app);
-  // Only an older version has written the stack's variables into its workloads.
-  const ofStack = (/** @type {string} */ name) =>
-    open?.stack.status?.hasPlainVariables && Object.hasOwn(open.stack.spec.version.variables ?? {}, name);
   return html`${open && stackVariables(open)}${containers.map((container) => {
     const target = { app, container, reload };
-    const written = (container.env ?? []).filter(({ name }) => !ofStack(name)).map(({ name, value = '', valueFrom }) => {
+    const written = (container.env ?? []).map(({ name, value = '', valueFrom }) => {
       if (valueFrom) return { name, source: sourceOf(app, valueFrom), actions: mayEdit ? [unsetOwn(target, name)] : [] };
       // What the workload has is not the whole value, so no form may start with it.
       if (maskedParts(value) !== value) return { name, source: mono(maskedParts(value)), actions: [] };

@@ -114,10 +114,6 @@ pub struct DeployOptions {
     /// by your services are replaced
     #[arg(long, value_name = "PATH", conflicts_with_all = ["git", "template", "image"])]
     pub overwrite: Vec<String>,
-    /// Make a stack created before 0.6.0 behave like `docker compose` instead of Docker Swarm. New
-    /// stacks do this by default
-    #[arg(long)]
-    pub compose_semantics: bool,
     /// Don't use the build cache
     #[arg(long, conflicts_with = "git")]
     pub no_cache: bool,

@@ -59,13 +59,14 @@ mod tests {
 
     #[test]
     fn a_change_keeps_the_fields_of_a_newer_manager() {
-        let version = json!({"future": 2, "variables": {"A": "1"}});
+        let version = json!({"future": 2, "extendsEnvFile": true, "variables": {"A": "1"}});
         let whole =
             Whole::<Stack>::new(json!({"spec": {"future": 1, "version": version}})).unwrap();
         let mut stack = whole.known.clone();
         stack.spec.version.variables.clear();
 
-        assert_eq!(whole.edited(&stack)["spec"], json!({"future": 1, "version": {"future": 2}}));
+        let edited = json!({"future": 2, "extendsEnvFile": true});
+        assert_eq!(whole.edited(&stack)["spec"], json!({"future": 1, "version": edited}));
         assert_eq!(whole.version().json(), version);
     }
 }

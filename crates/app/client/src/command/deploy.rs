@@ -16,7 +16,7 @@ use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::plan::DeploymentPlan;
 use pontoon_stack_types::requests::VersionOrder;
-use pontoon_stack_types::{Checkout, Semantics, Stack, StackSpec, StackVersion};
+use pontoon_stack_types::{Checkout, Stack, StackSpec, StackVersion};
 use serde_json::json;
 
 use self::commits::{Candidate, CommitReview};
@@ -80,15 +80,6 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     };
     let Some(stack) = written else { return Ok(()) };
 
-    // For a directory, the manager has said so already.
-    let is_new = stack.status.current == 0
-        && (options.repository.git.is_some() || options.template.is_some());
-    if is_new && stack.spec.version.semantics == Semantics::Swarm {
-        output::note(&format!(
-            "warning: {name} has Swarm semantics, so it behaves like `docker stack deploy`. To \
-             make it behave like `docker compose`, deploy with --compose-semantics"
-        ));
-    }
     if options.detach {
         let text = format!(
             "{name} is being deployed; see `pontoon stack history {}`",
@@ -119,7 +110,7 @@ async fn check_context(
     let other_sources = [&options.repository.git, &options.template, &options.app.image];
     // If the deployment needs a directory that cannot be shared, it says so later.
     if other_sources.iter().all(|source| source.is_none()) && share(files, options, true).is_ok() {
-        scan(files, stack, &StackSpec::default(), options).await?;
+        scan(files, stack, options).await?;
     }
     Ok(())
 }
@@ -144,13 +135,6 @@ pub(super) async fn create_namespace(
     created.with_context(|| format!("create the namespace {name}"))?;
     output::note(&format!("created namespace {name}"));
     Ok(())
-}
-
-/// A new stack gets Compose semantics, unless the manager finds that it can't. An existing stack
-/// keeps its semantics until the user opts in, and a preview has those of its parent.
-pub(super) fn semantics(spec: &StackSpec, options: &DeployOptions) -> Semantics {
-    let is_new = !spec.version.has_source() && spec.version.preview.is_none() && spec.git.is_none();
-    if is_new || options.compose_semantics { Semantics::Compose } else { spec.version.semantics }
 }
 
 /// Sets what the options say for all sources of a stack.
@@ -259,7 +243,6 @@ async fn make_version(
     let present = stack.version();
     let mut project = project_of(options)?;
     let mut earlier = present.known.clone();
-    earlier.semantics = semantics(&stack.known.spec, options);
     settings::update_version(&mut earlier, options);
     settings::inherit(&mut project, &earlier, options)?;
 
@@ -327,11 +310,6 @@ fn check_version(
             || (options.build_arg.is_empty() && options.app.target.is_none()),
         "--build-arg and --target only apply to builds, and {stack} has no images to build; \
          remove these options"
-    );
-
-    ensure!(
-        !options.compose_semantics || version.semantics == Semantics::Compose,
-        "{stack} cannot switch to --compose-semantics yet; nothing has changed"
     );
 
     for name in version.environment.keys().filter(|name| std::env::var(name).is_err()) {

@@ -120,7 +120,6 @@ pub(super) async fn deploy(
     let found = find(client.cluster, name).await?;
     let present = client.find_whole().await?.unwrap_or_default();
     let mut wanted = present.known.clone();
-    wanted.spec.version.semantics = super::deploy::semantics(&wanted.spec, options);
     grants::add(&mut wanted.spec, &options.grant);
 
     let spec = present.edited(&wanted)["spec"].take();

@@ -52,10 +52,6 @@ pub enum AppCause {
     PasswordRejected(String),
     /// A database has restarted by itself. The text says how, and where to look.
     DatabaseRestarted(String),
-    /// The workloads of a stack have the values of its variables.
-    PlainVariables {
-        stack: String,
-    },
 }
 
 impl AppCause {
@@ -95,11 +91,6 @@ impl AppCause {
                  to undo the changes): {differences}"
             ),
             Self::PasswordRejected(text) | Self::DatabaseRestarted(text) => text.clone(),
-            Self::PlainVariables { stack } => format!(
-                "Environment variables are in plain text, so users with the view role can read \
-                 them. To move them into Secrets, upgrade all managers, wait an hour, and run \
-                 `pontoon stack redeploy {stack}`. The redeploy restarts the replicas"
-            ),
             Self::AutoscalerFailed(why) => {
                 format!("The autoscaler cannot scale: {}", clause(why))
             }

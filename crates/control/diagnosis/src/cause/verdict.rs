@@ -83,7 +83,6 @@ impl Cause {
                 | AppCause::AwaitsApproval { .. }
                 | AppCause::RepositoryUnreadable(_),
             ) => Topic::Deployment,
-            Self::App(AppCause::PlainVariables { .. }) => Topic::Secrets,
             Self::App(AppCause::DatabaseRestarted(_)) => Topic::Processes,
             _ => Topic::Health,
         }
@@ -186,7 +185,6 @@ fn of_app(cause: &AppCause) -> &'static str {
         AppCause::Drifted { .. } => "Drifted",
         AppCause::PasswordRejected(_) => "Wrong password",
         AppCause::DatabaseRestarted(_) => "Database restarted",
-        AppCause::PlainVariables { .. } => "Variables exposed",
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a container of a stack with Compose semantics needs from its node.
+//! What a container of a stack needs from its node.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,7 +12,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// A container has these settings only if its stack has Compose semantics.
+/// The services of Docker's API lack these settings, and so follow Swarm's rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ComposeSettings {

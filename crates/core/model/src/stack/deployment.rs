@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{ImageRequest, LogTail, PinnedImage, StackVersion, is_default};
+use super::{AlwaysTrue, ImageRequest, LogTail, PinnedImage, StackVersion, is_default};
 use crate::stack_plan::DeploymentPlan;
 
 /// The specification of a [`super::StackDeployment`]. Nothing in it can change.
@@ -21,7 +21,7 @@ pub struct DeploymentSpec {
     #[serde(skip_serializing_if = "is_default")]
     pub rollback_to: Option<u32>,
     pub version: StackVersion,
-    /// The app that the version resolved to, as JSON. Older deployments have none.
+    /// The app that the version resolved to, in an internal format. Empty if its files are invalid.
     #[serde(skip_serializing_if = "is_default")]
     pub resolved_app: String,
     /// Set in both deployments of a rollback with data.
@@ -83,9 +83,8 @@ pub struct DeploymentStatus {
     /// The services as it has left them.
     #[serde(skip_serializing_if = "is_default")]
     pub services: Option<Vec<ServiceRecord>>,
-    /// Whether those keep their variables in Secrets, and no older revision has them in plain text.
-    #[serde(skip_serializing_if = "is_default")]
-    pub hides_variables: bool,
+    #[serde(rename = "hidesVariables")]
+    pub previous_release_flag: AlwaysTrue,
     /// The copies of the volumes from before its steps or image updates. `None` if it needed none,
     /// or has failed before it had them.
     #[serde(skip_serializing_if = "is_default")]

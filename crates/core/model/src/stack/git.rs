@@ -12,7 +12,8 @@ use crate::stack_plan::Harm;
 #[serde(rename_all = "camelCase", default)]
 pub struct GitSource {
     pub url: String,
-    /// Whether the next commit gets Compose semantics. Otherwise it keeps those of the stack.
+    /// Has no effect. It is part of [`GitStatus::attempt`], so dropping it would deploy the newest
+    /// commit again.
     #[serde(skip_serializing_if = "is_default")]
     pub compose_semantics: bool,
     /// Empty for the repository's default branch.

@@ -1,20 +1,11 @@
 //! What a version knows about the project's files, and about the containers that it replaces.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::is_default;
 use crate::docker::FileOwner;
-
-/// What the fields of a Compose file mean.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Semantics {
-    /// What they mean to `docker stack deploy`. Stacks from before 0.6.0 keep this.
-    #[default]
-    Swarm,
-    /// What they mean to `docker compose up`.
-    Compose,
-}
 
 /// The permissions of a file that services get a read-only copy of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +59,10 @@ pub struct Takeover {
     pub containers: Vec<OriginalContainer>,
     /// The volumes of dockerd that have the names of the stack's. They may have no container.
     pub volumes: Vec<OriginalMount>,
+    /// If it replaces the services of `docker stack deploy`: each one's specification as JSON, by its
+    /// name. `containers` then stands for the services that stop while their paths are copied.
+    #[serde(skip_serializing_if = "is_default")]
+    pub services: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,8 +6,8 @@ use k8s_openapi::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AppProcesses, AppSettings, Checkout, CommitDetails, FileAccess, ProjectVolume, Semantics,
-    StackControls, Takeover, is_default,
+    AlwaysTrue, AppProcesses, AppSettings, Checkout, CommitDetails, FileAccess, ProjectVolume,
+    StackControls, Takeover, VersionFormat, is_default,
 };
 use crate::docker::CopiedEntries;
 use crate::stack_previews::Preview;
@@ -22,20 +22,24 @@ pub struct StackVersion {
     /// Those that are not UTF-8.
     #[serde(skip_serializing_if = "is_default")]
     pub binary_files: BTreeMap<String, ByteString>,
-    /// The permissions of those that are in directories which services bind.
+    /// The permissions of the files in directories that services bind. Only a version without
+    /// `copied_files` and `project_volumes` uses them, such as one that was written by hand.
     #[serde(skip_serializing_if = "is_default")]
     pub file_modes: BTreeMap<String, u32>,
-    /// Later versions inherit it.
-    #[serde(skip_serializing_if = "is_default")]
-    pub semantics: Semantics,
-    /// With Compose semantics, the files that services get read-only copies of.
+    #[serde(
+        rename = "semantics",
+        default = "VersionFormat::of_missing_field",
+        skip_serializing_if = "VersionFormat::is_swarm"
+    )]
+    pub format: VersionFormat,
+    /// The files that services get read-only copies of.
     #[serde(skip_serializing_if = "is_default")]
     pub copied_files: BTreeMap<String, FileAccess>,
     /// The owners, modes, directories and symlinks of those copies and of file secrets, by the paths
     /// that services mount.
     #[serde(skip_serializing_if = "is_default")]
     pub copied_entries: BTreeMap<String, CopiedEntries>,
-    /// With Compose semantics, the paths that are volumes, from the first Compose file.
+    /// The paths that are volumes, from the first Compose file.
     #[serde(skip_serializing_if = "is_default")]
     pub project_volumes: BTreeMap<String, ProjectVolume>,
     /// It has no effect once a deployment has succeeded.
@@ -60,10 +64,8 @@ pub struct StackVersion {
     /// The stack's own variables. They take precedence, and later versions inherit them.
     #[serde(skip_serializing_if = "is_default")]
     pub variables: BTreeMap<String, String>,
-    /// Whether `env_file: .env` gives a service all of those. Older versions only get the ones that
-    /// the file names, so that an upgrade of the cluster changes no service.
-    #[serde(skip_serializing_if = "is_default")]
-    pub extends_env_file: bool,
+    #[serde(rename = "extendsEnvFile")]
+    pub previous_release_flag: AlwaysTrue,
     /// The stack's own sites by their host names, besides those in its files. Later versions
     /// inherit them.
     #[serde(skip_serializing_if = "is_default")]
@@ -181,7 +183,6 @@ impl StackVersion {
             version.forget_base_images();
             version.forget_checkout();
             version.copied_entries.clear();
-            version.extends_env_file = false;
             version
         };
         self == other || stripped(self) == stripped(other)

@@ -7,8 +7,8 @@ use std::path::Path;
 use k8s_openapi::api::core::v1::ConfigMap;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;
+use pontoon_stack_types::StackVersion;
 use pontoon_stack_types::catalog::CatalogEntry;
-use pontoon_stack_types::{Semantics, StackVersion};
 use serde::Deserialize;
 
 use super::counts::{LINKS_MAX, TAGS_MAX};
@@ -214,11 +214,7 @@ fn check(app: &CatalogApp) -> ComposeResult<()> {
     let rendered = app.render_sample()?;
     let options = rendered.options();
     let files = StackVersion { files: rendered.files, ..StackVersion::default() };
-    let settings = StackVersion {
-        variables: rendered.variables,
-        semantics: Semantics::Compose,
-        ..StackVersion::default()
-    };
+    let settings = StackVersion { variables: rendered.variables, ..StackVersion::default() };
     let stack = StackName::new("default", &app.entry.name);
     crate::scan(&stack, &options, &files, &settings).map(drop)
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::{Semantics, StackVersion};
+use pontoon_stack_types::StackVersion;
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::counts::{LINKS_MAX, TAGS_MAX};
@@ -77,11 +77,7 @@ fn at(host: &str) -> AppInputs {
 
 fn load(rendered: &RenderedApp) -> App {
     let files = StackVersion { files: rendered.files.clone(), ..StackVersion::default() };
-    let earlier = StackVersion {
-        variables: rendered.variables.clone(),
-        semantics: Semantics::Compose,
-        ..StackVersion::default()
-    };
+    let earlier = StackVersion { variables: rendered.variables.clone(), ..StackVersion::default() };
     let name = StackName::new("default", "notes");
     crate::snapshot(&name, &rendered.options(), &files, &earlier).unwrap().0
 }

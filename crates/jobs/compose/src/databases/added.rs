@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use super::{DatabaseSpecError, RenderContext, clients, copy_name, data};
 use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};
-use crate::kept::load_files;
+use crate::kept::load_as;
+use crate::reading::{Reading, VariableValues};
 
 /// The name of the app's database on an added PostgreSQL or MariaDB server.
 pub const ADDED_DATABASE_NAME: &str = "app";
@@ -85,7 +86,9 @@ pub(super) fn add_services(app: &mut App, context: &RenderContext<'_>) -> Compos
         }
 
         let version = generated_version(name, record.engine, added, data, context);
-        let generated = load_files(context.stack, &version, context.hides_variables)?;
+        let mut reading = Reading::of_version(&version, VariableValues::InSecrets);
+        reading.has_swarm_form = app.has_swarm_form;
+        let generated = load_as(context.stack, &version, reading)?;
         for mut service in generated.services {
             let mut options = data::default_options(context);
             // A copy of the parent's files would have the parent's root password, and MariaDB has
@@ -143,7 +146,6 @@ fn generated_version(
         files: [(FILE.to_owned(), file.to_string().replace('$', "$$"))].into(),
         compose_files: vec![FILE.to_owned()],
         variables: [(password_variable.to_owned(), added.admin_password.0.clone())].into(),
-        semantics: context.version.semantics,
         preview: context.version.preview.clone(),
         ..StackVersion::default()
     }

@@ -16,7 +16,7 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use super::added::{ADDED_DATABASE_NAME, load_if_deployable};
-use super::settings::{remove_variable, set_plain_variable, variable};
+use super::settings::{remove_variable, variable};
 use super::{DatabaseSpecError, RenderContext};
 use crate::app::App;
 use crate::names::dns_name;
@@ -150,11 +150,10 @@ pub(super) fn connect(app: &mut App, context: &RenderContext<'_>) {
             match (variable(service, name), servers.contains(&service.name)) {
                 // It has come with `env_file: .env`, and a rotation must not restart a database.
                 (Some(value), true) if value == *url => remove_variable(service, name),
-                (None, false) if context.hides_variables => {
+                (None, false) => {
                     remove_variable(service, name);
                     service.variables.insert(name.clone(), url.clone());
                 }
-                (None, false) => set_plain_variable(service, name, url),
                 (Some(value), false) if !value.is_empty() && !value.starts_with(url.as_str()) => {
                     app.notices.push(format!(
                         "{}: sets its own {name}, so it doesn't get the database's URL",

@@ -147,7 +147,7 @@ pub(super) fn default_options(context: &RenderContext<'_>) -> VolumeMountSetting
         let driver = &mut options.driver_config;
         DRIVER_DEFAULT_CLASS.clone_into(&mut driver.name);
         driver.options.extend((!is_preview).then(|| ("size".to_owned(), CLAIM_SIZE.to_owned())));
-    } else if context.hides_variables {
+    } else {
         options.labels.insert(LABEL_EXACT_DEVICE.to_owned(), "true".to_owned());
     }
     options

@@ -3,7 +3,7 @@
 use pontoon_stack_types::previews::Preview;
 use pontoon_stack_types::{
     AddedDatabase, Adjustment, AppSettings, AttachedDatabase, CopyOrigin, DatabaseCopy, Password,
-    Semantics,
+    VersionFormat,
 };
 use serde_json::json;
 
@@ -56,7 +56,7 @@ fn upgraded(services: &str) -> StackVersion {
 }
 
 fn inputs() -> DeploymentInputs {
-    DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() }
+    DeploymentInputs::default()
 }
 
 fn render(version: &StackVersion) -> DesiredStack {
@@ -85,9 +85,10 @@ fn networks(service: &DesiredService) -> Vec<&str> {
 #[test]
 fn each_engine_runs_before_the_first_deploy() {
     for engine in DatabaseEngine::ALL {
-        for (namespace, semantics) in [("default", Semantics::Swarm), ("team", Semantics::Compose)]
+        for (namespace, format) in
+            [("default", VersionFormat::Swarm), ("team", VersionFormat::Current)]
         {
-            let empty = StackVersion { semantics, ..StackVersion::default() };
+            let empty = StackVersion { format, ..StackVersion::default() };
             let version = with_added(empty, engine.name());
             let name = StackName::new(namespace, "shop");
             let stack = DesiredStack::of(&name, &version, &inputs()).unwrap();
@@ -130,7 +131,6 @@ fn a_file_can_use_the_url_or_keep_its_own() {
         own: {image: a, environment: ['DATABASE_URL=sqlite://']}";
     let mut version = with_added(version(services), "postgres:17");
     version.files.insert(".env".to_owned(), "DATABASE_URL=postgres://localhost".to_owned());
-    version.extends_env_file = true;
     let stack = render(&version);
 
     for (name, key, expected) in [
@@ -152,7 +152,7 @@ fn a_rotation_changes_neither_the_server_nor_a_stored_app() {
     "app_b".clone_into(&mut record(&mut new, "postgres").added.as_mut().unwrap().login.user);
     assert_eq!(service(&render(&old), "postgres"), service(&render(&new), "postgres"));
 
-    let stored = App::store(&shop(), &old).unwrap();
+    let stored = App::resolve(&shop(), &old).unwrap().store(&old).unwrap();
     assert!(App::from_stored(&stored, &old).is_some());
     assert!(App::from_stored(&stored, &new).is_none());
 }
@@ -319,8 +319,8 @@ fn a_copy_has_only_the_program_of_its_original() {
         labels: [pontoon.io/backup-dump=postgres, pontoon.io/backup-pitr=true], \
         volumes: ['data:/var/lib/postgresql/data', 'other:/archive', \
         '/srv/init:/docker-entrypoint-initdb.d:ro']}";
-    for semantics in [Semantics::Swarm, Semantics::Compose] {
-        let mut version = StackVersion { semantics, ..version(services) };
+    for format in [VersionFormat::Swarm, VersionFormat::Current] {
+        let mut version = StackVersion { format, ..version(services) };
         let data = list(&shop(), &version).unwrap()[0].data_for("postgres:18", "new");
         record(&mut version, "db").copy = Some(DatabaseCopy { data, ..DatabaseCopy::default() });
         let stack = render(&version);

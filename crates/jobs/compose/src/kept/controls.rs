@@ -248,8 +248,7 @@ mod tests {
   web: {image: a, depends_on: {api: {restart: true}}}
   cron: {image: a, depends_on: [db]}
   seed: {image: a, depends_on: {db: {restart: true}}, deploy: {mode: replicated-job}}";
-        let semantics = pontoon_stack_types::Semantics::Compose;
-        let version = project(text, &[], &StackVersion { semantics, ..Default::default() });
+        let version = project(text, &[], &StackVersion::default());
         let app = crate::load_kept(&shop(), &version.unwrap()).unwrap();
         let mut controls = StackControls::default();
         app.adjust(&mut controls, &Adjustment::Restart(["db".to_owned()].into())).unwrap();

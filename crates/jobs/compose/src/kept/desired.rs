@@ -9,7 +9,7 @@ use pontoon_docker_types::spec::ReferenceKind;
 use pontoon_docker_types::{content_manifest, network_manifest};
 use pontoon_model::docker::ComposeSettings;
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::{Semantics, StackVersion};
+use pontoon_stack_types::StackVersion;
 use serde_json::{Value, json};
 
 use super::prepare::{salted_name, step_of};
@@ -29,8 +29,6 @@ use crate::subnets::NetworkDemand;
 pub struct DeploymentInputs {
     /// Keeps those who can read the name of a secret from guessing its content.
     pub salt: String,
-    /// Whether the values of variables go into Secrets.
-    pub hides_variables: bool,
     /// For the size of networks with global services.
     pub nodes: u64,
     /// The number of the deployment, in which each step and job runs once.
@@ -53,19 +51,16 @@ pub struct DesiredStack {
     pub steps: Vec<DesiredService>,
     /// The names in Docker of all services in the files, also of those whose profiles are off.
     pub declared: BTreeSet<String>,
-    /// As in its [`DeploymentInputs`].
-    pub hides_variables: bool,
     pub is_preview: bool,
     /// Whether the version has run before.
     pub is_rollback: bool,
-    pub semantics: Semantics,
     pub project_paths: Vec<ProjectPath>,
     /// By the name in the file of each service and sidecar, including jobs that are left out.
     pub pull_policies: BTreeMap<String, PullPolicy>,
     /// The services that are databases, without their copies.
     pub databases: Vec<DatabaseService>,
-    /// With Compose semantics, the form that running services may keep. Whatever changes the
-    /// services must change both forms, until a deployment has chosen between them.
+    /// The form that running services may keep. Whatever changes the services must change both
+    /// forms, until a deployment has chosen between them.
     pub former: Option<Box<Self>>,
     /// What each service lacks in the former form, by its name in the file.
     pub deferred: BTreeMap<String, Vec<&'static str>>,
@@ -116,7 +111,7 @@ impl DesiredStack {
         version: &StackVersion,
         inputs: &DeploymentInputs,
     ) -> Result<Self, ComposeError> {
-        Self::render(App::resolve(name, version, inputs.hides_variables)?, name, version, inputs)
+        Self::render(App::resolve(name, version)?, name, version, inputs)
     }
 
     /// The objects of the app that this version resolves to.
@@ -129,9 +124,6 @@ impl DesiredStack {
         version: &StackVersion,
         inputs: &DeploymentInputs,
     ) -> Result<Self, ComposeError> {
-        if version.semantics != Semantics::Compose {
-            return Self::render_form(app, name, version, inputs);
-        }
         let mut reverted = app.clone();
         let deferred = former::revert(&mut reverted);
         let mut desired = Self::render_form(app, name, version, inputs)?;
@@ -159,12 +151,12 @@ impl DesiredStack {
     }
 
     fn render_form(
-        mut stack: App,
+        app: App,
         name: &StackName,
         version: &StackVersion,
         inputs: &DeploymentInputs,
     ) -> Result<Self, ComposeError> {
-        stack.complete(name, version, inputs.hides_variables)?;
+        let mut stack = app.completed(name, version)?;
         stack.apply_controls(&version.controls);
         let mut objects = name_variables(&mut stack, name, &inputs.salt);
         objects.extend(directories::name_all(&mut stack, name, &inputs.salt));
@@ -193,10 +185,9 @@ impl DesiredStack {
         };
         let steps = stack.services.iter().filter(|_| inputs.former_images.is_none());
         let steps = steps.filter_map(step).collect();
-        notices.extend(notices::about(version, &services, inputs.hides_variables));
+        notices.extend(notices::about(version, &services));
         let declared = stack.declared.iter().filter(|service| !stack.is_sidecar(service));
         let declared = declared.map(|service| stack.full_name(service)).collect();
-        let hides_variables = inputs.hides_variables;
         Ok(Self {
             name: name.clone(),
             notices,
@@ -204,10 +195,8 @@ impl DesiredStack {
             services,
             steps,
             declared,
-            hides_variables,
             is_preview: version.preview.is_some(),
             is_rollback: inputs.former_images.is_some(),
-            semantics: version.semantics,
             project_paths: stack.project_paths,
             pull_policies,
             databases: stack.databases,
@@ -220,12 +209,6 @@ impl DesiredStack {
     #[must_use]
     pub fn has_object(&self, kind: ReferenceKind, name: &str) -> bool {
         self.objects.iter().any(|object| object.kind == kind && object.object_name() == name)
-    }
-
-    /// Whether a Secret has values of its variables.
-    #[must_use]
-    pub fn has_variables(&self) -> bool {
-        self.objects.iter().any(|object| object.manifest["stringData"].is_object())
     }
 }
 

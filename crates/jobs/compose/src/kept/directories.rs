@@ -58,12 +58,11 @@ mod tests {
     fn a_directory_is_copied_without_what_other_mounts_cover() {
         let with_script = |script| {
             let files = [("src/bin/run", script), ("src/empty", ""), ("src/modules/a", "a")];
-            desired("'./src/:/app/', /app/modules", &files).unwrap()
+            desired("'./src/:/app/:ro', /app/modules", &files).unwrap()
         };
         let stack = with_script("#!a");
         let secret = &stack.objects[0];
         assert_eq!(secret.manifest["data"], json!({"0": STANDARD.encode("#!a"), "1": ""}));
-        assert!(stack.notices[0].ends_with("read-only copy of ./src/"));
 
         let files = json!({"bin/run": 0o755, "empty": 0o644});
         let expected = json!([{"Target": "/app", "Secret": secret.object_name(), "Files": files}]);
@@ -72,35 +71,5 @@ mod tests {
             assert_eq!(serde_json::from_str::<Value>(label).unwrap(), expected);
         }
         assert_ne!(with_script("#!b").objects[0].name, secret.name);
-    }
-
-    #[test]
-    fn a_directory_for_data_is_refused_unless_it_is_read_only() {
-        for (mount, file, why) in [
-            ("./d:/var/lib/postgresql/data", "d/a", "programs write to"),
-            ("./d:/app/uploads/", "d/a", "programs write to"),
-            ("./d:/app", "d/db.sqlite3", "seems to be a database"),
-            ("./d:/app", "d/.gitkeep", "missing or empty"),
-        ] {
-            let error = desired(&format!("'{mount}'"), &[(file, "a")]).unwrap_err();
-            assert!(error.contains(why) && error.contains("volume"), "{error}");
-            assert!(desired(&format!("'{mount}:ro'"), &[(file, "a")]).unwrap().notices.is_empty());
-        }
-    }
-
-    #[test]
-    fn one_attempt_reports_all_refused_mounts() {
-        let large = "a".repeat(800 << 10);
-        let names = Vec::from_iter((0..=1_000).map(|number| format!("many/{number}")));
-        let mut files = Vec::from_iter(names.iter().map(|name| (name.as_str(), "")));
-        files.push(("large/a", &large));
-
-        let error =
-            desired("'./none:/a', './large:/b', '~/c:/c', './many:/d'", &files).unwrap_err();
-        let causes = ["missing", "768 KiB", "the nodes do not have", "1000 files"].repeat(2);
-        assert_eq!(error.lines().count(), causes.len(), "{error}");
-        for (line, cause) in error.lines().zip(causes) {
-            assert!(line.starts_with("compose.yaml:1: ") && line.contains(cause), "{line}");
-        }
     }
 }

@@ -12,6 +12,7 @@ use crate::dotenv::{VariableFile, VariableFormat};
 use crate::env_usage::EnvFileUse;
 use crate::error::ComposeError;
 use crate::files::{ENV_FILE, FileLoader, KeptProject, ProjectFiles, normal, relative};
+use crate::reading::{Reading, VariableValues};
 use crate::variables::ComposeVariables;
 
 impl KeptProject {
@@ -65,7 +66,8 @@ pub fn env_file_changes(
     old: &StackVersion,
     new: &StackVersion,
 ) -> Result<Vec<EnvFileChange>, ComposeError> {
-    let (app, variables) = load_with(name, options_of(new), new, new, false)?;
+    let reading = Reading::of_version(new, VariableValues::Revealed);
+    let (app, variables) = load_with(name, options_of(new), new, new, reading)?;
     let mut files = app.env_files;
     if new.app.is_none() && new.env_files.is_empty() {
         // If it is gone, `${NAME}` loses its values.

@@ -12,7 +12,6 @@ use serde_json::Value;
 use crate::app::App;
 use crate::budget::Budget;
 use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
-use crate::env_usage::EnvFileRule;
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::ComposeField;
 use crate::files::{ENV_FILE, FileLoader, KeptProject, decoded, normal, relative};
@@ -84,20 +83,14 @@ impl KeptProject {
         loader: &FileLoader<'_>,
         parse: impl FnOnce(&mut VariableFile) -> ComposeResult<()>,
     ) -> ComposeResult<()> {
-        match self.env_rule {
-            EnvFileRule::FileOnly => parse(read),
-            EnvFileRule::Override => self.override_file(read, loader, parse),
-            EnvFileRule::Extend => {
-                self.override_file(read, loader, parse)?;
-                for (name, value) in &self.variables {
-                    if !read.variables.contains_key(name) {
-                        loader.budget.spend(name.len() + value.len()).map_err(ComposeError::new)?;
-                        read.variables.insert(name.clone(), value.clone());
-                    }
-                }
-                Ok(())
+        self.override_file(read, loader, parse)?;
+        for (name, value) in &self.variables {
+            if !read.variables.contains_key(name) {
+                loader.budget.spend(name.len() + value.len()).map_err(ComposeError::new)?;
+                read.variables.insert(name.clone(), value.clone());
             }
         }
+        Ok(())
     }
 
     fn variable_bytes(&self) -> usize {
@@ -222,31 +215,13 @@ mod tests {
             ("{path: web.env, required: false}", &[], ""),
         ] {
             let version = project(&file(entry), files, &with_variables()).unwrap();
-            let services = load_ready(&shop(), &version, true).unwrap().services;
+            let services = load_ready(&shop(), &version).unwrap().services;
 
             let hidden =
                 services[1].variables.iter().map(|(name, value)| format!("{name}={value}"));
             assert_eq!(Vec::from_iter(hidden).join(" "), expected);
             assert!(services[1].request()["TaskTemplate"]["ContainerSpec"]["Env"].is_null());
             assert!(services[0].variables.is_empty());
-        }
-    }
-
-    #[test]
-    fn the_file_of_an_older_version_keeps_its_precedence() {
-        let optional = file("{path: .env, required: false}");
-        for (files, has_origin, expected) in [
-            (&[(".env", "A=file")][..], false, "A=file"),
-            (&[(".env", "A=file")], true, "A=stack"),
-            (&[], true, ""),
-        ] {
-            let mut version = project(&optional, files, &with_variables()).unwrap();
-            version.extends_env_file = false;
-            version.origin = has_origin.then(Default::default);
-
-            let services = load_ready(&shop(), &version, true).unwrap().services;
-            let lines = services[1].variables.iter().map(|(name, value)| format!("{name}={value}"));
-            assert_eq!(Vec::from_iter(lines).join(" "), expected);
         }
     }
 

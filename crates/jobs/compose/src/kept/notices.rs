@@ -14,15 +14,9 @@ const SECRET_WORDS: [&str; 5] = ["PASSWORD", "PASSWD", "SECRET", "TOKEN", "KEY"]
 const SECRET_BYTES_MIN: usize = 8;
 const SECRETS_CHECKED_MAX: usize = 100;
 
-pub(super) fn about(
-    version: &StackVersion,
-    services: &[DesiredService],
-    hides_variables: bool,
-) -> Vec<String> {
+pub(super) fn about(version: &StackVersion, services: &[DesiredService]) -> Vec<String> {
     let mut notices = if version.preview.is_some() { Vec::new() } else { unsized_claims(services) };
-    if hides_variables {
-        notices.extend(visible_secrets(version, services));
-    }
+    notices.extend(visible_secrets(version, services));
     notices
 }
 

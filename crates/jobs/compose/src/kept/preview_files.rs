@@ -10,7 +10,7 @@ use pontoon_stack_types::StackVersion;
 use super::env_files::SAMPLE_ENDINGS;
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{ENV_FILE, ProjectFiles, normal};
-use crate::listing::{DetailedListing, FileListing};
+use crate::listing::DetailedListing;
 use crate::project::ProjectOptions;
 use crate::variables::VariableLookups;
 
@@ -98,12 +98,6 @@ impl ProjectFiles for PreviewFiles<'_> {
             return Err(io::Error::new(ErrorKind::NotFound, why));
         }
         self.files.read(path)
-    }
-
-    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
-        let mut listing = self.files.list(directory, skipped)?;
-        listing.retain(|path, _| !self.is_hidden(&directory.join(path)));
-        Ok(listing)
     }
 
     fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {

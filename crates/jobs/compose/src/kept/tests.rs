@@ -183,7 +183,7 @@ fn a_service_behind_a_public_one_waits_for_its_exposed_port() {
         let text = format!("services: {{a: {{image: a, {fields}}}, b: {{{other}}}}}");
         let version = project(&text, &[], &StackVersion::default()).unwrap();
 
-        let service = &load_ready(&shop(), &version, true).unwrap().services[0];
+        let service = &load_ready(&shop(), &version).unwrap().services[0];
         assert_eq!(service.request()["Labels"]["pontoon.expected-port"].as_str(), port, "{text}");
     }
 }
@@ -229,14 +229,8 @@ fn the_context_is_that_of_the_loaded_files_however_they_were_chosen() {
     assert_eq!(context(&plain, &stored).unwrap(), "staging");
 }
 
-pub(super) fn load_ready(
-    name: &StackName,
-    version: &StackVersion,
-    hides_variables: bool,
-) -> ComposeResult<App> {
-    let mut app = App::resolve(name, version, hides_variables)?;
-    app.complete(name, version, hides_variables)?;
-    Ok(app)
+pub(super) fn load_ready(name: &StackName, version: &StackVersion) -> ComposeResult<App> {
+    App::resolve(name, version)?.completed(name, version)
 }
 
 #[test]

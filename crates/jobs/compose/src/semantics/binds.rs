@@ -1,17 +1,22 @@
 //! Decides what the relative paths of a project become. A path that some service can write to is
 //! data, and becomes a volume. A path that is only read is copied into each task, so its services
 //! can run on any node, unless it is missing or too large for that.
+//!
+//! A [`KeptCopy`] is the exception. Stacks used to get copies of all paths, and a deploy must not
+//! turn those into volumes by itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use pontoon_model::docker::{CopiedEntries, CopiedKind, ExactCopy, FileOwner};
-use pontoon_stack_types::FileAccess;
+use pontoon_stack_types::{FileAccess, VERSION_BYTES_MAX};
 
 use super::volumes::{ProjectPath, ProjectVolumes};
 use crate::error::{ComposeError, ComposeResult};
+use crate::files::{KeptProject, normal, relative};
 use crate::listing::DetailedListing;
 use crate::objects::ProjectScope;
+use crate::reading::{KeptCopies, KeptCopy};
 use crate::service::{CopiedDirectory, CopiedFile, DeclaredObjects, StackService};
 
 /// The copies are stored with the version, which has a limit.
@@ -31,15 +36,49 @@ pub(crate) struct RelativeBind {
     pub path: PathBuf,
     pub target: String,
     pub is_read_only: bool,
+    pub has_rw: bool,
     /// The paths below it at which the service mounts something else.
     pub covered: Vec<PathBuf>,
     pub place: String,
+}
+
+impl RelativeBind {
+    fn as_kept(&self, kept: &KeptProject) -> KeptCopy {
+        KeptCopy { path: relative(&self.path, &kept.anchor), has_rw: self.has_rw }
+    }
+
+    fn stays_copy(&self, listing: &DetailedListing, kept: &KeptProject) -> bool {
+        match &kept.reading.copies {
+            KeptCopies::Inherited(copies) => copies.contains(&self.as_kept(kept)),
+            KeptCopies::Stored => {
+                let mut volumes = kept.volumes.keys().map(|key| normal(&kept.anchor.join(key)));
+                !listing.is_empty()
+                    && !volumes.any(|it| it.starts_with(&self.path) || self.path.starts_with(&it))
+            }
+        }
+    }
+
+    fn how_to_get_volume(&self) -> String {
+        let change = if self.has_rw { "remove" } else { "add" };
+        format!("to make it a volume, {change} the option `rw` (`read_only: false`)")
+    }
+}
+
+/// A bind with its files.
+struct ListedBind {
+    bind: RelativeBind,
+    /// The position of its service.
+    service: usize,
+    listing: DetailedListing,
+    stays_copy: bool,
 }
 
 #[derive(Default)]
 pub(crate) struct PlacedBinds {
     pub volumes: Vec<ProjectPath>,
     pub copies: BTreeMap<String, FileAccess>,
+    /// The copies that would otherwise be volumes.
+    pub kept_copies: BTreeSet<KeptCopy>,
     copied_bytes: u64,
     /// By the names of the services.
     entry_bytes: BTreeMap<String, usize>,
@@ -55,31 +94,47 @@ pub(crate) fn place_binds(
     let Some(kept) = &scope.loader.kept else { return Ok(placed) };
     let mut binds = Vec::new();
     for (position, service) in services.iter_mut().enumerate() {
-        binds.extend(service.binds.drain(..).map(|bind| (bind, position)));
+        for bind in service.binds.drain(..) {
+            // Asking about data, too, tells root's client that its files name the path.
+            let listing =
+                scope.loader.files.describe(&bind.path, &bind.covered).unwrap_or_default();
+            let stays_copy = bind.stays_copy(&listing, kept);
+            binds.push(ListedBind { bind, service: position, listing, stays_copy });
+        }
     }
     // Parents come first.
-    binds.sort_by(|left, right| left.0.path.cmp(&right.0.path));
+    binds.sort_by(|left, right| left.bind.path.cmp(&right.bind.path));
     // A service on several nodes cannot have one set of data. With a copy, its writes fail at once.
-    let written = binds
-        .iter()
-        .filter(|(bind, position)| !bind.is_read_only && services[*position].spec.fits_one_node());
-    let data = Vec::from_iter(written.map(|(bind, _)| bind.path.clone()));
+    let is_written = |bind: &RelativeBind, service: &StackService| {
+        !bind.is_read_only && service.spec.fits_one_node()
+    };
+    let written =
+        binds.iter().filter(|it| !it.stays_copy && is_written(&it.bind, &services[it.service]));
+    let data = Vec::from_iter(written.map(|it| it.bind.path.clone()));
 
     let mut volumes = ProjectVolumes::new(scope, kept, objects);
-    for (bind, position) in &binds {
-        let service = &mut services[*position];
+    for ListedBind { bind, service, listing, stays_copy } in &binds {
+        let service = &mut services[*service];
+        let RelativeBind { place, written, .. } = bind;
         let is_data =
             volumes.has(&bind.path) || data.iter().any(|path| path.starts_with(&bind.path));
-        // Asking about data, too, tells root's client that its files name the path.
-        let listing = scope.loader.files.describe(&bind.path, &bind.covered).unwrap_or_default();
-        let failed = |why: ComposeError| ComposeError::new(format!("{}: {why}", bind.place));
-        let is_copied = !is_data && placed.copy(bind, &listing, service, scope).map_err(failed)?;
-        if !is_copied {
+        let failed = |why: ComposeError| ComposeError::new(format!("{place}: {why}"));
+        let is_copied = !is_data && placed.copy(bind, listing, service, scope).map_err(failed)?;
+        let is_kept = *stays_copy && !is_data && (!is_copied || is_written(bind, service));
+        if is_kept {
+            placed.kept_copies.insert(bind.as_kept(kept));
+        }
+        if is_kept && !is_copied {
+            placed.copy_anyway(bind, listing, service, scope).map_err(failed)?;
+        } else if !is_copied {
             volumes.mount(bind, service);
             continue;
         }
-        if !bind.is_read_only {
-            let RelativeBind { place, written, .. } = bind;
+
+        if is_written(bind, service) {
+            let advice = bind.how_to_get_volume();
+            notices.push(format!("{place}: {written} stays a read-only copy; {advice}"));
+        } else if !bind.is_read_only {
             notices.push(format!(
                 "{place}: it runs on several nodes, so the tasks get a read-only copy of {written}"
             ));
@@ -108,15 +163,18 @@ fn size_of_entries(entries: &CopiedEntries) -> usize {
     sizes.map(|size| size + ENTRY_OVERHEAD_BYTES).sum()
 }
 
+/// A secret cannot be empty.
+fn is_empty(listing: &DetailedListing) -> bool {
+    listing.is_empty() || listing.get("").is_some_and(|file| file.size == 0)
+}
+
 impl PlacedBinds {
     /// The size of all copies with these files; `None` if they cannot be copied.
     fn bytes_with(&self, path: &Path, listing: &DetailedListing) -> Option<u64> {
         let new = listing.iter().filter(|(file, _)| !self.copies.contains_key(&join(path, file)));
         let sizes = new.map(|(_, details)| details.size.saturating_add(FILE_OVERHEAD_BYTES));
         let total = sizes.fold(self.copied_bytes, u64::saturating_add);
-        // A secret cannot be empty.
-        let is_empty = listing.is_empty() || listing.get("").is_some_and(|file| file.size == 0);
-        (!is_empty && total <= COPIED_BYTES_MAX).then_some(total)
+        (!is_empty(listing) && total <= COPIED_BYTES_MAX).then_some(total)
     }
 
     /// Gives a service a copy of the files, and returns whether that was possible.
@@ -144,6 +202,25 @@ impl PlacedBinds {
             compose.exact_copies.insert(bind.target.clone(), copy);
         }
         self.copy_contents(bind, listing, service, scope).map(|()| true)
+    }
+
+    /// Copies files that exceed the limits of [`Self::copy`]. The version's own limit still applies.
+    fn copy_anyway(
+        &mut self,
+        bind: &RelativeBind,
+        listing: &DetailedListing,
+        service: &mut StackService,
+        scope: &ProjectScope<'_>,
+    ) -> ComposeResult<()> {
+        let bytes = listing.values().fold(0_u64, |sum, file| sum.saturating_add(file.size));
+        if is_empty(listing) || bytes > VERSION_BYTES_MAX as u64 {
+            return Err(ComposeError::new(format!(
+                "{} has been a read-only copy, but is now missing, empty or too large to copy; {}",
+                bind.written,
+                bind.how_to_get_volume()
+            )));
+        }
+        self.copy_contents(bind, listing, service, scope)
     }
 
     fn copy_contents(

@@ -3,7 +3,7 @@
 use crate::fields::FieldReader;
 use crate::service::{ServiceContext, StackService};
 
-/// Call this once the service has its networks. With Swarm semantics, it leaves the field unread.
+/// Call this once the service has its networks. For a Swarm service, it leaves the field unread.
 pub(crate) fn read_external_links(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,

@@ -1,11 +1,11 @@
-//! Loads projects with Compose semantics.
+//! Loads projects as stacks.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 
 use pontoon_model::docker::CopiedKind;
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::{Semantics, StackVersion};
+use pontoon_stack_types::StackVersion;
 
 use crate::{App, LocalFiles, ProjectOptions, load_kept, snapshot};
 
@@ -22,7 +22,6 @@ fn deploy(services: &str, earlier: &mut StackVersion) -> Result<App, String> {
     fs::write(directory.join("large"), vec![0; 1 << 20]).unwrap();
 
     let name = StackName::new("default", "shop");
-    earlier.semantics = Semantics::Compose;
     let options = ProjectOptions { directory, ..ProjectOptions::default() };
     *earlier = snapshot(&name, &options, &LocalFiles, earlier).map_err(|why| why.to_string())?.1;
     Ok(load_kept(&name, earlier).unwrap())
@@ -133,7 +132,7 @@ fn a_pasted_file_cannot_turn_configuration_into_an_empty_volume() {
     let paste = |mount: &str| {
         let text = format!("services: {{web: {{image: a, volumes: [{mount}]}}}}");
         let files = [("compose.yaml".to_owned(), text)].into();
-        let version = StackVersion { files, semantics: Semantics::Compose, ..Default::default() };
+        let version = StackVersion { files, ..Default::default() };
         load_kept(&StackName::new("default", "shop"), &version)
     };
     assert!(paste("./conf:/a:ro").unwrap_err().to_string().contains("./conf would be an empty"));

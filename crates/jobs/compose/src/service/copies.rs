@@ -1,41 +1,25 @@
-//! The files and directories of its project that a kept stack binds. The nodes do not have them, so
-//! the tasks get copies.
-//!
-//! With Swarm semantics, a copy is read-only also without `ro`, and a directory that is evidently
-//! meant for writing is refused. With Compose semantics, [`crate::semantics`] decides.
+//! The files and directories of its project that a stack binds. The nodes don't have them, so
+//! [`crate::semantics`] turns each into a read-only copy or a volume.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use pontoon_docker_types::spec::{FileTarget, SecretUse};
-use pontoon_stack_types::VERSION_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::mounts::clean;
 use super::{ServiceContext, StackService};
 use crate::contents::AppContent;
-use crate::error::ComposeResult;
+use crate::error::{ComposeError, ComposeResult};
 use crate::fields::ComposeField;
 use crate::files::{FileLoader, normal};
-use crate::limits;
-use crate::listing::FileListing;
 use crate::names::content_name;
 use crate::objects::ProjectScope;
 use crate::semantics::RelativeBind;
 use crate::short::ShortMount;
 
-/// A bound file may be a script.
-const BOUND_FILE_MODE: u32 = 0o555;
-/// What a file of a directory takes from the project's budget, besides its content.
-const FILE_OVERHEAD_BYTES: usize = 4 << 10;
-/// Where programs write: below these paths, and in directories with these names.
-const DATA_PATHS: [&str; 5] = ["/bitnami", "/data", "/var/lib", "/var/log", "/var/opt"];
-const DATA_NAMES: [&str; 8] =
-    ["backup", "backups", "data", "letsencrypt", "logs", "media", "storage", "uploads"];
-const DATABASE_ENDINGS: [&str; 5] = [".db", ".rdb", ".sqlite", ".sqlite3", "PG_VERSION"];
-/// Files that only keep an empty directory in Git.
-const PLACEHOLDERS: [&str; 3] = [".gitignore", ".gitkeep", ".keep"];
+/// The mode of a bound file for which a version has none. It may be a script.
+pub(crate) const BOUND_FILE_MODE: u32 = 0o555;
 
 /// The files of a directory, by their paths in it.
 pub(crate) type CopiedDirectory = BTreeMap<String, CopiedFile>;
@@ -54,6 +38,7 @@ struct ProjectBind<'n> {
     path: PathBuf,
     target: String,
     is_read_only: bool,
+    has_rw: bool,
 }
 
 /// Copies what an item of `volumes` binds of the project. Returns whether it is such a bind.
@@ -66,28 +51,16 @@ pub(super) fn read(
     let loader = context.scope.loader;
     let Some(bind) = ProjectBind::of(item, loader) else { return Ok(false) };
 
-    if loader.has_compose_semantics() {
-        // The home directory is a path of the host, except for a file that is only read.
-        let is_of_host = bind.source.starts_with('~')
-            && !(bind.is_read_only && loader.files.read(&bind.path).is_ok());
-        if !is_of_host {
-            draft.binds.push(bind.relative(item, all_items)?);
-        }
-        return Ok(!is_of_host);
-    }
-    if loader.exists(&bind.path) {
-        bind.copy_file(context, draft).map_err(|why| item.error(why))?;
-    } else if bind.source.starts_with('~') {
+    // The home directory is a path of the host, except for a file that is only read.
+    let is_swarm = !loader.has_compose_semantics();
+    if bind.source.starts_with('~')
+        && !((bind.is_read_only || is_swarm) && loader.files.read(&bind.path).is_ok())
+    {
         return Ok(false);
-    } else {
-        let copy = bind.copy_directory(all_items, loader).map_err(|why| item.error(why))?;
-        draft.copies.insert(normal(Path::new(&bind.target)).display().to_string(), copy);
-        limits::COPIES.check(loader, item, draft.copies.values().map(BTreeMap::len).sum())?;
     }
-
-    if !bind.is_read_only {
-        let notice = format!("the tasks get a read-only copy of {}", bind.source);
-        context.notices.push(item.message(notice));
+    match is_swarm {
+        true => bind.copy(all_items, context.scope, draft).map_err(|why| item.error(why))?,
+        false => draft.binds.push(bind.relative(item, all_items)?),
     }
     Ok(true)
 }
@@ -119,10 +92,13 @@ pub(super) fn target_of<'n>(item: &ComposeField<'n>) -> Option<&'n str> {
 
 impl<'n> ProjectBind<'n> {
     fn of(item: &ComposeField<'n>, loader: &FileLoader<'_>) -> Option<Self> {
-        let (source, is_read_only) = match item.node.text().and_then(ShortMount::parse) {
-            Some(mount) if mount.is_path() => (mount.source, mount.options.contains(&"ro")),
+        let (source, is_read_only, has_rw) = match item.node.text().and_then(ShortMount::parse) {
+            Some(mount) if mount.is_path() => {
+                (mount.source, mount.options.contains(&"ro"), mount.options.contains(&"rw"))
+            }
             _ if member(item, "type") == Some("bind") => {
-                (member(item, "source")?, member(item, "read_only") == Some("true"))
+                let read_only = member(item, "read_only");
+                (member(item, "source")?, read_only == Some("true"), read_only == Some("false"))
             }
             _ => return None,
         };
@@ -131,7 +107,7 @@ impl<'n> ProjectBind<'n> {
         }
 
         let path = loader.host_path(item.node.place.directory(), source).into();
-        Some(Self { source, path, target: clean(target_of(item)?), is_read_only })
+        Some(Self { source, path, target: clean(target_of(item)?), is_read_only, has_rw })
     }
 
     fn relative(
@@ -146,6 +122,7 @@ impl<'n> ProjectBind<'n> {
             path: self.path,
             target: normal(Path::new(&self.target)).display().to_string(),
             is_read_only: self.is_read_only,
+            has_rw: self.has_rw,
             place: item.place(),
         })
     }
@@ -157,52 +134,31 @@ impl<'n> ProjectBind<'n> {
         covered.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned).collect()
     }
 
-    /// Makes a secret of the file.
-    fn copy_file(
-        &self,
-        context: &ServiceContext<'_>,
-        draft: &mut StackService,
-    ) -> Result<(), String> {
-        let (scope, target) = (context.scope, &self.target);
-        let content = scope.loader.bytes(&self.path).map_err(|error| error.to_string())?;
-        if content.is_empty() {
-            return Err(format!("{} is empty; use a volume for data", self.source));
-        }
-
-        draft.add_file(scope, target, CopiedFile { mode: BOUND_FILE_MODE, content });
-        Ok(())
-    }
-
-    fn copy_directory(
+    /// Gives a service in the [Swarm form](crate::App::has_swarm_form) its copy.
+    fn copy(
         &self,
         all_items: &[ComposeField<'_>],
-        loader: &FileLoader<'_>,
-    ) -> Result<CopiedDirectory, String> {
-        self.check_absolute()?;
-        self.check_target()?;
-        let listing = match loader.files.list(&self.path, &self.covered(all_items)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => FileListing::new(),
-            result => result.map_err(|error| self.not_copied(&error.to_string()))?,
-        };
-        self.check_files(&listing)?;
-
-        let (mut copy, mut bytes) = (CopiedDirectory::new(), 0);
-        for (path, mode) in listing {
-            loader.budget.spend(FILE_OVERHEAD_BYTES)?;
-            let name = path
-                .to_str()
-                .ok_or_else(|| self.not_copied("it contains a name that is not UTF-8"))?;
-            let content = loader.bytes(&self.path.join(name));
-            let content = content.map_err(|error| self.not_copied(&error.to_string()))?;
-
-            bytes += content.len();
-            if bytes > VERSION_BYTES_MAX {
-                let most = VERSION_BYTES_MAX >> 10;
-                return Err(self.not_copied(&format!("it has more than {most} KiB")));
-            }
-            copy.insert(name.to_owned(), CopiedFile { mode, content });
+        scope: &ProjectScope<'_>,
+        draft: &mut StackService,
+    ) -> ComposeResult<()> {
+        let loader = scope.loader;
+        if loader.exists(&self.path) {
+            let content = loader.bytes(&self.path)?;
+            draft.add_file(scope, &self.target, CopiedFile { mode: BOUND_FILE_MODE, content });
+            return Ok(());
         }
-        Ok(copy)
+
+        let listing = loader.files.describe(&self.path, &self.covered(all_items));
+        let mut copy = CopiedDirectory::new();
+        for (name, details) in listing.unwrap_or_default() {
+            let content = loader.bytes(&self.path.join(&name))?;
+            copy.insert(name, CopiedFile { mode: details.mode, content });
+        }
+        if copy.is_empty() {
+            return Err(ComposeError::new(format!("{} is missing or empty", self.source)));
+        }
+        draft.copies.insert(normal(Path::new(&self.target)).display().to_string(), copy);
+        Ok(())
     }
 
     fn check_absolute(&self) -> Result<(), String> {
@@ -212,49 +168,5 @@ impl<'n> ProjectBind<'n> {
         }
 
         Ok(())
-    }
-
-    fn check_target(&self) -> Result<(), String> {
-        let target = Path::new(&self.target);
-        let is_for_data = DATA_PATHS.iter().any(|path| target.starts_with(path))
-            || DATA_NAMES.iter().any(|name| target.ends_with(name));
-        match is_for_data && !self.is_read_only {
-            true => Err(self.meant_for_writing(&format!("programs write to {}", self.target))),
-            false => Ok(()),
-        }
-    }
-
-    fn check_files(&self, listing: &FileListing) -> Result<(), String> {
-        let Self { source, target, .. } = self;
-        let is_placeholder = |path: &PathBuf| {
-            !self.is_read_only && PLACEHOLDERS.iter().any(|name| path.ends_with(name))
-        };
-        if listing.keys().all(is_placeholder) {
-            return Err(format!(
-                "{source} is missing or empty; to store data there, use a named volume such as \
-                 `NAME:{target}`, or deploy with --compose-semantics"
-            ));
-        }
-
-        let mut names = listing.keys().filter_map(|path| path.to_str());
-        let database = names.find(|name| DATABASE_ENDINGS.iter().any(|end| name.ends_with(end)));
-        match database.filter(|_| !self.is_read_only) {
-            Some(name) => Err(self.meant_for_writing(&format!("{name} seems to be a database"))),
-            None => Ok(()),
-        }
-    }
-
-    fn meant_for_writing(&self, evidence: &str) -> String {
-        format!(
-            "the tasks would get a read-only copy of {}, but {evidence}. If the service writes \
-             there, use a named volume or deploy with --compose-semantics. If the service only \
-             reads the files, add `:ro`",
-            self.source
-        )
-    }
-
-    fn not_copied(&self, why: &str) -> String {
-        let advice = "copy it into the image, and remove the mount";
-        format!("the stack cannot keep {}: {why}; {advice}", self.source)
     }
 }

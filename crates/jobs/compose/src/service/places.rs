@@ -39,9 +39,9 @@ const FIELDS: &[(&str, ServicePart)] = &[
 #[serde(transparent)]
 pub struct ServicePlaces {
     service: String,
-    /// A stored app has passed the checks that need these.
+    /// A stored app has these in a field of its own, because 0.6.0 expects a string here.
     #[serde(skip)]
-    parts: BTreeMap<ServicePart, String>,
+    pub(crate) parts: BTreeMap<ServicePart, String>,
 }
 
 impl ServicePlaces {

@@ -20,8 +20,8 @@ pub(crate) const DEFAULT_NETWORK: &str = "default";
 pub(crate) const NO_NETWORK: &str = "none";
 /// The host's own network, which has no names.
 const HOST_NETWORK: &str = "host";
-const FOREIGN_NETWORK: &str = "no service in the file has this container, and only a stack with \
-    Compose semantics can use another stack's";
+const FOREIGN_NETWORK: &str = "no service in the file has this container, and a Swarm service \
+    can't use another stack's";
 const ADDRESSES: &str = "the cluster assigns addresses automatically; connect to services by name";
 
 /// Fields of a service's networks that have no effect here.

@@ -1,14 +1,14 @@
-//! The fields that only have an effect with Compose semantics.
+//! The fields that only have an effect in a stack.
 
 use pontoon_model::docker::TaskRestartCondition as Condition;
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::{Semantics, StackVersion};
+use pontoon_stack_types::StackVersion;
 
 use crate::{App, DependencyCondition, load_kept};
 
 fn load(services: &str) -> Result<App, String> {
     let files = [("compose.yaml".to_owned(), format!("services: {services}"))].into();
-    let version = StackVersion { files, semantics: Semantics::Compose, ..StackVersion::default() };
+    let version = StackVersion { files, ..StackVersion::default() };
     load_kept(&StackName::new("default", "shop"), &version).map_err(|why| why.to_string())
 }
 

@@ -62,6 +62,6 @@ fn compose(input: &[u8]) -> bool {
     let loaded = snapshot(&name, &options, &FilesInMemory::new(&files), &StackVersion::default());
     let Ok((_, version)) = loaded else { return false };
 
-    let inputs = DeploymentInputs { hides_variables: true, nodes: 3, ..Default::default() };
+    let inputs = DeploymentInputs { nodes: 3, ..Default::default() };
     DesiredStack::of(&name, &version, &inputs).is_ok()
 }

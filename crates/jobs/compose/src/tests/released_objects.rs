@@ -1,6 +1,6 @@
 //! A stack that an earlier release deployed must render to the same objects, or its next deploy
 //! restarts its tasks. `testdata/released_objects.txt` has a digest of those objects for each case.
-//! With Compose semantics, this holds for the former form, which running services keep.
+//! This holds for the former form, which running services keep.
 //!
 //! To see what changed, run this test before and after a change with `PONTOON_RECORD=DIRECTORY`,
 //! and compare the directories. `PONTOON_PROJECTS=FILE` also records your own projects: each line
@@ -12,7 +12,7 @@ use std::{env, fs};
 use pontoon_docker_types::AssumedReferences;
 use pontoon_docker_types::spec::{self, ServiceTarget};
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::{Semantics, ServiceImage, StackVersion};
+use pontoon_stack_types::{ServiceImage, StackVersion, VersionFormat};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -44,23 +44,20 @@ fn service_objects(service: &DesiredService, namespace: &str) -> Value {
     })
 }
 
-/// The objects of a deploy and of a rollback, in two namespaces, with and without hidden variables.
+/// The objects of a deploy and of a rollback, in two namespaces.
 fn objects(name: &str, version: &StackVersion) -> ComposeResult<Value> {
     let mut all = Vec::new();
-    for (namespace, hides_variables, former_images) in [
-        ("default", true, None),
-        ("default", false, None),
-        ("staging", true, Some([("web".to_owned(), "former:1".to_owned())].into())),
-    ] {
+    for (namespace, former_images) in
+        [("default", None), ("staging", Some([("web".to_owned(), "former:1".to_owned())].into()))]
+    {
         let salt = "salt".to_owned();
-        let inputs = DeploymentInputs { salt, hides_variables, nodes: 3, number: 2, former_images };
+        let inputs = DeploymentInputs { salt, nodes: 3, number: 2, former_images };
         let name = StackName::new(namespace, name);
-        // Storing an app must lose nothing either.
-        let stored = App::from_stored(&App::store(&name, version)?, version);
-        let stack = match stored.filter(|_| hides_variables) {
-            Some(app) => DesiredStack::render(app, &name, version, &inputs)?,
-            None => DesiredStack::of(&name, version, &inputs)?,
-        };
+        // Storing an app must lose nothing, also after the migration has converted its version.
+        let stored = App::resolve(&name, version)?.store(version)?;
+        let version = &StackVersion { format: VersionFormat::Current, ..version.clone() };
+        let app = App::from_stored(&stored, version).unwrap();
+        let stack = DesiredStack::render(app, &name, version, &inputs)?;
         let stack = stack.former.as_deref().unwrap_or(&stack);
         all.extend(stack.objects.iter().map(|object| object.manifest.clone()));
         let services = stack.services.iter().chain(&stack.steps);
@@ -70,7 +67,7 @@ fn objects(name: &str, version: &StackVersion) -> ComposeResult<Value> {
 }
 
 fn version_of(file: String) -> StackVersion {
-    let mut version = StackVersion::default();
+    let mut version = StackVersion { format: VersionFormat::Swarm, ..StackVersion::default() };
     version.files.insert("compose.yaml".to_owned(), file);
     for name in ["a.env", "b.env", "c.env", "html/index.html", "password.txt", "page.html"] {
         version.files.insert(name.to_owned(), "ONE=1".to_owned());
@@ -83,10 +80,10 @@ fn version_of(file: String) -> StackVersion {
 }
 
 /// The version of the case with this description: a service's fields, a file, or a stored stack.
-/// The prefix `compose` gives it Compose semantics.
+/// Without the prefix `compose`, it was deployed with Swarm semantics.
 fn case(description: &str) -> StackVersion {
     if let Some(rest) = description.strip_prefix("compose ") {
-        return StackVersion { semantics: Semantics::Compose, ..case(rest) };
+        return StackVersion { format: VersionFormat::Current, ..case(rest) };
     }
     if let Some(fields) = description.strip_prefix('{') {
         return version_of(format!("services:\n  web: {{image: a, {fields}{DECLARATIONS}"));

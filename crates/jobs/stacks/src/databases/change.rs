@@ -8,7 +8,7 @@ use pontoon_model::grant::{self, Grants};
 use pontoon_model::stack::{ANNOTATION_CHANGED_BY, DeploymentPhase, StackName};
 use pontoon_model::status::Status;
 use pontoon_stack_types::{
-    Adjustment, ImageRequest, Semantics, Stack, StackControls, StackDeployment, StackVersion,
+    Adjustment, ImageRequest, Stack, StackControls, StackDeployment, StackVersion,
 };
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -128,10 +128,6 @@ impl DatabaseChange<'_> {
         let mut stack = Stack::default();
         stack.metadata.namespace = Some(self.stack.namespace.clone());
         stack.metadata.name = Some(self.stack.name.clone());
-        stack.spec.version.extends_env_file = true;
-        if self.host.reader.check_compose(self.stack).is_ok() {
-            stack.spec.version.semantics = Semantics::Compose;
-        }
         StackDatabases::new(stack, &[])
     }
 
@@ -235,12 +231,11 @@ fn base_version(found: &StackDatabases) -> StackVersion {
     }
 
     let mut version = StackVersion {
-        semantics: asked.semantics,
+        format: asked.format,
         compose_files: asked.compose_files.clone(),
         env_files: asked.env_files.clone(),
         profiles: asked.profiles.clone(),
         build_args: asked.build_args.clone(),
-        extends_env_file: asked.extends_env_file,
         app: asked.app.clone(),
         stopped: asked.stopped,
         ..StackVersion::default()

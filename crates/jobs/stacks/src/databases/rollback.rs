@@ -78,7 +78,6 @@ fn with_passwords(
             target.controls.kept_variables.insert(variable.clone());
         }
         target.variables.insert(variable, value);
-        target.extends_env_file |= current.extends_env_file;
     }
     reverted(&running, &list(name, &target).ok()?).is_empty().then_some(target)
 }

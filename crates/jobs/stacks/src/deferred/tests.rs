@@ -1,7 +1,7 @@
 //! What an upgrade of the cluster does to the services that the last release has deployed.
 
 use pontoon_compose::DeploymentInputs;
-use pontoon_stack_types::{Semantics, StackVersion};
+use pontoon_stack_types::StackVersion;
 
 use super::*;
 use crate::dependents::follow_dependencies;
@@ -16,11 +16,11 @@ const SHOP: &str = "
 
 pub(crate) fn version(services: &str) -> StackVersion {
     let files = [("compose.yaml".to_owned(), format!("services: {services}"))].into();
-    StackVersion { files, semantics: Semantics::Compose, ..StackVersion::default() }
+    StackVersion { files, ..StackVersion::default() }
 }
 
 pub(crate) fn render(stack: &str, version: &StackVersion) -> DesiredStack {
-    let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
+    let inputs = DeploymentInputs::default();
     DesiredStack::of(&StackName::new("default", stack), version, &inputs).unwrap()
 }
 

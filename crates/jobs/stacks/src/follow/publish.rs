@@ -97,6 +97,10 @@ impl Publication<'_> {
     fn version_after(&self, present: &StackVersion) -> StackVersion {
         let mut version =
             StackVersion { stopped: present.stopped, ..self.version.inheriting(present) };
+        if !present.format.is_swarm() {
+            // The stack may have been migrated during the build.
+            version.format = present.format;
+        }
         let is_running = version.commit == present.commit
             || self.known.is_some_and(|known| has_accepted(known, &version.commit));
         if let Some(update) = self.update().filter(|_| is_running) {

@@ -14,8 +14,8 @@ use pontoon_local_volumes::host::HostPath;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::stack_volumes::{Pin, Pins};
 use pontoon_services::mounted::{Mounted, constraints};
+use pontoon_stack_types::Takeover;
 use pontoon_stack_types::plan::{PlannedAction, PlannedChange, PlannedKind};
-use pontoon_stack_types::{Semantics, Takeover};
 
 use super::Facts;
 use super::needs::{HostNeeds, running_nodes};
@@ -31,10 +31,6 @@ pub(super) struct Locations {
     /// The node of each path that a service writes to.
     data: BTreeMap<String, String>,
     pub warnings: Vec<String>,
-    /// Whether a service needs no pin, because it runs on several nodes.
-    pub has_spread: bool,
-    /// Whether a service has no pin yet, because the node of its data is unknown.
-    pub has_unknown: bool,
 }
 
 impl Locations {
@@ -70,6 +66,12 @@ fn prefer(nodes: &mut Nodes, preferred: &Nodes) -> bool {
     let has_any = !nodes.is_disjoint(preferred);
     nodes.retain(|node| !has_any || preferred.contains(node));
     has_any
+}
+
+/// A Swarm service, as in a rollback to an old deployment, gets no new directories, and is only
+/// pinned where its data is certain to be.
+fn is_swarm(service: &DesiredService) -> bool {
+    service.spec.container.compose.is_none()
 }
 
 /// What a service had before this deployment.
@@ -134,10 +136,6 @@ impl Locator<'_> {
             found.pins.extend(pin.map(|pin| (step.spec.name.clone(), pin)));
         }
         Ok(found)
-    }
-
-    fn is_compose(&self) -> bool {
-        self.desired.semantics == Semantics::Compose
     }
 
     fn needs(&self, service: &AppService) -> HostNeeds {
@@ -206,19 +204,17 @@ impl Locator<'_> {
         let past = self.past(&service.spec, needs);
         let allowed = self.allowed_nodes(&service.spec);
         if self.is_spread(&service.spec, &past) {
-            for path in needs.paths().filter(|_| self.is_compose()) {
+            for path in needs.paths().filter(|_| !is_swarm(service)) {
                 let lacking = &self.nodes_with(path, |it| it.missing > 0) & &allowed;
                 found.created.extend(lacking.into_iter().map(|node| (path.clone(), node)));
             }
-            found.has_spread = true;
             return Ok(());
         }
 
         let is_certain = !past.pin.data.is_empty()
             || (!past.running.is_empty() && service.spec.mode.tasks_at_once() == Some(1))
             || allowed.iter().all(|node| self.facts.contains_key(node));
-        if !is_certain && !self.is_compose() {
-            found.has_unknown = true;
+        if !is_certain && is_swarm(service) {
             return Ok(());
         }
         self.pin_service(service, needs, past, allowed, found)
@@ -249,7 +245,7 @@ impl Locator<'_> {
             .paths()
             .filter(|path| !is_settled || !(is_known(path) || written.contains(*path)));
         for path in new_paths {
-            self.follow_path(path, &allowed, &mut nodes, found)?;
+            self.follow_path(service, path, &allowed, &mut nodes, found)?;
         }
         for address in &needs.addresses {
             nodes.retain(|node| {
@@ -274,7 +270,7 @@ impl Locator<'_> {
         let missing = Vec::from_iter(
             needs.paths().filter(|path| self.path(node, path).is_some_and(|it| it.missing > 0)),
         );
-        if self.is_compose() {
+        if !is_swarm(service) {
             if let Some(path) =
                 missing.iter().find(|path| is_known(path) && earlier.nodes.contains(node))
             {
@@ -285,7 +281,6 @@ impl Locator<'_> {
             }
             found.created.extend(missing.into_iter().map(|path| (path.clone(), node.clone())));
         } else if !is_settled && (!missing.is_empty() || !self.facts.contains_key(node)) {
-            found.has_unknown = true;
             return Ok(());
         }
         found.data.extend(needs.written.iter().map(|path| (path.clone(), node.clone())));
@@ -302,6 +297,7 @@ impl Locator<'_> {
     /// Narrows the nodes to those that have a path's files.
     fn follow_path(
         &self,
+        service: &DesiredService,
         path: &str,
         allowed: &Nodes,
         nodes: &mut Nodes,
@@ -314,7 +310,7 @@ impl Locator<'_> {
         let has_data = prefer(nodes, &with_data);
         let has_writer = prefer(nodes, &found.writers(path));
         let exists = prefer(nodes, &self.nodes_with(path, |it| it.missing == 0));
-        if has_data || !self.is_compose() {
+        if has_data || is_swarm(service) {
             return Ok(());
         }
         if !with_data.is_empty() {

@@ -10,7 +10,7 @@ use pontoon_compose::DesiredStack;
 use pontoon_controllers::volumes::{nodes_meeting, records_named};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_services::mounted::{Mounted, constraints};
-use pontoon_stack_types::{Semantics, Takeover};
+use pontoon_stack_types::Takeover;
 
 use super::{Facts, HostNeeds};
 
@@ -39,7 +39,7 @@ pub(super) fn external_volumes(
     takeover: Option<&Takeover>,
     cache: &Cache,
 ) -> Vec<String> {
-    if desired.semantics != Semantics::Compose || desired.name.namespace != NAMESPACE_DEFAULT {
+    if desired.name.namespace != NAMESPACE_DEFAULT {
         return Vec::new();
     }
     let mounted = desired.services.iter().flat_map(|service| Mounted::all(&service.spec));

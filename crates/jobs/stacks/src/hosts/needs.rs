@@ -25,7 +25,7 @@ pub(crate) struct HostNeeds {
 }
 
 impl HostNeeds {
-    /// With Swarm semantics, only data pins a service.
+    /// Only data pins a Swarm service.
     pub(crate) fn of(service: &AppService) -> Self {
         let addresses = service.bound_ports().map(|port| port.address).collect();
         let containers = service.containers().filter(|container| container.compose.is_some());

@@ -1,7 +1,6 @@
 //! External networks. A plain `docker network create` makes a bridge on one node, but services need
-//! an overlay network. So with Compose semantics, the first stack that uses such a bridge creates
-//! an
-//! overlay network of that name. It belongs to no stack.
+//! an overlay network. So the first stack that uses such a bridge creates an overlay network of
+//! that name. It belongs to no stack.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -17,7 +16,7 @@ use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::networks::{DRIVER_BRIDGE, DRIVER_OVERLAY, OverlayNetwork};
 use pontoon_model::resource::NETWORKS;
 use pontoon_model::stack::ContainerEngine;
-use pontoon_stack_types::{Semantics, Takeover};
+use pontoon_stack_types::Takeover;
 use pontoon_volumes::Hosts;
 
 use super::Facts;
@@ -37,8 +36,7 @@ pub(super) struct SharedNetwork {
 pub(super) fn missing(desired: &DesiredStack, cache: &Cache) -> BTreeSet<String> {
     let existing = InNamespace { cache, namespace: &desired.name.namespace };
     let is_missing = |name: &String| {
-        desired.semantics == Semantics::Compose
-            && !builtin::is_reserved(name)
+        !builtin::is_reserved(name)
             && !desired.has_object(ReferenceKind::Network, &object_name(name))
             && existing.find(ReferenceKind::Network, name).is_none()
     };

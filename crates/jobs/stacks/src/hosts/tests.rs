@@ -3,7 +3,6 @@
 use pontoon_cache::Cache;
 use pontoon_local_volumes::host::HostPath;
 use pontoon_model::resource::NODES;
-use pontoon_stack_types::Semantics;
 
 use super::*;
 use crate::needs::tests::{cache_with, desired, insert};
@@ -45,8 +44,7 @@ fn facts_of(node: &str, state: State) -> Option<(String, HostFacts)> {
 
 fn locate(source: &str, [a, b]: [State; 2], earlier: &Pins) -> Result<Locations, String> {
     let file = format!("services: {{db: {{image: pg, volumes: ['{source}:/data']}}}}");
-    let mut desired = desired("default", "shop", &file);
-    desired.semantics = Semantics::Compose;
+    let desired = desired("default", "shop", &file);
     let facts = &facts_of("a", a).into_iter().chain(facts_of("b", b)).collect();
     Locator { desired: &desired, present: &[], earlier, facts, takeover: None, cache: &cluster() }
         .locate()
@@ -110,8 +108,7 @@ fn system_paths_and_sockets_pin_nothing() {
 
 #[test]
 fn a_service_goes_to_the_nodes_with_its_device() {
-    let mut desired = desired("default", "shop", "services: {hub: {image: a, devices: [/dev/zb]}}");
-    desired.services[0].spec.container.compose = Some(Box::default());
+    let desired = desired("default", "shop", "services: {hub: {image: a, devices: [/dev/zb]}}");
     let cache = &cluster();
 
     for ([a, b], expected, warnings) in [
@@ -141,8 +138,7 @@ fn a_service_goes_to_the_nodes_with_its_device() {
 fn a_missing_external_volume_causes_a_warning() {
     let file = "services: {db: {image: a, volumes: ['own:/a', 'old:/b', /c]}}\n\
                 volumes: {own: {}, old: {external: true}}";
-    let mut desired = desired("default", "shop", file);
-    desired.semantics = Semantics::Compose;
+    let desired = desired("default", "shop", file);
     assert_eq!(
         missing::external_volumes(&desired, None, &cluster()),
         ["no node has the external volume old, so it starts empty"]

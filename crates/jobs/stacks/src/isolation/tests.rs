@@ -18,7 +18,7 @@ pub(crate) fn isolated(file: &str) -> DesiredStack {
     let files = [("compose.yaml".to_owned(), file.to_owned())].into();
     let version = StackVersion { files, preview: Some(preview.clone()), ..StackVersion::default() };
 
-    let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
+    let inputs = DeploymentInputs::default();
     let mut desired =
         DesiredStack::of(&StackName::new("default", "shop-a"), &version, &inputs).unwrap();
     isolate(&mut desired, &preview).unwrap();

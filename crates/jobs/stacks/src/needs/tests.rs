@@ -4,7 +4,7 @@ use pontoon_cache::ClusterSettings;
 use pontoon_compose::DeploymentInputs;
 use pontoon_docker_types::id;
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, STACKS};
-use pontoon_stack_types::StackVersion;
+use pontoon_stack_types::{StackVersion, VersionFormat};
 use serde_json::json;
 
 use super::*;
@@ -12,8 +12,16 @@ use super::*;
 pub(crate) fn desired(namespace: &str, name: &str, file: &str) -> DesiredStack {
     let files = [("compose.yaml".to_owned(), file.to_owned())].into();
     let version = StackVersion { files, ..StackVersion::default() };
-    let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
+    let inputs = DeploymentInputs::default();
     DesiredStack::of(&StackName::new(namespace, name), &version, &inputs).unwrap()
+}
+
+/// The stack `shop`, as an earlier release deployed it with Swarm semantics.
+pub(crate) fn with_swarm_form(file: &str) -> DesiredStack {
+    let files = [("compose.yaml".to_owned(), file.to_owned())].into();
+    let version = StackVersion { files, format: VersionFormat::Swarm, ..StackVersion::default() };
+    let inputs = DeploymentInputs::default();
+    DesiredStack::of(&StackName::new("default", "shop"), &version, &inputs).unwrap()
 }
 
 /// Returns the object's ID in Docker.

@@ -6,7 +6,7 @@ use std::path::Path;
 use pontoon_model::stack::is_generated_recipe;
 use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_stack_types::rollback::has_same_source;
-use pontoon_stack_types::{ProjectOrigin, Semantics, StackVersion};
+use pontoon_stack_types::{ProjectOrigin, StackVersion};
 
 use super::{LINES_MAX, Transition, cut};
 
@@ -81,15 +81,6 @@ pub(super) fn uncommitted(transition: &Transition<'_>) -> Option<PlannedChange> 
     let detail = "with uncommitted changes";
     (new.has_uncommitted_changes() && !is_running)
         .then(|| PlannedChange::new(PlannedAction::Change, PlannedKind::Source, &name, detail))
-}
-
-pub(super) fn semantics(transition: &Transition<'_>) -> Option<PlannedChange> {
-    let detail = match (transition.old?.semantics, transition.new.semantics) {
-        (Semantics::Swarm, Semantics::Compose) => "from Swarm to Compose",
-        (Semantics::Compose, Semantics::Swarm) => "from Compose back to Swarm",
-        _ => return None,
-    };
-    Some(PlannedChange::new(PlannedAction::Change, PlannedKind::Source, "semantics", detail))
 }
 
 /// Another project would get the stack, with its variables and volumes, and drop its sites. Either

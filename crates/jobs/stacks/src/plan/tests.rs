@@ -6,7 +6,7 @@ use pontoon_docker_types::names::object_name;
 use pontoon_model::resource::{INGRESSES, PODS, SERVICES};
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::previews::Preview;
-use pontoon_stack_types::{Adjustment, ProjectOrigin, ProjectVolume, Semantics};
+use pontoon_stack_types::{Adjustment, ProjectOrigin, ProjectVolume};
 use serde_json::json;
 
 use super::*;
@@ -18,7 +18,7 @@ fn version(services: &str) -> StackVersion {
 }
 
 fn objects(version: &StackVersion) -> DesiredStack {
-    let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
+    let inputs = DeploymentInputs::default();
     DesiredStack::of(&StackName::new("default", "shop"), version, &inputs).unwrap()
 }
 
@@ -194,9 +194,8 @@ fn a_loopback_port_has_one_user_on_each_node() {
     for (port, scale, expected) in
         [(81, 1, "port=127.0.0.1:81"), (82, 1, ""), (82, 2, "port=127.0.0.1:82")]
     {
-        let mut new =
+        let new =
             version(&format!("web: {{image: a, scale: {scale}, ports: ['127.0.0.1:{port}:80']}}"));
-        new.semantics = Semantics::Compose;
         assert_eq!(harms(&plan_in(&cache, None, &new)), expected);
     }
 }
@@ -204,7 +203,7 @@ fn a_loopback_port_has_one_user_on_each_node() {
 fn with_upload(services: &str) -> StackVersion {
     let record = ProjectVolume { upload: "1".to_owned(), bytes: 9, ..ProjectVolume::default() };
     let project_volumes = [("db".to_owned(), record)].into();
-    StackVersion { semantics: Semantics::Compose, project_volumes, ..version(services) }
+    StackVersion { project_volumes, ..version(services) }
 }
 
 #[test]

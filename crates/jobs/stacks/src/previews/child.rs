@@ -135,7 +135,6 @@ impl NewPreview<'_> {
                 .collect(),
             app: parent.app.as_ref().map(|app| self.app(app, &preview)),
             preview: Some(preview),
-            semantics: parent.semantics,
             ..StackVersion::default()
         }
     }

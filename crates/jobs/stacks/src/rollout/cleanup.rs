@@ -19,6 +19,7 @@ use pontoon_services::{FoundService, named, previous, workloads_in};
 
 use crate::account::Account;
 use crate::needs::{own_name, workloads_of};
+use crate::volumes::present_specs;
 
 /// Removes the jobs of steps, also those that still run.
 pub(crate) async fn remove_steps(account: &Account<'_>, report: &StackReporter<'_>) {
@@ -176,13 +177,22 @@ fn user_of(object: &CachedObject, namespace: &str, cache: &Cache) -> Option<Stri
     workloads_in(cache, Some(namespace)).find(uses).map(|workload| own_name(workload).to_owned())
 }
 
+/// Whether a rollout moves the environment variables of a Swarm service into a Secret.
+pub(crate) fn moves_variables(desired: &DesiredStack, cache: &Cache) -> bool {
+    present_specs(desired, cache).iter().any(|old| {
+        let new = desired.services.iter().find(|new| new.spec.name == old.name);
+        old.container.compose.is_none()
+            && old.container.variables_secret.is_none()
+            && new.is_some_and(|new| new.spec.container.variables_secret.is_some())
+    })
+}
+
 /// Deletes the earlier revisions of the stack's workloads, which have variables in plain text.
-/// Returns whether all are gone.
 pub(crate) async fn forget_revisions(
     account: &Account<'_>,
     desired: &DesiredStack,
     report: &StackReporter<'_>,
-) -> bool {
+) {
     for name in idle_services(desired, &account.access.view.read()) {
         let why =
             "its profile is disabled, so its existing environment variables stay in plain text";
@@ -190,14 +200,11 @@ pub(crate) async fn forget_revisions(
     }
 
     let revisions = old_revisions(account.stack, &account.access.view.read());
-    let mut is_complete = true;
     for revision in &revisions {
         if let Err(why) = delete(account, "revision", revision).await {
             report(StackEvent::Notice(format!("remove {}: {why}", revision.meta().name)));
-            is_complete = false;
         }
     }
-    is_complete
 }
 
 /// The existing services that a version does not deploy.

@@ -11,9 +11,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pontoon_build_wire::{COMPOSE_VARIABLES, ProjectClient};
-use pontoon_compose::{
-    DetailedListing, FileListing, ProjectFiles, VariableLookups, copied_entries,
-};
+use pontoon_compose::{DetailedListing, ProjectFiles, VariableLookups, copied_entries};
 use pontoon_model::docker::CopiedEntries;
 
 /// A client cuts off a longer file.
@@ -102,12 +100,6 @@ impl ProjectFiles for ClientTree {
             }
             content => content.map_err(missing_for_now),
         }
-    }
-
-    fn list(&self, directory: &Path, skipped: &[PathBuf]) -> io::Result<FileListing> {
-        let listing = self.client.list(directory, skipped).map_err(missing_for_now)?;
-        self.listed.lock().insert(directory.to_owned());
-        Ok(listing)
     }
 
     fn describe(&self, path: &Path, skipped: &[PathBuf]) -> io::Result<DetailedListing> {

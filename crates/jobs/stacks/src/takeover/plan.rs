@@ -16,8 +16,8 @@ use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::stack::{ContainerEngine, OriginalContainer, OriginalMount};
 use pontoon_model::stack_volumes::is_system_path;
 use pontoon_services::mounted::{Mounted, Storage, constraints};
+use pontoon_stack_types::Takeover;
 use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
-use pontoon_stack_types::{Semantics, Takeover};
 
 use crate::hosts::Facts;
 use crate::volumes::list;
@@ -266,17 +266,11 @@ pub(crate) fn check_writers(
     present: &[AppService],
     takeover: Option<&Takeover>,
     facts: &Facts,
-    cache: &Cache,
 ) -> Result<(), String> {
     let new = new_data(desired, present);
     let repository = |image: &str| image.parse::<ImageReference>().ok().map(|image| image.name());
-    // With Swarm semantics, only a certain second writer stops a deployment.
-    let is_strict = desired.semantics == Semantics::Compose && !new.is_empty();
-    let usable = BTreeSet::from_iter(
-        new.iter().flat_map(|(service, _)| nodes_meeting(cache, constraints(service))),
-    );
-    for (node, facts) in facts.iter().filter(|(node, _)| is_strict || usable.contains(*node)) {
-        if let Some(why) = facts.engine_error.as_ref().filter(|_| is_strict) {
+    for (node, facts) in facts.iter().filter(|_| !new.is_empty()) {
+        if let Some(why) = &facts.engine_error {
             return Err(format!(
                 "cannot list the containers on node {node}, which may have this data: {why}"
             ));

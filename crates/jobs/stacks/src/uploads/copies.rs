@@ -109,7 +109,7 @@ mod tests {
     use pontoon_model::names::LABEL_DOCKER_SERVICE;
     use pontoon_model::resource::PODS;
     use pontoon_model::stack::StackName;
-    use pontoon_stack_types::{Semantics, StackVersion};
+    use pontoon_stack_types::StackVersion;
     use serde_json::json;
 
     use super::*;
@@ -133,7 +133,7 @@ volumes: {data: {}}";
         fs::set_permissions(root.path().join("key"), Permissions::from_mode(0o600)).unwrap();
 
         let options = ProjectOptions { directory: root.path().into(), ..ProjectOptions::default() };
-        let earlier = StackVersion { semantics: Semantics::Compose, ..StackVersion::default() };
+        let earlier = StackVersion::default();
         snapshot(&StackName::new("default", "shop"), &options, &LocalFiles, &earlier).unwrap().1
     }
 

@@ -65,8 +65,8 @@ pub(super) fn has_all_replicas(spec: &AppService) -> bool {
     spec.marks.volume_group.as_ref().is_some_and(|group| group.all_replicas)
 }
 
-/// Whether all replicas share the volumes of a group with this many services. With Swarm semantics,
-/// those of a service that has its volumes to itself are spread.
+/// Whether all replicas share the volumes of a group with this many services. Those of a Swarm
+/// service that has its volumes to itself are spread.
 pub(super) fn keeps_replicas_together(spec: &AppService, services: usize) -> bool {
     spec.fits_one_node() && (services > 1 || spec.container.compose.is_some())
 }

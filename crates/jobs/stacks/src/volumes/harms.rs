@@ -176,7 +176,7 @@ fn has_same_program(old: &AppService, new: &AppService) -> bool {
     program(old) == program(new)
 }
 
-fn has_copy_at(service: &AppService, target: &str) -> bool {
+pub(crate) fn has_copy_at(service: &AppService, target: &str) -> bool {
     service.containers().any(|container| {
         container.directories.iter().any(|directory| directory.target == target)
             || container.config.secrets.iter().any(|secret| secret.file.name == target)

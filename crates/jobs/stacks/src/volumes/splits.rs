@@ -9,6 +9,16 @@ use pontoon_stack_types::plan::Harm;
 use super::mounted::{Mounted, Storage, constraints};
 use super::{groups, on_nodes};
 
+/// Whether a stack's service replaces the replicas of a Swarm service, which had a volume per node.
+fn was_spread_by_swarm(old: Option<&AppService>, new: &AppService) -> bool {
+    let is_spread = |old: &AppService| {
+        old.container.compose.is_none()
+            && old.mode.tasks_at_once() != Some(1)
+            && !groups::has_all_replicas(old)
+    };
+    new.container.compose.is_some() && old.is_some_and(is_spread)
+}
+
 pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache) -> Vec<Harm> {
     let namespace = &desired.name.namespace;
     let mut harms = Vec::new();
@@ -37,13 +47,19 @@ pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache
                      lose files; first export each node's files with `pontoon volume export \
                      {name}@NODE`, and merge them"
                 )
+            } else if nodes.len() > 1 && is_together && was_spread_by_swarm(old, spec) {
+                format!(
+                    "the volume {name} has different files {place}, but all replicas of {user} \
+                     would now use the files on one node; first export each node's files with \
+                     `pontoon volume export {name}@NODE`, and merge them"
+                )
             } else if nodes.len() == 1
                 && was_together
                 && !is_together
                 && !nodes_meeting(cache, constraints(spec)).is_subset(&nodes)
             {
                 let advice = if spec.fits_one_node() {
-                    "deploy with --compose-semantics"
+                    "first deploy a change to the stack's files"
                 } else {
                     "don't spread them"
                 };

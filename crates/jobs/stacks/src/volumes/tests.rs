@@ -12,7 +12,7 @@ use pontoon_services::left_data;
 use serde_json::json;
 
 use super::*;
-use crate::needs::tests::{cache_with, desired, insert};
+use crate::needs::tests::{cache_with, desired, insert, with_swarm_form};
 
 /// The volume for `/data` of the service `db`. If this name changes, an upgrade loses the data.
 const UNNAMED: &str = "shop_db-data-8c18e7-1";
@@ -341,10 +341,33 @@ fn replicas(count: u32) -> String {
     format!("db: {{image: app, volumes: ['x:/data'], deploy: {{replicas: {count}}}}}")
 }
 
+fn swarm_replicas(count: u32) -> DesiredStack {
+    with_swarm_form(&format!("services: {{{}}}\nvolumes: {{x: {{}}}}", replicas(count)))
+}
+
+/// The replicas of a Swarm service, with their volume on these nodes.
+fn swarm_cluster(count: u32, nodes: &[&str]) -> Cache {
+    let mut cache = cache_with(&[&completed(swarm_replicas(count), &cache_with(&[]))]);
+    for node in ["a", "b"] {
+        insert(&mut cache, NODES, json!({"metadata": {"name": node}}));
+    }
+    for node in nodes {
+        add_record(&mut cache, "shop_x", node, "shop_db");
+    }
+    cache
+}
+
 #[test]
-fn more_replicas_would_split_a_volume() {
-    let cache = cluster(&replicas(1));
-    assert_eq!(harmed(&completed(stack(&replicas(1)), &cache), &cache), "");
+fn more_replicas_of_a_swarm_service_would_split_a_volume() {
+    let cache = swarm_cluster(1, &["a"]);
+    assert_eq!(harmed(&completed(swarm_replicas(2), &cache), &cache), "split=shop_x");
+    assert_eq!(harmed(&completed(stack(&replicas(2)), &cache), &cache), "");
+}
+
+#[test]
+fn replacing_a_swarm_service_would_leave_a_part_behind() {
+    let cache = swarm_cluster(2, &["a", "b"]);
+    assert_eq!(harmed(&completed(swarm_replicas(2), &cache), &cache), "");
     assert_eq!(harmed(&completed(stack(&replicas(2)), &cache), &cache), "split=shop_x");
 }
 

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::previews::Preview;
 use pontoon_stack_types::requests::{ProjectChoice, ProjectScan, ScanOrder, VersionOrder};
-use pontoon_stack_types::{Stack, StackSpec, StackVersion};
+use pontoon_stack_types::{Stack, StackVersion};
 use serde_json::json;
 
 use super::settings;
@@ -62,11 +62,9 @@ pub(super) fn share(
 pub(super) async fn scan(
     files: &mut SharedFiles<'_>,
     stack: &StackName,
-    spec: &StackSpec,
     options: &DeployOptions,
 ) -> anyhow::Result<ProjectScan> {
-    let semantics = super::semantics(spec, options);
-    let mut settings = StackVersion { semantics, ..StackVersion::default() };
+    let mut settings = StackVersion::default();
     settings::update_version(&mut settings, options);
     // A preview reads no `.env` unless it is named, so neither does its scan.
     settings.preview = options.preview.is_some().then(Preview::default);
@@ -96,7 +94,7 @@ pub(super) async fn confine_root(
     // The default files can be those of another stack, such as production's beside staging's.
     files.local.forget_requested_paths();
     let scan = match has_project && !has_stored_selection(order, options)? {
-        true => scan(files, &client.id(), &stack.spec, options).await?,
+        true => scan(files, &client.id(), options).await?,
         false => ProjectScan::default(),
     };
     let named = named_paths(options, has_project);

@@ -38,15 +38,10 @@ pub(super) async fn follow(
 ) -> anyhow::Result<Option<Stack>> {
     let (client, given) = (deployer.client, &options.repository);
     let present = client.find_whole().await?.unwrap_or_default();
-    let mut git = source(&present.known.spec, options, url)?;
-    git.compose_semantics |= options.compose_semantics;
+    let git = source(&present.known.spec, options, url)?;
     let credentials = credentials(given)?;
     CommitReview::new(deployer, options).check_repository(&git).await?;
-    let semantics = super::semantics(&present.known.spec, options);
     let edit = |spec: &mut StackSpec| {
-        if !spec.version.has_source() {
-            spec.version.semantics = semantics;
-        }
         if options.reset.contains(&KeptOption::Shell) {
             spec.version.environment.clear();
         }

@@ -17,7 +17,7 @@ fn version(file: &str, value: &str) -> StackVersion {
 }
 
 fn desired_in(namespace: &str, version: &StackVersion) -> Result<DesiredStack, ComposeError> {
-    let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
+    let inputs = DeploymentInputs::default();
     DesiredStack::of(&StackName::new(namespace, "shop"), version, &inputs)
 }
 

@@ -2,7 +2,7 @@
 
 use pontoon_compose::DeploymentInputs;
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::{Semantics, StackVersion};
+use pontoon_stack_types::StackVersion;
 
 use super::*;
 use crate::needs::tests::cache_with;
@@ -13,10 +13,9 @@ fn stack(service: &str) -> DesiredStack {
     let version = StackVersion {
         files: [("compose.yaml".to_owned(), format!("services: {{db: {{{service}}}}}"))].into(),
         variables: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
-        semantics: Semantics::Compose,
         ..StackVersion::default()
     };
-    let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
+    let inputs = DeploymentInputs::default();
     DesiredStack::of(&StackName::new("default", "shop"), &version, &inputs).unwrap()
 }
 

@@ -15,7 +15,7 @@ fn deployment(words: &str) -> StackDeployment {
     let (user, id) = words[0].split_once('@').unwrap();
     let file = if has("web.env") { "web.env" } else { ".env" };
 
-    let mut version = StackVersion { extends_env_file: true, ..StackVersion::default() };
+    let mut version = StackVersion::default();
     let compose = format!(
         "services: {{web: {{image: a, env_file: [{{path: {file}, required: false}}], user: '${{A:-}}'}}}}"
     );

@@ -6,7 +6,7 @@ use pontoon_cache::Key;
 use pontoon_compose::{DeploymentInputs, DesiredStack, LocalFiles, ProjectOptions, snapshot};
 use pontoon_model::resource::STACKS;
 use pontoon_stack_types::previews::Preview;
-use pontoon_stack_types::{Checkout, ProjectOrigin, Semantics};
+use pontoon_stack_types::{Checkout, ProjectOrigin};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -31,7 +31,7 @@ impl Deployed {
         let project = directory.display().to_string();
         let files = vec![file.file_name().unwrap().into()];
         let options = ProjectOptions { directory, files, ..ProjectOptions::default() };
-        let earlier = StackVersion { semantics: Semantics::Compose, ..StackVersion::default() };
+        let earlier = StackVersion::default();
         let name = StackName::new("default", name);
         let (_, mut version) = snapshot(&name, &options, &LocalFiles, &earlier).unwrap();
 
@@ -51,7 +51,7 @@ impl Deployed {
     }
 
     fn desired(&self) -> DesiredStack {
-        let inputs = DeploymentInputs { hides_variables: true, ..DeploymentInputs::default() };
+        let inputs = DeploymentInputs::default();
         DesiredStack::of(&self.name, &self.version, &inputs).unwrap()
     }
 
