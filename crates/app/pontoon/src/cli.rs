@@ -88,7 +88,9 @@ impl Cli {
     /// started often, and building the parser of all commands would take most of its time. So it
     /// has its own parser, with the full one as the fallback.
     pub(crate) fn read() -> Self {
-        let arguments: Vec<OsString> = std::env::args_os().collect();
+        let mut arguments: Vec<OsString> = std::env::args_os().collect();
+        let saved = std::env::var(environment::OPTIONS).unwrap_or_default();
+        crate::command::drop_removed_flags(&mut arguments, &saved);
         Self::parse_hello(&arguments).unwrap_or_else(|| {
             help::parse(&arguments).unwrap_or_else(|error| hints::explain(error, &arguments).exit())
         })

@@ -33,6 +33,7 @@ use clap::CommandFactory;
 use pontoon_client::cli::{BackupCommand, BackupOptions, ClientCommand, ClusterChoice};
 use pontoon_client::command::{dial_stdio, licenses, new_file, print_completion, resolver, secret};
 
+pub(crate) use self::install::drop_removed_flags;
 use crate::cli::{Cli, CliCommand};
 use crate::client::{DaemonClient, suggest_ssh};
 

@@ -5,6 +5,7 @@ mod context;
 mod limited_writers;
 mod load_balancer_annotations;
 mod node_ports;
+mod removed_settings;
 mod runner;
 mod stack_apps;
 mod stack_grants;
@@ -29,6 +30,7 @@ pub const MIGRATIONS: &[Migration] = &[
     traefik_ingresses::MIGRATION,
     load_balancer_annotations::MIGRATION,
     stack_apps::MIGRATION,
+    removed_settings::MIGRATION,
 ];
 
 /// One change of the stored format. It must be idempotent, because it can be interrupted at any

@@ -47,7 +47,7 @@ pub(crate) enum AuditLevelName {
 pub(crate) enum AuditKeys {
     /// Summarize frequent writes once a minute, with one line for each client and type of request
     Count,
-    /// Log every write on a separate line
+    /// Log every write on a separate line, if you must be able to trace each one
     Each,
 }
 

@@ -73,13 +73,16 @@ pub(crate) struct DaemonOptions {
     /// kubelet's podPidsLimit
     #[arg(long, env = "PONTOON_POD_PIDS_LIMIT", hide_env_values = true, default_value_t = i64::from(DEFAULT_POD_PIDS_LIMIT), value_name = "PIDS", allow_negative_numbers = true, value_parser = pids_limit)]
     pub pod_pids_limit: i64,
-    /// Erase deleted volumes immediately, instead of keeping them for 7 days
+    /// Erase deleted volumes immediately, instead of keeping them for 7 days. Use this if deleted
+    /// data must not be recoverable, or on CI servers
     #[arg(long, env = "PONTOON_ERASE_DELETED_VOLUMES", hide_env_values = true)]
     pub erase_deleted_volumes: bool,
-    /// Run containers without an AppArmor profile
+    /// Run containers without an AppArmor profile. Use this if the server can't load profiles, such
+    /// as inside an LXC container
     #[arg(long, env = "PONTOON_NO_APPARMOR", hide_env_values = true)]
     pub no_apparmor: bool,
-    /// Use only IPv4 for host ports published by Docker containers and Swarm tasks
+    /// Use only IPv4 for host ports published by Docker containers and Swarm tasks. Use this if
+    /// your firewall only covers IPv4, or if your apps must see each client's address
     #[arg(long, env = "PONTOON_NO_IPV6_PORTS", hide_env_values = true)]
     pub no_ipv6_ports: bool,
     /// Make /var/run/docker.sock a symlink to Pontoon's Docker socket. If Docker is using that
@@ -90,8 +93,8 @@ pub(crate) struct DaemonOptions {
     /// effectively have root access. Defaults to `docker` if that group exists
     #[arg(long, value_name = "GROUP", env = "PONTOON_DOCKER_GROUP", hide_env_values = true)]
     pub docker_group: Option<String>,
-    /// Don't rebalance running pods when a node joins or reconnects. Set this option on every
-    /// manager
+    /// Don't rebalance running pods when a node joins or reconnects. Use this if restarts are
+    /// costly, as with long-lived connections or warm caches. Set this option on every manager
     #[arg(long, env = "PONTOON_NO_REBALANCE", hide_env_values = true)]
     pub no_rebalance: bool,
     #[command(flatten)]
@@ -142,7 +145,8 @@ pub(crate) struct EvictionFlags {
     /// Seconds to wait before accepting new pods after running low on memory or disk space
     #[arg(long, env = "PONTOON_EVICTION_PRESSURE_TRANSITION_PERIOD", hide_env_values = true, default_value_t = 300, value_name = "SECONDS", value_parser = seconds)]
     pub eviction_pressure_transition_period: u32,
-    /// Don't evict pods when memory is low. Rely on the kernel's OOM killer instead
+    /// Don't evict pods when memory is low, and rely on the kernel's OOM killer. Use this if swap
+    /// or the ZFS cache makes memory look scarcer than it is
     #[arg(long, env = "PONTOON_NO_MEMORY_EVICTION", hide_env_values = true)]
     pub no_memory_eviction: bool,
 }

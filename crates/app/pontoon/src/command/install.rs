@@ -34,6 +34,7 @@ pub(super) use files::Layout;
 use files::OWN_BINARY;
 pub(super) use remove::uninstall;
 pub(super) use settings::EnvironmentFile;
+pub(crate) use settings::removed_flags::drop_removed_flags;
 
 const NO_SERVICE_MANAGER: &str = "this server does not run systemd or OpenRC. Run `pontoon install \
      --no-start` to install only the files. Then configure your init system to run `pontoon up` at \
@@ -68,7 +69,10 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
     if options.root.is_none() {
         upgrade_checks::run(&EnvironmentFile::read(&layout)?).await?;
     }
-    let settings = settings::update(&layout, global, &Cli::command().get_matches())?;
+    let mut settings = settings::update(&layout, global, &Cli::command().get_matches())?;
+    if options.root.is_none() {
+        settings.finish_migration().await;
+    }
     if starts_service {
         reject_custom_init_script(&layout)?;
     }

@@ -1,5 +1,7 @@
 //! The daemon's options in the service's environment file, which upgrades keep.
 
+pub(super) mod removed_flags;
+
 use std::any::TypeId;
 use std::fs;
 use std::io;
@@ -45,6 +47,7 @@ impl EnvironmentFile {
         if settings.get(OPTIONS).is_none() {
             settings.migrate_unit(&read(&layout.unit(units::DAEMON))?.unwrap_or_default())?;
         }
+        settings.migrate_removed_flags();
         Ok(settings)
     }
 
@@ -80,6 +83,11 @@ impl EnvironmentFile {
             return Ok(());
         };
         let words = split_words(command_line).into_iter().flat_map(|word| self.expand(word));
+        let (removed, words): (Vec<String>, Vec<String>) =
+            words.partition(|word| removed_flags::ALL.contains(&word.as_str()));
+        for flag in removed {
+            self.keep_for_rollback(&flag);
+        }
         let matches = Cli::command().try_get_matches_from(words);
         let is_daemon =
             |matches: &ArgMatches| matches!(matches.subcommand_name(), Some("daemon" | "up"));

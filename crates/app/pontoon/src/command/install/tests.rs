@@ -157,6 +157,9 @@ fn variables_in_a_unit_are_expanded_if_they_are_defined() {
     let start = "ExecStart=/usr/local/bin/pontoon daemon --max-pods=9 $MORE";
     let defined = read(&format!("Environment=\"MORE=--node-name a\"\n{start}")).unwrap();
     assert_eq!(sorted(defined.options()), ["--max-pods=9", "--node-name=a"]);
+    let outdated = read(&format!("Environment=MORE=--bypass-proxy\n{start}")).unwrap();
+    assert_eq!(outdated.options(), ["--max-pods=9"]);
+    assert!(outdated.has_removed_flag("--bypass-proxy"), "a rollback needs it");
     for undefined in [start, "ExecStart=/bin/sh -c 'exec pontoon daemon --max-pods=9'"] {
         let error = read(undefined).unwrap_err().to_string();
         assert!(error.contains("/etc/default/pontoon first, as PONTOON_OPTIONS="), "{error}");

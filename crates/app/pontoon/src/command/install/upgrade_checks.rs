@@ -8,6 +8,7 @@
 //! binary is unpacked, and so repeats those for old nodes, protocols and pods in shell.
 
 mod old_nodes;
+mod removed_options;
 mod this_node;
 
 use anyhow::bail;
@@ -25,6 +26,7 @@ const CHECKS: &[Check] = &[
     |server| old_nodes::check(server).boxed(),
     |server| this_node::check_protocol(server).boxed(),
     |server| this_node::check_pods(server).boxed(),
+    |server| removed_options::check(server).boxed(),
 ];
 
 /// Returns the reasons to refuse the upgrade. Each names what it is about, and says what to do.
