@@ -97,6 +97,10 @@ impl Transition<'_> {
             volumes.retain(|line| {
                 lines.iter().all(|other| (other.kind, &other.name) != (line.kind, &line.name))
             });
+            // The takeover fills these volumes, so they don't start empty.
+            let filled = lines.iter().filter(|line| line.action == PlannedAction::Add);
+            let filled = Vec::from_iter(filled.map(|line| format!("volume={}", line.name)));
+            harms.retain(|harm| takeover.services.is_empty() || !filled.contains(&harm.id));
             volumes.extend(lines);
             harms.extend(own);
         }

@@ -2,8 +2,10 @@
 //!
 //! There are never two writers. The originals lose their restart policies and stop before any data
 //! is copied. If the deployment fails, they start again only after the stack's tasks have ended.
+//! The same goes for [the services of `docker stack deploy`](swarm) that write to the project's paths.
 
 mod plan;
+mod swarm;
 
 use std::time::Duration;
 
@@ -43,14 +45,14 @@ pub(crate) async fn find(
     if !options.may_take_over || desired.is_preview {
         return Ok(None);
     }
-    // A failed takeover removes all services, so there must be none from before.
-    if crate::needs::workloads_of(name, &options.host.view.read()).next().is_some() {
-        return Ok(None);
-    }
     match options.host.objects.get_as::<Stack>(Some(&name.namespace), &name.name).await {
         Ok(stack) if stack.status.current > 0 => return Ok(None),
         Err(status) if !status.is_not_found() => return Err(status.message),
         _ => {}
+    }
+    if crate::needs::workloads_of(name, &options.host.view.read()).next().is_some() {
+        let protocol = options.host.objects.store().protocol();
+        return swarm::find(desired, paths, protocol, &options.host.view.read());
     }
     let mut query = writers_query(desired, &[]);
     query.paths = paths.iter().map(|path| path.source.display().to_string()).collect();
@@ -113,7 +115,7 @@ impl Handoff<'_> {
         changed.map_err(|error| format!("{what}: {}", error.message))
     }
 
-    pub(crate) async fn begin(&self, desired: &DesiredStack) -> Result<(), String> {
+    async fn stop_containers(&self, desired: &DesiredStack) -> Result<(), String> {
         // Against the order of `depends_on`, so that an application stops before its database.
         let mut containers = Vec::from_iter(&self.takeover.containers);
         containers.sort_by_key(|it| {
@@ -125,6 +127,14 @@ impl Handoff<'_> {
                 HostChange::Stop(container.clone()),
             )
             .await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn begin(&self, desired: &DesiredStack) -> Result<(), String> {
+        match self.takeover.services.is_empty() {
+            true => self.stop_containers(desired).await?,
+            false => self.stop_services(desired).await?,
         }
 
         let mut imports = plan::imports(desired, self.takeover, self.id);
@@ -143,6 +153,10 @@ impl Handoff<'_> {
 
     /// Removes the stack's services and the copies, and starts the originals again.
     pub(crate) async fn undo(&self, timeout: Duration) -> Result<(), String> {
+        if !self.takeover.services.is_empty() {
+            self.restore_services(timeout).await?;
+            return self.delete_copies().await;
+        }
         let stack = self.account.stack;
         let removed = rollout::remove_all(self.account).await;
         let has_stopped = || {
@@ -169,7 +183,12 @@ impl Handoff<'_> {
                 .await;
             result = result.and(revived);
         }
-        // The originals make the copies outdated, so the next attempt must not find them.
+        self.delete_copies().await?;
+        result
+    }
+
+    /// The originals make the copies outdated, so the next attempt must not find them.
+    async fn delete_copies(&self) -> Result<(), String> {
         self.change(
             "deleting the copied data".to_owned(),
             HostChange::UndoImports(self.id.to_owned()),
@@ -177,7 +196,7 @@ impl Handoff<'_> {
         .await?;
         let has_none = || !plan::has_imports(self.id, &self.host().view.read());
         wait_until(REPORT_TIMEOUT, has_none).await;
-        result
+        Ok(())
     }
 
     async fn await_record(&self, volume: &str) -> Result<(), String> {

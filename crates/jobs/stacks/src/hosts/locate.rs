@@ -121,7 +121,12 @@ impl Locator<'_> {
             let of_group =
                 linked.iter().find_map(|other| Some(found.pins.get(&other.name)?.nodes.clone()));
             let of_group = of_group.filter(|_| self.volume_nodes(&linked).is_empty());
-            let nodes = self.takeover.map(|it| Nodes::from([it.node.clone()])).or(of_group);
+            // The other services of `docker stack deploy` may have their volumes on other nodes.
+            let takeover = self.takeover.filter(|takeover| {
+                takeover.services.is_empty()
+                    || takeover.containers.iter().any(|it| it.name == service.spec.name)
+            });
+            let nodes = takeover.map(|it| Nodes::from([it.node.clone()])).or(of_group);
             let allowed = || nodes_meeting(self.cache, constraints(&service.spec));
             if let Some(nodes) = nodes.filter(|nodes| !nodes.is_disjoint(&allowed())) {
                 found

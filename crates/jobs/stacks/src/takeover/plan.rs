@@ -109,7 +109,10 @@ pub(crate) fn describe(
             PlannedAction::Remove,
             PlannedKind::Service,
             name,
-            &format!("a container on node {node}; it is stopped, not deleted"),
+            &match takeover.services.is_empty() {
+                true => format!("a container on node {node}; it is stopped, not deleted"),
+                false => format!("a Swarm service on node {node}; it is stopped, then replaced"),
+            },
         )
     };
     let mut lines = Vec::from_iter(running.iter().map(stop));

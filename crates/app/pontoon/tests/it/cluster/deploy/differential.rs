@@ -21,7 +21,7 @@ scenario!(one_node: set_up => [
     names_and_addresses_are_the_same,
     the_start_order_is_the_same,
     a_failed_takeover_restores_the_containers,
-    semantics::a_swarm_stack_keeps_its_semantics_until_it_opts_in,
+    semantics::a_takeover_keeps_what_a_swarm_service_wrote,
     semantics::a_nested_path_keeps_its_data_when_the_stack_is_recreated,
     semantics::a_failed_hook_is_named,
     project_files::copies_are_exact_and_readable,

@@ -1,4 +1,4 @@
-//! Stacks with Compose semantics: uploads, and a comparison with Docker Compose.
+//! Uploads, takeovers, and a comparison with Docker Compose.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
@@ -120,23 +120,33 @@ pub(super) fn an_unhealthy_database_is_reported_and_still_reachable(cluster: &Cl
     cluster.remove("busy");
 }
 
-pub(super) fn a_swarm_stack_keeps_its_semantics_until_it_opts_in(cluster: &Cluster) {
-    let file = NOTES.replace("QUICK", QUICK).replace("./data:/data", "./conf:/conf");
+pub(super) fn a_takeover_keeps_what_a_swarm_service_wrote(cluster: &Cluster) {
+    let file = NOTES.replace("QUICK", QUICK);
     let directory = cluster.write("older", &[("compose.yaml", &file)]).display().to_string();
-    cluster.write("older/conf", &[("app.ini", "one")]);
-    cluster.root(&format!("compose -f {directory}/compose.yaml up"));
-    let write = || exec(cluster, "older_app", "touch /conf/app.ini || printf read-only");
+    cluster.write("older/data", &[("rows", "seed")]);
+    cluster.docker(&format!(
+        "stack deploy --detach --resolve-image never -c {directory}/compose.yaml older"
+    ));
+    let run = |line| cluster.world.pontoon("a", &["exec", "older_app", "--", "sh", "-c", line]);
+    let wait_for_rows = |rows: &str| {
+        wait_until("the service has its rows", || {
+            (run("cat /data/rows").out == rows).then_some(())
+        });
+    };
+    wait_for_rows("seed");
+    run("printf live > /data/rows").expect_ok();
 
-    let deploy = |option| cluster.world.pontoon("a", &["deploy", &directory, "--yes", option]);
-    assert_refused(deploy("--compose-semantics"), &["has running Swarm services"]);
-    for _ in 0..2 {
-        deploy("--no-cache").expect_ok();
-        assert_eq!(write(), "read-only");
-    }
+    cluster.write("older", &[("compose.yaml", &file.replace("sleep 3600", "/absent"))]);
+    let failed = cluster.world.pontoon("a", &["deploy", &directory, "--yes"]);
+    assert_refused(failed, &["restoring the service older_app"]);
+    wait_for_rows("live");
+    run("printf newer > /data/rows").expect_ok();
 
-    let shown = deploy("--compose-semantics").expect_ok().err;
-    assert!(shown.contains("from Swarm to Compose"), "{shown}");
-    assert_eq!(write(), "");
+    cluster.write("older", &[("compose.yaml", &file)]);
+    cluster.root(&format!("deploy {directory} --yes"));
+    wait_for_rows("newer");
+    run("printf volume > /data/rows").expect_ok();
+    assert_eq!(fs::read_to_string(format!("{directory}/data/rows")).unwrap(), "newer");
 }
 
 pub(super) fn a_nested_path_keeps_its_data_when_the_stack_is_recreated(cluster: &Cluster) {
