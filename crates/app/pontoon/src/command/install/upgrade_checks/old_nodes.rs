@@ -4,13 +4,12 @@ use anyhow::Context;
 use pontoon_admin_types::cluster::membership::{MemberList, MemberSummary};
 use pontoon_admin_types::cluster::nodes::{NodeList, NodeSummary};
 use pontoon_config::OLDEST_PROTOCOL;
+use pontoon_model::version::{OLDEST_RELEASE, unsupported_release};
 
 use super::{Server, is_older};
 use crate::command::install::units::SETTINGS;
 use crate::command::upgrade::get_with_timeout;
 
-/// The oldest release that can be in a cluster with this one. It has [`OLDEST_PROTOCOL`].
-const PREVIOUS_RELEASE: &str = "0.6.0";
 const OFFLINE: &str = "upgrade offline, as described in docs/guides/upgrade.md";
 
 pub(super) async fn check(server: &Server) -> anyhow::Result<Vec<String>> {
@@ -36,8 +35,8 @@ fn on_manager(nodes: &[NodeSummary], cluster_protocol: Option<u32>) -> Vec<Strin
     let mut old = Vec::new();
     let mut pinned = Vec::new();
     for node in nodes {
-        let version = node.program.as_deref().unwrap_or_default();
-        if is_older(version, PREVIOUS_RELEASE) {
+        // Unlike the versions in gossip, this one is also known while the node is down.
+        if let Some(version) = node.version.as_deref().and_then(unsupported_release) {
             old.push(format!("{} ({version})", node.name));
         } else if node.protocol.is_some_and(|protocol| protocol < OLDEST_PROTOCOL) {
             pinned.push(node.name.as_str());
@@ -56,7 +55,7 @@ fn on_manager(nodes: &[NodeSummary], cluster_protocol: Option<u32>) -> Vec<Strin
     if reasons.is_empty() && protocol < OLDEST_PROTOCOL {
         reasons.push(format!(
             "the cluster still uses protocol version {protocol}. It switches to {OLDEST_PROTOCOL} \
-             when all managers have run {PREVIOUS_RELEASE} for an hour. Wait for that, or {OFFLINE}"
+             when all managers have run {OLDEST_RELEASE} for an hour. Wait for that, or {OFFLINE}"
         ));
     }
     reasons
@@ -67,7 +66,7 @@ fn on_worker(members: &[MemberSummary]) -> Option<String> {
     let old = members.iter().filter(|member| {
         member.role == "manager"
             && member.status == "alive"
-            && is_older(&member.version, PREVIOUS_RELEASE)
+            && is_older(&member.version, &OLDEST_RELEASE.to_string())
     });
     too_old(&Vec::from_iter(old.map(|member| format!("{} ({})", member.name, member.version))))
 }
@@ -75,8 +74,8 @@ fn on_worker(members: &[MemberSummary]) -> Option<String> {
 fn too_old(nodes: &[String]) -> Option<String> {
     (!nodes.is_empty()).then(|| {
         format!(
-            "these nodes are older than {PREVIOUS_RELEASE}: {}. Upgrade them to \
-             {PREVIOUS_RELEASE} first, or {OFFLINE}",
+            "these nodes are older than {OLDEST_RELEASE}: {}. Upgrade them to \
+             {OLDEST_RELEASE} first, or {OFFLINE}",
             nodes.join(", ")
         )
     })
@@ -84,12 +83,14 @@ fn too_old(nodes: &[String]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::version::kubernetes_version;
+
     use super::*;
 
     fn node(name: &str, version: &str, protocol: u32) -> NodeSummary {
         NodeSummary {
             name: name.to_owned(),
-            program: Some(version.to_owned()),
+            version: Some(kubernetes_version(version)),
             protocol: Some(protocol),
             ..NodeSummary::default()
         }
@@ -97,11 +98,11 @@ mod tests {
 
     #[test]
     fn a_rolling_upgrade_needs_the_previous_release_and_its_protocol() {
-        let not_in_gossip = NodeSummary { name: "b".to_owned(), ..NodeSummary::default() };
+        let joining = NodeSummary { name: "b".to_owned(), ..NodeSummary::default() };
         for (other, cluster_protocol, expected) in [
             (node("b", "0.6.0", 10), 10, None),
             (node("b", "0.10.0", 11), 10, None),
-            (not_in_gossip, 10, None),
+            (joining, 10, None),
             (node("b", "0.5.0", 9), 10, Some("older than 0.6.0: b (0.5.0).")),
             (node("b", "0.5.0", 9), 9, Some("older than 0.6.0: b (0.5.0).")),
             (node("b", "0.6.0", 9), 9, Some("pinned to a protocol version below 10: b.")),
