@@ -1,28 +1,15 @@
-"""Scenarios with three servers: the README's steps, and an upgrade of all."""
+"""The scenario with three servers that follows the README's steps."""
 
 import contextlib
-import itertools
 import json
 import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from installs import BROKEN_BINARY
 from machines import HOST, Server, run, until
-from servers import SHARE, Lab, Skipped, check, check_equal, say
-from workloads import (
-    PAGE,
-    check_rows,
-    container_ids,
-    fetch,
-    load_nginx,
-    repeated,
-    run_database,
-    run_site,
-    site_answers,
-    writes,
-)
+from servers import SHARE, Lab, check, check_equal, say
+from workloads import PAGE, load_nginx
 
 BLOG = "blog.example.com"
 CURL = ["curl", "--silent", "--show-error", "--fail", "--noproxy", "*", "--max-time", "60"]
@@ -67,8 +54,8 @@ def join(
     say(f"{server.name} has joined as a {role}")
 
 
-def wait_for_nodes(first: Server) -> None:
-    until("all nodes are ready", lambda: first.sh("pontoon node ls").count(" Ready ") == 3)
+def wait_for_nodes(first: Server, count: int = 3) -> None:
+    until("all nodes are ready", lambda: first.sh("pontoon node ls").count(" Ready ") == count)
 
 
 def readme(lab: Lab) -> None:
@@ -112,55 +99,3 @@ def readme(lab: Lab) -> None:
     until("`top` has the servers", lambda: first.sh("pontoon top").count("server") == 3)
     until("`logs` has nginx's", lambda: "start worker" in first.sh("pontoon logs blog"))
     say("4. the page, `ps`, `top` and `logs` answer")
-
-
-def binary_sizes(servers: list[Server]) -> list[str]:
-    """The size of each daemon's binary. Two builds can have the same version."""
-    size = "stat -L -c %s /proc/$(systemctl show --value --property MainPID pontoon)/exe"
-    return [server.sh(size) for server in servers]
-
-
-def upgrade(lab: Lab) -> None:
-    """Three servers upgrade from --previous and roll back, while a site and a database serve."""
-    if not (SHARE / "previous").exists():
-        raise Skipped("name the binary of the last release in --previous")
-    old, new = (str((SHARE / name).stat().st_size) for name in ("previous", "pontoon"))
-    check(old != new, "the previous binary is the same as this one")
-
-    servers = lab.bare(3)
-    first = servers[0]
-    first.sh("/lab/previous install")
-    join(first, servers[1], "manager", "/lab/previous")
-    join(first, servers[2], "worker", "/lab/previous")
-    wait_for_nodes(first)
-    run_site(lab, first, replicas=3)
-    run_database(lab, first)
-    for server in servers:
-        site_answers(server)
-    before = container_ids(first, "site", "database")
-
-    def check_cluster(binary: str) -> None:
-        check_equal("the daemons' binaries", binary_sizes(servers), [binary] * 3)
-        check_equal("the containers", container_ids(first, "site", "database"), before)
-
-    turns = itertools.cycle(servers)
-    with repeated(lambda: fetch(next(turns), 80)) as visits, writes(lab, servers[2]) as written:
-        with repeated(lambda: binary_sizes(servers).count(new)) as counts:
-            first.sh("pontoon upgrade /lab/pontoon --all")
-        check_cluster(new)
-        check({1, 2} <= set(counts.results), f"not one after the other: {counts.results}")
-        say("the servers were upgraded one after the other")
-
-        (SHARE / "broken").write_text(BROKEN_BINARY)
-        error = first.refusal("pontoon upgrade /lab/broken --all")
-        check("0 of 3 nodes are" in error, f"the broken upgrade has failed otherwise:\n{error}")
-        check_cluster(new)
-        say("a broken upgrade was rolled back on the first server, and has reached no other")
-
-        first.sh("pontoon upgrade --rollback --all")
-        check_cluster(old)
-        say("all servers were rolled back")
-
-    check_equal("failed requests", visits.errors + written.errors, [])
-    check_rows(lab, first, written)
-    say(f"all {len(visits.results)} requests and {len(written.results)} writes have succeeded")

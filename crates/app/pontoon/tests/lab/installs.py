@@ -15,18 +15,11 @@ install) new=/usr/local/bin/pontoon.new && cp "$0" $new && mv $new /usr/local/bi
 *) exit 1 ;;
 esac
 """
-#: Like the first release, this binary has no `install`, and its unit is written by hand.
-FIRST_BINARY = """#!/bin/sh
-for word; do
-    case $word in install | --protocol*) exit 2 ;; esac
-done
-exec /lab/pontoon "$@"
-"""
-FIRST_UNIT = """[Unit]
+OWN_UNIT = """[Unit]
 After=network-online.target
 [Service]
 Type=notify
-Environment=PONTOON_PROTOCOL=1
+Environment=PONTOON_MAX_PODS=50
 ExecStart=/usr/local/bin/pontoon daemon --node-name first
 TimeoutStartSec=5min
 KillMode=process
@@ -134,16 +127,15 @@ def uninstall(lab: Lab) -> None:
 def own_unit(lab: Lab) -> None:
     """`install` replaces a unit that was written by hand, and moves to another prefix."""
     server = lab.bare(1)[0]
-    server.sh("cat > first; install first /usr/local/bin/pontoon", stdin=FIRST_BINARY)
-    server.sh("cat > /etc/systemd/system/pontoon.service", stdin=FIRST_UNIT)
+    server.sh("install /lab/pontoon /usr/local/bin/pontoon")
+    server.sh("cat > /etc/systemd/system/pontoon.service", stdin=OWN_UNIT)
     server.sh("systemctl daemon-reload; systemctl start pontoon; pontoon init")
     before = run_hello(server)
 
     server.sh("/lab/pontoon install")
-    check(has_binary(server, "/lab/pontoon"), "the binary was not replaced")
-    server.sh("pontoon upgrade --rollback; cmp first /usr/local/bin/pontoon")
+    server.sh("grep node-name=first /etc/default/pontoon; grep MAX_PODS /etc/default/pontoon")
     check_equal("the pod's process", hello_process(server), before)
-    say("rolled back to a binary without `install`")
+    say("the unit's options were migrated")
 
     server.sh("/lab/pontoon install --prefix /opt/pontoon; test ! -e /usr/local/bin/pontoon")
     server.sh("/opt/pontoon/bin/pontoon uninstall --purge")

@@ -29,6 +29,7 @@ import runtime
 import speed
 import storage
 import tunnel
+import upgrades
 import year
 from machines import Failure, Kernel, create_network, has_kvm, run
 from servers import SHARE, Lab, Skipped, say
@@ -69,7 +70,8 @@ SCENARIOS: dict[str, Callable[[Lab], None]] = {
         first_deploy.deploy_openrc,
         first_deploy.release,
         clusters.readme,
-        clusters.upgrade,
+        upgrades.upgrade,
+        upgrades.offline_upgrade,
         arm.arm64,
     ]
 }
@@ -95,6 +97,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--program", type=Path, help="the binary to try, instead of a new build")
     parser.add_argument("--client", type=Path, help="the standalone client that goes with it")
     parser.add_argument("--previous", type=Path, help="the binary of the last release")
+    parser.add_argument("--older", type=Path, help="the binary of the release before that")
     parser.add_argument("--arm64", type=Path, help="a static binary for arm64")
     for option, kernel, meaning in [
         ("--namespaces", Kernel.SHARED, "boot on this computer's kernel, which is fast"),
@@ -110,7 +113,7 @@ def parse_arguments() -> argparse.Namespace:
     match arguments.words:
         case ["up"] | ["up", "1" | "2" | "3"] | ["down"] | ["net", _, *_]:
             pass
-        case ["ssh", "1" | "2" | "3" | "5" | "6", *_] | ["cut", "1" | "2" | "3"]:
+        case ["ssh", "1" | "2" | "3" | "5" | "6" | "7", *_] | ["cut", "1" | "2" | "3"]:
             pass
         case names if unknown := [name for name in names if name not in SCENARIOS]:
             parser.error(f"no command or scenario: {' '.join(unknown)}; options come first")
@@ -132,7 +135,7 @@ def enter_network(lab: Lab) -> None:
 def prepare(lab: Lab, arguments: argparse.Namespace) -> None:
     """Gives the servers the binaries, and says how they run."""
     SHARE.mkdir(exist_ok=True)
-    for name in ("client", "previous", "arm64"):
+    for name in ("client", "previous", "older", "arm64"):
         (SHARE / name).unlink(missing_ok=True)
     if arguments.arm64:
         # This computer's `strip` may not know it.
@@ -141,6 +144,7 @@ def prepare(lab: Lab, arguments: argparse.Namespace) -> None:
         ("pontoon", arguments.program),
         ("client", arguments.client),
         ("previous", arguments.previous),
+        ("older", arguments.older),
     ]:
         if program:
             lab.share(program, name)

@@ -137,7 +137,7 @@ class SocketConnection(http.client.HTTPConnection):
 
 
 class Server:
-    """Server 1, 2 or 3. Its files are in the current directory, which keeps socket paths short."""
+    """A Debian server. Its files are in the current directory, which keeps socket paths short."""
 
     #: The ID that its root user has on this computer, if it boots in namespaces.
     root_id = 0

@@ -46,8 +46,10 @@ class Lab:
         self.arm = ArmServer(directory)
         self.unprivileged = UnprivilegedServer(directory)
         self.openrc = OpenRcServer(directory)
+        #: Like the first three, for a worker next to three managers.
+        self.fourth = Server(directory, 7, kernel)
         #: Every server, in the order of their numbers.
-        self.all = [*self.servers, self.arm, self.unprivileged, self.openrc]
+        self.all = [*self.servers, self.arm, self.unprivileged, self.openrc, self.fourth]
 
     def running(self) -> list[Server]:
         return [server for server in self.all if server.pid()]
