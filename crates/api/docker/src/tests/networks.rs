@@ -234,6 +234,17 @@ async fn an_overlay_network_in_use_names_tasks_and_services() {
 }
 
 #[tokio::test]
+async fn a_service_must_fit_into_its_overlay_network() {
+    let node = manager().await;
+    create(&node, "networks", &json!({"Name": "back", "Driver": "overlay"})).await;
+    let mut service = spec("web", 300);
+    service["TaskTemplate"]["Networks"] = json!([{"Target": "back"}]);
+    let (status, message) = node.refusal(Method::POST, "/services/create", &service).await;
+    assert_eq!(status, 400);
+    assert!(message.contains("back has 253 addresses") && message.contains("/22"), "{message}");
+}
+
+#[tokio::test]
 async fn events_tell_of_the_networks_of_this_node() {
     let node = manager().await;
     let id = create(&node, "networks", &json!({"Name": "two", "Driver": "bridge"})).await;
