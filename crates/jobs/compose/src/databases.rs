@@ -116,7 +116,7 @@ impl DatabaseService {
     }
 }
 
-/// The databases of a version. It has none if it has nothing to deploy.
+/// The databases of a version that has no deployment yet. It has none if it has nothing to deploy.
 ///
 /// # Errors
 /// If its files are invalid, or a service lacks its build.
@@ -149,6 +149,12 @@ struct RenderContext<'c> {
 }
 
 impl App {
+    /// The services that are databases, once the app is [completed](Self::completed).
+    #[must_use]
+    pub fn into_databases(self) -> Vec<DatabaseService> {
+        self.databases
+    }
+
     /// Applies the database records of a version, and finds the services that are databases.
     pub(crate) fn add_databases(
         &mut self,

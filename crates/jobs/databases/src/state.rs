@@ -1,11 +1,10 @@
 //! A stack's databases, as its last successful deployment has left them.
 
 use pontoon_cluster::rpc::RpcError;
-use pontoon_compose::databases::{self, DatabaseService};
+use pontoon_compose::databases::DatabaseService;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::{StackDatabase, StackVersion};
 use pontoon_stacks::databases::{StackDatabases, read};
-use pontoon_stacks::off_runtime;
 
 use crate::DatabaseHost;
 
@@ -23,12 +22,9 @@ impl StackState {
         found: Option<&StackDatabases>,
     ) -> Result<Self, RpcError> {
         let name = name.clone();
-        let version = found.map(|found| found.version.clone()).unwrap_or_default();
-        let state = off_runtime(move || {
-            let databases = databases::list(&name, &version).map_err(|why| why.to_string())?;
-            Ok(Self { name, version, databases })
-        });
-        state.await.map_err(RpcError::conflict)
+        let Some(found) = found else { return Ok(Self { name, ..Self::default() }) };
+        let databases = found.services().await.map_err(RpcError::conflict)?;
+        Ok(Self { name, version: found.version.clone(), databases })
     }
 
     pub(crate) async fn read(host: &DatabaseHost, name: &StackName) -> Result<Self, RpcError> {

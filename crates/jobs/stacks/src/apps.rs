@@ -1,6 +1,7 @@
 //! The app of each deployment. The leader resolves it once, and stores it with the deployment.
 
 use pontoon_compose::App;
+use pontoon_compose::databases::DatabaseService;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::rollback::{current, has_same_source};
 use pontoon_stack_types::{StackDeployment, StackVersion};
@@ -18,6 +19,22 @@ pub fn deployed_app(deployment: &StackDeployment) -> Result<App, String> {
     let spec = &deployment.spec;
     let app = App::deployed(&stack_of(deployment), &spec.version, &spec.resolved_app);
     app.map_err(|why| why.to_string())
+}
+
+/// The same app with the deployment's domains and added databases. Call this off the runtime.
+///
+/// # Errors
+/// If the deployment's files are invalid.
+pub fn completed_app(deployment: &StackDeployment) -> Result<App, String> {
+    let app = deployed_app(deployment)?.completed(&stack_of(deployment), &deployment.spec.version);
+    app.map_err(|why| why.to_string())
+}
+
+/// The databases that a deployment runs. Call this off the runtime.
+pub(crate) fn deployed_databases(
+    deployment: &StackDeployment,
+) -> Result<Vec<DatabaseService>, String> {
+    completed_app(deployment).map(App::into_databases)
 }
 
 /// What the app of a stack's next deployment depends on.

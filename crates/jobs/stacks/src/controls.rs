@@ -5,7 +5,7 @@ use pontoon_compose::load_kept;
 use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_stack_types::{Adjustment, Stack, StackControls, StackDeployment, StackVersion};
 
-use crate::apps::deployed_app;
+use crate::apps::completed_app;
 use crate::blocking::off_runtime;
 use crate::{databases, history};
 
@@ -99,8 +99,7 @@ pub async fn adjust(
 
     let running = running.clone();
     let adjusted = off_runtime(move || {
-        let app =
-            deployed_app(&running)?.completed(&name, &version).map_err(|why| why.to_string())?;
+        let app = completed_app(&running)?;
         app.adjust(&mut version.controls, &adjustment).map_err(|why| why.to_string())?;
         Ok(version)
     });

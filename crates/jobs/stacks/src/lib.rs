@@ -59,7 +59,7 @@ use pontoon_volumes::VolumeCoordinator;
 use tokio_util::sync::CancellationToken;
 
 pub use account::{StackWrite, account_of};
-pub use apps::deployed_app;
+pub use apps::{completed_app, deployed_app};
 pub use blocking::off_runtime;
 pub use checkout::{Checkout, build_checkout};
 pub use controls::{NotAdjustable, adjust, inherit_controls};

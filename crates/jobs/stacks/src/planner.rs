@@ -132,12 +132,15 @@ impl StackReader {
         let history = history.to_vec();
         let new = version.clone();
         off_runtime(move || {
-            let old = history::current(&history).map(|current| &current.spec.version);
+            let current = history::current(&history);
+            let old = current.map(|current| &current.spec.version);
             let transition =
                 Transition { old, new: &new, desired: &desired, history: &history, is_rollback };
             let mut plan = transition.plan(&view.read());
-            if let Some(old) = old.filter(|_| is_rollback && new.controls.adjustment.is_none()) {
-                plan.harms.extend(databases::reverted_passwords(old, &desired));
+            if let Some(current) =
+                current.filter(|_| is_rollback && new.controls.adjustment.is_none())
+            {
+                plan.harms.extend(databases::reverted_passwords(current, &desired));
             }
             Ok(plan)
         })

@@ -7,7 +7,7 @@ use pontoon_model::resource::STACKS;
 use pontoon_stack_types::requests::{EnvFileOrder, OutlineOrder, PromoteOrder, ServiceOutline};
 use pontoon_stack_types::rollback::current;
 use pontoon_stack_types::{Stack, StackDeployment};
-use pontoon_stacks::{Promotion, off_runtime, read_history};
+use pontoon_stacks::{Promotion, completed_app, off_runtime, read_history};
 use serde_json::{Value, json};
 
 use super::caller::Caller;
@@ -33,12 +33,18 @@ pub(super) async fn outline(
 ) -> Result<Vec<ServiceOutline>, String> {
     let name = session.caller.stack.clone();
     let (stack, current) = read(&session.caller, &name.name).await?;
-    let version = current.map_or(stack.spec.version, |current| current.spec.version);
+    let version = current.as_ref().map_or(&stack.spec.version, |current| &current.spec.version);
     if !version.has_source() {
         return Ok(Vec::new());
     }
-    off_runtime(move || Ok(load_kept(&name, &version).map_err(|why| why.to_string())?.outline()))
-        .await
+    off_runtime(move || {
+        let app = match &current {
+            Some(current) => completed_app(current)?,
+            None => load_kept(&name, &stack.spec.version).map_err(|why| why.to_string())?,
+        };
+        Ok(app.outline())
+    })
+    .await
 }
 
 pub(super) async fn env_file(

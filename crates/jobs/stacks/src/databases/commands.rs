@@ -13,7 +13,7 @@ use pontoon_stack_types::{
 use super::attached::attached_logins;
 use super::logins::{Login, Logins};
 use super::rules::Occasion;
-use super::state::{StackDatabases, list, read};
+use super::state::{StackDatabases, read};
 use super::{DatabaseChange, DatabaseError};
 use crate::blocking::off_runtime;
 use crate::passwords::new_password;
@@ -131,8 +131,9 @@ impl DatabaseChange<'_> {
     /// # Errors
     /// If the database isn't running, or has no known password.
     pub async fn reset_password(&self, database: &str) -> Result<(), DatabaseError> {
-        let StackDatabases { stack, version, .. } = self.existing().await?;
-        let services = list(self.stack, &version).await.map_err(DatabaseError::Invalid)?;
+        let found = self.existing().await?;
+        let services = found.services().await.map_err(DatabaseError::Invalid)?;
+        let StackDatabases { stack, version, .. } = found;
         let service = services.iter().find(|service| service.name == database);
         let service = service.ok_or_else(|| DatabaseError::NoDatabase {
             stack: self.stack.name.clone(),

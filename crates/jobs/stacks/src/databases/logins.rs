@@ -197,7 +197,7 @@ impl<'l> Logins<'l> {
         let (_, history) = load(self.host, &self.stack).await?.unwrap_or_default();
         let mut admins = Vec::new();
         for deployment in history.iter().rev() {
-            let services = list(&self.stack, &deployment.spec.version).await.unwrap_or_default();
+            let services = list(deployment).await.unwrap_or_default();
             let service = services.into_iter().find(|service| service.name == database);
             let admin = service.map(|service| service.admin).filter(|it| !admins.contains(it));
             admins.extend(admin);

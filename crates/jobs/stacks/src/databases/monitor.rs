@@ -15,7 +15,7 @@ use super::attached::{attached_logins, users_of};
 use super::logins::{Login, Logins};
 use super::rules::Occasion;
 use super::server::RunningServer;
-use super::state::{list, read};
+use super::state::read;
 use crate::StackHost;
 use crate::keeper::Keeper;
 
@@ -28,9 +28,11 @@ const RETRY: Schedule = Schedule::new(LOOK_INTERVAL, CHECK_INTERVAL);
 pub(crate) async fn watch_logins(keeper: &Keeper) {
     let (host, name) = (&*keeper.host, &keeper.name);
     keeper.wait_for(|stack| !stack.status.logins.is_empty()).await;
-    let running = keeper.retry(|| read(host, name)).await;
-    let version = running.map(|running| running.version).unwrap_or_default();
-    let services = list(name, &version).await.unwrap_or_default();
+    let Some(running) = keeper.retry(|| read(host, name)).await else {
+        return std::future::pending().await;
+    };
+    let services = running.services().await.unwrap_or_default();
+    let version = running.version;
 
     let mut backoff = RETRY.start();
     let mut renewed = Vec::new();

@@ -16,7 +16,7 @@ use serde_json::{Map, json};
 use tokio::time::sleep;
 
 use super::server::RunningServer;
-use super::state::{list, read};
+use super::state::read;
 use crate::keeper::Keeper;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -36,10 +36,11 @@ struct Observation {
 
 /// Never returns. The keeper ends it before each deployment.
 pub(crate) async fn watch_restarts(keeper: &Keeper) {
-    let running = keeper.retry(|| read(&keeper.host, &keeper.name)).await;
-    let (version, mut known) =
-        running.map(|it| (it.version, it.stack.status.servers)).unwrap_or_default();
-    let services = list(&keeper.name, &version).await.unwrap_or_default();
+    let Some(running) = keeper.retry(|| read(&keeper.host, &keeper.name)).await else {
+        return std::future::pending().await;
+    };
+    let services = running.services().await.unwrap_or_default();
+    let mut known = running.stack.status.servers;
 
     let mut interval = START_INTERVAL;
     while !(services.is_empty() && known.is_empty()) {

@@ -11,6 +11,7 @@ use pontoon_stack_types::plan::Harm;
 use pontoon_stack_types::rollback::{has_same_source, snapshots_to_restore};
 use pontoon_stack_types::{StackDeployment, StackSpec, StackVersion};
 
+use crate::apps::deployed_databases;
 use crate::blocking::off_runtime;
 use crate::history;
 
@@ -129,11 +130,11 @@ pub(crate) fn release_variables(version: &mut StackVersion, earlier: &StackVersi
 }
 
 /// The passwords that a rollback can't keep, because they are written in the stack's files.
-pub(crate) fn reverted_passwords(current: &StackVersion, target: &DesiredStack) -> Vec<Harm> {
+pub(crate) fn reverted_passwords(current: &StackDeployment, target: &DesiredStack) -> Vec<Harm> {
     if target.databases.is_empty() {
         return Vec::new();
     }
-    let running = list(&target.name, current).unwrap_or_default();
+    let running = deployed_databases(current).unwrap_or_default();
     let harm = |Reverted { database, user, .. }: Reverted<'_>| {
         let message = format!(
             "this rollback would set the password of {user} in {database} back to the earlier one, \
@@ -174,7 +175,7 @@ pub(crate) fn outdated_snapshots(
             Harm::conflict(format!("snapshot={volume}"), message)
         })
     };
-    list(name, &migration.spec.version).unwrap_or_default().into_iter().filter_map(harm).collect()
+    deployed_databases(migration).unwrap_or_default().into_iter().filter_map(harm).collect()
 }
 
 #[cfg(test)]
@@ -247,6 +248,8 @@ volumes: {data: {}}";
             [("shop_data", "new", 1), ("shop_data", "data", 0), ("shop_files", "new", 0)]
         {
             let mut migration = StackDeployment::default();
+            migration.metadata.namespace = Some(shop.namespace.clone());
+            migration.spec.stack.clone_from(&shop.name);
             migration.spec.version = version(file, "");
             let snapshot = DataCopy { volumes: vec![saved.to_owned()], ..DataCopy::default() };
             migration.status.copies = Some(vec![snapshot]);

@@ -14,7 +14,9 @@ use pontoon_compose::databases::{DatabaseService, copy_name, service_name};
 use pontoon_docker_types::app::AppService;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::{Adjustment, DatabaseData, LoginState, StackControls, StackVersion};
+use pontoon_stack_types::{
+    Adjustment, DatabaseData, LoginState, StackControls, StackDeployment, StackVersion,
+};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::change::keep_undeployed;
@@ -37,6 +39,8 @@ pub(crate) struct DatabaseRollout<'r> {
     pub version: &'r StackVersion,
     /// The version that it replaces. In a rollback, that is the failed one.
     pub replaced: Option<&'r StackVersion>,
+    /// The last deployment that has succeeded.
+    pub current: Option<&'r StackDeployment>,
     pub is_rollback: bool,
 }
 
@@ -153,7 +157,7 @@ impl DatabaseRollout<'_> {
 
     /// Finds out which passwords work before they or the data are replaced.
     async fn check_replaced(&self, logins: &mut Logins<'_>) -> Result<(), DatabaseError> {
-        let Some(replaced) = self.replaced.filter(|_| !self.is_rollback) else { return Ok(()) };
+        let Some(replaced) = self.current.filter(|_| !self.is_rollback) else { return Ok(()) };
         let services = self.rollout.desired.databases.iter();
         let has_change = services
             .flat_map(|service| Login::own(&self.name().name, self.version, service))
@@ -162,8 +166,8 @@ impl DatabaseRollout<'_> {
             return Ok(());
         }
 
-        for service in list(self.name(), replaced).await.unwrap_or_default() {
-            for login in Login::own(&self.name().name, replaced, &service) {
+        for service in list(replaced).await.unwrap_or_default() {
+            for login in Login::own(&self.name().name, &replaced.spec.version, &service) {
                 logins.remember(&login).await?;
                 Self::check(logins, &login).await;
             }

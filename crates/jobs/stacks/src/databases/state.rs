@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Namespace;
 use pontoon_cache::Cache;
-use pontoon_compose::databases::{self, DatabaseService};
+use pontoon_compose::databases::DatabaseService;
 use pontoon_diagnosis::stack::{rejected_logins, restarted_databases};
 use pontoon_model::stack::StackName;
 use pontoon_model::status::Status;
 use pontoon_stack_types::{LoginState, Stack, StackDeployment, StackVersion};
 
 use super::DatabaseError;
+use crate::apps::deployed_databases;
 use crate::blocking::off_runtime;
 use crate::store::read_history;
 use crate::{StackHost, history};
@@ -23,6 +24,7 @@ pub struct StackDatabases {
     pub number: Option<u32>,
     /// Whether a deployment is running or about to.
     pub is_pending: bool,
+    current: Option<StackDeployment>,
 }
 
 /// `None` if the stack doesn't exist.
@@ -72,12 +74,9 @@ pub fn check_removal(owner: &Stack, cache: &Cache) -> Result<(), DatabaseError> 
     Ok(())
 }
 
-pub(super) async fn list(
-    name: &StackName,
-    version: &StackVersion,
-) -> Result<Vec<DatabaseService>, String> {
-    let (name, version) = (name.clone(), version.clone());
-    off_runtime(move || databases::list(&name, &version).map_err(|why| why.to_string())).await
+pub(super) async fn list(deployment: &StackDeployment) -> Result<Vec<DatabaseService>, String> {
+    let deployment = deployment.clone();
+    off_runtime(move || deployed_databases(&deployment)).await
 }
 
 impl StackDatabases {
@@ -87,7 +86,19 @@ impl StackDatabases {
             version: current.map(|current| current.version.clone()).unwrap_or_default(),
             number: current.map(|current| current.number),
             is_pending: Self::is_pending(&stack, history),
+            current: history::current(history).cloned(),
             stack,
+        }
+    }
+
+    /// The databases that the last successful deployment runs.
+    ///
+    /// # Errors
+    /// If that deployment can't be read.
+    pub async fn services(&self) -> Result<Vec<DatabaseService>, String> {
+        match &self.current {
+            Some(current) => list(current).await,
+            None => Ok(Vec::new()),
         }
     }
 

@@ -19,14 +19,15 @@ impl Run<'_> {
         report: &'a StackReporter<'a>,
     ) -> DatabaseRollout<'a> {
         let own = &self.deployment.spec.version;
-        let good = history::current(self.earlier).map(|good| &good.spec.version);
+        let current = history::current(self.earlier);
+        let good = current.map(|good| &good.spec.version);
         let is_rollback = self.status.borrow().phase == DeploymentPhase::RollingBack;
         let (version, replaced) = match good {
             Some(good) if is_rollback => (good, Some(own)),
             _ => (own, good),
         };
         let rollout = self.rollout(account, desired, report);
-        DatabaseRollout { rollout, version, replaced, is_rollback }
+        DatabaseRollout { rollout, version, replaced, current, is_rollback }
     }
 
     pub(super) async fn finish_databases(
