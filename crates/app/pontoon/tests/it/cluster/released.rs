@@ -3,6 +3,7 @@
 
 mod first;
 mod pod_traffic;
+mod protocol_10;
 mod protocol_6;
 mod protocol_7;
 mod protocol_8;
@@ -15,18 +16,18 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use futures::future::BoxFuture;
-use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
+use pontoon_store::{BoxedStream, PROTOCOL, Store, StoreConfig, StoreMember, Transport};
 use serde_json::{Value, json};
 
 use super::consul::get;
 use crate::harness::require;
-use crate::world::{CommandOutput, World, binary, machines, wait_until};
+use crate::world::{CommandOutput, World, binary, machines, text, wait_until};
 
 /// The name of the node in all data.
 const NODE: &str = "n1";
 /// Where the data directory was. It exists only in the machine's mount namespace.
 const DATA_DIR: &str = "/var/lib/pontoon-compat/data1";
-/// The directory beside it that a stack of 0.5.0 mounts.
+/// The directory beside it that the stack `wiki` mounts.
 const PHOTOS_DIR: &str = "/var/lib/pontoon-compat/photos";
 /// The variables with which a manager serves etcd's API to [`etcdctl`].
 const LOCAL_ETCD: [(&str, &str); 2] =
@@ -110,7 +111,7 @@ fn start_with_private_data_dir(world: &World) {
 }
 
 /// Does what the leader does an hour after the upgrade, while the daemon is down.
-fn raise_protocol(world: &World, protocol: u32) {
+fn raise_protocol(world: &World) {
     struct NoPeers;
     impl Transport for NoPeers {
         fn connect<'a>(&'a self, _: &'a StoreMember) -> BoxFuture<'a, io::Result<BoxedStream>> {
@@ -129,7 +130,7 @@ fn raise_protocol(world: &World, protocol: u32) {
         runtime.block_on(Store::open(config.clone(), Arc::new(NoPeers))).ok()
     });
     wait_until("the store has the next protocol", || {
-        runtime.block_on(store.upgrade(protocol)).then_some(())
+        runtime.block_on(store.upgrade(PROTOCOL)).then_some(())
     });
     runtime.block_on(store.shutdown());
     drop((store, runtime));
@@ -137,9 +138,46 @@ fn raise_protocol(world: &World, protocol: u32) {
     world.let_daemon_restart(NODE);
     wait_until("the daemon uses the next protocol", || {
         let status = world.json_or_null(NODE, &["status"]);
-        (status["clusterProtocol"] == protocol).then_some(())
+        (status["clusterProtocol"] == PROTOCOL).then_some(())
     });
     world.wait_for_nodes(NODE, 1);
+}
+
+/// The migrations that wait for the end of the rollback window succeed, and start no rollout.
+fn the_next_protocol_replaces_no_pod(world: &World) {
+    // A rollout begins with a new generation of its workload.
+    let generations = || {
+        let list = object(world, "/apis/apps/v1/deployments");
+        let metadata = list["items"].as_array().unwrap().iter().map(|item| &item["metadata"]);
+        // A preview can go to sleep or expire at any time.
+        let lasting = metadata.filter(|meta| !text(&meta["name"]).starts_with("notes-cart"));
+        Value::from_iter(lasting.map(|meta| json!([meta["name"], meta["generation"]])))
+    };
+    let before = generations();
+
+    raise_protocol(world);
+
+    no_migration_has_failed(world, "after-the-window");
+    assert_eq!(generations(), before);
+}
+
+/// `probe` is the name of a namespace that this creates.
+fn no_migration_has_failed(world: &World, probe: &str) {
+    // A controller creates the account, and controllers start after the migrations.
+    world.api_create(NODE, "/api/v1/namespaces", &json!({"metadata": {"name": probe}}));
+    wait_until("the controllers run", || {
+        let path = format!("/api/v1/namespaces/{probe}/serviceaccounts/default");
+        world.api_get(NODE, &path).filter(|account| account["kind"] == "ServiceAccount")
+    });
+    let status = world.json(NODE, &["status"]).to_string();
+    assert!(!status.contains("the migration"), "{status}");
+}
+
+fn wait_for_site(world: &World, url: &str, body: &str) {
+    let curl = ["curl", "-sk", "-m5", "--noproxy", "*", "--connect-to", "::10.91.0.1:", url];
+    wait_until(&format!("{url} serves `{body}`"), || {
+        (world.run_inside(NODE, &curl).out.trim_end() == body).then_some(())
+    });
 }
 
 /// Reads an object or a list of Kubernetes' API.
@@ -184,6 +222,7 @@ fn secret_and_consul_key(world: &World) {
 }
 
 fn the_store_is_intact_and_writable(world: &World) {
+    no_migration_has_failed(world, "in-the-window");
     world.create_config_map(NODE, "new").unwrap();
     assert!(world.config_map_names(NODE).unwrap().contains("new"));
     let report = world.json(NODE, &["store", "verify"]);

@@ -1,8 +1,9 @@
 //! The data of version 0.1.0. After a restore, a manager of the current version also
-//! joins one with the protocol of that release.
+//! joins one with the protocol of the previous release.
 
 use std::net::TcpStream;
 
+use pontoon_store::OLDEST_PROTOCOL;
 use serde_json::{Value, json};
 
 use super::{
@@ -18,7 +19,7 @@ use crate::world::{
 };
 
 scenario!(data_directory: open_data_directory => [
-    the_protocol_stays,
+    the_protocol_is_raised_to_the_oldest,
     secret_and_consul_key,
     config_map,
     deployment_and_service,
@@ -28,7 +29,7 @@ scenario!(data_directory: open_data_directory => [
 ]);
 
 scenario!(backup: restore_backup => [
-    the_protocol_stays,
+    the_protocol_is_raised_to_the_oldest,
     secret_and_consul_key,
     config_map,
     deployment_and_service,
@@ -50,15 +51,15 @@ fn restore_backup() -> Option<World> {
     let backup = data_file("0.1.0.snap");
     let mut restore = restore_command(binary(), &backup, NODE, &world.data_dir(NODE));
     run(restore.args(["--advertise-addr", &new_address]));
-    // The daemon offers no newer protocol version than that of the first release.
-    world.start_with_variable(NODE, "PONTOON_PROTOCOL", "1");
+    // The daemon offers no newer protocol version than that of the previous release.
+    world.start_with_variable(NODE, "PONTOON_PROTOCOL", &OLDEST_PROTOCOL.to_string());
     world.wait_for_nodes(NODE, 1);
     Some(world)
 }
 
-fn the_protocol_stays(world: &World) {
+fn the_protocol_is_raised_to_the_oldest(world: &World) {
     let status = world.json(NODE, &["status"]);
-    assert_eq!(status["clusterProtocol"], 1, "{status}");
+    assert_eq!(status["clusterProtocol"], OLDEST_PROTOCOL, "{status}");
 }
 
 fn config_map(world: &World) {
@@ -112,8 +113,8 @@ fn etcd_keys(world: &World) {
     assert_eq!(lease["granted-ttl"], 100 * 3600, "{lease}");
 }
 
-/// Managers with the first and the newest protocol version work together, also after the upgrade of
-/// the first one. They use the first version for another hour.
+/// Managers with the previous and the newest protocol version work together, also after the upgrade
+/// of the first one. They use the previous version for another hour.
 fn managers_of_two_protocols_work_together(world: &World) {
     world.join("n2", "n1", "manager").expect_ok();
     let wait_for_managers = |have_same_version: bool| {
@@ -142,5 +143,5 @@ fn managers_of_two_protocols_work_together(world: &World) {
     world.start("n1");
     wait_for_managers(true);
     world.wait_for_pods("n1", "both", 2);
-    assert_eq!(world.json("n2", &["status"])["clusterProtocol"], 1);
+    assert_eq!(world.json("n2", &["status"])["clusterProtocol"], OLDEST_PROTOCOL);
 }

@@ -170,7 +170,7 @@ pub(super) fn stateful_set(world: &World) {
 
 pub(super) fn file_in_the_volume(world: &World) {
     wait_for_running_pods(world, "shop", "db-0", 1);
-    let archive = world.pontoon(NODE, &["volume", "backup", "data-db-0", "-n", "shop"]).expect_ok();
+    let archive = world.pontoon(NODE, &["volume", "export", "data-db-0", "-n", "shop"]).expect_ok();
     assert_eq!(file_in_archive(&archive.out, "table"), "rows\n");
 }
 

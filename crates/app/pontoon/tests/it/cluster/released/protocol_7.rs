@@ -111,7 +111,6 @@ pub(super) fn files_in_named_volumes(world: &World) {
     assert_eq!(file_in_container(world, &task, &path), "rows\n");
 }
 
-/// The protocol version is raised only after an hour, so the node starts a new cluster instead.
 fn named_volumes_get_claims_in_place(world: &World) {
     let named = || {
         let listed = world.json_or_null(NODE, &["volume", "ls"]);
@@ -119,12 +118,8 @@ fn named_volumes_get_claims_in_place(world: &World) {
         let named = volumes.filter(|volume| volume["docker"] == true && volume["node"] == NODE);
         named.map(|volume| text(&volume["name"])).collect::<Vec<_>>()
     };
-    assert!(named().is_empty(), "a manager of 0.3.0 must be able to return");
-
-    world.pontoon(NODE, &["leave", "--force"]).expect_ok();
-    world.pontoon(NODE, &["init"]).expect_ok();
     wait_until("both volumes are listed", || (named() == ["files", "kept"]).then_some(()));
-    let archive = world.pontoon(NODE, &["volume", "backup", "kept"]).expect_ok().out;
+    let archive = world.pontoon(NODE, &["volume", "export", "kept"]).expect_ok().out;
     assert!(archive.contains("table") && archive.contains("rows\n"));
     assert_eq!(file_in_container(world, "done", "/f/table"), "rows\n");
 }

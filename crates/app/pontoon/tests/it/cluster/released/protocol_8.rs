@@ -57,9 +57,8 @@ scenario!(data_directory: || open_data_directory(&RELEASE, ARCHIVED_LOG) => [
     archived_log,
     stack::it_keeps_its_task_and_its_names,
     stack::it_gets_grants_for_what_it_uses,
-    stack::the_next_protocol_only_warns (after stack::it_keeps_its_task_and_its_names),
     stack::a_deployment_hides_its_variables
-        (after deployments_of_the_stack, archived_log, stack::the_next_protocol_only_warns),
+        (after deployments_of_the_stack, archived_log, stack::it_keeps_its_task_and_its_names),
     the_store_is_intact_and_writable,
 ]);
 
@@ -114,17 +113,23 @@ pub(super) fn open_data_directory(release: &'static Release, archived_log: &str)
 /// Restores the cluster on an empty server, with nothing but the repository and its password.
 pub(super) fn restore_repository(release: &'static Release) -> Option<Server> {
     let world = server_at_original_address(|_| {})?;
+    let name = format!("{}.restic", release.version);
+    restore_repository_with(&world, &name, &["--advertise-addr", "10.91.0.1"]);
+    Some(Server { world, release })
+}
+
+/// Unpacks the repository `NAME.tgz`, and runs `backup restore` with these options.
+pub(super) fn restore_repository_with(world: &World, name: &str, options: &[&str]) {
     let repository = world.machine_dir(NODE).join("repository");
     fs::create_dir(&repository).unwrap();
-    unpack(&format!("{}.restic", release.version), &repository);
+    unpack(name, &repository);
     wait_until("the daemon responds", || world.is_up(NODE).then_some(()));
 
     let mut restore = Command::new(binary());
     restore.arg("--run-dir").arg(world.run_dir(NODE)).args(["backup", "restore"]).arg(repository);
-    run(restore.args(["--advertise-addr", "10.91.0.1"]).env("RESTIC_PASSWORD", "compat"));
+    run(restore.args(options).env("RESTIC_PASSWORD", "compat"));
 
     world.wait_for_nodes(NODE, 1);
-    Some(Server { world, release })
 }
 
 pub(super) fn settings_and_channel(world: &World) {

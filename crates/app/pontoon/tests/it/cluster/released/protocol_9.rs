@@ -1,8 +1,7 @@
 //! The data of version 0.5.0, which has protocol 9: the objects of 0.4.0, a stack in two
 //! namespaces, a preview and registry credentials.
 
-use pontoon_model::bookkeeping::HIDDEN_BOOKKEEPING_PROTOCOL;
-use pontoon_model::names::{ANNOTATION_ADDED_HOSTS, ANNOTATION_QUOTA_COUNTED};
+use pontoon_model::names::ANNOTATION_PINS;
 use serde_json::{Value, json};
 
 use super::protocol_6::{
@@ -16,7 +15,8 @@ use super::protocol_8::{
     settings_and_channel,
 };
 use super::{
-    NODE, object, raise_protocol, secret_and_consul_key, the_store_is_intact_and_writable,
+    NODE, object, secret_and_consul_key, the_next_protocol_replaces_no_pod,
+    the_store_is_intact_and_writable, wait_for_site,
 };
 use crate::harness::scenario;
 use crate::world::{World, wait_until};
@@ -59,9 +59,10 @@ scenario!(data_directory: || open_data_directory(&RELEASE, ARCHIVED_LOG) => [
     files_in_named_volumes,
     archived_log,
     the_stacks_run_with_their_data,
+    the_service_with_a_bind_mount_is_pinned,
     a_stack_rolls_back (after stacks_of_two_namespaces),
     the_store_is_intact_and_writable,
-    the_next_protocol_hides_bookkeeping_and_keeps_host_ownership,
+    the_next_protocol_replaces_no_pod,
 ]);
 
 scenario!(backup: || restore_backup(&RELEASE) => [
@@ -108,13 +109,13 @@ scenario!(repository: || restore_repository(&RELEASE) => [
     the_store_is_intact_and_writable,
 ]);
 
-fn secrets_have_their_key(Server { world, release }: &Server) {
+pub(super) fn secrets_have_their_key(Server { world, release }: &Server) {
     let status = world.json(NODE, &["secrets-key", "status"]);
     assert_eq!(json!([status["current"], status["plainSecrets"]]), json!([release.secrets_key, 0]));
     assert!(status["keys"][0]["secrets"].as_u64() >= Some(release.secrets as u64), "{status}");
 }
 
-fn stacks_of_two_namespaces(world: &World) {
+pub(super) fn stacks_of_two_namespaces(world: &World) {
     for namespace in NAMESPACES {
         let history = world.json(NODE, &["stack", "history", "wiki", "-n", namespace]);
         let rows = history["deployments"].as_array().unwrap().iter();
@@ -130,29 +131,25 @@ fn preview(world: &World) {
     assert!(previews.contains("notes-cart-8ada1d") || has_expired, "{previews}");
 }
 
-fn registry_credentials(world: &World) {
+pub(super) fn registry_credentials(world: &World) {
     let listed = world.pontoon(NODE, &["registry", "ls"]).expect_ok().out;
     assert!(listed.contains("registry.example"), "{listed}");
 }
 
-fn the_stacks_run_with_their_data(world: &World) {
+pub(super) fn the_stacks_run_with_their_data(world: &World) {
     for namespace in NAMESPACES {
         assert_runs_with_its_data(world, namespace);
     }
 }
 
-fn a_stack_rolls_back(world: &World) {
+pub(super) fn a_stack_rolls_back(world: &World) {
     assert_runs_with_its_data(world, "staging");
     world.pontoon(NODE, &["rollback", "wiki", "-n", "staging"]).expect_ok();
     assert_runs_with_its_data(world, "staging");
 }
 
 fn assert_runs_with_its_data(world: &World, namespace: &str) {
-    let url = format!("https://{namespace}.wiki.example/");
-    let curl = ["curl", "-sk", "-m5", "--noproxy", "*", "--connect-to", "::10.91.0.1:", &url];
-    wait_until(&format!("{url} serves the copied directory"), || {
-        (world.run_inside(NODE, &curl).out.trim_end() == "copied").then_some(())
-    });
+    wait_for_site(world, &format!("https://{namespace}.wiki.example/"), "copied");
 
     for (service, script, expected) in [
         ("wiki_web", "read row < /unnamed/table; echo $WORD $row", "from-a-file rows\n"),
@@ -166,27 +163,11 @@ fn assert_runs_with_its_data(world: &World, namespace: &str) {
     }
 }
 
-fn the_next_protocol_hides_bookkeeping_and_keeps_host_ownership(world: &World) {
-    const INGRESS: &str = "/apis/networking.k8s.io/v1/namespaces/shop/ingresses/shop";
-    const QUOTA: &str = "/api/v1/namespaces/shop/resourcequotas/small";
-    let annotation =
-        |path: &str, name: &str| object(world, path)["metadata"]["annotations"][name].clone();
-    // The host belongs to the younger Ingress `site`, as long as this one's record is kept.
-    let replace_ingress = || {
-        let mut spec = object(world, INGRESS)["spec"].clone();
-        spec["rules"][0]["host"] = json!("site.example");
-        let body = json!({"metadata": {"name": "shop"}, "spec": spec});
-        let (code, response) = world.api_request(NODE, "PUT", INGRESS, &body).unwrap();
-        assert_eq!(code, 200, "{response}");
-    };
-    replace_ingress();
-    let added_hosts = annotation(INGRESS, ANNOTATION_ADDED_HOSTS);
-    assert!(added_hosts.is_string() && annotation(QUOTA, ANNOTATION_QUOTA_COUNTED).is_string());
-
-    raise_protocol(world, HIDDEN_BOOKKEEPING_PROTOCOL);
-    assert_eq!(annotation(INGRESS, ANNOTATION_ADDED_HOSTS), Value::Null);
-    assert_eq!(annotation(QUOTA, ANNOTATION_QUOTA_COUNTED), Value::Null);
-    replace_ingress();
-    let stored = format!("{INGRESS}?showBookkeeping=true");
-    assert_eq!(annotation(&stored, ANNOTATION_ADDED_HOSTS), added_hosts);
+fn the_service_with_a_bind_mount_is_pinned(world: &World) {
+    let path = "/apis/pontoon.io/v1/namespaces/default/stacks/wiki?showBookkeeping=true";
+    let pins = wait_until("the stack has pins", || {
+        object(world, path)["metadata"]["annotations"][ANNOTATION_PINS].as_str().map(str::to_owned)
+    });
+    let expected = json!({"wiki_web": {"nodes": [NODE], "data": [super::PHOTOS_DIR]}});
+    assert_eq!(serde_json::from_str::<Value>(&pins).unwrap(), expected);
 }

@@ -1,10 +1,8 @@
 //! The stack `notes`, which is older than grants, and has its variable in plain text.
 
-use pontoon_model::stack::STACK_SECRETS_PROTOCOL;
 use serde_json::{Value, json};
 
-use crate::cluster::released::protocol_6::docker_json;
-use crate::cluster::released::{NODE, object, raise_protocol};
+use crate::cluster::released::{NODE, object};
 use crate::harness::require;
 use crate::world::{World, is_ready, text, wait_until};
 
@@ -16,7 +14,6 @@ const POD_UID: &str = "7eb2a548-ea12-49aa-8eba-e6fbd1527abd";
 const APPS: &str = "/apis/apps/v1/namespaces/default";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const STACK: &str = "/apis/pontoon.io/v1/namespaces/default/stacks/notes";
-const WARNING: &str = "plain text";
 
 /// The objects of the stack's service in a list.
 fn own(world: &World, list: &str) -> Vec<Value> {
@@ -27,10 +24,6 @@ fn own(world: &World, list: &str) -> Vec<Value> {
 
 fn metadata(world: &World, list: &str, field: &str) -> Vec<String> {
     own(world, list).iter().map(|item| text(&item["metadata"][field])).collect()
-}
-
-fn problems(world: &World) -> String {
-    world.pontoon(NODE, &["problems"]).out
 }
 
 fn wait_for_page(world: &World, page: &str) {
@@ -50,7 +43,7 @@ fn wait_for_version(world: &World, page: &str, mode: &str) {
     let shown = world.pontoon(NODE, &["exec", &pod, "--", "sh", "-c", "echo $MODE"]).expect_ok();
     assert_eq!(shown.out.trim_end(), mode);
 
-    let archive = world.pontoon(NODE, &["volume", "backup", "notes_pages"]).expect_ok().out;
+    let archive = world.pontoon(NODE, &["volume", "export", "notes_pages"]).expect_ok().out;
     assert!(archive.contains("table") && archive.contains("rows\n"));
 }
 
@@ -91,21 +84,11 @@ pub(super) fn it_gets_grants_for_what_it_uses(world: &World) {
     assert_eq!(grants, ["domain=*", "port=*"]);
 }
 
-pub(super) fn the_next_protocol_only_warns(world: &World) {
-    raise_protocol(world, STACK_SECRETS_PROTOCOL);
-    wait_until("the plain variable is a problem", || {
-        let listed = problems(world);
-        (listed.contains("notes") && listed.contains(WARNING)).then_some(())
-    });
-    it_keeps_its_task_and_its_names(world);
-    assert!(has_plain_value(world));
-}
-
 pub(super) fn a_deployment_hides_its_variables(world: &World) {
+    assert!(has_plain_value(world));
     world.pontoon(NODE, &["stack", "redeploy", "notes"]).expect_ok();
     wait_for_version(world, "second", "live");
     wait_until("no revision has the value", || (!has_plain_value(world)).then_some(()));
-    wait_until("the warning is gone", || (!problems(world).contains(WARNING)).then_some(()));
 
     // A version from before the conversion is converted, too.
     world.pontoon(NODE, &["rollback", "notes", "--to", "1"]).expect_ok();
@@ -113,17 +96,10 @@ pub(super) fn a_deployment_hides_its_variables(world: &World) {
     assert!(!has_plain_value(world));
 }
 
-/// Going back needs the first deployment's file, variables and built image. In the first hour, the
-/// service stays as a manager of 0.4.0 can read it.
+/// A rollback needs the first deployment's file, variables and built image.
 pub(super) fn it_runs_and_rolls_back(world: &World) {
-    let variables = || {
-        let service = docker_json(world, "/services/notes_web");
-        service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"].clone()
-    };
     wait_for_version(world, "second", "live");
-    assert_eq!(variables(), json!(["MODE=live"]));
 
     world.pontoon(NODE, &["rollback", "notes", "--exact"]).expect_ok();
     wait_for_version(world, "first", "old");
-    assert_eq!(variables(), json!(["MODE=old"]));
 }
