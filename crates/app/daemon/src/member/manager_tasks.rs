@@ -115,8 +115,7 @@ impl Manager {
             .filter(|_| kubeconfig::trusts_current_ca(&existing, &cluster))
             .filter(|certificate| recorded.accepts(&certificate.serial));
         if let Some(usable) = usable {
-            // Managers of version 0.1.0 did not record the certificates that they
-            // signed.
+            // The list lacks it if the list was full, or comes from an older snapshot.
             let is_recorded = recorded.list.iter().any(|known| known.serial == usable.serial);
             return match is_recorded {
                 true => Ok(()),
