@@ -1,8 +1,8 @@
 """etcd's API: Pontoon against etcd, on one node and on three, with the same two clients.
 
 The servers of both sides run in the same network: one network namespace per node, connected by a bridge. Pontoon serves
-plaintext only on loopback, so the nodes of both sides forward their port to loopback. Between nodes Pontoon uses TLS, etcd
-does not.
+plaintext only to root on loopback, so on both sides the clients run in the leader's namespace and connect to the leader.
+Between nodes Pontoon uses TLS, etcd does not.
 """
 
 import contextlib
@@ -33,6 +33,7 @@ KEYS = 10_000
 BYTES = 256
 LEADER_FAILURES_MAX = 5
 PORT = 2379
+LOOPBACK = f"127.0.0.1:{PORT}"
 TIMEOUT = 300
 FIELD = re.compile(r"(\w+)=([\w.]+)")
 OPS = {"put": "puts", "lin": "linearizable reads", "ser": "serializable reads", "mixed": "90 % reads, 10 % puts"}
@@ -115,10 +116,13 @@ class Nodes:
         leader = self.endpoint(self.leader())
         return sorted(self.endpoints, key=lambda endpoint: endpoint != leader)
 
+    def command_inside(self, name: str, *command: object) -> list[str]:
+        """The command line that runs a command in the network namespace of a machine."""
+        return ["nsenter", f"--net=/proc/{self.cluster.machine(name)['pid']}/ns/net", *map(str, command)]
+
     def inside(self, name, *command, **options):
         """Starts a process in the network namespace of a machine."""
-        namespace = f"--net=/proc/{self.cluster.machine(name)['pid']}/ns/net"
-        return subprocess.Popen(["nsenter", namespace, *map(str, command)], text=True, **options)
+        return subprocess.Popen(self.command_inside(name, *command), text=True, **options)
 
     def forward_port(self, name):
         """Forwards the machine's port to its loopback address."""
@@ -141,23 +145,19 @@ class Nodes:
 
     def wait(self, name):
         """Waits until a server responds to a linearizable read."""
-        command = [self.options.bin / "examples/etcd_load", "wait", self.endpoint(name), "1", "1", str(TIMEOUT)]
-        subprocess.run(command, check=True, capture_output=True)
+        command = [self.options.bin / "examples/etcd_load", "wait", LOOPBACK, "1", "1", str(TIMEOUT)]
+        subprocess.run(self.command_inside(name, *command), check=True, capture_output=True)
 
 
 class Pontoon(Nodes):
     name = "Pontoon"
-    # The clients are outside of the machines, so their user is unknown there.
-    environment = {
-        "PONTOON_ETCD_LISTEN": f"127.0.0.1:{PORT}", "PONTOON_ETCD_INSECURE": "true", "PONTOON_ETCD_INSECURE_ANY_USER": "true",
-    }
+    environment = {"PONTOON_ETCD_LISTEN": LOOPBACK, "PONTOON_ETCD_INSECURE": "true"}
 
     def __enter__(self):
         self.cluster = Cluster(self.options, self.count, environment=self.environment)
         self.cluster.__enter__()
         try:
             for name in self.cluster.names:
-                self.forward_port(name)
                 self.wait(name)
         except BaseException:
             self.__exit__()
@@ -250,8 +250,9 @@ class Clients:
         is_ours = op in ("mixed", "lease")
         program = self.options.bin / "examples/etcd_load" if is_ours else self.etcd_bench
         seconds = seconds or self.options.seconds
-        args = [op, ",".join(nodes.leader_first()), clients, min(clients, CONNECTIONS), seconds, *args]
-        return subprocess.run([program, *map(str, args)], capture_output=True, text=True, check=True).stdout
+        args = [op, LOOPBACK, clients, min(clients, CONNECTIONS), seconds, *args]
+        command = nodes.command_inside(nodes.leader(), program, *args)
+        return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
     def measure(self, op, sides, clients, group, *args, describe=describe_rates):
         """For each of `sides`, the cell of a load with each number of clients."""
@@ -265,8 +266,8 @@ def measure_leader_failures(options, nodes, others):
     for _ in range(min(options.runs, LEADER_FAILURES_MAX)):
         leader = nodes.leader()
         survivor = next(name for name in nodes.cluster.names if name != leader)
-        command = [options.bin / "examples/etcd_load", "gap", nodes.endpoint(survivor), "1", "1", "8"]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as writer:
+        command = [options.bin / "examples/etcd_load", "gap", LOOPBACK, "1", "1", "8"]
+        with nodes.inside(survivor, *command, stdout=subprocess.PIPE) as writer:
             if writer.stdout.readline().strip() != "ready":
                 raise RuntimeError(f"{nodes.name}: {survivor} accepts no puts")
             time.sleep(1)
