@@ -117,8 +117,6 @@ pub struct Cache {
     /// The leader's term, which is part of generated names: a new leader does not know which names
     /// were used, and must generate others.
     pub term: u64,
-    /// The protocol version that the cluster uses. Only the leader keeps it current.
-    pub protocol: u32,
 }
 
 impl Cache {

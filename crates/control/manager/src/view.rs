@@ -108,7 +108,6 @@ impl View {
     pub fn begin_term(&self, term: u64, objects: &Objects) {
         self.unlisted.send_replace(objects.kinds().registry().cached().collect());
         self.write().begin_term(term);
-        self.set_protocol(objects.store().protocol());
     }
 
     /// Lists all resources that were not listed in this term yet, because informers may lag: a new
@@ -217,13 +216,6 @@ impl View {
         if self.read().settings.token_key.as_deref() != Some(id) {
             self.write().settings.token_key = Some(id.to_owned());
             self.repeat_changes(resource::SECRETS, is_token);
-        }
-    }
-
-    /// Sets [`Cache::protocol`].
-    pub(crate) fn set_protocol(&self, protocol: u32) {
-        if self.read().protocol != protocol {
-            self.write().protocol = protocol;
         }
     }
 

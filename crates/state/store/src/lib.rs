@@ -79,7 +79,7 @@ pub use log::write_logs_in_tasks;
 pub use member::{Leadership, MemberId, MemberStatus, StoreMember, StoreRole};
 pub use mvcc::RESPONSE_MAX;
 pub use offline::{DetachedState, store_member};
-pub use protocol::{FIRST_PROTOCOL, OLDEST_PROTOCOL, PROTOCOL};
+pub use protocol::{OLDEST_PROTOCOL, PROTOCOL};
 pub use quota::Allowance;
 pub use range::{Order, OrderBy, Range, RangeResponse, Read, Revisions};
 pub use replace::{REPLACEMENT_MAX, Replacement};

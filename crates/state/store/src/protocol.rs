@@ -15,7 +15,7 @@ pub const PROTOCOL: u32 = 11;
 pub const OLDEST_PROTOCOL: u32 = 10;
 
 /// The version of a state whose log has never raised it.
-pub const FIRST_PROTOCOL: u32 = 1;
+pub(crate) const FIRST_PROTOCOL: u32 = 1;
 
 /// The byte for the first protocol version in the handshake between members.
 const FIRST_WIRE: u32 = 4;

@@ -15,7 +15,6 @@ impl SimulatedWorld {
     pub(crate) fn change_leader(&mut self) {
         let mut cache = Cache::new(self.cache.settings.clone());
         cache.registry = self.cache.registry.clone();
-        cache.protocol = self.cache.protocol;
         cache.term = self.cache.term + 1;
         for (key, object) in &self.delivered {
             let revision = object.meta.resource_version;

@@ -19,17 +19,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// be downgraded, so this leaves time to notice problems.
 const DOWNGRADE_WINDOW: Duration = Duration::from_secs(60 * 60);
 
-/// Runs until `stop` is cancelled.
+/// Runs until the protocol is current, or `stop` is cancelled.
 pub(super) async fn run(leader: Leader, stop: CancellationToken) {
     let store = leader.objects.store();
     let mut supported_since: Option<Instant> = None;
     let check = async {
-        loop {
-            leader.view.set_protocol(store.protocol());
+        while store.protocol() < PROTOCOL {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            if store.protocol() >= PROTOCOL {
-                continue;
-            }
             let Ok(nodes) = leader.records.nodes(Read::Local).await else { continue };
             let find_common_version =
                 |nodes: &[NodeRecord]| common_version(nodes, &leader.gossip_members.borrow());
@@ -77,10 +73,9 @@ mod tests {
 
     use super::*;
 
-    /// A node as gossip sees it. Nodes of the first release send no protocol version (`None`).
-    fn member(name: &str, status: GossipStatus, protocol: Option<u32>) -> GossipMember {
-        let tag = |version: u32| ("protocol".to_owned(), version.to_string());
-        let tags: BTreeMap<_, _> = protocol.map(tag).into_iter().collect();
+    /// A node as gossip sees it.
+    fn member(name: &str, status: GossipStatus, protocol: u32) -> GossipMember {
+        let tags = BTreeMap::from([("protocol".to_owned(), protocol.to_string())]);
         GossipMember {
             name: name.to_owned(),
             address: "192.0.2.1:7946".parse().unwrap(),
@@ -98,21 +93,15 @@ mod tests {
             node_record("b", NodeRole::Manager),
             node_record("w", NodeRole::Worker),
         ];
-        // The manager a supports version 3, the worker only 1, and gossip has one more member.
         let version_with = |third_member: GossipMember| {
-            let (a, worker) =
-                (member("a", GossipStatus::Alive, Some(3)), member("w", GossipStatus::Alive, None));
-            common_version(&nodes, &[a, worker, third_member])
+            let manager = member("a", GossipStatus::Alive, 12);
+            let worker = member("w", GossipStatus::Alive, 10);
+            common_version(&nodes, &[manager, worker, third_member])
         };
-        assert_eq!(
-            version_with(member("b", GossipStatus::Alive, Some(3))),
-            Some(3),
-            "only managers"
-        );
-        assert_eq!(version_with(member("b", GossipStatus::Alive, Some(2))), Some(2));
-        assert_eq!(version_with(member("b", GossipStatus::Suspect, None)), Some(1));
-        assert_eq!(version_with(member("b", GossipStatus::Failed, Some(3))), None);
-        let other_node = member("c", GossipStatus::Alive, Some(3));
+        assert_eq!(version_with(member("b", GossipStatus::Alive, 12)), Some(12), "only managers");
+        assert_eq!(version_with(member("b", GossipStatus::Suspect, 11)), Some(11));
+        assert_eq!(version_with(member("b", GossipStatus::Failed, 12)), None);
+        let other_node = member("c", GossipStatus::Alive, 12);
         assert_eq!(version_with(other_node), None, "gossip has not seen b");
     }
 }
