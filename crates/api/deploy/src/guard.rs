@@ -2,6 +2,7 @@
 //! those may give them, change the stack, or enter its tasks. The [rules](rules) are pure.
 //! A write that deploys must also pass its [plan].
 
+mod arguments;
 mod controls;
 mod database_access;
 mod entry;
@@ -77,6 +78,8 @@ impl StackGuard {
         let old = read_old(request)?;
         check_client(request, old.as_ref(), &new)?;
         let name = StackName::new(request.namespace.unwrap_or_default(), request.name);
+        arguments::check(&new, self.objects.store().protocol())
+            .map_err(|why| Status::forbidden(STACKS, &name.name, why))?;
         semantics::keep_pins(old.as_ref(), &mut new);
         controls::keep(old.as_ref(), &mut new);
         environment::record_user(&mut new, &request.user.user);

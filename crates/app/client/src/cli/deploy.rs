@@ -57,6 +57,7 @@ pub enum KeptOption {
     Target,
     Volume,
     Network,
+    Args,
 }
 
 /// Options of `deploy`.
@@ -189,6 +190,9 @@ pub struct AppOptions {
     /// any response [default: / must not respond worse than before]
     #[arg(long, value_name = "PATH", value_parser = health_path)]
     pub health_path: Option<String>,
+    /// Arguments for the program of --image [default: the image's CMD]
+    #[arg(last = true, value_name = "ARGUMENT", requires = "image")]
+    pub args: Vec<String>,
 }
 
 #[derive(Args)]

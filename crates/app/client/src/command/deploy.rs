@@ -312,6 +312,14 @@ fn check_version(
          remove these options"
     );
 
+    // A manager of the previous release drops them.
+    let has_arguments = version.app.as_ref().is_some_and(|app| !app.args.is_empty());
+    ensure!(
+        has_arguments || options.app.args.is_empty(),
+        "this cluster is too old for arguments after --; upgrade it, or set `command` in a \
+         Compose file"
+    );
+
     for name in version.environment.keys().filter(|name| std::env::var(name).is_err()) {
         output::note(&format!(
             "{name} is not set in your shell, so it keeps its previous value; use `--reset shell` \

@@ -67,6 +67,7 @@ fn update_app(app: &mut Option<AppSettings>, options: &DeployOptions) {
     options.update(KeptOption::Dockerfile, &mut app.dockerfile, dockerfile);
     options.update(KeptOption::Target, &mut app.target, given.target.clone());
     options.update_map(KeptOption::Volume, &mut app.volumes, &given.volume);
+    options.update(KeptOption::Args, &mut app.args, list(&given.args));
     options.update(KeptOption::Network, &mut app.networks, None);
     app.networks.extend(given.network.iter().cloned());
     app.networks.sort();
@@ -79,6 +80,9 @@ fn update_app(app: &mut Option<AppSettings>, options: &DeployOptions) {
         || given.dockerfile.is_some();
     if given.image.is_some() || names_project || !options.file.is_empty() {
         app.image = given.image.clone().unwrap_or_default();
+    }
+    if app.image.is_empty() {
+        app.args.clear();
     }
     if !options.file.is_empty() || !app.image.is_empty() {
         app.dockerfile.clear();
@@ -214,6 +218,11 @@ mod tests {
             ("--reset procfile --network b", json!({"networks": ["b"]})),
             ("--network a --network b", json!({"networks": ["a", "b"]})),
             ("--reset network", json!({})),
+            ("--image a -- serve -v", json!({"image": "a", "args": ["serve", "-v"]})),
+            ("--image b", json!({"image": "b", "args": ["serve", "-v"]})),
+            ("--image b --reset args", json!({"image": "b"})),
+            ("--image b -- serve", json!({"image": "b", "args": ["serve"]})),
+            (".", json!({})),
         ] {
             update_version(&mut version, &options(line));
             assert_eq!(json!(version.app), expected, "{line}");
