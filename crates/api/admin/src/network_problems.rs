@@ -1,7 +1,7 @@
 //! The problems that `pontoon doctor` shows beside the paths, which it measures itself.
 
 use pontoon_diagnosis::cause::{Reach, Topic};
-use pontoon_diagnosis::node::{Conditions, of_ailment};
+use pontoon_diagnosis::node::{Conditions, of_condition};
 use pontoon_index::problem::{Problem, Subject};
 
 /// The most problems in a status.
@@ -10,10 +10,11 @@ const LISTED_MAX: usize = 32;
 /// Closed ports, faults of the nodes' networks, and nodes that do not work; failures first. A worker
 /// has only its own `conditions`, and no problems `of_cluster`.
 pub(crate) fn select(node: &str, conditions: &Conditions, of_cluster: &[Problem]) -> Vec<Problem> {
-    let ailments = conditions.iter().filter(|(ailment, _)| ailment.reach() != Reach::Advice);
-    let own = Vec::from_iter(ailments.map(|(ailment, message)| {
-        let node = (ailment.reach() != Reach::Cluster).then_some(node);
-        Problem::of(Subject::node_or_cluster(node), &of_ailment(ailment, message))
+    let known_conditions =
+        conditions.iter().filter(|(condition_kind, _)| condition_kind.reach() != Reach::Advice);
+    let own = Vec::from_iter(known_conditions.map(|(condition_kind, message)| {
+        let node = (condition_kind.reach() != Reach::Cluster).then_some(node);
+        Problem::of(Subject::node_or_cluster(node), &of_condition(condition_kind, message))
     }));
     let others = of_cluster.iter().filter(|problem| {
         !own.iter().any(|said| said.subject == problem.subject && said.verdict == problem.verdict)
@@ -31,24 +32,28 @@ pub(crate) fn select(node: &str, conditions: &Conditions, of_cluster: &[Problem]
 
 #[cfg(test)]
 mod tests {
-    use pontoon_diagnosis::cause::Ailment;
+    use pontoon_diagnosis::cause::ConditionKind;
 
     use super::*;
 
     #[test]
     fn each_problem_of_the_network_is_listed_once() {
         let mut conditions = Conditions::default();
-        for ailment in [Ailment::PortsClosed, Ailment::HostLimited, Ailment::DiskPressure] {
-            conditions.add(ailment, ["why".to_owned()]);
+        for condition_kind in
+            [ConditionKind::PortsClosed, ConditionKind::HostLimited, ConditionKind::DiskPressure]
+        {
+            conditions.add(condition_kind, ["why".to_owned()]);
         }
         let of_cluster = [
-            (Subject::cluster(), Ailment::PortsClosed),
-            (Subject::node("b"), Ailment::RouteConflict),
-            (Subject::node("b"), Ailment::PublishedPortsInUse),
-            (Subject::node("c"), Ailment::NotReady),
-            (Subject { kind: "Pod".to_owned(), ..Subject::default() }, Ailment::NotReady),
+            (Subject::cluster(), ConditionKind::PortsClosed),
+            (Subject::node("b"), ConditionKind::RouteConflict),
+            (Subject::node("b"), ConditionKind::PublishedPortsInUse),
+            (Subject::node("c"), ConditionKind::NotReady),
+            (Subject { kind: "Pod".to_owned(), ..Subject::default() }, ConditionKind::NotReady),
         ]
-        .map(|(subject, ailment)| Problem::of(subject, &of_ailment(ailment, "why")));
+        .map(|(subject, condition_kind)| {
+            Problem::of(subject, &of_condition(condition_kind, "why"))
+        });
 
         let selected = select("a", &conditions, &of_cluster);
         let verdicts = Vec::from_iter(selected.iter().map(|problem| problem.verdict.as_str()));

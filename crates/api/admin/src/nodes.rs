@@ -17,7 +17,7 @@ use pontoon_cluster::records::{NodeRecord, no_such_node};
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_cluster::{roles, tags};
 use pontoon_controllers::replication::placement::only_copy_on;
-use pontoon_diagnosis::cause::Ailment;
+use pontoon_diagnosis::cause::ConditionKind;
 use pontoon_http::Body;
 use pontoon_manager::node_removal::redundancy_warning_without;
 use pontoon_model::names;
@@ -118,8 +118,8 @@ fn readiness(object: Option<&Node>) -> (&'static str, bool) {
 
 /// The node's conditions that say that a resource is low, such as `DiskPressure`.
 fn pressure(node: &Node) -> Vec<&'static str> {
-    let ailments = pontoon_diagnosis::node::ailments(node).map(|(ailment, _)| ailment);
-    ailments.filter(|ailment| ailment.is_pressure()).map(Ailment::condition).collect()
+    let known_conditions = pontoon_diagnosis::node::known_conditions(node).map(|(kind, _)| kind);
+    known_conditions.filter(|kind| kind.is_pressure()).map(ConditionKind::condition).collect()
 }
 
 /// How many pods are on a node, and how many of them a drain would evict.

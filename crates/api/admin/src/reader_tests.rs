@@ -16,8 +16,8 @@ use jiff::Timestamp;
 use pontoon_admin_types::cluster::status::Status;
 use pontoon_admin_types::services::history::ListedProblem;
 use pontoon_cache::{ClusterSettings, Key};
-use pontoon_diagnosis::cause::{Ailment, Reach};
-use pontoon_diagnosis::node::{Conditions, of_ailment};
+use pontoon_diagnosis::cause::{ConditionKind, Reach};
+use pontoon_diagnosis::node::{Conditions, of_condition};
 use pontoon_diagnosis::words::clause;
 use pontoon_diagnosis::{Cause, Finding, Show, State};
 use pontoon_index::{Need, Observer, Reports, SharedIndex};
@@ -44,8 +44,8 @@ struct Manager {
 }
 
 impl Manager {
-    fn new(condition: Option<Ailment>, reports: Reports) -> Arc<Self> {
-        let types = ["Ready"].into_iter().chain(condition.map(Ailment::condition));
+    fn new(condition: Option<ConditionKind>, reports: Reports) -> Arc<Self> {
+        let types = ["Ready"].into_iter().chain(condition.map(ConditionKind::condition));
         let conditions = Value::from_iter(
             types.map(|kind| json!({"type": kind, "status": "True", "message": WHY})),
         );
@@ -70,18 +70,20 @@ async fn every_reader_shows_every_cause() {
 
 #[tokio::test(start_paused = true)]
 async fn every_condition_reaches_its_readers() {
-    for ailment in Ailment::ALL.iter().copied() {
+    for condition_kind in ConditionKind::ALL.iter().copied() {
         let mut conditions = Conditions::default();
-        conditions.add(ailment, [WHY.to_owned()]);
+        conditions.add(condition_kind, [WHY.to_owned()]);
         let mut own = Status::default();
         status::add_diagnosis(&mut own, &conditions, Some(Vec::new()));
-        let field = if ailment.state() == State::Failing { own.problem } else { own.warning };
-        assert_eq!(field.as_deref(), Some(WHY), "{ailment:?}");
+        let field =
+            if condition_kind.state() == State::Failing { own.problem } else { own.warning };
+        assert_eq!(field.as_deref(), Some(WHY), "{condition_kind:?}");
 
-        if !matches!(ailment.reach(), Reach::Local | Reach::Advice) {
+        if !matches!(condition_kind.reach(), Reach::Local | Reach::Advice) {
             let cluster = conditions.findings(Reach::Cluster);
-            let manager = Manager::new(Some(ailment), Reports { cluster, ..Reports::default() });
-            assert_shown(manager, &of_ailment(ailment, WHY).cause).await;
+            let manager =
+                Manager::new(Some(condition_kind), Reports { cluster, ..Reports::default() });
+            assert_shown(manager, &of_condition(condition_kind, WHY).cause).await;
         }
     }
 }

@@ -174,7 +174,7 @@ pub(crate) fn add_diagnosis(
     problems: Option<Vec<Problem>>,
 ) {
     let messages = |state: State| {
-        let selected = conditions.iter().filter(|(ailment, _)| ailment.state() == state);
+        let selected = conditions.iter().filter(|(kind, _)| kind.state() == state);
         Vec::from_iter(selected.map(|(_, message)| message.to_owned()))
     };
     let mut failures = messages(State::Failing);
@@ -184,9 +184,9 @@ pub(crate) fn add_diagnosis(
 
     let own = Subject::node(status.node.as_deref().unwrap_or_default());
     let is_said = |problem: &Problem| {
-        let mut said = conditions.iter().filter(|(ailment, _)| ailment.reach() != Reach::Advice);
+        let mut said = conditions.iter().filter(|(kind, _)| kind.reach() != Reach::Advice);
         (problem.subject == own || problem.subject.is_cluster())
-            && said.any(|(ailment, _)| ailment.topic() == problem.topic)
+            && said.any(|(kind, _)| kind.topic() == problem.topic)
     };
     let others = problems.into_iter().flatten().filter(|problem| !is_said(problem));
     let (of_backups, others): (Vec<_>, Vec<_>) = others.partition(|problem| problem.is_of_backups);
@@ -202,7 +202,7 @@ pub(crate) fn add_diagnosis(
     }
     failures.extend(of_backups);
 
-    let clock = conditions.iter().find(|(ailment, _)| ailment.topic() == Topic::Clock);
+    let clock = conditions.iter().find(|(kind, _)| kind.topic() == Topic::Clock);
     status.clock = clock.map(|(_, message)| message.to_owned());
     status.problem = one_line(&failures);
     status.warning = one_line(&warnings);

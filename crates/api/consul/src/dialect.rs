@@ -28,7 +28,7 @@ use pontoon_apiserver::ClusterListener;
 use pontoon_cluster::listen;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{CONSUL_DNS_PORT, CONSUL_PORT, ConsulOptions};
-use pontoon_diagnosis::cause::Ailment;
+use pontoon_diagnosis::cause::ConditionKind;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_dialect::{
     CatalogApi, Dialect, DialectContext, ExtendedCommand, Requester, RetryingListener,
@@ -195,9 +195,10 @@ impl Dialect for ConsulDialect {
 
     fn conditions(&self) -> Conditions {
         let mut conditions = Conditions::default();
-        conditions.add(Ailment::ApiUnavailable, self.http.problem());
-        conditions.add(Ailment::ApiUnavailable, self.dns.listener.problem());
-        conditions.add(Ailment::DefinitionsInvalid, self.definitions_problem.borrow().clone());
+        conditions.add(ConditionKind::ApiUnavailable, self.http.problem());
+        conditions.add(ConditionKind::ApiUnavailable, self.dns.listener.problem());
+        conditions
+            .add(ConditionKind::DefinitionsInvalid, self.definitions_problem.borrow().clone());
         conditions
     }
 

@@ -20,7 +20,7 @@ use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::{RpcError, error_chain, json};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, Tls, allow_stalled_reader};
 use pontoon_config::{DaemonConfig, PAGE_PORT};
-use pontoon_diagnosis::cause::Ailment;
+use pontoon_diagnosis::cause::ConditionKind;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_dialect::{
     CatalogApi, Dialect, DialectContext, ExtendedCommand, Requester, RetryingListener,
@@ -216,7 +216,7 @@ impl Dialect for PageDialect {
 
     fn conditions(&self) -> Conditions {
         let mut conditions = Conditions::default();
-        conditions.add(Ailment::ApiUnavailable, self.problem());
+        conditions.add(ConditionKind::ApiUnavailable, self.problem());
         conditions
     }
 }

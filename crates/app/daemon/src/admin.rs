@@ -13,7 +13,7 @@ use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{DaemonConfig, RequestedRanges};
 use pontoon_diagnosis::State;
-use pontoon_diagnosis::cause::Ailment;
+use pontoon_diagnosis::cause::ConditionKind;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_distribution::changes::ImageNode;
 use pontoon_join::trial::NetworkCheck;
@@ -137,11 +137,11 @@ async fn status(lifecycle: &Lifecycle) -> NodeStatus {
         None => (None, lifecycle.removal_reason(), lifecycle.running_agent().await),
     };
     let mut conditions = Conditions::default();
-    conditions.add(Ailment::NotInCluster, problem);
+    conditions.add(ConditionKind::NotInCluster, problem);
     // Without a cluster, the node runs no pods, so the agent's failures are left out.
-    for (ailment, message) in of_daemon(agent.as_ref()).iter() {
-        if ailment.state() != State::Failing {
-            conditions.add(ailment, [message.to_owned()]);
+    for (kind, message) in of_daemon(agent.as_ref()).iter() {
+        if kind.state() != State::Failing {
+            conditions.add(kind, [message.to_owned()]);
         }
     }
     NodeStatus { membership, member: None, conditions }

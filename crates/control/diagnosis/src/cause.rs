@@ -3,9 +3,9 @@
 //! A cause keeps the messages of other components as they were written. Its sentence may shorten a
 //! message that it knows, but no rule depends on that.
 
-mod ailment;
 mod app;
 mod backup;
+mod condition_kind;
 mod fit;
 mod host;
 mod node;
@@ -17,9 +17,9 @@ mod verdict;
 use serde::{Serialize, Serializer};
 
 use crate::words::{because, clause, cut};
-pub use ailment::{Ailment, Reach};
 pub use app::AppCause;
 pub use backup::{BackupCause, Saved};
+pub use condition_kind::{ConditionKind, Reach};
 pub use fit::{Lack, Misfit};
 pub use host::{BackendMistake, HostCause};
 pub use node::NodeCause;

@@ -7,7 +7,7 @@ use pontoon_model::conditions::ConditionExt;
 use pontoon_model::names::LABEL_CONTROL_PLANE;
 use pontoon_model::node_state::NodeExt;
 
-use crate::cause::{Ailment, Cause, NodeCause, Reach};
+use crate::cause::{Cause, ConditionKind, NodeCause, Reach};
 use crate::clock::{Clock, LONG_SECONDS};
 use crate::expiry::{Credential, Expiring};
 use crate::finding::{Finding, Show, State};
@@ -16,15 +16,16 @@ use crate::words::{cut, quote, seconds, text};
 /// A running node's certificate has at least 30 days left, and can be renewed for 30 more.
 const RENEWABLE_SECONDS: i64 = 60 * 86_400;
 
-/// What a node finds wrong with itself or the cluster at one moment, with a message for each ailment.
+/// What a node finds wrong with itself or the cluster at one moment, with a message for each kind
+/// of condition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Conditions(BTreeMap<Ailment, String>);
+pub struct Conditions(BTreeMap<ConditionKind, String>);
 
 impl Conditions {
-    /// Adds the ailment unless there is no message. Several messages are joined.
-    pub fn add(&mut self, ailment: Ailment, messages: impl IntoIterator<Item = String>) {
+    /// Adds the condition unless there is no message. Several messages are joined.
+    pub fn add(&mut self, kind: ConditionKind, messages: impl IntoIterator<Item = String>) {
         for message in messages {
-            let known = self.0.entry(ailment).or_default();
+            let known = self.0.entry(kind).or_default();
             if !known.is_empty() {
                 known.push_str("; ");
             }
@@ -33,33 +34,33 @@ impl Conditions {
     }
 
     pub fn merge(&mut self, other: Self) {
-        for (ailment, message) in other.0 {
-            self.add(ailment, [message]);
+        for (kind, message) in other.0 {
+            self.add(kind, [message]);
         }
     }
 
-    pub fn get(&self, ailment: Ailment) -> Option<&str> {
-        self.0.get(&ailment).map(String::as_str)
+    pub fn get(&self, kind: ConditionKind) -> Option<&str> {
+        self.0.get(&kind).map(String::as_str)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (Ailment, &str)> {
-        self.0.iter().map(|(ailment, message)| (*ailment, message.as_str()))
+    pub fn iter(&self) -> impl Iterator<Item = (ConditionKind, &str)> {
+        self.0.iter().map(|(kind, message)| (*kind, message.as_str()))
     }
 
-    /// The findings of the ailments with this reach.
+    /// The findings of the conditions with this reach.
     pub fn findings(&self, reach: Reach) -> Vec<Finding> {
-        let selected = self.iter().filter(|(ailment, _)| ailment.reach() == reach);
-        selected.map(|(ailment, message)| of_ailment(ailment, message)).collect()
+        let selected = self.iter().filter(|(kind, _)| kind.reach() == reach);
+        selected.map(|(kind, message)| of_condition(kind, message)).collect()
     }
 }
 
 pub fn findings(node: &Node, clock: &Clock) -> Vec<Finding> {
-    let ailing = ailments(node).map(|(ailment, condition)| {
+    let unhealthy = known_conditions(node).map(|(kind, condition)| {
         let since = seconds(&condition.last_transition_time);
-        of_ailment(ailment, text(&condition.message)).since(since)
+        of_condition(kind, text(&condition.message)).since(since)
     });
     let expiry = offline_certificate(node).and_then(|certificate| certificate.finding(clock));
-    not_ready(node, clock).into_iter().chain(ailing).chain(expiry).collect()
+    not_ready(node, clock).into_iter().chain(unhealthy).chain(expiry).collect()
 }
 
 /// `None` for a manager, which signs its own certificate after any outage.
@@ -74,18 +75,18 @@ fn offline_certificate(node: &Node) -> Option<Expiring> {
     Some(Expiring { credential, issued: None, end, until: None })
 }
 
-pub fn of_ailment(ailment: Ailment, message: &str) -> Finding {
-    let cause = Cause::Node(NodeCause::Ailing(ailment, cut(message)));
-    Finding::new(ailment.state(), Show::Events, cause)
+pub fn of_condition(kind: ConditionKind, message: &str) -> Finding {
+    let cause = Cause::Node(NodeCause::Unhealthy(kind, cut(message)));
+    Finding::new(kind.state(), Show::Events, cause)
 }
 
-/// The ailments among the conditions of a Node.
-pub fn ailments(node: &Node) -> impl Iterator<Item = (Ailment, &NodeCondition)> {
+/// The conditions of a Node whose kind Pontoon knows.
+pub fn known_conditions(node: &Node) -> impl Iterator<Item = (ConditionKind, &NodeCondition)> {
     // What a lost node has reported is unknown, also during its grace period.
     let known = if node.is_recorded_lost() { &[][..] } else { node.conditions() };
     known.iter().filter(|condition| condition.is_true()).filter_map(|condition| {
-        let ailment = Ailment::ALL.iter().find(|ailment| condition.is(ailment.condition()))?;
-        matches!(ailment.reach(), Reach::Agent | Reach::Daemon).then_some((*ailment, condition))
+        let kind = ConditionKind::ALL.iter().find(|kind| condition.is(kind.condition()))?;
+        matches!(kind.reach(), Reach::Agent | Reach::Daemon).then_some((*kind, condition))
     })
 }
 

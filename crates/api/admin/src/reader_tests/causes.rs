@@ -8,8 +8,8 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use pontoon_backup_types::FailureKind;
 use pontoon_diagnosis::cause::{
-    Ailment, AppCause, BackupCause, Cause, ChannelCause, ClaimCause, ContainerCause, CustomCause,
-    Exit, ExitKind, HostCause, Misfit, NodeCause, PodCause, Saved, ServiceCause,
+    AppCause, BackupCause, Cause, ChannelCause, ClaimCause, ConditionKind, ContainerCause,
+    CustomCause, Exit, ExitKind, HostCause, Misfit, NodeCause, PodCause, Saved, ServiceCause,
 };
 use pontoon_diagnosis::expiry::{Credential, ExpiryCause};
 use pontoon_model::ingress_problem::ProblemKind;
@@ -121,7 +121,7 @@ fn of_nodes() -> impl Iterator<Item = NodeCause> {
             end: Timestamp::UNIX_EPOCH,
             has_expired: false,
         })),
-        NodeCause::Ailing(Ailment::DiskPressure, text()),
+        NodeCause::Unhealthy(ConditionKind::DiskPressure, text()),
         NodeCause::Paths(Arc::default()),
     ])
 }

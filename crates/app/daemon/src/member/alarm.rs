@@ -4,16 +4,20 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use pontoon_cluster::quorum::is_alive;
-use pontoon_diagnosis::cause::{Ailment, Reach};
-use pontoon_diagnosis::node::{Conditions, of_ailment};
+use pontoon_diagnosis::cause::{ConditionKind, Reach};
+use pontoon_diagnosis::node::{Conditions, of_condition};
 use pontoon_index::problem::{Problem, Subject};
 use pontoon_notify::{Alarm, NotifyHost};
 
 use super::ClusterMember;
 
 /// Why a manager may be unable to store anything, the best explanation first.
-const CAUSES: [Ailment; 4] =
-    [Ailment::NoQuorum, Ailment::StoreUnwritable, Ailment::StoreStalled, Ailment::ReportsFailing];
+const CAUSES: [ConditionKind; 4] = [
+    ConditionKind::NoQuorum,
+    ConditionKind::StoreUnwritable,
+    ConditionKind::StoreStalled,
+    ConditionKind::ReportsFailing,
+];
 
 /// How long failing reports are left to the manager that knows their cause.
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -29,7 +33,7 @@ pub(super) async fn run(member: ClusterMember) {
     let mut reported_at = Instant::now();
     while checks.changed().await.is_ok() {
         let conditions = checks.borrow_and_update().clone();
-        let is_reporting = conditions.get(Ailment::ReportsFailing).is_none();
+        let is_reporting = conditions.get(ConditionKind::ReportsFailing).is_none();
         if is_reporting {
             reported_at = Instant::now();
         }
@@ -37,32 +41,32 @@ pub(super) async fn run(member: ClusterMember) {
         let cause = cause(&conditions);
         let speaks = match cause {
             None => false,
-            Some((Ailment::NoQuorum, _)) => {
+            Some((ConditionKind::NoQuorum, _)) => {
                 member.is_first_manager() && member.leader_elsewhere().await.is_none()
             }
             // All managers notice that nothing is stored.
-            Some((Ailment::ReportsFailing, _)) => {
+            Some((ConditionKind::ReportsFailing, _)) => {
                 member.is_first_manager() && reported_at.elapsed() >= PATIENCE
             }
-            Some((Ailment::StoreStalled, _)) => member.is_first_manager() && !is_reporting,
+            Some((ConditionKind::StoreStalled, _)) => member.is_first_manager() && !is_reporting,
             // While the reports arrive, the leader has this problem, and can store it.
             Some(_) => !is_reporting,
         };
 
-        let problem = cause.filter(|_| speaks).map(|(ailment, message)| {
-            let subject = match ailment.reach() {
+        let problem = cause.filter(|_| speaks).map(|(kind, message)| {
+            let subject = match kind.reach() {
                 Reach::Cluster => Subject::cluster(),
                 _ => Subject::node(&membership.node),
             };
-            Problem::of(subject, &of_ailment(ailment, message))
+            Problem::of(subject, &of_condition(kind, message))
         });
         let has_leader = *manager.assignment_source.leader_contact.borrow();
         alarm.step(problem, has_leader && cause.is_none()).await;
     }
 }
 
-fn cause(conditions: &Conditions) -> Option<(Ailment, &str)> {
-    CAUSES.into_iter().find_map(|ailment| Some((ailment, conditions.get(ailment)?)))
+fn cause(conditions: &Conditions) -> Option<(ConditionKind, &str)> {
+    CAUSES.into_iter().find_map(|kind| Some((kind, conditions.get(kind)?)))
 }
 
 impl ClusterMember {

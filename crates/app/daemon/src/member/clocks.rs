@@ -7,7 +7,7 @@ use futures::future::join_all;
 use jiff::SignedDuration;
 use pontoon_cluster::clock;
 use pontoon_cluster::dialer::{AddressSource, NodeDialer};
-use pontoon_diagnosis::cause::Ailment;
+use pontoon_diagnosis::cause::ConditionKind;
 use pontoon_diagnosis::node::Conditions;
 
 use super::ClusterMember;
@@ -73,9 +73,10 @@ impl ClusterMember {
         });
         let differing = self.inner.problems.clocks.borrow().differing.clone();
 
-        let ailment = if is_locked_out { Ailment::ClockFarOff } else { Ailment::ClocksDiffer };
+        let kind =
+            if is_locked_out { ConditionKind::ClockFarOff } else { ConditionKind::ClocksDiffer };
         let mut conditions = Conditions::default();
-        conditions.add(ailment, describe(&membership.node, differing.into_iter()));
+        conditions.add(kind, describe(&membership.node, differing.into_iter()));
         conditions
     }
 }

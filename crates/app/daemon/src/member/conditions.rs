@@ -7,7 +7,7 @@ use pontoon_agent::Agent;
 use pontoon_agent_state::ProblemKind;
 use pontoon_cluster::identity::certificate::split_pem;
 use pontoon_diagnosis::Clock;
-use pontoon_diagnosis::cause::{Ailment, Reach};
+use pontoon_diagnosis::cause::{ConditionKind, Reach};
 use pontoon_diagnosis::host::overdue_certificate;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_diagnosis::words::cut;
@@ -41,10 +41,13 @@ impl ClusterMember {
         loop {
             let found = self.survey().await;
             // A node that is slow to answer must not end a problem.
-            let has_vanished =
-                |ailment| surveyed.borrow().get(ailment).is_some() && found.get(ailment).is_none();
+            let has_vanished = |condition_kind| {
+                surveyed.borrow().get(condition_kind).is_some()
+                    && found.get(condition_kind).is_none()
+            };
             if doubts < DOUBTS_MAX
-                && (has_vanished(Ailment::ClusterSplit) || has_vanished(Ailment::NodesLockedOut))
+                && (has_vanished(ConditionKind::ClusterSplit)
+                    || has_vanished(ConditionKind::NodesLockedOut))
             {
                 doubts += 1;
             } else {
@@ -61,15 +64,16 @@ impl ClusterMember {
         let mut conditions = self.publish_conditions();
 
         for dialect in self.inner.dialects.iter() {
-            conditions.add(Ailment::ApiExposed, dialect.exposure(&self.inner.context).await);
+            conditions.add(ConditionKind::ApiExposed, dialect.exposure(&self.inner.context).await);
         }
         if let Some(manager) = &self.inner.manager {
             let has_former_ca = split_pem(&self.membership().credentials.ca_pem).count() > 1;
-            conditions.add(Ailment::RotationUnfinished, has_former_ca.then(|| ROTATION.to_owned()));
+            conditions
+                .add(ConditionKind::RotationUnfinished, has_former_ca.then(|| ROTATION.to_owned()));
 
             let clock = Clock::new(jiff::Timestamp::now().as_second());
             conditions.add(
-                Ailment::CertificateOverdue,
+                ConditionKind::CertificateOverdue,
                 overdue_certificate(&manager.view.read(), &clock),
             );
         }
@@ -82,12 +86,12 @@ impl ClusterMember {
         conditions.merge(outsiders);
 
         if let Some(manager) = &self.inner.manager {
-            conditions.add(Ailment::SubnetOverlap, subnet_overlap::problem(&manager.view));
+            conditions.add(ConditionKind::SubnetOverlap, subnet_overlap::problem(&manager.view));
         }
 
         let member = self.for_admin();
         if let Ok(encryption) = member.encryption() {
-            conditions.add(Ailment::SecretsKeyBroken, encryption.problem().await);
+            conditions.add(ConditionKind::SecretsKeyBroken, encryption.problem().await);
         }
         conditions
     }
@@ -96,13 +100,14 @@ impl ClusterMember {
     pub(super) fn publish_conditions(&self) -> Conditions {
         let inner = &self.inner;
         let mut conditions = of_daemon(Some(&inner.agent));
-        conditions.add(Ailment::NotInCluster, self.problem());
-        conditions.add(Ailment::MoveFailed, inner.problems.failed_move.lock().clone());
-        conditions.add(Ailment::Cloned, inner.problems.copy.lock().clone());
+        conditions.add(ConditionKind::NotInCluster, self.problem());
+        conditions.add(ConditionKind::MoveFailed, inner.problems.failed_move.lock().clone());
+        conditions.add(ConditionKind::Cloned, inner.problems.copy.lock().clone());
         let hold = rewind::hold(&inner.assignments.borrow());
-        conditions.add(Ailment::DiskRestored, hold.map(|hold| hold.message()));
-        if conditions.get(Ailment::ReportsFailing).is_some() {
-            conditions.add(Ailment::ReportsFailing, inner.problems.lost_managers.lock().clone());
+        conditions.add(ConditionKind::DiskRestored, hold.map(|hold| hold.message()));
+        if conditions.get(ConditionKind::ReportsFailing).is_some() {
+            conditions
+                .add(ConditionKind::ReportsFailing, inner.problems.lost_managers.lock().clone());
         }
         conditions.merge(inner.problems.surveyed.borrow().clone());
         for dialect in inner.dialects.iter() {
@@ -111,16 +116,17 @@ impl ClusterMember {
 
         if let Some(manager) = &inner.manager {
             conditions.merge(store_conditions::of(&manager.store, &manager.quorum));
-            conditions.add(Ailment::PortsClosed, inner.problems.closed_ports.lock().clone());
+            conditions.add(ConditionKind::PortsClosed, inner.problems.closed_ports.lock().clone());
             let rejected = inner.problems.rejected_credentials.lock().clone();
-            conditions.add(Ailment::RegistryCredentialsRejected, rejected);
-            conditions.add(Ailment::SnapshotsFailing, manager.snapshots.warning());
-            conditions.add(Ailment::MigrationFailed, manager.migrator.problem());
+            conditions.add(ConditionKind::RegistryCredentialsRejected, rejected);
+            conditions.add(ConditionKind::SnapshotsFailing, manager.snapshots.warning());
+            conditions.add(ConditionKind::MigrationFailed, manager.migrator.problem());
             manager.conditions.send_replace(conditions.clone());
         }
 
-        let own = conditions.iter().filter(|(ailment, _)| ailment.reach() == Reach::Daemon);
-        let own = own.map(|(ailment, message)| (ailment.condition(), cut(message)));
+        let own =
+            conditions.iter().filter(|(condition_kind, _)| condition_kind.reach() == Reach::Daemon);
+        let own = own.map(|(condition_kind, message)| (condition_kind.condition(), cut(message)));
         inner.agent.set_daemon_conditions(own.collect());
         conditions
     }
@@ -129,22 +135,22 @@ impl ClusterMember {
 /// The conditions that a node has with or without a cluster.
 pub(crate) fn of_daemon(agent: Option<&Agent>) -> Conditions {
     let mut conditions = Conditions::default();
-    conditions.add(Ailment::ClockJumped, pontoon_clock::warning());
-    conditions.add(Ailment::AuditLogFailing, pontoon_audit::problem());
-    conditions.add(Ailment::TaskPanicked, pontoon_supervisor::panics::problem());
-    conditions.add(Ailment::FilesDamaged, pontoon_files::damage::problems());
+    conditions.add(ConditionKind::ClockJumped, pontoon_clock::warning());
+    conditions.add(ConditionKind::AuditLogFailing, pontoon_audit::problem());
+    conditions.add(ConditionKind::TaskPanicked, pontoon_supervisor::panics::problem());
+    conditions.add(ConditionKind::FilesDamaged, pontoon_files::damage::problems());
 
     if let Some(agent) = agent {
         for (kind, message) in agent.problems_by_kind() {
-            conditions.add(ailment_of(kind), [message]);
+            conditions.add(condition_kind_of(kind), [message]);
         }
-        conditions.add(Ailment::PodsStopped, agent.stopped_pods_warning());
-        conditions.add(Ailment::VolumesNotReleased, agent.stuck_volumes_warning());
+        conditions.add(ConditionKind::PodsStopped, agent.stopped_pods_warning());
+        conditions.add(ConditionKind::VolumesNotReleased, agent.stuck_volumes_warning());
     }
     conditions
 }
 
-fn ailment_of(kind: ProblemKind) -> Ailment {
+fn condition_kind_of(kind: ProblemKind) -> ConditionKind {
     use ProblemKind as Kind;
     match kind {
         Kind::Agent
@@ -153,11 +159,11 @@ fn ailment_of(kind: ProblemKind) -> Ailment {
         | Kind::Network
         | Kind::Tunnel
         | Kind::SelfTest
-        | Kind::Firewall => Ailment::NotReady,
-        Kind::SitePorts => Ailment::SitePortsClosed,
-        Kind::Builds => Ailment::BuildsFailing,
-        Kind::ClusterDns => Ailment::ClusterDnsFailing,
-        Kind::OutsideDns => Ailment::OutsideDnsFailing,
+        | Kind::Firewall => ConditionKind::NotReady,
+        Kind::SitePorts => ConditionKind::SitePortsClosed,
+        Kind::Builds => ConditionKind::BuildsFailing,
+        Kind::ClusterDns => ConditionKind::ClusterDnsFailing,
+        Kind::OutsideDns => ConditionKind::OutsideDnsFailing,
         Kind::Networks
         | Kind::Bridges
         | Kind::ReturnPaths
@@ -165,30 +171,30 @@ fn ailment_of(kind: ProblemKind) -> Ailment {
         | Kind::Probes
         | Kind::PoolAddresses
         | Kind::Rehearsal
-        | Kind::Policies => Ailment::NetworkIncomplete,
+        | Kind::Policies => ConditionKind::NetworkIncomplete,
         Kind::SourceFilter
         | Kind::PidsLimit
         | Kind::AppArmor
         | Kind::KubeletDir
-        | Kind::DrbdModule => Ailment::HostLimited,
-        Kind::Routes => Ailment::RouteConflict,
-        Kind::NarrowPath => Ailment::NarrowPath,
-        Kind::WorkerRelay => Ailment::RelayedByWorker,
-        Kind::Replication => Ailment::ReplicationAtRisk,
-        Kind::Leftovers => Ailment::CleanupFailing,
-        Kind::Ipv6 => Ailment::Ipv6Unavailable,
-        Kind::Dns => Ailment::NamesUnavailable,
-        Kind::Reports => Ailment::ReportsFailing,
-        Kind::PublishedPorts => Ailment::PublishedPortsInUse,
-        Kind::Ingress => Ailment::IngressUnavailable,
-        Kind::GatewayPorts => Ailment::GatewayPortsInUse,
-        Kind::RedirectLoop => Ailment::RedirectLoop,
-        Kind::NamedVolumes => Ailment::VolumesNotRecorded,
-        Kind::MemoryPressure => Ailment::MemoryPressure,
-        Kind::DiskPressure => Ailment::DiskPressure,
-        Kind::DiskFilling => Ailment::DiskFilling,
-        Kind::DiskUnwritable => Ailment::DiskUnwritable,
-        Kind::VolumeDiskPressure => Ailment::VolumeDiskPressure,
-        Kind::VolumeDiskUnwritable => Ailment::VolumeDiskUnwritable,
+        | Kind::DrbdModule => ConditionKind::HostLimited,
+        Kind::Routes => ConditionKind::RouteConflict,
+        Kind::NarrowPath => ConditionKind::NarrowPath,
+        Kind::WorkerRelay => ConditionKind::RelayedByWorker,
+        Kind::Replication => ConditionKind::ReplicationAtRisk,
+        Kind::Leftovers => ConditionKind::CleanupFailing,
+        Kind::Ipv6 => ConditionKind::Ipv6Unavailable,
+        Kind::Dns => ConditionKind::NamesUnavailable,
+        Kind::Reports => ConditionKind::ReportsFailing,
+        Kind::PublishedPorts => ConditionKind::PublishedPortsInUse,
+        Kind::Ingress => ConditionKind::IngressUnavailable,
+        Kind::GatewayPorts => ConditionKind::GatewayPortsInUse,
+        Kind::RedirectLoop => ConditionKind::RedirectLoop,
+        Kind::NamedVolumes => ConditionKind::VolumesNotRecorded,
+        Kind::MemoryPressure => ConditionKind::MemoryPressure,
+        Kind::DiskPressure => ConditionKind::DiskPressure,
+        Kind::DiskFilling => ConditionKind::DiskFilling,
+        Kind::DiskUnwritable => ConditionKind::DiskUnwritable,
+        Kind::VolumeDiskPressure => ConditionKind::VolumeDiskPressure,
+        Kind::VolumeDiskUnwritable => ConditionKind::VolumeDiskUnwritable,
     }
 }

@@ -11,7 +11,7 @@ use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::records::NodeRecord;
 use pontoon_cluster::rotation::REJOIN_ADVICE;
-use pontoon_diagnosis::cause::Ailment;
+use pontoon_diagnosis::cause::ConditionKind;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_model::node_state::NodeExt;
 
@@ -55,8 +55,8 @@ impl ClusterMember {
             tokio::join!(self.split_cluster_warning(), self.locked_out_warning());
 
         let mut conditions = Conditions::default();
-        conditions.add(Ailment::ClusterSplit, split);
-        conditions.add(Ailment::NodesLockedOut, locked_out);
+        conditions.add(ConditionKind::ClusterSplit, split);
+        conditions.add(ConditionKind::NodesLockedOut, locked_out);
         conditions
     }
 

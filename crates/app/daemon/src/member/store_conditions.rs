@@ -1,7 +1,7 @@
 //! The conditions of a manager's store, and of the managers' quorum.
 
 use pontoon_cluster::quorum::Quorum;
-use pontoon_diagnosis::cause::Ailment;
+use pontoon_diagnosis::cause::ConditionKind;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_store::{MemberStatus, Store};
 use pontoon_units::format_size;
@@ -13,20 +13,27 @@ pub(super) fn of(store: &Store, quorum: &Quorum) -> Conditions {
     let status = store.status();
     let mut conditions = Conditions::default();
 
-    let fullness =
-        if status.is_over_quota() { Ailment::StoreFull } else { Ailment::StoreAlmostFull };
+    let fullness = if status.is_over_quota() {
+        ConditionKind::StoreFull
+    } else {
+        ConditionKind::StoreAlmostFull
+    };
     conditions.add(fullness, quota_notice(status.keys_bytes, status.quota_bytes));
 
     let refusal = status.writes_refused.then(|| FULL_LOG.to_owned());
-    conditions.add(Ailment::StoreUnwritable, status.failed.or(refusal));
+    conditions.add(ConditionKind::StoreUnwritable, status.failed.or(refusal));
+    conditions.add(
+        ConditionKind::StoreUnwritable,
+        status.snapshot_waits.map(|shortage| shortage.to_string()),
+    );
     conditions
-        .add(Ailment::StoreUnwritable, status.snapshot_waits.map(|shortage| shortage.to_string()));
-    conditions.add(Ailment::LogReverted, store.members().iter().filter_map(reverted_log_warning));
+        .add(ConditionKind::LogReverted, store.members().iter().filter_map(reverted_log_warning));
 
     let lacks_voters = quorum.problem_without_start_grace().is_some();
-    let isolation = if lacks_voters { Ailment::NoQuorum } else { Ailment::StoreStalled };
+    let isolation =
+        if lacks_voters { ConditionKind::NoQuorum } else { ConditionKind::StoreStalled };
     conditions.add(isolation, quorum.problem_with_advice());
-    conditions.add(Ailment::TwoManagers, quorum.warning());
+    conditions.add(ConditionKind::TwoManagers, quorum.warning());
     conditions
 }
 

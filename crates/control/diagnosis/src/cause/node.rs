@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Ailment, PathCause};
+use super::{ConditionKind, PathCause};
 use crate::expiry::ExpiryCause;
 use crate::words::{because, sentence};
 
@@ -14,7 +14,7 @@ pub enum NodeCause {
     Silent,
     /// It became silent at the time of the finding, and may have returned since.
     WasLost,
-    Ailing(Ailment, String),
+    Unhealthy(ConditionKind, String),
     Paths(Arc<PathCause>),
     Expiry(Box<ExpiryCause>),
 }
@@ -27,7 +27,7 @@ impl NodeCause {
             Self::NotReady(why) => sentence(why),
             Self::Silent => "The node is not responding".to_owned(),
             Self::WasLost => "The node stopped responding".to_owned(),
-            Self::Ailing(ailment, why) => format!("{}{}", ailment.meaning(), because(why)),
+            Self::Unhealthy(kind, why) => format!("{}{}", kind.meaning(), because(why)),
             Self::Paths(cause) => cause.sentence(),
             Self::Expiry(cause) => cause.sentence(),
         }

@@ -65,7 +65,7 @@ impl Cause {
     pub fn topic(&self) -> Topic {
         use HostCause::{Expired, Expires, NoCertificate, NotIssued};
         match self {
-            Self::Node(NodeCause::Ailing(ailment, _)) => ailment.topic(),
+            Self::Node(NodeCause::Unhealthy(condition_kind, _)) => condition_kind.topic(),
             Self::Node(NodeCause::Paths(cause)) if cause.is_relayed() => Topic::Relays,
             Self::Node(NodeCause::Paths(_)) => Topic::Paths,
             Self::Channel(_, ChannelCause::Refused(_)) => Topic::Recipients,
@@ -192,7 +192,7 @@ fn of_node(cause: &NodeCause) -> &'static str {
     match cause {
         NodeCause::NotReported | NodeCause::NotReady(_) => "Not ready",
         NodeCause::Silent | NodeCause::WasLost => "Not responding",
-        NodeCause::Ailing(ailment, _) => ailment.verdict(),
+        NodeCause::Unhealthy(condition_kind, _) => condition_kind.verdict(),
         NodeCause::Paths(cause) => cause.verdict(),
         NodeCause::Expiry(cause) if cause.has_expired => "Certificate expired",
         NodeCause::Expiry(_) => "Certificate expiring",

@@ -10,7 +10,7 @@ use crate::finding::State;
 /// The type of a condition that is bad while it is true. `pontoon status` prints them in this order.
 /// The clock comes first, because a wrong clock causes other problems.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr, VariantArray)]
-pub enum Ailment {
+pub enum ConditionKind {
     /// No manager may accept the node, as its clock differs so much.
     ClockFarOff,
     ClocksDiffer,
@@ -83,7 +83,7 @@ pub enum Ailment {
     CertificateOverdue,
 }
 
-/// How an ailment reaches the managers' index of problems.
+/// How a condition reaches the managers' index of problems.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// The agent's own reports have it as a condition of the Node.
@@ -98,7 +98,7 @@ pub enum Reach {
     Advice,
 }
 
-impl Ailment {
+impl ConditionKind {
     pub const ALL: &[Self] = Self::VARIANTS;
 
     /// The type of the Node's condition. For the daemon's conditions it is the variant's name.
