@@ -16,7 +16,7 @@ const LINKER_OPTIONS: [&str; 2] = [
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
 
-    // In a debugger, a folded function has the name of any of its twins.
+    // In a debugger, a folded function has the name of any identical function.
     if variable("PROFILE") != "release" {
         return Ok(());
     }

@@ -42,7 +42,7 @@ pub use groups::{node_of_claim, nodes_meeting};
 pub use named::{claims_used_by, record_on, records_named, records_volumes, would_mount};
 pub use needs::{ClaimsOfPod, claims_of_pod, prepare_scheduling, storage_shortage, why_unbound};
 pub use pins::{pin_of, pins_of};
-pub use split::{Twin, is_split, nodes_of_slots, services_by_node, twin_in_use};
+pub use split::{Duplicate, duplicate_in_use, is_split, nodes_of_slots, services_by_node};
 pub use waiting::where_volumes_are;
 
 /// The pods that use a claim, finished ones included. For one of Docker's named volumes, these are

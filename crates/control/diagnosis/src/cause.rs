@@ -25,7 +25,7 @@ pub use host::{BackendMistake, HostCause};
 pub use node::NodeCause;
 pub use paths::{Loss, LossKind, PathCause, Remedy};
 pub use pod::{ContainerCause, Exit, ExitKind, PodCause};
-pub use pontoon_controllers::volumes::Twin;
+pub use pontoon_controllers::volumes::Duplicate;
 pub use routes::{PriorDeployment, RouteOwner, RoutesCause, printable_path};
 pub use verdict::Topic;
 
@@ -154,10 +154,10 @@ pub enum ClaimCause {
     /// Services that name one volume have it on different nodes. Each text has a node's services.
     Split(Vec<String>),
     /// The volume on this node has files, but a service uses another volume of its name.
-    Twin {
+    Duplicate {
         name: String,
         node: String,
-        used: Twin,
+        used: Duplicate,
     },
 }
 
@@ -181,7 +181,7 @@ impl ClaimCause {
                  volumes with `pontoon volume rm --force NAME@NODE` and start the stack again",
                 places.join("; ")
             ),
-            Self::Twin { name, node, used } => {
+            Self::Duplicate { name, node, used } => {
                 let (place, target) = match &used.node {
                     Some(other) => (format!("on node {other}"), format!("{name}@{other}")),
                     None => ("of its new driver".to_owned(), name.clone()),

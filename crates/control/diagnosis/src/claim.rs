@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_cache::Cache;
-use pontoon_controllers::volumes::{is_split, services_by_node, twin_in_use};
+use pontoon_controllers::volumes::{duplicate_in_use, is_split, services_by_node};
 use pontoon_model::conditions::{self, ConditionExt};
 use pontoon_model::docker_volumes;
 use pontoon_model::node_state::NodeExt;
@@ -30,7 +30,8 @@ pub fn findings(
 ) -> Vec<Finding> {
     let of_volume = volume
         .and_then(|volume| of_copies(cache, claim, volume).or_else(|| of_volume(cache, volume)));
-    let of_volume = of_volume.or_else(|| split(cache, volume?)).or_else(|| twin(cache, volume?));
+    let of_volume =
+        of_volume.or_else(|| split(cache, volume?)).or_else(|| duplicate(cache, volume?));
     unbound(claim, clock).into_iter().chain(of_volume).chain(unattached(claim, clock)).collect()
 }
 
@@ -52,9 +53,9 @@ fn split(cache: &Cache, volume: &PersistentVolume) -> Option<Finding> {
     Some(Finding::new(State::Warning, Show::Pods, cause).read_from(PERSISTENT_VOLUMES))
 }
 
-fn twin(cache: &Cache, volume: &PersistentVolume) -> Option<Finding> {
-    let cause = ClaimCause::Twin {
-        used: twin_in_use(cache, volume)?,
+fn duplicate(cache: &Cache, volume: &PersistentVolume) -> Option<Finding> {
+    let cause = ClaimCause::Duplicate {
+        used: duplicate_in_use(cache, volume)?,
         name: docker_volumes::recorded_name(volume)?.to_owned(),
         node: volumes::only_node(volume)?.to_owned(),
     };

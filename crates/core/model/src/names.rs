@@ -343,9 +343,10 @@ pub const ANNOTATION_BACKUP_EXCLUDE: &str = "pontoon.io/backup-exclude";
 pub const ANNOTATION_BIND: &str = "pontoon.io/bind";
 /// With a node's name, the ConfigMap in `kube-system` that has its writable paths without a claim.
 pub const BACKUP_PATHS_PREFIX: &str = "pontoon-backup-paths.";
-/// A command that must succeed in a pod's twin on the restored data of its volumes.
+/// A command that must succeed in a pod's verification container on the restored data of its
+/// volumes.
 pub const ANNOTATION_BACKUP_VERIFY: &str = "pontoon.io/backup-verify";
-/// How long that twin may take to pass.
+/// How long that container may take to pass.
 pub const ANNOTATION_BACKUP_VERIFY_TIMEOUT: &str = "pontoon.io/backup-verify-timeout";
 /// How the test restores of a PersistentVolume have fared. Managers write it.
 pub const ANNOTATION_RESTORE_STATUS: &str = "pontoon.io/restore-status";

@@ -222,7 +222,7 @@ impl Agent {
         }
         let mut layers = recorded_layers(&self.config().data_dir)?;
         layers.extend(self.pod_snapshots().into_iter().flat_map(|snapshot| snapshot.layers));
-        layers.extend(self.twin_layers().in_use());
+        layers.extend(self.verification_layers().in_use());
         Ok(layers)
     }
 }

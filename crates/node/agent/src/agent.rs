@@ -52,7 +52,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::aside::twin::TwinLayers;
+use crate::aside::container::VerificationLayers;
 use crate::config::AgentConfig;
 use crate::images::{ImageManager, ImageSource, NodeImages};
 use crate::node::facts::Facts;
@@ -135,7 +135,7 @@ struct AgentInner {
     /// How many requests to stop the pods are in force. No pod is started while there is one.
     shutdowns: AtomicUsize,
     pauses: pause::Pauses,
-    twin_layers: TwinLayers,
+    verification_layers: VerificationLayers,
 }
 
 impl Agent {
@@ -195,7 +195,7 @@ impl Agent {
                 stopped_pods: AtomicUsize::new(0),
                 shutdowns: AtomicUsize::new(0),
                 pauses: pause::Pauses::default(),
-                twin_layers: TwinLayers::default(),
+                verification_layers: VerificationLayers::default(),
             }),
         })
     }

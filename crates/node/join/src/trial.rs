@@ -133,9 +133,10 @@ impl Trial<'_> {
         let (dialled, advertised) = (self.manager.ip(), plan.manager_address.ip());
         let mut outcome = Outcome::default();
         if dialled != advertised && link_of(dialled).is_none() {
-            let twin = link_of(advertised);
-            let is_open = twin.is_none() && knock(plan.manager_address).await == PortState::Open;
-            outcome = addresses::judge_manager(plan, dialled, twin, is_open);
+            let duplicate = link_of(advertised);
+            let is_open =
+                duplicate.is_none() && knock(plan.manager_address).await == PortState::Open;
+            outcome = addresses::judge_manager(plan, dialled, duplicate, is_open);
         }
 
         // The same goes for NAT without the tunnel.

@@ -1,4 +1,4 @@
-//! Restores volumes aside, and starts [twins](pontoon_agent::aside) of their containers on them:
+//! Restores volumes aside, and starts [copies](pontoon_agent::aside) of their containers on them:
 //! to prove that a backup works, and to rebuild a volume from a dump or from a WAL archive.
 
 mod candidates;

@@ -51,7 +51,7 @@ pub enum BackupFiles {
         #[serde(default)]
         skips_damaged: bool,
     },
-    /// What a twin of its container makes of the dump of the claim `saved`.
+    /// What a verification container makes of the dump of the claim `saved`.
     Dump { repository: Box<Repository>, snapshot: String, saved: ClaimName },
     /// A PostgreSQL data directory, recovered from its WAL archive.
     Recovered { repository: Box<Repository>, point: Box<RecoveryPoint> },

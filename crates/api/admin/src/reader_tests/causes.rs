@@ -143,10 +143,10 @@ fn of_claims() -> impl Iterator<Item = ClaimCause> {
         ClaimCause::Unusable(text()),
         ClaimCause::Unreplicated(text()),
         ClaimCause::Split(vec![text()]),
-        ClaimCause::Twin {
+        ClaimCause::Duplicate {
             name: text(),
             node: text(),
-            used: pontoon_diagnosis::cause::Twin { service: text(), node: None },
+            used: pontoon_diagnosis::cause::Duplicate { service: text(), node: None },
         },
     ])
 }

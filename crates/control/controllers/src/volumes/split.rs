@@ -17,7 +17,7 @@ use crate::placement::{NodeConstraints, is_of_kept_stack};
 
 /// The volume that a service uses in place of another one with the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Twin {
+pub struct Duplicate {
     pub service: String,
     /// `None` if it is a claim, because the volume has got another driver.
     pub node: Option<String>,
@@ -75,26 +75,28 @@ pub fn is_split(services_by_node: &BTreeMap<String, BTreeSet<String>>) -> bool {
 
 /// The volume in use, if this record has the same name and files that nothing uses.
 #[must_use]
-pub fn twin_in_use(cache: &Cache, record: &PersistentVolume) -> Option<Twin> {
+pub fn duplicate_in_use(cache: &Cache, record: &PersistentVolume) -> Option<Duplicate> {
     let (name, own_node, used) =
         (recorded_name(record)?, only_node(record)?, VolumeUse::of(record));
     if used.bytes == Some(0) || !used.containers.is_empty() {
         return None;
     }
 
-    let mut twin = None;
+    let mut duplicate = None;
     for (slot, node) in nodes_of_slots(cache, name) {
         match user_of(cache, &slot, name) {
-            Some(user) if user.has_claim => twin = Some(Twin { service: user.name, node: None }),
+            Some(user) if user.has_claim => {
+                duplicate = Some(Duplicate { service: user.name, node: None })
+            }
             // It is in use, or waits for the return of its replica.
             _ if node == own_node => return None,
             Some(user) if user.is_single => {
-                twin = Some(Twin { service: user.name, node: Some(node) });
+                duplicate = Some(Duplicate { service: user.name, node: Some(node) });
             }
             _ => {}
         }
     }
-    twin.filter(|_| !is_of_global_service(cache, name))
+    duplicate.filter(|_| !is_of_global_service(cache, name))
 }
 
 fn is_of_global_service(cache: &Cache, volume: &str) -> bool {

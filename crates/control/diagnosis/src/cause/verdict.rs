@@ -125,7 +125,7 @@ impl Cause {
             Self::Claim(ClaimCause::Unusable(_)) => "Unusable",
             Self::Claim(ClaimCause::Unreplicated(_)) => "Not replicated",
             Self::Claim(ClaimCause::Split(_)) => "Split",
-            Self::Claim(ClaimCause::Twin { .. }) => "Left behind",
+            Self::Claim(ClaimCause::Duplicate { .. }) => "Left behind",
             Self::Channel(_, ChannelCause::Refused(_)) => "Recipient refused",
             Self::Channel(..) => "Not delivering",
             Self::Fit(_)

@@ -319,11 +319,11 @@ fn only_nodes_that_need_a_set_get_its_differences() {
 #[test]
 fn an_address_stays_a_member_while_another_pod_has_it() {
     let mut cluster = cluster_with_server();
-    let twin = pod(0, 1, (json!({"a": "2"}), 81, "Running"));
-    assert!(!cluster.index.change_pod(None, Some(&twin)));
+    let duplicate = pod(0, 1, (json!({"a": "2"}), 81, "Running"));
+    assert!(!cluster.index.change_pod(None, Some(&duplicate)));
     cluster.apply(Change::Pod(0, 1, None));
     assert_eq!(cluster.index.policies().sets.values().flatten().count(), 1);
-    assert!(cluster.index.change_pod(Some(&twin), None));
+    assert!(cluster.index.change_pod(Some(&duplicate), None));
     assert_eq!(cluster.index.policies().sets.values().flatten().count(), 0);
 }
 

@@ -1,6 +1,6 @@
 //! The rules for the volumes of the stack `shop`, on the nodes `a` and `b`.
 
-use pontoon_controllers::volumes::{record_on, twin_in_use};
+use pontoon_controllers::volumes::{duplicate_in_use, record_on};
 use pontoon_docker_types::names::object_name;
 use pontoon_model::names::{
     ANNOTATION_CONTAINER, ANNOTATION_DOCKER_VOLUME, ANNOTATION_DOCKER_VOLUME_USE,
@@ -330,7 +330,7 @@ fn a_volume_is_left_behind_unless_each_node_is_meant_to_have_one() {
 
         let records = ["a", "b"].map(|node| record_on(&cache, node, "shop_x").unwrap());
         assert_eq!(
-            records.map(|record| twin_in_use(&cache, &record).is_some()),
+            records.map(|record| duplicate_in_use(&cache, &record).is_some()),
             expected,
             "{services}"
         );

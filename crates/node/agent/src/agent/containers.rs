@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use super::{Agent, sleeping_volumes};
 use crate::access::AccessError;
-use crate::aside::twin::TwinLayers;
+use crate::aside::container::VerificationLayers;
 use crate::images::NodeImages;
 use crate::pod::worker::{PodHandle, PodSnapshot};
 use crate::probe::health::ContainerHealth;
@@ -79,8 +79,8 @@ impl Agent {
         &self.inner.images
     }
 
-    pub(crate) fn twin_layers(&self) -> &TwinLayers {
-        &self.inner.twin_layers
+    pub(crate) fn verification_layers(&self) -> &VerificationLayers {
+        &self.inner.verification_layers
     }
 
     /// The directory with the writable layers of a pod's containers.

@@ -28,8 +28,8 @@ const OF_KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];
 const TRANSIENT: [&str; 4] = ["/dev/shm", "/run", "/tmp", "/var/run"];
 
 impl Agent {
-    /// The recipe of a running container. Its twins get other directories in the place of
-    /// `volumes`. The files that belong to the recipe are written to `directory`.
+    /// The recipe of a running container. Its verification containers get other directories in the
+    /// place of `volumes`. The files that belong to the recipe are written to `directory`.
     ///
     /// # Errors
     /// When the container does not run, or could not be started again.

@@ -1,4 +1,5 @@
-//! The directories of twins and their data. None outlasts its work or the next start of the agent.
+//! The directories of verification containers and their data. None outlasts its work or the next
+//! start of the agent.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -74,7 +75,7 @@ async fn remove(path: PathBuf) {
     if let Err(error) = blocking(move || remove_tree(&path)).await
         && error.kind() != io::ErrorKind::NotFound
     {
-        warn!(%error, "cannot remove the files of a container's twin");
+        warn!(%error, "cannot remove the files of a verification container");
     }
 }
 

@@ -1,4 +1,5 @@
-//! What it takes to start a container's twin. Backups hold recipes, so fields can only be added.
+//! What it takes to start a verification container. Backups hold recipes, so fields can only be
+//! added.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -10,13 +11,15 @@ use pontoon_container::{
 };
 use serde::{Deserialize, Serialize};
 
-/// What a twin takes for its pod's address. It differs from `localhost`, as the original's does.
+/// What a verification container takes for its pod's address. It differs from `localhost`, as the
+/// original's does.
 pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
-/// The twin's id in its sandbox.
+/// The container's id in its sandbox.
 pub(super) const CONTAINER: &str = "twin";
-/// How long an idle twin lives, unless it is removed. Not every `sleep` knows `infinity`.
+/// How long an idle verification container lives, unless it is removed. Not every `sleep` knows
+/// `infinity`.
 const IDLE_SECONDS: u32 = 7 * 24 * 60 * 60;
-/// The capabilities that a twin gets if its original has added them.
+/// The capabilities that a verification container gets if its original has added them.
 const HARMLESS: [&str; 12] = [
     "AUDIT_WRITE",
     "CHOWN",
@@ -58,9 +61,9 @@ pub struct Recipe {
     pub memory_bytes: u64,
     /// Whether the original passes its own check.
     pub is_ready: bool,
-    /// The paths of the original's other volumes, which are empty in a twin.
+    /// The paths of the original's other volumes, which are empty in a verification container.
     pub other_volumes: Vec<String>,
-    /// What else the original has and a twin lacks, such as "its devices".
+    /// What else the original has and a verification container lacks, such as "its devices".
     pub lacks: Vec<String>,
 }
 
@@ -81,7 +84,7 @@ pub(crate) struct RecipeMount {
     pub content: Content,
 }
 
-/// What a twin finds at a mount.
+/// What a verification container finds at a mount.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Content {
@@ -102,7 +105,7 @@ pub(super) fn archive_name(position: usize) -> String {
 }
 pub(super) const ARCHIVE_TOP: &str = "files";
 
-/// The parts of a container's specification that a twin keeps.
+/// The parts of a container's specification that a verification container keeps.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Program {
@@ -148,7 +151,7 @@ impl Program {
         }
     }
 
-    /// The twin's specification, without its files.
+    /// The container's specification, without its files.
     pub(super) fn into_spec(self, memory_max: u64) -> ContainerSpec {
         let memory = self.memory_limit.unwrap_or(u64::MAX).min(memory_max);
         ContainerSpec {
@@ -167,7 +170,8 @@ impl Program {
             rlimits: self.rlimits,
             shm_bytes: self.shm_bytes,
             limits: ResourceLimits { memory_bytes: Some(memory), ..ResourceLimits::default() },
-            // When the node's memory runs out, the kernel ends a twin before an application.
+            // When the node's memory runs out, the kernel ends a verification container before an
+            // application.
             oom_score_adj: 1000,
             init: self.init,
             tty: self.tty,
@@ -233,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_twin_has_nothing_of_the_host() {
+    fn a_verification_container_has_nothing_of_the_host() {
         let cap_add = ["SYS_ADMIN", "ALL", "cap_chown"].map(String::from).to_vec();
         let [host_path, path, access] = ["/dev/sda", "/dev/sda", "rw"].map(String::from);
         let kind = MountKind::Bind { source: "/srv".into() };

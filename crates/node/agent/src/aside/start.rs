@@ -1,4 +1,5 @@
-//! Starts a twin from a recipe, which may come from a backup that another node has written.
+//! Starts a verification container from a recipe, which may come from a backup that another node
+//! has written.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -16,16 +17,16 @@ use pontoon_mounts::{SubPath, bind_sub_paths};
 use pontoon_tree::{ExtractOptions, unpack_into_container};
 use pontoon_units::format_size;
 
+use super::container::{LOG, VerificationContainer};
 use super::directory::{AsideDirectory, blocking, new_name};
 use super::recipe::{ADDRESS, ARCHIVE_TOP, CONTAINER, Content, Recipe, archive_name};
-use super::twin::{LOG, Twin};
 use crate::agent::Agent;
 use crate::images::{ImageManager, ImageUser, PullPolicy};
 use crate::mount_points;
 use crate::pod::sysctls::sysctls;
 
-/// The memory that a twin leaves to the node, which would otherwise evict pods, and the least with
-/// which it starts.
+/// The memory that a verification container leaves to the node, which would otherwise evict pods,
+/// and the least with which it starts.
 const MEMORY_KEPT: u64 = 160 << 20;
 const MEMORY_MIN: u64 = 64 << 20;
 /// A sixteenth of the weight of a pod that has requested one CPU.
@@ -39,9 +40,9 @@ const FIRST_START_SCRIPTS: &str = "/docker-entrypoint-initdb.d";
 /// No route leads to this name server, so each lookup fails at once, and the kernel counts it.
 const RESOLV_CONF: &str = "nameserver 192.0.2.1\noptions timeout:1 attempts:1\n";
 
-/// What a twin gets besides its recipe.
+/// What a verification container gets besides its recipe.
 #[derive(Clone, Debug)]
-pub struct TwinOptions {
+pub struct VerificationOptions {
     /// The directory with the recipe's files.
     pub files: PathBuf,
     /// The directories in the place of the original's volumes.
@@ -50,20 +51,20 @@ pub struct TwinOptions {
     pub is_background: bool,
 }
 
-/// The mounts of a twin.
+/// The mounts of a verification container.
 #[derive(Default)]
-struct TwinMounts {
+struct VerificationMounts {
     mounts: Vec<Mount>,
     sub_paths: Vec<SubPath>,
     filled: Vec<(PathBuf, String)>,
 }
 
 impl Agent {
-    /// The memory that a twin may use.
+    /// The memory that a verification container may use.
     ///
     /// # Errors
     /// When that is less than `needed`.
-    pub fn memory_for_twin(&self, needed: u64) -> io::Result<u64> {
+    pub fn memory_for_verification(&self, needed: u64) -> io::Result<u64> {
         let spare = self.facts().memory_available_bytes.saturating_sub(MEMORY_KEPT);
         let needed = needed.max(MEMORY_MIN);
         if spare >= needed {
@@ -77,20 +78,24 @@ impl Agent {
 
     /// Whether the disk is far from the point at which the node would free inodes.
     #[must_use]
-    pub fn has_inodes_for_twin(&self) -> bool {
+    pub fn has_inodes_for_verification(&self) -> bool {
         let facts = self.facts();
         facts.free_inodes >= 2 * pontoon_image::headroom::inodes(facts.inodes)
     }
 
     /// # Errors
     /// When the image or memory is lacking, or the program cannot be started.
-    pub async fn start_twin(&self, recipe: &Recipe, options: &TwinOptions) -> io::Result<Twin> {
-        let (config, memory) = (self.config(), self.memory_for_twin(0)?);
+    pub async fn start_verification_container(
+        &self,
+        recipe: &Recipe,
+        options: &VerificationOptions,
+    ) -> io::Result<VerificationContainer> {
+        let (config, memory) = (self.config(), self.memory_for_verification(0)?);
         let layers = self.layers_for(recipe).await?;
         let directory = AsideDirectory::create(self)?;
         let path = Some(directory.path().join(LOG));
         let inputs = (recipe.clone(), options.clone(), directory.path().to_owned());
-        let TwinMounts { mounts, sub_paths, filled } =
+        let VerificationMounts { mounts, sub_paths, filled } =
             blocking(move || prepare_mounts(&inputs.0, &inputs.1, &inputs.2)).await?;
 
         let sandbox = SandboxSpec {
@@ -105,7 +110,8 @@ impl Agent {
             },
             ..SandboxSpec::default()
         };
-        let twin = Twin::create(self, sandbox, recipe, &layers, directory).await?;
+        let container =
+            VerificationContainer::create(self, sandbox, recipe, &layers, directory).await?;
 
         let layers = match recipe.program.is_docker {
             true => mount_points::add_below_docker(&config.data_dir, layers),
@@ -118,12 +124,12 @@ impl Agent {
             log: LogConfig { path, max_bytes: LOG_BYTES_MAX, max_files: 2 },
             ..recipe.program.clone().into_spec(memory)
         };
-        bind_sub_paths(twin.sandbox.pid(), sub_paths).await?;
+        bind_sub_paths(container.sandbox.pid(), sub_paths).await?;
         let new_volumes = find_new(filled).await?;
-        twin.sandbox.create(spec).await.map_err(io::Error::other)?;
-        fill(new_volumes, twin.sandbox.rootfs_path(CONTAINER)).await?;
-        twin.sandbox.start(CONTAINER).await.map_err(io::Error::other)?;
-        Ok(twin)
+        container.sandbox.create(spec).await.map_err(io::Error::other)?;
+        fill(new_volumes, container.sandbox.rootfs_path(CONTAINER)).await?;
+        container.sandbox.start(CONTAINER).await.map_err(io::Error::other)?;
+        Ok(container)
     }
 
     /// The very image if it can be had, and else the one that has its name now.
@@ -156,9 +162,13 @@ impl Agent {
     }
 }
 
-/// Creates what a twin mounts in its directory. Blocking.
-fn prepare_mounts(recipe: &Recipe, options: &TwinOptions, own: &Path) -> io::Result<TwinMounts> {
-    let mut all = TwinMounts::default();
+/// Creates what a verification container mounts in its directory. Blocking.
+fn prepare_mounts(
+    recipe: &Recipe,
+    options: &VerificationOptions,
+    own: &Path,
+) -> io::Result<VerificationMounts> {
+    let mut all = VerificationMounts::default();
     for (position, mount) in recipe.mounts.iter().enumerate() {
         if Path::new(&mount.target).starts_with(FIRST_START_SCRIPTS) {
             continue;
@@ -220,7 +230,7 @@ mod tests {
     use crate::aside::recipe::RecipeMount;
 
     #[test]
-    fn a_recipe_cannot_lead_out_of_the_twins_directories() {
+    fn a_recipe_cannot_lead_out_of_the_containers_directories() {
         let files = tempfile::tempdir().unwrap();
         let mut archive =
             tar::Builder::new(File::create(files.path().join("mount-0.tar")).unwrap());
@@ -233,7 +243,8 @@ mod tests {
             let (own, files) = (tempfile::tempdir().unwrap(), files.path().to_owned());
             let mounts =
                 vec![RecipeMount { target: "/data".to_owned(), read_only: false, content }];
-            let options = TwinOptions { volumes: vec![files.clone()], files, is_background: false };
+            let options =
+                VerificationOptions { volumes: vec![files.clone()], files, is_background: false };
             let recipe = Recipe { mounts, ..Recipe::default() };
             prepare_mounts(&recipe, &options, own.path()).err().map(|error| error.to_string())
         };

@@ -87,7 +87,7 @@ fn ports(
     let mut ports = Vec::new();
     for (private, bindings) in &host.port_bindings {
         for port in parse(private)? {
-            for binding in bindings.iter().filter(|one| has_ipv6 || !is_twin(one, bindings)) {
+            for binding in bindings.iter().filter(|one| has_ipv6 || !is_duplicate(one, bindings)) {
                 ports.extend(publish(port, binding, has_ipv6, taken, &mut own)?);
             }
         }
@@ -116,7 +116,7 @@ fn ports(
 }
 
 /// Whether a binding to `::` only repeats one to all IPv4 addresses.
-fn is_twin(binding: &PortBinding, all: &[PortBinding]) -> bool {
+fn is_duplicate(binding: &PortBinding, all: &[PortBinding]) -> bool {
     let is_on_ipv4 = |other: &PortBinding| {
         ["", ANY].contains(&other.host_ip.as_str()) && other.host_port == binding.host_port
     };

@@ -50,16 +50,16 @@ fn choice(advertised: IpAddr, offered: &[IpAddr], all: &[HostAddress]) -> Option
     })
 }
 
-/// For a manager that was dialled at another address than it advertises. `twin` is the device of
-/// this host that has the advertised one, too.
+/// For a manager that was dialled at another address than it advertises. `duplicate` is the device
+/// of this host that has the advertised one, too.
 pub(super) fn judge_manager(
     plan: &Plan,
     dialled: IpAddr,
-    twin: Option<&str>,
+    duplicate: Option<&str>,
     is_open: bool,
 ) -> Outcome {
     let (name, address) = (&plan.manager, plan.manager_address);
-    let consequence = match twin {
+    let consequence = match duplicate {
         Some(link) => format!("which this server has, too (on {link})"),
         None if is_open => "so the cluster's traffic goes there".to_owned(),
         None => format!("where this server cannot reach {}/tcp", address.port()),

@@ -1,4 +1,4 @@
-//! Finds the containers whose twins can prove a set of volumes.
+//! Picks the containers to start on restored volumes, to verify a backup.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::local::LocalVolumes;
 use crate::requests::ClaimName;
 use crate::volume_files::VolumeFiles;
 
-/// How long each step of a twin may take, by default and at most, in seconds.
+/// How long each step of a verification container may take, by default and at most, in seconds.
 const TIMEOUT_SECONDS: i64 = 300;
 const TIMEOUT_SECONDS_MAX: i64 = 6 * 3_600;
 /// The most pods that are looked at.

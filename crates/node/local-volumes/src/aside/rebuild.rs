@@ -1,5 +1,5 @@
-//! Rebuilds a volume from a dump: a twin of its container starts on an empty directory, loads the
-//! dump, and stops. The backup has the twin's recipe and image, because both may be long gone.
+//! Rebuilds a volume from a dump: a verification container starts on an empty directory, loads the
+//! dump, and stops. The backup has the container's recipe and image, because both may be long gone.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pontoon_agent::ContainerKey;
-use pontoon_agent::aside::{AsideDirectory, Recipe, Twin, TwinOptions};
+use pontoon_agent::aside::{AsideDirectory, Recipe, VerificationContainer, VerificationOptions};
 use pontoon_image::{Image, UnnamedImage};
 use pontoon_mounts::disk_usage::disk_usage;
 use pontoon_restic::{Client, Reason, Restore};
@@ -159,7 +159,7 @@ impl LocalVolumes {
         job: &Rebuild<'_>,
         recipe: &mut DumpRecipe,
         directory: &Path,
-    ) -> io::Result<(TwinOptions, Option<UnnamedImage>)> {
+    ) -> io::Result<(VerificationOptions, Option<UnnamedImage>)> {
         let Rebuild { snapshot, saved, tree, is_background, .. } = *job;
         let files = directory.join("recipe");
         let restore = Restore {
@@ -173,7 +173,7 @@ impl LocalVolumes {
         let root = &recipe.top.as_ref().map_or(Ok(tree.to_owned()), |top| top.create(tree))?;
         chown(root, Some(recipe.uid), Some(recipe.gid))?;
         fs::set_permissions(root, Permissions::from_mode(recipe.mode))?;
-        Ok((TwinOptions { files, volumes: vec![tree.to_owned()], is_background }, image))
+        Ok((VerificationOptions { files, volumes: vec![tree.to_owned()], is_background }, image))
     }
 
     /// Makes the recipe use the image in the backup, if that is needed. A test always does so.
@@ -222,7 +222,11 @@ impl LocalVolumes {
         job: &Rebuild<'_>,
         recipe: &DumpRecipe,
     ) -> io::Result<()> {
-        self.agent.memory_for_twin(if job.is_test { recipe.container.memory_bytes } else { 0 })?;
+        self.agent.memory_for_verification(if job.is_test {
+            recipe.container.memory_bytes
+        } else {
+            0
+        })?;
 
         // The volume may have been full of logs and dead rows.
         let listed = job.client.files(job.snapshot, &dump_path(job.saved)).await;
@@ -241,32 +245,34 @@ impl LocalVolumes {
             .await
     }
 
-    /// Starts a twin, lets it load a dump if there is one, and stops it.
+    /// Starts a verification container, lets it load a dump if there is one, and stops it.
     async fn run_server(
         &self,
         recipe: &DumpRecipe,
-        options: &TwinOptions,
+        options: &VerificationOptions,
         dump: Option<&Rebuild<'_>>,
     ) -> io::Result<()> {
-        let twin = self.agent.start_twin(&recipe.container, options).await?;
+        let container = self.agent.start_verification_container(&recipe.container, options).await?;
         let running = async {
-            Trial::new(&twin, &recipe.container, START_TIMEOUT).until_started().await?;
+            Trial::new(&container, &recipe.container, START_TIMEOUT).until_started().await?;
             if let Some(dump) = dump {
-                load(&twin, recipe, dump).await.map_err(|why| format!("cannot load it: {why}"))?;
+                load(&container, recipe, dump)
+                    .await
+                    .map_err(|why| format!("cannot load it: {why}"))?;
             }
-            let stopped = timeout(STOP_TIMEOUT, twin.stop()).await;
+            let stopped = timeout(STOP_TIMEOUT, container.stop()).await;
             let stopped = stopped.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
             stopped.map_err(|error| format!("did not stop cleanly: {error}"))
         };
 
         let result = match running.await {
             Ok(()) => Ok(()),
-            Err(_) if twin.has_lacked_memory().await => {
+            Err(_) if container.has_lacked_memory().await => {
                 Err(io::Error::other("the container that loads the dump ran out of memory"))
             }
             Err(setback) => {
                 // The cause may lie with the node, or with the target.
-                twin.exit().await?;
+                container.exit().await?;
                 if let Some(Rebuild { client, snapshot, saved, is_test: true, .. }) = dump {
                     let read = client.dump(snapshot, &dump_path(saved), &mut sink()).await;
                     read.map_err(io::Error::other)?;
@@ -274,12 +280,17 @@ impl LocalVolumes {
                 Err(unusable(recipe, &setback))
             }
         };
-        result.and(twin.remove().await)
+        result.and(container.remove().await)
     }
 }
 
-async fn load(twin: &Twin, recipe: &DumpRecipe, job: &Rebuild<'_>) -> Result<(), String> {
-    let session = twin.exec(recipe.load.clone(), true).await.map_err(|error| error.to_string())?;
+async fn load(
+    container: &VerificationContainer,
+    recipe: &DumpRecipe,
+    job: &Rebuild<'_>,
+) -> Result<(), String> {
+    let session =
+        container.exec(recipe.load.clone(), true).await.map_err(|error| error.to_string())?;
     let path = dump_path(job.saved);
     let loading = hook_command::load(session, job.client, job.snapshot, &path);
     timeout(LOAD_TIMEOUT, loading).await.map_err(|_| "timed out after two days")?

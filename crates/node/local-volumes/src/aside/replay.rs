@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::FutureExt;
-use pontoon_agent::aside::{AsideDirectory, Twin};
+use pontoon_agent::aside::{AsideDirectory, VerificationContainer};
 use pontoon_container::{ExecSession, ExecSpec, User};
 use pontoon_restic::{Reason, Restore};
 use tokio::io::{AsyncReadExt, sink};
@@ -36,7 +36,7 @@ impl LocalVolumes {
         point: &RecoveryPoint,
     ) -> io::Result<()> {
         let mut recipe = job.read_recipe().await?;
-        self.agent.memory_for_twin(0)?;
+        self.agent.memory_for_verification(0)?;
         let directory = AsideDirectory::create(&self.agent)?;
         let wal = directory.path().join("wal");
         let downloads = self.download_wal(job, point, directory.path()).boxed().await?;
@@ -52,13 +52,14 @@ impl LocalVolumes {
         options.volumes.push(wal);
 
         tracing::info!(claim = %point.claim, time = %point.time, "recovering a database");
-        let twin = self.agent.start_twin(&recipe.container, &options).await?;
-        let replayed = timeout(LOAD_TIMEOUT, replay(&twin, job, point).boxed()).await;
+        let container =
+            self.agent.start_verification_container(&recipe.container, &options).await?;
+        let replayed = timeout(LOAD_TIMEOUT, replay(&container, job, point).boxed()).await;
         let result = match replayed.unwrap_or_else(|_| Err("timed out after two days".to_owned())) {
             Ok(end) => Ok(end),
-            Err(setback) => Err(explain(&twin, job, point, &setback).boxed().await),
+            Err(setback) => Err(explain(&container, job, point, &setback).boxed().await),
         };
-        let end = twin.remove().await.and(result)?;
+        let end = container.remove().await.and(result)?;
 
         let tree = job.tree.to_owned();
         let is_test = job.is_test;
@@ -113,9 +114,13 @@ impl LocalVolumes {
 }
 
 /// Runs both steps of the script, and returns what the replay has printed.
-async fn replay(twin: &Twin, job: &Rebuild<'_>, point: &RecoveryPoint) -> Result<String, String> {
+async fn replay(
+    container: &VerificationContainer,
+    job: &Rebuild<'_>,
+    point: &RecoveryPoint,
+) -> Result<String, String> {
     let spec = ExecSpec { stdin: true, ..script(&["unpack"]) };
-    let mut session = twin.exec_with(spec).await.map_err(|error| error.to_string())?;
+    let mut session = container.exec_with(spec).await.map_err(|error| error.to_string())?;
     let output = output_of(&mut session);
     let unpacked = hook_command::load(session, job.client, job.snapshot, BASE_PATH).await;
     unpacked.map_err(|why| format!("the command that unpacks the base backup {why}"))?;
@@ -125,7 +130,7 @@ async fn replay(twin: &Twin, job: &Rebuild<'_>, point: &RecoveryPoint) -> Result
     let time = point.time.strftime("%Y-%m-%d %H:%M:%S%.6f+00").to_string();
     let time = if point.is_latest { "" } else { time.as_str() };
     let spec = ExecSpec { user: Some(user), ..script(&["replay", WAL_MOUNT, time]) };
-    let mut session = twin.exec_with(spec).await.map_err(|error| error.to_string())?;
+    let mut session = container.exec_with(spec).await.map_err(|error| error.to_string())?;
     let output = output_of(&mut session);
     hook_command::finish(session).await.map_err(|why| format!("the WAL replay {why}"))?;
     Ok(output.await)
@@ -154,11 +159,16 @@ fn parse_owner(text: &str) -> Option<User> {
 }
 
 /// Blames the archive only if neither the node nor the target has caused the failure.
-async fn explain(twin: &Twin, job: &Rebuild<'_>, point: &RecoveryPoint, why: &str) -> io::Error {
-    if twin.has_lacked_memory().await {
+async fn explain(
+    container: &VerificationContainer,
+    job: &Rebuild<'_>,
+    point: &RecoveryPoint,
+    why: &str,
+) -> io::Error {
+    if container.has_lacked_memory().await {
         return io::Error::other("the container that replays the WAL ran out of memory");
     }
-    if let Err(error) = twin.exit().await {
+    if let Err(error) = container.exit().await {
         return error;
     }
     if job.is_test

@@ -1,11 +1,11 @@
-//! Follows a twin from its start to its health check and its query.
+//! Follows a verification container from its start to its health check and its query.
 
 use std::io;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use pontoon_agent::aside::{Recipe, Twin};
+use pontoon_agent::aside::{Recipe, VerificationContainer};
 use pontoon_backup_types::ProofDepth;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -13,7 +13,7 @@ use super::databases::{TableQuery, blames_files};
 use super::verdict::Attempt;
 use crate::hook_command;
 
-/// The first and the longest pause between two looks at a twin.
+/// The first and the longest pause between two looks at a verification container.
 const POLL_FIRST: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(2);
 /// For how long a program must go on running to count as started.
@@ -24,20 +24,24 @@ const SHORT_PATIENCE: Duration = Duration::from_secs(45);
 
 /// The errors complete a sentence about the container, as "exited with code 1" does.
 pub(super) struct Trial<'a> {
-    twin: &'a Twin,
+    container: &'a VerificationContainer,
     recipe: &'a Recipe,
     began: Instant,
     timeout: Duration,
-    /// Whether it waits until the timeout even if the twin asks for a network.
+    /// Whether it waits until the timeout even if the container asks for a network.
     is_patient: bool,
 }
 
 impl<'a> Trial<'a> {
-    pub(super) fn new(twin: &'a Twin, recipe: &'a Recipe, timeout: Duration) -> Self {
-        Self { twin, recipe, began: Instant::now(), timeout, is_patient: true }
+    pub(super) fn new(
+        container: &'a VerificationContainer,
+        recipe: &'a Recipe,
+        timeout: Duration,
+    ) -> Self {
+        Self { container, recipe, began: Instant::now(), timeout, is_patient: true }
     }
 
-    /// Goes as far as the twin does.
+    /// Goes as far as the container does.
     ///
     /// # Errors
     /// When the sandbox has died, which says nothing about the data.
@@ -46,7 +50,7 @@ impl<'a> Trial<'a> {
         let mut attempt = Attempt::default();
         let setback = self.climb(query, &mut attempt).await.err();
 
-        let exit = self.twin.exit().await?;
+        let exit = self.container.exit().await?;
         if setback.is_some() && exit.is_some() {
             attempt.depth = ProofDepth::Files;
         }
@@ -55,8 +59,8 @@ impl<'a> Trial<'a> {
         Ok(Attempt {
             setback,
             has_finished: exit.is_some_and(|exit| exit.code == 0),
-            has_lacked_network: says_so || self.twin.has_lacked_network(),
-            has_lacked_memory: self.twin.has_lacked_memory().await,
+            has_lacked_network: says_so || self.container.has_lacked_network(),
+            has_lacked_memory: self.container.has_lacked_memory().await,
             ..attempt
         })
     }
@@ -72,7 +76,7 @@ impl<'a> Trial<'a> {
         self.until_started().await?;
         attempt.depth = ProofDepth::Started;
         if self.recipe.has_check() {
-            self.until("failed its health check", &|| self.twin.check().boxed()).await?;
+            self.until("failed its health check", &|| self.container.check().boxed()).await?;
             attempt.depth = ProofDepth::Healthy;
         }
 
@@ -98,7 +102,7 @@ impl<'a> Trial<'a> {
         read.map(|()| None).map_err(|why| format!("cannot read all of its tables: the query {why}"))
     }
 
-    /// Waits until the twin looks like its original, and stays alive.
+    /// Waits until the container looks like its original, and stays alive.
     pub(super) async fn until_started(&self) -> Result<(), String> {
         self.until("did not start", &|| self.resembles_original().boxed()).await?;
         if let Some(query) = TableQuery::of(self.recipe)
@@ -116,7 +120,7 @@ impl<'a> Trial<'a> {
         let Recipe { listeners, first_process, .. } = self.recipe;
         let is_private = listeners.iter().all(|listener| listener.is_private);
         let wanted = || listeners.iter().filter(|listener| listener.is_private == is_private);
-        let open = self.twin.listeners().await;
+        let open = self.container.listeners().await;
         if let Some(first) = wanted().next()
             && !wanted().any(|listener| open.contains(listener))
         {
@@ -124,13 +128,13 @@ impl<'a> Trial<'a> {
         }
 
         let may_come = is_private && self.began.elapsed() < SHORT_PATIENCE.min(self.timeout / 2);
-        if may_come && self.twin.first_process().await.as_ref() != Some(first_process) {
+        if may_come && self.container.first_process().await.as_ref() != Some(first_process) {
             return Err(format!("{first_process} does not run"));
         }
         Ok(())
     }
 
-    /// Repeats a step until it passes, the twin exits, or the time is over.
+    /// Repeats a step until it passes, the container exits, or the time is over.
     async fn until<'s>(
         &'s self,
         setback: &str,
@@ -145,7 +149,7 @@ impl<'a> Trial<'a> {
 
             let is_in_vain = !self.is_patient
                 && self.began.elapsed() >= SHORT_PATIENCE
-                && self.twin.has_lacked_network();
+                && self.container.has_lacked_network();
             if is_in_vain || Instant::now() >= deadline {
                 break;
             }
@@ -156,16 +160,16 @@ impl<'a> Trial<'a> {
     }
 
     async fn check_alive(&self) -> Result<(), String> {
-        let exit = self.twin.exit().await.map_err(|error| format!("was lost: {error}"))?;
+        let exit = self.container.exit().await.map_err(|error| format!("was lost: {error}"))?;
         let Some(exit) = exit else { return Ok(()) };
 
-        let words = self.twin.last_words().await;
+        let words = self.container.last_words().await;
         let colon = if words.is_empty() { "" } else { ": " };
         Err(format!("exited with code {}{colon}{words}", exit.code))
     }
 
     async fn run(&self, argv: Vec<String>) -> Result<(), String> {
-        let session = self.twin.exec(argv, false).await;
+        let session = self.container.exec(argv, false).await;
         hook_command::finish(session.map_err(|error| format!("cannot run: {error}"))?).await
     }
 }

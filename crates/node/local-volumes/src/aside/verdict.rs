@@ -1,7 +1,8 @@
 //! Decides what a trial says about a backup. Pure.
 //!
-//! A twin lacks much that its original has. So its failure counts against the backup only if
-//! nothing else explains it, or if the user has said with a query that the twin must work.
+//! A verification container lacks much that its original has. So its failure counts against the
+//! backup only if nothing else explains it, or if the user has said with a query that the container
+//! must work.
 
 use std::collections::BTreeSet;
 
@@ -53,7 +54,7 @@ impl Verdict {
     }
 }
 
-/// How far a twin has come.
+/// How far a verification container has come.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Attempt {
     pub depth: ProofDepth,
@@ -72,7 +73,7 @@ pub(super) struct Attempt {
 pub(super) struct Evidence {
     pub attempt: Attempt,
     pub has_query: bool,
-    /// Whether the twin works on empty volumes, if that was tried.
+    /// Whether the container works on empty volumes, if that was tried.
     pub works_empty: Option<bool>,
     /// The files that mark a database in its volumes, before and after the trial.
     pub marks_before: BTreeSet<&'static str>,
@@ -80,7 +81,8 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    /// Whether only a trial on empty volumes can tell a bad backup from something that twins lack.
+    /// Whether only a trial on empty volumes can tell a bad backup from something that verification
+    /// containers lack.
     pub(super) fn needs_control(&self, recipe: &Recipe) -> bool {
         let has_doubt = !recipe.lacks.is_empty() || self.attempt.has_lacked_network;
         self.attempt.setback.is_some()
@@ -167,7 +169,8 @@ impl Evidence {
 mod tests {
     use super::*;
 
-    /// The verdict on a twin that has started and failed its check, after a change.
+    /// The verdict on a verification container that has started and failed its check, after a
+    /// change.
     fn judge(change: impl FnOnce(&mut Evidence, &mut Recipe)) -> &'static str {
         let (mut evidence, mut recipe) = (Evidence::default(), Recipe::default());
         evidence.attempt.depth = ProofDepth::Started;
@@ -201,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sidecar_is_no_excuse_if_the_twin_works_on_empty_volumes() {
+    fn a_sidecar_is_no_excuse_if_the_container_works_on_empty_volumes() {
         let cases = [(None, "control"), (Some(true), "failed"), (Some(false), "started")];
         for (works_empty, expected) in cases {
             let verdict = judge(|found, recipe| {

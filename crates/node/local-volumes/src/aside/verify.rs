@@ -1,4 +1,5 @@
-//! A test restore on a node: brings a set of volumes back aside, and tries twins on them.
+//! A test restore on a node: brings a set of volumes back aside, and tries verification containers
+//! on them.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use pontoon_agent::aside::{AsideDirectory, TwinOptions};
+use pontoon_agent::aside::{AsideDirectory, VerificationOptions};
 use pontoon_backup_types::ProofDepth;
 use pontoon_restic::{Client, Reason, Restore};
 use serde::{Deserialize, Serialize};
@@ -76,7 +77,8 @@ impl LocalVolumes {
         })
     }
 
-    /// Ends work that fills the disk. Nobody knows beforehand how much a twin will write.
+    /// Ends work that fills the disk. Nobody knows beforehand how much a verification container
+    /// will write.
     pub(crate) async fn while_room_lasts<T>(
         &self,
         mut work: BoxFuture<'_, io::Result<T>>,
@@ -85,7 +87,7 @@ impl LocalVolumes {
             if let Ok(result) = tokio::time::timeout(SPACE_INTERVAL, &mut work).await {
                 return result;
             }
-            if self.check_space(0).is_err() || !self.agent.has_inodes_for_twin() {
+            if self.check_space(0).is_err() || !self.agent.has_inodes_for_verification() {
                 let why = "the disk has filled up; free up disk space, and try again";
                 return Err(io::Error::new(io::ErrorKind::StorageFull, why));
             }
@@ -115,7 +117,7 @@ impl Verification<'_> {
             ),
         };
         for candidate in &candidates {
-            local.agent.memory_for_twin(candidate.recipe.memory_bytes)?;
+            local.agent.memory_for_verification(candidate.recipe.memory_bytes)?;
         }
 
         let (trees, began) = (self.create_trees("restored")?, Instant::now());
@@ -216,11 +218,11 @@ impl Verification<'_> {
     async fn attempt(&self, candidate: &Candidate, volumes: Vec<PathBuf>) -> io::Result<Attempt> {
         let Candidate { recipe, files, query, timeout, .. } = candidate;
         let is_background = !self.request.is_awaited;
-        let options = TwinOptions { files: files.clone(), volumes, is_background };
-        let twin = self.local.agent.start_twin(recipe, &options).await?;
+        let options = VerificationOptions { files: files.clone(), volumes, is_background };
+        let container = self.local.agent.start_verification_container(recipe, &options).await?;
 
-        let attempt = Trial::new(&twin, recipe, *timeout).attempt(query.as_deref()).await;
-        twin.remove().await.and(attempt)
+        let attempt = Trial::new(&container, recipe, *timeout).attempt(query.as_deref()).await;
+        container.remove().await.and(attempt)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Describes a running container, so that a twin of it can run [aside](crate::aside).
+//! Describes a running container, so that a copy of it can run [aside](crate::aside).
 
 use std::path::{Path, PathBuf};
 

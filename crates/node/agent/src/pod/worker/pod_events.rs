@@ -67,7 +67,7 @@ pub(crate) enum PodEvent {
     TokenRenewed { key: TokenKey, issued: PodToken },
     /// A CSI driver has published or unpublished a volume, or has failed to.
     VolumesChanged,
-    /// A twin of a container is to run aside.
+    /// A verification container is to be made from a container.
     Describe { container: String, reply: oneshot::Sender<Result<Box<Original>, String>> },
 }
 

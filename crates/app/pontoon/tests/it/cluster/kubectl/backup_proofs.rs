@@ -1,4 +1,4 @@
-//! A twin of an application proves a backup, finds what it lacks, and loads a dump.
+//! A verification container proves a backup, finds what it lacks, and loads a dump.
 
 use std::fs;
 
@@ -82,7 +82,11 @@ pub(super) fn a_backup_that_lacks_a_file_fails_its_test(kubectl: &Kubectl) {
     wait_until("the node knows the query", || (proof()["depth"] == "query").then_some(()));
 
     let starts = kubectl.run("exec shop -- cat /data/starts /host/starts");
-    assert_eq!(starts.lines().count(), 2, "a twin has written to the original's files");
+    assert_eq!(
+        starts.lines().count(),
+        2,
+        "a verification container has written to the original's files"
+    );
     assert_eq!(fs::read_dir(world.data_dir("b").join("aside")).unwrap().count(), 0);
 }
 

@@ -1,4 +1,4 @@
-//! A running twin: its state, its check, and its end.
+//! A running verification container: its state, its check, and its end.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,7 +22,7 @@ use super::recipe::{ADDRESS, CONTAINER, Listening, Recipe};
 use crate::agent::Agent;
 use crate::probe::action::{ProbeAction, ProbeAddresses, ProbeTarget};
 
-/// The log in a twin's directory, and how much of its end is reported.
+/// The log in a verification container's directory, and how much of its end is reported.
 pub(super) const LOG: &str = "log";
 const LAST_LINES: usize = 6;
 const LAST_BYTES: usize = 450;
@@ -32,11 +32,11 @@ const STOP_INTERVAL: Duration = Duration::from_millis(100);
 const ADDRESSES: ProbeAddresses =
     ProbeAddresses { pod: std::net::IpAddr::V4(ADDRESS), allow_metadata: false };
 
-/// The image layers of the node's twins.
+/// The image layers of the node's verification containers.
 #[derive(Default)]
-pub(crate) struct TwinLayers(Mutex<Vec<Weak<[PathBuf]>>>);
+pub(crate) struct VerificationLayers(Mutex<Vec<Weak<[PathBuf]>>>);
 
-impl TwinLayers {
+impl VerificationLayers {
     fn hold(&self, layers: &[PathBuf]) -> Arc<[PathBuf]> {
         let (held, mut all) = (Arc::from(layers), self.0.lock());
         all.retain(|layers| layers.strong_count() > 0);
@@ -50,7 +50,7 @@ impl TwinLayers {
 }
 
 /// A container that runs aside. If it is dropped, it is removed in the background.
-pub struct Twin {
+pub struct VerificationContainer {
     pub(super) sandbox: Sandbox,
     check: Option<ProbeAction>,
     stop_signal: i32,
@@ -61,7 +61,7 @@ pub struct Twin {
     _layers: Arc<[PathBuf]>,
 }
 
-impl Twin {
+impl VerificationContainer {
     /// Creates the sandbox in a task, so that a caller who gives up leaves none behind.
     pub(super) async fn create(
         agent: &Agent,
@@ -73,7 +73,7 @@ impl Twin {
         let ports = Container { ports: Some(recipe.ports.clone()), ..Container::default() };
         let check =
             recipe.check.as_ref().map(|probe| ProbeAction::of_probe(&ports, probe, ADDRESSES));
-        let (runtime, layers) = (agent.runtime().clone(), agent.twin_layers().hold(layers));
+        let (runtime, layers) = (agent.runtime().clone(), agent.verification_layers().hold(layers));
         let (stop_signal, has_init) = (recipe.program.stop_signal, recipe.program.init);
 
         let creating = async move {
@@ -154,7 +154,7 @@ impl Twin {
             return checking.await.map_err(|error| error.to_string());
         }
 
-        // All of its connections must be made by a thread in the twin's namespace.
+        // All of its connections must be made by a thread in the container's namespace.
         let netns = Netns::open(&self.sandbox.netns_path()).map_err(|error| error.to_string())?;
         let inside = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -235,7 +235,7 @@ impl Twin {
     }
 }
 
-impl Drop for Twin {
+impl Drop for VerificationContainer {
     fn drop(&mut self) {
         if self.directory.is_some() {
             // After a failure, the sandbox is one of the runtime's leftovers.
