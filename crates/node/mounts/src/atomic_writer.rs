@@ -11,9 +11,9 @@
 //! A mount in a version's directory would end with the next update. So a directory that has a
 //! mount point is a real one, with links of its own.
 //!
-//! Containers may be able to write to the volume: it is mounted read-only, but not in containers
-//! that older versions of Pontoon have started. So files are written where no container sees them,
-//! and no link in the volume is followed.
+//! Containers may be able to write to the volume: it is mounted read-only, but a privileged one can
+//! remount it. So files are written where no container sees them, and no link in the volume is
+//! followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

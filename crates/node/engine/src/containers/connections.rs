@@ -53,8 +53,6 @@ pub(super) enum Namespace {
 pub(super) struct Connections {
     pub namespace: Namespace,
     pub in_pod_network: bool,
-    /// Whether the default network is the pod network.
-    has_pod_default: bool,
     /// Whether one of the networks of the cluster leads outside.
     needs_gateway: bool,
     /// The networks of the cluster.
@@ -86,9 +84,7 @@ impl Connections {
         } else {
             Namespace::Own
         };
-        // Earlier versions have put all runs into the pod network.
-        let has_pod_default = present.is_some_and(|pod| LocalNetworking::of(pod).is_none());
-        let mut connections = Self { namespace, has_pod_default, ..Self::default() };
+        let mut connections = Self { namespace, ..Self::default() };
         if connections.namespace != Namespace::Own {
             return Ok(connections);
         }
@@ -121,7 +117,7 @@ impl Connections {
     ) -> DockerResult<()> {
         let node = engine.host.node_name();
         let is_default = is_default(name, &node);
-        if builtin::GATEWAY.is_local(name, &node) || (is_default && self.has_pod_default) {
+        if builtin::GATEWAY.is_local(name, &node) {
             endpoint.request(name)?;
             self.in_pod_network = true;
             return Ok(());

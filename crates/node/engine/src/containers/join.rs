@@ -5,7 +5,6 @@ use std::sync::Arc;
 use http::StatusCode;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::follow_mirror;
-use pontoon_agent_network::LocalNetworking;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::names;
 use pontoon_docker_types::networks::builtin;
@@ -140,13 +139,7 @@ pub(super) async fn reconnect(
         agent.local_runs().change(&run.name, |pod| {
             let annotations = pod.metadata.annotations.get_or_insert_default();
             annotations.insert(ANNOTATION_DOCKER_NAME.to_owned(), record.name.clone());
-            // A pod of an earlier version stays recognizable as such.
-            let is_needed = |new: &LocalNetworking| {
-                !new.bridges.is_empty() || LocalNetworking::of(pod).is_some()
-            };
-            if let Some(networking) =
-                networking.filter(|new| new.shares.is_none() && is_needed(new))
-            {
+            if let Some(networking) = networking.filter(|new| new.shares.is_none()) {
                 networking.write(pod);
             }
             if let Some(mirror) = mirror {

@@ -78,7 +78,7 @@ impl PodWorker {
         own.renew_tmpfs(sandbox.pid(), &self.dirs).await
     }
 
-    /// Keeps the files of a container that an earlier version has started with a temporary layer.
+    /// Keeps the files of a container that the previous release has started with a temporary layer.
     pub(super) async fn adopt_files(&self, id: &str) {
         let layer = self.sandbox.as_ref().and_then(|sandbox| sandbox.layer_path(id));
         let Some(layer) = layer.filter(|layer| layer.join("upper").exists()) else { return };
