@@ -4,7 +4,9 @@
 pub(crate) mod base64_lines;
 mod protobuf;
 mod strict;
-mod words;
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -13,10 +15,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
-use pontoon_model::text;
-use serde::de::DeserializeSeed;
 use serde_json::Value;
-use serde_saphyr::DuplicateKeyPolicy::{self, LastWins};
 use strict::CheckedValue;
 
 pub(crate) type RequestBody = UnsyncBoxBody<Bytes, std::io::Error>;
@@ -47,9 +46,10 @@ pub(crate) enum BodyFormat {
 pub(crate) struct DecodedBody {
     pub value: Value,
     has_duplicates: bool,
-    format: BodyFormat,
-    /// The body without a byte order mark. In protobuf it is not text.
-    text: Bytes,
+    /// The line and name of the first repeated key in a YAML body.
+    repeated_key: Option<(u64, String)>,
+    /// The body as JSON, with its fields in their order. `None` for protobuf.
+    json: Option<Bytes>,
 }
 
 impl DecodedBody {
@@ -59,11 +59,8 @@ impl DecodedBody {
         if unknown.is_empty() && !self.has_duplicates {
             return Vec::new();
         }
-        let errors = match self.format {
-            BodyFormat::Json => strict::strict_errors_in_json(&self.text, unknown),
-            BodyFormat::Yaml => strict_errors_in_yaml(&self.text, unknown),
-            BodyFormat::Protobuf => None,
-        };
+        let errors =
+            self.json.as_ref().and_then(|json| strict::strict_errors_in_json(json, unknown));
         let mut errors = errors.unwrap_or_default();
         // Report the unknown fields that were not found in the text: in protobuf, or with a very
         // long path.
@@ -75,21 +72,10 @@ impl DecodedBody {
 
     /// Fails at the first duplicate field, with the words of Kubernetes' strict server-side apply.
     pub(crate) fn check_keys_as_yaml(&self) -> Result<(), Status> {
-        if !self.has_duplicates {
-            return Ok(());
-        }
-        let options = yaml_options(DuplicateKeyPolicy::Error);
-        let decoded = serde_saphyr::from_slice_with_options::<CheckedValue>(&self.text, options);
-        match decoded.as_ref().map_err(serde_saphyr::Error::without_snippet) {
-            Err(serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location }) => {
-                Err(Status::bad_request(format!(
-                    "error strict decoding YAML: error converting YAML to JSON: yaml: unmarshal errors:\n  line {}: key {key:?} already set in map",
-                    location.line()
-                )))
-            }
-            // `strict_errors` has it.
-            _ => Ok(()),
-        }
+        let Some((line, key)) = &self.repeated_key else { return Ok(()) };
+        Err(Status::bad_request(format!(
+            "error strict decoding YAML: error converting YAML to JSON: yaml: unmarshal errors:\n  line {line}: key {key:?} already set in map"
+        )))
     }
 }
 
@@ -157,80 +143,69 @@ pub(crate) fn check_patch_type(resource: &Resource, media_type: &str) -> Result<
 
 /// Decodes a body; 400 when it is malformed, nested too deep, or expands too far by aliases.
 pub(crate) fn decode(format: BodyFormat, bytes: &Bytes) -> Result<DecodedBody, Status> {
-    let text = match format {
-        BodyFormat::Json | BodyFormat::Yaml => {
-            let text = text::decode(bytes).map_err(|error| {
-                Status::bad_request(format!("the body of the request is not text: {error}"))
-            })?;
-            bytes.slice_ref(text.as_bytes())
-        }
-        BodyFormat::Protobuf => bytes.clone(),
-    };
-    if text.iter().all(u8::is_ascii_whitespace) {
+    if bytes.iter().all(u8::is_ascii_whitespace) {
         return Err(Status::bad_request("the body of the request is empty"));
     }
-    let CheckedValue { value, has_duplicates } = match format {
-        BodyFormat::Json => strict::from_json(&text)?,
-        BodyFormat::Yaml => from_yaml(&text)?,
-        BodyFormat::Protobuf => {
-            CheckedValue { value: protobuf::decode(&text)?, has_duplicates: false }
-        }
-    };
-    Ok(DecodedBody { value, has_duplicates, format, text })
+    if format == BodyFormat::Protobuf {
+        let value = protobuf::decode(bytes)?;
+        return Ok(DecodedBody { value, has_duplicates: false, repeated_key: None, json: None });
+    }
+
+    let text = pontoon_text::decode(bytes).map_err(|error| {
+        Status::bad_request(format!("the body of the request is not text: {error}"))
+    })?;
+    let as_json = from_json(match &text {
+        Cow::Borrowed(text) => bytes.slice_ref(text.as_bytes()),
+        Cow::Owned(text) => text.clone().into(),
+    });
+    // kubectl and Helm send a server-side apply as JSON, whose strings can have characters that
+    // the YAML parser rejects. Only that parser knows the line of a repeated key.
+    let is_plain_json = as_json.as_ref().is_ok_and(|decoded| !decoded.has_duplicates);
+    if format == BodyFormat::Json || is_plain_json { as_json } else { from_yaml(&text) }
 }
 
-fn from_yaml(bytes: &[u8]) -> Result<CheckedValue, Status> {
+fn from_json(json: Bytes) -> Result<DecodedBody, Status> {
+    let CheckedValue { value, has_duplicates } = strict::from_json(&json)?;
+    Ok(DecodedBody { value, has_duplicates, repeated_key: None, json: Some(json) })
+}
+
+/// Converts YAML to JSON first, as Kubernetes does. `y` and `no` are strings, as in YAML 1.2.
+fn from_yaml(text: &str) -> Result<DecodedBody, Status> {
     let malformed = |what: String| {
         Status::bad_request(format!("the body of the request is not valid YAML: {what}"))
     };
-    let text = std::str::from_utf8(bytes).map_err(|error| malformed(error.to_string()))?;
-    let documents: Vec<CheckedValue> =
-        serde_saphyr::from_multiple_with_options(text, yaml_options(LastWins))
-            .map_err(|error| malformed(error.to_string()))?;
-    let [mut only] = <[CheckedValue; 1]>::try_from(documents)
-        .map_err(|many| malformed(format!("it has {} documents, not one", many.len())))?;
-    // The words of a duplicate field could be those of either one.
-    if !only.has_duplicates && words::may_be_changed(&only.value) {
-        let restore = |yaml: serde_saphyr::Deserializer<'_, '_>| {
-            words::WordsSeed(&mut only.value).deserialize(yaml)
-        };
-        // This only fails at an empty second document, after all words are restored.
-        serde_saphyr::with_deserializer_from_str_with_options(
-            text,
-            yaml_options(LastWins),
-            restore,
-        )
-        .ok();
+    let options = pontoon_yaml::Options {
+        allows_duplicate_keys: true,
+        depth_max: MAX_DEPTH,
+        nodes_max: MAX_NODES,
+        text_bytes_max: 2 * MAX_BODY,
+        ..pontoon_yaml::Options::default()
+    };
+    let documents =
+        pontoon_yaml::documents(text, options).map_err(|error| malformed(error.to_string()))?;
+    let [only] = documents.as_slice() else {
+        return Err(malformed(format!("it has {} documents, not one", documents.len())));
+    };
+
+    let json = serde_json::to_vec(only).map_err(|error| malformed(error.to_string()))?;
+    let mut decoded = from_json(json.into())?;
+    if decoded.has_duplicates {
+        decoded.repeated_key = first_repeated_key(only);
     }
-    Ok(only)
+    Ok(decoded)
 }
 
-fn strict_errors_in_yaml(bytes: &[u8], unknown: &[String]) -> Option<Vec<String>> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    let read = |yaml: serde_saphyr::Deserializer<'_, '_>| strict::strict_errors_in(yaml, unknown);
-    serde_saphyr::with_deserializer_from_str_with_options(text, yaml_options(LastWins), read).ok()
-}
-
-fn yaml_options(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::Options {
-    serde_saphyr::options! {
-        duplicate_keys: duplicate_keys,
-        // YAML 1.2: `y` and `no` are strings.
-        strict_booleans: true,
-        budget: serde_saphyr::budget! {
-            max_depth: MAX_DEPTH,
-            max_nodes: MAX_NODES,
-            max_events: 2 * MAX_NODES,
-            // `from_yaml` rejects the second one with a better message.
-            max_documents: 2,
-            max_anchors: 100,
-            max_aliases: 1000,
-            max_total_scalar_bytes: 2 * MAX_BODY,
-        },
-        alias_limits: serde_saphyr::alias_limits! {
-            max_total_replayed_events: 100_000,
-            max_replay_stack_depth: 16,
-            max_alias_expansions_per_anchor: 1000,
-        },
+fn first_repeated_key(node: &pontoon_yaml::Node) -> Option<(u64, String)> {
+    match &node.value {
+        pontoon_yaml::Value::List(items) => items.iter().find_map(first_repeated_key),
+        pontoon_yaml::Value::Map(entries) => {
+            let mut seen = BTreeSet::new();
+            entries.iter().find_map(|(key, value)| match seen.insert(key) {
+                true => first_repeated_key(value),
+                false => Some((value.line, key.clone())),
+            })
+        }
+        _ => None,
     }
 }
 
@@ -245,19 +220,32 @@ mod tests {
     }
 
     #[test]
-    fn byte_order_marks_are_accepted_and_utf_16_is_rejected() {
+    fn a_byte_order_mark_selects_the_encoding() {
         let utf16 =
             |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
         for (format, text) in [(BodyFormat::Json, r#"{"a": "ä"}"#), (BodyFormat::Yaml, "a: ä\r\n")]
         {
             let marked = format!("\u{feff}{text}");
             assert_eq!(read(format, marked.as_bytes()).unwrap().value, json!({"a": "ä"}));
-            let big_endian: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            for rejected in [utf16(&marked), utf16(text), big_endian] {
-                let error = read(format, &rejected).unwrap_err();
-                assert_eq!(error.code, 400);
-                assert!(error.message.contains("UTF-16"), "{}", error.message);
-            }
+            assert_eq!(read(format, &utf16(&marked)).unwrap().value, json!({"a": "ä"}));
+            let error = read(format, &utf16(text)).unwrap_err();
+            assert_eq!(error.code, 400);
+            assert!(error.message.contains("not valid UTF-8"), "{}", error.message);
+        }
+    }
+
+    #[test]
+    fn any_json_is_accepted_as_yaml() {
+        let value = json!({"a": "\u{7f}\u{96}"});
+        assert_eq!(read(BodyFormat::Yaml, value.to_string().as_bytes()).unwrap().value, value);
+    }
+
+    #[test]
+    fn a_repeated_key_is_reported_with_its_line() {
+        for body in ["a: 1\na: 2\n", "{\"a\": 1,\n\"a\": 2}"] {
+            let decoded = read(BodyFormat::Yaml, body.as_bytes()).unwrap();
+            let message = decoded.check_keys_as_yaml().unwrap_err().message;
+            assert!(message.ends_with("line 2: key \"a\" already set in map"), "{message}");
         }
     }
 
@@ -271,7 +259,7 @@ mod tests {
         });
         assert_eq!(read(BodyFormat::Yaml, yaml).unwrap().value, expected);
         let duplicates = read(BodyFormat::Yaml, b"a: 1\na: inf\n").unwrap().value;
-        assert_eq!(duplicates, json!({"a": ".inf"}));
+        assert_eq!(duplicates, json!({"a": "inf"}));
     }
 
     #[test]

@@ -1,8 +1,6 @@
 //! `POST /ui/objects`: converts a pasted manifest or Compose file to objects with their paths. It
 //! changes nothing, and reads only the cluster's kinds: no files, and no environment.
 
-mod yaml;
-
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -116,14 +114,27 @@ fn convert(registry: &ResourceRegistry, body: &[u8]) -> Result<Converted, Status
     Ok(converted)
 }
 
+/// The documents that aren't empty, each with its first line. They have the values that kubectl
+/// would send.
+fn documents(text: &str) -> Result<Vec<(u64, Value)>, String> {
+    let options = pontoon_yaml::Options {
+        is_yaml_1_1: true,
+        documents_max: 2 * OBJECTS_MAX,
+        text_bytes_max: 4 * TEXT_BYTES_MAX,
+        ..pontoon_yaml::Options::default()
+    };
+    let documents = pontoon_yaml::documents(text, options).map_err(|error| error.to_string())?;
+    Ok(documents.iter().map(|document| (document.line, document.to_json())).collect())
+}
+
 fn convert_text(registry: &ResourceRegistry, pasted: &Pasted) -> Result<Converted, String> {
-    let text = pasted.text.trim_start_matches('\u{feff}');
+    let text = pontoon_text::without_byte_order_mark(&pasted.text);
     let has_field = |name: &str| text.lines().any(|line| line.starts_with(name));
     // Compose accepts some files that are not quite YAML.
     if (has_field("services:") || has_field("include:")) && !has_field("kind:") {
         return compose(pasted);
     }
-    let documents = yaml::documents(text)?;
+    let documents = documents(text)?;
     match documents.first() {
         None => return Err("the text is empty; paste a manifest or a Compose file".to_owned()),
         Some((_, first)) if first["kind"].is_null() && first["services"].is_object() => {

@@ -18,13 +18,8 @@ pub(crate) fn remove(name: &str) -> io::Result<()> {
 
 /// The mount points of all cgroup hierarchies: one with cgroup v2, several with v1.
 fn roots() -> io::Result<Vec<PathBuf>> {
-    // A line: `36 35 0:30 / /sys/fs/cgroup rw,nosuid shared:9 - cgroup2 cgroup2 rw`.
-    let table = fs::read_to_string("/proc/self/mountinfo")?;
-    let is_cgroup = |line: &&str| {
-        line.split_once(" - ").is_some_and(|(_, fs_type)| fs_type.starts_with("cgroup"))
-    };
-    let mount_point = |line: &str| line.split(' ').nth(4).map(PathBuf::from);
-    Ok(table.lines().filter(is_cgroup).filter_map(mount_point).collect())
+    let cgroups = pontoon_files::mounts::cgroups()?;
+    Ok(cgroups.into_iter().map(|mount| mount.mount_point).collect())
 }
 
 /// Removes a cgroup's directory and those of its descendants. Their files are the kernel's, and

@@ -26,7 +26,7 @@ pub use machine::{DaemonBinary, Machine, MachineState};
 pub use machines::{MACHINE_VARIABLE, MachineError, Machines};
 pub use record::has_local_machines;
 pub use size::MachineSize;
-pub use ssh::{SshDestination, scp, shell_quoted};
+pub use ssh::{SshDestination, scp};
 pub use ssh_machine::SshMachine;
 
 /// If this process was started as a part of a machine (its keeper, its init, a command in it, or

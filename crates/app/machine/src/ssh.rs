@@ -80,12 +80,6 @@ pub fn scp(options: &[&str]) -> Command {
     command
 }
 
-/// Quotes a word for a shell.
-#[must_use]
-pub fn shell_quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', "'\\''"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -112,14 +106,5 @@ mod tests {
         let own = "-o User=admin -o Port=2222 -o IdentitiesOnly=yes -i /root/key";
         assert_eq!(words(&address.scp(control, &["-r"])), format!("-r {shared} {own}"));
         assert_eq!(address.file("x"), "[2001:db8::1]:x");
-    }
-
-    #[test]
-    fn quoted_words_are_one_word_for_a_shell() {
-        for word in ["", "a b", "it's", "$HOME `id` \"x\" \\", "a\nb"] {
-            let script = format!("printf %s {}", shell_quoted(word));
-            let out = Command::new("sh").args(["-c", &script]).output().unwrap();
-            assert_eq!(String::from_utf8(out.stdout).unwrap(), word);
-        }
     }
 }

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use pontoon_files::remove_tree;
+use pontoon_text::shell::quote;
 use serde::{Deserialize, Serialize};
 
 use crate::machines::{MachineError, check_name, file_error};
 use crate::record::{is_missing, is_taken, write_json};
 use crate::relay;
-use crate::ssh::{SshDestination, shell_quoted};
+use crate::ssh::SshDestination;
 
 /// The file with a machine's record.
 pub(crate) const RECORD: &str = "ssh.json";
@@ -136,9 +137,9 @@ impl SshMachine {
     #[must_use]
     pub fn script(&self, options: &[&str], script: &str) -> Command {
         let root = if self.uses_sudo { "sudo -n" } else { "" };
-        let script = format!("root={}; {script}", shell_quoted(root));
+        let script = format!("root={}; {script}", quote(root));
         let mut command = self.ssh(options);
-        command.arg(format!("sh -c {}", shell_quoted(&script)));
+        command.arg(format!("sh -c {}", quote(&script)));
         command
     }
 

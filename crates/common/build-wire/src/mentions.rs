@@ -33,16 +33,11 @@ fn regex(pattern: &str) -> Regex {
     Regex::new(pattern).expect("the pattern is valid")
 }
 
-/// The ASCII of a file in UTF-8 or UTF-16.
-fn ascii(content: &[u8]) -> String {
-    content.iter().filter(|byte| matches!(byte, 1..=127)).map(|byte| char::from(*byte)).collect()
-}
-
 /// The variables whose values a Compose file or an env file may take from the shell: `$NAME`, a
 /// name without a value, and the `environment` of a secret.
 #[must_use]
 pub fn referred_variables(content: &[u8]) -> BTreeSet<String> {
-    let text = ascii(content);
+    let text = pontoon_text::decode_lossy(content);
     let expansions = EXPANSION.captures_iter(&text);
     let expanded = expansions.filter_map(|found| Some(found.get(1)?.as_str()));
     let bare = text.split(['\n', '\r', ',', '[', ']', '{', '}']).filter_map(bare_name);
@@ -72,7 +67,7 @@ pub struct Mentions(BTreeSet<Arc<str>>);
 
 impl Mentions {
     pub fn add(&mut self, content: &[u8]) {
-        self.0.insert(ascii(content).into());
+        self.0.insert(pontoon_text::decode_lossy(content).into());
     }
 
     /// Whether a text has a registry's `HOST[:PORT]`, or for Docker Hub an image without a host.
@@ -137,10 +132,10 @@ mod tests {
             "args: [A=1, KEY]",
             "environment: KEY",
             "\u{feff}export KEY",
-            "$\0K\0E\0Y\0",
         ] {
             assert!(refers(text), "{text}");
         }
+        assert!(referred_variables(b"\xff\xfe$\0K\0E\0Y\0").contains("KEY"), "UTF-16");
         for text in ["KEY=1", "KEY=", "KEY: 1", "KEY: ''", "a: KEY", "$KEYS", "$$KEY", "# KEY"] {
             assert!(!refers(text), "{text}");
         }

@@ -122,7 +122,7 @@ impl Patterns {
     /// # Errors
     /// If a pattern is invalid.
     pub fn of_ignore_file(text: &str) -> Result<Self, String> {
-        let lines = text.strip_prefix('\u{feff}').unwrap_or(text).lines();
+        let lines = pontoon_text::without_byte_order_mark(text).lines();
         Self::new(lines.filter(|line| !line.starts_with('#')))
     }
 

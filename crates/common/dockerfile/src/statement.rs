@@ -83,7 +83,7 @@ impl Dockerfile {
     /// # Errors
     /// For an unknown instruction, another frontend, or a heredoc without an end.
     pub fn parse(text: &str) -> Result<Self, DockerfileError> {
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let text = pontoon_text::without_byte_order_mark(text);
         let error = |line, message: &str| DockerfileError { line, message: message.to_owned() };
         if text.len() > DOCKERFILE_BYTES_MAX {
             return Err(error(1, "the Dockerfile is larger than 1 MiB"));

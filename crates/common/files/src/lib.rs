@@ -1,9 +1,11 @@
 //! File operations that several crates need: removing directory trees that containers or images
-//! have filled, durable atomic writes, spare copies, locks, and checks of names and owners.
+//! have filled, durable atomic writes, spare copies, locks, the mount table, and checks of
+//! names and owners.
 
 pub mod damage;
 pub mod id_map;
 mod lock;
+pub mod mounts;
 mod name;
 mod remove;
 pub mod spare;

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use data_encoding::HEXLOWER;
 use gix::attrs::Search;
 use gix::attrs::search::{MetadataCollection, Outcome};
 use gix::glob::pattern::Case;
@@ -152,7 +153,7 @@ fn save(
     if size != pointer.size {
         return Err(format!("the server's file does not have {} bytes", pointer.size).into());
     }
-    let oid: String = hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
+    let oid = HEXLOWER.encode(&hash.finalize());
     if oid != pointer.oid {
         return Err("the server's file has another SHA-256 than the commit names".into());
     }

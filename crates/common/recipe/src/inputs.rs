@@ -71,6 +71,7 @@ impl BuildInputs {
                 && !ONLY_AT_RUN_TIME.contains(&name)
         };
         let exported = self.variables.iter().filter(|(name, _)| is_exported(name));
+        // Quoting in another way would change the script's hash, and so rebuild every image.
         let lines = exported
             .map(|(name, value)| format!("export {name}='{}'\n", value.replace('\'', r"'\''")));
 

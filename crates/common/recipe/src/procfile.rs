@@ -101,7 +101,8 @@ impl Procfile {
     /// If the file can't be read.
     pub fn read(files: &dyn ProjectDirectory) -> Result<Self, ProcfileError> {
         let project = Project::open(files).map_err(ProcfileError::Unreadable)?;
-        let mut procfile = Self::parse(&project.text(PROCFILE).map_err(ProcfileError::Unreadable)?);
+        let mut procfile =
+            Self::parse(&project.commands(PROCFILE).map_err(ProcfileError::Unreadable)?);
         if procfile.commands().any(|(_, command)| command.contains("bin/")) {
             procfile.bin_names = project.names_in("bin").map_err(ProcfileError::Unreadable)?;
         }
@@ -153,7 +154,7 @@ impl Procfile {
 }
 
 pub(crate) fn web_command(project: &Project<'_>) -> RecipeResult<Option<String>> {
-    Ok(Procfile::parse(&project.text(PROCFILE)?).web)
+    Ok(Procfile::parse(&project.commands(PROCFILE)?).web)
 }
 
 /// Whether a line is known to keep running. Heroku starts no line until it is scaled, so Procfiles

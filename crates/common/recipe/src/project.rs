@@ -101,13 +101,25 @@ impl<'p> Project<'p> {
 
     /// Like [`Self::text`], for a lockfile, which may be cut off.
     pub(crate) fn beginning(&self, path: &str) -> RecipeResult<String> {
+        Ok(pontoon_text::decode_lossy(&self.bytes(path)?).into_owned())
+    }
+
+    /// Like [`Self::text`], for a file with commands that end up in the image.
+    pub(crate) fn commands(&self, path: &str) -> RecipeResult<String> {
+        let bytes = self.bytes(path)?;
+        if bytes.len() > FILE_BYTES_MAX {
+            return Err(format!("{path} is larger than {} MiB", FILE_BYTES_MAX >> 20));
+        }
+        pontoon_text::decode_commented(&bytes).map_err(|error| format!("read {path}: {error}"))
+    }
+
+    fn bytes(&self, path: &str) -> RecipeResult<Vec<u8>> {
         if !self.has(path.split_inclusive('/').next().unwrap_or(path)) {
-            return Ok(String::new());
+            return Ok(Vec::new());
         }
         match self.files.read(&format!("{}{path}", self.prefix)) {
-            Ok(bytes) => Ok(decode(&bytes)),
-            Err(error) if is_missing(&error) => Ok(String::new()),
-            Err(error) => Err(format!("read {path}: {error}")),
+            Err(error) if is_missing(&error) => Ok(Vec::new()),
+            bytes => bytes.map_err(|error| format!("read {path}: {error}")),
         }
     }
 }
@@ -130,15 +142,6 @@ pub(crate) fn matches(pattern: &str, name: &str) -> bool {
         Some((start, end)) => name.starts_with(start) && name.ends_with(end),
         None => name == pattern,
     }
-}
-
-/// PowerShell's `pip freeze > requirements.txt` writes UTF-16.
-fn decode(bytes: &[u8]) -> String {
-    let Some(wide) = bytes.strip_prefix(b"\xff\xfe") else {
-        return String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned();
-    };
-    let units = wide.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair));
-    String::from_utf16_lossy(&Vec::from_iter(units))
 }
 
 /// Checks that a path, module or version needs no quotes in a Dockerfile, and stays in the project.

@@ -1,5 +1,24 @@
-//! How our own messages print sizes and spans of time. Output that imitates `kubectl` or `docker`
-//! has their formats.
+//! How our own messages print sizes and durations, and how our own options spell durations. APIs
+//! and output that imitate other programs have their formats.
+
+use jiff::{SignedDuration, Span, SpanRelativeTo};
+
+/// Parses a duration such as `500ms`, `1h30m` or `7d`; `0` needs no unit. A day has 24 hours. The
+/// result can be negative, so check its range.
+#[must_use]
+pub fn parse_duration(text: &str) -> Option<SignedDuration> {
+    if text == "0" {
+        return Some(SignedDuration::ZERO);
+    }
+    text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
+}
+
+/// Like [`parse_duration`], for a whole number of seconds.
+#[must_use]
+pub fn parse_seconds(text: &str) -> Option<i64> {
+    let duration = parse_duration(text)?;
+    (duration.subsec_nanos() == 0).then(|| duration.as_secs())
+}
 
 /// `512 B`, `64 MiB`, `1.5 GiB`; rounded down.
 #[must_use]
@@ -34,6 +53,23 @@ pub fn format_span(seconds: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_duration_has_units_of_a_fixed_length() {
+        for (text, seconds) in [
+            ("0", Some(0)),
+            ("90s", Some(90)),
+            ("1h30m", Some(5_400)),
+            ("1.5h", Some(5_400)),
+            ("1w1d", Some(691_200)),
+            ("90", None),
+            ("1500ms", None),
+            ("1mo", None),
+            ("99999999999d", None),
+        ] {
+            assert_eq!(parse_seconds(text), seconds, "{text}");
+        }
+    }
 
     #[test]
     fn a_size_has_at_most_one_decimal() {

@@ -2,6 +2,7 @@
 
 use std::io::{self, BufReader, Read, Write};
 
+use data_encoding::HEXLOWER;
 use ring::digest::{Context, SHA256};
 
 const BUFFER_BYTES: usize = 128 << 10;
@@ -33,14 +34,10 @@ pub fn copy_with_digest(
 ) -> io::Result<(u64, String)> {
     let mut hashing = Hashing { context: Context::new(&SHA256), writer };
     let size = io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, reader), &mut hashing)?;
-    Ok((size, hex(hashing.context.finish().as_ref())))
+    Ok((size, HEXLOWER.encode(hashing.context.finish().as_ref())))
 }
 
 #[must_use]
 pub fn digest_of(bytes: &[u8]) -> String {
-    hex(ring::digest::digest(&SHA256, bytes).as_ref())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(ring::digest::digest(&SHA256, bytes).as_ref())
 }

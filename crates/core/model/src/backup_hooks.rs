@@ -16,7 +16,6 @@ use crate::names::{
     ANNOTATION_CONTAINER,
 };
 use crate::pod_state::PodExt;
-use crate::settings::seconds;
 use crate::volumes::claim_name;
 
 /// The longest time limit, and the default for a dump.
@@ -35,7 +34,9 @@ pub fn option(pod: &Pod, name: &str) -> Option<String> {
 /// When the limit is invalid.
 pub fn timeout(pod: &Pod) -> Result<Option<Duration>, String> {
     let Some(text) = option(pod, ANNOTATION_BACKUP_HOOK_TIMEOUT) else { return Ok(None) };
-    let limit = seconds(&text).and_then(|count| u64::try_from(count).ok()).map(Duration::from_secs);
+    let limit = pontoon_units::parse_seconds(&text)
+        .and_then(|count| u64::try_from(count).ok())
+        .map(Duration::from_secs);
     match limit {
         Some(limit) if !limit.is_zero() && limit <= TIMEOUT_MAX => Ok(Some(limit)),
         _ => Err(format!("{ANNOTATION_BACKUP_HOOK_TIMEOUT} is not a time from 1s to 6h")),

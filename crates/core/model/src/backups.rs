@@ -17,7 +17,6 @@ pub use self::archives::ArchiveRecord;
 pub use self::restores::{ProofDepth, RestoreRecord, VerifyScope};
 use crate::names::{ANNOTATION_BACKUP, ANNOTATION_BACKUP_DUMP, ANNOTATION_BACKUP_HOOK};
 use crate::object::Object;
-use crate::settings::seconds;
 
 /// The entry of the settings in their ConfigMap.
 pub const SETTINGS_KEY: &str = "settings.json";
@@ -286,7 +285,7 @@ impl ClaimOptions {
     }
 
     fn set(&mut self, option: &str) {
-        match (option, option.strip_prefix("pause=").and_then(seconds)) {
+        match (option, option.strip_prefix("pause=").and_then(pontoon_units::parse_seconds)) {
             ("verify=false", _) => self.verify = VerifyScope::Nothing,
             ("verify=files", _) => self.verify = VerifyScope::Files,
             ("verify=true", _) => self.verify = VerifyScope::Application,

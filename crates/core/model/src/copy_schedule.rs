@@ -78,13 +78,8 @@ impl FromStr for CopySchedule {
 
 /// A duration with its unit, such as `90s`, `10m`, `1h` or `7d`; `0` needs none.
 fn duration(name: &str, text: &str, (min, max): (i64, i64)) -> Result<SignedDuration, String> {
-    let units = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
-    let with_unit = units.iter().find_map(|(unit, seconds)| {
-        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
-        Some(i64::from(count) * seconds)
-    });
-    let seconds = if text == "0" { Some(0) } else { with_unit };
-    let seconds = seconds.filter(|seconds| (min..=max).contains(seconds));
+    let seconds =
+        pontoon_units::parse_seconds(text).filter(|seconds| (min..=max).contains(seconds));
     seconds.map(SignedDuration::from_secs).ok_or_else(|| {
         format!("{name}={text} is not a duration from {min}s to {max}s, such as 90s, 10m or 1h")
     })

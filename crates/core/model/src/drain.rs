@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::names::{ANNOTATION_DRAIN_TIMEOUT, LABEL_DOCKER_SERVICE};
@@ -18,8 +17,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
 /// # Errors
 /// What the value must be.
 pub fn parse_timeout(text: &str) -> Result<Duration, String> {
-    let signed = if text == "0" { Some(SignedDuration::ZERO) } else { text.parse().ok() };
-    signed
+    pontoon_units::parse_duration(text)
         .and_then(|signed| Duration::try_from(signed).ok())
         .filter(|timeout| *timeout <= TIMEOUT_MAX)
         .ok_or_else(|| "must be a duration from 0 to 1h, such as 90s".to_owned())

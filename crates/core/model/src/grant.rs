@@ -221,12 +221,7 @@ pub fn missing(needs: &Grants, granted: &Grants) -> Grants {
 
 /// Grants as the arguments of a command. They come from users' files, so the shell must not read them.
 pub fn arguments<T: ToString>(grants: impl IntoIterator<Item = T>) -> String {
-    let quoted = |grant: T| {
-        let text = grant.to_string();
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "=-_./:@".contains(c);
-        if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
-    };
-    Vec::from_iter(grants.into_iter().map(quoted)).join(" ")
+    pontoon_text::shell::join(grants.into_iter().map(|grant| grant.to_string()))
 }
 
 #[cfg(test)]
@@ -271,6 +266,6 @@ mod tests {
     #[test]
     fn a_shell_reads_no_grant() {
         let grants = ["port=80", "domain=*", "host-path=/a'; $(id)"];
-        assert_eq!(arguments(grants), r"port=80 'domain=*' 'host-path=/a'\''; $(id)'");
+        assert_eq!(arguments(grants), r#"port=80 'domain=*' "host-path=/a'; "'$(id)'"#);
     }
 }

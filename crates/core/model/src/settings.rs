@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use pontoon_ip_family::Ipv6Prefix;
 
-pub use syntax::{AddressRange, address_ranges, pairs, seconds};
+pub use syntax::{AddressRange, address_ranges, pairs};
 use syntax::{has_only_certificates, is_https_url, network};
 
 /// The prefix of the annotations.
@@ -468,7 +468,7 @@ impl Setting {
         let length = |is_valid: bool| i64::try_from(text.len()).ok().filter(|_| is_valid);
         let is_line = !text.contains(char::is_control) && text.trim() == text;
         let value = match self.unit {
-            Unit::Seconds => seconds(text),
+            Unit::Seconds => pontoon_units::parse_seconds(text),
             Unit::Count => text.parse().ok(),
             Unit::Bytes if text == "0" => return Ok(0),
             Unit::Bytes => crate::quantity::bytes(text.strip_suffix('B').unwrap_or(text)).ok(),

@@ -36,9 +36,7 @@ impl Certificate {
     #[must_use]
     pub fn of(secret: &Secret) -> Option<Self> {
         let text = |key: &str| {
-            let text = String::from_utf8_lossy(&secret.data.as_ref()?.get(key)?.0);
-            // Editors on Windows begin a file with a byte order mark.
-            Some(text.trim_start_matches('\u{feff}').to_owned())
+            Some(pontoon_text::decode_lossy(&secret.data.as_ref()?.get(key)?.0).into_owned())
         };
         Some(Self { chain: text("tls.crt")?, key: text("tls.key")? })
     }

@@ -3,12 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pontoon_text::INVALID;
+
 use crate::budget::Budget;
 use crate::short::pair;
 use crate::variables::Expander;
-
-/// Stands for bytes that are not UTF-8. No variable can have this character.
-pub(crate) const NOT_UTF_8: char = '\0';
 
 /// The content of one or more files.
 #[derive(Debug, Default)]
@@ -66,7 +65,7 @@ impl VariableFile {
 
     /// Sets a variable, if it has a value. Comments can be in any encoding, but values cannot.
     fn set(&mut self, name: &str, value: Option<String>) -> Result<(), String> {
-        if value.as_ref().is_some_and(|value| value.contains(NOT_UTF_8)) {
+        if value.as_ref().is_some_and(|value| value.contains(INVALID)) {
             return Err(format!("the value of {name} is not valid UTF-8; save the file as UTF-8"));
         }
         self.uncounted_bytes = value.as_ref().map_or(0, String::len);
@@ -82,7 +81,7 @@ fn raw_statement<'t>(
     file: &mut VariableFile,
 ) -> Result<&'t str, String> {
     let (name, value) = pair(text.lines().next().unwrap_or_default());
-    if name.is_empty() || name.contains([' ', '\t', NOT_UTF_8]) {
+    if name.is_empty() || name.contains([' ', '\t', INVALID]) {
         return Err(format!("{name:?} is not a valid environment variable name"));
     }
     file.set(name, value.map(str::to_owned).or_else(|| find(name)))?;

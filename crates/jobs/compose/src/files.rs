@@ -8,9 +8,10 @@ use std::path::{Component, Path, PathBuf};
 use pontoon_model::docker::CopiedEntries;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::ProjectVolume;
+use pontoon_text::INVALID;
 
 use crate::budget::Budget;
-use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
+use crate::dotenv::{VariableFile, VariableFormat};
 use crate::env_usage::EnvFileUse;
 use crate::error::{ComposeError, ComposeResult};
 use crate::listing::{DetailedListing, copied_entries};
@@ -202,9 +203,9 @@ impl<'l> FileLoader<'l> {
     }
 
     /// Reads a text. Accepts a byte order mark, and CRLF or CR as line ends. What is not valid in
-    /// its encoding becomes [`NOT_UTF_8`].
+    /// its encoding becomes [`INVALID`].
     fn text(&self, path: &Path) -> ComposeResult<String> {
-        Ok(decoded(&self.bytes(path)?).replace("\r\n", "\n").replace('\r', "\n"))
+        Ok(decoded(&self.bytes(path)?))
     }
 
     /// The documents of a Compose file, before their variables are expanded. Their relative paths
@@ -215,7 +216,7 @@ impl<'l> FileLoader<'l> {
             _ => self.shown(path),
         };
         let text = self.text(path)?;
-        if let Some(line) = text.lines().position(|line| line.contains(NOT_UTF_8)) {
+        if let Some(line) = text.lines().position(|line| line.contains(INVALID)) {
             let why = "is not valid UTF-8; save the file as UTF-8";
             return Err(ComposeError::new(format!("{name}:{}: {why}", line + 1)));
         }
@@ -300,27 +301,9 @@ impl<'l> FileLoader<'l> {
     }
 }
 
-/// Decodes a text: as UTF-16 if it begins with the byte-order mark of that, else as UTF-8. Docker's
-/// YAML parser does the same, so that such Compose files, which PowerShell writes, work there.
+/// Decodes a file, marks its invalid bytes, and turns CRLF and CR into LF.
 pub(crate) fn decoded(content: &[u8]) -> String {
-    let utf_16 = |content: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (units, rest) = content.as_chunks::<2>();
-        let characters = char::decode_utf16(units.iter().copied().map(unit));
-        let characters = characters.map(|character| character.unwrap_or(NOT_UTF_8));
-        characters.chain(rest.first().map(|_| NOT_UTF_8)).collect()
-    };
-    match content {
-        [0xff, 0xfe, content @ ..] => utf_16(content, u16::from_le_bytes),
-        [0xfe, 0xff, content @ ..] => utf_16(content, u16::from_be_bytes),
-        _ => {
-            let mut text = String::new();
-            for chunk in content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content).utf8_chunks() {
-                text.push_str(chunk.valid());
-                text.extend(chunk.invalid().first().map(|_| NOT_UTF_8));
-            }
-            text
-        }
-    }
+    pontoon_text::decode_marked(content).replace("\r\n", "\n").replace('\r', "\n")
 }
 
 /// A path without `.` and `..`.

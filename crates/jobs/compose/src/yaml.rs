@@ -4,33 +4,17 @@
 //! fields convert them. Numbers are kept as they are written, so that the version `1.10` does not
 //! become `1.1`, nor `infinity` a number.
 
-mod leniency;
-mod tags;
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use serde::de::{MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
-use serde_saphyr::{Spanned, UserMessageFormatter};
+use pontoon_yaml::{Node, Options, Value};
 
-use self::tags::Tags;
 use crate::error::{ComposeError, ComposeResult};
 
-/// The maximum nesting of collections.
-const DEPTH_MAX: usize = 64;
-/// The most nodes of a file, with each use of an anchor counted in full.
-const NODES_MAX: usize = 250_000;
-/// The most bytes of its strings, counted in the same way.
-const TEXT_BYTES_MAX: usize = 32 << 20;
-const DOCUMENTS_MAX: usize = 100;
-/// The strings that the parser returns for numbers that JSON does not have.
-const SPECIAL_NUMBERS: [&str; 3] = [".inf", "-.inf", ".nan"];
-/// The standard tags of YAML, which have no effect here.
-const USUAL_TAGS: [&str; 9] =
-    ["!!str", "!!int", "!!float", "!!bool", "!!null", "!!map", "!!seq", "!!binary", "!!merge"];
+/// The prefix of YAML's standard tags, such as `!!str`. The parser has already applied those.
+const STANDARD_TAGS: &str = "tag:yaml.org,2002:";
 
 /// A file whose nodes know it.
 #[derive(Debug, PartialEq, Eq)]
@@ -178,16 +162,14 @@ impl YamlNode {
 /// # Errors
 /// If it is not valid YAML. The message has the position.
 pub(crate) fn documents(name: &str, directory: &Path, text: &str) -> ComposeResult<Vec<YamlNode>> {
-    let mut text = leniency::without_merge_tags(text);
-    let parsed = leniency::parse(&mut text, parse_strictly)
-        .map_err(|(line, why)| ComposeError::new(format!("{name}:{line}: {why}")))?;
+    let parsed = pontoon_yaml::documents(text, Options::default())
+        .map_err(|error| ComposeError::new(format!("{name}:{}: {}", error.line, error.message)))?;
     let file = Arc::new(YamlFile { name: name.to_owned(), directory: directory.to_owned() });
     if parsed.is_empty() {
         let place = YamlPosition { file, line: 1, template: None };
         return Ok(vec![YamlNode { place, value: YamlValue::Null, merging: Merging::Usual }]);
     }
-    let source = SourceText { file, text: &text, tags: Tags::of(&text) };
-    parsed.into_iter().map(|document| source.node(document)).collect()
+    parsed.into_iter().map(|document| convert(document, &file)).collect()
 }
 
 /// Parses a file with one document.
@@ -196,159 +178,32 @@ pub(crate) fn parse(name: &str, directory: &Path, text: &str) -> ComposeResult<Y
     Ok(documents(name, directory, text)?.remove(0))
 }
 
-fn parse_strictly(text: &str) -> Result<Vec<Spanned<ParsedValue>>, leniency::SyntaxError> {
-    let options = serde_saphyr::options! {
-        // As in YAML 1.2: `yes` and `no` are strings.
-        strict_booleans: true,
-        with_snippet: false,
-        // What counts is the size with all anchors expanded, not how often each is used.
-        budget: serde_saphyr::budget! {
-            max_depth: DEPTH_MAX,
-            max_documents: DOCUMENTS_MAX,
-            max_nodes: NODES_MAX,
-            max_total_scalar_bytes: TEXT_BYTES_MAX,
-            enforce_alias_anchor_ratio: false,
-        },
-        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: NODES_MAX },
+fn convert(node: Node, file: &Arc<YamlFile>) -> ComposeResult<YamlNode> {
+    let place = YamlPosition { file: file.clone(), line: node.line, template: None };
+    let merging = match node.tag.as_deref() {
+        Some("!override") => Merging::Override,
+        Some("!reset") => Merging::Reset,
+        Some(tag) if !tag.starts_with(STANDARD_TAGS) => {
+            let why = "the YAML tag is unknown; Compose supports !override and !reset";
+            return Err(ComposeError::new(format!("{place}: {tag}: {why}")));
+        }
+        _ => Merging::Usual,
     };
-    serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
-        let place = error.location().map(|place| (place.line(), place.column()));
-        let (line, column) = place.unwrap_or((1, 1));
-        let message = error.render_with_formatter(&UserMessageFormatter);
-        leniency::SyntaxError { line, column, message }
-    })
-}
 
-/// The value of a node from the parser.
-enum ParsedValue {
-    Null,
-    Text(String),
-    /// A number, in the parser's form.
-    Number(String),
-    List(Vec<Spanned<ParsedValue>>),
-    Map(Vec<(Spanned<String>, Spanned<ParsedValue>)>),
-}
-
-impl<'de> Deserialize<'de> for ParsedValue {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(ParsedValueVisitor)
-    }
-}
-
-struct ParsedValueVisitor;
-
-impl<'de> Visitor<'de> for ParsedValueVisitor {
-    type Value = ParsedValue;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a YAML value")
-    }
-
-    fn visit_unit<E>(self) -> Result<ParsedValue, E> {
-        Ok(ParsedValue::Null)
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<ParsedValue, E> {
-        Ok(ParsedValue::Text(value.to_string()))
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<ParsedValue, E> {
-        Ok(ParsedValue::Number(value.to_string()))
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<ParsedValue, E> {
-        Ok(ParsedValue::Number(value.to_string()))
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<ParsedValue, E> {
-        Ok(ParsedValue::Number(value.to_string()))
-    }
-
-    fn visit_str<E>(self, value: &str) -> Result<ParsedValue, E> {
-        Ok(match SPECIAL_NUMBERS.contains(&value) {
-            true => ParsedValue::Number(value.to_owned()),
-            false => ParsedValue::Text(value.to_owned()),
-        })
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<ParsedValue, A::Error> {
-        let mut list = Vec::new();
-        while let Some(item) = items.next_element()? {
-            list.push(item);
+    let value = match node.value {
+        Value::Null => YamlValue::Null,
+        Value::Bool(value) => YamlValue::Text(value.to_string()),
+        Value::Number { written: text, .. } | Value::Text(text) => YamlValue::Text(text),
+        Value::List(items) => {
+            let items = items.into_iter().map(|item| convert(item, file));
+            YamlValue::List(items.collect::<ComposeResult<_>>()?)
         }
-        Ok(ParsedValue::List(list))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<ParsedValue, A::Error> {
-        let mut map = Vec::new();
-        while let Some(entry) = entries.next_entry()? {
-            map.push(entry);
+        Value::Map(entries) => {
+            let entry = |(name, node): (String, Node)| convert(node, file).map(|node| (name, node));
+            YamlValue::Map(entries.into_iter().map(entry).collect::<ComposeResult<_>>()?)
         }
-        Ok(ParsedValue::Map(map))
-    }
-}
-
-/// The text of a file, in which nodes are looked up.
-struct SourceText<'t> {
-    file: Arc<YamlFile>,
-    text: &'t str,
-    tags: Tags<'t>,
-}
-
-impl SourceText<'_> {
-    fn node(&self, parsed: Spanned<ParsedValue>) -> ComposeResult<YamlNode> {
-        let span = parsed.defined.span();
-        let index = |offset: Option<u64>| offset.and_then(|offset| usize::try_from(offset).ok());
-        let start = index(span.byte_offset());
-        let end = start.and_then(|start| start.checked_add(index(span.byte_len())?));
-        let lines = [parsed.referenced.line(), parsed.defined.line()];
-        let line = lines.into_iter().find(|line| *line > 0).unwrap_or(1);
-        let place = YamlPosition { file: self.file.clone(), line, template: None };
-        let merging = self.merging(&place, start)?;
-        let nodes = |items: Vec<Spanned<ParsedValue>>| {
-            items.into_iter().map(|item| self.node(item)).collect::<ComposeResult<_>>()
-        };
-        let value = match parsed.value {
-            ParsedValue::Null => YamlValue::Null,
-            ParsedValue::Text(text) => YamlValue::Text(text),
-            ParsedValue::Number(number) => {
-                let written = start.zip(end).and_then(|(start, end)| self.text.get(start..end));
-                YamlValue::Text(as_written(written.unwrap_or_default(), number))
-            }
-            ParsedValue::List(items) => YamlValue::List(nodes(items)?),
-            ParsedValue::Map(entries) => {
-                let entries = entries.into_iter().map(|(name, value)| {
-                    // A collection begins on the line after its name.
-                    let mut node = self.node(value)?;
-                    if name.referenced.line() > 0 {
-                        node.place.line = name.referenced.line();
-                    }
-                    ComposeResult::Ok((name.value, node))
-                });
-                YamlValue::Map(entries.collect::<ComposeResult<_>>()?)
-            }
-        };
-        Ok(YamlNode { place, value, merging })
-    }
-
-    fn merging(&self, place: &YamlPosition, start: Option<usize>) -> ComposeResult<Merging> {
-        match start.and_then(|start| self.tags.at(start)) {
-            Some("!override") => Ok(Merging::Override),
-            Some("!reset") => Ok(Merging::Reset),
-            Some(tag) if !USUAL_TAGS.contains(&tag) => {
-                let why = "the YAML tag is unknown; Compose supports !override and !reset";
-                Err(ComposeError::new(format!("{place}: {tag}: {why}")))
-            }
-            _ => Ok(Merging::Usual),
-        }
-    }
-}
-
-/// A number as it is written in the file, if that is known and not a quoted string.
-fn as_written(written: &str, parsed: String) -> String {
-    let written = written.trim();
-    let is_plain = !written.is_empty() && !written.contains([' ', '\n', '"', '\'']);
-    if is_plain { written.to_owned() } else { parsed }
+    };
+    Ok(YamlNode { place, value, merging })
 }
 
 #[cfg(test)]

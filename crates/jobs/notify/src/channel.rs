@@ -14,7 +14,6 @@ use pontoon_dial::tls::Trust;
 use pontoon_model::names::{CHANNEL_SECRET_PREFIX, NAMESPACE_SYSTEM};
 use pontoon_model::object::Meta;
 use pontoon_model::rehearsal::Outlet;
-use pontoon_model::settings::seconds;
 use serde::{Deserialize, Serialize};
 
 use crate::outbox::{Audience, Refusals};
@@ -111,7 +110,7 @@ impl Channel {
         let every = if text("every").is_empty() {
             Some(HEARTBEAT_SECONDS_DEFAULT)
         } else {
-            seconds(text("every"))
+            pontoon_units::parse_seconds(text("every"))
         };
         let every = every.filter(|seconds| (5..=86_400).contains(seconds));
         let url = if text("url").is_empty() { TELEGRAM_URL } else { text("url") };

@@ -91,7 +91,7 @@ impl SourceTree {
         std::fs::File::open(self.locate(path)?)?
             .take(DOCKERFILE_BYTES_MAX)
             .read_to_end(&mut bytes)?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+        pontoon_text::decode_commented(&bytes).map_err(io::Error::other)
     }
 
     /// The manifest of a path that becomes a volume.

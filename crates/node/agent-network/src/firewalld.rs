@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tracing::debug;
@@ -91,7 +92,7 @@ impl Bus {
         let mut bus = Self { stream: BufReader::new(stream), serial: 0 };
         // The uid in decimal digits, hex-encoded.
         let user = rustix::process::geteuid().as_raw().to_string();
-        let user: String = user.bytes().map(|digit| format!("{digit:02x}")).collect();
+        let user = HEXLOWER.encode(user.as_bytes());
         bus.stream.write_all(format!("\0AUTH EXTERNAL {user}\r\n").as_bytes()).await?;
         let mut reply = String::new();
         (&mut bus.stream).take(MESSAGE_BYTES_MAX as u64).read_line(&mut reply).await?;

@@ -2,14 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
-use std::sync::Once;
 use std::time::Duration;
 
 use futures::FutureExt;
 use pontoon_discovery::dns::Upstream;
-use pontoon_model::text::{self, NotText};
 use tokio::sync::watch;
-use tracing::{info, warn};
+use tracing::info;
 
 use crate::config::NetworkConfig;
 
@@ -34,17 +32,7 @@ pub(crate) fn servers(config: &NetworkConfig) -> Vec<Ipv4Addr> {
 
 /// The text of a file; empty if there is none.
 pub fn content(file: &Path) -> String {
-    let Ok(content) = std::fs::read(file) else { return String::new() };
-    match text::decode(&content) {
-        Ok(text) => text.to_owned(),
-        // Perhaps a comment in an old encoding: the other lines are valid.
-        Err(NotText::Byte(_)) => String::from_utf8_lossy(&content).into_owned(),
-        Err(error @ NotText::Utf16) => {
-            static WARN_ONCE: Once = Once::new();
-            WARN_ONCE.call_once(|| warn!(file = %file.display(), "ignoring a file: {error}"));
-            String::new()
-        }
-    }
+    pontoon_text::decode_lossy(&std::fs::read(file).unwrap_or_default()).into_owned()
 }
 
 /// `text`, or the text of systemd-resolved's `upstream_file` if `text` has no other name servers

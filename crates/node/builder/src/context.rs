@@ -102,7 +102,8 @@ impl BuildContext {
         if bytes.len() > DOCKERFILE_BYTES_MAX {
             return Err(BuildError::new(format!("{path} is larger than 1 MiB")));
         }
-        Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+        let text = pontoon_text::decode_commented(&bytes);
+        text.map(Some).map_err(|error| BuildError::new(format!("{path}: {error}")))
     }
 
     /// Reads a Dockerfile. The default name may be in lower case.

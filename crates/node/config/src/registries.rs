@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use pontoon_cluster::identity::certificate::certificates;
 pub use pontoon_image::RegistryMirror;
 use pontoon_image::{DefaultRegistry, RegistryConfig};
-use pontoon_model::text;
 
 use crate::DaemonConfig;
 
@@ -60,8 +59,8 @@ fn read_pem(path: &Path) -> Result<Vec<u8>, RegistriesError> {
         return Err(invalid(format!("it has {size} bytes")));
     }
     let content = std::fs::read(path).map_err(|e| invalid(e.to_string()))?;
-    let text = text::decode(&content).map_err(|e| invalid(e.to_string()))?;
-    let certificates = certificates(text).map_err(|e| invalid(e.to_string()))?;
+    let text = pontoon_text::decode(&content).map_err(|e| invalid(e.to_string()))?;
+    let certificates = certificates(&text).map_err(|e| invalid(e.to_string()))?;
     if certificates.is_empty() {
         return Err(invalid("it has no certificates".to_owned()));
     }
@@ -100,7 +99,7 @@ mod tests {
         assert!(default.is_docker_hub());
     }
 
-    /// Such editors write `\r\n` and a byte order mark. UTF-16 is rejected.
+    /// Such editors write `\r\n` and a byte order mark.
     #[test]
     fn certificates_may_come_from_a_windows_editor() {
         let dir = tempfile::tempdir().unwrap();
@@ -108,10 +107,6 @@ mod tests {
         let text = CertificateAuthority::create("c").unwrap().certificate_pem.replace('\n', "\r\n");
         std::fs::write(&ca, format!("\u{feff}{text}")).unwrap();
         assert_eq!(read(&config(None, &[&ca])).unwrap().0.ca_pem, [text.clone().into_bytes()]);
-        let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        std::fs::write(&ca, utf_16).unwrap();
-        let error = read(&config(None, &[&ca])).unwrap_err().to_string();
-        assert!(error.contains("UTF-16"), "{error}");
     }
 
     #[test]

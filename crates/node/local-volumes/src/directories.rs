@@ -524,18 +524,11 @@ fn remove(path: &Path) -> io::Result<()> {
 
 /// Fails if another file system is mounted in a tree: deleting the tree would empty that.
 fn refuse_mounts(path: &Path) -> io::Result<()> {
-    // The kernel writes spaces and backslashes as octal numbers.
-    let path = path.to_string_lossy().replace('\\', "\\134").replace(' ', "\\040");
-    let mounts = fs::read_to_string("/proc/self/mountinfo")?;
-    let mut mount_points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
-    let is_below = |point: &str| {
-        point
-            .strip_prefix(path.as_str())
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
-    match mount_points.find(|point| is_below(point)) {
+    let mounts = pontoon_files::mounts::of_process("self")?;
+    match mounts.iter().find(|mount| mount.mount_point.starts_with(path)) {
         None => Ok(()),
-        Some(point) => {
+        Some(mount) => {
+            let point = mount.mount_point.display();
             let message = format!("another file system is mounted on {point}; unmount it first");
             Err(io::Error::other(message))
         }

@@ -1,13 +1,12 @@
 //! The machine's own mounts in volumes. Containers make them with the mount propagation
 //! `Bidirectional`, and may leave them behind.
 
-use std::ffi::OsString;
 use std::fs;
 use std::io;
-use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 
 use pontoon_container::MountPropagation;
+use pontoon_files::mounts::{self, MountInfo, MountOptFields};
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
@@ -23,14 +22,13 @@ pub(crate) struct HostMount {
 }
 
 impl HostMount {
-    fn parse(line: &str) -> Option<Self> {
-        let mut fields = line.split(' ').skip(4);
-        let path = unescape(fields.next()?);
-        // After the options, up to a hyphen.
-        let optional = fields.skip(1).take_while(|field| *field != "-");
-        let optional: Vec<&str> = optional.collect();
-        let has = |prefix: &str| optional.iter().any(|field| field.starts_with(prefix));
-        Some(Self { path, is_shared: has("shared:"), is_slave: has("master:") })
+    fn new(info: MountInfo) -> Self {
+        let fields = &info.opt_fields;
+        Self {
+            is_shared: fields.iter().any(|field| matches!(field, MountOptFields::Shared(_))),
+            is_slave: fields.iter().any(|field| matches!(field, MountOptFields::Master(_))),
+            path: info.mount_point,
+        }
     }
 
     fn all() -> io::Result<Vec<Self>> {
@@ -39,30 +37,8 @@ impl HostMount {
 
     /// The mounts in the namespace of a process, which is given by its name in `/proc`.
     pub(crate) fn of_process(name: &str) -> io::Result<Vec<Self>> {
-        let table = fs::read_to_string(format!("/proc/{name}/mountinfo"))?;
-        Ok(table.lines().filter_map(Self::parse).collect())
+        Ok(mounts::of_process(name)?.into_iter().map(Self::new).collect())
     }
-}
-
-/// Replaces octal escapes, such as `\040` for a space.
-fn unescape(text: &str) -> PathBuf {
-    let mut bytes = Vec::new();
-    let mut rest = text.as_bytes();
-    while let Some((&first, after)) = rest.split_first() {
-        let digits = after.get(..3).filter(|_| first == b'\\');
-        let code = digits.and_then(|digits| std::str::from_utf8(digits).ok());
-        match code.and_then(|code| u8::from_str_radix(code, 8).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &after[3..];
-            }
-            None => {
-                bytes.push(first);
-                rest = after;
-            }
-        }
-    }
-    OsString::from_vec(bytes).into()
 }
 
 /// Deletes a directory tree as [`pontoon_files::remove_tree`] does, but first unmounts what is
@@ -167,13 +143,12 @@ mod tests {
 
     #[test]
     fn mounts_are_parsed() {
-        let parse = |line| HostMount::parse(line).unwrap();
+        let parse = |line: &str| HostMount::new(mounts::parse(line.as_bytes()).unwrap().remove(0));
         let shared = "36 35 98:0 /mnt1 /a\\040b/c rw,noatime shared:7 master:1 - ext3 /dev/root rw";
         let expected = HostMount { path: "/a b/c".into(), is_shared: true, is_slave: true };
         assert_eq!(parse(shared), expected);
         let private = parse("22 1 8:1 / / rw - ext4 /dev/sda1 shared:no");
         assert_eq!(private, HostMount { path: "/".into(), is_shared: false, is_slave: false });
-        assert_eq!(HostMount::parse("22 1"), None);
         assert!(!HostMount::all().unwrap().is_empty());
     }
 }

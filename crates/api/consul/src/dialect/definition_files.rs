@@ -15,7 +15,6 @@ use futures::future::{BoxFuture, FutureExt};
 use http::{Request, header};
 use pontoon_files::write_private;
 use pontoon_http::{client, full};
-use pontoon_model::text;
 use serde::de::IgnoredAny;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -117,7 +116,7 @@ fn read_text(file: &Path) -> Result<String, String> {
     if bytes > FILE_MAX {
         return Err(format!("it has more than {FILE_MAX} bytes"));
     }
-    text::decode(&content).map(str::to_owned).map_err(|error| error.to_string())
+    pontoon_text::decode(&content).map(String::from).map_err(|error| error.to_string())
 }
 
 /// Resolves a path, and rejects it if users other than root can write to the target or a directory
@@ -559,9 +558,9 @@ mod tests {
     }
 
     #[test]
-    fn utf_16_is_rejected() {
+    fn invalid_text_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join("utf16.hcl"), b"\xff\xfes\0").unwrap();
-        assert!(ParsedFiles::read(dir.path()).problems[0].contains("UTF-16"));
+        fs::write(dir.path().join("latin1.hcl"), b"name = \"\xe4\"").unwrap();
+        assert!(ParsedFiles::read(dir.path()).problems[0].contains("line 1 is not valid UTF-8"));
     }
 }

@@ -177,11 +177,11 @@ fn read_directory(
             }
             Err(why) => return Err(failed(&why)),
             Ok(content) => {
-                let text = pontoon_model::text::decode(&content).map_err(|why| failed(&why))?;
+                let text = pontoon_text::decode(&content).map_err(|why| failed(&why))?;
                 if text.contains("x-template") {
-                    Template::parse(name, "", text).map_err(|why| failed(&why))?;
+                    Template::parse(name, "", &text).map_err(|why| failed(&why))?;
                     bytes += text.len();
-                    texts.insert(name.to_owned(), text.to_owned());
+                    texts.insert(name.to_owned(), text.into_owned());
                 } else {
                     notes.push(format!("skipped {file}, which has no x-template section"));
                 }

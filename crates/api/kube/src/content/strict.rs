@@ -1,4 +1,4 @@
-//! Decodes JSON and YAML, and limits the nesting. For strict validation it finds duplicate fields,
+//! Decodes JSON, and limits the nesting. For strict validation it finds duplicate fields,
 //! of which the last one wins, and unknown ones.
 
 use std::fmt;
@@ -52,18 +52,11 @@ pub(super) fn json_at_depth(bytes: &[u8], depth: usize) -> serde_json::Result<Va
 /// The errors of strict validation in the order of the text, which was decoded before. `unknown`
 /// has the paths of its unknown fields. `None` if it cannot be decoded.
 pub(super) fn strict_errors_in_json(bytes: &[u8], unknown: &[String]) -> Option<Vec<String>> {
-    strict_errors_in(&mut serde_json::Deserializer::from_slice(bytes), unknown).ok()
-}
-
-/// The same for any format.
-pub(super) fn strict_errors_in<'de, D: Deserializer<'de>>(
-    deserializer: D,
-    unknown: &[String],
-) -> Result<Vec<String>, D::Error> {
     let report = StrictErrors { unknown, ..StrictErrors::default() };
     let mut checks = FieldChecks { report: Some(report), ..FieldChecks::default() };
-    ValueSeed::new(&mut checks).deserialize(deserializer)?;
-    Ok(checks.report.map(|report| report.errors).unwrap_or_default())
+    let mut json = serde_json::Deserializer::from_slice(bytes);
+    ValueSeed::new(&mut checks).deserialize(&mut json).ok()?;
+    checks.report.map(|report| report.errors)
 }
 
 /// The error for an unknown field.

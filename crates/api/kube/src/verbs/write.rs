@@ -235,11 +235,8 @@ pub(super) async fn read_patch(call: &mut ResourceCall) -> Result<SentPatch, Sta
         }));
     }
     let bytes = content::read(call.take_body()).await?;
-    let mut decoded = match content::decode(BodyFormat::Json, &bytes) {
-        // Most clients send JSON, which is decoded quicker as such.
-        Err(_) if is_apply => content::decode(BodyFormat::Yaml, &bytes)?,
-        decoded => decoded?,
-    };
+    let format = if is_apply { BodyFormat::Yaml } else { BodyFormat::Json };
+    let mut decoded = content::decode(format, &bytes)?;
     if is_apply && !call.target.resource.is_custom {
         pontoon_model::defaults::replace_null_entries(call.target.resource, &mut decoded.value);
     }

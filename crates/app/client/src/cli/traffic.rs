@@ -76,7 +76,7 @@ fn period(text: &str) -> anyhow::Result<u32> {
 }
 
 fn milliseconds(text: &str) -> anyhow::Result<u32> {
-    let duration = text.parse::<jiff::SignedDuration>().ok();
+    let duration = pontoon_units::parse_duration(text);
     let milliseconds = duration.and_then(|duration| u32::try_from(duration.as_millis()).ok());
     milliseconds.ok_or_else(|| anyhow::anyhow!("expected a duration such as 500ms or 2s"))
 }

@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use pontoon_model::sleep::SLEEP_AFTER_SECONDS;
 use pontoon_model::validate::name::dns_subdomain;
+use pontoon_units::{parse_duration, parse_seconds};
 
 /// A whole number of an unsigned type.
 pub fn number<T: FromStr>(text: &str) -> Result<T, String> {
@@ -36,12 +37,7 @@ pub fn variable(text: &str) -> Result<(String, String), String> {
 
 /// A duration with a unit, up to ten years, or 0. The result is in seconds.
 pub fn time_to_live(text: &str) -> Result<u32, String> {
-    let units = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
-    let with_unit = units.iter().find_map(|(unit, size)| {
-        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
-        count.checked_mul(*size)
-    });
-    let seconds = if text == "0" { Some(0) } else { with_unit };
+    let seconds = parse_seconds(text).and_then(|seconds| u32::try_from(seconds).ok());
     seconds.filter(|seconds| *seconds <= 3650 * 86_400).ok_or_else(|| {
         format!("{text:?} is not a duration from 0 to 3650d, such as 30m, 24h or 7d")
     })
@@ -55,9 +51,9 @@ pub(crate) fn idle_time(text: &str) -> Result<u32, String> {
 
 /// A time: so long ago, a day or time in UTC, or one with its offset.
 pub fn past(text: &str) -> Result<Timestamp, String> {
-    let ago = time_to_live(text)
-        .ok()
-        .map(|seconds| Timestamp::now() - SignedDuration::from_secs(seconds.into()));
+    // jiff would read a time of day, such as 12:30:00, as a duration.
+    let ago = parse_duration(text).filter(|_| !text.contains(':'));
+    let ago = ago.and_then(|ago| Timestamp::now().checked_sub(ago.abs()).ok());
     let in_utc = |end: &str| format!("{}{end}", text.trim_end_matches(" UTC")).parse().ok();
     let time = ago.or(text.parse().ok()).or(in_utc("Z")).or(in_utc("T00:00Z"));
     time.ok_or_else(|| {

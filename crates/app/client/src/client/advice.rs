@@ -3,7 +3,7 @@
 use anyhow::anyhow;
 
 use super::choice::ClusterSources;
-use super::ssh::{SshHost, local_line, shell_line};
+use super::ssh::{SshHost, local_line};
 use crate::cli::ClusterChoice;
 
 /// The error for a command that runs only on a server, with this process's arguments.
@@ -52,7 +52,7 @@ fn ssh_line(host: &SshHost, arguments: &[String]) -> String {
     words.push(host.program.clone().unwrap_or_else(|| "pontoon".to_owned()));
 
     // The server's shell reads the arguments once more.
-    words.extend(arguments.chunks(1).map(shell_line));
+    words.extend(arguments.chunks(1).map(pontoon_text::shell::join));
     format!("ssh {}", local_line(&words))
 }
 

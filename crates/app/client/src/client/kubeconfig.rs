@@ -97,9 +97,11 @@ pub(super) fn named<'l>(list: &'l Value, name: &str) -> Option<&'l Value> {
 }
 
 pub(super) fn read(path: &Path) -> anyhow::Result<Value> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
-    // The parser's error would show the lines around it, which may have a key.
-    let document = serde_saphyr::from_str(&text).ok();
+    let action = || format!("read {}", path.display());
+    let content = std::fs::read(path).with_context(action)?;
+    let text = pontoon_text::decode(&content).with_context(action)?;
+    // The parser's error could show a part of a key.
+    let document = pontoon_yaml::to_json(&text).ok();
     document.with_context(|| format!("{} is not valid YAML", path.display()))
 }
 

@@ -37,14 +37,14 @@ pub(crate) fn pinned_context(project: &Path) -> anyhow::Result<Option<String>> {
 fn read_text(path: &Path) -> io::Result<String> {
     let mut content = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut content)?;
-    Ok(String::from_utf8_lossy(&content).into_owned())
+    Ok(pontoon_text::decode_lossy(&content).into_owned())
 }
 
 /// The `COMPOSE_FILE` in a directory's `.env`. Only the manager expands variables in it.
 fn selection_in_env_file(directory: &Path) -> Option<OsString> {
     // A pipe could be read only once.
     let text = read_text(&Some(directory.join(".env")).filter(|path| path.is_file())?).ok()?;
-    text.trim_start_matches('\u{feff}').lines().rev().find_map(|line| {
+    text.lines().rev().find_map(|line| {
         let (name, value) = line.trim().trim_start_matches("export ").split_once(['=', ':'])?;
         let value = value.split(" #").next()?.trim().trim_matches(['"', '\'']);
         (name.trim() == SELECTION).then(|| value.into())
@@ -83,8 +83,12 @@ fn compose_files(project: &Path) -> Vec<PathBuf> {
 }
 
 fn pin_in(text: &str) -> anyhow::Result<Option<String>> {
-    let text = text.trim_start_matches('\u{feff}');
-    let parse = |text: &str| serde_saphyr::from_str::<Value>(text).ok();
+    let parse = |text: &str| {
+        let documents = pontoon_yaml::documents(text, pontoon_yaml::Options::default()).ok()?;
+        // Later documents override earlier ones.
+        let mut documents = documents.iter().rev().map(pontoon_yaml::Node::to_json);
+        Some(documents.find(|document| document.get(FIELD).is_some()).unwrap_or_default())
+    };
     let line = text.lines().find(|line| line.split(':').next() == Some(FIELD));
 
     // A mistake elsewhere in the file must not lift the pin.
@@ -116,9 +120,19 @@ mod tests {
     }
 
     #[test]
+    fn a_file_in_utf_16_has_its_pin() {
+        let project = tempfile::tempdir().unwrap();
+        let units = "\u{feff}x-context: prod\r\n".encode_utf16();
+        let content = Vec::from_iter(units.flat_map(u16::to_le_bytes));
+        std::fs::write(project.path().join("compose.yaml"), content).unwrap();
+
+        assert_eq!(pinned_context(project.path()).unwrap().as_deref(), Some("prod"));
+    }
+
+    #[test]
     fn only_a_name_at_the_top_level_is_a_pin() {
         for (text, expected) in [
-            ("\u{feff}x-context: 'prod' # live\r\nservices: {}\r\n", Some("prod")),
+            ("x-context: 'prod' # live\r\nservices: {}\r\n", Some("prod")),
             (r#"{"x-context": "prod"}"#, Some("prod")),
             ("x-context: 192.0.2.1\nservices: [", Some("192.0.2.1")),
             ("# x-context: prod\nservices:\n  x-context: prod", None),

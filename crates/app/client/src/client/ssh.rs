@@ -9,6 +9,7 @@ use std::process::Stdio;
 
 use anyhow::{anyhow, bail};
 use pontoon_http::BoxedStream;
+use pontoon_text::shell;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
@@ -86,7 +87,7 @@ impl SshHost {
     /// old. ssh also ends if this process is killed, because that closes the stream.
     pub(crate) async fn connect(&self, address: &str) -> anyhow::Result<(BoxedStream, Child)> {
         if let Some(program) = self.program.as_deref().filter(|_| self.dials) {
-            let line = shell_line(&[program, "dial-stdio", address].map(str::to_owned));
+            let line = shell::join([program, "dial-stdio", address]);
             // No terminal, no agent forwarding and no X11.
             let mut command = self.shared_command(&["-T", "-a", "-x"]).await;
             let (stream, mut process) = spawn_with_stream(command.arg(line))?;
@@ -140,30 +141,11 @@ pub(crate) fn spawn(command: &mut Command) -> anyhow::Result<Child> {
 /// Joins words into a line for this computer's shell. cmd.exe knows only double quotes.
 pub(crate) fn local_line(words: &[String]) -> String {
     if cfg!(unix) {
-        return shell_line(words);
+        return shell::join(words);
     }
-    let quote = |word: &String| match is_plain(word) {
+    let quote = |word: &String| match shell::is_plain(word) {
         true => word.clone(),
         false => format!("\"{}\"", word.replace('"', "\"\"")),
-    };
-    Vec::from_iter(words.iter().map(quote)).join(" ")
-}
-
-pub(crate) fn is_plain(word: &str) -> bool {
-    !word.is_empty()
-        && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:=@+,%".contains(&byte))
-}
-
-/// Joins words into a line for a POSIX shell.
-pub(crate) fn shell_line(words: &[String]) -> String {
-    let quote = |word: &String| {
-        if is_plain(word) {
-            word.clone()
-        } else if word.contains('\'') && !word.contains(['"', '$', '`', '\\', '!']) {
-            format!("\"{word}\"")
-        } else {
-            format!("'{}'", word.replace('\'', r"'\''"))
-        }
     };
     Vec::from_iter(words.iter().map(quote)).join(" ")
 }

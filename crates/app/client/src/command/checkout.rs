@@ -6,6 +6,7 @@ use std::fs;
 use std::io::Write;
 use std::path::Path;
 
+use data_encoding::HEXLOWER;
 use pontoon_build_wire::wire_path;
 use pontoon_stack_types::Checkout;
 use sha2::{Digest, Sha256};
@@ -49,7 +50,7 @@ fn hash(computer: &str, directory: &Path) -> String {
         .chain_update(format!("pontoon checkout\0{computer}\0"))
         .chain_update(directory.as_os_str().as_encoded_bytes())
         .finalize();
-    digest.iter().take(ID_BYTES).map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
+    HEXLOWER.encode(&digest[..ID_BYTES])
 }
 
 /// Combines the machine ID with a random one that is `stored` next to the contexts. Neither is

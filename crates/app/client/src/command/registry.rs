@@ -1,7 +1,7 @@
 //! `pontoon registry`: a namespace's logins to registries.
 
 use std::collections::BTreeSet;
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Read};
 
 use anyhow::{Context, ensure};
 use http::Method;
@@ -35,9 +35,10 @@ pub(super) async fn run(global: &Global, options: RegistryOptions) -> anyhow::Re
                 !std::io::stdin().is_terminal(),
                 "pipe the password into the command, as in `cat token.txt | pontoon registry login …`"
             );
-            let password =
-                std::io::read_to_string(std::io::stdin()).context("read the password")?;
-            let password = password.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+            let mut content = Vec::new();
+            std::io::stdin().read_to_end(&mut content).context("read the password")?;
+            let password = pontoon_text::decode(&content).context("read the password")?;
+            let password = password.trim_end_matches(['\r', '\n']);
 
             let login = NewLogin {
                 username: username.clone(),

@@ -4,7 +4,6 @@ use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use pontoon_model::text;
 
 /// The size limit of a token in bytes.
 const TOKEN_MAX: u64 = 1024;
@@ -29,7 +28,7 @@ pub fn read(path: &Path) -> anyhow::Result<String> {
     if content.len() as u64 > TOKEN_MAX {
         bail!("{} is too large for a token (over {TOKEN_MAX} bytes)", path.display());
     }
-    Ok(text::decode(&content).with_context(action)?.trim().to_owned())
+    Ok(pontoon_text::decode(&content).with_context(action)?.trim().to_owned())
 }
 
 #[cfg(test)]
@@ -43,7 +42,7 @@ mod tests {
         std::fs::write(&file, "\u{feff}b1gs33cr3t\r\n").unwrap();
         assert_eq!(read(&file).unwrap(), "b1gs33cr3t");
         std::fs::write(&file, b"\xff\xfeb\x001\x00").unwrap();
-        assert!(format!("{:#}", read(&file).unwrap_err()).contains("UTF-16"));
+        assert_eq!(read(&file).unwrap(), "b1");
     }
 
     #[test]

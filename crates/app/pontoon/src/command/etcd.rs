@@ -12,7 +12,7 @@ use pontoon_admin_types::cluster::membership::Kubeconfig;
 use pontoon_admin_types::cluster::status::Status;
 use pontoon_config::etcd_client_in;
 use pontoon_files::write_private;
-use pontoon_machine::shell_quoted;
+use pontoon_text::shell::quote;
 use serde_json::{Value, json};
 
 use crate::cli::{EtcdEnv, Global};
@@ -61,10 +61,8 @@ pub(super) async fn env(
     if !url.starts_with("http:") {
         variables.extend(write_files(client, global, options).await?);
     }
-    let exports: Vec<String> = variables
-        .iter()
-        .map(|(name, value)| format!("export {name}={}", shell_quoted(value)))
-        .collect();
+    let exports: Vec<String> =
+        variables.iter().map(|(name, value)| format!("export {name}={}", quote(value))).collect();
     let json_variables =
         variables.into_iter().map(|(name, value)| (name.to_owned(), json!(value))).collect();
     output::print_result(global.output, &Value::Object(json_variables), &exports.join("\n"))

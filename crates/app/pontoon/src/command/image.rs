@@ -145,8 +145,8 @@ fn read_credentials(username: String) -> anyhow::Result<PullRequest> {
              a password"
         );
     }
-    let password =
-        pontoon_model::text::decode(&content).context(action)?.trim_end_matches(['\r', '\n']);
+    let text = pontoon_text::decode(&content).context(action)?;
+    let password = text.trim_end_matches(['\r', '\n']);
     if password.is_empty() {
         bail!("standard input has no password; use: pontoon image pull … --password-stdin < FILE");
     }

@@ -9,7 +9,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{Method, StatusCode};
 use pontoon_http::percent::encode_path;
-use pontoon_model::text;
 use serde_json::{Value, json};
 
 use super::consul::{ConsulClient, ConsulResponse, pause_without_index};
@@ -335,7 +334,7 @@ async fn import(consul: &ConsulClient, output: OutputFormat, file: &str) -> anyh
 /// Parses an export into keys, flags and values. This is done completely before any key is written.
 fn parse_export(bytes: &[u8]) -> anyhow::Result<Vec<(String, u64, Vec<u8>)>> {
     let entries: Vec<Value> =
-        serde_json::from_str(text::decode(bytes)?).context("parse the export")?;
+        serde_json::from_str(&pontoon_text::decode(bytes)?).context("parse the export")?;
     let entry = |(index, entry): (usize, &Value)| {
         let invalid = || format!("entry {} of the export is invalid", index + 1);
         let key = entry["key"].as_str().with_context(invalid)?.to_owned();
@@ -388,7 +387,7 @@ mod tests {
     #[test]
     fn invalid_exports_are_rejected() {
         let utf_16: Vec<u8> = EXPORT.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert!(parse_export(&utf_16).unwrap_err().to_string().contains("UTF-16"));
+        assert!(parse_export(&utf_16).unwrap_err().to_string().contains("not valid UTF-8"));
         for invalid in [
             "",
             "{}",

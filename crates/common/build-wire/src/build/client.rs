@@ -214,7 +214,8 @@ impl<'a> Client<'a> {
 
 fn read_ignore_file(path: &Path) -> Result<String, String> {
     match fs::read(path) {
-        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Ok(bytes) => pontoon_text::decode_commented(&bytes)
+            .map_err(|error| format!("read {}: {error}", path.display())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
         Err(error) => Err(format!("read {}: {error}", path.display())),
     }

@@ -1,12 +1,12 @@
 //! The addresses of a name.
 
-use std::borrow::Cow;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
+use pontoon_text::decode_lossy;
 
 use crate::resolver::upstream::{DnsTransport, ForwardError, Upstream};
 
@@ -35,13 +35,13 @@ pub async fn addresses(name: &str) -> Result<Vec<IpAddr>, LookupError> {
         return Ok(vec![address]);
     }
     let hosts = fs::read("/etc/hosts").unwrap_or_default();
-    let listed = in_hosts_file(&decode(&hosts), name);
+    let listed = in_hosts_file(&decode_lossy(&hosts), name);
     if !listed.is_empty() {
         return Ok(listed);
     }
     let text = fs::read("/etc/resolv.conf").map_err(LookupError::Configuration)?;
     let host_name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let configuration = ResolvConf::parse(&decode(&text), host_name.trim());
+    let configuration = ResolvConf::parse(&decode_lossy(&text), host_name.trim());
     configuration.addresses(name).await
 }
 
@@ -59,11 +59,6 @@ pub async fn addresses_at(
     ResolvConf { servers: Upstream::new(servers), search: Vec::new(), dots: 1 }
         .addresses(name)
         .await
-}
-
-/// The text of a file, without the byte order mark with which editors on Windows begin it.
-fn decode(content: &[u8]) -> Cow<'_, str> {
-    String::from_utf8_lossy(content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content))
 }
 
 /// The addresses of a name in the text of `/etc/hosts`. `localhost` and the names in this domain
@@ -194,12 +189,6 @@ mod tests {
     use tokio::net::UdpSocket;
 
     use super::*;
-
-    #[test]
-    fn a_byte_order_mark_is_no_part_of_the_first_line() {
-        assert_eq!(decode(b"\xef\xbb\xbf10.0.0.2 db\n"), "10.0.0.2 db\n");
-        assert_eq!(decode(b"10.0.0.2 db"), "10.0.0.2 db");
-    }
 
     #[test]
     fn hosts_have_several_names_and_addresses() {

@@ -10,7 +10,7 @@ const WITHOUT_CIPHER: &str = "AAAABG5vbm";
 
 /// The lines of a text that are not empty, each ended by a newline alone.
 pub(super) fn tidy(text: &str) -> String {
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let lines = pontoon_text::without_byte_order_mark(text).lines().map(str::trim);
     lines.filter(|line| !line.is_empty()).flat_map(|line| [line, "\n"]).collect()
 }
 

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use ipnet::{IpNet, Ipv4Net};
-use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 /// The addresses from one to another of the same family.
 pub type AddressRange = RangeInclusive<IpAddr>;
@@ -46,14 +45,4 @@ pub(super) fn is_https_url(text: &str) -> bool {
 pub(super) fn has_only_certificates(text: &str) -> bool {
     let certificates = text.matches("-----BEGIN CERTIFICATE-----").count();
     certificates > 0 && certificates == text.matches("-----BEGIN").count()
-}
-
-/// Parses a time with units, such as `90s` or `1h30m`; `0` needs none.
-pub fn seconds(text: &str) -> Option<i64> {
-    if text == "0" {
-        return Some(0);
-    }
-    let span: Span = text.parse().ok()?;
-    let time: SignedDuration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-    (time.subsec_nanos() == 0).then(|| time.as_secs())
 }

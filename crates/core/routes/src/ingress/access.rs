@@ -110,7 +110,7 @@ pub(super) fn users(
     is_map: bool,
 ) -> Result<BTreeMap<String, String>, &'static str> {
     let data = secret.data.iter().flatten();
-    let mut data = data.map(|(key, value)| (key, String::from_utf8_lossy(&value.0)));
+    let mut data = data.map(|(key, value)| (key, pontoon_text::decode_lossy(&value.0)));
     if is_map {
         return Ok(data.map(|(user, hash)| (user.clone(), hash.trim().to_owned())).collect());
     }
@@ -118,7 +118,7 @@ pub(super) fn users(
     let has_one_key = secret.data.as_ref().is_some_and(|data| data.len() == 1);
     let file = data.find(|(key, _)| *key == "auth" || has_one_key);
     let (_, file) = file.ok_or("lacks the key `auth`")?;
-    let lines = file.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with('#'));
+    let lines = file.lines().filter(|line| !line.starts_with('#'));
     let user = |line: &str| {
         let mut fields = line.trim().split(':').map(str::to_owned);
         fields.next().zip(fields.next())

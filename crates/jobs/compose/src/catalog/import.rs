@@ -155,8 +155,8 @@ impl AppFiles {
                 Ok(content) if content.len() > FILE_BYTES_MAX => {
                     Err(failed(&format!("it is larger than {} KiB", FILE_BYTES_MAX >> 10)))
                 }
-                Ok(content) => match pontoon_model::text::decode(&content) {
-                    Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').to_owned())),
+                Ok(content) => match pontoon_text::decode(&content) {
+                    Ok(text) => Ok(Some(text.into_owned())),
                     Err(why) => Err(failed(&why)),
                 },
             }

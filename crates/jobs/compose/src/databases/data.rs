@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use data_encoding::HEXLOWER;
 use pontoon_docker_types::spec::{DRIVER_DEFAULT_CLASS, TaskMount, VolumeMountSettings};
 use pontoon_model::names::{LABEL_EXACT_DEVICE, LABEL_PROJECT_PATH, NAMESPACE_DEFAULT};
 use pontoon_stack_types::{DatabaseData, DatabaseEngine};
@@ -34,7 +35,7 @@ pub fn volume_name(stack: &str, volume: &str) -> String {
 #[must_use]
 pub fn new_volume(service: &str, unique: &str) -> String {
     let digest = Sha256::digest(unique);
-    format!("{service}-data-{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2])
+    format!("{service}-data-{}", HEXLOWER.encode(&digest[..3]))
 }
 
 /// A new volume, mounted where the official image expects it.

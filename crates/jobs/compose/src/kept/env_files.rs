@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use pontoon_stack_types::StackVersion;
+use pontoon_text::INVALID;
 use serde_json::Value;
 
 use crate::app::App;
 use crate::budget::Budget;
-use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
+use crate::dotenv::{VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::ComposeField;
 use crate::files::{ENV_FILE, FileLoader, KeptProject, decoded, normal, relative};
@@ -30,7 +31,7 @@ fn names_in(path: &Path, loader: &FileLoader<'_>) -> ComposeResult<Vec<String>> 
 /// # Errors
 /// If a line is malformed, or refers to a variable that the file doesn't set.
 pub fn read_env_file(content: &[u8]) -> Result<BTreeMap<String, String>, ComposeError> {
-    let text = decoded(content).replace("\r\n", "\n").replace('\r', "\n");
+    let text = decoded(content);
     if text.trim_start().starts_with('{') {
         return read_json(&text);
     }
@@ -60,7 +61,7 @@ fn read_json(text: &str) -> ComposeResult<BTreeMap<String, String>> {
             return Err(ComposeError::new(why));
         }
         match value {
-            Value::String(value) if !value.contains(NOT_UTF_8) => Ok((name, value)),
+            Value::String(value) if !value.contains(INVALID) => Ok((name, value)),
             _ => Err(ComposeError::new(format!(
                 "the value of {name} must be a string in double quotes, without NUL characters"
             ))),

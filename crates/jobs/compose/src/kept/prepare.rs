@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::HEXLOWER;
 use pontoon_docker_types::app::{AppContainer, AppService, StackMarks};
 use pontoon_docker_types::spec::{ReplicatedJobMode, RestartSettings, ServiceMode, TaskNetwork};
 use pontoon_model::docker::Healthcheck;
@@ -78,7 +79,7 @@ impl App {
 /// A name with a digest of this content.
 pub(super) fn salted_name(name: &str, salt: &str, content: &Value) -> String {
     let digest = Sha256::digest(format!("{salt}{content}"));
-    let digits = String::from_iter(digest[..4].iter().map(|byte| format!("{byte:02x}")));
+    let digits = HEXLOWER.encode(&digest[..4]);
     content_name(&format!("{name}-{digits}"))
 }
 

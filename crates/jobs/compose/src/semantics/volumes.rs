@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
 use pontoon_docker_types::spec::{DRIVER_DEFAULT_CLASS, TaskMount};
 use pontoon_model::docker::VolumeUpload;
 use pontoon_model::names::{LABEL_EXACT_DEVICE, LABEL_PROJECT_PATH};
@@ -187,5 +188,5 @@ fn volume_key(path: &str) -> String {
     let stem = Vec::from_iter(words).join("-");
     let stem = if stem.is_empty() { "project" } else { &stem };
     let digest = Sha256::digest(path);
-    format!("{stem:.STEM_MAX$}-{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2])
+    format!("{stem:.STEM_MAX$}-{}", HEXLOWER.encode(&digest[..3]))
 }

@@ -9,6 +9,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use data_encoding::HEXLOWER;
 use pontoon_docker_types::AssumedReferences;
 use pontoon_docker_types::spec::{self, ServiceTarget};
 use pontoon_model::stack::StackName;
@@ -136,7 +137,7 @@ fn existing_stacks_keep_their_objects() {
         let objects = result.unwrap_or_else(|error| json!(error.to_string()));
         record(&format!("case-{}.json", number + 1), &objects);
         let digest = Sha256::digest(objects.to_string());
-        let digest = String::from_iter(digest[..6].iter().map(|byte| format!("{byte:02x}")));
+        let digest = HEXLOWER.encode(&digest[..6]);
         if digest != expected {
             changed.push(format!("{digest} {description}"));
         }

@@ -73,7 +73,7 @@ impl ClientTree {
         if content.len() > FILE_BYTES_MAX {
             return Err(io::Error::other("it is larger than 4 MiB"));
         }
-        Ok(String::from_utf8_lossy(&content).into_owned())
+        pontoon_text::decode_commented(&content).map_err(io::Error::other)
     }
 
     fn is_listed(&self, path: &Path) -> bool {

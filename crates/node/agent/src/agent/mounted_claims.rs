@@ -35,13 +35,10 @@ impl Agent {
 /// must not pass for the volume.
 fn mount_in_sandbox(path: &Path, sandbox: u32) -> Option<PathBuf> {
     let path = fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?);
-    let path = path.to_str()?;
 
-    let table = fs::read(format!("/proc/{sandbox}/mountinfo")).ok()?;
-    let escaped = path.replace('\\', r"\134").replace(' ', r"\040");
-    let table = String::from_utf8_lossy(&table);
-    let is_mounted = table.lines().any(|line| line.split(' ').nth(4) == Some(escaped.as_str()));
-    is_mounted.then(|| PathBuf::from(format!("/proc/{sandbox}/root{path}")))
+    let mounts = pontoon_files::mounts::of_process(&sandbox.to_string()).ok()?;
+    let is_mounted = mounts.iter().any(|mount| mount.mount_point == path);
+    is_mounted.then_some(PathBuf::from(format!("/proc/{sandbox}/root{}", path.to_str()?)))
 }
 
 #[cfg(test)]

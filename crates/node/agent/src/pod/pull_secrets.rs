@@ -5,8 +5,8 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use pontoon_agent_state::Assignments;
 use pontoon_agent_state::pod_spec::spec;
 use pontoon_image::Keychain;
+use pontoon_model::docker;
 use pontoon_model::names::{SECRET_TYPE_DOCKER_CONFIG, SECRET_TYPE_DOCKERCFG};
-use pontoon_model::{docker, text};
 
 /// The key of the data in a Secret of the type [`SECRET_TYPE_DOCKER_CONFIG`].
 const CONFIG_JSON_KEY: &str = ".dockerconfigjson";
@@ -34,16 +34,18 @@ pub(crate) fn pull_secrets(pod: &Pod, assignments: &Assignments) -> (Keychain, V
 /// The credentials in a secret, or why there are none.
 fn read(secret: &Secret) -> Result<Keychain, String> {
     // The value was created from a user's file, which may have a byte order mark.
-    let bytes = |key: &str| {
+    let text = |key: &str| {
         let value = secret.data.as_ref().and_then(|data| data.get(key));
         let value = value.ok_or_else(|| format!("it has no key {key}"))?;
-        text::decode(&value.0).map(str::as_bytes).map_err(|error| format!("{key}: {error}"))
+        pontoon_text::decode(&value.0).map_err(|error| format!("{key}: {error}"))
     };
     let (credentials, key) = match secret.type_.as_deref().unwrap_or_default() {
         SECRET_TYPE_DOCKER_CONFIG => {
-            (Keychain::of_config_json(bytes(CONFIG_JSON_KEY)?), CONFIG_JSON_KEY)
+            (Keychain::of_config_json(text(CONFIG_JSON_KEY)?.as_bytes()), CONFIG_JSON_KEY)
         }
-        SECRET_TYPE_DOCKERCFG => (Keychain::of_dockercfg(bytes(DOCKERCFG_KEY)?), DOCKERCFG_KEY),
+        SECRET_TYPE_DOCKERCFG => {
+            (Keychain::of_dockercfg(text(DOCKERCFG_KEY)?.as_bytes()), DOCKERCFG_KEY)
+        }
         other => {
             return Err(format!(
                 "its type is {other:?}; it must be {SECRET_TYPE_DOCKER_CONFIG} or {SECRET_TYPE_DOCKERCFG}"

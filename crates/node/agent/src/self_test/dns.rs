@@ -1,34 +1,27 @@
 //! The DNS queries of the self-test.
 
+use hickory_proto::ProtoError;
+use hickory_proto::op::{Message, MessageType, Query, ResponseCode};
+use hickory_proto::rr::{Name, RecordType};
 use pontoon_admin_types::cluster::self_test::Check;
 use pontoon_agent_network::{NetworkConfig, resolv_conf};
 use pontoon_discovery::dns::{DnsTransport, Upstream};
 
 /// A reserved name, so that the query reveals nothing about the node.
 const OUTSIDE_NAME: &str = "example.com";
-/// A query's header: its ID, the flag "recursion desired", and one question.
-const HEADER: [u8; 12] = [0x70, 0x6e, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-/// The end of a question: the root label, the type A and the class IN.
-const ADDRESS_QUESTION: [u8; 5] = [0, 0, 1, 0, 1];
-const IS_RESPONSE: u8 = 0x80;
-const NO_ERROR: u8 = 0;
-const NO_SUCH_NAME: u8 = 3;
 
 /// A query for the IPv4 address of a name.
-pub(super) fn query(name: &str) -> Vec<u8> {
-    let mut packet = HEADER.to_vec();
-    for label in name.split('.').filter(|label| !label.is_empty()) {
-        packet.push(u8::try_from(label.len()).unwrap_or(u8::MAX));
-        packet.extend(label.as_bytes());
-    }
-    packet.extend(ADDRESS_QUESTION);
-    packet
+pub(super) fn query(name: &str) -> Result<Vec<u8>, ProtoError> {
+    let mut query = Message::query();
+    query.metadata.recursion_desired = true;
+    query.add_query(Query::query(Name::from_ascii(name)?, RecordType::A));
+    query.to_vec()
 }
 
-/// The response code; `None` if the packet isn't a response to [`query`].
-pub(super) fn response_code(packet: &[u8]) -> Option<u8> {
-    let [high, low, flags, code] = *packet.first_chunk()?;
-    ([high, low] == HEADER[..2] && flags & IS_RESPONSE != 0).then_some(code & 0xf)
+/// The response code; `None` if the packet isn't a DNS response.
+pub(super) fn response_code(packet: &[u8]) -> Option<ResponseCode> {
+    let metadata = Message::from_vec(packet).ok()?.metadata;
+    (metadata.message_type == MessageType::Response).then_some(metadata.response_code)
 }
 
 /// Looks up a public name in the way that the node's DNS server does it for pods.
@@ -37,10 +30,11 @@ pub(crate) async fn check_outside(config: &NetworkConfig) -> Check {
 }
 
 async fn check_servers(servers: &Upstream) -> Check {
-    let cause = match servers.forward(&query(OUTSIDE_NAME), DnsTransport::Udp).await {
+    let query = query(OUTSIDE_NAME).expect("the name is valid");
+    let cause = match servers.forward(&query, DnsTransport::Udp).await {
         Ok(reply) => match response_code(&reply) {
             // A private network's server may know no public names, and still works.
-            Some(NO_ERROR | NO_SUCH_NAME) => {
+            Some(ResponseCode::NoError | ResponseCode::NXDomain) => {
                 return Check::ok(format!("{servers} answered a query for {OUTSIDE_NAME}"));
             }
             _ => format!("{servers} cannot resolve {OUTSIDE_NAME}"),
@@ -62,12 +56,11 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_server_that_can_resolve_names_passes() {
-        let (server_failure, refused) = (2, 5);
         for (code, expected) in [
-            (NO_ERROR, CheckResult::Ok),
-            (NO_SUCH_NAME, CheckResult::Ok),
-            (server_failure, CheckResult::Failed),
-            (refused, CheckResult::Failed),
+            (ResponseCode::NoError, CheckResult::Ok),
+            (ResponseCode::NXDomain, CheckResult::Ok),
+            (ResponseCode::ServFail, CheckResult::Failed),
+            (ResponseCode::Refused, CheckResult::Failed),
         ] {
             let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
             let servers = Upstream::new(vec![server.local_addr().unwrap()]);
@@ -75,9 +68,10 @@ mod tests {
                 let mut packet = [0; 512];
                 let (length, client) = server.recv_from(&mut packet).await.unwrap();
                 assert!(packet[..length].ends_with(b"\x07example\x03com\0\0\x01\0\x01"));
-                packet[2] |= IS_RESPONSE;
-                packet[3] = code;
-                server.send_to(&packet[..length], client).await.unwrap();
+                let mut response = Message::from_vec(&packet[..length]).unwrap();
+                response.metadata.message_type = MessageType::Response;
+                response.metadata.response_code = code;
+                server.send_to(&response.to_vec().unwrap(), client).await.unwrap();
             };
             let (check, ()) = tokio::join!(check_servers(&servers), respond);
             assert_eq!(check.result, expected, "{code}: {}", check.detail);

@@ -59,6 +59,7 @@ pub fn run_if_self_test() {
 
 /// Any response counts: a node that has started without a manager may not know the name yet.
 fn look_up(server: &str, name: &str) -> io::Result<()> {
+    let query = dns::query(name).map_err(io::Error::other)?;
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
     socket.connect((server, 53))?;
     socket.set_read_timeout(Some(QUERY_INTERVAL))?;
@@ -67,7 +68,7 @@ fn look_up(server: &str, name: &str) -> io::Result<()> {
     let mut last_error = io::Error::from(io::ErrorKind::TimedOut);
     let mut reply = [0; 512];
     while Instant::now() < deadline {
-        match socket.send(&dns::query(name)).and_then(|_| socket.recv(&mut reply)) {
+        match socket.send(&query).and_then(|_| socket.recv(&mut reply)) {
             Ok(length) if dns::response_code(&reply[..length]).is_some() => return Ok(()),
             Ok(_) => std::thread::sleep(QUERY_INTERVAL),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
+use pontoon_files::mounts::{self, MountInfo};
 
 use super::mount_table::CgroupMounts;
 
@@ -29,8 +30,7 @@ pub(crate) struct Hierarchies(pub(crate) Vec<Hierarchy>);
 impl Hierarchies {
     /// Reads the mounts of this process's mount namespace.
     pub(crate) fn detect() -> io::Result<Self> {
-        let mountinfo = std::fs::read_to_string("/proc/self/mountinfo")?;
-        Ok(Self::from_mountinfo(&mountinfo, read_controllers))
+        Ok(Self::from_mounts(&mounts::cgroups()?, read_controllers))
     }
 
     /// The same for the daemon's periodic work. It keeps the mount table open, and so is not for a
@@ -43,14 +43,14 @@ impl Hierarchies {
             Some(mounts) => mounts,
             None => CgroupMounts::read("/proc/self/mountinfo")?,
         };
-        Ok(Self::from_mountinfo(&slot.insert(mounts).lines, read_controllers))
+        Ok(Self::from_mounts(&slot.insert(mounts).cgroups, read_controllers))
     }
 
-    /// Parses mountinfo. `v2_controllers` reads `cgroup.controllers` of the unified hierarchy.
-    fn from_mountinfo(mountinfo: &str, v2_controllers: impl Fn(&Path) -> String) -> Self {
+    /// `v2_controllers` reads `cgroup.controllers` of the unified hierarchy.
+    fn from_mounts(cgroups: &[MountInfo], v2_controllers: impl Fn(&Path) -> String) -> Self {
         let mut hierarchies: Vec<Hierarchy> = Vec::new();
-        for line in mountinfo.lines() {
-            let Some(hierarchy) = parse_hierarchy(line, &V1_CONTROLLERS, &v2_controllers) else {
+        for mount in cgroups {
+            let Some(hierarchy) = hierarchy_of(mount, &V1_CONTROLLERS, &v2_controllers) else {
                 continue;
             };
             let is_duplicate =
@@ -82,9 +82,9 @@ impl Hierarchies {
     /// Adds the v1 hierarchy of CPU sets, if it is mounted.
     pub(super) fn with_cpuset(mut self) -> io::Result<Self> {
         if self.0.iter().any(|hierarchy| !hierarchy.v2) {
-            let mountinfo = std::fs::read_to_string("/proc/self/mountinfo")?;
-            let parse = |line| parse_hierarchy(line, &["cpuset"], |_| String::new());
-            self.0.extend(mountinfo.lines().filter_map(parse).find(|hierarchy| !hierarchy.v2));
+            let cgroups = mounts::cgroups()?;
+            let cpuset = |mount| hierarchy_of(mount, &["cpuset"], |_| String::new());
+            self.0.extend(cgroups.iter().filter_map(cpuset).find(|hierarchy| !hierarchy.v2));
         }
         Ok(self)
     }
@@ -101,50 +101,25 @@ fn read_controllers(mount: &Path) -> String {
 
 /// The hierarchy of v2, which machines with v1 may have beside the others.
 pub(super) fn unified() -> io::Result<Option<Hierarchy>> {
-    let mountinfo = std::fs::read_to_string("/proc/self/mountinfo")?;
-    let no_controllers = |_: &Path| String::new();
-    let mut mounts =
-        mountinfo.lines().filter_map(|line| parse_hierarchy(line, &[], no_controllers));
-    Ok(mounts.find(|hierarchy| hierarchy.v2))
+    let cgroups = mounts::cgroups()?;
+    Ok(cgroups.iter().find_map(|mount| hierarchy_of(mount, &[], |_| String::new())))
 }
 
-/// Parses a line of mountinfo; `None` if it is not a cgroup mount with a controller of use. For
-/// example (the fifth field is the mount point, the last ones are filesystem, source and options):
-/// `31 30 0:27 / /sys/fs/cgroup/cpu rw,relatime - cgroup cgroup rw,cpu,cpuacct`
-fn parse_hierarchy(
-    line: &str,
+/// `None` for a v1 hierarchy that has none of `v1_controllers`.
+fn hierarchy_of(
+    info: &MountInfo,
     v1_controllers: &[&str],
     v2_controllers: impl Fn(&Path) -> String,
 ) -> Option<Hierarchy> {
-    let (left, right) = line.split_once(" - ")?;
-    let mount: PathBuf = unescape(left.split(' ').nth(4)?).into();
-    let mut right = right.split(' ');
-    let (filesystem, options) = (right.next()?, right.nth(1)?);
-    match filesystem {
-        "cgroup2" => {
-            let controllers =
-                v2_controllers(&mount).split_whitespace().map(str::to_owned).collect();
-            Some(Hierarchy { mount, controllers, v2: true })
-        }
-        "cgroup" => {
-            let controllers: Vec<_> = options
-                .split(',')
-                .filter(|option| v1_controllers.contains(option))
-                .map(str::to_owned)
-                .collect();
-            (!controllers.is_empty()).then_some(Hierarchy { mount, controllers, v2: false })
-        }
-        _ => None,
+    let mount = info.mount_point.clone();
+    if info.fs_type == "cgroup2" {
+        let controllers = v2_controllers(&mount).split_whitespace().map(str::to_owned).collect();
+        return Some(Hierarchy { mount, controllers, v2: true });
     }
-}
 
-/// mountinfo escapes spaces, tabs, newlines and backslashes in octal, such as `\040`.
-fn unescape(field: &str) -> String {
-    let mut text = field.to_owned();
-    for (code, char) in [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")] {
-        text = text.replace(code, char);
-    }
-    text
+    let mounted = v1_controllers.iter().filter(|name| info.super_options.contains_key(**name));
+    let controllers = Vec::from_iter(mounted.map(|name| (*name).to_owned()));
+    (!controllers.is_empty()).then_some(Hierarchy { mount, controllers, v2: false })
 }
 
 #[cfg(test)]
@@ -163,6 +138,10 @@ mod tests {
 36 30 0:28 / /some\\040where/memory rw,relatime - cgroup cgroup rw,memory
 ";
 
+    fn from_table(table: &str, v2_controllers: impl Fn(&Path) -> String) -> Hierarchies {
+        Hierarchies::from_mounts(&mounts::parse_cgroups(table.as_bytes()).unwrap(), v2_controllers)
+    }
+
     /// Each hierarchy as `MOUNT=CONTROLLER+CONTROLLER`.
     fn mounts(hierarchies: &Hierarchies) -> Vec<String> {
         hierarchies
@@ -174,7 +153,7 @@ mod tests {
 
     #[test]
     fn hybrid_uses_each_v1_controller_once_and_ignores_an_unused_v2() {
-        let hierarchies = Hierarchies::from_mountinfo(HYBRID, |_| "hugetlb\n".into());
+        let hierarchies = from_table(HYBRID, |_| "hugetlb\n".into());
         assert_eq!(
             mounts(&hierarchies),
             [
@@ -192,26 +171,19 @@ mod tests {
 
     #[test]
     fn hybrid_uses_v2_for_the_controllers_that_v1_lacks() {
-        let hierarchies = Hierarchies::from_mountinfo(HYBRID, |_| "cpu hugetlb\n".into());
+        let hierarchies = from_table(HYBRID, |_| "cpu hugetlb\n".into());
         assert!(mounts(&hierarchies).contains(&"/sys/fs/cgroup/unified=cpu+hugetlb".to_owned()));
         // Without a devices controller in v1, devices are restricted by v2.
         let without = HYBRID.replace("rw,devices", "rw,freezer");
-        let hierarchies = Hierarchies::from_mountinfo(&without, |_| "hugetlb\n".into());
+        let hierarchies = from_table(&without, |_| "hugetlb\n".into());
         assert!(mounts(&hierarchies).contains(&"/sys/fs/cgroup/unified=hugetlb".to_owned()));
     }
 
     #[test]
     fn unified_is_one_hierarchy() {
         let line = "29 23 0:26 / /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw,nsdelegate";
-        let hierarchies =
-            Hierarchies::from_mountinfo(line, |_| "cpuset cpu io memory pids\n".into());
+        let hierarchies = from_table(line, |_| "cpuset cpu io memory pids\n".into());
         assert_eq!(mounts(&hierarchies), ["/sys/fs/cgroup=cpuset+cpu+io+memory+pids"]);
         assert!(hierarchies.with_controller("memory").unwrap().v2);
-    }
-
-    #[test]
-    fn malformed_lines_are_skipped() {
-        let hierarchies = Hierarchies::from_mountinfo("x\n1 2 - cgroup\n\n", |_| String::new());
-        assert_eq!(hierarchies, Hierarchies::default());
     }
 }

@@ -3,12 +3,12 @@
 use std::fs::File;
 use std::io::{self, Read};
 
+use pontoon_files::mounts::{self, MountInfo};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 pub(super) struct CgroupMounts {
     table: File,
-    /// The lines of the table that describe cgroups.
-    pub(super) lines: String,
+    pub(super) cgroups: Vec<MountInfo>,
 }
 
 impl CgroupMounts {
@@ -16,10 +16,7 @@ impl CgroupMounts {
     pub(super) fn read(path: &str) -> io::Result<Self> {
         let (mut table, mut bytes) = (File::open(path)?, Vec::new());
         table.read_to_end(&mut bytes)?;
-
-        let text = String::from_utf8_lossy(&bytes);
-        let lines = text.split_inclusive('\n').filter(|line| line.contains(" - cgroup")).collect();
-        Ok(Self { table, lines })
+        Ok(Self { table, cgroups: mounts::parse_cgroups(&bytes)? })
     }
 
     /// `None` if anything was mounted or unmounted since the table was opened.

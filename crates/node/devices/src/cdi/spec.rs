@@ -100,8 +100,7 @@ impl Spec {
             serde_json::from_str(&text).map_err(|error| error.to_string())?
         } else {
             // Go reads the mode 0660 as an octal number.
-            let options =
-                serde_saphyr::options! { legacy_octal_numbers: true, with_snippet: false };
+            let options = serde_saphyr::options! { legacy_octal_numbers: true, coerce_quoted_scalars: true, with_snippet: false };
             serde_saphyr::from_str_with_options(&text, options)
                 .map_err(|error| error.to_string())?
         };

@@ -13,7 +13,6 @@ use pontoon_model::names::{
     ANNOTATION_BACKUP_HOOK_CONTAINER, ANNOTATION_BACKUP_VERIFY, ANNOTATION_BACKUP_VERIFY_TIMEOUT,
     ANNOTATION_DOCKER_NAME,
 };
-use pontoon_model::settings::seconds;
 
 use super::databases::TableQuery;
 use super::rebuild::blocking;
@@ -126,6 +125,6 @@ impl LocalVolumes {
 
 /// `None` if the text is invalid.
 fn timeout(text: Option<String>) -> Option<Duration> {
-    let limit = text.map_or(Some(TIMEOUT_SECONDS), |text| seconds(&text))?;
+    let limit = text.map_or(Some(TIMEOUT_SECONDS), |text| pontoon_units::parse_seconds(&text))?;
     (1..=TIMEOUT_SECONDS_MAX).contains(&limit).then(|| Duration::from_secs(limit.unsigned_abs()))
 }

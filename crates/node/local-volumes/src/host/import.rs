@@ -114,10 +114,9 @@ impl VolumeImport {
 /// A container sees the file systems that are mounted below its directory, and a copy leaves them
 /// out.
 fn check_no_mounts(source: &Path) -> io::Result<()> {
-    let table = fs::read_to_string("/proc/self/mountinfo")?;
-    let mut paths =
-        table.lines().filter_map(|line| Some(line.split(' ').nth(4)?.replace("\\040", " ")));
-    match paths.find(|path| Path::new(path) != source && Path::new(path).starts_with(source)) {
+    let mounts = pontoon_files::mounts::of_process("self")?;
+    let mut paths = mounts.iter().map(|mount| mount.mount_point.as_path());
+    match paths.find(|path| *path != source && path.starts_with(source)).map(Path::display) {
         Some(path) => Err(io::Error::other(format!(
             "{path} is on a separate file system, so it can't be copied with its parent directory; \
              mount it by its absolute path"

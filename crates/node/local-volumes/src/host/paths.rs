@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
+use pontoon_files::mounts::{self, MountInfo};
 use serde::{Deserialize, Serialize};
 
 /// The file systems whose source means the same files on every host.
@@ -47,29 +48,25 @@ pub(super) fn inspect(path: &str) -> HostPath {
         true => fs::read_dir(&existing).map_or(true, |mut entries| entries.next().is_some()),
         false => metadata.len() > 0,
     };
+    let mounts = mounts::of_process("self").unwrap_or_default();
     HostPath {
         missing,
         is_special: missing == 0 && !metadata.is_dir() && !metadata.is_file(),
         has_data: missing == 0 && has_data,
-        identity: network_source(&read("/proc/self/mountinfo"), &existing).unwrap_or_else(local),
+        identity: network_source(&mounts, &existing).unwrap_or_else(local),
     }
 }
 
 /// The server and the path on it, if this path is on a network file system.
-fn network_source(mount_table: &str, path: &Path) -> Option<String> {
-    let parse = |line: &str| {
-        let (mount, file_system) = line.split_once(" - ")?;
-        let mut mount = mount.split(' ').skip(3);
-        let root = mount.next()?;
-        let rest = path.strip_prefix(mount.next()?.replace("\\040", " ")).ok()?;
-        let mut file_system = file_system.split(' ');
-        let is_remote = NETWORK_TYPES.contains(&file_system.next()?);
-        let source = format!("{} {root} {}", file_system.next()?, rest.display());
-        let is_own = source.contains("localhost") || source.contains("127.0.0.1");
-        Some((rest.components().count(), (is_remote && !is_own).then_some(source)))
-    };
+fn network_source(mounts: &[MountInfo], path: &Path) -> Option<String> {
+    let above = mounts.iter().filter(|mount| path.starts_with(&mount.mount_point));
     // Of two mounts at one path, the later one is on top.
-    mount_table.lines().rev().filter_map(parse).min_by_key(|(depth, _)| *depth)?.1
+    let mount = above.max_by_key(|mount| mount.mount_point.components().count())?;
+    let rest = path.strip_prefix(&mount.mount_point).ok()?;
+
+    let source = format!("{} {} {}", mount.mount_source.as_ref()?, mount.root, rest.display());
+    let is_own = source.contains("localhost") || source.contains("127.0.0.1");
+    (NETWORK_TYPES.contains(&mount.fs_type.as_str()) && !is_own).then_some(source)
 }
 
 pub(super) fn create(path: &str) -> io::Result<()> {
@@ -90,7 +87,8 @@ mod tests {
 2 1 0:5 / /mnt/nas rw - autofs systemd-1 rw
 3 2 0:6 / /mnt/nas rw shared:1 - nfs4 nas:/export rw
 4 3 8:2 / /mnt/nas/cache rw - ext4 /dev/sdb1 rw";
-        let source = |path| network_source(table, Path::new(path));
+        let mounts = mounts::parse(table.as_bytes()).unwrap();
+        let source = |path| network_source(&mounts, Path::new(path));
         assert_eq!(source("/mnt/nas/photos").as_deref(), Some("nas:/export / photos"));
         assert_eq!([source("/mnt/nas/cache/a"), source("/mnt/nas2")], [None, None]);
     }

@@ -28,15 +28,7 @@ impl FirewallCommand {
 
 impl fmt::Display for FirewallCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_=/.,:".contains(c);
-        f.write_str(self.program)?;
-        for argument in &self.arguments {
-            match argument.chars().all(is_plain) {
-                true => write!(f, " {argument}")?,
-                false => write!(f, " '{}'", argument.replace('\'', r"'\''"))?,
-            }
-        }
-        Ok(())
+        write!(f, "{} {}", self.program, pontoon_text::shell::join(&self.arguments))
     }
 }
 

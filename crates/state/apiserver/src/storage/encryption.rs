@@ -12,6 +12,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use parking_lot::RwLock;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
@@ -97,7 +98,7 @@ impl std::fmt::Debug for SecretsKey {
 
 fn id_of(key: &[u8; KEY_LEN]) -> String {
     let digest = digest(&SHA256, key);
-    digest.as_ref()[..ID_LEN / 2].iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&digest.as_ref()[..ID_LEN / 2])
 }
 
 fn random_bytes<const N: usize>() -> Result<[u8; N], EncryptionError> {

@@ -4,6 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SanType, SerialNumber,
@@ -182,7 +183,7 @@ impl CertificateAuthority {
         serial[0] = (serial[0] & 0x3f) | 0x40;
         params.serial_number = Some(SerialNumber::from_slice(&serial));
         let pem = params.signed_by(&key, &self.issuer()?).map_err(sign_error)?.pem();
-        let serial = serial.iter().map(|byte| format!("{byte:02x}")).collect();
+        let serial = HEXLOWER.encode(&serial);
         Ok(UserCertificate { pem, serial, expires })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use data_encoding::HEXLOWER;
 use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use serde::{Deserialize, Serialize};
@@ -208,7 +209,7 @@ impl CertifiedPeer {
         // The subject's attribute of this name, not the serial number of the certificate.
         let node_id = subject.iter_by_oid(&OID_X509_SERIALNUMBER).find_map(text);
         let node_id = node_id.and_then(|node_id| u64::from_str_radix(&node_id, 16).ok());
-        let serial = parsed.raw_serial().iter().map(|byte| format!("{byte:02x}")).collect();
+        let serial = HEXLOWER.encode(parsed.raw_serial());
         Ok(Self { name, serial, groups, role, node_id })
     }
 }

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::{SshHost, is_plain};
+use super::SshHost;
 use crate::client::contexts::Contexts;
 
 /// How long an idle connection stays open. It's longer than the period of ufw's limit.
@@ -44,7 +44,7 @@ fn socket_below(parent: &Path, name: &str) -> Option<String> {
     let directory = parent.join(format!("pontoon-ssh-{user}"));
     let socket = directory.join(name).into_os_string().into_string().ok()?;
     // ssh splits an option at spaces, and expands `%`.
-    let is_literal = is_plain(&socket) && !socket.contains('%');
+    let is_literal = pontoon_text::shell::is_plain(&socket) && !socket.contains('%');
     if !is_literal || !parent.is_absolute() || socket.len() > PATH_BYTES_MAX {
         return None;
     }

@@ -80,12 +80,13 @@ pub fn variable(name: &str) -> Option<String> {
 }
 
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
-    let mut text = String::new();
+    let action = || format!("read {}", path.display());
+    let mut content = Vec::new();
     let read =
-        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-    let length = read.with_context(|| format!("read {}", path.display()))?;
+        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut content));
+    let length = read.with_context(action)?;
     ensure!(length as u64 <= FILE_BYTES_MAX, "{} is larger than 256 KiB", path.display());
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    Ok(pontoon_text::decode(&content).with_context(action)?.into_owned())
 }
 
 fn credentials(lookup: impl Fn(&str) -> Option<String>) -> anyhow::Result<Option<BucketKeys>> {

@@ -139,7 +139,8 @@ fn parse(printed: &str) -> Option<Answer> {
         serde_json::Deserializer::from_str(answer).into_iter::<(u32, AddedUser, UserList, bool)>();
     let (user_id, added, users, dials) = documents.next()?.ok()?;
     let path = answer[documents.byte_offset()..].split_once(';')?.0;
-    let program = (path.starts_with('/') && ssh::is_plain(path)).then(|| path.to_owned());
+    let program =
+        (path.starts_with('/') && pontoon_text::shell::is_plain(path)).then(|| path.to_owned());
     Some(Answer { is_root: user_id == 0, added, users, program, dials })
 }
 

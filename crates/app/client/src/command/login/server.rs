@@ -3,7 +3,6 @@
 use anyhow::{Context, ensure};
 use http::Uri;
 use pontoon_admin_types::services::users::{AddedUser, ListedUser};
-use serde_json::Value;
 
 use super::script::{self, Answer, NewUser};
 use crate::cli::LoginOptions;
@@ -36,7 +35,7 @@ pub(super) async fn add_user(
         users.users.into_iter().find(|listed| listed.name == user.name).unwrap_or_default();
     note_rights(&user.name, &listed, &added);
 
-    let document = serde_saphyr::from_str::<Value>(&added.kubeconfig).ok();
+    let document = pontoon_yaml::to_json(&added.kubeconfig).ok();
     let document = document.context("the server did not return a valid kubeconfig")?;
     let clusters = document["clusters"].as_array().into_iter().flatten();
     let other_servers = clusters.map(|entry| text(&entry["cluster"]["server"])).collect();

@@ -7,7 +7,6 @@ use std::path::Path;
 
 use anyhow::Context;
 use pontoon_files::remove_tree;
-use pontoon_model::text;
 
 /// The advice for a system whose services can only be changed through its own configuration.
 pub(super) const DECLARE_SERVICE: &str = "on a system such as NixOS, define a service that runs \
@@ -95,7 +94,9 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Option<String>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         content => {
             let content = content.with_context(action)?;
-            Ok(Some(text::decode(&content).with_context(action)?.to_owned()))
+            // The service manager reads these files too, and it can't read UTF-16.
+            anyhow::ensure!(!content.contains(&0), "{}: save it as UTF-8, not UTF-16", action());
+            Ok(Some(pontoon_text::decode(&content).with_context(action)?.into_owned()))
         }
     }
 }

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use pontoon_admin_types::cluster::status::Status;
-use pontoon_machine::{Machine, MachineError, MachineState, shell_quoted};
+use pontoon_machine::{Machine, MachineError, MachineState};
+use pontoon_text::shell::quote;
 use serde_json::{Map, Value, json};
 
 use super::{AnyMachine, MachineStore, server};
@@ -104,7 +105,7 @@ fn assignment(shell: ShellName, name: &str, value: Option<&str>) -> String {
         }
         (ShellName::Fish, None) => format!("set -e {name};"),
         (ShellName::Bash | ShellName::Zsh, Some(value)) => {
-            format!("export {name}={};", shell_quoted(value))
+            format!("export {name}={};", quote(value))
         }
         (ShellName::Bash | ShellName::Zsh, None) => format!("unset {name};"),
     }

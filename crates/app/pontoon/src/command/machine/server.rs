@@ -10,7 +10,8 @@ use anyhow::{Context, bail};
 use pontoon_admin_types::cluster::status::Status;
 use pontoon_client::service_manager::ServiceManager;
 use pontoon_files::write_private;
-use pontoon_machine::{SshDestination, SshMachine, shell_quoted};
+use pontoon_machine::{SshDestination, SshMachine};
+use pontoon_text::shell::quote;
 use pontoon_units::format_size;
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::{Value, json};
@@ -122,7 +123,7 @@ fn set_up(
     let host = machine.destination.host.clone();
     note(&format!("connecting to {host} …"));
     let socket = pontoon_config::socket_in(Path::new(RUN_DIR));
-    let probe = format!("SOCKET={}; {PROBE}", shell_quoted(&socket.to_string_lossy()));
+    let probe = format!("SOCKET={}; {PROBE}", quote(&socket.to_string_lossy()));
     let report = run(machine.script(&[], &probe)).context("connect")?;
     let Some(server) = ServerReport::parse(&report) else {
         bail!("{host} does not look like a Linux server; it responded with {report:?}");
@@ -161,7 +162,7 @@ fn install(machine: &SshMachine, binary: &Path, options: &str) -> anyhow::Result
     let host = &machine.destination.host;
     let _spinner =
         output::spinner(format!("copying {} to {host} and installing …", format_size(size)));
-    let variables = format!("SIZE={size}; OPTIONS={}", shell_quoted(options));
+    let variables = format!("SIZE={size}; OPTIONS={}", quote(options));
     let mut command = machine.script(&[], &format!("{variables}; {INSTALL}"));
     command.stdin(binary);
     run(command).map(drop)
@@ -239,7 +240,7 @@ fn service_script(action: &str) -> String {
 /// Starts the service of the server's node. Returns the machine's description.
 pub(super) fn start(machine: &SshMachine) -> anyhow::Result<Value> {
     // Unlike systemd, OpenRC doesn't wait until the daemon is ready.
-    let socket = shell_quoted(&machine.socket);
+    let socket = quote(&machine.socket);
     let script = format!(
         "{} && for _ in $(seq {START_SECONDS}); do $root test -S {socket} && exit; sleep 1; done \
          && echo 'the daemon is not running' >&2 && false",

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode, ExitStatus};
 
 use anyhow::{Context, bail};
-use pontoon_machine::{Machine, MachineError, SshMachine, scp, shell_quoted};
+use pontoon_machine::{Machine, MachineError, SshMachine, scp};
+use pontoon_text::shell::quote;
 
 use super::environment::{TLS_VARIABLES, docker_host};
 use super::{AnyMachine, MachineStore, this_executable};
@@ -43,7 +44,7 @@ fn script(words: &[String]) -> Option<&str> {
 /// The words that run a script, in which `pontoon` is that binary. The words of `root` precede
 /// `pontoon` and `docker`.
 fn script_words(script: &str, binary: &str, root: &str) -> Vec<String> {
-    let mut text = format!("pontoon() {{ {root} {} \"$@\"; }}\n", shell_quoted(binary));
+    let mut text = format!("pontoon() {{ {root} {} \"$@\"; }}\n", quote(binary));
     if !root.is_empty() {
         text.push_str(&format!("docker() {{ {root} docker \"$@\"; }}\n"));
     }
@@ -92,7 +93,7 @@ fn remote_command(machine: &SshMachine, words: &[String]) -> String {
     let mut text = if needs_root { format!("sudo -n {environment}") } else { environment };
     for word in std::iter::once(program).chain(arguments) {
         text.push(' ');
-        text.push_str(&shell_quoted(word));
+        text.push_str(&quote(word));
     }
     text
 }
@@ -175,16 +176,19 @@ mod tests {
             remote_command(machine, &words)
         };
         assert_eq!(text(&machine, &[]), format!("exec {environment} $SHELL -l"));
-        let status = format!("{environment} '/usr/local/bin/pontoon' 'status'");
+        let status = format!("{environment} /usr/local/bin/pontoon status");
         assert_eq!(text(&machine, &["pontoon", "status"]), status);
         machine.uses_sudo = true;
         assert_eq!(text(&machine, &["pontoon", "status"]), format!("sudo -n {status}"));
-        let cat = format!("{environment} 'cat' 'a; b'");
+        let cat = format!("{environment} cat 'a; b'");
         assert_eq!(text(&machine, &["cat", "a; b"]), cat);
         let functions = text(&machine, &["docker ps | wc -l"]);
-        assert!(functions.starts_with(&format!("{environment} '/bin/sh' '-c' ")), "{functions}");
+        assert!(functions.starts_with(&format!("{environment} /bin/sh -c ")), "{functions}");
         let docker = format!("docker() {{ sudo -n {environment} docker \"$@\"; }}");
-        assert!(functions.contains(&docker), "{functions}");
+        // The shell on the server removes the quotes.
+        let printed = Command::new("sh").arg("-c").arg(format!("printf %s {functions}")).output();
+        let script = String::from_utf8(printed.unwrap().stdout).unwrap();
+        assert!(script.contains(&docker), "{script}");
     }
 
     #[test]
