@@ -21,9 +21,10 @@ use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, BuiltInMutation, Obje
 use pontoon_dialect::KubernetesApi;
 use pontoon_model::grant::{self, Grant, Grants, RESOURCE_GRANTS};
 use pontoon_model::resource::{PODS, Resource, SECRETS, STACKS};
-use pontoon_model::stack::{GitSource, RESOURCE_BUILDS, Stack, StackDeployment, StackName};
+use pontoon_model::stack::{RESOURCE_BUILDS, StackName};
 use pontoon_model::status::Status;
 use pontoon_rbac::AccessRequest;
+use pontoon_stack_types::{GitSource, Stack, StackDeployment};
 use pontoon_stacks::databases::{check_removal, read_retained};
 use pontoon_stacks::{StackHost, StackReader, read_history};
 use serde::Deserialize;
@@ -232,7 +233,7 @@ impl AdmissionPlugin for StackGuard {
             }
 
             let Some(stack) = read_old(request)? else { return Ok(()) };
-            let name = StackName::of(&stack);
+            let name = stack.full_name();
             let caller = self.caller(request)?;
             self.check_parent(&caller, &stack).await?;
             caller.check_holds(&name, &caller.grants_of(&stack)?, "change")

@@ -3,12 +3,13 @@
 use jiff::Timestamp;
 use pontoon_model::conditions::{ConditionExt, ConditionStatus};
 use pontoon_model::object::Meta;
+use pontoon_model::text::cut_at;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::cause::{Cause, CustomCause};
 use crate::finding::{Finding, Show, State};
-use crate::words::{cut, cut_at};
+use crate::words::cut;
 
 /// Each of these alone says whether an object works. The first that it has counts.
 const SUMMARIES: [&str; 3] = ["Ready", "Available", "Succeeded"];

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_model::object::Meta;
+use pontoon_model::text::cut_at;
 use pontoon_units::format_size;
 
 /// The most characters of a text that the page shows.
@@ -19,13 +20,6 @@ pub type Labels = BTreeMap<String, String>;
 /// A text, shortened to fit the page.
 pub fn cut(text: &str) -> String {
     cut_at(text, TEXT_MAX)
-}
-
-pub fn cut_at(text: &str, max: usize) -> String {
-    match text.char_indices().nth(max) {
-        None => text.to_owned(),
-        Some(_) => text.chars().take(max - 1).chain(['…']).collect(),
-    }
 }
 
 /// A bounded copy of an object's message; empty if there is none.

@@ -6,10 +6,11 @@ use std::sync::{Arc, OnceLock};
 use pontoon_cache::{CachedObject, Key};
 use pontoon_crd::{Definition, Version};
 use pontoon_diagnosis::custom::{self, Condition};
-use pontoon_diagnosis::words::{cut, cut_at};
+use pontoon_diagnosis::words::cut;
 use pontoon_diagnosis::{Cause, Finding, Show, Sight, State};
 use pontoon_model::object::Meta;
 use pontoon_model::resource::{self, CUSTOM_RESOURCE_DEFINITIONS, compare_versions};
+use pontoon_model::text::cut_at;
 use serde_json::Value;
 
 use crate::fields::{Column, CustomFields, Fields, KindFields, Owner};

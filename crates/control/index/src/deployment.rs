@@ -3,7 +3,7 @@
 use std::fmt;
 
 use pontoon_cache::{Cache, Key};
-use pontoon_diagnosis::words::cut_at;
+use pontoon_model::text::cut_at;
 use pontoon_stack_types::GitStatus;
 use serde::{Deserialize, Serialize};
 

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use pontoon_cache::{Cache, Key};
-use pontoon_diagnosis::words::{created, cut_at};
+use pontoon_diagnosis::words::created;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::stack::{DeploymentPhase, build_namespace};
+use pontoon_model::text::cut_at;
 use pontoon_stack_types::{
     ProjectOrigin, ServiceImage, Stack, StackControls, StackVersion, deployment_name,
 };

@@ -219,7 +219,7 @@ pub fn mounted_by(pod: &Pod, node: &str, node_uid: Option<&str>) -> Vec<VolumeSe
 }
 
 /// Like [`mounted_by`], by the names that the volumes have in the pod.
-pub(crate) fn mounted_by_name(
+pub fn mounted_by_name(
     pod: &Pod,
     node: &str,
     node_uid: Option<&str>,

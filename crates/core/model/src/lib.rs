@@ -4,9 +4,6 @@
 pub mod account_token;
 mod api_enum;
 pub mod autoscale_label;
-pub mod backup_hooks;
-pub mod backup_moment;
-pub mod backups;
 pub mod binds;
 pub mod bookkeeping;
 pub mod certificate_problem;
@@ -65,13 +62,8 @@ pub mod settings;
 pub mod signal;
 pub mod sleep;
 pub mod stack;
-pub mod stack_catalog;
 pub mod stack_entry;
 pub mod stack_git;
-pub mod stack_order;
-pub mod stack_plan;
-pub mod stack_previews;
-pub mod stack_rollback;
 pub mod stack_volumes;
 pub mod status;
 pub mod swarm_id;
@@ -97,6 +89,5 @@ pub use ephemeral::to_container;
 // Our own kinds. Those of Kubernetes have their codecs already.
 pontoon_codec::codecs! {
     networks => { OverlayNetwork }
-    stack => { Stack, StackDeployment }
     task_record => { TaskRecord }
 }

@@ -46,6 +46,15 @@ pub fn decode(content: &[u8]) -> Result<&str, NotText> {
     std::str::from_utf8(content).map_err(|error| NotText::Byte(error.valid_up_to()))
 }
 
+/// The text, shortened to `max` characters with an ellipsis.
+#[must_use]
+pub fn cut_at(text: &str, max: usize) -> String {
+    match text.char_indices().nth(max) {
+        None => text.to_owned(),
+        Some(_) => text.chars().take(max - 1).chain(['…']).collect(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

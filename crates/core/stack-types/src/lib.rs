@@ -1,14 +1,63 @@
-//! The Rust types of the kinds `Stack` and `StackDeployment`.
+//! The kinds `Stack` and `StackDeployment` with their validation, the plan of a deployment, and what
+//! clients ask managers about projects. Pure.
+//!
+//! The model has the `Resource` of both kinds, and in `pontoon_model::stack` the names and labels
+//! that lower crates need. Keep the dependents of this crate few: it changes often.
 
+mod app;
+pub mod catalog;
+mod checkout;
+mod commit;
+mod controls;
+mod database;
+mod deployment;
+mod git;
+mod images;
+mod logins;
+mod object;
+pub mod plan;
+pub mod previews;
+mod previous_release;
+mod procfile;
+mod project;
+pub mod requests;
+pub mod rollback;
+mod servers;
+mod stack;
 #[cfg(test)]
 mod tests;
+mod validation;
+mod version;
 
-use pontoon_model::resource::LinkedType;
-pub use pontoon_model::stack::*;
-pub use pontoon_model::{
-    stack_catalog as catalog, stack_order as requests, stack_plan as plan,
-    stack_previews as previews, stack_rollback as rollback,
+pub use app::AppSettings;
+pub use checkout::Checkout;
+pub use commit::CommitDetails;
+pub use controls::{ANNOTATION_ADJUST, Adjustment, ServiceScale, StackControls};
+pub use database::{
+    AddedDatabase, AttachedDatabase, COPY_SUFFIX, CopyOrigin, DatabaseCopy, DatabaseData,
+    DatabaseEngine, DatabaseLogin, LABEL_ADDED_DATABASE, LABEL_ARCHIVED, LABEL_PITR, Password,
+    PreviousData, StackDatabase, archived_service,
 };
+pub use deployment::{
+    DataCopy, DataRestore, DeploymentSpec, DeploymentStatus, ServiceRecord, SiteStatuses,
+};
+pub use git::{GitSource, GitStatus, HostKey};
+pub use images::{
+    CheckedImage, ImageDetails, ImageRequest, PinnedImage, UPDATES_LIST, UpdateFailure,
+    UpdateReport, UpdateSchedule, UpdateStatus,
+};
+pub use logins::{LoginState, LoginStatus};
+pub use object::ObjectWithStatus;
+pub use previous_release::{AlwaysTrue, COMPOSE_ONLY_PROTOCOL, VersionFormat};
+pub use procfile::{AppProcess, AppProcesses};
+pub use project::{FileAccess, ProjectVolume, Takeover};
+pub use servers::{PostgresInstance, ServerRestart, ServerStatus};
+pub use stack::{
+    POLL_SECONDS_DEFAULT, Stack, StackDeployment, StackSpec, StackStatus, TIMEOUT_SECONDS_DEFAULT,
+    VARIABLE_COMMIT, VERSION_BYTES_MAX, deployment_name,
+};
+pub use version::{DomainTarget, ProjectOrigin, ServiceImage, StackVersion};
 
-inventory::submit!(LinkedType::of::<Stack>());
-inventory::submit!(LinkedType::of::<StackDeployment>());
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -3,8 +3,9 @@
 
 use pontoon_model::grant::{self, ANY, GrantKind, Grants};
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{DeploymentPhase, Stack, StackName};
+use pontoon_model::stack::DeploymentPhase;
 use pontoon_model::status::Status;
+use pontoon_stack_types::Stack;
 use pontoon_stacks::{StackReader, read_history};
 use serde_json::{Value, json};
 
@@ -49,7 +50,7 @@ async fn used_grants(
     reader: &StackReader,
     stack: &Stack,
 ) -> Result<Grants, Status> {
-    let name = StackName::of(stack);
+    let name = stack.full_name();
     let mut history = read_history(context.objects(), stack).await?;
     history.retain(|deployment| deployment.status.phase == DeploymentPhase::Succeeded);
     let mut versions = Vec::from_iter(history.iter().map(|deployment| &deployment.spec.version));

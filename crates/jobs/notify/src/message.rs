@@ -1,11 +1,12 @@
 //! A message in plain text, before a channel gives it its format. Pure.
 
 use jiff::Timestamp;
-use pontoon_diagnosis::words::{self, clause, cut_at};
+use pontoon_diagnosis::words::{self, clause};
 use pontoon_http::percent::encode;
 use pontoon_index::deployment::Deployment;
 use pontoon_index::problem::{Problem, Severity};
 use pontoon_model::resource;
+use pontoon_model::text::cut_at;
 use pontoon_stack_types::Stack;
 use pontoon_units::format_span;
 use serde::Serialize;

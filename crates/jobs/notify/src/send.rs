@@ -8,12 +8,12 @@ use futures::future::BoxFuture;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use http::{Method, Request, Response};
 use jiff::Timestamp;
-use pontoon_diagnosis::words::cut_at;
 use pontoon_dial::tls::{self, Trust};
 use pontoon_egress::{Route, retry_after, status_may_pass};
 use pontoon_http::{Body, client, full};
 use pontoon_manager::view::View;
 use pontoon_model::rehearsal::Rehearsal;
+use pontoon_model::text::cut_at;
 use serde_json::Value;
 use tokio::time::timeout;
 

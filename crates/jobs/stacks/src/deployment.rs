@@ -13,13 +13,13 @@ use pontoon_compose::{DeploymentInputs, DesiredStack, StackEvent, StackReporter}
 use pontoon_model::grant::{self, Grants};
 use pontoon_model::ingress_label::Scheme;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
-use pontoon_model::stack::{
-    Adjustment, DeploymentPhase, DeploymentStatus, ImageRequest, Stack, StackDeployment,
-    TIMEOUT_SECONDS_DEFAULT, Takeover,
-};
-use pontoon_model::stack_plan::ACCEPT_ALL;
-use pontoon_model::stack_plan::refusal;
+use pontoon_model::stack::DeploymentPhase;
 use pontoon_model::status::Status;
+use pontoon_stack_types::plan::{ACCEPT_ALL, refusal};
+use pontoon_stack_types::{
+    Adjustment, DeploymentStatus, ImageRequest, Stack, StackDeployment, TIMEOUT_SECONDS_DEFAULT,
+    Takeover,
+};
 use serde_json::json;
 use tokio::sync::{OnceCell, watch};
 

@@ -17,12 +17,13 @@ use pontoon_compose::ProjectOptions;
 use pontoon_git::GitCommit;
 use pontoon_image::Digest;
 use pontoon_model::grant;
-use pontoon_model::stack::{
-    GitSource, GitStatus, POLL_SECONDS_DEFAULT, ProjectOrigin, Stack, StackName, StackVersion,
-};
+use pontoon_model::stack::StackName;
 use pontoon_model::stack_git::project_name;
-use pontoon_model::stack_plan::ANNOTATION_ACCEPT;
 use pontoon_model::status::Status;
+use pontoon_stack_types::plan::ANNOTATION_ACCEPT;
+use pontoon_stack_types::{
+    GitSource, GitStatus, POLL_SECONDS_DEFAULT, ProjectOrigin, Stack, StackVersion,
+};
 use serde_json::json;
 use tokio::sync::watch;
 

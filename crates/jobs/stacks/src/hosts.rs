@@ -16,9 +16,10 @@ use pontoon_controllers::volumes::pins_of;
 use pontoon_local_volumes::host::{HostChange, HostFacts, HostQuery};
 use pontoon_model::names::ANNOTATION_PINS;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{StackName, Takeover};
-use pontoon_model::stack_plan::DeploymentPlan;
+use pontoon_model::stack::StackName;
 use pontoon_model::stack_volumes::Pins;
+use pontoon_stack_types::Takeover;
+use pontoon_stack_types::plan::DeploymentPlan;
 use pontoon_volumes::Hosts;
 use serde_json::json;
 

@@ -14,10 +14,9 @@ use pontoon_backoff::Schedule;
 use pontoon_distribution::records::{ImageRecords, SharedImage};
 use pontoon_model::names::FINALIZER_ORPHAN;
 use pontoon_model::resource::{STACK_DEPLOYMENTS, STACKS};
-use pontoon_model::stack::{
-    FINALIZER_SERVICES, ServiceRecord, Stack, StackDeployment, StackName, build_prefix,
-};
+use pontoon_model::stack::{FINALIZER_SERVICES, StackName, build_prefix};
 use pontoon_model::status::Status;
+use pontoon_stack_types::{ServiceRecord, Stack, StackDeployment};
 use pontoon_store::Read;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, Semaphore, watch};

@@ -6,7 +6,8 @@ use pontoon_compose::{App, DeploymentInputs, DesiredStack};
 use pontoon_manager::view::View;
 use pontoon_model::grant::Grants;
 use pontoon_model::rehearsal::Outlet;
-use pontoon_model::stack::{Stack, StackDeployment, StackName, StackVersion};
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
 
 use crate::apps::{NextApp, deployed_app};
 use crate::blocking::off_runtime;
@@ -56,7 +57,7 @@ impl StackReader {
         history: &[StackDeployment],
         inputs: DeploymentInputs,
     ) -> Result<DesiredStack, String> {
-        let name = StackName::of(stack);
+        let name = stack.full_name();
         let version = &stack.spec.version;
         let origin = history::origin(stack.spec.rollback_to, version, history);
         let next = NextApp::new(&name, version, origin, history);

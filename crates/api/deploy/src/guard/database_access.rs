@@ -3,9 +3,10 @@
 use pontoon_apiserver::{AdmissionRequest, ClientRequest, Operation};
 use pontoon_model::grant::Grants;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{Stack, StackName};
+use pontoon_model::stack::StackName;
 use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
+use pontoon_stack_types::Stack;
 use serde_json::Value;
 
 use super::StackGuard;

@@ -4,10 +4,11 @@
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_apiserver::AdmissionRequest;
 use pontoon_model::resource::{PODS, STACKS};
-use pontoon_model::stack::{Stack, StackName};
+use pontoon_model::stack::StackName;
 use pontoon_model::stack_entry::named_stack;
 use pontoon_model::status::Status;
 use pontoon_rbac::AccessRequest;
+use pontoon_stack_types::Stack;
 use pontoon_stacks::one_off;
 
 use super::{Caller, StackGuard};

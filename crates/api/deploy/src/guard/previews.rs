@@ -2,8 +2,9 @@
 //! parent, so only somebody who could change the parent may create, change or enter it.
 
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{GitSource, LABEL_PREVIEW_OF, RESOURCE_BUILDS, Stack, StackName};
+use pontoon_model::stack::{LABEL_PREVIEW_OF, RESOURCE_BUILDS, StackName};
 use pontoon_model::status::Status;
+use pontoon_stack_types::{GitSource, Stack};
 use pontoon_stacks::{NewPreview, labels_in_use, new_password, read_previews, running_parent};
 
 use super::{Caller, StackGuard};
@@ -16,7 +17,7 @@ impl StackGuard {
         old: Option<&Stack>,
         new: &mut Stack,
     ) -> Result<(), Status> {
-        let name = StackName::of(new);
+        let name = new.full_name();
         let refused = |why: String| Status::forbidden(STACKS, &name.name, &why);
         if let Some(old) = old {
             self.check_parent(caller, old).await?;
@@ -26,7 +27,7 @@ impl StackGuard {
             let parent = parent
                 .ok_or_else(|| refused("the preview's parent stack was not found".to_owned()))?;
             let parent = running_parent(&self.objects, parent).await?;
-            let siblings = read_previews(&self.objects, &StackName::of(&parent)).await?;
+            let siblings = read_previews(&self.objects, &parent.full_name()).await?;
             *new = self.new_preview(new, &parent, &siblings).map_err(refused)?;
         }
 
@@ -45,7 +46,7 @@ impl StackGuard {
         stack: &Stack,
     ) -> Result<Option<Stack>, Status> {
         let Some(preview) = stack.preview() else { return Ok(None) };
-        let name = StackName::new(&StackName::of(stack).namespace, &preview.parent);
+        let name = StackName::new(&stack.full_name().namespace, &preview.parent);
         caller.require("update", STACKS.group, STACKS.plural, &name.name)?;
 
         let parent = match self.objects.get_as::<Stack>(Some(&name.namespace), &name.name).await {
@@ -62,8 +63,7 @@ impl StackGuard {
         parent: &Stack,
         siblings: &[Stack],
     ) -> Result<Stack, String> {
-        let command =
-            format!("pontoon preview enable --stack {}", StackName::of(parent).argument());
+        let command = format!("pontoon preview enable --stack {}", parent.full_name().argument());
         let is_staying = |stack: &&Stack| stack.metadata.deletion_timestamp.is_none();
         let is_kept = is_staying(&parent) && parent.status.previews.is_some();
         let Some(settings) = parent.spec.previews.as_ref().filter(|_| is_kept) else {
@@ -82,8 +82,8 @@ impl StackGuard {
         let (is_of_branch, password) = (false, new_password());
         let stack = NewPreview { parent, settings, name, is_of_branch, taken, password }.stack();
 
-        let own = StackName::of(&stack);
-        if own != StackName::of(wanted) || wanted.spec.version.has_source() {
+        let own = stack.full_name();
+        if own != wanted.full_name() || wanted.spec.version.has_source() {
             return Err(format!(
                 "create an empty preview named {} first, then deploy your files to it",
                 own.name

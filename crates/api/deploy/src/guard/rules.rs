@@ -6,8 +6,9 @@
 use pontoon_model::grant::{self, ANY, Grant, GrantKind, Grants};
 use pontoon_model::stack::{
     ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, ANNOTATION_FIRST_COMMIT, ANNOTATION_LIMITED_WRITER,
-    ANNOTATION_VARIABLES_SET_BY, GitSource, Stack, StackControls, StackName, StackVersion,
+    ANNOTATION_VARIABLES_SET_BY, StackName,
 };
+use pontoon_stack_types::{GitSource, Stack, StackControls, StackVersion};
 
 /// In place of the name of who has set variables.
 const SEVERAL_USERS: &str = "several users";

@@ -6,8 +6,9 @@ use std::net::IpAddr;
 use pontoon_model::paths::MTU_MIN;
 use pontoon_model::paths::PathFault;
 use pontoon_model::settings::{RELAYS, SKIP_UNREACHABLE_NODES};
+use pontoon_model::text::cut_at;
 
-use crate::words::{TEXT_MAX, clause, cut_at, names};
+use crate::words::{TEXT_MAX, clause, names};
 
 /// How many losses a sentence spells out, and how many characters a long remedy leaves to them.
 const LOSSES_MAX: usize = 3;

@@ -2,9 +2,10 @@
 
 use std::fmt::Write;
 
+use pontoon_model::text::cut_at;
 use pontoon_units::format_span;
 
-use crate::words::{cut_at, names};
+use crate::words::names;
 
 /// The most characters of a path, and of a commit message.
 const TEXT_MAX: usize = 72;

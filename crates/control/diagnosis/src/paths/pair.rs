@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_model::paths::{BadPath, FirewallFinding, PathFault, PathReport};
+use pontoon_model::text::cut_at;
 
 use crate::cause::{LossKind, Remedy};
-use crate::words::{cut, cut_at};
+use crate::words::cut;
 
 /// The most characters of a relay's name.
 const NAME_MAX: usize = 63;

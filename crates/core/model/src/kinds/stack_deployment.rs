@@ -1,12 +1,11 @@
 //! StackDeployments: the history of a stack.
+//! Their Rust type and its validation are in `pontoon_stack_types`.
 
 use super::stack::check_name;
 use crate::printer::value::text;
 use crate::printer::{AGE, NAME, Printer, age, name, string};
-use crate::resource::{LinkedStrategy, Resource, Typed, resource, status};
-use crate::stack::StackDeployment;
+use crate::resource::{LinkedStrategy, Resource, resource, status};
 use crate::validate::name::LABEL_MAX;
-use crate::validate::{ErrorList, SPEC};
 
 /// The resource `stackdeployments`.
 pub const STACK_DEPLOYMENTS: &Resource = &RESOURCE;
@@ -38,14 +37,3 @@ static RESOURCE: Resource = Resource {
     strategy: &LinkedStrategy { kind: "StackDeployment" },
     ..resource!("pontoon.io", "v1", "StackDeployment", "stackdeployment", "stackdeployments")
 };
-
-impl Typed for StackDeployment {
-    const RESOURCE: &'static Resource = STACK_DEPLOYMENTS;
-
-    fn validate_update(&self, old: &Self, errors: &mut ErrorList) {
-        // The usual error would show the variables.
-        if self.spec != old.spec {
-            errors.forbidden(&SPEC, "is immutable");
-        }
-    }
-}

@@ -1,8 +1,9 @@
 //! The names of a stack, its account and its builds.
 
-use super::Stack;
 use crate::names::NAMESPACE_DEFAULT;
 
+/// The length of a stack's name, which leaves room for the name of a service.
+pub const STACK_NAME_MAX: usize = 40;
 /// The registry in the names of builds. It does not exist, so no pull can replace them.
 const BUILD_REGISTRY: &str = "stack.local";
 
@@ -17,12 +18,6 @@ impl StackName {
     #[must_use]
     pub fn new(namespace: &str, name: &str) -> Self {
         Self { namespace: namespace.to_owned(), name: name.to_owned() }
-    }
-
-    #[must_use]
-    pub fn of(stack: &Stack) -> Self {
-        let namespace = stack.metadata.namespace.as_deref().unwrap_or(NAMESPACE_DEFAULT);
-        Self::new(namespace, stack.metadata.name.as_deref().unwrap_or_default())
     }
 
     /// The stack of an object in this namespace, from Docker's label of stacks.

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
 use serde::de::IgnoredAny;
-
-use super::DeploymentPhase;
+use serde::{Deserialize, Serialize};
 
 /// Decoded from the JSON of a Stack.
 #[derive(Debug, Default, Deserialize)]
@@ -61,4 +59,37 @@ impl StackSummary {
     pub fn phase(&self) -> Option<DeploymentPhase> {
         self.status.phase
     }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeploymentPhase {
+    /// The steps before the rollout run.
+    #[default]
+    Preparing,
+    RollingOut,
+    /// It has failed, and the last good version is restored.
+    RollingBack,
+    Succeeded,
+    /// It has failed, and the last good version runs.
+    RolledBack,
+    /// It has failed, and no good version runs in its place.
+    Failed,
+    /// A newer deployment has ended it.
+    Superseded,
+}
+
+impl DeploymentPhase {
+    #[must_use]
+    pub fn is_final(self) -> bool {
+        !matches!(self, Self::Preparing | Self::RollingOut | Self::RollingBack)
+    }
+}
+
+/// The [recipe](SummarizedBuild::recipe) of a generated Dockerfile that the user has kept.
+pub const RECIPE_KEPT: &str = "kept";
+
+/// Whether a build with this recipe had no Dockerfile in its project.
+#[must_use]
+pub fn is_generated_recipe(recipe: &str) -> bool {
+    !matches!(recipe, "" | RECIPE_KEPT)
 }

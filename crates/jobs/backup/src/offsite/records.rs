@@ -12,12 +12,12 @@ use pontoon_backup_types::{
 use pontoon_controllers::EventType;
 use pontoon_diagnosis::backup::archives::JOB_ARCHIVES;
 use pontoon_diagnosis::backup::jobs;
-use pontoon_diagnosis::words::cut_at;
 use pontoon_local_backups::requests::{JobError, Outcome};
 use pontoon_manager::events::EventDetails;
 use pontoon_model::names::{ANNOTATION_BACKUP_STATUS, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::resource::{CONFIG_MAPS, PERSISTENT_VOLUMES, Resource};
 use pontoon_model::status::Status;
+use pontoon_model::text::cut_at;
 use pontoon_volumes::backup_sets::BackupVolume;
 use serde_json::{Map, Value, json};
 

@@ -1,7 +1,8 @@
 //! What a commit gets without a person's approval. Pure.
 
 use pontoon_model::grant::{self, Grants};
-use pontoon_model::stack::{ANNOTATION_FIRST_COMMIT, Stack};
+use pontoon_model::stack::ANNOTATION_FIRST_COMMIT;
+use pontoon_stack_types::Stack;
 
 /// Adds the grants that a commit may take to the stack, and returns those that it must wait for.
 /// Only the first commit takes any.

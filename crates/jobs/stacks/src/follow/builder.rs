@@ -8,8 +8,8 @@ use pontoon_builder::{BuildGuest, BuildSummary, LocalBuild, serve_build_with_log
 use pontoon_image::ImageReference;
 use pontoon_model::grant::{self, Grants};
 use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_model::stack::{GitStatus, StackVersion};
 use pontoon_services::logins;
+use pontoon_stack_types::{GitStatus, StackVersion};
 use tokio::sync::watch;
 
 use crate::checkout::build_checkout;

@@ -1,13 +1,10 @@
 //! Makes a built commit the stack's version, unless it needs a person's consent or changes nothing.
 
 use pontoon_model::grant;
-use pontoon_model::stack::{
-    ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, DeploymentPhase, GitSource, GitStatus, ImageRequest,
-    Stack, StackVersion,
-};
-use pontoon_model::stack_plan::refusal;
-use pontoon_model::stack_plan::{ANNOTATION_ACCEPT, DeploymentPlan, PlannedAction};
+use pontoon_model::stack::{ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, DeploymentPhase};
 use pontoon_model::status::Status;
+use pontoon_stack_types::plan::{ANNOTATION_ACCEPT, DeploymentPlan, PlannedAction, refusal};
+use pontoon_stack_types::{GitSource, GitStatus, ImageRequest, Stack, StackVersion};
 use tokio::sync::watch;
 
 use super::approval;

@@ -9,9 +9,9 @@ use pontoon_controllers::volumes::{nodes_meeting, pins_of};
 use pontoon_docker_types::app::AppService;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::StackName;
-use pontoon_model::stack_plan::Harm;
 use pontoon_model::stack_volumes::{Pin, Pins, is_system_path};
 use pontoon_services::mounted::{constraints, tasks};
+use pontoon_stack_types::plan::Harm;
 
 use crate::needs::workloads_of;
 use crate::volumes::list;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pontoon_model::stack::ServiceRecord;
+use pontoon_stack_types::ServiceRecord;
 use serde_json::json;
 
 use super::Keeper;

@@ -12,9 +12,10 @@ use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec::TaskMount;
 use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_PROJECT_PATH};
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::stack::{OriginalContainer, OriginalMount};
 use pontoon_services::mounted::{Mounted, tasks};
 use pontoon_services::{ServiceChange, named};
-use pontoon_stack_types::{COMPOSE_ONLY_PROTOCOL, OriginalContainer, OriginalMount, Takeover};
+use pontoon_stack_types::{COMPOSE_ONLY_PROTOCOL, Takeover};
 use serde_json::json;
 
 use super::{Handoff, REPORT_TIMEOUT, wait_until};

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use pontoon_model::docker::FileOwner;
+use pontoon_model::stack::{OriginalContainer, OriginalMount};
 use serde::{Deserialize, Serialize};
 
 use super::is_default;
-use crate::docker::FileOwner;
 
 /// The permissions of a file that services get a read-only copy of.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,42 +64,4 @@ pub struct Takeover {
     /// name. `containers` then stands for the services that stop while their paths are copied.
     #[serde(skip_serializing_if = "is_default")]
     pub services: BTreeMap<String, String>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum ContainerEngine {
-    #[default]
-    Pontoon,
-    Docker,
-}
-
-/// A container as it was before the takeover.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct OriginalContainer {
-    pub engine: ContainerEngine,
-    pub id: String,
-    pub name: String,
-    pub image: String,
-    /// Its project and service in Compose; empty for a container of `docker run`.
-    pub project: String,
-    pub service: String,
-    pub is_running: bool,
-    pub restart_policy: String,
-    pub restart_retries: i64,
-    pub mounts: Vec<OriginalMount>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct OriginalMount {
-    /// Empty for a bind mount.
-    pub volume: String,
-    /// The path on the node.
-    pub source: String,
-    pub target: String,
-    pub is_writable: bool,
-    /// Whether `source` is in the directory that is being deployed.
-    pub is_in_project: bool,
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::ByteString;
+use pontoon_model::docker::CopiedEntries;
 use serde::{Deserialize, Serialize};
 
 use super::{
     AlwaysTrue, AppProcesses, AppSettings, Checkout, CommitDetails, FileAccess, ProjectVolume,
     StackControls, Takeover, VersionFormat, is_default,
 };
-use crate::docker::CopiedEntries;
-use crate::stack_previews::Preview;
+use crate::previews::Preview;
 
 /// All that a deployment needs. Paths are relative to a root that has all files.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -203,15 +203,6 @@ pub struct DomainTarget {
     pub service: String,
     /// The port of its containers.
     pub port: u16,
-}
-
-/// The [recipe](ServiceImage::recipe) of a generated Dockerfile that the user has kept.
-pub const RECIPE_KEPT: &str = "kept";
-
-/// Whether a build with this recipe had no Dockerfile in its project.
-#[must_use]
-pub fn is_generated_recipe(recipe: &str) -> bool {
-    !matches!(recipe, "" | RECIPE_KEPT)
 }
 
 /// The result of a service's build.

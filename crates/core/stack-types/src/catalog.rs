@@ -6,7 +6,7 @@ use k8s_openapi::ByteString;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::stack_order::{ProjectOrder, TemplateSourceOrder};
+use crate::requests::{ProjectOrder, TemplateSourceOrder};
 
 /// The key in a source's ConfigMap whose binary data is the compressed catalog.
 pub const CATALOG_KEY: &str = "catalog.json.gz";

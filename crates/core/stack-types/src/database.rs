@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use jiff::Timestamp;
+use pontoon_model::docker;
+use pontoon_model::names::{ANNOTATION_DOCKER_LABELS, LABEL_DOCKER_STACK};
+use pontoon_model::stack::StackName;
 use serde::{Deserialize, Serialize};
 
-use super::{StackName, is_default};
-use crate::docker;
-use crate::names::{ANNOTATION_DOCKER_LABELS, LABEL_DOCKER_STACK};
+use super::is_default;
 
 /// A database's [copy](DatabaseCopy) runs as a service with this suffix.
 pub const COPY_SUFFIX: &str = "-copy";

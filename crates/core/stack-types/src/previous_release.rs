@@ -56,7 +56,7 @@ impl<'de> Deserialize<'de> for AlwaysTrue {
 mod tests {
     use serde_json::json;
 
-    use crate::stack::{DeploymentStatus, StackVersion};
+    use crate::{DeploymentStatus, StackVersion};
 
     #[test]
     fn the_previous_release_finds_its_flags() {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use pontoon_model::stack::LogTail;
 use serde::{Deserialize, Serialize};
 
-use super::{AppSettings, ImageRequest, LogTail, is_default};
-use crate::stack_plan::Harm;
+use super::{AppSettings, ImageRequest, is_default};
+use crate::plan::Harm;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -2,11 +2,11 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use pontoon_model::docker::annotation;
+use pontoon_model::names::ANNOTATION_RESTORE_STATUS;
 use serde::{Deserialize, Serialize};
 
 use super::Failure;
-use crate::docker::annotation;
-use crate::names::ANNOTATION_RESTORE_STATUS;
 
 /// How far a test restore has gone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

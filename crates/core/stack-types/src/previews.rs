@@ -7,8 +7,8 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::names::NAMESPACE_DEFAULT;
-use crate::validate::name::LABEL_MAX;
+use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::validate::name::LABEL_MAX;
 
 pub const LIMIT_DEFAULT: u32 = 5;
 pub const LIMIT_MAX: u32 = 50;
@@ -139,9 +139,10 @@ pub struct PreviewsStatus {
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::ingress_label::host_name;
+    use pontoon_model::resource::STACKS;
+
     use super::*;
-    use crate::ingress_label::host_name;
-    use crate::resource::STACKS;
 
     #[test]
     fn odd_names_get_valid_stacks_and_hosts_of_their_own() {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use pontoon_model::stack::{DeploymentPhase, LogTail};
 use serde::{Deserialize, Serialize};
 
-use super::{AlwaysTrue, ImageRequest, LogTail, PinnedImage, StackVersion, is_default};
-use crate::stack_plan::DeploymentPlan;
+use super::{AlwaysTrue, ImageRequest, PinnedImage, StackVersion, is_default};
+use crate::plan::DeploymentPlan;
 
 /// The specification of a [`super::StackDeployment`]. Nothing in it can change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -123,31 +124,7 @@ pub struct ServiceRecord {
     pub replicas: Option<u64>,
     /// Of the rest of its specification.
     pub digest: String,
-    /// See [`crate::docker::ComposeSettings::revision`].
+    /// See [`pontoon_model::docker::ComposeSettings::revision`].
     #[serde(skip_serializing_if = "is_default")]
     pub revision: u32,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DeploymentPhase {
-    /// The steps before the rollout run.
-    #[default]
-    Preparing,
-    RollingOut,
-    /// It has failed, and the last good version is restored.
-    RollingBack,
-    Succeeded,
-    /// It has failed, and the last good version runs.
-    RolledBack,
-    /// It has failed, and no good version runs in its place.
-    Failed,
-    /// A newer deployment has ended it.
-    Superseded,
-}
-
-impl DeploymentPhase {
-    #[must_use]
-    pub fn is_final(self) -> bool {
-        !matches!(self, Self::Preparing | Self::RollingOut | Self::RollingBack)
-    }
 }

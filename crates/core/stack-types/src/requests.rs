@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::stack::HostKey;
+use crate::HostKey;
 
 /// An order is a `POST` to its kind below this path, with `?namespace=` and `&stack=`.
 pub const PROJECTS_PATH: &str = "/pontoon/v1/projects/";

@@ -1,9 +1,9 @@
 //! Where a rollback leads. A history is sorted by the numbers of its deployments.
 
-use crate::stack::{
-    Adjustment, AppSettings, DataCopy, DeploymentPhase, StackDeployment, StackVersion,
-};
-use crate::stack_plan::{DeploymentPlan, PlannedKind};
+use pontoon_model::stack::DeploymentPhase;
+
+use crate::plan::{DeploymentPlan, PlannedKind};
+use crate::{Adjustment, AppSettings, DataCopy, StackDeployment, StackVersion};
 
 /// A version without what belongs to the stack, and outlasts a rollback.
 fn source(version: &StackVersion) -> StackVersion {

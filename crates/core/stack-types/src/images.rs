@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use pontoon_model::docker::DockerPlatform;
 use serde::{Deserialize, Serialize};
 
 use super::is_default;
-use crate::docker::DockerPlatform;
 
-/// The list below [`crate::stack_order::PROJECTS_PATH`] that has a stack's [`UpdateReport`].
+/// The list below [`crate::requests::PROJECTS_PATH`] that has a stack's [`UpdateReport`].
 pub const UPDATES_LIST: &str = "updates";
 
 /// Says which tags a deployment resolves. All other services keep their digests.
@@ -71,7 +71,7 @@ pub struct ImageDetails {
     pub volumes: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub exposed_ports: Vec<String>,
-    /// The value of the label [`crate::names::LABEL_EPHEMERAL_VOLUMES`].
+    /// The value of the label [`pontoon_model::names::LABEL_EPHEMERAL_VOLUMES`].
     #[serde(skip_serializing_if = "is_default")]
     pub ephemeral_volumes: Option<String>,
     /// Whether its Dockerfile has a `HEALTHCHECK`.

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume, VolumeMount};
 
-use crate::docker::{ContainerSettings, annotation};
-use crate::docker_volumes::mounted_by_name;
-use crate::names::{
+use pontoon_model::docker::{ContainerSettings, annotation};
+use pontoon_model::docker_volumes::mounted_by_name;
+use pontoon_model::names::{
     ANNOTATION_BACKUP_DUMP, ANNOTATION_BACKUP_DUMP_VOLUME, ANNOTATION_BACKUP_HOOK,
     ANNOTATION_BACKUP_HOOK_CONTAINER, ANNOTATION_BACKUP_HOOK_TIMEOUT, ANNOTATION_BACKUP_LOAD,
     ANNOTATION_CONTAINER,
 };
-use crate::pod_state::PodExt;
-use crate::volumes::claim_name;
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::volumes::claim_name;
 
 /// The longest time limit, and the default for a dump.
 const TIMEOUT_MAX: Duration = Duration::from_hours(6);

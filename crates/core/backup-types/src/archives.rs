@@ -3,11 +3,11 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use pontoon_model::docker::annotation;
+use pontoon_model::names::ANNOTATION_ARCHIVE_STATUS;
 use serde::{Deserialize, Serialize};
 
 use super::Failure;
-use crate::docker::annotation;
-use crate::names::ANNOTATION_ARCHIVE_STATUS;
 
 /// The value of [`ANNOTATION_ARCHIVE_STATUS`]. It stays on a volume for as long as the data may
 /// contain Pontoon's replication slot.
