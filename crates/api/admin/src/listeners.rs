@@ -21,7 +21,7 @@ const NAMED_MAX: usize = 5;
 /// The addresses at which the programs of a node's pods listen, by the pods' uids.
 type Listeners = BTreeMap<String, Vec<SocketAddrV4>>;
 
-/// Empty if the node does not answer, or is too old to know the request.
+/// Empty if the node does not answer.
 async fn ask(member: &Member, node: &str) -> Listeners {
     let Ok(manager) = member.manager() else { return Listeners::new() };
     manager.dialer.get(node, PATH, TIMEOUT).await.unwrap_or_default()

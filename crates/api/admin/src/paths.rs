@@ -35,7 +35,6 @@ async fn ask_manager(member: &Member) -> Result<PathSurvey, String> {
 
     let request = member.context.client.call(Method::GET, SURVEY_PATH, &());
     match tokio::time::timeout(TIMEOUT, request).await {
-        Ok(Err(error)) if error.status == 404 => Err("the manager has an older version".to_owned()),
         Ok(answer) => answer.map_err(|error| error.message),
         Err(_) => Err("no manager answers".to_owned()),
     }

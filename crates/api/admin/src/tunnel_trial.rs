@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
-use http::StatusCode;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_admin_types::cluster::nodes::TunnelVerdict;
 use pontoon_apiserver::ListOptions;
@@ -85,7 +84,6 @@ async fn ask_all(
         async move {
             let answer = match dialer.post(&node, PATH, &request, REQUEST_TIMEOUT).await {
                 Ok(report) => Answer::Report(report),
-                Err(error) if error.status == StatusCode::METHOD_NOT_ALLOWED => Answer::Old,
                 Err(error) => Answer::Silent(error.message),
             };
             (node, answer)

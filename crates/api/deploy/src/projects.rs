@@ -25,8 +25,7 @@ use pontoon_stack_types::UPDATES_LIST;
 use pontoon_stack_types::catalog::{CATALOG_PATH, ImportOrder};
 use pontoon_stack_types::requests::{
     CommitOrder, DockerfileOrder, EnvFileOrder, NameOrder, OutlineOrder, PROJECTS_PATH,
-    ProjectOrder, PromoteOrder, ScanOrder, TemplateOrder, TemplateSourceOrder,
-    UnusedVariablesOrder, VersionOrder,
+    ProjectOrder, PromoteOrder, ScanOrder, TemplateOrder, UnusedVariablesOrder, VersionOrder,
 };
 use pontoon_stacks::StackHost;
 
@@ -118,9 +117,6 @@ impl Projects {
             OutlineOrder::KIND => self.accept(caller.with_stack()?, request, stored::outline),
             EnvFileOrder::KIND => self.accept(caller.with_stack()?, request, stored::env_file),
             TemplateOrder::KIND => self.accept(caller.with_stack()?, request, templates::version),
-            TemplateSourceOrder::KIND => {
-                self.accept(caller.with_templates()?, request, templates::read_source)
-            }
             ImportOrder::KIND => self.accept(caller.with_templates()?, request, templates::import),
             _ => Err(RpcError::not_found("unknown request")),
         }
@@ -190,7 +186,7 @@ impl Turns {
         let own = all.iter().filter_map(Weak::upgrade).filter(|turn| turn.0 == user);
         let kinds = Vec::from_iter(own.map(|turn| turn.1).chain([kind]));
 
-        let fetching = [CommitOrder::KIND, TemplateSourceOrder::KIND, ImportOrder::KIND];
+        let fetching = [CommitOrder::KIND, ImportOrder::KIND];
         let fetches = kinds.iter().filter(|kind| fetching.contains(kind)).count();
         if kinds.len() > ORDERS_MAX || fetches > FETCHES_MAX || all.len() >= TOTAL_MAX {
             let message = format!(

@@ -67,8 +67,7 @@ impl TokenVerifier {
     pub(crate) fn keys(&self) -> Result<Arc<TokenKeys>, Status> {
         self.issuer.get().and_then(|issuer| issuer.keys()).ok_or_else(|| {
             Status::service_unavailable(
-                "this manager has no keys for tokens of service accounts yet: after an upgrade, a cluster gets them once all \
-                 managers have run the new version for an hour",
+                "this manager has no keys for service account tokens yet; try again in a moment",
             )
         })
     }

@@ -101,12 +101,6 @@ pub fn is_not_found(error: &anyhow::Error) -> bool {
     response.is_some_and(|response| response.status == StatusCode::NOT_FOUND)
 }
 
-/// Whether the daemon answered 400.
-pub fn is_bad_request(error: &anyhow::Error) -> bool {
-    let response = error.downcast_ref::<ErrorResponse>();
-    response.is_some_and(|response| response.status == StatusCode::BAD_REQUEST)
-}
-
 /// Adds advice to a refusal in the namespace `default`, which a user may not have meant.
 pub fn suggest_namespace(namespace: &str, mut error: anyhow::Error) -> anyhow::Error {
     const ADVICE: &str = "; name your namespace with --namespace";
@@ -162,16 +156,6 @@ pub fn suggest_ssh(global: &Global, error: anyhow::Error) -> anyhow::Error {
         true => ssh_advice(&ClusterChoice::default()),
         false => error,
     }
-}
-
-/// Replaces the error of a manager that accepts a request only on its own socket, as earlier versions
-/// do, by [`ssh_advice`].
-pub(crate) fn explain_old_server(choice: &ClusterChoice, error: anyhow::Error) -> anyhow::Error {
-    // Those versions give this error no reason, and their text can't change any more.
-    if is_not_found(&error) && error.to_string().ends_with(": no such request") {
-        return ssh_advice(choice).context("the cluster is too old to run this command remotely");
-    }
-    error
 }
 
 /// Whether `--run-dir` names another directory than the default.

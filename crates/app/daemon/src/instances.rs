@@ -65,7 +65,7 @@ pub(crate) async fn report_copy(client: ManagerClient, address: IpAddr) {
     send_to_all(&client, InstanceRequest::ReportCopy(address)).await;
 }
 
-/// The other instance may wait at any manager. Those that fail, or are too old, are left out.
+/// The other instance may wait at any manager. Those that fail are left out.
 async fn send_to_all(client: &ManagerClient, request: InstanceRequest) -> Vec<InstanceResponse> {
     let send = |client: ManagerClient| async move {
         tokio::time::timeout(TIMEOUT, client.call(Method::POST, PATH, &request)).await.ok()?.ok()

@@ -70,7 +70,6 @@ pub async fn ask(dialer: &NodeDialer, node: &str) -> Result<NodePaths, String> {
             let report = report.filter(|report| report.paths.len() <= REPORTED_PATHS_MAX);
             Ok(NodePaths { total, ..NodePaths::new(paths, report) })
         }
-        Err(error) if error.status == 404 => Err("its version measures no paths".to_owned()),
         Err(error) => Err(error.message),
     }
 }

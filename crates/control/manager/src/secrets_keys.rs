@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use http::{Method, StatusCode};
+use http::Method;
 use parking_lot::Mutex;
 use pontoon_apiserver::{Objects, SecretsEncryption, SecretsKey};
 use pontoon_cluster::rpc::RpcError;
@@ -176,12 +176,7 @@ impl SecretsKeys {
     /// # Errors
     /// When none answers, or the file cannot be written.
     pub async fn fetch(&self, client: &ManagerClient) -> Result<(), RpcError> {
-        match client.call::<_, Vec<SecretsKey>>(Method::GET, PATH, &()).await {
-            Ok(keys) => self.add(keys),
-            // It runs an older version, in which Secrets are never encrypted.
-            Err(error) if error.status == StatusCode::NOT_FOUND.as_u16() => Ok(()),
-            Err(error) => Err(error),
-        }
+        self.add(client.call::<_, Vec<SecretsKey>>(Method::GET, PATH, &()).await?)
     }
 
     /// Deletes removed keys, and replaces a lost file. Runs until the caller stops it.

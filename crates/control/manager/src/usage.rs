@@ -139,7 +139,7 @@ impl ClusterUsage {
         let record = self.records.borrow().iter().find(|record| record.name == node).cloned();
         let record = record.ok_or_else(|| format!("the cluster has no node {node}"))?;
         self.get(&record, path).await.map_err(|error| match error.status {
-            404 => format!("node {node} has no samples of this, or runs a version without them"),
+            404 => format!("node {node} has no samples of this"),
             _ => error.message,
         })
     }

@@ -253,7 +253,7 @@ pub fn why_unsupported(node: &Node) -> Option<&str> {
     match annotations.and_then(|all| all.get(ANNOTATION_REPLICATION_SUPPORT)).map(String::as_str) {
         Some("true") => None,
         Some(why) => Some(why),
-        None => Some("its version of Pontoon is too old"),
+        None => Some("it hasn't reported whether it can replicate volumes"),
     }
 }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use pontoon_admin_types::data::variant_name;
@@ -208,12 +207,9 @@ impl<'a> DeletedVolumes<'a> {
         (all, warnings)
     }
 
-    /// `None` if the node does not answer. A node of an older version keeps nothing.
+    /// `None` if the node does not answer.
     async fn deleted_on(self, node: &str, request: &DeletedRequest) -> Option<Vec<DeletedVolume>> {
-        match timeout(LIST_TIMEOUT, self.coordinator.call(node, "deleted", request)).await.ok()? {
-            Err(error) if error.status == StatusCode::NOT_FOUND.as_u16() => Some(Vec::new()),
-            answer => answer.ok(),
-        }
+        timeout(LIST_TIMEOUT, self.coordinator.call(node, "deleted", request)).await.ok()?.ok()
     }
 
     /// Like [`Self::find_deleted`], after it has cleared up what interrupted commands have left.

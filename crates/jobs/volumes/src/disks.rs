@@ -1,7 +1,6 @@
 //! Asks the nodes what uses their disks, for `pontoon node df`.
 
 use futures::future::join_all;
-use http::StatusCode;
 use pontoon_admin_types::data::disks::{DiskBreakdown, DiskList, DiskReport};
 use pontoon_cluster::records::no_such_node;
 use pontoon_cluster::rpc::RpcError;
@@ -32,12 +31,6 @@ pub async fn measure_disks(
 
 async fn ask(volumes: &VolumeCoordinator, node: &str) -> DiskReport {
     let disk: Result<DiskBreakdown, RpcError> = volumes.call(node, "disk", &()).await;
-    let error = disk.as_ref().err().map(|error| {
-        if error.status == StatusCode::NOT_FOUND {
-            "it runs an older version".to_owned()
-        } else {
-            error.message.clone()
-        }
-    });
+    let error = disk.as_ref().err().map(|error| error.message.clone());
     DiskReport { name: node.to_owned(), disk: disk.ok(), error }
 }

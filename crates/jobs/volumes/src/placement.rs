@@ -81,7 +81,7 @@ impl<'a> Placement<'a> {
                  {name}@{target}`"
             )
         } else if !records_volumes(&cache, target) {
-            format!("{target} has not reported its volumes; if its version is older, upgrade it")
+            format!("{target} has not reported its volumes yet")
         } else {
             return Ok(());
         };

@@ -5,14 +5,12 @@
 mod needs;
 mod peer;
 
-use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use pontoon_agent_state::{Assignments, ProblemKind, Problems};
-use pontoon_model::paths::PathOffer;
 use pontoon_network::bridges::HostBridge;
 use pontoon_network::{
     BlockedTraffic, DockerUser, Firewall, FirewallWatch, Network, NetworkError, OverlayPeer,
@@ -28,7 +26,7 @@ use crate::external_access::is_excluded;
 use crate::firewalld;
 use crate::network::NodeNetwork;
 use crate::pod_network::PodNetworkError;
-use crate::topology::{peers, pod_range};
+use crate::topology::peers;
 pub use needs::{BuildNetwork, DEFAULT_BRIDGE, FIREWALL_ADVICE, SITE_PORTS, describe_missing};
 pub use peer::firewall_finding;
 
@@ -36,8 +34,6 @@ pub use peer::firewall_finding;
 const FIREWALLD: &str = "inet firewalld";
 /// How often the firewall is checked without a notification: `iptables-legacy` sends none.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// The same while it drops a peer that is not probed.
-const OLD_PEER_INTERVAL: Duration = Duration::from_secs(3);
 /// The shortest interval between two checks, for hosts whose rules change all the time.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay before a failed check is repeated. While a firewall is reloaded, it may drop
@@ -85,18 +81,15 @@ impl FirewallKeeper {
                 // `iptables-legacy` sends no notification.
                 self.network.firewall.changes.send_replace(());
             }
-            let dropped = if was_open { self.dropped_old_peer().await } else { None };
-            // A peer that has just joined is probed a moment later.
-            let interval = if dropped.is_some() { OLD_PEER_INTERVAL } else { CHECK_INTERVAL };
-            report(&self.problems, result, dropped);
+            report(&self.problems, result);
             self.check_site_ports().await;
             tokio::select! {
-                () = sleep(interval) => {}
-                _ = proxy_ports.changed() => sleep_until(checked_at + MIN_INTERVAL).await,
-                () = self.changed(&sample, is_encrypted) => {
-                    sleep_until(checked_at + MIN_INTERVAL).await;
-                }
-            }
+            () = sleep(CHECK_INTERVAL) => {}
+                            _ = proxy_ports.changed() => sleep_until(checked_at + MIN_INTERVAL).await,
+                            () = self.changed(&sample, is_encrypted) => {
+                                sleep_until(checked_at + MIN_INTERVAL).await;
+                            }
+                        }
         }
     }
 
@@ -142,24 +135,6 @@ impl FirewallKeeper {
         held.iter().flatten().copied().filter(|port| SITE_PORTS.contains(port)).collect()
     }
 
-    /// Names a dropped peer that is too old to be probed, so that no report of a path would.
-    async fn dropped_old_peer(&self) -> Option<String> {
-        let assignments = self.assignments.borrow().clone();
-        let old = assignments.nodes.values().filter(|node| PathOffer::of(node).is_none());
-        let ranges: BTreeSet<_> = old.filter_map(|node| pod_range(node)).collect();
-        let mut peers = peers(&assignments, &self.network.config().node_name);
-        peers.retain(|peer| ranges.contains(&peer.subnet));
-
-        for peer in sample_of(peers) {
-            let blocked = self.network.open_firewall(Some(peer)).await.ok()?;
-            if !blocked.is_empty() {
-                let blocked = Vec::from_iter(blocked.iter().map(ToString::to_string));
-                return Some(format!("for the node at {}, {}", peer.underlay, blocked.join("; ")));
-            }
-        }
-        None
-    }
-
     /// Waits until the firewall may have changed, or must be checked for other peers.
     async fn changed(&mut self, checked: &[OverlayPeer], was_encrypted: bool) {
         let Self { network, assignments, .. } = self;
@@ -200,16 +175,12 @@ fn may_be_temporary(result: &Result<Vec<String>, PodNetworkError>, was_open: boo
 }
 
 /// Updates the node's problems with the result of a check: a sentence for each chain that drops
-/// packets, or why the firewall could not be read. A single `dropped` peer leaves the node ready.
-fn report(
-    problems: &Problems,
-    result: Result<Vec<String>, PodNetworkError>,
-    dropped: Option<String>,
-) {
+/// packets, or why the firewall could not be read.
+fn report(problems: &Problems, result: Result<Vec<String>, PodNetworkError>) {
     let check_error = result.as_ref().err().map(|error| {
         format!("cannot check whether the host's firewall drops packets of pods: {error}")
     });
-    problems.set(ProblemKind::FirewallCheck, check_error.or(dropped));
+    problems.set(ProblemKind::FirewallCheck, check_error);
     if let Ok(blocked) = result {
         let problem = || format!("{}; {FIREWALL_ADVICE}", blocked.join("; "));
         problems.set(ProblemKind::Firewall, (!blocked.is_empty()).then(problem));
@@ -378,7 +349,7 @@ mod tests {
         let open = || Ok(Vec::new());
         let problems = Problems::default();
         let report_and_list = |result| {
-            report(&problems, result, None);
+            report(&problems, result);
             problems.all().into_keys().collect::<Vec<_>>()
         };
         assert_eq!(report_and_list(failed()), [ProblemKind::FirewallCheck]);

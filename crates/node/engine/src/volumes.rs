@@ -234,7 +234,6 @@ impl Recorder {
             Some(error) if has_answers && self.backoff.retries() >= FAILURES_TOLERATED => {
                 self.refusal = Some(error);
             }
-            // An older cluster refuses all reports, until its protocol version is raised.
             Some(error) => tracing::debug!(error, "the cluster lacks a record of a volume"),
             None => {
                 self.backoff.reset();

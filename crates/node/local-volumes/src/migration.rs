@@ -30,7 +30,7 @@ pub struct Measurement {
     pub bytes: u64,
     /// What would be copied during the pause.
     pub busy_bytes: u64,
-    /// The size of their copies from earlier migrations. Only 0.5.0 managers read this.
+    /// The size of their copies from earlier migrations. Unused, but managers of 0.6.0 require it.
     pub earlier_bytes: u64,
     /// The bytes that copies may use, including what the node would free for them.
     pub free_bytes: u64,

@@ -76,7 +76,6 @@ async fn ask(dialer: NodeDialer, node: String, path: String) -> Result<Chunks, S
             let chunks = response.into_body().into_data_stream();
             Ok(chunks.map_err(|why| format!("its search ended early ({why}); try again")).boxed())
         }
-        StatusCode::NOT_FOUND => Err("its version keeps no logs; upgrade it".to_owned()),
         StatusCode::TOO_MANY_REQUESTS => Err("it serves too many searches; try again".to_owned()),
         status => Err(format!("it answers {status}")),
     }

@@ -110,7 +110,6 @@ impl RewindRecords {
     }
 
     async fn system(&self) -> Result<Namespace, RpcError> {
-        // Never 404, which tells a node that the manager is too old for the request.
         let system = self.0.get_as(None, NAMESPACE_SYSTEM).await;
         system.map_err(|status| RpcError::unavailable(status.message))
     }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use http::StatusCode;
 use pontoon_admin_types::services::traffic::MissingNode;
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::rpc::RpcError;
@@ -30,18 +29,11 @@ pub(crate) async fn ask_nodes<Q: Serialize, A: DeserializeOwned>(
     while let Some((node, answer)) = answers.next().await {
         match answer {
             Ok(answer) => add(node, answer),
-            Err(error) => missing.push(MissingNode { node: node.clone(), error: explain(error) }),
+            Err(RpcError { message, .. }) => {
+                missing.push(MissingNode { node: node.clone(), error: message })
+            }
         }
     }
     missing.sort_by(|a, b| a.node.cmp(&b.node));
     missing
-}
-
-fn explain(error: RpcError) -> String {
-    match StatusCode::from_u16(error.status) {
-        Ok(StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED) => {
-            "it runs an older version; upgrade it with `pontoon upgrade`".to_owned()
-        }
-        _ => error.message,
-    }
 }

@@ -146,7 +146,7 @@ impl NodeDialer {
     ///
     /// # Errors
     /// The node's error, or that it is unknown or does not answer in time. The status 404 is always
-    /// the node's own answer: its version may not know the path.
+    /// the node's own answer.
     pub async fn get<A: DeserializeOwned>(
         &self,
         node: &str,

@@ -15,8 +15,6 @@ pub(super) enum Answer {
     /// It should be up, but a request has failed for this reason.
     Silent(String),
     Down,
-    /// Its version knows no trials.
-    Old,
 }
 
 impl Default for Answer {
@@ -64,20 +62,17 @@ impl Findings {
         let of_nodes = self.0.iter().filter_map(|(node, answer)| match answer {
             Answer::Report(report) => Some(format!("node {node} {}", report.problem.as_ref()?)),
             Answer::Silent(why) => Some(format!("node {node} cannot try the tunnel: {why}")),
-            Answer::Down | Answer::Old => None,
+            Answer::Down => None,
         });
         let faults = of_nodes.chain(self.faults_of_pairs()).collect();
 
-        let untried = [
-            (self.nodes(|answer| matches!(answer, Answer::Down)), "are down"),
-            (self.nodes(|answer| matches!(answer, Answer::Old)), "run an older version"),
-        ];
-        let warnings = untried.iter().filter(|(nodes, _)| !nodes.is_empty()).map(|(nodes, why)| {
-            format!(
-                "the tunnel was not tried on nodes that {why}: {}; check them with `pontoon doctor`",
-                list(nodes)
-            )
-        });
+        let down = self.nodes(|answer| matches!(answer, Answer::Down));
+        let untried = (!down.is_empty()).then(|| {
+format!(
+                "the tunnel was not tried on nodes that are down: {}; check them with `pontoon doctor`",
+list(&down)
+)
+});
         let is_sample = self.reporters().count() > PEERS_MAX + 1;
         let sample = is_sample.then(|| format!("each node has tried only {PEERS_MAX} others"));
 
@@ -95,7 +90,7 @@ impl Findings {
         });
         TunnelVerdict {
             faults,
-            warnings: warnings.chain(sample).collect(),
+            warnings: untried.into_iter().chain(sample).collect(),
             relayed: relayed.collect(),
         }
     }
@@ -147,7 +142,7 @@ impl Findings {
         let nodes = self.nodes(|answer| match answer {
             Answer::Report(report) => report.problem.is_none(),
             Answer::Silent(_) => true,
-            Answer::Down | Answer::Old => false,
+            Answer::Down => false,
         });
         let stride = (nodes.len() / PEERS_MAX).max(1);
 
@@ -256,13 +251,12 @@ mod tests {
     fn nodes_that_take_no_part_are_named() {
         let mut findings = findings(&[], &FirewallFinding::Admits);
         findings.note("d".into(), Answer::Down);
-        findings.note("e".into(), Answer::Old);
         assert!(findings.have_all_met());
 
         findings.note("f".into(), Answer::Silent("refused".into()));
         let TunnelVerdict { faults, warnings, .. } = findings.verdict(&[]);
         assert_eq!(faults, ["node f cannot try the tunnel: refused"]);
-        assert!(warnings[0].contains("down: d;") && warnings[1].contains("version: e;"));
+        assert!(warnings[0].contains("down: d;"));
     }
 
     #[test]

@@ -88,20 +88,6 @@ fn fill_in(stack: &StackName, order: TemplateOrder) -> Result<StackVersion, Stri
     template.version(stack, &earlier, password).map_err(|why| why.to_string())
 }
 
-/// Reads a source for a client that doesn't know catalogs.
-pub(super) async fn read_source(
-    session: Session,
-    order: TemplateSourceOrder,
-) -> Result<Texts, String> {
-    match read(&session, order).await? {
-        (texts, None) if texts.is_empty() => Err(NOTHING_FOUND.to_owned()),
-        (texts, Some(_)) if texts.is_empty() => {
-            Err("this is a catalog in Dokploy's format; upgrade your CLI to add it".to_owned())
-        }
-        (texts, _) => Ok(texts),
-    }
-}
-
 pub(super) async fn import(session: Session, order: ImportOrder) -> Result<ImportedSource, String> {
     let (texts, catalog) = read(&session, order.source).await?;
     let mut imported = ImportedSource { texts, ..ImportedSource::default() };

@@ -10,12 +10,12 @@ use pontoon_streaming::ByteSocketOffer;
 
 use super::{DaemonClient, error_for_status, request};
 
-pub(crate) const CANNOT_BUILD: &str = "cannot build images because the CLI and daemon versions don't match; \
+const CANNOT_BUILD: &str = "cannot build images because the CLI and daemon versions don't match; \
     upgrade the daemon, or install the matching CLI";
 
 impl DaemonClient {
     /// Opens a stream on which a manager speaks this protocol. It's a WebSocket if a proxy may be
-    /// in between. Otherwise it's a plain upgrade, which every version of the manager accepts.
+    /// in between, and otherwise a plain upgrade.
     pub(crate) async fn upgrade(
         &self,
         path: &str,
@@ -23,35 +23,24 @@ impl DaemonClient {
     ) -> anyhow::Result<BoxedStream> {
         if let Some(remote) = &self.remote
             && remote.may_pass_proxy().await?
-            && let Some(stream) = self.open_websocket(path, protocol).await?
         {
-            return Ok(stream);
+            return self.open_websocket(path, protocol).await;
         }
 
         let response = self.send(upgrade_request(path, protocol)?).await?;
         upgraded(error_for_status(response).await?).await
     }
 
-    /// `None` if the manager is too old for WebSockets.
-    async fn open_websocket(
-        &self,
-        path: &str,
-        protocol: &str,
-    ) -> anyhow::Result<Option<BoxedStream>> {
+    async fn open_websocket(&self, path: &str, protocol: &str) -> anyhow::Result<BoxedStream> {
         let mut request = request(Method::GET, path, full(""))?;
         let offer = ByteSocketOffer::new(request.headers_mut(), protocol)?;
-        let response = self.send(request).await?;
-        if response.status() == StatusCode::BAD_REQUEST {
-            return Ok(None);
-        }
-
-        let response = error_for_status(response).await?;
+        let response = error_for_status(self.send(request).await?).await?;
         ensure!(
             offer.is_accepted(response.headers()),
             "the cluster didn't accept a WebSocket. If it's behind a proxy or CDN, turn on \
              WebSocket support there"
         );
-        Ok(Some(offer.open(upgraded(response).await?).await))
+        Ok(offer.open(upgraded(response).await?).await)
     }
 }
 

@@ -5,7 +5,7 @@ mod progress;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use pontoon_build_wire::{
     BUILDS_PATH, BuildOrder, BuildSummary, DockerLogins, LocalBuild, LocalProject, Mentions,
     ProjectEvent, STREAM_PROTOCOL, order_build, symlink_warning,
@@ -18,10 +18,9 @@ use serde_json::{Value, json};
 
 use self::progress::BuildProgress;
 use crate::cli::{BuildOptions, Global, SecretSource};
-use crate::client::upgrade::CANNOT_BUILD;
+use crate::client::DaemonClient;
 #[cfg(unix)]
 use crate::client::upgrade::{upgrade_request, upgraded};
-use crate::client::{DaemonClient, is_not_found};
 use crate::output;
 
 /// Builds a Dockerfile.
@@ -179,7 +178,7 @@ async fn connect_to_node(global: &Global) -> anyhow::Result<BoxedStream> {
 
 #[cfg(windows)]
 async fn connect_to_node(_: &Global) -> anyhow::Result<BoxedStream> {
-    bail!("this computer is not a node; choose a cluster with `pontoon login`")
+    anyhow::bail!("this computer is not a node; choose a cluster with `pontoon login`")
 }
 
 /// Opens a stream to a manager's builder, for a stack or for none.
@@ -193,8 +192,5 @@ async fn connect_to_manager(
 ) -> anyhow::Result<BoxedStream> {
     cluster.announce();
     let path = format!("{BUILDS_PATH}/{stack}?namespace={namespace}");
-    match cluster.upgrade(&path, STREAM_PROTOCOL).await {
-        Err(error) if is_not_found(&error) => bail!(CANNOT_BUILD),
-        stream => stream,
-    }
+    cluster.upgrade(&path, STREAM_PROTOCOL).await
 }

@@ -15,7 +15,7 @@ use pontoon_units::format_size;
 use serde_json::json;
 
 use crate::cli::{ClusterCommand, Global, NodeCommand, OutputFormat};
-use crate::client::{DaemonClient, explain_not_found, explain_old_server};
+use crate::client::{DaemonClient, explain_not_found};
 use crate::output::{self, TextTable, or_dash};
 
 /// Runs a command on nodes.
@@ -27,8 +27,7 @@ pub(super) async fn run(
     options: ClusterCommand<NodeCommand>,
 ) -> anyhow::Result<()> {
     let client = &DaemonClient::choose(global, &options.cluster).await?;
-    let result = run_with(client, global.output, options.command).await;
-    result.map_err(|error| explain_old_server(&options.cluster, error))
+    run_with(client, global.output, options.command).await
 }
 
 async fn run_with(

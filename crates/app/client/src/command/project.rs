@@ -13,23 +13,14 @@ use serde_json::Value;
 use super::build;
 use crate::client::{DaemonClient, is_not_found, suggest_namespace};
 
-/// The manager does not know a request.
-#[derive(Debug)]
-pub(super) struct ManagerTooOld;
-
-impl std::fmt::Display for ManagerTooOld {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(
-            "the manager is too old for this command; upgrade it with `pontoon upgrade`, or use \
-             the CLI version that matches the manager",
-        )
-    }
-}
-
-impl std::error::Error for ManagerTooOld {}
-
 fn explain(namespace: &str, error: anyhow::Error) -> anyhow::Error {
-    if is_not_found(&error) { ManagerTooOld.into() } else { suggest_namespace(namespace, error) }
+    if is_not_found(&error) {
+        return anyhow::anyhow!(
+            "the manager is too old for this command; upgrade it with `pontoon upgrade`, or use \
+             the CLI version that matches the manager"
+        );
+    }
+    suggest_namespace(namespace, error)
 }
 
 pub(super) fn path(kind: &str, stack: &StackName) -> String {

@@ -10,17 +10,12 @@ use serde_json::json;
 
 use super::backup;
 use crate::cli::{ClusterChoice, Global, OutputFormat};
-use crate::client::{DaemonClient, is_not_found, ssh_advice};
+use crate::client::DaemonClient;
 use crate::output;
 
 pub(super) async fn run(global: &Global, cluster: &ClusterChoice) -> anyhow::Result<()> {
     let (client, output) = (DaemonClient::choose(global, cluster).await?, global.output);
-    let status = match client.get_as::<Status>("/pontoon/v1/status").await {
-        Err(error) if client.is_remote() && is_not_found(&error) => {
-            return Err(ssh_advice(cluster).context("the manager has an older version"));
-        }
-        status => status?,
-    };
+    let status = client.get_as::<Status>("/pontoon/v1/status").await?;
 
     if output == OutputFormat::Json || output == OutputFormat::Yaml {
         return output::print_document(output, status.document());

@@ -24,7 +24,7 @@ use pontoon_stack_types::{Stack, StackVersion};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::project::{self, ManagerTooOld, SharedFiles};
+use super::project::{self, SharedFiles};
 use super::stack::client::{StackClient, new_request};
 use super::stack::grants;
 use super::stack::plan::Deployer;
@@ -202,8 +202,9 @@ async fn add(
     }
 
     client.announce();
+    let order = ImportOrder { name: name.clone(), source: order };
     let ImportedSource { texts, catalog, apps, skipped } =
-        read_source(SharedFiles::new(client, scope), &name, order).await?;
+        SharedFiles::new(client, scope).order(&StackName::default(), &order).await?;
     let known = all(client).await?;
     let files = known.templates.iter().map(|template| (&template.name, &template.source));
     let mut known = files.chain(known.catalog.iter().map(|app| (&app.name, &app.source)));
@@ -237,22 +238,6 @@ async fn add(
     };
     let result = json!({"source": name, "templates": names, "skipped": skipped});
     output::print_result(output, &result, &message)
-}
-
-/// Older managers only read template files.
-async fn read_source(
-    mut files: SharedFiles<'_>,
-    name: &str,
-    source: TemplateSourceOrder,
-) -> anyhow::Result<ImportedSource> {
-    let order = ImportOrder { name: name.to_owned(), source };
-    match files.order(&StackName::default(), &order).await {
-        Err(error) if error.is::<ManagerTooOld>() => {
-            let texts = files.order(&StackName::default(), &order.source).await?;
-            Ok(ImportedSource { texts, ..ImportedSource::default() })
-        }
-        imported => imported,
-    }
 }
 
 #[cfg(test)]

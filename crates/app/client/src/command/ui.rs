@@ -14,8 +14,8 @@ use serde_json::json;
 
 use self::access::Access;
 use crate::cli::{Global, OutputFormat, UiOptions};
+use crate::client::DaemonClient;
 use crate::client::reach::note_private_address;
-use crate::client::{DaemonClient, explain_old_server};
 use crate::output::{self, text};
 
 /// The path of the request for a sign-in link.
@@ -29,8 +29,7 @@ const HOST: &str = "/pontoon/v1/page-host";
 /// When the user isn't an administrator, the managers have no quorum, or none serves the dashboard.
 pub(super) async fn run(global: &Global, options: &UiOptions) -> anyhow::Result<()> {
     let client = &DaemonClient::choose(global, &options.cluster).await?;
-    let result = run_with(client, global.output, options).await;
-    result.map_err(|error| explain_old_server(&options.cluster, error))
+    run_with(client, global.output, options).await
 }
 
 async fn run_with(

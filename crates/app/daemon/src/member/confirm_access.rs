@@ -2,7 +2,7 @@
 //! certificate must not return while a manager still accepts it.
 
 use futures::future::join_all;
-use http::{Method, StatusCode};
+use http::Method;
 use pontoon_cluster::known_nodes::ManagerAddress;
 use pontoon_gossip::{GossipMember, GossipStatus};
 use tokio::time::{sleep, timeout};
@@ -44,16 +44,10 @@ impl ClusterMember {
         }
         let client = self.inner.client.for_manager(manager);
         let confirmed = timeout(TIMEOUT, async {
-            loop {
-                match client.probe(Method::GET, PATH).await {
-                    Ok(()) => return Ok(()),
-                    Err(error) if error.status == StatusCode::NOT_FOUND => {
-                        return Err("runs an older version, which cannot confirm it");
-                    }
-                    Err(_) => sleep(PAUSE).await,
-                }
+            while client.probe(Method::GET, PATH).await.is_err() {
+                sleep(PAUSE).await;
             }
         });
-        confirmed.await.unwrap_or(Err(BEHIND))
+        confirmed.await.map_err(|_| BEHIND)
     }
 }

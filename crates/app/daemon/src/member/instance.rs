@@ -81,7 +81,7 @@ impl ClusterMember {
         match client.call(Method::POST, instances::PATH, &InstanceRequest::Claim(claimant)).await {
             Ok(response) => Ok(claimant.after(&response)),
             Err(error) if error.status >= StatusCode::INTERNAL_SERVER_ERROR.as_u16() => Err(error),
-            // The manager is too old, or the stream will learn that the node was removed.
+            // The stream will learn that the node was removed.
             Err(_) => Ok(claimed),
         }
     }
@@ -94,8 +94,7 @@ impl ClusterMember {
                 self.inner.client.call(Method::POST, instances::PATH, &request).await;
             let Ok(InstanceResponse::Challenge { number, copy }) = response else {
                 answer = 0;
-                let is_old = response.is_err_and(|e| e.status == StatusCode::NOT_FOUND.as_u16());
-                sleep(if is_old { CLAIM_BACKOFF.max() } else { backoff.next_delay() }).await;
+                sleep(backoff.next_delay()).await;
                 continue;
             };
 

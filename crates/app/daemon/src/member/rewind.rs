@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use http::{Method, StatusCode};
+use http::Method;
 use jiff::Timestamp;
 use pontoon_agent_state::Assignments;
 use pontoon_backoff::Schedule;
@@ -88,14 +88,8 @@ impl Task {
         let checked = self.tracker.check(&self.member).await;
         let assignments = Arc::clone(&self.member.inner.assignments.borrow());
         let is_announced = hold(&assignments).is_some();
-        let (stored, is_held) = match checked {
-            Ok(stored) => (Some(stored), self.tracker.is_held()),
-            // Managers before 0.6.0 have no counters.
-            Err(error)
-                if error.status == StatusCode::NOT_FOUND.as_u16() && assignments.complete =>
-            {
-                (None, is_announced)
-            }
+        let stored = match checked {
+            Ok(stored) => stored,
             Err(error) => {
                 if is_announced || self.tracker.is_held() {
                     pontoon_deletions::set(State::Held);
@@ -103,7 +97,7 @@ impl Task {
                 return Err(error);
             }
         };
-        pontoon_deletions::set(match (is_held, self.grace_end) {
+        pontoon_deletions::set(match (self.tracker.is_held(), self.grace_end) {
             (true, _) => State::Held,
             (false, Some(_)) => State::Unchecked,
             (false, None) => State::Allowed,
@@ -112,10 +106,7 @@ impl Task {
         if now >= self.next_advance {
             self.advanced = now;
             self.next_advance = now + IDLE_INTERVAL;
-            if let Some(stored) = stored
-                && let Err(error) =
-                    self.tracker.advance(&self.member, stored, Timestamp::now()).await
-            {
+            if let Err(error) = self.tracker.advance(&self.member, stored, Timestamp::now()).await {
                 tracing::info!(error = error.message, "cannot advance the disk counter");
             }
         }

@@ -5,7 +5,7 @@ use pontoon_manager::usage::REPORT_PATH;
 
 use super::ClusterMember;
 
-/// Reports after each sample. A report that is lost is not repeated, and older managers refuse all.
+/// Reports after each sample. A report that is lost is not repeated.
 pub(super) async fn report(member: ClusterMember) {
     let inner = &member.inner;
     let mut samples = inner.agent.watch_usage();

@@ -16,12 +16,11 @@ use pontoon_http::percent::encode;
 use pontoon_join::host;
 use pontoon_join::trial::addresses::describe_choice;
 use pontoon_local_volumes::RemainingData;
-use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use serde_json::{Value, json};
 
 use super::{firewall, secret};
 use crate::cli::{self, OutputFormat, RoleName};
-use crate::client::{DaemonClient, Whole, is_bad_request};
+use crate::client::{DaemonClient, Whole};
 use crate::output::{self, Stdout, TextTable, or_dash};
 
 /// How long to wait for the daemon's answer; for the stop of pods, in addition to their grace
@@ -46,7 +45,7 @@ pub(super) async fn init(
         service_cidr: options.service_cidr.clone(),
     };
     let spinner = output::spinner("creating the cluster …");
-    let cluster = create_cluster(client, body).await?;
+    let cluster = client.post_as::<NewCluster>("/pontoon/v1/init", &body).await?;
     drop(spinner);
     let message = format!(
         "This node ({node}) is the first manager of a new cluster.\n\n\
@@ -64,23 +63,6 @@ pub(super) async fn init(
         note_other_addresses(&cluster.known).await;
     }
     Ok(())
-}
-
-/// Asks the daemon to create a cluster. Up to 0.6.0, daemons don't choose ranges, and reject a
-/// request without them. The request is then repeated with the default ranges.
-async fn create_cluster(
-    client: &DaemonClient,
-    mut body: InitParameters,
-) -> anyhow::Result<Whole<NewCluster>> {
-    const PATH: &str = "/pontoon/v1/init";
-    let lacks_range = body.cluster_cidr.is_none() || body.service_cidr.is_none();
-    match client.post_as(PATH, &body).await {
-        Err(error) if lacks_range && is_bad_request(&error) => {}
-        result => return result,
-    }
-    body.cluster_cidr.get_or_insert_with(|| CLUSTER_CIDR.to_owned());
-    body.service_cidr.get_or_insert_with(|| SERVICE_CIDR.to_owned());
-    client.post_as(PATH, &body).await
 }
 
 /// Says so if the first manager of this new cluster has taken the default among several addresses.

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::install::installed_directories;
 use super::secret;
 use crate::cli::{self, Global};
-use crate::client::{DaemonClient, is_not_found};
+use crate::client::DaemonClient;
 use crate::output::{self, TextTable, text};
 
 /// The exit code that shells use for Ctrl-C.
@@ -113,8 +113,8 @@ async fn after_recovery(client: &DaemonClient, mut status: Status) -> Status {
     status
 }
 
-/// Asks the daemon to run its self-test. If the server isn't in a cluster, or the daemon is stopped
-/// or too old, runs the test in this process.
+/// Asks the daemon to run its self-test. If the server isn't in a cluster, or the daemon is
+/// stopped, runs the test in this process.
 pub(super) async fn self_test(client: &DaemonClient, data_dir: &Path) -> SelfTest {
     let error = match client.post_as::<SelfTest>("/pontoon/v1/self-test", &json!({})).await {
         Ok(result) => return result.known,
@@ -122,7 +122,7 @@ pub(super) async fn self_test(client: &DaemonClient, data_dir: &Path) -> SelfTes
     };
     let status = client.get_as::<Status>("/pontoon/v1/status").await.unwrap_or_default().known;
     // A test in this process could pass although the member's agent can't start a pod.
-    if status.cluster.is_some() && !is_not_found(&error) {
+    if status.cluster.is_some() {
         let detail = format!("the daemon couldn't run a test pod ({error:#}); check its log");
         return SelfTest { pod: Check::failed(detail), ..SelfTest::default() };
     }

@@ -6,7 +6,7 @@ use pontoon_model::settings::{ALL, DNS_FORWARD, DNS_RECORDS, ENCRYPTION, RELAYS,
 use serde_json::{Map, Value, json};
 
 use crate::cli::{OutputFormat, SettingsCommand};
-use crate::client::{DaemonClient, is_not_found};
+use crate::client::DaemonClient;
 use crate::output::{self, TextTable};
 
 /// The most findings of each kind that a refusal lists.
@@ -81,13 +81,8 @@ fn is_on(setting: Setting, namespace: &Value) -> bool {
 /// Fails with the diagnosis if encryption would cut nodes off from each other.
 async fn try_tunnel(client: &DaemonClient, allows_relays: bool) -> anyhow::Result<()> {
     let spinner = output::spinner("Testing the tunnel between the nodes");
-    let verdict = match client.post_as("/pontoon/v1/tunnel-trial", &json!({})).await {
-        Err(error) if is_not_found(&error) => {
-            let warning = "skipped the tunnel test, because this daemon runs an older version";
-            TunnelVerdict { warnings: vec![warning.to_owned()], ..TunnelVerdict::default() }
-        }
-        verdict => verdict?.known,
-    };
+    let verdict =
+        client.post_as::<TunnelVerdict>("/pontoon/v1/tunnel-trial", &json!({})).await?.known;
     drop(spinner);
 
     let sentences = |all: &[String]| {

@@ -307,12 +307,7 @@ impl<'a> BindRestorer<'a> {
         step: BindStep,
     ) -> Result<BindAnswer, RpcError> {
         let (node, directory) = (&destination.node, destination.directory.clone());
-        match self.coordinator.call(node, "bind", &BindRequest { directory, step }).await {
-            Err(error) if error.status == 404 => Err(RpcError::conflict(format!(
-                "node {node} runs a version that can't restore bind mounts; see `pontoon upgrade`"
-            ))),
-            answer => answer,
-        }
+        self.coordinator.call(node, "bind", &BindRequest { directory, step }).await
     }
 }
 

@@ -60,14 +60,7 @@ pub(super) async fn contact(target: &JoinTarget) -> Result<Contact, Finding> {
         return Err(judge_clock(ahead));
     }
 
-    let answer = answer.map_err(|error| match error.status == StatusCode::FORBIDDEN {
-        true => Finding::new(
-            "cluster",
-            Verdict::Skipped,
-            "the manager answers, but its version cannot check more",
-        ),
-        false => failure(&error),
-    })?;
+    let answer = answer.map_err(|error| failure(&error))?;
     let time = Timestamp::from_millisecond(answer.time_ms).unwrap_or_default();
     let clock = judge_clock(clock::difference(before, time, Timestamp::now()));
     Ok(Contact { manager, answer, clock })

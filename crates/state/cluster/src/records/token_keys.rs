@@ -104,8 +104,7 @@ impl ClusterRecords {
 /// The error before the first key is created.
 fn no_keys() -> RpcError {
     RpcError::conflict(
-        "this cluster issues no tokens of service accounts yet: it does once all managers have run a version that supports \
-         them for an hour (`pontoon node ls -o wide` shows their versions)",
+        "this cluster has no keys for service account tokens yet; try again in a moment",
     )
 }
 

@@ -17,13 +17,11 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use crate::cli::{Consent, OutputFormat};
-use crate::client::{DaemonClient, error_for_status, is_not_found, request, suggest_namespace};
+use crate::client::{DaemonClient, error_for_status, request, suggest_namespace};
 use crate::command::transfer::with_options;
 use crate::{output, terminal};
 
 const LINE_BYTES_MAX: usize = 1 << 20;
-const TOO_OLD: &str =
-    "this cluster is too old for `pontoon db`; run `pontoon upgrade` on one of its managers";
 const MAY_FINISH: &str = "the command may still finish in the cluster, so check `pontoon \
                           operations` and `pontoon db ls` before you try again";
 
@@ -73,11 +71,7 @@ impl DatabaseClient {
         list.map_err(|error| self.explain(error))
     }
 
-    /// A manager that knows these requests never returns 404.
     fn explain(&self, error: anyhow::Error) -> anyhow::Error {
-        if is_not_found(&error) {
-            return anyhow!(TOO_OLD);
-        }
         suggest_namespace(&self.stack.namespace, error)
     }
 

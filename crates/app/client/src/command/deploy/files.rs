@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::settings;
 use crate::cli::DeployOptions;
-use crate::command::project::{self, ManagerTooOld, SharedFiles, confined_scope};
+use crate::command::project::{self, SharedFiles, confined_scope};
 use crate::command::stack::client::StackClient;
 
 pub(super) fn project_of(options: &DeployOptions) -> anyhow::Result<ProjectChoice> {
@@ -70,10 +70,7 @@ pub(super) async fn scan(
     settings.preview = options.preview.is_some().then(Preview::default);
 
     let order = ScanOrder { project: project_of(options)?, settings: json!(settings) };
-    match files.order(stack, &order).await {
-        Err(error) if error.is::<ManagerTooOld>() => Ok(ProjectScan::default()),
-        result => result,
-    }
+    files.order(stack, &order).await
 }
 
 /// Keeps the settings that another user has stored from choosing root's files. A remote cluster

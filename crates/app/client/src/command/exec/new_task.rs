@@ -67,15 +67,8 @@ fn task_path(namespace: &str, name: &str) -> String {
 async fn create(client: &DaemonClient, service: &str, options: &Exec) -> anyhow::Result<String> {
     let (command, stdin, tty) = (options.command.clone(), options.stdin, options.tty);
     let body = json!(OneOffCommand { command, stdin, tty });
-    match client.post(&task_path(&options.namespace, service), &body).await {
-        Err(error) if is_not_found(&error) => {
-            bail!(
-                "this cluster's version of Pontoon doesn't support `exec --new`; upgrade it, or \
-                 leave out --new"
-            )
-        }
-        created => Ok(output::text(&created?["name"])),
-    }
+    let created = client.post(&task_path(&options.namespace, service), &body).await?;
+    Ok(output::text(&created["name"]))
 }
 
 /// Renews the lease until the task is gone. Its output may still be on the way then.

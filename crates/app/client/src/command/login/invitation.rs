@@ -68,7 +68,7 @@ impl<'l> Invitation<'l> {
         let (origin, secret) = parts.context(usage)?;
         ensure!(
             secret.is_ascii() && secret.len() == RANDOM_LENGTH + DIGEST_LENGTH,
-            "the link is incomplete, or the server is too old for `pontoon login LINK`"
+            "the link is incomplete; copy all of it"
         );
         Ok(Self { origin, url: origin.parse().context(usage)?, secret })
     }

@@ -11,9 +11,8 @@ use tokio_tungstenite::tungstenite::Message;
 
 use crate::command::entry::{BLOCK_BYTES, CLOSE, Socket, with_pings};
 
-/// In the first, an empty message ends the pod's direction. Earlier nodes have only the second,
-/// and then end both.
-pub(super) const PROTOCOLS: &str = "v1.portforward.pontoon.io,v4.channel.k8s.io";
+/// Unlike in Kubernetes' protocol, an empty message ends the pod's direction.
+pub(super) const PROTOCOLS: &str = "v1.portforward.pontoon.io";
 const DATA: u8 = 0;
 const ERRORS: u8 = 1;
 /// Each of the two channels begins with the number of its port.

@@ -16,7 +16,7 @@ use super::client::StackClient;
 use super::deploy_change;
 use super::plan::Deployer;
 use crate::cli::{EnvCommand, Global, StackAction};
-use crate::command::project::{ManagerTooOld, SharedFiles};
+use crate::command::project::SharedFiles;
 use crate::output::{self, TextTable};
 
 #[derive(Serialize)]
@@ -168,10 +168,7 @@ async fn note_unused(
     let stack = client.find_whole().await?.with_context(|| client.not_found())?;
     let order =
         UnusedVariablesOrder { version: stack.version().json(), names: names.cloned().collect() };
-    let unused = match SharedFiles::none(client.cluster).order(&client.id(), &order).await {
-        Err(error) if error.is::<ManagerTooOld>() => Vec::new(),
-        unused => unused?,
-    };
+    let unused = SharedFiles::none(client.cluster).order(&client.id(), &order).await?;
 
     for name in order.names.iter().filter(|name| unused.contains(name)) {
         output::note(&format!(

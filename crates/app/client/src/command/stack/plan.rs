@@ -123,10 +123,7 @@ impl<'d> Deployer<'d> {
             return Ok(());
         }
 
-        let plan = plan.context(
-            "can't show a plan: either the stack has never been deployed, or the manager is \
-                 too old to create plans",
-        )?;
+        let plan = plan.context("can't show a plan, because the stack has never been deployed")?;
         plan.warnings.iter().for_each(|text| output::warn_once(text));
         let result = json!({"namespace": namespace, "stack": name, "plan": plan});
         output::print_result(self.output, &result, &describe(name, plan))

@@ -176,7 +176,6 @@ async fn change(
     changes: &PreviewChanges,
 ) -> anyhow::Result<Stack> {
     let written = write(client, patch(present.unwrap_or_default(), changes)?).await?;
-    ensure!(written.spec.previews.is_some(), "the manager is too old; see `pontoon upgrade`");
 
     let _spinner = output::spinner("waiting for the leader");
     let observed = async {

@@ -17,7 +17,7 @@ use super::client::{API, StackClient};
 use super::{plan, sleep};
 use crate::cli::OutputFormat;
 use crate::client::{DaemonClient, suggest_namespace};
-use crate::command::project::{self, ManagerTooOld};
+use crate::command::project::{self};
 use crate::output::{self, TextTable, age, one_line, print_line, text};
 
 fn is_document(output: OutputFormat) -> bool {
@@ -26,13 +26,7 @@ fn is_document(output: OutputFormat) -> bool {
 
 /// The sentences about what is wrong, by namespace and stack.
 async fn problems(cluster: &DaemonClient, stacks: &StackName) -> anyhow::Result<StackProblems> {
-    match project::list(cluster, "problems", stacks).await {
-        Err(error) if error.is::<ManagerTooOld>() => {
-            output::note("warning: the manager is too old to report stack problems");
-            Ok(StackProblems::new())
-        }
-        problems => Ok(serde_json::from_value(problems?)?),
-    }
+    Ok(serde_json::from_value(project::list(cluster, "problems", stacks).await?)?)
 }
 
 /// What a list shows of a stack: no file and no variable.

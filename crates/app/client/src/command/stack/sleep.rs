@@ -81,10 +81,6 @@ pub(super) async fn set(
     );
 
     let stack = wake_with(client, json!({ "sleepAfterSeconds": seconds })).await?;
-    ensure!(
-        stack.spec.sleep_after_seconds == seconds,
-        "the manager is too old to let stacks sleep; see `pontoon upgrade`"
-    );
     if seconds.is_some() && !stack.status.sleep_obstacle.is_empty() {
         let undo = json!({"spec": {"sleepAfterSeconds": before.spec.sleep_after_seconds}});
         client.cluster.merge(&client.path(), &undo).await?;

@@ -24,10 +24,6 @@ pub(super) async fn run(chosen: &ChosenStack, options: ScheduleUpdates) -> anyho
             Ok(())
         };
         stack = change(client, set).await?;
-        ensure!(
-            stack.spec.updates == wanted,
-            "the manager is too old for scheduled updates; see `pontoon upgrade`"
-        );
     }
 
     let name = &chosen.name;
