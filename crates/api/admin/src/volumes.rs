@@ -8,8 +8,8 @@ use http::{Method, Response, request};
 use pontoon_admin_types::data::restores::RestoredVolume;
 use pontoon_admin_types::data::volumes::RemovedVolume;
 use pontoon_cluster::rpc::{self, RpcError};
+use pontoon_data_wire::ClaimName;
 use pontoon_http::{Body, UrlQuery};
-use pontoon_local_volumes::ClaimName;
 use pontoon_volumes::restore::choice::Moment;
 use pontoon_volumes::{
     Archives, BackupReader, BindRestore, BindRestorer, Claims, Cutover, DeletedChoice,

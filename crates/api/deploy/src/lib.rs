@@ -16,6 +16,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pontoon_admin_types::databases::DATABASES_PATH;
 use pontoon_build_wire::BUILDS_PATH;
+use pontoon_builder::Builder;
 use pontoon_databases::DatabaseHost;
 use pontoon_dialect::{ManagerContext, WEBHOOKS_PATH};
 use pontoon_model::one_off::TASKS_PATH;
@@ -31,6 +32,7 @@ pub fn serve(
     guard: &Arc<StackGuard>,
     host: Arc<StackHost>,
     databases: Arc<DatabaseHost>,
+    builder: Builder,
 ) -> BoxFuture<'static, ()> {
     let ManagerContext { kube, objects, view, .. } = manager.clone();
     guard.connect(&kube, &host);
@@ -38,7 +40,7 @@ pub fn serve(
     let builds = Arc::new(builds::RemoteBuilds {
         kube: Arc::clone(&kube),
         view: Arc::clone(&view),
-        builder: host.services.builder().clone(),
+        builder,
         stop: host.stop.clone(),
     });
     let tasks = Arc::new(tasks::OneOffTasks {

@@ -592,7 +592,7 @@ impl ClusterMember {
     /// When something cannot be removed.
     pub(crate) async fn stop_and_remove(&self) -> Result<(), RpcError> {
         self.stop().await;
-        pontoon_local_backups::staging::remove_cache(&self.inner.config.data_dir);
+        pontoon_data_wire::backup::staging::remove_cache(&self.inner.config.data_dir);
         // The node has left, so its copies of the cluster's images are its own now.
         shared::mark_all_as_own(&self.inner.images.store).await;
         self.inner.agent.remove(RemovalScope::Cluster).await.map_err(|e| RpcError::internal(&e))

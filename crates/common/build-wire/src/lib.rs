@@ -5,6 +5,7 @@ mod build;
 mod checkout;
 mod events;
 mod frames;
+mod guest;
 mod lines;
 mod listing;
 mod logins;
@@ -21,6 +22,7 @@ pub use build::{
 pub use checkout::symlink_warning;
 pub use events::{BuildEvent, StepKind, StepOutcome};
 pub use frames::{decode, encode, framed};
+pub use guest::{BuildGuest, CheckImage};
 pub use lines::BuildLines;
 pub use listing::{FileDetails, FileListing, describe_files, list_entries, list_files, list_names};
 pub use logins::{DockerLogins, UserLogin};

@@ -1,5 +1,5 @@
 //! Backups off the cluster, in a repository of restic (decision 42). The crate's README has an
-//! overview, and `pontoon_local_volumes::backup_layout` says what the snapshots hold.
+//! overview, and `pontoon_data_wire::backup_layout` says what the snapshots hold.
 
 mod archive;
 mod clones;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::{StackEvent, StackReporter};
-use pontoon_local_volumes::ClaimName;
+use pontoon_data_wire::ClaimName;
 use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_operations::{OperationRun, StoredOperation};
 use pontoon_stack_types::rollback::snapshots_to_restore;

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_controllers::volumes::pins_of;
-use pontoon_local_volumes::host::{HostChange, HostFacts, HostQuery};
+use pontoon_data_wire::host::{HostChange, HostFacts, HostQuery};
 use pontoon_model::names::ANNOTATION_PINS;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;

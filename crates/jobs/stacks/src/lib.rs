@@ -44,13 +44,16 @@ mod uploads;
 mod version;
 mod volumes;
 
+use pontoon_build_wire::{BuildGuest, BuildSummary};
+use pontoon_http::BoxedStream;
+use pontoon_image::Keychain;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use pontoon_apiserver::Objects;
-use pontoon_builder::Builder;
 use pontoon_distribution::changes::ImageNode;
 use pontoon_manager::view::View;
 use pontoon_model::stack::StackName;
@@ -98,9 +101,22 @@ pub struct StackHost {
     pub stop: CancellationToken,
 }
 
-/// What stacks use of the planes above them.
+/// A build that has failed. Its client has the message.
+#[derive(Debug)]
+pub struct FailedBuild {
+    /// If a registry is busy or down: the least wait before another attempt.
+    pub retry_in: Option<Duration>,
+}
+
+/// What stacks use of the agent, and of the planes above them.
 pub trait HostServices: Send + Sync {
-    fn builder(&self) -> &Builder;
+    /// Runs this node's builder for the client on `stream`, with these registry credentials.
+    fn serve_build(
+        &self,
+        stream: BoxedStream,
+        guest: BuildGuest,
+        logins: Keychain,
+    ) -> BoxFuture<'static, Result<BuildSummary, FailedBuild>>;
 
     /// The end of a task's output, up to this number of lines.
     fn last_output<'a>(&'a self, task: &'a Task, count: u32) -> BoxFuture<'a, Vec<u8>>;

@@ -13,7 +13,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use futures::future::BoxFuture;
-use pontoon_builder::{BuildOrder, BuildSummary, LocalBuild};
+use pontoon_build_wire::{BuildOrder, BuildSummary, LocalBuild};
 use pontoon_compose::{
     BuildSource, ComposeError, DeploymentInputs, ImageBuild, ProjectOptions, ProjectPath,
 };

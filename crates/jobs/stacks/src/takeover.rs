@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use pontoon_compose::{DesiredStack, ProjectPath, StackEvent, StackReporter};
 use pontoon_controllers::volumes::records_named;
-use pontoon_local_volumes::host::HostChange;
+use pontoon_data_wire::host::HostChange;
 use pontoon_model::docker::ComposeSettings;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::pod_state::PodExt;

@@ -12,7 +12,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use pontoon_compose::ProjectPath;
-use pontoon_local_volumes::ClaimName;
+use pontoon_data_wire::ClaimName;
 use pontoon_model::node_state::NodeExt;
 use pontoon_services::mounted::Mounted;
 use pontoon_stack_types::StackVersion;

@@ -10,9 +10,9 @@ use hyper::body::Incoming;
 use pontoon_admin_types::data::restores::UploadedArchive;
 use pontoon_admin_types::data::volumes::VolumeSnapshot;
 use pontoon_cluster::rpc::{RpcError, read_json};
+use pontoon_data_wire::requests::{ArchiveRequest, VolumeData};
+use pontoon_data_wire::{ClaimName, CopyPurpose};
 use pontoon_http::{Body, full, percent};
-use pontoon_local_volumes::requests::{ArchiveRequest, VolumeData};
-use pontoon_local_volumes::{ClaimName, CopyPurpose};
 use pontoon_tree::CopyTotals;
 
 use crate::coordinator::{ReportStep, VolumeCoordinator, new_operation};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures::{FutureExt, StreamExt};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_volumes::loans::{incoming, keep_alive, outgoing};
+use pontoon_data_wire::signing::{incoming, keep_alive, outgoing};
 use pontoon_restic::{Client, Lender, Purpose, Question, Reply, Repository, split_snapshot_id};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;

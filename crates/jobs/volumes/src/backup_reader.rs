@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 
 use pontoon_admin_types::data::restores::{RestoredVolume, SkippedFile};
 use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::ClaimName;
+use pontoon_data_wire::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot, volume_path};
+use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
 use pontoon_distribution::records::ImageRecords;
-use pontoon_local_volumes::ClaimName;
-use pontoon_local_volumes::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot, volume_path};
-use pontoon_local_volumes::download::{BackupFiles, DownloadRequest};
 use pontoon_restic::{Client, Repository};
 
 use self::download::describe_left_out;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_apiserver::{DeleteOptions, Patch, WriteOptions, WrittenPart};
 use pontoon_controllers::volumes::binds::BindRecord;
-use pontoon_local_volumes::host_directory::check_name;
+use pontoon_data_wire::host_directory::check_name;
 use pontoon_model::binds::{NAME_PREFIX, SavedBind};
 use pontoon_model::docker_volumes::claim_names;
 use pontoon_model::mounted_paths::{MountedPath, PathKind, Wish};

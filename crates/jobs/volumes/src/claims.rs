@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pontoon_apiserver::{DeleteOptions, WriteOptions};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_volumes::ClaimName;
+use pontoon_data_wire::ClaimName;
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use pontoon_model::volumes::volume_name;
 use serde_json::{Value, json};

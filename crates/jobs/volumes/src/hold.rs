@@ -15,7 +15,7 @@ use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_apiserver::Objects;
-use pontoon_local_volumes::requests::VolumeData;
+use pontoon_data_wire::requests::VolumeData;
 use pontoon_manager::view::View;
 use pontoon_model::names::{
     ANNOTATION_AWAITS_RESTORE, ANNOTATION_VOLUME_HOLD as ANNOTATION, LABEL_HOSTNAME,

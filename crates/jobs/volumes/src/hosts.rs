@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use futures::{FutureExt, StreamExt, stream};
 use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::host::{HostChange, HostFacts, HostQuery, HostRequest, INSPECT_TIMEOUT};
 use pontoon_http::full;
-use pontoon_local_volumes::host::{HostChange, HostFacts, HostQuery, HostRequest, INSPECT_TIMEOUT};
 
 use crate::coordinator::VolumeCoordinator;
 

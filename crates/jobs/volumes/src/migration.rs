@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use pontoon_admin_types::data::restores::SnapshotCheck;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_volumes::migration::{Measurement, is_earlier};
-use pontoon_local_volumes::requests::{StoredVolumes, VolumeData};
-use pontoon_local_volumes::{ClaimName, CopyPurpose, VolumeCopy};
+use pontoon_data_wire::migration::{Measurement, is_earlier};
+use pontoon_data_wire::requests::{StoredVolumes, VolumeData};
+use pontoon_data_wire::{ClaimName, CopyPurpose, VolumeCopy};
 use pontoon_units::format_size;
 
 pub use self::retention::{

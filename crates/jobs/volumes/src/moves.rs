@@ -5,7 +5,7 @@ pub(crate) mod operation;
 use std::slice::from_ref;
 
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_volumes::requests::{IncomingTree, PlaceRequest, StoredTree};
+use pontoon_data_wire::requests::{IncomingTree, PlaceRequest, StoredTree};
 use pontoon_tree::SourceUser;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::fencing::is_out_of_service;
 use pontoon_controllers::volumes::{pods_using_claim, record_on, records_volumes, why_pods_avoid};
-use pontoon_local_volumes::requests::StoredVolumes;
+use pontoon_data_wire::requests::StoredVolumes;
 use pontoon_model::docker_volumes::{VolumeUse, is_container, is_record_name, recorded_name};
 use pontoon_model::pod_state::PodExt;
 

@@ -3,12 +3,10 @@
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::records_named;
+use pontoon_data_wire::ClaimName;
+use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
+use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName, RecoveryPoint, WalArchive};
 use pontoon_distribution::records::ImageRecords;
-use pontoon_local_volumes::ClaimName;
-use pontoon_local_volumes::download::{BackupFiles, DownloadRequest};
-use pontoon_local_volumes::wal_archive::{
-    ArchiveSnapshot, DatabaseName, RecoveryPoint, WalArchive,
-};
 use pontoon_model::docker_volumes::VolumeLabels;
 use pontoon_restic::Client;
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::{claims_used_by, pods_using_claim};
-use pontoon_local_volumes::{ClaimName, VolumeCopy};
+use pontoon_data_wire::{ClaimName, VolumeCopy};
 use pontoon_model::volumes::volume_name;
 
 use crate::coordinator::location;

@@ -12,10 +12,11 @@ use jiff::Timestamp;
 use pontoon_admin_types::data::variant_name;
 use pontoon_admin_types::data::volumes::{FileTotals, VolumeSnapshot};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_volumes::requests::{
-    FinishRequest, IncomingTree, PauseRequest, RemoveRequest, RetireRequest, StoredTree,
+use pontoon_data_wire::requests::{
+    FinishRequest, IncomingTree, PARTIAL_VOLUME, PauseRequest, RemoveRequest, RetireRequest,
+    StoredTree,
 };
-use pontoon_local_volumes::{ClaimName, CopyPurpose, PARTIAL_VOLUME, VolumeCopy};
+use pontoon_data_wire::{ClaimName, CopyPurpose, VolumeCopy};
 use pontoon_operations::ReportStep;
 use pontoon_tree::{CopyTotals, SourceUser};
 use uuid::Uuid;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_volumes::ClaimName;
-use pontoon_local_volumes::requests::{IncomingTree, StoredTree, TicketRequest, TransferRequest};
+use pontoon_data_wire::ClaimName;
+use pontoon_data_wire::requests::{IncomingTree, StoredTree, TicketRequest, TransferRequest};
 use pontoon_operations::ReportStep;
 use pontoon_tree::{CopyTotals, SourceUser};
 use tokio::time::Instant;

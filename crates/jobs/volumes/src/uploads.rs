@@ -1,11 +1,10 @@
 //! Compares a project with the files in its volume, and discards uploads that aren't needed.
 
 use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::ClaimName;
+use pontoon_data_wire::uploads::{COMPARE_TIMEOUT, CompareRequest, VolumeState, read_large};
 use pontoon_http::full;
-use pontoon_local_volumes::ClaimName;
-use pontoon_local_volumes::uploads::{
-    COMPARE_TIMEOUT, CompareRequest, UploadName, VolumeState, read_large,
-};
+use pontoon_mounts::uploads::UploadName;
 use pontoon_uploads::Manifest;
 
 use crate::coordinator::VolumeCoordinator;

@@ -40,7 +40,7 @@ use pontoon_agent_state::{
 use pontoon_container::{RuntimeEvent, SandboxRuntime, host};
 use pontoon_devices::DeviceManager;
 use pontoon_drbd::Replicas;
-use pontoon_image::ImageStore;
+use pontoon_image::{ImageSource, ImageStore};
 use pontoon_logs::LogArchive;
 use pontoon_metrics::maps::{Counted, counted_channel};
 use pontoon_model::pod_state::{PodExt, PodPhase};
@@ -54,7 +54,7 @@ use tracing::warn;
 
 use crate::aside::container::VerificationLayers;
 use crate::config::AgentConfig;
-use crate::images::{ImageManager, ImageSource, NodeImages};
+use crate::images::{ImageManager, NodeImages};
 use crate::node::facts::Facts;
 use crate::pod::record::PodRecord;
 use crate::pod::state::PodFailure;

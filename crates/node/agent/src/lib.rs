@@ -43,7 +43,6 @@ pub use container::template::TaskPlaceholders;
 pub use docker_root::DockerRoot;
 pub use ended_tasks::{EndedTaskLog, EndedTasks};
 pub use files::{ContainerFiles, FileArchive, FileStat, file_changes, layer_size};
-pub use images::ImageSource;
 pub use kept::ContainerDirectory;
 pub use local::follow_mirror;
 pub use node::facts::{Facts, boot_id};

@@ -25,6 +25,8 @@ pub use download::run_if_download;
 pub use error::{BuildError, BuildResult};
 pub use events::{BuildEvent, Reporter, StepKind, StepOutcome, StepReporter};
 pub use images::{ImageArchive, ImageHost, NewImages};
-pub use pontoon_build_wire::{BuildOrder, BuildSummary, LocalBuild, STREAM_PROTOCOL, order_build};
-pub use request::{BuildClient, BuildLimits, BuildRequest, CheckImage, SECRET_BYTES_MAX};
-pub use stream::{BuildGuest, serve_build, serve_build_with_logins};
+pub use pontoon_build_wire::{
+    BuildGuest, BuildOrder, BuildSummary, LocalBuild, STREAM_PROTOCOL, order_build,
+};
+pub use request::{BuildClient, BuildLimits, BuildRequest, SECRET_BYTES_MAX};
+pub use stream::{serve_build, serve_build_with_logins};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use pontoon_build_wire::CheckImage;
 use pontoon_dockerfile::PlanOptions;
 use pontoon_image::{ImageReference, Keychain};
 use serde_json::{Map, Value};
@@ -55,9 +56,6 @@ pub struct BuildRequest {
     /// The results of other builds, which stand for the images of these names.
     pub inputs: BTreeMap<String, BuiltImage>,
 }
-
-/// Says why a guest may not read the image with this fully qualified name.
-pub type CheckImage = dyn Fn(&ImageReference) -> Result<(), String> + Send + Sync;
 
 /// What a build asks of its client, when it needs it.
 pub trait BuildClient: Send + Sync {

@@ -1,14 +1,14 @@
 //! The builder's side of `pontoon-build/1`, the protocol of `pontoon build`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{SinkExt, StreamExt};
 use pontoon_build_wire::{
-    BuildOrder, BuildSummary, FromBuilder, FromClient, ListedEntry, ListedKind, decode, encode,
-    framed,
+    BuildGuest, BuildOrder, BuildSummary, CheckImage, FromBuilder, FromClient, ListedEntry,
+    ListedKind, decode, encode, framed,
 };
 use pontoon_dockerfile::{NamedContext, PlanOptions};
 use pontoon_http::BoxedStream;
@@ -22,7 +22,7 @@ use crate::built::BuiltImage;
 use crate::context::{BuildContext, ContextEntry, ContextListing};
 use crate::error::{BuildError, BuildResult};
 use crate::events::{Reporter, StepReporter};
-use crate::request::{BuildClient, BuildRequest, CheckImage};
+use crate::request::{BuildClient, BuildRequest};
 
 /// How many messages wait in each direction.
 const QUEUE: usize = 16;
@@ -31,22 +31,6 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
 const GUEST_NETWORKS: [&str; 2] = ["default", "none"];
 /// The digits of an image's ID in its tag: too many to find another image for that tag.
 const TAG_DIGITS: usize = 16;
-
-/// A client that is not root on the node. It shares no cache with others, and its commands get
-/// neither the node's network nor a network of other containers. It reads a pulled image only if
-/// the registry would give it that image.
-pub struct BuildGuest {
-    /// What tells it from other clients.
-    pub scope: String,
-    pub check_names: Box<CheckNames>,
-    /// Gets the name of each image that the build is about to read.
-    pub check_image: Box<CheckImage>,
-    /// See [`BuildRequest::kept_bases`].
-    pub kept_bases: BTreeMap<String, String>,
-}
-
-/// Says why a guest may not give an image the names in an order.
-type CheckNames = dyn Fn(&BuildOrder) -> Result<(), String> + Send + Sync;
 
 /// Serves one build, which ends if the client disconnects.
 pub fn serve_build(

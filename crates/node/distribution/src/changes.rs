@@ -1,8 +1,9 @@
 //! Changes that users make to this node's images, with `pontoon image` or Docker's API. On a
 //! manager, they also change the cluster's list of images, and so take effect on all nodes.
 
+use std::collections::HashSet;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -10,9 +11,8 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use pontoon_agent::Agent;
 use pontoon_cluster::quorum::Quorum;
-use pontoon_cluster::rpc::{RpcError, error_chain};
+use pontoon_cluster::rpc::RpcError;
 use pontoon_http::Body;
 use pontoon_image::{
     Image, ImageError, ImageReference, ImportChanges, Keychain, LayerStack, Origin, Progress,
@@ -38,15 +38,22 @@ pub trait ImageNode: Send + Sync {
 
     fn data_dir(&self) -> &Path;
 
+    /// Reads the layers of its pods from their records, for when it has no agent.
+    fn recorded_layers(&self) -> LayerReader;
+
     /// What it has in its cluster; `None` while it runs in none.
     fn image_member(&self) -> BoxFuture<'_, Option<ImageMember>>;
 }
+
+/// Lists the directories of the layers that containers use, or says why that is unknown.
+pub type LayerReader = Box<dyn Fn() -> Result<HashSet<PathBuf>, String> + Send + Sync>;
 
 /// The parts of a cluster's member that changes use.
 pub struct ImageMember {
     /// The node's images, with its peers.
     pub images: Images,
-    pub agent: Agent,
+    /// Asks the agent.
+    pub layers_in_use: LayerReader,
     /// `None` on a worker.
     pub manager: Option<(Store, Quorum)>,
 }
@@ -292,13 +299,12 @@ fn layers_in_use(
     node: &dyn ImageNode,
     member: Option<ImageMember>,
 ) -> Result<impl Fn(&Path) -> bool + Send + use<>, String> {
-    let data_dir = node.data_dir().to_owned();
-    let layers = move || match &member {
-        Some(member) => member.agent.layers_in_use(),
+    let layers = match member {
+        Some(member) => member.layers_in_use,
         // Pods keep running while the node cannot rejoin its cluster.
-        None => pontoon_agent::recorded_layers(&data_dir),
+        None => node.recorded_layers(),
     };
-    layers().map_err(|error| error_chain(&error))?;
+    layers()?;
 
     // The store calls the filter after it has removed a name. The layers are read again then,
     // because a pod that resolved the name just before has recorded its layers by now. If that

@@ -286,7 +286,7 @@ impl Images {
         records.retain(&used.collect()).await
     }
 
-    /// See [`pontoon_agent::ImageSource::fetch_deployed`].
+    /// See [`pontoon_image::ImageSource::fetch_deployed`].
     pub(crate) async fn fetch_by_record(
         &self,
         namespace: &str,

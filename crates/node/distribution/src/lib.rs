@@ -19,12 +19,11 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
-use pontoon_agent::ImageSource;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_http::{Body, UrlQuery, full};
 use pontoon_image::{
-    BlobInfo, BlobSource, Digest, Image, ImageError, ImageNeeds, ImageReference, ImageStore,
-    Keychain, Origin, Progress, RegistryConfig, builtin,
+    BlobInfo, BlobSource, Digest, Image, ImageError, ImageNeeds, ImageReference, ImageSource,
+    ImageStore, Keychain, Origin, Progress, RegistryConfig, builtin,
 };
 use tokio::sync::RwLock;
 use tokio_util::io::ReaderStream;

@@ -108,7 +108,7 @@ impl Images {
         retention.dropped.lock().await.contains(name)
     }
 
-    /// See [`pontoon_agent::ImageSource::release`].
+    /// See [`pontoon_image::ImageSource::release`].
     pub(crate) async fn release_copy(&self, image: &Image) -> bool {
         let Some(retention) = &self.retention else { return false };
         let name = self.store.fully_qualified(&image.reference);

@@ -17,6 +17,7 @@ mod progress;
 mod registry;
 #[cfg(test)]
 mod samples;
+mod source;
 mod store;
 
 pub use compression::decompress;
@@ -35,6 +36,7 @@ pub use registry::{
     ClusterAuthorities, ClusterTrust, LoginError, PushedImage, RegistryConfig, RegistryMirror,
     RemoteImage, check_login, web_client,
 };
+pub use source::ImageSource;
 pub use store::{
     BlobPin, BuildCache, CacheDirectory, CacheKind, CacheRecord, ImageLayout, ImageStore,
     LayerStack, LayoutArchive, PinnedImage, PushedManifest, Scratch, UnnamedImage,

@@ -2,65 +2,37 @@
 //! place of theirs. Each is created anew from its record, with a new writable layer, and only when
 //! all of its data is there.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
 use futures::FutureExt;
-use pontoon_agent::ImageSource;
 use pontoon_backup_types::moment::short_id;
 use pontoon_cluster::rpc::{RpcError, error_chain};
+use pontoon_data_wire::backup::containers::{ContainersAnswer, ContainersRequest};
+use pontoon_data_wire::backup_layout::{NODE_IMAGES_DIRECTORY, node_path};
 use pontoon_distribution::Images;
 use pontoon_engine::Engine;
 use pontoon_engine::containers::{self, ContainerRecord, DockerRun};
 use pontoon_engine::networks::{BridgeNetwork, DEFAULT_ID, create_bridge};
-use pontoon_image::{Image, ImageReference, Keychain};
+use pontoon_image::{Image, ImageReference, ImageSource, Keychain};
 use pontoon_local_volumes::LocalVolumes;
-use pontoon_local_volumes::backup_layout::{NODE_IMAGES_DIRECTORY, node_path};
 use pontoon_model::mounted_paths::normal_path;
 use pontoon_model::names::{DOCKER_CONTAINERS_DIRECTORY, DOCKER_NETWORKS_DIRECTORY};
 use pontoon_mounts::NamedVolumes;
-use pontoon_restic::{Repository, Restore};
+use pontoon_restic::Restore;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
-use crate::images;
-use crate::staging::Staging;
+use pontoon_data_wire::backup::images;
+use pontoon_data_wire::backup::staging::Staging;
 
-/// The path of the request in the node API.
-pub const PATH: &str = "/restore/containers";
 /// How long a node may take to make a restored directory Docker's volume, and how often that is
 /// checked.
 const VOLUME_TIMEOUT: Duration = Duration::from_secs(60);
 const VOLUME_INTERVAL: Duration = Duration::from_millis(50);
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ContainersRequest {
-    pub repository: Repository,
-    pub snapshot: String,
-    pub former_node: String,
-    /// The short IDs of the containers that are back. A user may have removed some since.
-    pub done: BTreeSet<String>,
-    /// The volumes and binds of the former node that await their data.
-    pub awaited: BTreeSet<String>,
-    /// The volumes whose data is on this node, each with the directory in its record.
-    pub present: BTreeMap<String, String>,
-    pub allow_empty: bool,
-    /// Brings back the images that only the former node had, and nothing else.
-    #[serde(default)]
-    pub only_images: bool,
-}
-
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ContainersAnswer {
-    pub done: Vec<String>,
-    pub notes: Vec<String>,
-    pub problems: Vec<String>,
-}
 
 /// Serves the request to its end, even if the manager disconnects. It can be repeated.
 ///

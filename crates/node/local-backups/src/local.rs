@@ -22,17 +22,20 @@ use hyper::body::Incoming;
 use pontoon_agent::Agent;
 use pontoon_backup_types::FailureKind;
 use pontoon_cluster::rpc::{RpcError, json, lines, read_json};
+use pontoon_data_wire::ReportStep;
+use pontoon_data_wire::backup::requests::{
+    JobError, JobReport, NodeRequest, Outcome, SnapshotJob, for_job,
+};
+use pontoon_data_wire::backup::staging;
 use pontoon_http::Body;
 use pontoon_image::ImageStore;
-use pontoon_local_volumes::{LocalVolumes, ReportStep};
+use pontoon_local_volumes::LocalVolumes;
 use pontoon_restic::{Client, Reason, Repository, Target, clean_cache};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::slots::Slots;
 use self::volumes::Interruptions;
-use crate::requests::{JobError, JobReport, NodeRequest, Outcome, SnapshotJob, for_job};
-use crate::staging;
 
 /// How often the progress of a job is sent. That also tells the manager that the node is alive.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);

@@ -11,6 +11,11 @@ use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::{RpcError, json, lines, read_json};
+use pontoon_data_wire::requests::{
+    ArchiveRequest, ClaimName, FinishRequest, IncomingTree, PlaceRequest, RemoveRequest,
+    RetireRequest, StoredTree, TicketRequest, TransferReport, TransferRequest, VolumeData,
+};
+use pontoon_data_wire::volume_copy::VolumeCopy;
 use pontoon_files::remove_tree;
 use pontoon_http::{Body, UrlQuery, full};
 use pontoon_tree::{
@@ -20,12 +25,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::local::{LocalVolumes, TransferProgress};
-use crate::requests::{
-    ArchiveRequest, ClaimName, FinishRequest, IncomingTree, PlaceRequest, RemoveRequest,
-    RetireRequest, StoredTree, TicketRequest, TransferReport, TransferRequest, VolumeData,
-};
 use crate::stream::{BodyReader, LimitedWriter, Throttle, write_response};
-use crate::volume_copy::VolumeCopy;
 
 /// How often the progress of a copy is reported.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);

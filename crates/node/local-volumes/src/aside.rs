@@ -12,5 +12,3 @@ mod verdict;
 mod verify;
 
 pub(crate) use self::rebuild::Rebuild;
-pub use self::verdict::{Proof, Verdict};
-pub use self::verify::VerifyRequest;

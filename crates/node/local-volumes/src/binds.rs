@@ -5,47 +5,15 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::UsedVolumes;
+use pontoon_data_wire::binds::{BindAnswer, BindRequest, BindStep};
+use pontoon_data_wire::host_directory::HostDirectory;
+use pontoon_data_wire::requests::ClaimName;
 use pontoon_model::docker::docker_name;
 use pontoon_model::mounted_paths::MountedPath;
 use pontoon_model::pod_state::PodExt;
-use serde::{Deserialize, Serialize};
 
-use crate::host_directory::{HostDirectory, Replacement};
+use crate::host_directory::Replacement;
 use crate::local::LocalVolumes;
-use crate::requests::ClaimName;
-
-/// `POST bind`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct BindRequest {
-    pub directory: HostDirectory,
-    pub step: BindStep,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum BindStep {
-    Inspect,
-    /// Puts downloaded files in place.
-    Finish {
-        operation: String,
-        overwrites: bool,
-    },
-    Discard {
-        operation: String,
-    },
-}
-
-/// The directory as it was before the step.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct BindAnswer {
-    pub has_files: bool,
-    /// The uid and the name of each pod that would keep the former files mounted.
-    pub users: Vec<(String, String)>,
-    /// Where these files are now.
-    pub former: Option<PathBuf>,
-}
 
 impl LocalVolumes {
     /// The path from which a bind is saved, as its pods name it. Blocking.

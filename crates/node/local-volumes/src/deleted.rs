@@ -5,37 +5,14 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_mounts::deleted::{DeletedVolume, TakenData};
-use serde::{Deserialize, Serialize};
+use pontoon_data_wire::deleted::{DeletedRequest, LISTED_MAX};
+use pontoon_mounts::deleted::DeletedVolume;
 use serde_json::{Value, json};
 
 use crate::local::LocalVolumes;
 
-/// The most deleted volumes that a node lists: the newest.
-pub const LISTED_MAX: usize = 2_000;
 /// How long an open volume is kept from being erased, if its command never closes it.
 const OPEN_FOR: SignedDuration = SignedDuration::from_hours(24);
-
-/// `POST deleted`. Most requests name the ID of a deleted volume.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum DeletedRequest {
-    /// The volumes come without their claims, which can be large.
-    List {
-        namespace: Option<String>,
-        name: Option<String>,
-    },
-    Get(String),
-    Erase(String),
-    /// Makes one of Docker's volumes of it, with this name.
-    Revive(String, String),
-    /// The response is the new path of the files.
-    Take(String, TakenData),
-    PutBack(String, TakenData),
-    /// Prepares for a copy of the files, and mounts an image.
-    Open(String),
-    Close(String),
-}
 
 impl LocalVolumes {
     pub(crate) async fn serve_deleted(

@@ -12,6 +12,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use pontoon_container::quota;
+use pontoon_data_wire::requests::{
+    ClaimName, IncomingTree, PARTIAL_VOLUME, StoredTree, VolumeData,
+};
 use pontoon_files::{remove_tree, spare};
 use pontoon_image::headroom::{SpaceGoal, Urgency};
 use pontoon_model::docker_volumes::is_record_name;
@@ -23,13 +26,10 @@ use pontoon_tree::{BasisTree, FileTree};
 use rustix::fs::{StatVfs, statvfs, syncfs};
 use uuid::Uuid;
 
-use crate::requests::{ClaimName, IncomingTree, StoredTree, VolumeData};
-use crate::volume_copy::{CopyPurpose, VolumeCopy};
+use pontoon_data_wire::volume_copy::{CopyPurpose, VolumeCopy};
 
 /// The description of a copy.
 const DESCRIPTION: &str = "copy.json";
-/// The incoming data of a volume. It is beside the copies, and is removed like one.
-pub const PARTIAL_VOLUME: &str = "volume.partial";
 /// The extension of copies that are to be deleted. The names of other copies have no extension.
 const REMOVED: &str = "removed";
 /// How long an interrupted copy is kept, to be continued.

@@ -10,54 +10,22 @@ use std::time::Duration;
 use futures::FutureExt;
 use http::Response;
 use pontoon_cluster::rpc::{RpcError, lines};
+use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
+use pontoon_data_wire::host_directory::HostDirectory;
+use pontoon_data_wire::requests::{ClaimName, IncomingTree, TransferReport};
 use pontoon_http::Body;
-use pontoon_restic::{Client, Progress, Reason, Repository, Restore};
+use pontoon_restic::{Client, Progress, Reason, Restore};
 use pontoon_tree::CopyTotals;
 use pontoon_units::format_progress;
-use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
 use crate::aside::Rebuild;
-use crate::host_directory::HostDirectory;
 use crate::local::LocalVolumes;
-use crate::requests::{ClaimName, IncomingTree, TransferReport};
-use crate::wal_archive::RecoveryPoint;
 
 /// How often the progress is reported, and the free space checked.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a failed download's files are removed. Its process can write for some seconds more.
 const DISCARD_ATTEMPTS: usize = 7;
-
-/// `POST download`: fills an incoming tree. The response is a stream of [`TransferReport`]s.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct DownloadRequest {
-    pub claim: ClaimName,
-    pub operation: String,
-    pub files: BackupFiles,
-    /// The tree is beside this directory of the host, instead of in the data directory.
-    pub host: Option<HostDirectory>,
-}
-
-/// What the tree gets.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum BackupFiles {
-    Saved {
-        repository: Box<Repository>,
-        snapshot: String,
-        path: String,
-        /// An older node ignores this, and fails on damage.
-        #[serde(default)]
-        skips_damaged: bool,
-    },
-    /// What a verification container makes of the dump of the claim `saved`.
-    Dump { repository: Box<Repository>, snapshot: String, saved: ClaimName },
-    /// A PostgreSQL data directory, recovered from its WAL archive.
-    Recovered { repository: Box<Repository>, point: Box<RecoveryPoint> },
-    /// Nothing: the tree is a directory with this mode.
-    Empty { mode: u32 },
-}
 
 impl LocalVolumes {
     /// Fills an incoming tree, and streams the progress. The work ends when the client disconnects.

@@ -5,75 +5,17 @@ mod engines;
 mod import;
 mod paths;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, UdpSocket};
+use std::net::UdpSocket;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::Response;
 use pontoon_cluster::rpc::{RpcError, json};
+use pontoon_data_wire::host::{HostChange, HostFacts, HostQuery, HostRequest, INSPECT_TIMEOUT};
 use pontoon_http::Body;
-use pontoon_model::stack::{OriginalContainer, OriginalMount};
-use serde::{Deserialize, Serialize};
 
 use self::engines::Engines;
-pub use self::engines::HostNetwork;
-pub use self::import::{ImportedPath, LABEL_IMPORT, VolumeImport};
-pub use self::paths::HostPath;
 use crate::local::LocalVolumes;
-
-pub const INSPECT_TIMEOUT: Duration = Duration::from_secs(15);
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct HostQuery {
-    pub paths: BTreeSet<String>,
-    pub addresses: BTreeSet<IpAddr>,
-    pub networks: BTreeSet<String>,
-    /// Asks for the containers of this Compose project, and for those that mount one of the
-    /// `paths` or `volumes`.
-    pub project: Option<String>,
-    pub volumes: BTreeSet<String>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct HostFacts {
-    pub paths: BTreeMap<String, HostPath>,
-    pub addresses: BTreeSet<IpAddr>,
-    pub networks: Vec<HostNetwork>,
-    pub containers: Vec<OriginalContainer>,
-    /// The volumes of dockerd.
-    pub volumes: Vec<OriginalMount>,
-    /// Why the containers, networks and volumes may be incomplete.
-    pub engine_error: Option<String>,
-}
-
-/// Each can be repeated.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum HostChange {
-    CreateDirectory(String),
-    /// Removes a bridge network of Pontoon's engine that has no containers.
-    RemoveNetwork(String),
-    /// Removes a named volume of Pontoon's engine that no container uses.
-    RemoveVolume(String),
-    /// Turns off a container's restart policy, and stops it.
-    Stop(OriginalContainer),
-    /// Undoes [`Self::Stop`].
-    Revive(OriginalContainer),
-    Import(VolumeImport),
-    /// Deletes the volumes that the imports with this ID have created.
-    UndoImports(String),
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum HostRequest {
-    Inspect(HostQuery),
-    Change(HostChange),
-}
 
 impl LocalVolumes {
     pub(crate) async fn serve_host(
@@ -92,10 +34,8 @@ impl LocalVolumes {
             HostChange::RemoveVolume(name) => engines.remove_volume(&name).await.map_err(explain),
             HostChange::Stop(container) => engines.stop(&container).await.map_err(explain),
             HostChange::Revive(container) => engines.revive(&container).await.map_err(explain),
-            HostChange::Import(import) => self.block(move |node| import.run(node)).await,
-            HostChange::UndoImports(id) => {
-                self.block(move |node| VolumeImport::undo(&id, node)).await
-            }
+            HostChange::Import(wanted) => self.block(move |node| import::run(&wanted, node)).await,
+            HostChange::UndoImports(id) => self.block(move |node| import::undo(&id, node)).await,
         }?;
         Ok(json(&()))
     }

@@ -1,34 +1,27 @@
 //! What a node does with the data of volumes when a manager asks: it copies trees from other nodes,
 //! keeps snapshots, downloads and tests backups, and pauses the pods that write to a volume.
 //!
-//! [`LocalVolumes`] handles the requests. Managers send them from `pontoon_volumes`.
+//! [`LocalVolumes`] handles the requests in `pontoon_data_wire`. Managers
+//! send them from `pontoon_volumes`.
 
 mod api;
 mod aside;
-pub mod backup_layout;
-pub mod binds;
-pub mod deleted;
+mod binds;
+mod deleted;
 mod directories;
 mod disk;
-pub mod download;
+mod download;
 pub mod hook_command;
-pub mod host;
-pub mod host_directory;
-pub mod loans;
+mod host;
+mod host_directory;
+mod loans;
 mod local;
-pub mod migration;
+mod migration;
 mod remaining;
 mod remote;
-pub mod requests;
 mod stream;
-pub mod uploads;
-pub mod volume_copy;
-pub mod volume_files;
-pub mod wal_archive;
+mod uploads;
+mod volume_files;
 
-pub use aside::{Proof, Verdict, VerifyRequest};
-pub use directories::PARTIAL_VOLUME;
 pub use local::LocalVolumes;
 pub use remaining::RemainingData;
-pub use requests::{ClaimName, PREFIX, ReportStep};
-pub use volume_copy::{CopyPurpose, VolumeCopy};

@@ -13,6 +13,12 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use pontoon_agent::{Agent, PausedPods};
 use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::requests::{
+    ClaimName, IncomingTree, PauseRequest, RemoveRequest, StoredTree, StoredVolumes, TicketRequest,
+    TransferRequest, VolumeData,
+};
+use pontoon_data_wire::uploads::UploadSpool;
+use pontoon_data_wire::volume_copy::VolumeCopy;
 use pontoon_distribution::Peers;
 use pontoon_image::headroom::Urgency;
 use pontoon_metrics::maps::Counted;
@@ -32,13 +38,8 @@ use uuid::Uuid;
 
 use crate::directories::TreeDirectories;
 use crate::remote::RemoteSource;
-use crate::requests::{
-    ClaimName, IncomingTree, PauseRequest, RemoveRequest, StoredTree, StoredVolumes, TicketRequest,
-    TransferRequest, VolumeData,
-};
 use crate::stream::Throttle;
-use crate::uploads::{Downloads, UploadSpool};
-use crate::volume_copy::VolumeCopy;
+use crate::uploads::Downloads;
 
 /// How long a ticket is valid after its last use.
 const TICKET_LIFETIME: Duration = Duration::from_secs(60 * 60);

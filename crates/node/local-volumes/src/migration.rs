@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use pontoon_data_wire::migration::{Measurement, is_earlier};
+use pontoon_data_wire::requests::{ClaimName, StoredTree, VolumeData};
+use pontoon_data_wire::volume_copy::CopyPurpose;
 use pontoon_image::headroom::Urgency;
 use pontoon_mounts::disk_usage::DiskUsage;
-use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use crate::local::LocalVolumes;
-use crate::requests::{ClaimName, StoredTree, VolumeData};
-use crate::volume_copy::{CopyPurpose, VolumeCopy};
 
 /// A file that has changed within this time is expected to change during the copy, too. All of it
 /// is then read during the pause.
@@ -22,21 +22,6 @@ const RECENT: SignedDuration = SignedDuration::from_secs(60);
 const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 /// The types of XFS and Btrfs, where a file is cloned in an instant.
 const CLONING_FILE_SYSTEMS: [i128; 2] = [0x5846_5342, 0x9123_683e];
-
-/// The response to `POST measure`, which names volumes of a node.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Measurement {
-    pub bytes: u64,
-    /// What would be copied during the pause.
-    pub busy_bytes: u64,
-    /// The size of their copies from earlier migrations. Unused, but managers of 0.6.0 require it.
-    pub earlier_bytes: u64,
-    /// The bytes that copies may use, including what the node would free for them.
-    pub free_bytes: u64,
-    /// What deleted volumes would add to that for a restore.
-    pub deleted_bytes: u64,
-}
 
 impl LocalVolumes {
     /// Blocking.
@@ -100,10 +85,4 @@ impl LocalVolumes {
         }
         Ok(())
     }
-}
-
-/// Whether `copy` is a pre-migration snapshot of this volume.
-#[must_use]
-pub fn is_earlier(copy: &VolumeCopy, data: &VolumeData) -> bool {
-    copy.purpose == CopyPurpose::Migration && copy.volume.as_ref() == Some(&data.volume)
 }

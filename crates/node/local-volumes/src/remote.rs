@@ -6,12 +6,12 @@ use std::time::Duration;
 use http::{Request, header};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::{RpcError, read_json};
+use pontoon_data_wire::requests::PREFIX;
 use pontoon_distribution::Peers;
 use pontoon_http::{client, full};
 use pontoon_tree::{BlockDigest, FileRange, ItemReader, TreeItems, TreeSource, decode, encode};
 use tokio::runtime::Handle;
 
-use crate::requests::PREFIX;
 use crate::stream::BodyReader;
 
 /// How long the other node may take before it answers. It may have to hash 256 MiB first.

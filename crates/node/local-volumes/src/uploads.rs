@@ -4,66 +4,24 @@
 //! [spool](UploadSpool).
 //! The task that needs it downloads it from there, and then the manager deletes it.
 
-mod spool;
-
 use std::io::{self, BufRead, BufReader};
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::Response;
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::{RpcError, json, read_json};
+use pontoon_data_wire::requests::StoredTree;
+use pontoon_data_wire::uploads::UploadSpool;
+use pontoon_data_wire::uploads::{CompareRequest, VolumeState, read_large};
 use pontoon_distribution::Peers;
 use pontoon_http::Body;
-use pontoon_http::client::read_body_within;
+use pontoon_mounts::uploads::UploadName;
 use pontoon_mounts::uploads::{ProjectDirectory, UploadSource};
-pub use pontoon_mounts::uploads::{UploadName, UploadStatus};
-use pontoon_uploads::{Comparison, Manifest};
-use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
-pub use self::spool::{PartialUpload, UploadSpool};
 use crate::local::LocalVolumes;
 use crate::remote::RemoteSource;
-use crate::requests::{StoredTree, VolumeData};
 use crate::stream::write_response;
-
-/// A node may have to hash large files for a comparison.
-pub const COMPARE_TIMEOUT: Duration = Duration::from_mins(15);
-
-/// `POST compare-upload`. The response is a [`VolumeState`].
-#[derive(Serialize, Deserialize)]
-pub struct CompareRequest {
-    pub data: VolumeData,
-    pub top: String,
-    pub project: Option<Manifest>,
-    pub overwrite: Vec<String>,
-    #[serde(default)]
-    pub is_read_only: bool,
-}
-
-/// What a volume has, and how a project differs from it.
-#[derive(Default, Serialize, Deserialize)]
-pub struct VolumeState {
-    pub status: UploadStatus,
-    pub baseline: Manifest,
-    pub comparison: Comparison,
-    /// The disk space that an upload may use on the volume's node.
-    pub free_bytes: Option<u64>,
-}
-
-/// Reads a JSON body that contains manifests.
-///
-/// # Errors
-/// If the body is too large, too slow or invalid.
-pub async fn read_large<T: serde::de::DeserializeOwned + Send + 'static>(
-    body: Incoming,
-) -> Result<T, RpcError> {
-    let bytes = read_body_within(body, 3 * Manifest::BYTES_MAX, COMPARE_TIMEOUT).await;
-    let bytes = bytes.map_err(|error| RpcError::internal(&error))?;
-    let parsed = tokio::task::spawn_blocking(move || serde_json::from_slice(&bytes)).await;
-    parsed.map_err(|error| RpcError::internal(&error))?.map_err(|error| RpcError::internal(&error))
-}
 
 impl LocalVolumes {
     pub(crate) async fn serve_comparison(

@@ -7,12 +7,12 @@ use std::time::Duration;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::{RpcError, read_json};
-use pontoon_http::{Body, full};
-use pontoon_local_volumes::requests::{
+use pontoon_data_wire::requests::{
     FinishRequest, PauseRequest, PlaceRequest, RemoveRequest, RetireRequest, StoredTree,
     StoredVolumes, TicketRequest, TransferReport, TransferRequest, VolumeData,
 };
-use pontoon_local_volumes::{PREFIX, VolumeCopy};
+use pontoon_data_wire::{PREFIX, VolumeCopy};
+use pontoon_http::{Body, full};
 use pontoon_tree::{CopyTotals, SourceUser};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -1,5 +1,6 @@
 //! A manager, made of the production code: its view, the controllers, the scheduler and the jobs.
 
+use std::collections::HashSet;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -8,13 +9,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use pontoon_apiserver::{Objects, ServiceRanges};
-use pontoon_builder::Builder;
+use pontoon_build_wire::{BuildGuest, BuildSummary};
 use pontoon_cache::ClusterSettings;
 use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_distribution::Images;
-use pontoon_distribution::changes::{ImageMember, ImageNode};
-use pontoon_image::{ImageStore, RegistryConfig};
+use pontoon_distribution::changes::{ImageMember, ImageNode, LayerReader};
+use pontoon_http::BoxedStream;
+use pontoon_image::{ImageStore, Keychain, RegistryConfig};
 use pontoon_manager::events::Recorder;
 use pontoon_manager::leader::Leader;
 use pontoon_manager::report::ReportHandler;
@@ -23,7 +25,9 @@ use pontoon_manager::view::View;
 use pontoon_model::stack::StackName;
 use pontoon_operations::lead;
 use pontoon_services::tasks::Task;
-use pontoon_stacks::{HostServices, ImageNames, ServedRequest, StackHost, StackReader, StackWrite};
+use pontoon_stacks::{
+    FailedBuild, HostServices, ImageNames, ServedRequest, StackHost, StackReader, StackWrite,
+};
 use pontoon_volumes::{VolumeCoordinator, VolumeMove, VolumeRestore, run_schedules};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -129,13 +133,22 @@ impl ImageNode for NoEngine {
         Path::new(".")
     }
 
+    fn recorded_layers(&self) -> LayerReader {
+        Box::new(|| Ok(HashSet::new()))
+    }
+
     fn image_member(&self) -> BoxFuture<'_, Option<ImageMember>> {
         async { None }.boxed()
     }
 }
 
 impl HostServices for NoEngine {
-    fn builder(&self) -> &Builder {
+    fn serve_build(
+        &self,
+        _stream: BoxedStream,
+        _guest: BuildGuest,
+        _logins: Keychain,
+    ) -> BoxFuture<'static, Result<BuildSummary, FailedBuild>> {
         unreachable!("the simulated stack has no build")
     }
 

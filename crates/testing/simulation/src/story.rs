@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_apiserver::Objects;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_volumes::ClaimName;
+use pontoon_data_wire::ClaimName;
 use pontoon_model::names::PROVISIONER_LOCAL;
 use pontoon_model::stack::DeploymentPhase;
 use pontoon_model::volumes::hold;

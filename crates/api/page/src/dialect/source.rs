@@ -4,8 +4,8 @@ use futures::future::BoxFuture;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::records::{ClusterRecords, NodeRecord};
+use pontoon_data_wire::CopyPurpose;
 use pontoon_dialect::{DialectContext, ManagerContext};
-use pontoon_local_volumes::CopyPurpose;
 use pontoon_model::rehearsal::Rehearsal;
 use pontoon_volumes::{Snapshots, VolumeCoordinator};
 

@@ -98,6 +98,7 @@ impl ClusterMember {
             &own.stack_guard,
             Arc::clone(&host),
             Arc::clone(&databases),
+            server.builder().clone(),
         ));
         self.start_leader_jobs(host, databases);
     }

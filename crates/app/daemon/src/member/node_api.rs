@@ -15,11 +15,12 @@ use pontoon_cluster::listen::{self, AnonymousLimits};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, allow_stalled_reader};
 use pontoon_cluster::{clock, readiness};
+use pontoon_data_wire::backup::containers;
 use pontoon_distribution::Images;
 use pontoon_distribution::deployed::COPY_PATH;
 use pontoon_http::Body;
 use pontoon_join::trial::member as join_trial;
-use pontoon_local_backups::{LocalBackups, containers};
+use pontoon_local_backups::LocalBackups;
 use pontoon_local_volumes::LocalVolumes;
 use pontoon_manager::path_survey;
 use pontoon_model::node_paths::NodePaths;
@@ -104,7 +105,7 @@ async fn handle(
             false => forbidden("this node does not know that node"),
         };
     }
-    let volumes_path = path.strip_prefix(pontoon_local_volumes::PREFIX);
+    let volumes_path = path.strip_prefix(pontoon_data_wire::PREFIX);
     // For nodes with a ticket from a manager.
     if let Some(tree) = volumes_path.and_then(|path| path.strip_prefix("tree/")) {
         return match member.is_known_node(peer) {
@@ -122,7 +123,7 @@ async fn handle(
     if let Some(path) = volumes_path {
         return served.volumes.handle(path, request).await;
     }
-    if let Some(path) = path.strip_prefix(pontoon_local_backups::PREFIX) {
+    if let Some(path) = path.strip_prefix(pontoon_data_wire::backup::requests::PREFIX) {
         return served.backups.handle(path, request).await;
     }
     if path.starts_with(pontoon_traffic::PREFIX) {

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use pontoon_api_docker::DockerServer;
 use pontoon_apiserver::Objects;
 use pontoon_audit::{AuditedClient, FinishedRequest};
+use pontoon_builder::{BuildGuest, BuildSummary, serve_build_with_logins};
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::client::ManagerClient;
@@ -15,12 +16,15 @@ use pontoon_config::DaemonConfig;
 use pontoon_deploy::StackGuard;
 use pontoon_distribution::records::ImageRecords;
 use pontoon_distribution::retention::{ImageRetention, NEEDS_PATH, NeedsSource};
-use pontoon_image::ImageNeeds;
+use pontoon_http::BoxedStream;
+use pontoon_image::{ImageNeeds, Keychain};
 use pontoon_manager::view::View;
 use pontoon_model::stack::StackName;
 use pontoon_services::ClusterAccess;
 use pontoon_services::tasks::Task;
-use pontoon_stacks::{HostServices, ImageNames, ServedRequest, StackReader, StackWrite};
+use pontoon_stacks::{
+    FailedBuild, HostServices, ImageNames, ServedRequest, StackReader, StackWrite,
+};
 
 use super::manager::Manager;
 use super::traffic_source;
@@ -77,8 +81,15 @@ pub(super) struct StackServices {
 }
 
 impl HostServices for StackServices {
-    fn builder(&self) -> &pontoon_builder::Builder {
-        self.server.builder()
+    fn serve_build(
+        &self,
+        stream: BoxedStream,
+        guest: BuildGuest,
+        logins: Keychain,
+    ) -> BoxFuture<'static, Result<BuildSummary, FailedBuild>> {
+        let builder = self.server.builder().clone();
+        let serving = serve_build_with_logins(builder, stream, Some(guest), logins);
+        Box::pin(async { serving.await.map_err(|error| FailedBuild { retry_in: error.retry_in }) })
     }
 
     fn last_output<'a>(&'a self, task: &'a Task, count: u32) -> BoxFuture<'a, Vec<u8>> {

@@ -13,10 +13,10 @@ use pontoon_admin_types::data::backups::{
 use pontoon_admin_types::data::variant_name;
 use pontoon_backup_types::{BackupSettings, JOB_CHECK, JOB_IMAGES};
 use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::backup::requests::{JobError, Outcome, client};
+use pontoon_data_wire::backup_layout::{SavedVolume, TaggedSnapshot};
 use pontoon_diagnosis::backup::{is_restoring, jobs};
 use pontoon_docker_types::names::object_name;
-use pontoon_local_backups::requests::{JobError, Outcome, client};
-use pontoon_local_volumes::backup_layout::{SavedVolume, TaggedSnapshot};
 use pontoon_model::mounted_paths::normal_path;
 use pontoon_restic::split_snapshot_id;
 use pontoon_volumes::ReportStep;

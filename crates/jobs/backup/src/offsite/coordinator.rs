@@ -11,9 +11,9 @@ use pontoon_cluster::dialer::Reader;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::lines::JsonLines;
 use pontoon_cluster::rpc::{RpcError, read_json};
+use pontoon_data_wire::backup::requests::{JobError, JobReport, NodeRequest, Outcome, PREFIX};
 use pontoon_distribution::Images;
 use pontoon_http::full;
-use pontoon_local_backups::requests::{JobError, JobReport, NodeRequest, Outcome, PREFIX};
 use pontoon_manager::events::Recorder;
 use pontoon_volumes::{ReportStep, VolumeCoordinator};
 

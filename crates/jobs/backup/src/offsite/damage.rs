@@ -10,10 +10,10 @@ use jiff::{SignedDuration, Timestamp};
 use pontoon_admin_types::data::backups::Checked;
 use pontoon_backup_types::{FailureKind, JOB_IMAGES, JobRecord};
 use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::backup::requests::{JobError, client};
+use pontoon_data_wire::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot};
+use pontoon_data_wire::wal_archive::ArchiveSnapshot;
 use pontoon_diagnosis::backup::jobs;
-use pontoon_local_backups::requests::{JobError, client};
-use pontoon_local_volumes::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot};
-use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
 use pontoon_restic::{Client, DamagedSnapshot, Error, Subset, split_snapshot_id};
 use pontoon_volumes::backup_access::{DAMAGE_NAME, read_repository};
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use pontoon_data_wire::backup::images::require_none_missing;
+use pontoon_data_wire::backup::requests::{JobError, Outcome, SnapshotJob};
+use pontoon_data_wire::backup_layout::{BackupKind, IMAGES_PATH, TaggedSnapshot};
 use pontoon_distribution::Images;
 use pontoon_distribution::records::SharedImage;
 use pontoon_image::{BlobInfo, Digest, ImageLayout, ImageReference, PinnedImage};
-use pontoon_local_backups::images::require_none_missing;
-use pontoon_local_backups::requests::{JobError, Outcome, SnapshotJob};
-use pontoon_local_volumes::backup_layout::{BackupKind, IMAGES_PATH, TaggedSnapshot};
 use pontoon_restic::{Backup, Client, Source};
 
 use super::coordinator::BackupCoordinator;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use pontoon_backup_types::{BackupSettings, FailureKind, Isolation};
-use pontoon_local_backups::requests::{JobError, Need, NodeRequest, Outcome, client};
-use pontoon_local_volumes::backup_layout::{BackupTags, SavedVolume};
+use pontoon_data_wire::backup::requests::{JobError, Need, NodeRequest, Outcome, client};
+use pontoon_data_wire::backup_layout::{BackupTags, SavedVolume};
 use pontoon_restic::{Nested, Purpose, Repository};
 use pontoon_volumes::backup_loans::Loan;
 use pontoon_volumes::{Loans, ReportStep};

@@ -9,7 +9,7 @@ use pontoon_admin_types::data::backups::Pruned;
 use pontoon_apiserver::ListOptions;
 use pontoon_backup_types::FailureKind;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_backups::requests::{JobError, client};
+use pontoon_data_wire::backup::requests::{JobError, client};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_restic::{Client, Reason};
 use pontoon_store::Read;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pontoon_admin_types::data::backups::{self, PasswordResult};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_backups::requests::{JobError, client};
+use pontoon_data_wire::backup::requests::{JobError, client};
 use pontoon_restic::{Repository, Secret};
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{

@@ -14,8 +14,8 @@ use pontoon_backup_types::{
     JOB_VERIFY, JobRecord, RestoreRecord,
 };
 use pontoon_cache::Cache;
+use pontoon_data_wire::backup::requests::JOBS_PER_NODE;
 use pontoon_diagnosis::backup::jobs;
-use pontoon_local_backups::requests::JOBS_PER_NODE;
 use pontoon_model::node_state::NodeExt;
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
 

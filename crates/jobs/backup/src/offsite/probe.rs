@@ -10,7 +10,7 @@ use futures::StreamExt;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::records::new_id;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_backups::requests::{JobError, NodeRequest};
+use pontoon_data_wire::backup::requests::{JobError, NodeRequest};
 use pontoon_restic::{Repository, Target};
 use pontoon_store::Read;
 use pontoon_volumes::backup_sets::BackupVolumes;

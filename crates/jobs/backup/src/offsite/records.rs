@@ -10,9 +10,9 @@ use pontoon_backup_types::{
     JOB_VERIFY, JobRecord,
 };
 use pontoon_controllers::EventType;
+use pontoon_data_wire::backup::requests::{JobError, Outcome};
 use pontoon_diagnosis::backup::archives::JOB_ARCHIVES;
 use pontoon_diagnosis::backup::jobs;
-use pontoon_local_backups::requests::{JobError, Outcome};
 use pontoon_manager::events::EventDetails;
 use pontoon_model::names::{ANNOTATION_BACKUP_STATUS, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::resource::{CONFIG_MAPS, PERSISTENT_VOLUMES, Resource};

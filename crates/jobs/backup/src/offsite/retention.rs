@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use pontoon_backup_types::Retention;
-use pontoon_local_volumes::backup_layout::{BackupKind, TaggedSnapshot};
+use pontoon_data_wire::backup_layout::{BackupKind, TaggedSnapshot};
 
 const HOUR: i64 = 3_600;
 const DAY: i64 = 24 * HOUR;

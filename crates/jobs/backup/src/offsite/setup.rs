@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use pontoon_admin_types::data::backups::{self, SetupResult, TurnedOff};
 use pontoon_backup_types::{BackupSettings, EVERY_SECONDS, VERIFY_SECONDS};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_backups::requests::client;
+use pontoon_data_wire::backup::requests::client;
 use pontoon_restic::{Credentials, Reason, Repository, Secret, Target};
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{

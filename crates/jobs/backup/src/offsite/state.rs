@@ -10,12 +10,12 @@ use jiff::Timestamp;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::secrets_keys_in;
-use pontoon_distribution::records::images_in_state;
-use pontoon_local_backups::requests::{JobError, Outcome};
-use pontoon_local_backups::staging::Staging;
-use pontoon_local_volumes::backup_layout::{
+use pontoon_data_wire::backup::requests::{JobError, Outcome};
+use pontoon_data_wire::backup::staging::Staging;
+use pontoon_data_wire::backup_layout::{
     BackupKind, CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, SECRETS_KEYS_FILE, STORE_FILE,
 };
+use pontoon_distribution::records::images_in_state;
 use pontoon_manager::secrets_keys;
 use pontoon_restic::{Backup, Source};
 use pontoon_store::{DetachedState, Read};

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_backups::requests::JobError;
-use pontoon_local_volumes::backup_layout::TaggedSnapshot;
-use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
+use pontoon_data_wire::backup::requests::JobError;
+use pontoon_data_wire::backup_layout::TaggedSnapshot;
+use pontoon_data_wire::wal_archive::ArchiveSnapshot;
 use pontoon_restic::{Client, Repository};
 
 use super::coordinator::BackupCoordinator;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use pontoon_local_volumes::wal_archive::{RecoveryPoint, WalArchive};
+use pontoon_data_wire::wal_archive::{RecoveryPoint, WalArchive};
 use pontoon_model::volumes::is_kept_by_node;
 use pontoon_volumes::restore::awaited::Awaited;
 use pontoon_volumes::restore::choice::Moment;
@@ -85,8 +85,8 @@ pub(super) fn notes_on_later_archives(
 
 #[cfg(test)]
 mod tests {
-    use pontoon_local_volumes::backup_layout::TaggedSnapshot;
-    use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
+    use pontoon_data_wire::backup_layout::TaggedSnapshot;
+    use pontoon_data_wire::wal_archive::ArchiveSnapshot;
     use pontoon_restic::Snapshot;
     use serde_json::json;
 

@@ -3,8 +3,8 @@
 use http::Method;
 use pontoon_cluster::dialer::Reader;
 use pontoon_cluster::rpc::{RpcError, read_json};
+use pontoon_data_wire::backup::containers::{ContainersAnswer, ContainersRequest, PATH};
 use pontoon_http::full;
-use pontoon_local_backups::containers::{ContainersAnswer, ContainersRequest, PATH};
 use pontoon_volumes::{Loans, VolumeCoordinator};
 
 /// Sends the request. The connection's pings notice the node's death.

@@ -12,17 +12,17 @@ use pontoon_cluster::membership::Membership;
 use pontoon_cluster::records::ClusterRecord;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{membership_in, secrets_keys_in};
+use pontoon_data_wire::backup::staging::{Staging, remove_leftovers};
+use pontoon_data_wire::backup_layout::{
+    BackupKind, CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, IMAGES_PATH, STORE_FILE,
+    TaggedSnapshot,
+};
+use pontoon_data_wire::wal_archive::ArchiveSnapshot;
 use pontoon_distribution::Images;
 use pontoon_distribution::records::images_in_state;
 use pontoon_distribution::shared::mark_all_as_own;
 use pontoon_files::{LockedFile, spare};
 use pontoon_image::ImageStore;
-use pontoon_local_backups::staging::{Staging, remove_leftovers};
-use pontoon_local_volumes::backup_layout::{
-    BackupKind, CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, IMAGES_PATH, STORE_FILE,
-    TaggedSnapshot,
-};
-use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
 use pontoon_manager::secrets_keys;
 use pontoon_restic::{Client, Reason, Restore, Snapshot};
 use pontoon_store::{DetachedState, PROTOCOL};

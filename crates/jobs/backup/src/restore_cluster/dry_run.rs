@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::backup_layout::TaggedSnapshot;
 use pontoon_distribution::records::images_in_state;
-use pontoon_local_volumes::backup_layout::TaggedSnapshot;
 use pontoon_restic::Repository;
 use pontoon_volumes::restore::choice::Moment;
 

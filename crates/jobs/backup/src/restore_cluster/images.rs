@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::backup::images::{LoadedImages, has, load};
 use pontoon_distribution::Images;
 use pontoon_distribution::records::ImageRecords;
 use pontoon_image::{ImageReference, ImageStore};
-use pontoon_local_backups::images::{LoadedImages, has, load};
 use pontoon_store::{Read, Store};
 
 use super::status::RestorePlan;

@@ -11,8 +11,8 @@ use pontoon_cluster::records::{
     CLUSTER_KEY, NODES_PREFIX, NodeRecord, address_key, decode, encode, node_key, put_tombstone,
 };
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_volumes::backup_layout::{BackupKind, TaggedSnapshot};
-use pontoon_local_volumes::wal_archive::ArchiveSnapshot;
+use pontoon_data_wire::backup_layout::{BackupKind, TaggedSnapshot};
+use pontoon_data_wire::wal_archive::ArchiveSnapshot;
 use pontoon_model::names::{
     ANNOTATION_BACKUP_STATUS, ANNOTATION_REHEARSAL, BACKUP_SETTINGS_NAME, LABEL_BACKUP_CLONE,
     NAMESPACE_SYSTEM, RESTORE_STATUS_NAME,

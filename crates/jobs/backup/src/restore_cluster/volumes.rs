@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_backup_types::JobRecord;
-use pontoon_local_volumes::backup_layout::{SavedVolume, TaggedSnapshot};
+use pontoon_data_wire::backup_layout::{SavedVolume, TaggedSnapshot};
 use pontoon_model::binds::SavedBind;
 use pontoon_model::docker_volumes::is_record;
 use pontoon_model::names::ANNOTATION_BACKUP_STATUS;

@@ -6,13 +6,13 @@ use std::time::Duration;
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::volume_name;
+use pontoon_data_wire::wal_archive::{self, RecoveryPoint};
 use pontoon_database_engines::{
     DatabaseServer, ExistingPassword, compare, copy_accounts, copy_main_database, copy_server,
     upgrade_obstacles,
 };
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
-use pontoon_local_volumes::wal_archive::{self, RecoveryPoint};
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::{CopyOrigin, DatabaseEngine};
 use pontoon_units::format_size;

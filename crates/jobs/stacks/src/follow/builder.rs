@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use pontoon_builder::{BuildGuest, BuildSummary, LocalBuild, serve_build_with_logins};
+use pontoon_build_wire::{BuildGuest, BuildSummary, LocalBuild};
 use pontoon_image::ImageReference;
 use pontoon_model::grant::{self, Grants};
 use pontoon_model::names::NAMESPACE_DEFAULT;
@@ -108,11 +108,10 @@ impl SourceBuilder for OwnBuilder<'_> {
     fn build(&mut self, mut build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
         let order = &mut build.order;
         order.pulls |= order.repository.as_ref().is_some_and(|name| self.pulling.contains(name));
-        let guest = Some(self.guest(self.kept_bases(order.repository.as_deref().unwrap_or(""))));
+        let guest = self.guest(self.kept_bases(order.repository.as_deref().unwrap_or("")));
         let host = &self.keeper.host;
         let logins = logins::keychain(&host.view.read(), &self.keeper.name.namespace);
-        let builder = host.services.builder().clone();
-        let serve = |stream| serve_build_with_logins(builder, stream, guest, logins);
+        let serve = |stream| host.services.serve_build(stream, guest, logins);
 
         let status = self.status.clone();
         let building = build_checkout(build, serve, move |text| {

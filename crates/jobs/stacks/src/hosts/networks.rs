@@ -7,11 +7,11 @@ use std::net::Ipv4Addr;
 
 use pontoon_cache::Cache;
 use pontoon_compose::{DesiredStack, range_without};
+use pontoon_data_wire::host::HostChange;
 use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::network_manifest;
 use pontoon_docker_types::networks::{NewNetworkBody, RangeBody, builtin, parse_subnet};
 use pontoon_docker_types::spec::{InNamespace, ReferenceKind, References};
-use pontoon_local_volumes::host::HostChange;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::networks::{DRIVER_BRIDGE, DRIVER_OVERLAY, OverlayNetwork};
 use pontoon_model::resource::NETWORKS;

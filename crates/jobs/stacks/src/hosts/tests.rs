@@ -1,7 +1,7 @@
 //! Where the services of the stack `shop` are pinned, on the nodes `a` and `b`.
 
 use pontoon_cache::Cache;
-use pontoon_local_volumes::host::HostPath;
+use pontoon_data_wire::host::HostPath;
 use pontoon_model::resource::NODES;
 
 use super::*;

@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use pontoon_apiserver::{DeleteOptions, ListOptions};
 use pontoon_backoff::Schedule;
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
+use pontoon_data_wire::ClaimName;
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
-use pontoon_local_volumes::ClaimName;
 use pontoon_model::names::{
     ANNOTATION_BACKUP, ANNOTATION_ERASE_ON_DELETE, ANNOTATION_PRE_DEPLOY_COPY, STORAGE_CLASS_LOCAL,
 };

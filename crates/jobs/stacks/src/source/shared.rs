@@ -1,6 +1,6 @@
 //! Builds an image only once when several services use it.
 
-use pontoon_builder::{BuildSummary, LocalBuild};
+use pontoon_build_wire::{BuildSummary, LocalBuild};
 use pontoon_distribution::changes;
 use pontoon_image::ImageReference;
 

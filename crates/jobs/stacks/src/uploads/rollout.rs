@@ -5,8 +5,8 @@ use std::path::Path;
 
 use pontoon_compose::{DesiredStack, ProjectPath};
 use pontoon_docker_types::app::AppService;
-use pontoon_local_volumes::uploads::UploadName;
 use pontoon_model::docker::VolumeUpload;
+use pontoon_mounts::uploads::UploadName;
 use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_stack_types::{ProjectVolume, StackVersion};
 use pontoon_units::format_size;

@@ -5,7 +5,8 @@ use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
 use pontoon_compose::{ProjectPath, preview_filter};
-use pontoon_local_volumes::uploads::{UploadName, UploadSpool, VolumeState};
+use pontoon_data_wire::uploads::{UploadSpool, VolumeState};
+use pontoon_mounts::uploads::UploadName;
 use pontoon_services::mounted::Mounted;
 use pontoon_stack_types::ProjectVolume;
 use pontoon_units::format_size;

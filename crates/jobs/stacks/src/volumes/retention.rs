@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use pontoon_local_volumes::CopyPurpose;
+use pontoon_data_wire::CopyPurpose;
 use pontoon_model::stack::DeploymentPhase;
 use pontoon_stack_types::rollback::has_same_source;
 use pontoon_stack_types::{DataCopy, StackDeployment};

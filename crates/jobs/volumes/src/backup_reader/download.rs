@@ -3,9 +3,9 @@
 use pontoon_admin_types::data::restores::SkippedFile;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::lines::JsonLines;
+use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
+use pontoon_data_wire::requests::TransferReport;
 use pontoon_http::full;
-use pontoon_local_volumes::download::{BackupFiles, DownloadRequest};
-use pontoon_local_volumes::requests::TransferReport;
 use pontoon_restic::LEFT_OUT_MAX;
 use pontoon_units::format_progress;
 

@@ -7,7 +7,7 @@ use pontoon_admin_types::data::variant_name;
 use pontoon_admin_types::data::volumes::{Volume, VolumeList, VolumeReplica, VolumeSnapshot};
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_volumes::ClaimName;
+use pontoon_data_wire::ClaimName;
 use pontoon_model::binds::SavedBind;
 use pontoon_model::docker_volumes::{VolumeUse, is_record};
 use pontoon_model::replicated::{Replication, is_replicated};

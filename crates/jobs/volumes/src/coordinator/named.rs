@@ -8,7 +8,7 @@ use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::binds::BindRecord;
 use pontoon_controllers::volumes::{pods_using_claim, records_named};
-use pontoon_local_volumes::ClaimName;
+use pontoon_data_wire::ClaimName;
 use pontoon_model::docker;
 use pontoon_model::docker_volumes::{self, VolumeUse};
 use pontoon_model::mounted_paths::normal_path;

@@ -6,7 +6,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_apiserver::WriteOptions;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::why_pods_avoid;
-use pontoon_local_volumes::ClaimName;
+use pontoon_data_wire::ClaimName;
 use pontoon_model::names::PROVISIONER_LOCAL;
 use pontoon_model::replicated::is_replicated_class;
 use pontoon_model::resource::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};

@@ -3,7 +3,7 @@
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_apiserver::{ListOptions, Objects};
-use pontoon_local_volumes::ClaimName;
+use pontoon_data_wire::ClaimName;
 use pontoon_model::names::ANNOTATION_VOLUME_OPERATIONS;
 use pontoon_model::status::Status;
 use pontoon_model::volumes;

@@ -4,7 +4,7 @@
 use std::slice::from_ref;
 use std::time::Duration;
 
-use pontoon_local_volumes::{ClaimName, CopyPurpose};
+use pontoon_data_wire::{ClaimName, CopyPurpose};
 
 use super::{FormerData, ReplicatedVolumes};
 use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator};

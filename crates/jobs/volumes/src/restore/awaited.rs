@@ -7,11 +7,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_volumes::ClaimName;
-use pontoon_local_volumes::backup_layout::volume_path;
-use pontoon_local_volumes::download::{BackupFiles, DownloadRequest};
-use pontoon_local_volumes::requests::VolumeData;
-use pontoon_local_volumes::wal_archive::RecoveryPoint;
+use pontoon_data_wire::ClaimName;
+use pontoon_data_wire::backup_layout::volume_path;
+use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
+use pontoon_data_wire::requests::VolumeData;
+use pontoon_data_wire::wal_archive::RecoveryPoint;
 use pontoon_model::docker::annotation;
 use pontoon_model::docker_volumes::{VolumeUse, recorded_name};
 use pontoon_model::names::{

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 pub use pontoon_backup_types::moment::{Moment, short_id};
-use pontoon_local_volumes::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot};
+use pontoon_data_wire::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot};
 
 /// For how long a later series must have outlived an earlier one to count as its successor. Until
 /// then, it may be a trial beside an original that was lost before its next backup.
@@ -177,7 +177,7 @@ fn describe<'a, 'b: 'a>(series: impl Iterator<Item = &'a Series<'b>>) -> String 
 
 #[cfg(test)]
 mod tests {
-    use pontoon_local_volumes::backup_layout::BackupTags;
+    use pontoon_data_wire::backup_layout::BackupTags;
     use pontoon_restic::Snapshot;
 
     use super::*;

@@ -8,9 +8,9 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::{
     record_on, records_named, records_volumes, storage_class, why_pods_avoid,
 };
-use pontoon_local_volumes::ClaimName;
-use pontoon_local_volumes::backup_layout::{TaggedSnapshot, node_path};
-use pontoon_local_volumes::requests::PlaceRequest;
+use pontoon_data_wire::ClaimName;
+use pontoon_data_wire::backup_layout::{TaggedSnapshot, node_path};
+use pontoon_data_wire::requests::PlaceRequest;
 use pontoon_model::docker_volumes::{VOLUME_PREFIX, VolumeLabels, VolumeUse, claim_names};
 use pontoon_model::names::{
     ANNOTATION_DOCKER_VOLUME, ANNOTATION_DOCKER_VOLUME_USE, ANNOTATION_PROVISIONED_BY,

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use pontoon_admin_types::data::restores::RestoredVolume;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_volumes::ClaimName;
+use pontoon_data_wire::ClaimName;
 use pontoon_operations::{OperationRun, ReportStep, StoredOperation, perform};
 use pontoon_restic::split_snapshot_id;
 use serde::{Deserialize, Serialize};

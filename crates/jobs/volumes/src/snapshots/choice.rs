@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_volumes::requests::StoredVolumes;
-use pontoon_local_volumes::{ClaimName, CopyPurpose, VolumeCopy};
+use pontoon_data_wire::requests::StoredVolumes;
+use pontoon_data_wire::{ClaimName, CopyPurpose, VolumeCopy};
 
 use super::Snapshots;
 use crate::sets;

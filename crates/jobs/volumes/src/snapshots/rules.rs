@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use jiff::Timestamp;
-use pontoon_local_volumes::volume_copy::UNNEEDED_KEPT;
-use pontoon_local_volumes::{CopyPurpose, VolumeCopy};
+use pontoon_data_wire::volume_copy::UNNEEDED_KEPT;
+use pontoon_data_wire::{CopyPurpose, VolumeCopy};
 pub use pontoon_model::copy_schedule::{CopySchedule, parse_pause, parse_rate};
 
 /// A node that could have copies of a volume.

@@ -11,8 +11,8 @@ use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVo
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::EventType;
 use pontoon_controllers::volumes::why_pods_avoid;
-use pontoon_local_volumes::requests::{StoredVolumes, VolumeData};
-use pontoon_local_volumes::{ClaimName, CopyPurpose, VolumeCopy};
+use pontoon_data_wire::requests::{StoredVolumes, VolumeData};
+use pontoon_data_wire::{ClaimName, CopyPurpose, VolumeCopy};
 use pontoon_manager::events::{EventDetails, Recorder};
 use pontoon_model::volumes::hold;
 use pontoon_supervisor::PeriodicJob;

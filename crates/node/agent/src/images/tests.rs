@@ -4,7 +4,7 @@
 //! with the reason in `EnsuredImage::stale`.
 
 use parking_lot::Mutex;
-use pontoon_image::{ImportChanges, Progress, RegistryCredentials};
+use pontoon_image::{Digest, ImportChanges, Progress, RegistryCredentials};
 
 use super::*;
 

@@ -17,10 +17,15 @@ use pontoon_agent::ContainerKey;
 use pontoon_backup_types::FailureKind;
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_container::ExecSpec;
+use pontoon_data_wire::ReportStep;
+use pontoon_data_wire::backup::archive::{
+    ArchiveJob, DatabaseContainer, DatabaseServer, Inspection, Segments, ServerState, WalSpan,
+};
+use pontoon_data_wire::backup::requests::{JobError, Outcome, for_job};
+use pontoon_data_wire::backup::staging::cache_in;
+use pontoon_data_wire::wal_archive::{BASE_PATH, Lsn, WAL_PATH};
 use pontoon_http::Body;
-use pontoon_local_volumes::ReportStep;
 use pontoon_local_volumes::hook_command::finish;
-use pontoon_local_volumes::wal_archive::{BASE_PATH, Lsn, WAL_PATH};
 use pontoon_restic::{Backup, Client, GrowingFiles, Source};
 use pontoon_tree::{Confinement, open_handle, open_in};
 use rustix::fs::OFlags;
@@ -30,11 +35,6 @@ use tokio::io::AsyncReadExt;
 
 use super::LocalBackups;
 use super::dump::Dump;
-use crate::archive::{
-    ArchiveJob, DatabaseContainer, DatabaseServer, Inspection, Segments, ServerState, WalSpan,
-};
-use crate::requests::{JobError, Outcome, for_job};
-use crate::staging::cache_in;
 
 /// Less than a manager waits for the response.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(12);

@@ -12,19 +12,19 @@ use pontoon_agent::ContainerKey;
 use pontoon_backup_types::FailureKind;
 use pontoon_backup_types::hooks::{Database, DumpMethod, DumpOptions};
 use pontoon_container::{ExecSession, ExecSpec};
+use pontoon_data_wire::backup::requests::{JobError, Outcome, SnapshotJob};
+use pontoon_data_wire::backup::staging::Staging;
+use pontoon_data_wire::backup_layout::{IMAGES_PATH, dump_path, recipe_path};
+use pontoon_data_wire::volume_files::{DumpSource, VolumeFiles};
+use pontoon_data_wire::{ClaimName, ReportStep};
 use pontoon_image::{Image, ImageLayout, Origin};
-use pontoon_local_volumes::backup_layout::{IMAGES_PATH, dump_path, recipe_path};
 use pontoon_local_volumes::hook_command::{Ending, Failed, argv, finish_within};
-use pontoon_local_volumes::volume_files::{DumpSource, VolumeFiles};
-use pontoon_local_volumes::{ClaimName, ReportStep};
 use pontoon_restic::{Backup, Client, Source};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 use super::LocalBackups;
 use super::hook::{owner_of, runs};
 use super::volumes::used_volumes;
-use crate::requests::{JobError, Outcome, SnapshotJob};
-use crate::staging::Staging;
 
 /// How long the rest of a dump may take to be saved once its command has exited. A program that
 /// the command has left behind may hold the pipe open forever.

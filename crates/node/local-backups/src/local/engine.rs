@@ -5,18 +5,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use pontoon_data_wire::ReportStep;
+use pontoon_data_wire::backup::images::require_none_missing;
+use pontoon_data_wire::backup::requests::{JobError, Outcome, SnapshotJob};
+use pontoon_data_wire::backup::staging::Staging;
+use pontoon_data_wire::backup_layout::{NODE_IMAGES_DIRECTORY, node_path};
 use pontoon_image::{Image, ImageLayout, ImageReference, Origin};
-use pontoon_local_volumes::ReportStep;
-use pontoon_local_volumes::backup_layout::{NODE_IMAGES_DIRECTORY, node_path};
 use pontoon_model::names::{
     DOCKER_CONTAINERS_DIRECTORY, DOCKER_NETWORKS_DIRECTORY, DOCKER_VOLUMES_DIRECTORY,
 };
 use pontoon_restic::{Backup, Source};
 
 use super::LocalBackups;
-use crate::images::require_none_missing;
-use crate::requests::{JobError, Outcome, SnapshotJob};
-use crate::staging::Staging;
 
 /// The directories with records, each with how many levels down these are. What lies deeper is a
 /// writable layer, a log or the data of a volume.

@@ -13,7 +13,7 @@ use pontoon_model::names::{
 };
 use pontoon_model::volumes::claim_name;
 
-use crate::requests::JobError;
+use pontoon_data_wire::backup::requests::JobError;
 
 /// How long a hook may take by default.
 const TIMEOUT: Duration = Duration::from_mins(10);

@@ -7,8 +7,10 @@ use std::{fs, io};
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use pontoon_agent::UsedVolumes;
+use pontoon_data_wire::backup::mounts::{keeps_data, select};
+use pontoon_data_wire::backup::requests::JobError;
+use pontoon_data_wire::host_directory::HostDirectory;
 use pontoon_engine::containers::ContainerRecord;
-use pontoon_local_volumes::host_directory::HostDirectory;
 use pontoon_model::mounted_paths::{
     CONTAINER_PREFIX, MountedPath, PathKind, Wish, apply_labels, normal_path,
 };
@@ -16,8 +18,6 @@ use pontoon_model::names::DOCKER_CONTAINERS_DIRECTORY;
 use pontoon_mounts::NamedVolumes;
 
 use super::LocalBackups;
-use crate::mounts::{keeps_data, select};
-use crate::requests::JobError;
 
 impl LocalBackups {
     pub(super) async fn writable_paths(self: &Arc<Self>) -> Result<Vec<MountedPath>, JobError> {

@@ -1,9 +1,9 @@
 //! Limits the backups that run on a node at the same time, whichever managers ask for them.
 
-use pontoon_local_volumes::ReportStep;
+use pontoon_data_wire::ReportStep;
 use tokio::sync::watch;
 
-use crate::requests::JOBS_PER_NODE;
+use pontoon_data_wire::backup::requests::JOBS_PER_NODE;
 
 /// The subjects of each running job.
 #[derive(Default)]

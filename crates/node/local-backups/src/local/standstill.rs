@@ -5,13 +5,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pontoon_local_volumes::volume_files::VolumeFiles;
-use pontoon_local_volumes::{ClaimName, ReportStep};
+use pontoon_data_wire::backup::requests::JobError;
+use pontoon_data_wire::volume_files::VolumeFiles;
+use pontoon_data_wire::{ClaimName, ReportStep};
 
 use super::LocalBackups;
 use super::hook::Hook;
 use super::volumes::{Located, used_volumes};
-use crate::requests::JobError;
 
 impl LocalBackups {
     /// Runs the hooks, and leaves the pods paused until the manager ends the pause with this id.

@@ -10,9 +10,11 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pontoon_agent::{Agent, PausedPods, UsedVolumes};
 use pontoon_backup_types::FailureKind;
-use pontoon_local_volumes::backup_layout::volume_path;
-use pontoon_local_volumes::volume_files::VolumeFiles;
-use pontoon_local_volumes::{ClaimName, ReportStep};
+use pontoon_data_wire::backup::requests::{JobError, Outcome, SnapshotJob};
+use pontoon_data_wire::backup::staging::scratch_in;
+use pontoon_data_wire::backup_layout::volume_path;
+use pontoon_data_wire::volume_files::VolumeFiles;
+use pontoon_data_wire::{ClaimName, ReportStep};
 use pontoon_model::names::{ANNOTATION_BACKUP, ANNOTATION_BACKUP_DUMP};
 use pontoon_restic::{Backup, Pause, Paused, Source};
 use tokio::time::Instant;
@@ -20,8 +22,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::hook::Hook;
 use super::{LocalBackups, hook_output};
-use crate::requests::{JobError, Outcome, SnapshotJob};
-use crate::staging::scratch_in;
 
 /// How often it is checked that a volume on other storage is still mounted.
 const MOUNT_CHECK_INTERVAL: Duration = Duration::from_secs(1);

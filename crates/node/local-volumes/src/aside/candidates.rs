@@ -9,6 +9,8 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::aside::Recipe;
 use pontoon_agent::{ContainerKey, UsedVolumes};
 use pontoon_backup_types::hooks::option;
+use pontoon_data_wire::requests::ClaimName;
+use pontoon_data_wire::volume_files::VolumeFiles;
 use pontoon_model::names::{
     ANNOTATION_BACKUP_HOOK_CONTAINER, ANNOTATION_BACKUP_VERIFY, ANNOTATION_BACKUP_VERIFY_TIMEOUT,
     ANNOTATION_DOCKER_NAME,
@@ -18,8 +20,6 @@ use super::databases::TableQuery;
 use super::rebuild::blocking;
 use crate::hook_command;
 use crate::local::LocalVolumes;
-use crate::requests::ClaimName;
-use crate::volume_files::VolumeFiles;
 
 /// How long each step of a verification container may take, by default and at most, in seconds.
 const TIMEOUT_SECONDS: i64 = 300;

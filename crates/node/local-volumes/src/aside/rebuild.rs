@@ -10,6 +10,9 @@ use std::time::Duration;
 
 use pontoon_agent::ContainerKey;
 use pontoon_agent::aside::{AsideDirectory, Recipe, VerificationContainer, VerificationOptions};
+use pontoon_data_wire::backup_layout::{IMAGES_PATH, dump_path, recipe_path};
+use pontoon_data_wire::requests::ClaimName;
+use pontoon_data_wire::volume_files::VolumeFiles;
 use pontoon_image::{Image, UnnamedImage};
 use pontoon_mounts::disk_usage::disk_usage;
 use pontoon_restic::{Client, Reason, Restore};
@@ -20,11 +23,8 @@ use tokio::time::timeout;
 use super::databases::{Contents, TableQuery};
 use super::project::ProjectTop;
 use super::trial::Trial;
-use crate::backup_layout::{IMAGES_PATH, dump_path, recipe_path};
 use crate::hook_command;
 use crate::local::LocalVolumes;
-use crate::requests::ClaimName;
-use crate::volume_files::VolumeFiles;
 
 /// The file with a [`DumpRecipe`], beside the files of its container.
 const RECIPE_FILE: &str = "recipe.json";

@@ -9,6 +9,9 @@ use std::sync::Arc;
 use futures::FutureExt;
 use pontoon_agent::aside::{AsideDirectory, VerificationContainer};
 use pontoon_container::{ExecSession, ExecSpec, User};
+use pontoon_data_wire::wal_archive::{
+    ArchiveSnapshot, BASE_PATH, RecoveryPoint, WAL_PATH, wal_between,
+};
 use pontoon_restic::{Reason, Restore};
 use tokio::io::{AsyncReadExt, sink};
 use tokio::time::timeout;
@@ -18,7 +21,6 @@ use super::rebuild::{LOAD_TIMEOUT, Rebuild, blocking};
 use super::segments::Segments;
 use crate::hook_command;
 use crate::local::LocalVolumes;
-use crate::wal_archive::{ArchiveSnapshot, BASE_PATH, RecoveryPoint, WAL_PATH, wal_between};
 
 const SCRIPT: &str = include_str!("replay.sh");
 /// Where the container finds the WAL.

@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::wal_archive::Lsn;
+use pontoon_data_wire::wal_archive::Lsn;
 
 const NAME_DIGITS: usize = 24;
 /// Where the first page of a segment has the segment size, and the sizes that PostgreSQL allows.

@@ -8,51 +8,9 @@ use std::collections::BTreeSet;
 
 use pontoon_agent::aside::Recipe;
 use pontoon_backup_types::ProofDepth;
-use serde::{Deserialize, Serialize};
+use pontoon_data_wire::verify::Verdict;
 
 use super::databases::TableQuery;
-
-/// The result of a test restore for one volume.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Proof {
-    pub verdict: Verdict,
-    /// How long it took to bring the files of its set back.
-    pub seconds: u64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Verdict {
-    Restored {
-        depth: ProofDepth,
-        /// Why the proof went no further.
-        remark: Option<String>,
-        /// Whether all checks that are wanted have run and passed.
-        complete: bool,
-    },
-    /// Nothing was learnt about the backup, for this reason.
-    Skipped(String),
-    /// The application does not work on the backup.
-    Failed(String),
-    /// The target cannot give the backup back.
-    Damaged(String),
-}
-
-impl Verdict {
-    pub(super) fn files(remark: impl Into<String>) -> Self {
-        Self::Restored { depth: ProofDepth::Files, remark: Some(remark.into()), complete: false }
-    }
-
-    /// Among the verdicts of several containers, the one with the highest rank counts.
-    #[must_use]
-    pub fn rank(&self) -> (u8, ProofDepth) {
-        match self {
-            Self::Restored { depth, .. } => (0, *depth),
-            Self::Skipped(_) => (1, ProofDepth::Files),
-            Self::Failed(_) | Self::Damaged(_) => (2, ProofDepth::Files),
-        }
-    }
-}
 
 /// How far a verification container has come.
 #[derive(Clone, Debug, Default)]

@@ -12,41 +12,20 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pontoon_agent::aside::{AsideDirectory, VerificationOptions};
 use pontoon_backup_types::ProofDepth;
+use pontoon_data_wire::backup_layout::volume_path;
+use pontoon_data_wire::requests::{ClaimName, ReportStep};
+use pontoon_data_wire::verify::{Proof, Verdict, VerifyRequest};
 use pontoon_restic::{Client, Reason, Restore};
-use serde::{Deserialize, Serialize};
 
 use super::candidates::Candidate;
 use super::databases::Contents;
 use super::rebuild::{Rebuild, blocking};
 use super::trial::Trial;
-use super::verdict::{Attempt, Evidence, Proof, Verdict};
-use crate::backup_layout::volume_path;
+use super::verdict::{Attempt, Evidence};
 use crate::local::LocalVolumes;
-use crate::requests::{ClaimName, ReportStep};
-use crate::volume_files::VolumeFiles;
-use crate::wal_archive::RecoveryPoint;
 
 /// How often the free space is checked.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A snapshot to prove.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct VerifyRequest {
-    pub snapshot: String,
-    /// The size of its files.
-    pub bytes: u64,
-    pub is_dump: bool,
-    /// Set if the snapshot is a base backup, after which WAL is replayed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recovery: Option<Box<RecoveryPoint>>,
-    /// Volumes in it, each with the place of its present data.
-    pub volumes: Vec<(ClaimName, VolumeFiles)>,
-    /// Whether the proof ends with the files.
-    pub is_files_only: bool,
-    /// Whether a person waits for it. Otherwise it yields to the applications.
-    pub is_awaited: bool,
-}
 
 struct Verification<'a> {
     local: &'a Arc<LocalVolumes>,

@@ -6,15 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use http::{Method, Request, StatusCode, header};
+use pontoon_data_wire::host::{HostFacts, HostNetwork, HostQuery};
 use pontoon_http::percent::encode;
 use pontoon_http::{client, full};
 use pontoon_model::stack::{ContainerEngine, OriginalContainer, OriginalMount};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
-
-use super::{HostFacts, HostQuery};
 
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 const LABEL_PROJECT: &str = "com.docker.compose.project";
@@ -24,20 +23,6 @@ const MANAGED_LABELS: [&str; 2] = ["com.docker.swarm.task", "io.kubernetes.pod"]
 /// Stopping a container takes up to its grace period.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(15);
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
-
-/// A network of one host.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct HostNetwork {
-    pub engine: ContainerEngine,
-    pub id: String,
-    pub name: String,
-    pub driver: String,
-    pub subnet: Option<String>,
-    pub is_internal: bool,
-    /// The names of its containers, also of the stopped ones.
-    pub containers: Vec<String>,
-}
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]

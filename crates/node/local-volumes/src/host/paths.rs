@@ -5,25 +5,12 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
+use pontoon_data_wire::host::HostPath;
 use pontoon_files::mounts::{self, MountInfo};
-use serde::{Deserialize, Serialize};
 
 /// The file systems whose source means the same files on every host.
 const NETWORK_TYPES: [&str; 8] =
     ["nfs", "nfs4", "cifs", "smb3", "ceph", "lustre", "fuse.glusterfs", "fuse.sshfs"];
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct HostPath {
-    /// How many components at the end of the path are missing; 0 if it exists.
-    pub missing: usize,
-    /// Whether it is a socket, a pipe or a device.
-    pub is_special: bool,
-    /// Whether it is a file or a directory with something in it.
-    pub has_data: bool,
-    /// It is equal on the nodes that have the same files there.
-    pub identity: String,
-}
 
 pub(super) fn inspect(path: &str) -> HostPath {
     let mut ancestors = Path::new(path).ancestors().enumerate();

@@ -1,5 +1,5 @@
-//! Checks that the pure crates use no clock, randomness, I/O or runtime, and that the parts of
-//! Docker's API that run no containers do not depend on the agent.
+//! Checks that the pure crates use no clock, randomness, I/O or runtime, and that the jobs and
+//! the parts of Docker's API that run no containers do not depend on the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -83,6 +83,22 @@ fn of_dockers_crates_only_the_engine_depends_on_the_agent() {
     assert!(has_agent("pontoon-api-docker"), "this test no longer finds the agent");
     for package in ["pontoon-compose", "pontoon-docker-swarm", "pontoon-docker-types"] {
         assert!(!has_agent(package), "{package} depends on the agent");
+    }
+}
+
+/// They reach nodes with the requests in `data-wire`, or through a trait that the daemon implements.
+#[test]
+fn no_job_depends_on_the_agent() {
+    let mut graph = locked_dependencies();
+    graph.extend(direct_dependencies());
+    let has_agent = |package: &str| reachable(&graph, package).contains("pontoon-agent");
+    assert!(has_agent("pontoon-local-volumes"), "this test no longer finds the agent");
+
+    let plane = root().join("crates/jobs");
+    for directory in crate_dirs().iter().filter(|directory| directory.starts_with(&plane)) {
+        let package = format!("pontoon-{}", directory.file_name().unwrap().display());
+        assert!(graph.contains_key(&package), "{package} is no package");
+        assert!(!has_agent(&package), "{package} depends on the agent");
     }
 }
 

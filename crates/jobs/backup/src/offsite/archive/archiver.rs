@@ -14,12 +14,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_backup_types::{ArchiveRecord, FailureKind, JOB_CHECK, JOB_PRUNE, JobRecord};
 use pontoon_cluster::records::new_id;
-use pontoon_diagnosis::backup::jobs;
-use pontoon_local_backups::archive::{ServerState, WalSpan};
-use pontoon_local_backups::requests::{JobError, NodeRequest};
-use pontoon_local_volumes::wal_archive::{
+use pontoon_data_wire::backup::archive::{ServerState, WalSpan};
+use pontoon_data_wire::backup::requests::{JobError, NodeRequest};
+use pontoon_data_wire::wal_archive::{
     ArchiveContent, ArchiveSnapshot, ArchiveTags, DatabaseName, WalArchive, WalRange,
 };
+use pontoon_diagnosis::backup::jobs;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;

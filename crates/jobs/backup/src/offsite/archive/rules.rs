@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use pontoon_backup_types::Failure;
-use pontoon_local_backups::archive::ServerState;
-use pontoon_local_volumes::wal_archive::{ArchiveSnapshot, WalArchive, WalRange};
+use pontoon_data_wire::backup::archive::ServerState;
+use pontoon_data_wire::wal_archive::{ArchiveSnapshot, WalArchive, WalRange};
 
 /// The tag with [`ServerState::digest`].
 pub(super) const DIGEST_TAG: &str = "digest=";

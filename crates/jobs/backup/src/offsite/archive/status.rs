@@ -9,9 +9,9 @@ use pontoon_admin_types::databases::{RecoveryStatus, RecoveryWindow};
 use pontoon_backup_types::ArchiveRecord;
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::wal_archive::DatabaseName;
 use pontoon_diagnosis::Clock;
 use pontoon_diagnosis::backup::{archives, is_restoring, settings};
-use pontoon_local_volumes::wal_archive::DatabaseName;
 use pontoon_metrics::series::Output;
 
 use super::REQUEST_KEY;

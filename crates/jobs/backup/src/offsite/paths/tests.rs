@@ -1,6 +1,6 @@
 //! Which mounts are listed, and in which state.
 
-use pontoon_local_backups::mounts::{MISTAKES_MAX, select};
+use pontoon_data_wire::backup::mounts::{MISTAKES_MAX, select};
 use pontoon_model::names::{ANNOTATION_BACKUP, ANNOTATION_CONTAINER};
 use serde_json::{Value, json};
 

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use pontoon_local_volumes::backup_layout::{BackupKind, TaggedSnapshot};
-use pontoon_local_volumes::wal_archive::{ArchiveSnapshot, DatabaseName};
+use pontoon_data_wire::backup_layout::{BackupKind, TaggedSnapshot};
+use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName};
 
 use super::{DAY, Owner, SILENCE_MIN, own_snapshots};
 
@@ -123,7 +123,7 @@ impl<'a> ArchiveRetention<'a> {
 #[cfg(test)]
 mod tests {
     use pontoon_backup_types::Retention;
-    use pontoon_local_volumes::wal_archive::{ArchiveTags, WalArchive};
+    use pontoon_data_wire::wal_archive::{ArchiveTags, WalArchive};
 
     use super::super::tests::{at, by, owner, state};
     use super::*;

@@ -1,7 +1,7 @@
 //! Examples of what is forgotten, and properties of random histories.
 
-use pontoon_local_volumes::ClaimName;
-use pontoon_local_volumes::backup_layout::{BackupTags, SavedVolume};
+use pontoon_data_wire::ClaimName;
+use pontoon_data_wire::backup_layout::{BackupTags, SavedVolume};
 use pontoon_restic::Snapshot;
 use proptest::prelude::*;
 

@@ -1,9 +1,9 @@
 //! Tests the WAL archive of a database's volume, by recovering it to the latest time.
 
 use pontoon_backup_types::VerifyScope;
-use pontoon_local_backups::requests::{JobError, NodeRequest};
-use pontoon_local_volumes::wal_archive::{ArchiveSnapshot, WalArchive};
-use pontoon_local_volumes::{Proof, Verdict, VerifyRequest};
+use pontoon_data_wire::backup::requests::{JobError, NodeRequest};
+use pontoon_data_wire::verify::{Proof, Verdict, VerifyRequest};
+use pontoon_data_wire::wal_archive::{ArchiveSnapshot, WalArchive};
 use pontoon_restic::Repository;
 use pontoon_volumes::backup_sets::BackupSet;
 

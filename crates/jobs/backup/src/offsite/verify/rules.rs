@@ -6,8 +6,9 @@ use pontoon_backup_types::{
     BackupSettings, ClaimOptions, Failure, FailureKind, JobRecord, RestoreRecord, VerifyScope,
 };
 use pontoon_cache::Cache;
-use pontoon_local_volumes::backup_layout::TaggedSnapshot;
-use pontoon_local_volumes::{ClaimName, Proof, Verdict};
+use pontoon_data_wire::ClaimName;
+use pontoon_data_wire::backup_layout::TaggedSnapshot;
+use pontoon_data_wire::verify::{Proof, Verdict};
 use pontoon_model::text::cut_at;
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
 use pontoon_volumes::restore::choice::short_id;

@@ -9,7 +9,7 @@ use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_local_backups::containers::ContainersRequest;
+use pontoon_data_wire::backup::containers::ContainersRequest;
 use pontoon_model::resource::NODES;
 use pontoon_restic::Repository;
 use pontoon_volumes::backup_access::read_repository;

@@ -1,7 +1,7 @@
 //! The builds that a repository without a Dockerfile orders.
 
 use futures::future::BoxFuture;
-use pontoon_builder::{BuildSummary, LocalBuild};
+use pontoon_build_wire::{BuildSummary, LocalBuild};
 use pontoon_compose::ProjectOptions;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::previews::Preview;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
+use pontoon_build_wire::CheckImage;
 use pontoon_docker_types::error::HostFuture;
 use pontoon_http::Body;
 use pontoon_image::{
@@ -21,7 +22,7 @@ use crate::error::BuildResult;
 use crate::events::StepReporter;
 use crate::finder::ImageFinder;
 use crate::images::{ImageArchive, ImageHost, NewImages};
-use crate::request::{BuildClient, CheckImage};
+use crate::request::BuildClient;
 
 /// `me:secret`.
 const LOGIN: &str = "Basic bWU6c2VjcmV0";

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use futures::FutureExt;
 use jiff::Timestamp;
 use pontoon_backup_types::{ArchiveRecord, FailureKind, JOB_CLUSTER, JOB_NODE_PREFIX};
+use pontoon_data_wire::backup::requests::{JobError, NodeRequest};
+use pontoon_data_wire::wal_archive::{ArchiveContent, BaseBackup};
 use pontoon_diagnosis::backup::{jobs, settings};
-use pontoon_local_backups::requests::{JobError, NodeRequest};
-use pontoon_local_volumes::wal_archive::{ArchiveContent, BaseBackup};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 

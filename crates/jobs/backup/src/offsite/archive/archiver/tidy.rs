@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use pontoon_local_backups::requests::JobError;
-use pontoon_local_backups::staging::cache_in;
-use pontoon_local_volumes::wal_archive::WAL_PATH;
+use pontoon_data_wire::backup::requests::JobError;
+use pontoon_data_wire::backup::staging::cache_in;
+use pontoon_data_wire::wal_archive::WAL_PATH;
 use tokio::time::Instant;
 
 use super::Archiver;

@@ -1,8 +1,8 @@
 //! Tests of the decisions of a round.
 
 use pontoon_backup_types::FailureKind;
-use pontoon_local_backups::archive::Segments;
-use pontoon_local_volumes::wal_archive::Lsn;
+use pontoon_data_wire::backup::archive::Segments;
+use pontoon_data_wire::wal_archive::Lsn;
 use pontoon_restic::Snapshot;
 
 use super::*;

@@ -2,11 +2,12 @@
 //! positions. Pure.
 
 use jiff::Timestamp;
-use pontoon_local_volumes::ClaimName;
-use pontoon_local_volumes::volume_files::VolumeFiles;
-use pontoon_local_volumes::wal_archive::Lsn;
 use pontoon_restic::{GrowingFile, Repository};
 use serde::{Deserialize, Serialize};
+
+use crate::ClaimName;
+use crate::volume_files::VolumeFiles;
+use crate::wal_archive::Lsn;
 
 const MIB: u64 = 1 << 20;
 /// The most segments in one job. The slot holds at most this many of the smallest size.

@@ -88,7 +88,7 @@ impl UploadSpool {
         }
     }
 
-    pub(crate) fn open(&self, name: &UploadName) -> io::Result<File> {
+    pub fn open(&self, name: &UploadName) -> io::Result<File> {
         File::open(self.path(name)).map_err(|error| match error.kind() {
             ErrorKind::NotFound => io::Error::other(
                 "the uploaded files are no longer available; run `pontoon deploy` again in the \
@@ -98,12 +98,12 @@ impl UploadSpool {
         })
     }
 
-    pub(crate) fn remove(&self, name: &UploadName) {
+    pub fn remove(&self, name: &UploadName) {
         // After a rollback, it is gone already.
         drop(fs::remove_file(self.path(name)));
     }
 
-    pub(crate) fn remove_expired(&self) {
+    pub fn remove_expired(&self) {
         for (modified, path) in self.files("") {
             if modified.elapsed().is_ok_and(|age| age > LIFETIME)
                 && let Err(error) = fs::remove_file(path)

@@ -10,7 +10,8 @@ use pontoon_cluster::records::new_id;
 use pontoon_files::remove_tree;
 
 /// The parent of these directories. It is the spool of changed files, too.
-pub(crate) fn scratch_in(data_dir: &Path) -> PathBuf {
+#[must_use]
+pub fn scratch_in(data_dir: &Path) -> PathBuf {
     data_dir.join("backup-scratch")
 }
 

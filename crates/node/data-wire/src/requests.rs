@@ -185,3 +185,6 @@ pub struct ArchiveRequest {
     /// The rate limit in bytes per second.
     pub rate: Option<u64>,
 }
+
+/// The incoming data of a volume. It is beside the copies, and is removed like one.
+pub const PARTIAL_VOLUME: &str = "volume.partial";

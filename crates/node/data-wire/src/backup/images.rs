@@ -7,7 +7,7 @@ use pontoon_backup_types::FailureKind;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_image::{Digest, ImageReference, ImageStore, images_in_layout};
 
-use crate::requests::JobError;
+use crate::backup::requests::JobError;
 
 /// The most images that a message names.
 const NAMED_MAX: usize = 3;

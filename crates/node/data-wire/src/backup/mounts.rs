@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_local_volumes::host_directory::is_system_path;
 use pontoon_model::mounted_paths::{MountedPath, PathKind, Wish};
 use pontoon_model::names::{
     ANNOTATION_BACKUP, ANNOTATION_BACKUP_PATHS, LABEL_BACKUP_CLONE, LABEL_DOCKER_SERVICE,
 };
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::text::cut_at;
+
+use crate::host_directory::is_system_path;
 
 /// The most paths of one node.
 pub const PATHS_MAX: usize = 2_000;

@@ -9,15 +9,16 @@ use jiff::Timestamp;
 use pontoon_backup_types::FailureKind;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_image::ImageError;
-use pontoon_local_volumes::backup_layout::BackupTags;
-use pontoon_local_volumes::volume_files::{DumpSource, VolumeFiles};
-use pontoon_local_volumes::{ClaimName, Proof, ReportStep, VerifyRequest};
 use pontoon_restic::{Client, Phase, Progress, Reason, Repository, Saved};
 use pontoon_units::format_progress;
 use serde::{Deserialize, Serialize};
 
-use crate::archive::{ArchiveJob, WalSpan};
-use crate::staging::cache_in;
+use crate::backup::archive::{ArchiveJob, WalSpan};
+use crate::backup::staging::cache_in;
+use crate::backup_layout::BackupTags;
+use crate::verify::{Proof, VerifyRequest};
+use crate::volume_files::{DumpSource, VolumeFiles};
+use crate::{ClaimName, ReportStep};
 
 /// The path prefix of these requests in the node API.
 pub const PREFIX: &str = "/backups/";
@@ -214,7 +215,7 @@ pub fn client(repository: &Repository, is_awaited: bool, report: &Arc<ReportStep
 }
 
 /// Lets a client report its progress, and gives it the patience and the priority of a job.
-pub(crate) fn for_job(client: Client, is_awaited: bool, report: &Arc<ReportStep>) -> Client {
+pub fn for_job(client: Client, is_awaited: bool, report: &Arc<ReportStep>) -> Client {
     let report = Arc::clone(report);
     let client = client.on_progress(move |step| report(describe(step)));
     if is_awaited { client.patience(SHORT_PATIENCE) } else { client.in_background() }
