@@ -20,9 +20,9 @@ def busy():
     return (sum(fields[:8]) - fields[3] - fields[4]) / os.sysconf("SC_CLK_TCK")
 
 
-def wait_until_quiet(patience):
-    """Waits until the computer uses less than a tenth of its cores for some seconds, but at most `patience` seconds."""
-    deadline = time.monotonic() + patience
+def wait_until_quiet(timeout):
+    """Waits until the computer uses less than a tenth of its cores for some seconds, but at most `timeout` seconds."""
+    deadline = time.monotonic() + timeout
     while time.monotonic() < deadline:
         before = busy()
         time.sleep(4)

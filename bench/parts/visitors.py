@@ -27,7 +27,7 @@ HOST = "site.test"
 IMAGE, IMAGE_MB = "site:1", 500
 REQUESTS_PER_SECOND = 20
 # A visitor gives up after this time.
-PATIENCE_SECONDS = 30
+TIMEOUT_SECONDS = 30
 # The site counts as recovered after this many successful requests in a row.
 RECOVERED_AFTER = 5 * REQUESTS_PER_SECOND
 # A node reports its images with its heartbeat, every 10 s.
@@ -53,7 +53,7 @@ class Visit:
 
 def visit(address: str) -> Visit:
     began, has_succeeded = time.monotonic(), False
-    connection = http.client.HTTPConnection(address, timeout=PATIENCE_SECONDS)
+    connection = http.client.HTTPConnection(address, timeout=TIMEOUT_SECONDS)
     with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
         connection.request("GET", "/", headers={"Host": HOST})
         has_succeeded = connection.getresponse().read() == b"hello"
@@ -64,7 +64,7 @@ def visit_until_recovered(address: str) -> list[Visit]:
     """Sends requests at a fixed rate, whether or not the earlier ones have ended."""
     visits: list[Future[Visit]] = []
     began = time.monotonic()
-    with ThreadPoolExecutor(PATIENCE_SECONDS * REQUESTS_PER_SECOND) as pool:
+    with ThreadPoolExecutor(TIMEOUT_SECONDS * REQUESTS_PER_SECOND) as pool:
         for number in range(TIMEOUT * REQUESTS_PER_SECOND):
             recent = visits[-RECOVERED_AFTER:]
             if sum(one.done() and one.result().is_prompt() for one in recent) == RECOVERED_AFTER:

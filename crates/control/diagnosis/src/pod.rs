@@ -192,7 +192,7 @@ impl<'c> PodCase<'c> {
         let message = refused.map(|refused| quote(&refused.message)).unwrap_or_default();
         let nominated = self.pod.status.as_ref().map_or("", |s| text(&s.nominated_node_name));
 
-        let (cause, show, patience) = match refused {
+        let (cause, show, grace_period) = match refused {
             None => (PodCause::AwaitsScheduler, Show::Events, LONG_SECONDS),
             Some(refused) if refused.reason() == "SchedulingGated" => {
                 (PodCause::Gated(message), Show::Yaml, LONG_SECONDS)
@@ -203,7 +203,7 @@ impl<'c> PodCase<'c> {
             }
             Some(_) => (self.unschedulable(message), Show::Fit, SETTLING_SECONDS),
         };
-        let is_problem = self.clock.has_passed(since, patience);
+        let is_problem = self.clock.has_passed(since, grace_period);
         self.finding(State::Pending, show, cause).since(since).problem_if(is_problem)
     }
 

@@ -115,10 +115,10 @@ impl Client {
         loop {
             let error = match backends.next(&check).await {
                 Ok(pod) => {
-                    let patience =
+                    let max_wait =
                         if backends.is_empty() { Duration::MAX } else { NEXT_ADDRESS_AFTER };
                     match self
-                        .exchange(Server { pod: Some(pod), ..server.clone() }, post, patience)
+                        .exchange(Server { pod: Some(pod), ..server.clone() }, post, max_wait)
                         .await
                     {
                         Err(Failure::Unreachable(error)) => format!("connect to {pod}: {error}"),
@@ -134,15 +134,15 @@ impl Client {
         }
     }
 
-    /// Sends the request to one server. `patience` is the time for a new connection to a pod.
+    /// Sends the request to one server. `max_wait` is the time for a new connection to a pod.
     async fn exchange(
         &self,
         server: Server,
         post: &Post,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<Bytes, Failure> {
         let Post { request, max_bytes } = post;
-        let connect = self.connect(&server, patience).boxed();
+        let connect = self.connect(&server, max_wait).boxed();
         let response = self.pool.fetch(&server, connect, request, *max_bytes).await;
         let response = response.map_err(|error| match error {
             ClientError::Connect(error) => Failure::Unreachable(error),
@@ -161,10 +161,10 @@ impl Client {
         Err(Failure::Other(format!("the server responded with {status}: {:?}", text.trim())))
     }
 
-    async fn connect(&self, server: &Server, patience: Duration) -> io::Result<BoxedStream> {
+    async fn connect(&self, server: &Server, max_wait: Duration) -> io::Result<BoxedStream> {
         let trust = Trust::of_bundle(&server.ca_bundle).await?;
         let stream = match server.pod {
-            Some(pod) => timeout(patience, self.nodes.connect_pod(pod)).await??,
+            Some(pod) => timeout(max_wait, self.nodes.connect_pod(pod)).await??,
             None => pontoon_egress::connect_directly(&server.host, server.port).await?,
         };
         Ok(Box::new(tls::connect(stream, &server.host, trust, &[b"http/1.1"]).await?))

@@ -15,7 +15,7 @@ use crate::outbox::Outbox;
 use crate::records::Records;
 
 /// A channel that fails for this long is a problem.
-const PATIENCE: SignedDuration = SignedDuration::from_mins(5);
+const FAILURE_GRACE: SignedDuration = SignedDuration::from_mins(5);
 
 /// The findings by the Secrets of their channels.
 pub async fn channel_findings(store: &Store, view: &View) -> BTreeMap<Key, Vec<Finding>> {
@@ -44,7 +44,7 @@ fn findings(stored: &StoredChannel, outbox: Option<&Outbox>, now: Timestamp) -> 
     };
 
     let lasting =
-        outbox.failure.iter().filter(|failure| now.duration_since(failure.since) >= PATIENCE);
+        outbox.failure.iter().filter(|failure| now.duration_since(failure.since) >= FAILURE_GRACE);
     let failures = lasting.map(|failure| {
         let since = Some(failure.since.as_second());
         finding(ChannelCause::NotDelivering(failure.message.clone())).since(since)

@@ -37,7 +37,7 @@ use self::watch::Watch;
 use crate::account::Account;
 
 /// How long a service may crash while it waits for another, as many do until their database is up.
-const CRASH_PATIENCE: Duration = Duration::from_secs(60);
+const CRASH_GRACE: Duration = Duration::from_secs(60);
 
 type ServiceFilter<'f> = dyn Fn(&DesiredService) -> bool + Sync + 'f;
 
@@ -78,8 +78,7 @@ impl Rollout<'_> {
     /// with the last output of its task.
     pub(crate) async fn replace_services(&self) -> Result<(), String> {
         let services = Vec::from_iter(&self.desired.services);
-        self.deploy(&services, if services.len() == 1 { Duration::ZERO } else { CRASH_PATIENCE })
-            .await
+        self.deploy(&services, if services.len() == 1 { Duration::ZERO } else { CRASH_GRACE }).await
     }
 
     /// Updates all services, but waits only for those that an adjustment affects. Maintenance mode
@@ -110,13 +109,12 @@ impl Rollout<'_> {
         for service in others {
             self.write_service(service).await?;
         }
-        self.deploy(&affected, if affected.len() == 1 { Duration::ZERO } else { CRASH_PATIENCE })
-            .await
+        self.deploy(&affected, if affected.len() == 1 { Duration::ZERO } else { CRASH_GRACE }).await
     }
 
-    /// Deploys these services. A second crash of one is a failure once the `patience` is over.
-    async fn deploy(&self, services: &[&DesiredService], patience: Duration) -> Result<(), String> {
-        let mut watch = Watch::new(self, services, patience);
+    /// Deploys these services. A second crash of one is a failure once the `grace` is over.
+    async fn deploy(&self, services: &[&DesiredService], grace: Duration) -> Result<(), String> {
+        let mut watch = Watch::new(self, services, grace);
 
         objects::write(self.account, self.desired, self.report).await?;
 

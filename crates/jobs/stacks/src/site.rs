@@ -35,9 +35,9 @@ use crate::StackHost;
 
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long a site may stay silent while its tasks run, as when its application warms up.
-const PATIENCE: Duration = Duration::from_secs(15);
+const SITE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The same for an error of the application itself, which its users get meanwhile.
-const PATIENCE_WITH_ERROR: Duration = Duration::from_secs(2);
+const TIMEOUT_WITH_ERROR: Duration = Duration::from_secs(2);
 /// The value of `--health-path` that accepts any response.
 const NO_HEALTH_PATH: &str = "none";
 pub(crate) const CONFLICTS: [ProblemKind; 2] =
@@ -244,16 +244,16 @@ impl SiteCheck<'_> {
                 Err(obstacle) => obstacle,
             };
             let progress = match obstacle {
-                Obstacle::Fault(why) if began.elapsed() >= PATIENCE => {
+                Obstacle::Fault(why) if began.elapsed() >= SITE_TIMEOUT => {
                     return Err(format!("{site} {why}"));
                 }
                 Obstacle::Error(why)
                     if first_error.get_or_insert_with(Instant::now).elapsed()
-                        >= PATIENCE_WITH_ERROR =>
+                        >= TIMEOUT_WITH_ERROR =>
                 {
                     return Err(format!("{site} {why}"));
                 }
-                Obstacle::Unknown(why) if began.elapsed() >= PATIENCE => {
+                Obstacle::Unknown(why) if began.elapsed() >= SITE_TIMEOUT => {
                     (self.report)(StackEvent::Notice(format!("{site} was not checked: {why}")));
                     return Ok(None);
                 }
@@ -280,7 +280,7 @@ impl SiteCheck<'_> {
             if check == Check::Reachability || service.expected != Expected::WorkingApp {
                 return Ok(None);
             }
-            let seconds = PATIENCE.as_secs();
+            let seconds = SITE_TIMEOUT.as_secs();
             return Err(Obstacle::Fault(format!("did not respond within {seconds} s")));
         };
 

@@ -165,10 +165,10 @@ impl<'v> IdleWatcher<'v> {
         self.transition().stop().await
     }
 
-    async fn wake(&self, patience: Duration) -> Result<(), Status> {
+    async fn wake(&self, max_wait: Duration) -> Result<(), Status> {
         if has_marks(self.keeper) {
             tracing::info!(stack = self.keeper.name.label(), "a stack wakes");
-            let started = self.transition().start(patience).await;
+            let started = self.transition().start(max_wait).await;
             self.keeper.sleep.note_use();
             started?;
         }

@@ -19,7 +19,7 @@ use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_opera
 use crate::restore::choice::{Moment, history, short_id};
 
 /// How long a person waits for a target that does not answer.
-pub(crate) const PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+pub(crate) const RETRY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// A backup of one volume.
 #[derive(Clone, Debug)]
@@ -150,7 +150,7 @@ impl<'a> BackupReader<'a> {
         only_dumps: bool,
     ) -> Result<VolumeBackup, RpcError> {
         let repository = read_repository(&self.coordinator.objects).await?;
-        let listed = Client::new(repository.clone()).patience(PATIENCE).snapshots().await;
+        let listed = Client::new(repository.clone()).retry_timeout(RETRY_TIMEOUT).snapshots().await;
         let all = TaggedSnapshot::among(listed.map_err(|it| RpcError::unavailable(it.message))?);
 
         let host = self.coordinator.records.cluster().await?.id;

@@ -106,13 +106,13 @@ impl<'a> DeletedVolumes<'a> {
     }
 
     /// The names of a namespace's deleted volumes, on the live nodes that answer within this time.
-    pub async fn deleted_names(self, namespace: &str, patience: Duration) -> BTreeSet<String> {
+    pub async fn deleted_names(self, namespace: &str, max_wait: Duration) -> BTreeSet<String> {
         let request = DeletedRequest::List { namespace: Some(namespace.to_owned()), name: None };
         let nodes = self.coordinator.live_nodes();
         let calls = Vec::from_iter(nodes.iter().map(|node| self.deleted_on(node, &request)));
 
         let answers = stream::iter(calls).buffer_unordered(NODES_ASKED);
-        let answers: Vec<_> = answers.take_until(sleep(patience)).collect().await;
+        let answers: Vec<_> = answers.take_until(sleep(max_wait)).collect().await;
         answers.into_iter().flatten().flatten().map(|volume| volume.name).collect()
     }
 

@@ -114,7 +114,7 @@ impl<'a> MigrationSnapshots<'a> {
         self,
         pauses: &BTreeMap<ClaimName, u64>,
         ranking: &SnapshotRanking,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<MigrationForecast, RpcError> {
         let (mut forecast, mut volumes) = (MigrationForecast::default(), BTreeMap::new());
         for claim in pauses.keys() {
@@ -134,7 +134,7 @@ impl<'a> MigrationSnapshots<'a> {
 
         let mut measured = Vec::new();
         for sets in sets.chunks(NODES_ASKED) {
-            measured.extend(join_all(sets.iter().map(|set| self.measure(set, patience))).await);
+            measured.extend(join_all(sets.iter().map(|set| self.measure(set, timeout))).await);
         }
         // A large volume of uploads must not take the room of a small database.
         let mut measured = Vec::from_iter(measured.into_iter().zip(sets));
@@ -174,13 +174,13 @@ impl<'a> MigrationSnapshots<'a> {
     async fn measure(
         self,
         set: &[ClaimedVolume],
-        patience: Duration,
+        timeout: Duration,
     ) -> (Option<Measurement>, Vec<VolumeCopy>) {
         let node = &set[0].node;
         let data = Vec::from_iter(set.iter().map(|volume| volume.data.clone()));
         let (measured, stored) = tokio::join!(
-            tokio::time::timeout(patience, self.coordinator.call(node, "measure", &data)),
-            tokio::time::timeout(patience, self.coordinator.call(node, "list", &())),
+            tokio::time::timeout(timeout, self.coordinator.call(node, "measure", &data)),
+            tokio::time::timeout(timeout, self.coordinator.call(node, "list", &())),
         );
 
         let stored: Option<StoredVolumes> = stored.ok().and_then(Result::ok);

@@ -11,7 +11,7 @@ use pontoon_model::docker_volumes::VolumeLabels;
 use pontoon_restic::Client;
 
 use crate::backup_access::{read_damage, read_repository};
-use crate::backup_reader::{BackupReader, PATIENCE};
+use crate::backup_reader::{BackupReader, RETRY_TIMEOUT};
 use crate::coordinator::{ReportStep, VolumeCoordinator, new_operation};
 use crate::duplicate::Duplicates;
 use crate::hold::VolumeHold;
@@ -44,7 +44,7 @@ impl<'a> Recoveries<'a> {
     /// When backups are not set up, or the target cannot be read.
     pub async fn archive(self, database: &DatabaseName) -> Result<WalArchive, RpcError> {
         let repository = read_repository(&self.coordinator.objects).await?;
-        let listed = Client::new(repository).patience(PATIENCE).snapshots().await;
+        let listed = Client::new(repository).retry_timeout(RETRY_TIMEOUT).snapshots().await;
         let listed = listed.map_err(|error| RpcError::unavailable(error.message))?;
 
         let host = self.coordinator.records.cluster().await?.id;

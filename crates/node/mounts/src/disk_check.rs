@@ -21,7 +21,8 @@ use crate::spec::{PodVolumeSpec, Storage, VolumeSource, VolumeSpec};
 pub const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the first thread may be blocked until another one is started. This time doubles with
 /// each thread up to the longest, so that a disk blocks few of them.
-const PATIENCE: Schedule = Schedule::new(Duration::from_secs(60), Duration::from_secs(24 * 3600));
+const RETRY_SCHEDULE: Schedule =
+    Schedule::new(Duration::from_secs(60), Duration::from_secs(24 * 3600));
 
 /// The volume and path that a thread is accessing; `None` when all have responded.
 type AccessedPath = Option<(String, PathBuf)>;
@@ -32,7 +33,7 @@ pub(crate) struct DiskCheck {
     volumes: Vec<(String, PathBuf)>,
     /// The progress of the newest thread.
     current: watch::Receiver<AccessedPath>,
-    patience: Backoff,
+    backoff: Backoff,
     /// When another thread is started.
     retry_at: Instant,
 }
@@ -56,15 +57,15 @@ pub(crate) fn paths(spec: &PodVolumeSpec, named: &NamedVolumes) -> Vec<(String, 
 impl DiskCheck {
     /// Starts a check of these volumes.
     pub(crate) fn start(volumes: Vec<(String, PathBuf)>) -> Self {
-        let (current, mut patience) = (access_all(volumes.clone()), PATIENCE.start());
-        let retry_at = Instant::now() + patience.next_exact_delay();
-        Self { volumes, current, patience, retry_at }
+        let (current, mut backoff) = (access_all(volumes.clone()), RETRY_SCHEDULE.start());
+        let retry_at = Instant::now() + backoff.next_exact_delay();
+        Self { volumes, current, backoff, retry_at }
     }
 
     /// Waits until all disks have responded to one of the threads.
     async fn all_responded(&mut self) {
         while timeout_at(self.retry_at, self.current.wait_for(Option::is_none)).await.is_err() {
-            self.retry_at = Instant::now() + self.patience.next_exact_delay();
+            self.retry_at = Instant::now() + self.backoff.next_exact_delay();
             self.current = access_all(self.volumes.clone());
         }
     }

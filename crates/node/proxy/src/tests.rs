@@ -34,7 +34,7 @@ use crate::{HTTP_PORT, HTTPS_PORT, worker};
 
 const OTHER_PORT: u16 = 8_443;
 /// Ends a test that would hang.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An Ingress that leads from a prefix such as `a.test/docs` to the Service `web`.
 fn ingress(name: &str, prefix: &str, annotations: &[(&str, &str)]) -> Value {
@@ -185,7 +185,7 @@ impl Message {
 
 impl Peer {
     fn new(stream: TcpStream) -> Self {
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         Self(BufReader::new(stream))
     }
 
@@ -268,7 +268,7 @@ fn echo() -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
 /// Waits until the function has a result.
 fn eventually<T>(mut poll: impl FnMut() -> Option<T>) -> T {
     let pause = Duration::from_millis(20);
-    let attempts = 0..PATIENCE.as_millis() / pause.as_millis();
+    let attempts = 0..TEST_TIMEOUT.as_millis() / pause.as_millis();
     let found = attempts.into_iter().find_map(|_| {
         poll().or_else(|| {
             std::thread::sleep(pause);

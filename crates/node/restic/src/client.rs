@@ -95,8 +95,8 @@ impl Client {
 
     /// For how long a target that fails or moves no data is tried again. By default two minutes.
     /// Choose some seconds where a person waits to hear whether a target works.
-    pub fn patience(mut self, patience: Duration) -> Self {
-        self.settings.patience = patience;
+    pub fn retry_timeout(mut self, retry_timeout: Duration) -> Self {
+        self.settings.retry_timeout = retry_timeout;
         self
     }
 

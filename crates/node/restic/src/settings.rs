@@ -13,7 +13,7 @@ use crate::results::PackMark;
 #[serde(default)]
 pub(crate) struct Settings {
     pub(crate) background: bool,
-    pub(crate) patience: Duration,
+    pub(crate) retry_timeout: Duration,
     pub(crate) lock_wait: Duration,
     pub(crate) cache: Option<PathBuf>,
     pub(crate) room: Option<u64>,
@@ -43,7 +43,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             background: false,
-            patience: Duration::from_mins(2),
+            retry_timeout: Duration::from_mins(2),
             lock_wait: Duration::from_mins(10),
             cache: None,
             room: None,
@@ -67,6 +67,6 @@ impl Default for Settings {
 impl Settings {
     /// For how long one request may move no data.
     pub(crate) fn stall_time(&self) -> Duration {
-        self.patience.min(Duration::from_mins(1)).max(self.patience / 2)
+        self.retry_timeout.min(Duration::from_mins(1)).max(self.retry_timeout / 2)
     }
 }

@@ -39,11 +39,11 @@ impl Store {
                 result => return result,
             };
 
-            // A stall has used up some patience before it shows.
+            // A stall has used up some of the retry timeout before it shows.
             let is_stall = error.reason == Reason::Stalled;
             let used = if is_stall { self.settings.stall_time() } else { Duration::ZERO };
             let (since, used) = *first_failure.get_or_insert((Instant::now(), used));
-            let left = self.settings.patience.saturating_sub(since.elapsed() + used);
+            let left = self.settings.retry_timeout.saturating_sub(since.elapsed() + used);
             if left <= error.wait {
                 return Err(error);
             }

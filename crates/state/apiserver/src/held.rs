@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 /// A write that has waited this long for a webhook is held.
-const PATIENCE: Duration = Duration::from_millis(100);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 tokio::task_local! {
     /// Set during the poll in which a write finds that it is held.
@@ -30,7 +30,7 @@ pub async fn unless_held<F: Future + Unpin>(writes: &mut F) -> Option<F::Output>
 /// Awaits something that may wait for a webhook, and tells [`unless_held`] if that takes long.
 pub(crate) async fn may_hold<T>(call: impl Future<Output = T>) -> T {
     let mut call = pin!(call);
-    if let Ok(output) = tokio::time::timeout(PATIENCE, &mut call).await {
+    if let Ok(output) = tokio::time::timeout(RESPONSE_TIMEOUT, &mut call).await {
         return output;
     }
     // Outside of `unless_held`, nobody wants to know.

@@ -44,13 +44,13 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects by a route. `patience` is for its port to answer.
+    /// Connects by a route. `timeout` limits the wait for its port.
     pub(super) async fn establish(
         context: Arc<ClusterContext>,
         route: Route,
-        patience: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<Self> {
-        let (stream, ssh) = route.dial(&context, &[HTTP2, HTTP1], patience).await?;
+        let (stream, ssh) = route.dial(&context, &[HTTP2, HTTP1], timeout).await?;
         let session = stream.get_ref().1;
         let is_manager = has_manager_certificate(session);
         let sender = if session.alpn_protocol() == Some(HTTP2) {

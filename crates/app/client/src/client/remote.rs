@@ -166,8 +166,8 @@ async fn establish(context: &Arc<ClusterContext>) -> anyhow::Result<Connection> 
         let mut attempts = FuturesUnordered::new();
         for (place, route) in (0..).zip(routes) {
             let is_probe = has_choice && matches!(route, Route::Direct(_));
-            let patience = if is_probe { PROBE_TIMEOUT } else { CONNECT_TIMEOUT };
-            let attempt = Connection::establish(Arc::clone(context), route.clone(), patience);
+            let timeout = if is_probe { PROBE_TIMEOUT } else { CONNECT_TIMEOUT };
+            let attempt = Connection::establish(Arc::clone(context), route.clone(), timeout);
             attempts.push(async move {
                 sleep(HEAD_START * place).await;
                 attempt.await.map_err(|error| (route, error))

@@ -77,18 +77,18 @@ impl Route {
         Ok(headers)
     }
 
-    /// Connects, and offers these protocols. `patience` is for the port to answer. Dropping the
+    /// Connects, and offers these protocols. `max_wait` limits the wait for the port. Dropping the
     /// process of ssh ends the stream.
     pub(super) async fn dial(
         &self,
         context: &ClusterContext,
         protocols: &[&[u8]],
-        patience: Duration,
+        max_wait: Duration,
     ) -> anyhow::Result<(TlsStream<BoxedStream>, Option<Child>)> {
         let url = self.url()?;
         let (connector, name) = self.connector(context, &url, protocols)?;
         let Self::Ssh(host, _) = self else {
-            let stream = connect_tcp(&url, patience).await?;
+            let stream = connect_tcp(&url, max_wait).await?;
             return Ok((within(CONNECT_TIMEOUT, connector.connect(name, stream)).await?, None));
         };
 
@@ -148,9 +148,9 @@ pub(crate) fn server_url(host: &str, port: u16) -> String {
     format!("https://{}", authority(host, port))
 }
 
-pub(crate) async fn connect_tcp(url: &Uri, patience: Duration) -> io::Result<BoxedStream> {
+pub(crate) async fn connect_tcp(url: &Uri, max_wait: Duration) -> io::Result<BoxedStream> {
     let addresses = resolve(host_of(url), url.port_u16().unwrap_or(443));
-    let stream = within(patience, async { TcpStream::connect(&*addresses.await?).await }).await?;
+    let stream = within(max_wait, async { TcpStream::connect(&*addresses.await?).await }).await?;
     stream.set_nodelay(true)?;
     Ok(Box::new(stream))
 }

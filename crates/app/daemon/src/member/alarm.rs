@@ -20,7 +20,7 @@ const CAUSES: [ConditionKind; 4] = [
 ];
 
 /// How long failing reports are left to the manager that knows their cause.
-const PATIENCE: Duration = Duration::from_secs(180);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Runs on a manager, until the member stops.
 pub(super) async fn run(member: ClusterMember) {
@@ -46,7 +46,7 @@ pub(super) async fn run(member: ClusterMember) {
             }
             // All managers notice that nothing is stored.
             Some((ConditionKind::ReportsFailing, _)) => {
-                member.is_first_manager() && reported_at.elapsed() >= PATIENCE
+                member.is_first_manager() && reported_at.elapsed() >= REPORT_TIMEOUT
             }
             Some((ConditionKind::StoreStalled, _)) => member.is_first_manager() && !is_reporting,
             // While the reports arrive, the leader has this problem, and can store it.

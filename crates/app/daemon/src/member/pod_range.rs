@@ -18,7 +18,7 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MANAGER_PAUSE: Duration = Duration::from_secs(15);
 const WORKER_PAUSE: Duration = Duration::from_millis(20);
 /// How long a manager lets its turns pass while another manager is not ready.
-const PATIENCE: Duration = Duration::from_mins(5);
+const QUORUM_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Returns when it has asked the daemon for the restart.
 pub(super) async fn follow(member: ClusterMember) {
@@ -44,7 +44,7 @@ pub(super) async fn follow(member: ClusterMember) {
 
     sleep(FIRST_PAUSE + time_until_turn(&member)).await;
     let began = Instant::now();
-    while may_cost_quorum(&member) && began.elapsed() < PATIENCE {
+    while may_cost_quorum(&member) && began.elapsed() < QUORUM_TIMEOUT {
         // A whole round, so that the managers that wait stay apart.
         let managers = u32::try_from(member.membership().managers.len()).unwrap_or(1);
         sleep(MANAGER_PAUSE * managers.max(1)).await;

@@ -81,7 +81,7 @@ def deploy(laptop: Laptop, version: str, options: str = "") -> None:
     check(f"https://{DOMAIN}" in output, "`deploy` didn't print the URL")
     check("warning" not in output.lower(), "`deploy` printed a warning")
 
-    served = until("the site has a certificate", lambda: page(laptop, "version"), patience=120)
+    served = until("the site has a certificate", lambda: page(laptop, "version"), timeout=120)
     check_equal("the version", served, version)
     check_equal("the build's download", page(laptop, "download"), DOWNLOAD_TEXT)
 
@@ -116,7 +116,7 @@ def follow_readme(lab: Lab, server: Server, second: Server | None = None) -> Non
         check_health(server, laptop)
 
         server.reboot()
-        until("the site is back after a reboot", lambda: page(laptop, "version"), patience=300)
+        until("the site is back after a reboot", lambda: page(laptop, "version"), timeout=300)
         deploy(laptop, "two")
         check_health(server, laptop)
 

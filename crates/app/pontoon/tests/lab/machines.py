@@ -20,7 +20,7 @@ T = TypeVar("T")
 #: This computer's address on the servers' network, and their gateway and name server.
 HOST = "192.0.2.254"
 #: How long a command or a condition may take, in seconds. Emulated servers are slow.
-PATIENCE = 900
+TIMEOUT = 900
 POLL_INTERVAL = 2
 #: How long the kernel may take to start under KVM, in seconds.
 KVM_TRIAL = 8
@@ -49,7 +49,7 @@ class Failure(Exception):
     """A command or a check has failed."""
 
 
-def run(*command: str | Path, stdin: str = "", timeout: float = PATIENCE) -> str:
+def run(*command: str | Path, stdin: str = "", timeout: float = TIMEOUT) -> str:
     """Runs a command on this computer, and returns its output."""
     try:
         result = subprocess.run(
@@ -63,9 +63,9 @@ def run(*command: str | Path, stdin: str = "", timeout: float = PATIENCE) -> str
     return result.stdout.strip()
 
 
-def until(what: str, attempt: Callable[[], T | None], patience: float = PATIENCE) -> T:
+def until(what: str, attempt: Callable[[], T | None], timeout: float = TIMEOUT) -> T:
     """Repeats an attempt until it neither fails nor returns a false value."""
-    deadline = time.monotonic() + patience
+    deadline = time.monotonic() + timeout
     while True:
         try:
             if result := attempt():
@@ -375,7 +375,7 @@ class Server:
         """Sends a request to the Kubernetes API on the daemon's socket."""
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Host": "localhost", "Content-Type": kind}
-        connection = SocketConnection(f"{self.name}.api", timeout=PATIENCE)
+        connection = SocketConnection(f"{self.name}.api", timeout=TIMEOUT)
         with contextlib.closing(connection):
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()

@@ -150,10 +150,10 @@ class Cluster:
 
 def address(server: Server, seconds: int = 40) -> str:
     """A session ends when its server has been silent for that long."""
-    patience = "connect_timeout=2&keepalives_idle=1&keepalives_interval=1"
-    patience += f"&tcp_user_timeout={seconds * 1000}"
+    timeouts = "connect_timeout=2&keepalives_idle=1&keepalives_interval=1"
+    timeouts += f"&tcp_user_timeout={seconds * 1000}"
     place = f"postgres:secret@{server.address}:{DATABASE_PORT}/postgres"
-    return f"postgresql://{place}?sslmode=disable&{patience}"
+    return f"postgresql://{place}?sslmode=disable&{timeouts}"
 
 
 @dataclass

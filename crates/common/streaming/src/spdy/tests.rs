@@ -65,10 +65,8 @@ async fn a_busy_stream_makes_the_client_wait() {
     // Nobody reads what the client sends.
     let _stream = connection.next_stream().await.unwrap();
     let mut sent = 0;
-    let patience = std::time::Duration::from_secs(1);
-    while tokio::time::timeout(patience, client.send_data(1, &[7; BLOCK_BYTES], false))
-        .await
-        .is_ok()
+    let timeout = std::time::Duration::from_secs(1);
+    while tokio::time::timeout(timeout, client.send_data(1, &[7; BLOCK_BYTES], false)).await.is_ok()
     {
         sent += 1;
     }

@@ -198,13 +198,13 @@ impl<'c> PodCase<'c> {
             (delay, period.saturating_mul(failures))
         };
         let startup = container.startup_probe.as_ref().filter(|_| status.started != Some(true));
-        let patience = STARTING_SECONDS
+        let grace = STARTING_SECONDS
             + container.readiness_probe.as_ref().map_or(0, |probe| allowed(probe).0)
             + startup.map(allowed).map_or(0, |(delay, tries)| delay + tries);
 
         let since = self.not_ready_since();
         let was_ready = since.zip(started).is_some_and(|(since, started)| since > started + 1);
-        let is_late = was_ready || self.clock.has_passed(started, patience);
+        let is_late = was_ready || self.clock.has_passed(started, grace);
         let state = if is_late { State::Warning } else { State::Pending };
 
         let finding = |probe: Option<String>| {

@@ -29,7 +29,7 @@ use crate::restore_cluster::original_repository;
 
 const DAY_SECONDS: i64 = 86_400;
 /// How long a target that has answered may take to write. It may have to set a new bucket up.
-const FIRST_WRITE_PATIENCE: Duration = Duration::from_secs(60);
+const FIRST_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The API's request, with a validated target and with secrets that `Debug` hides.
 #[derive(Debug, Deserialize)]
@@ -160,7 +160,7 @@ impl BackupCoordinator {
         if is_random {
             write_repository(objects, &repository).await?;
         }
-        let client = client(&repository, true, &report).patience(FIRST_WRITE_PATIENCE);
+        let client = client(&repository, true, &report).retry_timeout(FIRST_WRITE_TIMEOUT);
         let opened = client.init().await.map_err(|error| refusal(error, &request, &repository))?;
         (repository.id, repository.is_root) = (Some(opened.id), opened.is_root);
         let reports = self.record_paths(&repository.target.to_string()).await;

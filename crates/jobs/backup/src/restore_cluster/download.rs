@@ -40,7 +40,7 @@ use super::{images, state};
 use crate::{DialectKeys, SoleManager, former_state, io_error};
 
 /// How long the command waits for a target that does not answer at all.
-const OPENING_PATIENCE: Duration = Duration::from_secs(20);
+const OPENING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An open repository, and what the user wants from it.
 pub struct ChosenBackup {
@@ -57,11 +57,11 @@ impl ChosenBackup {
     /// When the repository cannot be opened.
     pub async fn open(mut request: RestoreRequest, report: &ReportStep) -> Result<Self, RpcError> {
         report(format!("opening {}", request.repository.target));
-        let client = Client::new(request.repository.clone()).patience(OPENING_PATIENCE);
+        let client = Client::new(request.repository.clone()).retry_timeout(OPENING_TIMEOUT);
         let opened = client.open().await.map_err(target_error)?;
         (request.repository.id, request.repository.is_root) = (Some(opened.id), opened.is_root);
 
-        let client = Client::new(request.repository.clone()).patience(OPENING_PATIENCE);
+        let client = Client::new(request.repository.clone()).retry_timeout(OPENING_TIMEOUT);
         let listed = client.snapshots().await.map_err(target_error)?;
         Ok(Self { request, snapshots: TaggedSnapshot::among(listed.clone()), listed })
     }

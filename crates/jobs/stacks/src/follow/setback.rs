@@ -7,9 +7,9 @@ use pontoon_model::status::Status;
 use pontoon_stack_types::GitStatus;
 
 /// How long transient failures are retried before the stack reports them.
-const PATIENCE: Duration = Duration::from_mins(15);
+const OUTAGE_TIMEOUT: Duration = Duration::from_mins(15);
 /// The same before the first answer to a request, for which somebody waits.
-const FIRST_PATIENCE: Duration = Duration::from_secs(10);
+const FIRST_OUTAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest pause after a failure, whatever `Retry-After` or the interval of polls says.
 const WAIT_MAX: Duration = Duration::from_hours(1);
 
@@ -54,8 +54,8 @@ impl Setback {
         outage: Duration,
     ) -> GitStatus {
         let has_answer = status.is_building || status.request == known.request;
-        let patience = if has_answer { PATIENCE } else { FIRST_PATIENCE };
-        if self.retry_in.is_some() && outage + self.least_wait() < patience {
+        let timeout = if has_answer { OUTAGE_TIMEOUT } else { FIRST_OUTAGE_TIMEOUT };
+        if self.retry_in.is_some() && outage + self.least_wait() < timeout {
             if !status.is_building {
                 return known.clone();
             }
@@ -99,10 +99,10 @@ mod tests {
         let requested = GitStatus { request: "new".to_owned(), ..GitStatus::default() };
         for (asked, status, outage, error) in [
             (Some(600), &known, Duration::ZERO, ""),
-            (Some(0), &known, PATIENCE, "why"),
+            (Some(0), &known, OUTAGE_TIMEOUT, "why"),
             (None, &known, Duration::ZERO, "why"),
             (Some(0), &requested, Duration::ZERO, ""),
-            (Some(0), &requested, FIRST_PATIENCE, "why"),
+            (Some(0), &requested, FIRST_OUTAGE_TIMEOUT, "why"),
         ] {
             let saved = setback(asked).record(&known, status.clone(), outage);
 
@@ -115,7 +115,7 @@ mod tests {
     fn a_commit_goes_on_building_while_its_registry_is_busy() {
         let busy = Setback { is_of_build: true, ..setback(Some(0)) };
         let building = GitStatus { is_building: true, ..GitStatus::default() };
-        let [early, late] = [Duration::ZERO, PATIENCE]
+        let [early, late] = [Duration::ZERO, OUTAGE_TIMEOUT]
             .map(|outage| busy.record(&building, building.clone(), outage));
 
         assert_eq!((early.is_building, early.build_error.as_str()), (true, ""));

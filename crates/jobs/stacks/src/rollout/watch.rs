@@ -34,7 +34,7 @@ pub(super) struct Watch<'w> {
     rollout: &'w Rollout<'w>,
     services: &'w [&'w DesiredService],
     /// From when on a second crash is a failure.
-    impatient_at: Instant,
+    grace_ends_at: Instant,
     head_start_left: Duration,
     earlier_updates: BTreeMap<&'w str, UpdateStatus>,
     earlier_failures: BTreeSet<String>,
@@ -63,7 +63,7 @@ impl<'w> Watch<'w> {
     pub(super) fn new(
         rollout: &'w Rollout<'w>,
         services: &'w [&'w DesiredService],
-        patience: Duration,
+        grace: Duration,
     ) -> Self {
         let (mut earlier_updates, mut earlier_failures) = (BTreeMap::new(), BTreeSet::new());
         let (now, mut probations) = (Instant::now(), BTreeMap::new());
@@ -90,11 +90,11 @@ impl<'w> Watch<'w> {
 
         let earlier = present_specs(rollout.desired, &rollout.account.access.view.read());
         let earlier = earlier.into_iter().map(|spec| (spec.name, spec.placement.constraints));
-        let impatient_at = now + patience;
+        let grace_ends_at = now + grace;
         Self {
             rollout,
             services,
-            impatient_at,
+            grace_ends_at,
             head_start_left: HEAD_START,
             earlier_updates,
             earlier_failures,
@@ -161,7 +161,7 @@ impl<'w> Watch<'w> {
                 return Err(self.explain(why).await);
             }
 
-            let next = [settled_at, Some(deadline), Some(self.impatient_at)].into_iter().flatten();
+            let next = [settled_at, Some(deadline), Some(self.grace_ends_at)].into_iter().flatten();
             let next = next.filter(|time| *time > now).min().unwrap_or(now);
             drop(tokio::time::timeout_at(next, self.changed(&mut changes)).await);
         }
@@ -210,7 +210,7 @@ impl<'w> Watch<'w> {
         awaited: &[&'s DesiredService],
         condition: DependencyCondition,
     ) -> Result<Vec<(&'s DesiredService, String)>, String> {
-        if Instant::now() >= self.impatient_at
+        if Instant::now() >= self.grace_ends_at
             && self.services.iter().any(|service| self.keeps_failing(service))
         {
             return Err("a service keeps failing".to_owned());

@@ -14,7 +14,7 @@ use pontoon_model::ingress_problem::{self, ProblemKind};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{CONFLICTS, Obstacle, PATIENCE, PAUSE, RunningService};
+use super::{CONFLICTS, Obstacle, PAUSE, RunningService, SITE_TIMEOUT};
 use crate::StackHost;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,7 +54,7 @@ impl Target {
         Self::new(address.to_string(), path, Entrance::Port(address))
     }
 
-    /// The status of the response, or `None` if there was none within [`PATIENCE`].
+    /// The status of the response, or `None` if there was none within [`SITE_TIMEOUT`].
     pub(super) async fn request(
         &self,
         host: &StackHost,
@@ -66,7 +66,7 @@ impl Target {
         let stream = timeout(CONNECT_TIMEOUT, self.connect(address)).await;
         let stream = stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let stream = stream.map_err(|why| Obstacle::Unknown(format!("reach {ip}: {why}")))?;
-        let status = timeout(PATIENCE, self.get(stream)).await.ok().transpose();
+        let status = timeout(SITE_TIMEOUT, self.get(stream)).await.ok().transpose();
         status.map_err(|why| Obstacle::Unknown(format!("send a request to {ip}: {why}")))
     }
 

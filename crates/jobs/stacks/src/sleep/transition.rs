@@ -52,11 +52,11 @@ impl<'t> Transition<'t> {
         }
     }
 
-    /// After the `patience`, a service that is not ready is a problem like any other.
-    pub(super) async fn start(mut self, patience: Duration) -> Result<(), Status> {
+    /// After the `timeout`, a service that is not ready is a problem like any other.
+    pub(super) async fn start(mut self, timeout: Duration) -> Result<(), Status> {
         loop {
             self.find_servers(true).await;
-            let are_awaited = self.began.elapsed() < patience;
+            let are_awaited = self.began.elapsed() < timeout;
             let steps = self.situation(&self.host.view.read()).to_start(are_awaited);
             let Some((step, workloads)) = steps else { return Ok(()) };
             self.write(step, &workloads).await?;

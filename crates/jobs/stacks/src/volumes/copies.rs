@@ -53,12 +53,12 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    /// Asks the nodes what they can copy, and waits for each answer with this patience.
+    /// Asks the nodes what they can copy, and waits this long for each answer.
     pub(crate) async fn forecast(
         host: &StackHost,
         scope: &SnapshotScope<'_>,
         earlier: &[StackDeployment],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Self, String> {
         let mut copies = Self::wanted(scope, &host.view.read());
 
@@ -73,7 +73,7 @@ impl Copies {
 
         let ranking = ranking(earlier);
         let forecast = MigrationSnapshots::new(&host.volumes)
-            .forecast_migration(&copies.pauses, &ranking, patience)
+            .forecast_migration(&copies.pauses, &ranking, timeout)
             .await;
         let forecast = forecast.map_err(|error| format!("find the volumes: {}", error.message))?;
 
@@ -89,13 +89,13 @@ impl Copies {
         host: &StackHost,
         scope: &SnapshotScope<'_>,
         earlier: &[StackDeployment],
-        patience: Duration,
+        timeout: Duration,
         report: &StackReporter<'_>,
     ) -> Result<Self, String> {
         let deadline = Instant::now() + NODE_WAIT;
         let snapshots = MigrationSnapshots::new(&host.volumes);
         loop {
-            let copies = Self::forecast(host, scope, earlier, patience).await?;
+            let copies = Self::forecast(host, scope, earlier, timeout).await?;
             let Some(node) = copies.down_node.as_ref().filter(|_| Instant::now() < deadline) else {
                 return Ok(copies);
             };

@@ -10,7 +10,7 @@ use pontoon_volumes::DeletedVolumes;
 use crate::StackHost;
 
 /// How long all nodes together may take to answer. A warning is not worth a longer delay.
-const PATIENCE: Duration = Duration::from_millis(500);
+const LIST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Asks the nodes only if the plan adds a volume.
 pub(crate) async fn undelete_warnings(
@@ -23,7 +23,7 @@ pub(crate) async fn undelete_warnings(
         return Vec::new();
     }
 
-    let deleted = DeletedVolumes::new(&host.volumes).deleted_names(namespace, PATIENCE).await;
+    let deleted = DeletedVolumes::new(&host.volumes).deleted_names(namespace, LIST_TIMEOUT).await;
     added.intersection(&deleted).map(|name| warning(namespace, name)).collect()
 }
 

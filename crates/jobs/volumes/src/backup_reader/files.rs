@@ -14,7 +14,7 @@ use pontoon_http::Body;
 use pontoon_restic::{Client, Reason, SavedFile};
 use tokio_util::io::ReaderStream;
 
-use super::{PATIENCE, VolumeBackup};
+use super::{RETRY_TIMEOUT, VolumeBackup};
 use crate::restore::choice::short_id;
 
 /// How much of a file waits for the client.
@@ -80,7 +80,7 @@ impl VolumeBackup {
     }
 
     fn reader(&self) -> Client {
-        Client::new(self.repository.clone()).patience(PATIENCE)
+        Client::new(self.repository.clone()).retry_timeout(RETRY_TIMEOUT)
     }
 
     /// The path in the snapshot. A dump is the only file of its volume.

@@ -8,7 +8,7 @@ use pontoon_model::paths::{BadPath, FirewallFinding, PathFault};
 use pontoon_model::tunnel::{TunnelLink, TunnelPeers};
 
 /// How long a link must be silent. A new tunnel needs its keys and a handshake.
-const PATIENCE: Duration = Duration::from_secs(12);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(12);
 /// WireGuard ends a session at this age.
 const SESSION_SECONDS: u64 = 180;
 
@@ -33,7 +33,7 @@ impl LoneTunnel {
             let Some(peer) = partner else { continue };
             let since = former.get(name).copied().unwrap_or(now);
             self.silent_since.insert(name.clone(), since);
-            if now < since + PATIENCE {
+            if now < since + SILENCE_TIMEOUT {
                 continue;
             }
 
@@ -77,7 +77,7 @@ mod tests {
         let partners = [1, 2].map(address).into();
         assert_eq!(tunnel.bad_paths(now, &silent, &peers, &partners), []);
 
-        let paths = tunnel.bad_paths(now + PATIENCE, &silent, &peers, &partners);
+        let paths = tunnel.bad_paths(now + SILENCE_TIMEOUT, &silent, &peers, &partners);
         let heard = Vec::from_iter(paths.iter().map(|(name, path)| (&**name, path.hears_peer)));
         assert_eq!(heard, [("cut", Some(false)), ("idle", None)]);
     }

@@ -21,7 +21,7 @@ use super::Agent;
 const INTERVAL: Duration = Duration::from_secs(10);
 /// A write wears the disk, so only so many checks try one, unless the last has failed.
 const CHECKS_PER_WRITE: u64 = 6;
-const PATIENCE: Duration = Duration::from_secs(60);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 const HANGS: &str = "a disk in the data directory does not answer; see the kernel's log (`dmesg`)";
 
 impl Agent {
@@ -33,7 +33,7 @@ impl Agent {
             let data_dir = self.inner.config.data_dir.clone();
             let writes = has_failed || round.is_multiple_of(CHECKS_PER_WRITE);
             let mut checking = tokio::task::spawn_blocking(move || check(&data_dir, writes));
-            let found = match tokio::time::timeout(PATIENCE, &mut checking).await {
+            let found = match tokio::time::timeout(CHECK_TIMEOUT, &mut checking).await {
                 Ok(found) => found,
                 Err(_) => {
                     self.set_problem(VolumeDiskUnwritable, Some(HANGS.to_owned()));

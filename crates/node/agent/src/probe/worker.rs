@@ -13,7 +13,7 @@ use super::action::{ActionError, ProbeAction, ProbeTarget};
 use super::timing::{ProbeKind, Timing};
 
 /// How long a program gets to open a port that it may never open.
-const EXPECTED_PORT_PATIENCE: Duration = Duration::from_secs(30);
+const EXPECTED_PORT_TIMEOUT: Duration = Duration::from_secs(30);
 const EXPECTED_PORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The result of one run of a probe.
@@ -62,7 +62,7 @@ pub(crate) async fn await_port(
     let action = ProbeAction::of_probe(container, &probe, target.addresses);
 
     let (began, timeout) = (Instant::now(), Timing::of(&probe).timeout);
-    while began.elapsed() < EXPECTED_PORT_PATIENCE && action.run(target, timeout).await.is_err() {
+    while began.elapsed() < EXPECTED_PORT_TIMEOUT && action.run(target, timeout).await.is_err() {
         sleep(EXPECTED_PORT_PAUSE).await;
     }
 

@@ -207,18 +207,18 @@ impl From<JobError> for RpcError {
 }
 
 /// For how long a failing target is tried while a person waits.
-const SHORT_PATIENCE: Duration = Duration::from_secs(20);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A client that reports its progress.
 pub fn client(repository: &Repository, is_awaited: bool, report: &Arc<ReportStep>) -> Client {
     for_job(Client::new(repository.clone()), is_awaited, report)
 }
 
-/// Lets a client report its progress, and gives it the patience and the priority of a job.
+/// Lets a client report its progress, and gives it the retry timeout and the priority of a job.
 pub fn for_job(client: Client, is_awaited: bool, report: &Arc<ReportStep>) -> Client {
     let report = Arc::clone(report);
     let client = client.on_progress(move |step| report(describe(step)));
-    if is_awaited { client.patience(SHORT_PATIENCE) } else { client.in_background() }
+    if is_awaited { client.retry_timeout(SHORT_TIMEOUT) } else { client.in_background() }
 }
 
 fn describe(progress: Progress) -> String {

@@ -20,7 +20,7 @@ const POLL_MAX: Duration = Duration::from_secs(2);
 const SETTLING: Duration = Duration::from_secs(2);
 /// How long to wait for what may never come: the health of an application that asks for its
 /// network, or the original's program in the place of the entry point.
-const SHORT_PATIENCE: Duration = Duration::from_secs(45);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The errors complete a sentence about the container, as "exited with code 1" does.
 pub(super) struct Trial<'a> {
@@ -127,7 +127,7 @@ impl<'a> Trial<'a> {
             return Err(format!("nothing listens on port {}", first.port));
         }
 
-        let may_come = is_private && self.began.elapsed() < SHORT_PATIENCE.min(self.timeout / 2);
+        let may_come = is_private && self.began.elapsed() < SHORT_TIMEOUT.min(self.timeout / 2);
         if may_come && self.container.first_process().await.as_ref() != Some(first_process) {
             return Err(format!("{first_process} does not run"));
         }
@@ -148,7 +148,7 @@ impl<'a> Trial<'a> {
             self.check_alive().await?;
 
             let is_in_vain = !self.is_patient
-                && self.began.elapsed() >= SHORT_PATIENCE
+                && self.began.elapsed() >= SHORT_TIMEOUT
                 && self.container.has_lacked_network();
             if is_in_vain || Instant::now() >= deadline {
                 break;

@@ -94,14 +94,14 @@ fn a_firewall_that_drops_only_icmp_cuts_nothing() {
 fn both_ends_find_the_addresses_that_work() {
     let addresses = [None, Some(OTHER_ADDRESSES[0]), Some(OTHER_ADDRESSES[1])];
     // How long nothing works, and how long the search may then take.
-    for (outage, patience) in [(0, 20), (7, 20), (101, 260)] {
+    for (outage, timeout) in [(0, 20), (7, 20), (101, 260)] {
         for (there, back) in pairs(3).chain([(0, 0), (1, 1), (2, 2)]) {
             let mut network = Simulation::new(1, 2, 2);
             network.other_links = CLOSED;
             network.run(outage);
             network.links.insert((0, 1), Link { address: addresses[there], ..HEALTHY });
             network.links.insert((1, 0), Link { address: addresses[back], ..HEALTHY });
-            network.run(patience);
+            network.run(timeout);
 
             let found = [network.choice(0, 1), network.choice(1, 0)];
             let found = found.map(|choice| (choice.address, choice.is_unreachable));

@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use http::{Request, Version};
 
 use super::protocols::connect_tls;
-use super::{PATIENCE, Peer, Proxy, Setup, ingress, server};
+use super::{Peer, Proxy, Setup, TEST_TIMEOUT, ingress, server};
 use crate::HTTP_PORT;
 use crate::headers::is_last_request;
 
@@ -18,7 +18,7 @@ fn proxy_with_backend() -> (Proxy, impl Fn() -> Peer) {
     let (sender, connections) = mpsc::channel();
     let backend = server(move |peer| sender.send(peer).unwrap());
     let proxy = Setup::plain(backend, &[("proxy-read-timeout", "3600")]).start();
-    (proxy, move || connections.recv_timeout(PATIENCE).unwrap())
+    (proxy, move || connections.recv_timeout(TEST_TIMEOUT).unwrap())
 }
 
 /// Hands the proxy a connection whose request has already arrived.

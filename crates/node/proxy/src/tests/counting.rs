@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::{PATIENCE, Setup, echo, eventually, ingress};
+use super::{Setup, TEST_TIMEOUT, echo, eventually, ingress};
 
 #[test]
 fn requests_are_counted_by_the_table_and_never_by_what_a_client_sends() {
@@ -14,7 +14,7 @@ fn requests_are_counted_by_the_table_and_never_by_what_a_client_sends() {
     }
     let (began, mut counted) = (Instant::now(), BTreeMap::<String, crate::Requests>::new());
     while counted.values().map(|requests| requests.durations.count()).sum::<u64>() < 6 {
-        assert!(began.elapsed() < PATIENCE, "{counted:?}");
+        assert!(began.elapsed() < TEST_TIMEOUT, "{counted:?}");
         std::thread::park_timeout(Duration::from_millis(20));
         for (key, requests) in proxy.shared.counts.take(0).requests {
             let key = format!("{:?} {} {}", key.host, key.source, key.backend);

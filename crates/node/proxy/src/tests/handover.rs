@@ -26,7 +26,7 @@ fn a_draining_endpoint_finishes_its_requests_while_new_ones_wait() {
     let open = |method: &str, headers: &str, response: &str| {
         let mut client = proxy.connect();
         client.write(&format!("{method} / HTTP/1.1\r\nHost: a.test\r\n{headers}\r\n"));
-        let mut server: Peer = accepted.recv_timeout(PATIENCE).unwrap();
+        let mut server: Peer = accepted.recv_timeout(TEST_TIMEOUT).unwrap();
         server.read().unwrap();
         server.write(&format!("HTTP/1.1 {response}\r\n"));
         client.head().unwrap();

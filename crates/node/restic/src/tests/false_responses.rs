@@ -96,7 +96,7 @@ fn falsify_each_request(original: &Site, task: &Task, mut check: impl FnMut(&Sit
             let mut site = Site { settings: original.settings.clone(), ..original.copy() };
             // A retry would hide the error from the job.
             if fault == Fault::Error {
-                site.settings.patience = Duration::ZERO;
+                site.settings.retry_timeout = Duration::ZERO;
             }
             let storage = storage::connect(&site.repository, Duration::from_mins(1)).unwrap();
             let requests = AtomicUsize::new(0);

@@ -106,7 +106,7 @@ fn failures_are_retried_for_a_limited_time() {
     let saved: Saved = site.run_hooked(&task, flaky).unwrap();
     assert_eq!(site.restored(&saved.snapshot), site.source());
 
-    site.settings.patience = Duration::from_millis(50);
+    site.settings.retry_timeout = Duration::from_millis(50);
     site.write("file", noise(2, 600_000));
     let broken = move |_, path: &str| if path.starts_with("data/") { down() } else { Ok(()) };
     assert_eq!(site.run_hooked::<Saved>(&task, broken).unwrap_err().reason, Reason::Unreachable);
@@ -236,7 +236,7 @@ async fn a_hanging_disk_is_reported() {
         return;
     };
     let client = Client::new(site.repository.clone()).in_process();
-    let error = client.patience(Duration::from_millis(100)).open().await.unwrap_err();
+    let error = client.retry_timeout(Duration::from_millis(100)).open().await.unwrap_err();
     assert_eq!(error.reason, Reason::Stalled);
 }
 

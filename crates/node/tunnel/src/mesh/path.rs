@@ -15,17 +15,17 @@ use super::{FAST_PROBES, RELAYS_MAX};
 /// A path is down after this many probes without an answer.
 const LOST_PROBES_MAX: u32 = 6;
 /// How long a path that comes into doubt has for an answer.
-const DOUBT_PATIENCE: Duration = Duration::from_secs(1);
+const DOUBT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a new session stands in for answers, which a firewall may drop.
 const SESSION_CREDIT: Duration = Duration::from_secs(10);
 /// How long one end tries a relay that leads to no answer. The other end waits until that one has
 /// tried all, so they meet.
-const RELAY_PATIENCE: Duration = Duration::from_secs(3);
+const RELAY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long an endpoint that the device has learned may stay silent before the recorded one is back.
-const ENDPOINT_PATIENCE: Duration = Duration::from_secs(15);
+const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(15);
 /// WireGuard repeats a handshake only after 5 s, and notices a lost session after 15 s. A peer that
 /// is added again begins one at once.
-const HANDSHAKE_PATIENCE: Duration = Duration::from_millis(1_500);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_500);
 const QUICK_RESTARTS: u32 = 4;
 /// After those, both ends still do so. A peer refuses handshakes with an earlier time than the last
 /// one until it is added again, and a server may boot with its clock behind.
@@ -83,7 +83,7 @@ impl Path {
         }
 
         if interval == FAST_PROBES {
-            self.up_until = self.up_until.min(now + DOUBT_PATIENCE);
+            self.up_until = self.up_until.min(now + DOUBT_TIMEOUT);
             self.probe_at(now);
         } else if self.is_up(now) {
             self.up_until = now + interval * LOST_PROBES_MAX;
@@ -102,7 +102,7 @@ impl Path {
         }
 
         let is_answered = self.direct.is_some_and(|(at, _)| at >= self.handshake_began);
-        let is_new = now < self.handshake_began + HANDSHAKE_PATIENCE * 2;
+        let is_new = now < self.handshake_began + HANDSHAKE_TIMEOUT * 2;
         let is_fast = self.interval == FAST_PROBES || (is_new && !is_answered);
         self.next_probe = is_fast.then_some(now + FAST_PROBES);
         true
@@ -122,7 +122,7 @@ impl Path {
     }
 
     pub(super) fn direct_request(&mut self, now: Instant) {
-        let ongoing = self.asked.filter(|(_, last)| now < *last + RELAY_PATIENCE);
+        let ongoing = self.asked.filter(|(_, last)| now < *last + RELAY_TIMEOUT);
         self.asked = Some((ongoing.map_or(now, |(first, _)| first), now));
     }
 
@@ -187,7 +187,7 @@ impl Path {
     pub(super) fn can_leave_relay(&self, now: Instant) -> bool {
         // One burst proves no daemon: WireGuard keeps old probes until it has a session.
         let is_asked = self.asked.is_some_and(|(first, last)| {
-            last >= first + FAST_PROBES / 2 && now < last + RELAY_PATIENCE
+            last >= first + FAST_PROBES / 2 && now < last + RELAY_TIMEOUT
         });
         self.relay.is_some() && self.is_up(now) && is_asked
     }
@@ -210,7 +210,7 @@ impl Path {
 
         if let Some((_, since)) = self.relay {
             let is_hopeless = (hint.is_lost || (hint.is_cut && usable.is_empty()))
-                && now >= since + RELAY_PATIENCE;
+                && now >= since + RELAY_TIMEOUT;
             let is_useless = self.round_trip(now).is_none() && (is_up || is_hopeless);
             if !hint.may_relay || is_useless || self.can_leave_relay(now) {
                 self.go_direct();
@@ -274,7 +274,7 @@ impl Path {
             Some(((_, since), position)) => {
                 // One more interval, so that a dead relay is known as such before its turn ends.
                 let heard = self.relayed.map_or(since, |(at, _)| at.max(since)) + FAST_PROBES * 2;
-                let is_over = now >= heard + RELAY_PATIENCE * turns + FAST_PROBES * 2 * (turns - 1);
+                let is_over = now >= heard + RELAY_TIMEOUT * turns + FAST_PROBES * 2 * (turns - 1);
                 usable.get((position + usize::from(is_over)) % usable.len())
             }
         };
@@ -298,7 +298,7 @@ impl Path {
         let is_due = match tried {
             _ if present.is_none_or(|present| present == candidate) => true,
             None => !peer.is_behind_nat || !self.is_up(now),
-            Some(at) => !self.is_up(now) && now >= at + ENDPOINT_PATIENCE,
+            Some(at) => !self.is_up(now) && now >= at + ENDPOINT_TIMEOUT,
         };
         if !is_due {
             return None;
@@ -327,15 +327,15 @@ impl Path {
         present: &Peer,
         is_quick: bool,
     ) -> bool {
-        let patience = match is_quick {
-            true if self.restarts < QUICK_RESTARTS => HANDSHAKE_PATIENCE,
+        let timeout = match is_quick {
+            true if self.restarts < QUICK_RESTARTS => HANDSHAKE_TIMEOUT,
             true => RESTART_INTERVAL,
-            false => RESTART_INTERVAL + HANDSHAKE_PATIENCE * 2,
+            false => RESTART_INTERVAL + HANDSHAKE_TIMEOUT * 2,
         };
         // The slow end counts from the last answer, so that it does not cross the quick one.
         let heard = self.direct.map(|(at, _)| at).filter(|_| !is_quick);
         let is_due =
-            now >= heard.unwrap_or(self.handshake_began).max(self.handshake_began) + patience;
+            now >= heard.unwrap_or(self.handshake_began).max(self.handshake_began) + timeout;
 
         let is_stuck = present.handshake_age.is_none() || !self.is_up(now);
         let restarts = is_stuck && is_due && present.endpoint.is_some();

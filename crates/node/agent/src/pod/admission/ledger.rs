@@ -18,9 +18,9 @@ use crate::pod::state::{KUBELET_BACKOFF, after};
 
 /// How long a pod that does not fit waits before it is rejected: the node may learn of a new label
 /// or resource a moment after the pod.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REJECT_DELAY: Duration = Duration::from_secs(1);
 /// The same for a pod that the scheduler has placed, which is most likely right.
-const PATIENCE_IF_SCHEDULED: Duration = Duration::from_secs(5);
+const REJECT_DELAY_IF_SCHEDULED: Duration = Duration::from_secs(5);
 /// The rejections of a controller's pods are forgotten after this time without another.
 const FORGET_AFTER: Duration = KUBELET_BACKOFF.max().saturating_mul(2);
 
@@ -101,9 +101,9 @@ impl Ledger {
         let earlier = controller(pod).and_then(|controller| self.rejections.get(controller));
         let round = earlier.filter(|it| it.is_recent(now)).map_or(0, |it| it.rounds);
         let is_scheduled = pod.has_true_condition(PodConditionType::Scheduled);
-        let first = if is_scheduled { PATIENCE_IF_SCHEDULED } else { PATIENCE };
-        let patience = Schedule::new(first, KUBELET_BACKOFF.max()).delay(round);
-        Application { reject_at: after(now, patience), round }
+        let first = if is_scheduled { REJECT_DELAY_IF_SCHEDULED } else { REJECT_DELAY };
+        let reject_delay = Schedule::new(first, KUBELET_BACKOFF.max()).delay(round);
+        Application { reject_at: after(now, reject_delay), round }
     }
 
     /// Judges a new pod and enters the result. Also returns whether the ledger has changed.

@@ -14,7 +14,7 @@ use super::volume::{CsiUsage, CsiVolume};
 /// The pauses after failed calls.
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(500), Duration::from_secs(120));
 /// For how long a volume waits before that is worth a warning, and then between two looks.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a step has not been done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,8 +52,9 @@ impl Attempts {
     pub(super) fn note(&mut self, setback: Setback, now: Instant) -> Option<String> {
         let problem = match setback {
             Setback::Waiting(reason) => {
-                let overdue = *self.waiting_since.get_or_insert(now) + PATIENCE;
-                self.not_before = Some(if now < overdue { overdue } else { now + PATIENCE });
+                let overdue = *self.waiting_since.get_or_insert(now) + WAIT_NOTICE_INTERVAL;
+                self.not_before =
+                    Some(if now < overdue { overdue } else { now + WAIT_NOTICE_INTERVAL });
                 (now >= overdue).then_some(reason)?
             }
             Setback::Failed(reason) => {
@@ -285,7 +286,8 @@ mod tests {
     fn a_short_wait_is_no_problem_and_a_long_one_is_told_once() {
         let (start, mut attempts) = (Instant::now(), Attempts::default());
         let mut wait = |at| attempts.note(Setback::Waiting("attaching".to_owned()), at);
-        let told = [start, start + PATIENCE, start + PATIENCE * 2].map(|at| wait(at).is_some());
+        let told = [start, start + WAIT_NOTICE_INTERVAL, start + WAIT_NOTICE_INTERVAL * 2]
+            .map(|at| wait(at).is_some());
         assert_eq!(told, [false, true, false]);
     }
 }
