@@ -7,7 +7,7 @@ use pontoon_model::stack::LogTail;
 use serde::{Deserialize, Serialize};
 
 use super::{AppSettings, ImageRequest, is_default};
-use crate::plan::Harm;
+use crate::plan::DestructiveChange;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -94,7 +94,8 @@ pub struct GitStatus {
     /// The grants that the commit waits for.
     pub needs: Vec<String>,
     /// What has stopped the commit.
-    pub harms: Vec<Harm>,
+    #[serde(rename = "harms")]
+    pub destructive_changes: Vec<DestructiveChange>,
     /// Why the repository cannot be read.
     pub fetch_error: String,
     pub since: Option<Timestamp>,

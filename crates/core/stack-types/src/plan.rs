@@ -1,11 +1,11 @@
-//! The plan of a deployment: what it changes, and what harm stops it.
+//! The plan of a deployment: what it changes, and which destructive changes stop it.
 
 use serde::{Deserialize, Serialize};
 
 /// The plan as JSON, in the answer to a dry run of a stack's write. It is never stored.
 pub const ANNOTATION_PLAN: &str = "pontoon.io/plan";
-/// The harms that the writer of a stack accepts: their IDs with commas, or [`ACCEPT_ALL`]. It counts
-/// for that write, or for the commit that the write asks for.
+/// The destructive changes that the writer of a stack accepts: their IDs with commas, or
+/// [`ACCEPT_ALL`]. It counts for that write, or for the commit that the write asks for.
 pub const ANNOTATION_ACCEPT: &str = "pontoon.io/accept";
 pub const ACCEPT_ALL: &str = "*";
 /// Lets the write of a rollback take back variables and domains, too. It is never stored.
@@ -18,7 +18,8 @@ pub struct DeploymentPlan {
     /// Those that were read, relative to the project's directory.
     pub files: Vec<String>,
     pub changes: Vec<PlannedChange>,
-    pub harms: Vec<Harm>,
+    #[serde(rename = "harms")]
+    pub destructive_changes: Vec<DestructiveChange>,
     /// Changes that may be mistakes, but may as well be intended. On a terminal, the CLI asks
     /// before it goes on. They stop nobody else, and are repeated as warnings.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -80,7 +81,7 @@ pub enum PlannedKind {
 /// A result that nobody is likely to have meant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Harm {
+pub struct DestructiveChange {
     /// Such as `volume=shop_data`. It has no comma.
     pub id: String,
     /// What would happen, and how to avoid it.
@@ -89,7 +90,7 @@ pub struct Harm {
     pub is_conflict: bool,
 }
 
-impl Harm {
+impl DestructiveChange {
     #[must_use]
     pub fn new(id: String, message: String) -> Self {
         Self { id, message, is_conflict: false }
@@ -101,14 +102,15 @@ impl Harm {
     }
 }
 
-/// The most harms in a refusal.
-const HARMS_NAMED_MAX: usize = 10;
+/// The most destructive changes in a refusal.
+const NAMED_MAX: usize = 10;
 
-/// Says why a deployment is refused, with this advice if the harms can be accepted.
+/// Says why a deployment is refused, with this advice if the destructive changes can be accepted.
 #[must_use]
-pub fn refusal(harms: &[Harm], advice: &str) -> String {
-    let mut lines = Vec::from_iter(harms.iter().take(HARMS_NAMED_MAX).map(|harm| &*harm.message));
-    if !harms.iter().any(|harm| harm.is_conflict) {
+pub fn refusal(destructive_changes: &[DestructiveChange], advice: &str) -> String {
+    let mut lines =
+        Vec::from_iter(destructive_changes.iter().take(NAMED_MAX).map(|change| &*change.message));
+    if !destructive_changes.iter().any(|change| change.is_conflict) {
         lines.push(advice);
     }
     lines.join("\n")

@@ -377,8 +377,8 @@ impl Run<'_> {
         self.rollout(&account, &desired, report).run_steps().await
     }
 
-    /// Records the plan. Its harms were accepted with the write of the stack, but another stack may
-    /// have taken a name or a port since then.
+    /// Records the plan. Its destructive changes were accepted with the write of the stack, but
+    /// another stack may have taken a name or a port since then.
     async fn check_plan(&self, desired: &Arc<DesiredStack>, survey: &Survey) -> Result<(), String> {
         if self.status.borrow().plan.is_none() {
             let (reader, version) = (&self.keeper.host.reader, &self.deployment.spec.version);

@@ -23,7 +23,7 @@ use pontoon_docker_types::app::AppService;
 use pontoon_model::ingress_label::LabelRoute;
 use pontoon_services::FoundService;
 use pontoon_stack_types::plan::{
-    ACCEPT_ALL, DeploymentPlan, Harm, PlannedAction, PlannedChange, PlannedKind,
+    ACCEPT_ALL, DeploymentPlan, DestructiveChange, PlannedAction, PlannedChange, PlannedKind,
 };
 use pontoon_stack_types::{StackDeployment, StackVersion};
 
@@ -52,14 +52,14 @@ pub(crate) struct Transition<'t> {
 /// What the checks of a plan have found, besides its changes.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    pub harms: Vec<Harm>,
+    pub destructive_changes: Vec<DestructiveChange>,
     /// See [`DeploymentPlan::questions`].
     pub questions: Vec<String>,
 }
 
 impl Findings {
     fn extend(&mut self, other: Self) {
-        self.harms.extend(other.harms);
+        self.destructive_changes.extend(other.destructive_changes);
         self.questions.extend(other.questions);
     }
 }
@@ -81,15 +81,15 @@ impl Transition<'_> {
         let present = volumes::present_specs(desired, cache);
         let (uploads, declined) = uploads::plan(desired, self.old, self.new, &present);
         let (unshared, splits) = uploads::shared::plan(self, &present, cache);
-        let mut harms = conflicts::find(self, &before, &after, cache);
-        harms.extend(splits);
-        harms.extend(source::takeover(self, &domains));
-        harms.extend(controls::second_writers(self, &before));
+        let mut destructive_changes = conflicts::find(self, &before, &after, cache);
+        destructive_changes.extend(splits);
+        destructive_changes.extend(source::takeover(self, &domains));
+        destructive_changes.extend(controls::second_writers(self, &before));
         // A `db` command has asked for its own confirmation.
         if !upgrades::is_database_change(self.new) {
             let upgrades = upgrades::in_place(desired, &before);
             let on_hosts = hosts::left_behind(desired, cache);
-            harms.extend([upgrades, left_behind, on_hosts, declined].concat());
+            destructive_changes.extend([upgrades, left_behind, on_hosts, declined].concat());
         }
         upgrades::keep_previous_volumes(self, &mut volumes);
         if let Some(takeover) = self.new.takeover.as_ref().filter(|_| self.old.is_none()) {
@@ -100,13 +100,15 @@ impl Transition<'_> {
             // The takeover fills these volumes, so they don't start empty.
             let filled = lines.iter().filter(|line| line.action == PlannedAction::Add);
             let filled = Vec::from_iter(filled.map(|line| format!("volume={}", line.name)));
-            harms.retain(|harm| takeover.services.is_empty() || !filled.contains(&harm.id));
+            destructive_changes.retain(|destructive| {
+                takeover.services.is_empty() || !filled.contains(&destructive.id)
+            });
             volumes.extend(lines);
-            harms.extend(own);
+            destructive_changes.extend(own);
         }
 
-        harms.extend(databases::newly_published(desired, &before, cache));
-        let mut findings = Findings { harms, questions: Vec::new() };
+        destructive_changes.extend(databases::newly_published(desired, &before, cache));
+        let mut findings = Findings { destructive_changes, questions: Vec::new() };
         findings.extend(env_files::check(self));
         findings.extend(swarm_services::check(desired, &before));
 
@@ -121,7 +123,7 @@ impl Transition<'_> {
         DeploymentPlan {
             files: source::files(self.new),
             changes: shorten(changes),
-            harms: findings.harms,
+            destructive_changes: findings.destructive_changes,
             questions: findings.questions,
             ..DeploymentPlan::default()
         }
@@ -210,11 +212,17 @@ fn cut(text: &str) -> String {
     }
 }
 
-/// The harms that stop a deployment, given the value of its annotation of accepted ones.
+/// The destructive changes that stop a deployment, given the value of its annotation of accepted
+/// ones.
 #[must_use]
-pub fn obstacles(plan: &DeploymentPlan, accepted: &str) -> Vec<Harm> {
-    let is_accepted = |harm: &Harm| {
-        !harm.is_conflict && accepted.split(',').any(|id| id == harm.id || id == ACCEPT_ALL)
+pub fn obstacles(plan: &DeploymentPlan, accepted: &str) -> Vec<DestructiveChange> {
+    let is_accepted = |destructive: &DestructiveChange| {
+        !destructive.is_conflict
+            && accepted.split(',').any(|id| id == destructive.id || id == ACCEPT_ALL)
     };
-    plan.harms.iter().filter(|harm| !is_accepted(harm)).cloned().collect()
+    plan.destructive_changes
+        .iter()
+        .filter(|destructive| !is_accepted(destructive))
+        .cloned()
+        .collect()
 }

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_compose::{DeploymentInputs, DesiredStack, StackEvent};
-use pontoon_stack_types::plan::{DeploymentPlan, Harm};
+use pontoon_stack_types::plan::{DeploymentPlan, DestructiveChange};
 use pontoon_stack_types::{ImageRequest, Stack, StackDeployment, StackVersion};
 
 use crate::blocking::off_runtime;
@@ -35,7 +35,8 @@ pub struct Forecast {
 }
 
 impl Planner<'_> {
-    /// With a host, looks up the images and measures the volumes. The harms depend on neither.
+    /// With a host, looks up the images and measures the volumes. The destructive changes depend on
+    /// neither.
     ///
     /// # Errors
     /// If the files are invalid, or a registry refuses an image.
@@ -91,7 +92,7 @@ impl Planner<'_> {
         }
         let mut plan =
             self.reader.plan(history, version, origin.is_some(), Arc::clone(&desired)).await?;
-        plan.harms.extend(self.outdated_snapshots().await?);
+        plan.destructive_changes.extend(self.outdated_snapshots().await?);
         if let Some(host) = host {
             let scope = SnapshotScope::new(&desired, version, history, &host.view.read());
             Copies::forecast(host, &scope, history, PLAN_TIMEOUT).await?.add_to(&mut plan);
@@ -107,7 +108,7 @@ impl Planner<'_> {
         Ok(Forecast { plan: DeploymentPlan { warnings, ..plan }, digests })
     }
 
-    async fn outdated_snapshots(&self) -> Result<Vec<Harm>, String> {
+    async fn outdated_snapshots(&self) -> Result<Vec<DestructiveChange>, String> {
         let spec = &self.stack.spec;
         let restore = spec.restore_data.as_ref().filter(|restore| restore.request == spec.request);
         let Some(number) = restore.map(|restore| restore.deployment) else { return Ok(Vec::new()) };
@@ -140,7 +141,7 @@ impl StackReader {
             if let Some(current) =
                 current.filter(|_| is_rollback && new.controls.adjustment.is_none())
             {
-                plan.harms.extend(databases::reverted_passwords(current, &desired));
+                plan.destructive_changes.extend(databases::reverted_passwords(current, &desired));
             }
             Ok(plan)
         })

@@ -3,10 +3,10 @@
 
 mod copies;
 mod deleted;
+mod destructive_changes;
 mod foreign;
 mod groups;
 mod handover;
-mod harms;
 pub(crate) mod retention;
 mod scope;
 mod splits;
@@ -23,13 +23,13 @@ use pontoon_controllers::volumes::{is_split, nodes_meeting, services_by_node};
 use pontoon_docker_types::app::AppService;
 use pontoon_image::ImageConfig;
 use pontoon_services::{mounted, named};
-use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
 
 pub(crate) use self::copies::{Copies, claims_of};
 pub(crate) use self::deleted::undelete_warnings;
+pub(crate) use self::destructive_changes::has_copy_at;
 pub(crate) use self::groups::linked_services;
 pub(crate) use self::handover::hand_over;
-pub(crate) use self::harms::has_copy_at;
 use self::mounted::{Mounted, Storage, constraints};
 pub(crate) use self::scope::{SnapshotScope, has_data};
 use self::unnamed::Naming;
@@ -63,7 +63,7 @@ pub(crate) fn complete(
     if !is_way_back {
         notices.extend(unsaved::check(desired, configs, cache)?);
     }
-    harms::release_nodes(desired, is_way_back, cache);
+    destructive_changes::release_nodes(desired, is_way_back, cache);
     groups::label(desired);
     let present = present_specs(desired, cache);
     crate::uploads::number(desired, &present, None);
@@ -72,15 +72,18 @@ pub(crate) fn complete(
 }
 
 /// A line for each volume, and the data that would be left behind or taken from another stack. The
-/// harms do not depend on whether the stack was [completed](complete).
-pub(crate) fn plan(desired: &DesiredStack, cache: &Cache) -> (Vec<PlannedChange>, Vec<Harm>) {
+/// destructive changes do not depend on whether the stack was [completed](complete).
+pub(crate) fn plan(
+    desired: &DesiredStack,
+    cache: &Cache,
+) -> (Vec<PlannedChange>, Vec<DestructiveChange>) {
     let present = present_specs(desired, cache);
-    let harms = [
-        harms::find(desired, &present, cache),
+    let destructive_changes = [
+        destructive_changes::find(desired, &present, cache),
         foreign::find(desired, &present, cache),
         splits::find(desired, &present, cache),
     ];
-    (lines(desired, &present, cache), harms.concat())
+    (lines(desired, &present, cache), destructive_changes.concat())
 }
 
 /// The stack's services as they are now.

@@ -1,5 +1,5 @@
 //! Plans the deployment that a write of a stack asks for. A dry run gets the plan, and a real write
-//! is refused for harm, so that not even the stack's variables change.
+//! is refused for a destructive change, so that not even the stack's variables change.
 
 use pontoon_model::grant;
 use pontoon_model::resource::STACKS;
@@ -55,16 +55,20 @@ fn take_consent(old: Option<&Stack>, new: &mut Stack) -> String {
     given.filter(|given| !is_same_commit || Some(given) != stored).unwrap_or_default()
 }
 
-fn check_harms(stack: &Stack, plan: &DeploymentPlan, accepted: &str) -> Result<(), Status> {
-    let harms = obstacles(plan, accepted);
-    if harms.is_empty() {
+fn check_destructive_changes(
+    stack: &Stack,
+    plan: &DeploymentPlan,
+    accepted: &str,
+) -> Result<(), Status> {
+    let destructive_changes = obstacles(plan, accepted);
+    if destructive_changes.is_empty() {
         return Ok(());
     }
 
-    let ids = Vec::from_iter(harms.iter().map(|harm| harm.id.as_str())).join(",");
+    let ids = Vec::from_iter(destructive_changes.iter().map(|change| change.id.as_str())).join(",");
     let advice =
         format!("To deploy anyway, add --yes, or the annotation {ANNOTATION_ACCEPT}: {ids}");
-    Err(Status::forbidden(STACKS, &stack.full_name().name, &refusal(&harms, &advice)))
+    Err(Status::forbidden(STACKS, &stack.full_name().name, &refusal(&destructive_changes, &advice)))
 }
 
 impl StackGuard {
@@ -96,7 +100,7 @@ impl StackGuard {
             }
             (Err(why), true) => return Err(Status::unprocessable(why)),
             (Ok(Forecast { plan, .. }), false) => {
-                check_harms(new, &plan, &accepted)?;
+                check_destructive_changes(new, &plan, &accepted)?;
                 let digests = self.plans.digests(&PlanKey::new(old, new));
                 new.spec.images.get_or_insert_default().digests = digests;
             }

@@ -18,10 +18,10 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
  *   origin?: {commit?: {hasUncommittedChanges?: boolean}}}} Version
  */
 /** @typedef {{action: 'add' | 'change' | 'remove' | 'run' | 'skip' | 'keep', kind: string, name: string, detail: string, gap: boolean}} PlannedChange */
-/** A conflict cannot be accepted. @typedef {{id: string, message: string, isConflict: boolean}} Harm */
-/** @typedef {{files: string[], changes: PlannedChange[], harms: Harm[]}} DeploymentPlan */
+/** A conflict cannot be accepted. @typedef {{id: string, message: string, isConflict: boolean}} DestructiveChange */
+/** @typedef {{files: string[], changes: PlannedChange[], harms: DestructiveChange[]}} DeploymentPlan */
 /**
- * `accepted` has the IDs of harms. An exact rollback also takes back variables and domains.
+ * `accepted` has the IDs of destructive changes. An exact rollback also takes back variables and domains.
  * @typedef {{isNew?: boolean, isDryRun?: boolean, isExact?: boolean, accepted?: string[], adjustment?: object}} WriteOptions
  */
 /** @typedef {{url: string, branch?: string, directory?: string, secretName?: string, app?: AppSettings, request?: string, images?: ImageRequest}} GitSource */
@@ -33,7 +33,7 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
  */
 /**
  * @typedef {{request: string, commit: string, isBuilding: boolean, buildError: string, fetchError: string,
- *   needs?: string[], harms?: Harm[], log: {text: string}}} GitStatus
+ *   needs?: string[], harms?: DestructiveChange[], log: {text: string}}} GitStatus
  */
 /**
  * @typedef {{metadata: StackName & {uid?: string, deletionTimestamp?: string, annotations?: Record<string, string | undefined>}, spec: StackSpec,
@@ -78,7 +78,7 @@ export const isBuilding = ({ spec, status }) =>
 export const needsOf = (stack) => (stack.spec.git && !isBuilding(stack) && stack.status?.git?.needs) || [];
 
 /** What has stopped the newest commit. @param {Stack} stack */
-export const harmsOf = (stack) => (stack.spec.git && !isBuilding(stack) && stack.status?.git?.harms) || [];
+export const destructiveChangesOf = (stack) => (stack.spec.git && !isBuilding(stack) && stack.status?.git?.harms) || [];
 
 /** The plan in the answer to a dry run. @param {Stack} stack @returns {DeploymentPlan | null} */
 export const plannedBy = ({ metadata }) => JSON.parse(metadata.annotations?.['pontoon.io/plan'] ?? 'null');

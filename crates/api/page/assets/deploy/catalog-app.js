@@ -38,13 +38,13 @@ function about({ title, version, description, tags, links }) {
 }
 
 /** Warnings, such as about a fixed password. The form's own field replaces the CLI's `--env`. @param {Review} review */
-const noteList = ({ notes }) => (notes.length ? html`<div class="harm long" role="group" aria-label="Warnings">
+const noteList = ({ notes }) => (notes.length ? html`<div class="caution long" role="group" aria-label="Warnings">
   ${notes.map((text) => html`<p>${mark('warning', text.replace('with --env NAME=VALUE', 'in Custom settings'))}</p>`)}</div>` : '');
 
 /** The browser does not submit the form until each box is ticked. @param {Review} review */
 function grantFields({ needed, approved }) {
   if (!needed.length) return '';
-  return html`<div class="harm" role="group" aria-label="Grants">
+  return html`<div class="caution" role="group" aria-label="Grants">
     <p>${mark('warning', 'This template needs access outside its stack. Only allow it if you trust the template.')}</p>
     ${needed.map((grant) => html`<label class="tick"><input type="checkbox" required .checked=${current(approved.has(grant))}
       @input=${() => approved.delete(grant) || approved.add(grant)}>Allow <code class="long">${grant}</code></label>`)}</div>`;

@@ -29,7 +29,7 @@ function actionOf(open, { words, request, ...form }) {
       if (done) return { title: `${form.label}: done`, view: html`${done.message.split('\n').map((text) => html`<p>${prose(text)}</p>`)}` };
       ask(actionOf(open, {
         ...form, isDangerous: true, verb: 'Confirm', words: () => `${line} --yes`, request: () => ({ ...json, isConfirmed: true }),
-        body: () => html`<div class="harm"><p>${prose(confirm ?? '')}</p></div>`,
+        body: () => html`<div class="caution"><p>${prose(confirm ?? '')}</p></div>`,
       }));
       return '';
     },

@@ -1,6 +1,6 @@
 // The deployments of a stack: the one under way, the history, their logs, and the way back.
 
-import { argumentOf, deployChange, deploymentsOf, harmsOf, idOf, isBuilding, isUnderWay, needsOf } from '../api/stacks.js';
+import { argumentOf, deployChange, deploymentsOf, destructiveChangesOf, idOf, isBuilding, isUnderWay, needsOf } from '../api/stacks.js';
 import { minute, seconds } from '../core/format.js';
 import { afterDraw, keep } from '../core/frame.js';
 import { html } from '../core/html.js';
@@ -54,7 +54,7 @@ function build(stack, withCause) {
   const error = isCurrent ? git.fetchError || git.buildError : '';
   const waits = needsOf(stack).length > 0 && !git?.fetchError;
   const state = isBuilding(stack) ? mark('pending', isCurrent ? 'Building' : 'Fetching')
-    : waits || harmsOf(stack).length ? mark('warning', 'Waiting for approval') : error ? mark('failing', 'Failed') : mark('fine', 'Built');
+    : waits || destructiveChangesOf(stack).length ? mark('warning', 'Waiting for approval') : error ? mark('failing', 'Failed') : mark('fine', 'Built');
   return section(isCurrent && git.commit ? `Build of commit ${git.commit.slice(0, 12)}` : 'Build',
     html`<p role="status">${state}</p>${withCause && !waits ? failure(error) : ''}${isCurrent ? output('build-log', 'Build log', git.log.text) : ''}`);
 }

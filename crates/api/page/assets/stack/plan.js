@@ -1,4 +1,4 @@
-// The plan of a deployment: in the history, and in a form, where the user confirms each harm.
+// The plan of a deployment: in the history, and in a form, where the user confirms each destructive change.
 
 import { plannedBy } from '../api/stacks.js';
 import { keep, load, loading, pause } from '../core/frame.js';
@@ -6,7 +6,7 @@ import { current, html } from '../core/html.js';
 import { mark } from '../parts/icons.js';
 import { prose } from '../parts/pieces.js';
 
-/** @import { DeploymentPlan, Harm, PlannedChange, Stack, WriteOptions } from '../api/stacks.js' */
+/** @import { DeploymentPlan, DestructiveChange, PlannedChange, Stack, WriteOptions } from '../api/stacks.js' */
 
 const TYPING_MS = 300;
 const REFRESH_MS = 30_000;
@@ -30,10 +30,10 @@ export function summaryOf({ changes }) {
   return [...words, ...(others ? [`and ${others} more`] : [])].join(', ');
 }
 
-/** The browser does not submit a form until each box is ticked. @param {Harm[]} harms @param {Set<string>} accepted */
-export const harmFields = (harms, accepted) => harms.map(({ id, message, isConflict }) => {
+/** The browser does not submit a form until each box is ticked. @param {DestructiveChange[]} changes @param {Set<string>} accepted */
+export const consentFields = (changes, accepted) => changes.map(({ id, message, isConflict }) => {
   const flip = () => accepted.delete(id) || accepted.add(id);
-  return html`<div class="harm" role="group" aria-label=${id}><p>${prose(message)}</p>
+  return html`<div class="caution" role="group" aria-label=${id}><p>${prose(message)}</p>
     ${isConflict ? mark('failing', 'This cannot be deployed.')
     : html`<label class="tick"><input type="checkbox" required .checked=${current(accepted.has(id))} @input=${flip}>Deploy it anyway</label>`}</div>`;
 });
@@ -55,9 +55,9 @@ export function propose(write, inputs) {
     : error ? html`<p class="note">${prose(error.message)}</p>`
       : plan === undefined ? loading : plan ? planView(plan) : html`<p class="note">The cluster has no plan for this yet.</p>`;
   return {
-    view: html`${harmFields(plan?.harms ?? [], accepted)}<div><p class="label">Plan</p><div class="proposal">${content}</div></div>`,
+    view: html`${consentFields(plan?.harms ?? [], accepted)}<div><p class="label">Plan</p><div class="proposal">${content}</div></div>`,
     run: () => write({ accepted: [...accepted] }).catch((refusal) => {
-      // The cause may be a harm that is newer than the plan.
+      // The cause may be a destructive change that is newer than the plan.
       reload();
       throw refusal;
     }),

@@ -2,7 +2,7 @@
 
 import { request } from '../api/http.js';
 import { may, pathOf } from '../api/kube.js';
-import { argumentOf, changeStack, deployChange, deploymentRef, harmsOf, hasSource, lastGood, randomText } from '../api/stacks.js';
+import { argumentOf, changeStack, deployChange, deploymentRef, destructiveChangesOf, hasSource, lastGood, randomText } from '../api/stacks.js';
 import { lazy } from '../core/frame.js';
 import { html } from '../core/html.js';
 import { CLOSED, go, linkWith } from '../core/route.js';
@@ -17,7 +17,7 @@ import { stackFile } from './file.js';
 import { changeRepository } from './git.js';
 import { stackGrants } from './grants.js';
 import { stackOverview } from './overview.js';
-import { harmFields } from './plan.js';
+import { consentFields } from './plan.js';
 import { stackUpdates } from './updates.js';
 import { stackVariables } from './variables.js';
 import { stackVolumes } from './volumes.js';
@@ -69,12 +69,12 @@ const redeploy = (open) => withPlan(open, {
   write: (options) => deployChange(open, (spec) => (spec.images = { request: spec.request, resolveAll: true }), options),
 });
 
-/** A commit has a plan only after its build, so this asks about the harms that the last build has found. @param {OpenStack} open @returns {Action} */
+/** A commit has a plan only after its build, so this asks about the destructive changes that the last build has found. @param {OpenStack} open @returns {Action} */
 function rebuild(open) {
-  const [harms, accepted] = [harmsOf(open.stack), /** @type {Set<string>} */ (new Set())];
+  const [changes, accepted] = [destructiveChangesOf(open.stack), /** @type {Set<string>} */ (new Set())];
   return {
-    label: 'Redeploy', title: `Deploy ${open.name} again`, isDangerous: harms.length > 0,
-    body: () => html`<p>The newest commit is built again. Only services whose image or settings differ are replaced.</p>${harmFields(harms, accepted)}`,
+    label: 'Redeploy', title: `Deploy ${open.name} again`, isDangerous: changes.length > 0,
+    body: () => html`<p>The newest commit is built again. Only services whose image or settings differ are replaced.</p>${consentFields(changes, accepted)}`,
     command: () => `pontoon stack redeploy ${argumentOf(open)}${accepted.size ? ' --yes' : ''}`,
     async run() {
       await changeStack(open, ({ git }) => git && (git.request = randomText()), { accepted: [...accepted] });

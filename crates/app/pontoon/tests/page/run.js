@@ -56,7 +56,7 @@ const JOURNEYS = [
   [jobs.aPhoneAddsANodeAndAUser, MAIN],
   [notifications.aChannelIsTestedAndAProblemSilenced, MAIN],
   [stacks.aTemplateGetsItsPassword, MAIN],
-  [stacks.aHarmNeedsConsent, MAIN],
+  [stacks.aDestructiveChangeNeedsConsent, MAIN],
   [aDatabaseIsAddedAndRemoved, MAIN],
   [stacks.aTeamDeploysInItsNamespace, MAIN],
   [stacks.aCatalogIsSearched, OTHER],

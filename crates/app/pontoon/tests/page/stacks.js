@@ -135,7 +135,7 @@ volumes: {${volume}: {}}
 `;
 
 /** @param {Page} page */
-export async function aHarmNeedsConsent(page) {
+export async function aDestructiveChangeNeedsConsent(page) {
   const dialog = page.getByRole('dialog');
   const check = async (/** @type {string} */ volume) => {
     await fillDeploy(page, 'File', { 'Compose file or manifest': ledger(volume) });
@@ -147,8 +147,8 @@ export async function aHarmNeedsConsent(page) {
   await sees(details(page), /Running\s*Deployment 1/);
 
   await check('typo');
-  await sees(dialog.locator('.harm'), 'ledger_rows');
-  await audit(page, 'a harm');
+  await sees(dialog.locator('.caution'), 'ledger_rows');
+  await audit(page, 'a destructive change');
   await button(dialog, 'Deploy 1 service').click();
   assert.equal((await get('stack ledger')).spec.version.files['compose.yaml'], ledger('rows'));
   await dialog.getByLabel('Deploy it anyway').check();

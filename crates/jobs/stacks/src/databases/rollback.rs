@@ -7,7 +7,7 @@ use std::path::Path;
 use pontoon_compose::DesiredStack;
 use pontoon_compose::databases::{DatabaseService, list};
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::plan::DestructiveChange;
 use pontoon_stack_types::rollback::{has_same_source, snapshots_to_restore};
 use pontoon_stack_types::{StackDeployment, StackSpec, StackVersion};
 
@@ -130,20 +130,23 @@ pub(crate) fn release_variables(version: &mut StackVersion, earlier: &StackVersi
 }
 
 /// The passwords that a rollback can't keep, because they are written in the stack's files.
-pub(crate) fn reverted_passwords(current: &StackDeployment, target: &DesiredStack) -> Vec<Harm> {
+pub(crate) fn reverted_passwords(
+    current: &StackDeployment,
+    target: &DesiredStack,
+) -> Vec<DestructiveChange> {
     if target.databases.is_empty() {
         return Vec::new();
     }
     let running = deployed_databases(current).unwrap_or_default();
-    let harm = |Reverted { database, user, .. }: Reverted<'_>| {
+    let destructive = |Reverted { database, user, .. }: Reverted<'_>| {
         let message = format!(
             "this rollback would set the password of {user} in {database} back to the earlier one, \
              which is written in the earlier files. To keep the current password, deploy those \
              files with it instead"
         );
-        Harm::new(format!("password={database}"), message)
+        DestructiveChange::new(format!("password={database}"), message)
     };
-    reverted(&running, &target.databases).into_iter().map(harm).collect()
+    reverted(&running, &target.databases).into_iter().map(destructive).collect()
 }
 
 /// The snapshots of deployment `number` that `--restore-data` can't use, because their database has
@@ -153,7 +156,7 @@ pub(crate) fn outdated_snapshots(
     target: &StackVersion,
     history: &[StackDeployment],
     number: u32,
-) -> Vec<Harm> {
+) -> Vec<DestructiveChange> {
     let migration = history.iter().find(|deployment| deployment.spec.number == number);
     let Some(migration) = migration.filter(|_| !target.controls.databases.is_empty()) else {
         return Vec::new();
@@ -162,7 +165,7 @@ pub(crate) fn outdated_snapshots(
     let mut current = list(name, target).unwrap_or_default();
     current.retain(|database| target.controls.databases.contains_key(&database.name));
 
-    let harm = |DatabaseService { name: database, volume, .. }: DatabaseService| {
+    let destructive = |DatabaseService { name: database, volume, .. }: DatabaseService| {
         let has_switched = current.iter().any(|now| now.name == database && now.volume != volume);
         let volume = volume?;
         let is_restored = snapshots.iter().any(|snapshot| snapshot.volumes.contains(&volume));
@@ -172,10 +175,10 @@ pub(crate) fn outdated_snapshots(
                  another volume since then. Go back with `pontoon db undo` first, or roll back \
                  without --restore-data"
             );
-            Harm::conflict(format!("snapshot={volume}"), message)
+            DestructiveChange::conflict(format!("snapshot={volume}"), message)
         })
     };
-    deployed_databases(migration).unwrap_or_default().into_iter().filter_map(harm).collect()
+    deployed_databases(migration).unwrap_or_default().into_iter().filter_map(destructive).collect()
 }
 
 #[cfg(test)]
@@ -244,7 +247,7 @@ mod tests {
   db: {image: 'postgres:17', volumes: ['data:/var/lib/postgresql/data']}
 volumes: {data: {}}";
         let shop = StackName::new("default", "shop");
-        for (saved, used, harms) in
+        for (saved, used, destructive_changes) in
             [("shop_data", "new", 1), ("shop_data", "data", 0), ("shop_files", "new", 0)]
         {
             let mut migration = StackDeployment::default();
@@ -259,7 +262,7 @@ volumes: {data: {}}";
 
             let found = outdated_snapshots(&shop, &target, &[migration], 0);
 
-            assert_eq!(found.len(), harms, "{saved} {used}");
+            assert_eq!(found.len(), destructive_changes, "{saved} {used}");
         }
     }
 

@@ -70,7 +70,7 @@ impl Publication<'_> {
             return Ok(Ok(()));
         }
         stack.spec.images.get_or_insert_default().digests = digests;
-        match self.check_harms(&plan, &accepted) {
+        match self.check_destructive_changes(&plan, &accepted) {
             Ok(()) => save(keeper, &stack).await,
             Err(why) => Ok(Err(why)),
         }
@@ -137,16 +137,20 @@ impl Publication<'_> {
         Ok(saved.and(Err(advice(name, &awaited))))
     }
 
-    fn check_harms(&self, plan: &DeploymentPlan, accepted: &str) -> Result<(), String> {
-        let harms = obstacles(plan, accepted);
-        if harms.is_empty() {
+    fn check_destructive_changes(
+        &self,
+        plan: &DeploymentPlan,
+        accepted: &str,
+    ) -> Result<(), String> {
+        let destructive_changes = obstacles(plan, accepted);
+        if destructive_changes.is_empty() {
             return Ok(());
         }
 
         let command = format!("pontoon stack redeploy {} --yes", self.keeper.name.argument());
-        let why = refusal(&harms, &format!("To deploy anyway, run `{command}`."));
+        let why = refusal(&destructive_changes, &format!("To deploy anyway, run `{command}`."));
         self.status.send_if_modified(|status| {
-            status.harms = harms;
+            status.destructive_changes = destructive_changes;
             false
         });
         Err(why)

@@ -11,7 +11,7 @@ use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::StackName;
 use pontoon_model::stack_volumes::{Pin, Pins, is_system_path};
 use pontoon_services::mounted::{constraints, tasks};
-use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::plan::DestructiveChange;
 
 use crate::needs::workloads_of;
 use crate::volumes::list;
@@ -82,9 +82,9 @@ pub(super) fn running_nodes(
     started.filter_map(|task| task.node_name().map(str::to_owned)).collect()
 }
 
-pub(crate) fn left_behind(desired: &DesiredStack, cache: &Cache) -> Vec<Harm> {
+pub(crate) fn left_behind(desired: &DesiredStack, cache: &Cache) -> Vec<DestructiveChange> {
     let pins = pins_of(cache, &desired.name).unwrap_or_default();
-    let harm = |service: &AppService| {
+    let change = |service: &AppService| {
         let pin =
             pins.get(&service.name).filter(|_| service.options.waits_for_node != Some(false))?;
         let written = HostNeeds::of(service).written;
@@ -104,7 +104,7 @@ pub(crate) fn left_behind(desired: &DesiredStack, cache: &Cache) -> Vec<Harm> {
             service.name,
             list(&pin.nodes)
         );
-        Some(Harm::new(format!("host-data={}", service.name), message))
+        Some(DestructiveChange::new(format!("host-data={}", service.name), message))
     };
-    desired.services.iter().filter_map(|service| harm(&service.spec)).collect()
+    desired.services.iter().filter_map(|service| change(&service.spec)).collect()
 }

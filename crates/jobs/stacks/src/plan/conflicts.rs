@@ -23,7 +23,7 @@ use pontoon_model::settings::INGRESS;
 use pontoon_model::stack::{OriginalContainer, StackName};
 use pontoon_services::mounted::constraints;
 use pontoon_services::{host_ports, named};
-use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::plan::DestructiveChange;
 
 use super::{LINES_MAX, Specs, Transition, site_name, sites};
 use crate::site::CONFLICTS;
@@ -47,16 +47,17 @@ pub(super) fn find(
     before: &Specs<'_>,
     after: &Specs<'_>,
     cache: &Cache,
-) -> Vec<Harm> {
+) -> Vec<DestructiveChange> {
     let desired = transition.desired;
     let replaced = transition.new.takeover.as_ref().map_or(&[][..], |it| &it.containers);
     let neighbours =
         Neighbours { stack: &desired.name, replaced, is_preview: desired.is_preview, cache };
     let wanted = Vec::from_iter(after.values().flat_map(|spec| spec.routes.to_vec()));
-    let mut harms = Vec::from_iter(after.keys().filter_map(|name| neighbours.taken_name(name)));
-    harms.extend(wanted.iter().filter_map(|route| neighbours.taken_site(route)));
+    let mut destructive_changes =
+        Vec::from_iter(after.keys().filter_map(|name| neighbours.taken_name(name)));
+    destructive_changes.extend(wanted.iter().filter_map(|route| neighbours.taken_site(route)));
 
-    // What the stack has already does no new harm.
+    // What the stack has already is no new conflict.
     let with_mode = |port: &PublishedPort| (port_name(port), is_of_host(port));
     let old_ports =
         BTreeSet::from_iter(before.values().flat_map(|spec| ports_of(spec)).map(with_mode));
@@ -67,24 +68,25 @@ pub(super) fn find(
     if !new_ports.is_empty() || wanted.iter().any(is_new) {
         let own = before.keys().chain(after.keys()).map(|name| object_name(name)).collect();
         let mut holders = neighbours.port_holders(&own);
-        harms.extend(new_ports.iter().filter_map(|port| neighbours.taken_port(port, &holders)));
-        harms.extend(neighbours.taken_on_nodes(&new_ports));
+        destructive_changes
+            .extend(new_ports.iter().filter_map(|port| neighbours.taken_port(port, &holders)));
+        destructive_changes.extend(neighbours.taken_on_nodes(&new_ports));
 
         holders.extend(port_names(after).into_iter().map(|port| (port, "this stack".to_owned())));
         let loses_port =
             |route: &LabelRoute| new_ports.iter().any(|port| port_name(port) == proxy_port(route));
         let exposed = wanted.iter().filter(|route| is_new(route) || loses_port(route));
-        harms.extend(exposed.filter_map(|route| unserved(route, &holders)));
+        destructive_changes.extend(exposed.filter_map(|route| unserved(route, &holders)));
     }
 
     let old_bound = Vec::from_iter(before.values().flat_map(|spec| spec.bound_ports()));
     let bound =
         after.values().flat_map(|spec| spec.bound_ports()).filter(|port| !old_bound.contains(port));
-    harms.extend(neighbours.taken_addresses(&Vec::from_iter(bound)));
-    harms.extend(after.values().filter_map(|spec| too_many_replicas(spec, cache)));
-    harms.sort_by_key(|harm| !harm.is_conflict);
-    harms.truncate(LINES_MAX);
-    harms
+    destructive_changes.extend(neighbours.taken_addresses(&Vec::from_iter(bound)));
+    destructive_changes.extend(after.values().filter_map(|spec| too_many_replicas(spec, cache)));
+    destructive_changes.sort_by_key(|change| !change.is_conflict);
+    destructive_changes.truncate(LINES_MAX);
+    destructive_changes
 }
 
 /// The ports whose numbers the file chooses.
@@ -121,7 +123,7 @@ fn loopback_ports(pod: &Pod) -> impl Iterator<Item = (i32, bool)> {
 }
 
 /// Only one replica on each node can have a port on one address.
-fn too_many_replicas(spec: &AppService, cache: &Cache) -> Option<Harm> {
+fn too_many_replicas(spec: &AppService, cache: &Cache) -> Option<DestructiveChange> {
     let port = bound_name(spec.bound_ports().next()?);
     let replicas = spec.mode.tasks_at_once()?;
     let nodes = nodes_meeting(cache, constraints(spec)).len().max(1);
@@ -130,7 +132,7 @@ fn too_many_replicas(spec: &AppService, cache: &Cache) -> Option<Harm> {
          node can; remove the IP address from `ports`, or use fewer replicas",
         spec.name
     );
-    (replicas > nodes as u64).then(|| Harm::new(format!("port={port}"), message))
+    (replicas > nodes as u64).then(|| DestructiveChange::new(format!("port={port}"), message))
 }
 
 fn port_names(specs: &Specs<'_>) -> BTreeSet<String> {
@@ -141,13 +143,13 @@ fn proxy_port(route: &LabelRoute) -> &'static str {
     if route.scheme == Scheme::Http { HTTP_PORT } else { HTTPS_PORT }
 }
 
-fn unserved(route: &LabelRoute, holders: &BTreeMap<String, String>) -> Option<Harm> {
+fn unserved(route: &LabelRoute, holders: &BTreeMap<String, String>) -> Option<DestructiveChange> {
     let (site, port) = (site_name(route), proxy_port(route));
     let holder = holders.get(port)?;
     let message = format!(
         "the cluster's proxy would not serve {site}, because {holder} publishes port {port}"
     );
-    Some(Harm::new(format!("domain={}", route.host), message))
+    Some(DestructiveChange::new(format!("domain={}", route.host), message))
 }
 
 impl Neighbours<'_> {
@@ -164,13 +166,13 @@ impl Neighbours<'_> {
         }
     }
 
-    fn taken_name(&self, name: &str) -> Option<Harm> {
+    fn taken_name(&self, name: &str) -> Option<DestructiveChange> {
         let found = named(self.cache, &self.stack.namespace, name)?;
         let holder = self.holder(Some(&found.workload))?;
         let message = format!(
             "the service {name} already exists, and belongs to {holder}; choose another --name"
         );
-        Some(Harm::conflict(format!("service={name}"), message))
+        Some(DestructiveChange::conflict(format!("service={name}"), message))
     }
 
     /// `None` also for an Ingress that is on its way out, or that the proxy does not serve.
@@ -184,7 +186,7 @@ impl Neighbours<'_> {
     }
 
     /// The stack would get such a site when the other application is removed.
-    fn taken_site(&self, route: &LabelRoute) -> Option<Harm> {
+    fn taken_site(&self, route: &LabelRoute) -> Option<DestructiveChange> {
         let has_route = |ingress: &Ingress| {
             let rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
             let rules = rules.filter(|rule| rule.host.as_ref() == Some(&route.host));
@@ -204,7 +206,7 @@ impl Neighbours<'_> {
              existing stack",
             site_name(route)
         );
-        Some(Harm::conflict(format!("domain={}", route.host), message))
+        Some(DestructiveChange::conflict(format!("domain={}", route.host), message))
     }
 
     /// Who has each port that is open on all nodes, besides the stack's Services with these names.
@@ -228,7 +230,7 @@ impl Neighbours<'_> {
     }
 
     /// The ports for all nodes that a container has on its own node. The stack is not reached there.
-    fn taken_on_nodes(&self, ports: &[&PublishedPort]) -> Vec<Harm> {
+    fn taken_on_nodes(&self, ports: &[&PublishedPort]) -> Vec<DestructiveChange> {
         let everywhere = ports.iter().filter(|port| !is_of_host(port));
         let mut wanted = BTreeMap::from_iter(everywhere.map(|port| {
             ((i32::from(port.published_port), port.protocol == "udp"), port_name(port))
@@ -237,7 +239,7 @@ impl Neighbours<'_> {
             return Vec::new();
         }
 
-        let mut harms = Vec::new();
+        let mut destructive_changes = Vec::new();
         for pod in self.cache.list::<Pod>(None).filter(|pod| !pod.is_finished()) {
             let Some(node) = pod.node_name() else { continue };
             for name in host_ports(pod)
@@ -248,10 +250,10 @@ impl Neighbours<'_> {
                     "on node {node}, {SOMEBODY_ELSE} is already using port {name}; choose another \
                      port"
                 );
-                harms.push(Harm::new(format!("port={name}"), message));
+                destructive_changes.push(DestructiveChange::new(format!("port={name}"), message));
             }
         }
-        harms
+        destructive_changes
     }
 
     fn is_foreign(&self, pod: &Pod) -> bool {
@@ -266,13 +268,13 @@ impl Neighbours<'_> {
     }
 
     /// The ports on one address whose numbers another container has on some node.
-    fn taken_addresses(&self, ports: &[&BoundPort]) -> Vec<Harm> {
+    fn taken_addresses(&self, ports: &[&BoundPort]) -> Vec<DestructiveChange> {
         let mut wanted = BTreeMap::from_iter(
             ports
                 .iter()
                 .map(|port| ((i32::from(port.port), port.protocol == "UDP"), bound_name(port))),
         );
-        let mut harms = Vec::new();
+        let mut destructive_changes = Vec::new();
         for pod in self
             .cache
             .list::<Pod>(None)
@@ -289,10 +291,10 @@ impl Neighbours<'_> {
                     "on node {node}, {SOMEBODY_ELSE} is already using the port of {name}; choose \
                      another port"
                 );
-                harms.push(Harm::new(format!("port={name}"), message));
+                destructive_changes.push(DestructiveChange::new(format!("port={name}"), message));
             }
         }
-        harms
+        destructive_changes
     }
 
     fn has_sites(&self) -> bool {
@@ -303,12 +305,16 @@ impl Neighbours<'_> {
                 || gateways.any(|key| gateway_routes::served(self.cache, key).is_some()))
     }
 
-    fn taken_port(&self, port: &PublishedPort, holders: &BTreeMap<String, String>) -> Option<Harm> {
+    fn taken_port(
+        &self,
+        port: &PublishedPort,
+        holders: &BTreeMap<String, String>,
+    ) -> Option<DestructiveChange> {
         let name = port_name(port);
         let id = format!("port={name}");
         if let Some(holder) = holders.get(&name) {
             let message = format!("port {name} is already in use by {holder}; choose another");
-            return Some(Harm::conflict(id, message));
+            return Some(DestructiveChange::conflict(id, message));
         }
         if ![HTTP_PORT, HTTPS_PORT].contains(&name.as_str()) || !self.has_sites() {
             return None;
@@ -327,6 +333,6 @@ impl Neighbours<'_> {
             "publishing port {name} would take down the sites of other applications; {advice}"
         );
         // Only its owner knows whether visitors of those sites come to the nodes of these tasks.
-        Some(Harm { id, message, is_conflict: !is_of_host(port) })
+        Some(DestructiveChange { id, message, is_conflict: !is_of_host(port) })
     }
 }

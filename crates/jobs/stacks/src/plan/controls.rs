@@ -2,7 +2,7 @@
 
 use pontoon_compose::DesiredService;
 use pontoon_stack_types::Adjustment;
-use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
 
 use super::{Specs, Transition};
 
@@ -34,11 +34,14 @@ pub(super) fn explain(transition: &Transition<'_>, changes: &mut Vec<PlannedChan
 }
 
 /// A typo such as `scale db=2` must not start a second database on the same files.
-pub(super) fn second_writers(transition: &Transition<'_>, before: &Specs<'_>) -> Vec<Harm> {
+pub(super) fn second_writers(
+    transition: &Transition<'_>,
+    before: &Specs<'_>,
+) -> Vec<DestructiveChange> {
     let Some(Adjustment::Scale(counts)) = &transition.new.controls.adjustment else {
         return Vec::new();
     };
-    let harm = |service: &DesiredService| {
+    let change = |service: &DesiredService| {
         let name = &service.spec.name;
         let count = *counts.get(&service.name)?;
         let running = before.get(name.as_str())?;
@@ -49,7 +52,7 @@ pub(super) fn second_writers(transition: &Transition<'_>, before: &Specs<'_>) ->
             mount.source
         );
         (count > 1 && running.mode.tasks_at_once()? <= 1)
-            .then(|| Harm::new(format!("scale={name}"), message))
+            .then(|| DestructiveChange::new(format!("scale={name}"), message))
     };
-    transition.desired.services.iter().filter_map(harm).collect()
+    transition.desired.services.iter().filter_map(change).collect()
 }

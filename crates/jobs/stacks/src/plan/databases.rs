@@ -11,7 +11,7 @@ use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
 use pontoon_docker_types::app::{AppContainer, AppService};
 use pontoon_model::docker::SECRET_PART_PREFIX;
-use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::plan::DestructiveChange;
 
 use self::engines::{ENGINES, Engine, Weakness};
 use super::{LINES_MAX, Specs, cut, variables};
@@ -96,9 +96,9 @@ pub(super) fn newly_published(
     desired: &DesiredStack,
     before: &Specs<'_>,
     cache: &Cache,
-) -> Vec<Harm> {
+) -> Vec<DestructiveChange> {
     let old_ports = BTreeSet::from_iter(before.values().flat_map(|spec| open_ports(spec)));
-    let mut harms = Vec::new();
+    let mut destructive_changes = Vec::new();
     for spec in desired.services.iter().map(|service| &service.spec) {
         let new_ports = Vec::from_iter(open_ports(spec).filter(|port| !port.is_among(&old_ports)));
         let joins_host_network = spec.uses_host_network()
@@ -108,13 +108,13 @@ pub(super) fn newly_published(
         }
 
         let exposure = Exposure { service: &spec.name, new_ports, joins_host_network };
-        harms.extend(spec.containers().find_map(|container| {
+        destructive_changes.extend(spec.containers().find_map(|container| {
             let settings = Settings::of(container, desired, cache);
-            ENGINES.iter().find_map(|engine| exposure.harm(engine, &settings))
+            ENGINES.iter().find_map(|engine| exposure.change(engine, &settings))
         }));
     }
-    harms.truncate(LINES_MAX);
-    harms
+    destructive_changes.truncate(LINES_MAX);
+    destructive_changes
 }
 
 /// What a deployment opens of one service.
@@ -125,7 +125,7 @@ struct Exposure<'e> {
 }
 
 impl Exposure<'_> {
-    fn harm(&self, engine: &Engine, settings: &Settings<'_>) -> Option<Harm> {
+    fn change(&self, engine: &Engine, settings: &Settings<'_>) -> Option<DestructiveChange> {
         let is_known_image = engine.has_image(settings.image);
         let leads_to_database = |port: &&OpenPort| match is_known_image {
             true => engine.ports.contains(&port.target) || settings.mentions_port(port.target),
@@ -160,6 +160,6 @@ impl Exposure<'_> {
              connect with `pontoon port-forward`",
             engine.name
         );
-        Some(Harm::new(format!("database={service}"), message))
+        Some(DestructiveChange::new(format!("database={service}"), message))
     }
 }

@@ -10,7 +10,7 @@ mod tests;
 use std::path::Path;
 
 use pontoon_compose::{EnvFileChange, env_file_changes, is_from_catalog, stored_file};
-use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::plan::DestructiveChange;
 use pontoon_stack_types::{Checkout, StackDeployment, StackVersion};
 
 use super::{Findings, Transition, cut};
@@ -40,7 +40,7 @@ pub(super) fn check(transition: &Transition<'_>) -> Findings {
             Verdict::Unclear => findings.questions.push(file.message()),
             Verdict::Mistake => {
                 let id = format!("env-file={}", cut(&change.file).replace(',', "_"));
-                findings.harms.push(Harm::new(id, file.message()));
+                findings.destructive_changes.push(DestructiveChange::new(id, file.message()));
             }
         }
     }

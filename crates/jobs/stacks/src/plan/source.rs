@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use pontoon_model::stack::is_generated_recipe;
-use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_stack_types::rollback::has_same_source;
 use pontoon_stack_types::{ProjectOrigin, StackVersion};
 
@@ -85,7 +85,10 @@ pub(super) fn uncommitted(transition: &Transition<'_>) -> Option<PlannedChange> 
 
 /// Another project would get the stack, with its variables and volumes, and drop its sites. Either
 /// alone is usual: a project has other paths on other computers, and may change its sites.
-pub(super) fn takeover(transition: &Transition<'_>, domains: &[PlannedChange]) -> Option<Harm> {
+pub(super) fn takeover(
+    transition: &Transition<'_>,
+    domains: &[PlannedChange],
+) -> Option<DestructiveChange> {
     let (old, new) = (transition.old?, transition.new);
     let site = &domains.iter().find(|domain| domain.action == PlannedAction::Remove)?.name;
     let stack = &transition.desired.name.name;
@@ -109,5 +112,5 @@ pub(super) fn takeover(transition: &Transition<'_>, domains: &[PlannedChange]) -
     } else {
         return None;
     };
-    Some(Harm::new(format!("stack={stack}"), message))
+    Some(DestructiveChange::new(format!("stack={stack}"), message))
 }

@@ -3,7 +3,7 @@
 
 use pontoon_compose::DesiredStack;
 use pontoon_docker_types::app::AppService;
-use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::plan::DestructiveChange;
 
 use super::{Findings, Specs, conflicts};
 use crate::hosts::HostNeeds;
@@ -40,7 +40,9 @@ pub(super) fn check(desired: &DesiredStack, before: &Specs<'_>) -> Findings {
                 service.name,
                 effects.join(", and ")
             );
-            findings.harms.push(Harm::new(format!("swarm={}", service.name), message));
+            findings
+                .destructive_changes
+                .push(DestructiveChange::new(format!("swarm={}", service.name), message));
         }
     }
     findings
@@ -79,9 +81,11 @@ mod tests {
     use super::*;
     use crate::needs::tests::{desired, with_swarm_form};
 
-    fn harms(old: &DesiredStack, new: &DesiredStack) -> String {
+    fn destructive_changes(old: &DesiredStack, new: &DesiredStack) -> String {
         let before = old.services.iter().map(|it| (it.spec.name.as_str(), &it.spec)).collect();
-        String::from_iter(check(new, &before).harms.into_iter().map(|harm| harm.message))
+        String::from_iter(
+            check(new, &before).destructive_changes.into_iter().map(|change| change.message),
+        )
     }
 
     #[test]
@@ -97,9 +101,14 @@ mod tests {
             let old = with_swarm_form(&file);
             let new = desired("default", "shop", &file);
 
-            let found = harms(&old, &new);
+            let found = destructive_changes(&old, &new);
             assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{found}");
-            assert_eq!(harms(&old, &old) + &harms(&new, &new) + &harms(&new, &old), "");
+            assert_eq!(
+                destructive_changes(&old, &old)
+                    + &destructive_changes(&new, &new)
+                    + &destructive_changes(&new, &old),
+                ""
+            );
         }
     }
 }

@@ -39,10 +39,12 @@ fn lines(plan: &DeploymentPlan) -> String {
     Vec::from_iter(changes.map(line)).join("; ")
 }
 
-/// The IDs of the harms. A conflict has a mark.
-fn harms(plan: &DeploymentPlan) -> String {
-    let id = |harm: &Harm| format!("{}{}", harm.id, if harm.is_conflict { "!" } else { "" });
-    Vec::from_iter(plan.harms.iter().map(id)).join(" ")
+/// The IDs of the destructive changes. A conflict has a mark.
+fn destructive_changes(plan: &DeploymentPlan) -> String {
+    let id = |destructive: &DestructiveChange| {
+        format!("{}{}", destructive.id, if destructive.is_conflict { "!" } else { "" })
+    };
+    Vec::from_iter(plan.destructive_changes.iter().map(id)).join(" ")
 }
 
 #[test]
@@ -65,7 +67,11 @@ fn it_names_what_changes_and_nothing_else() {
         ),
     ] {
         let plan = plan(&version(old), &version(new));
-        assert_eq!((lines(&plan).as_str(), harms(&plan).as_str()), (expected, ""), "{new}");
+        assert_eq!(
+            (lines(&plan).as_str(), destructive_changes(&plan).as_str()),
+            (expected, ""),
+            "{new}"
+        );
     }
 }
 
@@ -100,7 +106,11 @@ fn a_takeover_needs_another_origin_and_a_lost_site() {
         (from("/shop", "main", "b.test"), ""),
         (from("/shop", "", "b.test"), ""),
     ] {
-        assert_eq!(harms(&plan(&from("/shop", "main", "a.test"), &new)), expected, "{new:?}");
+        assert_eq!(
+            destructive_changes(&plan(&from("/shop", "main", "a.test"), &new)),
+            expected,
+            "{new:?}"
+        );
     }
 }
 
@@ -130,23 +140,27 @@ fn ports_and_names_of_others_are_conflicts() {
         ("web: {image: a, x-ports: ['blog.test:80']}", "domain=blog.test!"),
         ("old_web: {image: a}", "service=shop_old_web!"),
     ] {
-        assert_eq!(harms(&plan_in(&cache, None, &version(service))), expected, "{service}");
+        assert_eq!(
+            destructive_changes(&plan_in(&cache, None, &version(service))),
+            expected,
+            "{service}"
+        );
     }
 }
 
 #[test]
-fn a_proxy_of_its_own_harms_only_sites_that_it_newly_cuts_off() {
+fn a_proxy_of_its_own_only_endangers_sites_that_it_newly_cuts_off() {
     let proxy = version("proxy: {image: a, ports: ['443:443']}");
     let mut cache = cache_with(&[]);
     add_site(&mut cache, "traefik");
-    assert_eq!(harms(&plan_in(&cache, None, &proxy)), "");
+    assert_eq!(destructive_changes(&plan_in(&cache, None, &proxy)), "");
 
     let mut cache = cache_with(&[&objects(&proxy)]);
     add_site(&mut cache, "pontoon");
-    assert_eq!(harms(&plan_in(&cache, Some(&proxy), &proxy)), "");
+    assert_eq!(destructive_changes(&plan_in(&cache, Some(&proxy), &proxy)), "");
 
     let with_site = version("proxy: {image: a, ports: ['443:443'], x-ports: ['a.test:80']}");
-    assert_eq!(harms(&plan(&proxy, &with_site)), "domain=a.test");
+    assert_eq!(destructive_changes(&plan(&proxy, &with_site)), "domain=a.test");
 }
 
 #[test]
@@ -158,17 +172,21 @@ fn the_leftover_of_its_own_service_holds_no_port() {
 
     for (name, expected) in [("web", ""), ("api", "port=8080!")] {
         let new = version(&format!("{name}: {{image: a, ports: ['8080:80']}}"));
-        assert_eq!(harms(&plan_in(&cache, None, &new)), expected);
+        assert_eq!(destructive_changes(&plan_in(&cache, None, &new)), expected);
     }
 }
 
 #[test]
 fn nobody_can_accept_a_conflict() {
-    let harms =
-        vec![Harm::new("a".into(), String::new()), Harm::conflict("b".into(), String::new())];
-    let plan = DeploymentPlan { harms, ..DeploymentPlan::default() };
+    let destructive_changes = vec![
+        DestructiveChange::new("a".into(), String::new()),
+        DestructiveChange::conflict("b".into(), String::new()),
+    ];
+    let plan = DeploymentPlan { destructive_changes, ..DeploymentPlan::default() };
     for (accepted, expected) in [("", "ab"), ("c", "ab"), ("b,a", "b"), ("*", "b")] {
-        let ids = String::from_iter(obstacles(&plan, accepted).into_iter().map(|harm| harm.id));
+        let ids = String::from_iter(
+            obstacles(&plan, accepted).into_iter().map(|destructive| destructive.id),
+        );
         assert_eq!(ids, expected);
     }
 }
@@ -196,7 +214,7 @@ fn a_loopback_port_has_one_user_on_each_node() {
     {
         let new =
             version(&format!("web: {{image: a, scale: {scale}, ports: ['127.0.0.1:{port}:80']}}"));
-        assert_eq!(harms(&plan_in(&cache, None, &new)), expected);
+        assert_eq!(destructive_changes(&plan_in(&cache, None, &new)), expected);
     }
 }
 
@@ -227,9 +245,11 @@ fn a_conflict_stops_only_the_first_deployment_of_the_same_files() {
         record.declined = digest.to_owned();
         version
     };
-    assert!(harms(&plan(&clean, &conflicting("a"))).starts_with("upload="));
-    assert_eq!(harms(&plan(&conflicting("a"), &conflicting("a"))), "");
-    assert!(harms(&plan(&conflicting("a"), &conflicting("b"))).starts_with("upload="));
+    assert!(destructive_changes(&plan(&clean, &conflicting("a"))).starts_with("upload="));
+    assert_eq!(destructive_changes(&plan(&conflicting("a"), &conflicting("a"))), "");
+    assert!(
+        destructive_changes(&plan(&conflicting("a"), &conflicting("b"))).starts_with("upload=")
+    );
 }
 
 fn postgres(tag: &str, mount: &str) -> StackVersion {
@@ -239,19 +259,25 @@ fn postgres(tag: &str, mount: &str) -> StackVersion {
 #[test]
 fn a_new_major_version_names_the_upgrade_command() {
     let old = postgres("17", "data:/var/lib/postgresql/data");
-    assert_eq!(harms(&plan(&old, &postgres("17.6", "data:/var/lib/postgresql/data"))), "");
+    assert_eq!(
+        destructive_changes(&plan(&old, &postgres("17.6", "data:/var/lib/postgresql/data"))),
+        ""
+    );
 
     for mount in ["data:/var/lib/postgresql/data", "data:/var/lib/postgresql"] {
-        let harm = plan(&old, &postgres("18", mount)).harms.remove(0);
-        assert_eq!(harm.id, "upgrade=shop_db");
-        assert!(harm.message.contains("`pontoon db upgrade 18 db --stack shop`"), "{harm:?}");
+        let destructive = plan(&old, &postgres("18", mount)).destructive_changes.remove(0);
+        assert_eq!(destructive.id, "upgrade=shop_db");
+        assert!(
+            destructive.message.contains("`pontoon db upgrade 18 db --stack shop`"),
+            "{destructive:?}"
+        );
     }
 }
 
 #[test]
 fn a_database_without_a_data_volume_needs_no_upgrade() {
     let with = |tag| postgres(tag, "data:/docker-entrypoint-initdb.d");
-    assert_eq!(harms(&plan(&with("16"), &with("17"))), "");
+    assert_eq!(destructive_changes(&plan(&with("16"), &with("17"))), "");
 }
 
 #[test]
@@ -267,10 +293,10 @@ fn a_switch_keeps_the_old_volume_and_stops_no_later_deploy() {
     switched.controls.adjustment = Some(Adjustment::Database("upgrade 18".to_owned()));
 
     let switch = plan(&old, &switched);
-    assert_eq!(harms(&switch), "");
+    assert_eq!(destructive_changes(&switch), "");
     let line = switch.changes.iter().find(|line| line.name == "shop_data").unwrap();
     assert_eq!(line.action, PlannedAction::Keep);
 
     let deploy = plan(&switched, &edited);
-    assert_eq!((harms(&deploy), lines(&deploy)), (String::new(), String::new()));
+    assert_eq!((destructive_changes(&deploy), lines(&deploy)), (String::new(), String::new()));
 }

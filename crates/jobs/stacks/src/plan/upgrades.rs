@@ -6,7 +6,7 @@ use pontoon_compose::DesiredStack;
 use pontoon_compose::databases::{DatabaseService, engine_of_image, major_version, volume_name};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::spec::TaskMount;
-use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_stack_types::{Adjustment, DatabaseEngine, StackVersion};
 
 use super::{Specs, Transition};
@@ -20,8 +20,8 @@ pub(super) fn is_database_change(version: &StackVersion) -> bool {
 
 /// The PostgreSQL services that get a newer major version only by a change of their image. The new
 /// server would refuse the old files, or start an empty database beside them.
-pub(super) fn in_place(desired: &DesiredStack, before: &Specs<'_>) -> Vec<Harm> {
-    let harm = |database: &DatabaseService| {
+pub(super) fn in_place(desired: &DesiredStack, before: &Specs<'_>) -> Vec<DestructiveChange> {
+    let change = |database: &DatabaseService| {
         let old = before.get(database.full_name.as_str())?;
         let old_image = &old.container.config.image;
         let running = major_version(old_image)?;
@@ -43,10 +43,10 @@ pub(super) fn in_place(desired: &DesiredStack, before: &Specs<'_>) -> Vec<Harm> 
             database.name,
             desired.name.argument(),
         );
-        Some(Harm::new(format!("upgrade={}", database.full_name), message))
+        Some(DestructiveChange::new(format!("upgrade={}", database.full_name), message))
     };
     let databases = desired.databases.iter();
-    databases.filter(|it| it.engine == DatabaseEngine::Postgres).filter_map(harm).collect()
+    databases.filter(|it| it.engine == DatabaseEngine::Postgres).filter_map(change).collect()
 }
 
 /// False if the old server has no data, or if the files name another volume for the new one. That

@@ -17,7 +17,7 @@ use pontoon_model::stack::{ContainerEngine, OriginalContainer, OriginalMount};
 use pontoon_model::stack_volumes::is_system_path;
 use pontoon_services::mounted::{Mounted, Storage, constraints};
 use pontoon_stack_types::Takeover;
-use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
 
 use crate::hosts::Facts;
 use crate::volumes::list;
@@ -100,7 +100,7 @@ pub(crate) fn describe(
     desired: &DesiredStack,
     takeover: &Takeover,
     cache: &Cache,
-) -> (Vec<PlannedChange>, Vec<Harm>) {
+) -> (Vec<PlannedChange>, Vec<DestructiveChange>) {
     let node = &takeover.node;
     let running =
         Vec::from_iter(takeover.containers.iter().filter(|it| it.is_running).map(|it| &it.name));
@@ -144,8 +144,9 @@ pub(crate) fn describe(
         }
     }
 
-    let mut harms =
-        Vec::from_iter(conflicts.into_iter().map(|why| Harm::conflict("takeover".to_owned(), why)));
+    let mut destructive_changes = Vec::from_iter(
+        conflicts.into_iter().map(|why| DestructiveChange::conflict("takeover".to_owned(), why)),
+    );
     if !lines.is_empty() {
         let stops =
             if running.is_empty() { String::new() } else { format!("stops {}, ", list(running)) };
@@ -154,10 +155,10 @@ pub(crate) fn describe(
              shown, and starts the stack",
             desired.name.name
         );
-        harms.push(Harm::new("takeover".to_owned(), message));
+        destructive_changes.push(DestructiveChange::new("takeover".to_owned(), message));
         lines.extend(left_out(desired, takeover));
     }
-    (lines, harms)
+    (lines, destructive_changes)
 }
 
 /// The mounts that would start without the data that the originals have there.

@@ -7,7 +7,7 @@ use pontoon_compose::{DesiredStack, ProjectPath};
 use pontoon_docker_types::app::AppService;
 use pontoon_model::docker::VolumeUpload;
 use pontoon_mounts::uploads::UploadName;
-use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_stack_types::{ProjectVolume, StackVersion};
 use pontoon_units::format_size;
 use pontoon_volumes::Uploads;
@@ -83,10 +83,10 @@ pub(crate) fn plan(
     old: Option<&StackVersion>,
     new: &StackVersion,
     present: &[AppService],
-) -> (Vec<PlannedChange>, Vec<Harm>) {
+) -> (Vec<PlannedChange>, Vec<DestructiveChange>) {
     let present = newest(present);
     let mut lines = Vec::new();
-    let mut harms = Vec::new();
+    let mut destructive_changes = Vec::new();
     for path in &desired.project_paths {
         let Some(record) = new.project_volumes.get(&path.key) else { continue };
         let name = path.shown();
@@ -122,7 +122,10 @@ pub(crate) fn plan(
                 "this preview has no password, so uploading your files in {name} could expose \
                  production data. If the files are only configuration, mount them with `:ro`"
             );
-            harms.push(Harm::new(format!("preview-data={}", path.mount.source), message));
+            destructive_changes.push(DestructiveChange::new(
+                format!("preview-data={}", path.mount.source),
+                message,
+            ));
         }
         if record.conflicts.is_empty() {
             continue;
@@ -137,10 +140,11 @@ pub(crate) fn plan(
                  service wrote ({conflicts}); to use your files instead, run `pontoon deploy \
                  --overwrite PATH` in the project directory"
             );
-            harms.push(Harm::new(format!("upload={}", path.mount.source), message));
+            destructive_changes
+                .push(DestructiveChange::new(format!("upload={}", path.mount.source), message));
         }
     }
-    (lines, harms)
+    (lines, destructive_changes)
 }
 
 /// Says which of the new uploads their nodes have skipped, as when a service writes while it stops.

@@ -14,7 +14,7 @@ use pontoon_compose::ProjectLocation;
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::spec::TaskMount;
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::plan::{Harm, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_stack_types::{Stack, StackVersion};
 
 use super::existing::project_path;
@@ -122,13 +122,13 @@ pub(crate) fn plan(
     transition: &Transition<'_>,
     present: &[AppService],
     cache: &Cache,
-) -> (Vec<PlannedChange>, Vec<Harm>) {
+) -> (Vec<PlannedChange>, Vec<DestructiveChange>) {
     let Transition { old, new, desired, is_rollback, .. } = *transition;
     let mut lines = Vec::new();
-    let mut harms = Vec::new();
+    let mut destructive_changes = Vec::new();
     let services = desired.services.iter().map(|service| &service.spec);
     let Some(project) = Project::new(new, services).filter(|_| has_paths(new)) else {
-        return (lines, harms);
+        return (lines, destructive_changes);
     };
     let before = old.and_then(|old| Project::new(old, present));
     let running = Vec::from_iter(before.iter().flat_map(|it| &it.paths));
@@ -159,20 +159,20 @@ pub(crate) fn plan(
         lines.extend(shown(&known).into_iter().map(|path| {
             PlannedChange::new(PlannedAction::Keep, PlannedKind::Volume, path, &detail)
         }));
-        harms.extend(harm(&added, &name, &desired.name.namespace));
+        destructive_changes.extend(change(&added, &name, &desired.name.namespace));
     }
-    (lines, harms)
+    (lines, destructive_changes)
 }
 
 fn shown<'s>(splits: &[(&'s MountedPath, &MountedPath)]) -> BTreeSet<&'s String> {
     splits.iter().map(|(own, _)| &own.shown).collect()
 }
 
-fn harm(
+fn change(
     splits: &[(&MountedPath, &MountedPath)],
     other: &StackName,
     namespace: &str,
-) -> Option<Harm> {
+) -> Option<DestructiveChange> {
     let (_, theirs) = splits.first()?;
     let volume = theirs.volume.as_ref().filter(|_| other.namespace == namespace);
     let external = volume.map(|TaskMount { source, volume_options, .. }| {
@@ -187,5 +187,5 @@ fn harm(
         list(shown(splits)),
         external.unwrap_or_default()
     );
-    Some(Harm::new(format!("shared-path={}", other.label()), message))
+    Some(DestructiveChange::new(format!("shared-path={}", other.label()), message))
 }

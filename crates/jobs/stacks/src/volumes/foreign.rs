@@ -8,7 +8,7 @@ use pontoon_compose::DesiredStack;
 use pontoon_docker_types::app::AppService;
 use pontoon_model::names::LABEL_DOCKER_STACK;
 use pontoon_services::workloads_in;
-use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::plan::DestructiveChange;
 
 use super::mounted::Mounted;
 
@@ -17,7 +17,11 @@ fn declared_by(volume: &Mounted) -> Option<&String> {
     volume.mount.volume_options.labels.get(LABEL_DOCKER_STACK)
 }
 
-pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache) -> Vec<Harm> {
+pub(super) fn find(
+    desired: &DesiredStack,
+    present: &[AppService],
+    cache: &Cache,
+) -> Vec<DestructiveChange> {
     let (known, prefix) = (Mounted::by_id(present), format!("{}_", desired.name.name));
     let is_suspect = |volume: &Mounted| {
         declared_by(volume).is_some()
@@ -41,14 +45,14 @@ pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache
         }
     }
 
-    let harm = |(name, owner)| {
+    let change = |(name, owner)| {
         let message = format!(
             "this stack would write into the volume {name} of the stack {owner}; give your volume \
              a different `name`, or set `external: true` to share the volume"
         );
-        Harm::new(format!("shared-volume={name}"), message)
+        DestructiveChange::new(format!("shared-volume={name}"), message)
     };
-    owners.into_iter().map(harm).collect()
+    owners.into_iter().map(change).collect()
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
 use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_docker_types::app::AppService;
-use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::plan::DestructiveChange;
 
 use super::mounted::{Mounted, Storage, constraints};
 use super::{groups, on_nodes};
@@ -19,9 +19,13 @@ fn was_spread_by_swarm(old: Option<&AppService>, new: &AppService) -> bool {
     new.container.compose.is_some() && old.is_some_and(is_spread)
 }
 
-pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache) -> Vec<Harm> {
+pub(super) fn find(
+    desired: &DesiredStack,
+    present: &[AppService],
+    cache: &Cache,
+) -> Vec<DestructiveChange> {
     let namespace = &desired.name.namespace;
-    let mut harms = Vec::new();
+    let mut destructive_changes = Vec::new();
     for service in &desired.services {
         let spec = &service.spec;
         let old = present.iter().find(|old| old.name == spec.name);
@@ -70,8 +74,8 @@ pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache
             } else {
                 continue;
             };
-            harms.push(Harm::new(format!("split={name}"), message));
+            destructive_changes.push(DestructiveChange::new(format!("split={name}"), message));
         }
     }
-    harms
+    destructive_changes
 }

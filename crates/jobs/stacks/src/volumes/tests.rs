@@ -84,9 +84,9 @@ fn unnamed_paths(stack: &DesiredStack) -> String {
     Vec::from_iter(unnamed.map(|volume| volume.path())).join(" ")
 }
 
-fn harmed(stack: &DesiredStack, cache: &Cache) -> String {
-    let harms = plan(stack, cache).1.into_iter();
-    Vec::from_iter(harms.map(|harm| harm.id.replace("volume=", ""))).join(" ")
+fn endangered(stack: &DesiredStack, cache: &Cache) -> String {
+    let destructive_changes = plan(stack, cache).1.into_iter();
+    Vec::from_iter(destructive_changes.map(|change| change.id.replace("volume=", ""))).join(" ")
 }
 
 #[test]
@@ -183,11 +183,11 @@ fn each_volume_has_a_line() {
 
     add_record(&mut cache, "shop_x", "b", "shop_web");
     assert_eq!(lines(before, &cache)[0], "Keep shop_x: split: different files on nodes a, b");
-    assert_eq!(harmed(&stack(before), &cache), "");
+    assert_eq!(endangered(&stack(before), &cache), "");
 }
 
 #[test]
-fn only_data_that_is_left_behind_is_harm() {
+fn only_leaving_data_behind_is_destructive() {
     let (named, unnamed) = ("db: {image: pg, volumes: ['x:/data']}", "db: {image: pg}");
     let bound = "db: {image: pg, volumes: ['/srv:/data']}";
     let on = |node: &str| {
@@ -228,7 +228,7 @@ fn only_data_that_is_left_behind_is_harm() {
     ] {
         let cache = cluster(before);
         for stack in [stack(after), completed(stack(after), &cache)] {
-            assert_eq!(harmed(&stack, &cache), expected, "from {before} to {after}");
+            assert_eq!(endangered(&stack, &cache), expected, "from {before} to {after}");
         }
     }
 }
@@ -299,7 +299,7 @@ fn dockers_api_leaves_data_only_with_the_label_that_its_refusal_names() {
 }
 
 #[test]
-fn only_a_constraint_whose_harm_was_accepted_releases_a_volume() {
+fn only_an_accepted_constraint_releases_a_volume() {
     let on =
         |node: &str| db("'x:/x'", &format!("placement: {{constraints: [node.hostname=={node}]}}"));
     for (before, after, expected) in
@@ -360,21 +360,21 @@ fn swarm_cluster(count: u32, nodes: &[&str]) -> Cache {
 #[test]
 fn more_replicas_of_a_swarm_service_would_split_a_volume() {
     let cache = swarm_cluster(1, &["a"]);
-    assert_eq!(harmed(&completed(swarm_replicas(2), &cache), &cache), "split=shop_x");
-    assert_eq!(harmed(&completed(stack(&replicas(2)), &cache), &cache), "");
+    assert_eq!(endangered(&completed(swarm_replicas(2), &cache), &cache), "split=shop_x");
+    assert_eq!(endangered(&completed(stack(&replicas(2)), &cache), &cache), "");
 }
 
 #[test]
 fn replacing_a_swarm_service_would_leave_a_part_behind() {
     let cache = swarm_cluster(2, &["a", "b"]);
-    assert_eq!(harmed(&completed(swarm_replicas(2), &cache), &cache), "");
-    assert_eq!(harmed(&completed(stack(&replicas(2)), &cache), &cache), "split=shop_x");
+    assert_eq!(endangered(&completed(swarm_replicas(2), &cache), &cache), "");
+    assert_eq!(endangered(&completed(stack(&replicas(2)), &cache), &cache), "split=shop_x");
 }
 
 #[test]
 fn fewer_replicas_would_leave_a_part_behind() {
     let mut cache = cluster(&replicas(2));
     add_record(&mut cache, "shop_x", "b", "shop_db");
-    assert_eq!(harmed(&completed(stack(&replicas(2)), &cache), &cache), "");
-    assert_eq!(harmed(&completed(stack(&replicas(1)), &cache), &cache), "split=shop_x");
+    assert_eq!(endangered(&completed(stack(&replicas(2)), &cache), &cache), "");
+    assert_eq!(endangered(&completed(stack(&replicas(1)), &cache), &cache), "split=shop_x");
 }

@@ -5,7 +5,7 @@ use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_docker_types::app::AppService;
 
-use super::harms::renamed_to;
+use super::destructive_changes::renamed_to;
 use super::mounted::{Mounted, tasks};
 use super::unnamed::{Naming, is_ephemeral};
 use super::{ImageConfigs, handover, present_specs};

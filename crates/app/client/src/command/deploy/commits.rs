@@ -10,7 +10,7 @@ use std::path::Path;
 
 use pontoon_model::stack::DeploymentPhase;
 use pontoon_model::stack_git::project_name;
-use pontoon_stack_types::plan::{DeploymentPlan, Harm};
+use pontoon_stack_types::plan::{DeploymentPlan, DestructiveChange};
 use pontoon_stack_types::{
     Checkout, CommitDetails, GitSource, ProjectOrigin, Stack, StackDeployment, StackVersion,
 };
@@ -30,7 +30,7 @@ enum Finding {
     Note(String),
     /// See [`DeploymentPlan::questions`].
     Question(String),
-    Harm(Harm),
+    DestructiveChange(DestructiveChange),
 }
 
 /// The directory or image that is about to be deployed.
@@ -205,7 +205,7 @@ fn plan_of(findings: Vec<Finding>) -> DeploymentPlan {
                 plan.warnings.push(text.clone());
                 plan.questions.push(text);
             }
-            Finding::Harm(harm) => plan.harms.push(harm),
+            Finding::DestructiveChange(change) => plan.destructive_changes.push(change),
         }
     }
     plan

@@ -98,7 +98,7 @@ pub(in crate::command) struct NextCommit<'n> {
 }
 
 impl NextCommit<'_> {
-    /// Returns the harms that the user accepts; `None` after a dry run.
+    /// Returns the destructive changes that the user accepts; `None` after a dry run.
     ///
     /// The leader plans each commit. But by then the stack follows the new branch, and has the new
     /// variables. So the command looks first if that branch might take a running stack over.
@@ -118,9 +118,13 @@ impl NextCommit<'_> {
         });
         if deployer.options.yes {
             // Whoever has read why a commit waits accepts that, and not what a later push brings.
-            let known =
-                present.status.git.iter().filter(|_| is_followed).flat_map(|git| &git.harms);
-            let ids = Vec::from_iter(known.map(|harm| harm.id.as_str())).join(",");
+            let known = present
+                .status
+                .git
+                .iter()
+                .filter(|_| is_followed)
+                .flat_map(|git| &git.destructive_changes);
+            let ids = Vec::from_iter(known.map(|destructive| destructive.id.as_str())).join(",");
             return Ok(Some(if ids.is_empty() { ACCEPT_ALL.to_owned() } else { ids }));
         }
         if is_followed || present.status.current == 0 {
@@ -133,7 +137,7 @@ impl NextCommit<'_> {
             ));
             None
         });
-        deployer.show(plan.as_ref().filter(|plan| !plan.harms.is_empty()))?;
+        deployer.show(plan.as_ref().filter(|plan| !plan.destructive_changes.is_empty()))?;
         deployer.consent(&plan.unwrap_or_default()).map(Some)
     }
 

@@ -1,7 +1,7 @@
 //! `pontoon scale`, `restart` and `maintenance`. The manager applies them to the running version.
 
 use pontoon_model::stack::DeploymentPhase;
-use pontoon_stack_types::plan::{DeploymentPlan, Harm};
+use pontoon_stack_types::plan::{DeploymentPlan, DestructiveChange};
 use pontoon_stack_types::{ANNOTATION_ADJUST, Adjustment, Stack};
 use serde::Serialize;
 use serde_json::json;
@@ -92,13 +92,13 @@ async fn submit(
         Ok(())
     };
     let deployer = chosen.deployer(plan);
-    let harms = Vec::from_iter(discarded_settings(chosen).await?);
-    deployer.consent(&DeploymentPlan { harms, ..DeploymentPlan::default() })?;
+    let destructive_changes = Vec::from_iter(discarded_settings(chosen).await?);
+    deployer.consent(&DeploymentPlan { destructive_changes, ..DeploymentPlan::default() })?;
     deploy_change(deployer, request).await
 }
 
 /// An adjustment replaces a failed version, which may have the only copy of a new password.
-async fn discarded_settings(chosen: &ChosenStack) -> anyhow::Result<Option<Harm>> {
+async fn discarded_settings(chosen: &ChosenStack) -> anyhow::Result<Option<DestructiveChange>> {
     let Stack { spec, status, .. } = &chosen.stack;
     if status.current == 0 || status.phase == Some(DeploymentPhase::Succeeded) {
         return Ok(None);
@@ -116,5 +116,5 @@ async fn discarded_settings(chosen: &ChosenStack) -> anyhow::Result<Option<Harm>
         "deployment {} didn't succeed; this command discards the pending changes to {names}",
         status.latest
     );
-    Ok((!names.is_empty()).then(|| Harm::new("discard".to_owned(), message)))
+    Ok((!names.is_empty()).then(|| DestructiveChange::new("discard".to_owned(), message)))
 }

@@ -1,4 +1,4 @@
-//! Shows the plan of a change, asks about its harms, and then makes the change.
+//! Shows the plan of a change, asks about its destructive changes, and then makes the change.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -68,7 +68,7 @@ impl<'d> Deployer<'d> {
         found: DeploymentPlan,
     ) -> anyhow::Result<Option<Stack>> {
         let amend = |plan: &mut DeploymentPlan| {
-            plan.harms.extend(found.harms);
+            plan.destructive_changes.extend(found.destructive_changes);
             plan.questions.extend(found.questions);
             plan.warnings.extend(found.warnings);
         };
@@ -129,26 +129,31 @@ impl<'d> Deployer<'d> {
         output::print_result(self.output, &result, &describe(name, plan))
     }
 
-    /// Fails unless the user accepts the harms and, on a terminal, the questions. Returns the IDs of
-    /// the harms.
+    /// Fails unless the user accepts the destructive changes and, on a terminal, the questions.
+    /// Returns the IDs of the destructive changes.
     pub(in crate::command) fn consent(&self, plan: &DeploymentPlan) -> anyhow::Result<String> {
-        let (harms, PlanOptions { dry_run, yes, .. }) = (&plan.harms, self.options);
+        let (destructive_changes, PlanOptions { dry_run, yes, .. }) =
+            (&plan.destructive_changes, self.options);
         let may_ask = !dry_run && io::stdin().is_terminal() && io::stderr().is_terminal();
-        let is_refused = !(harms.is_empty() || yes || may_ask);
-        if is_refused || harms.iter().any(|harm| harm.is_conflict) {
-            bail!("{}\nNothing has changed.", refusal(harms, "To deploy anyway, add --yes."));
+        let is_refused = !(destructive_changes.is_empty() || yes || may_ask);
+        if is_refused || destructive_changes.iter().any(|destructive| destructive.is_conflict) {
+            bail!(
+                "{}\nNothing has changed.",
+                refusal(destructive_changes, "To deploy anyway, add --yes.")
+            );
         }
-        harms
-            .iter()
-            .for_each(|harm| output::note(&format!("warning: {}", one_line(&harm.message))));
+        destructive_changes.iter().for_each(|destructive| {
+            output::note(&format!("warning: {}", one_line(&destructive.message)))
+        });
         plan.questions.iter().for_each(|question| output::warn_once(&one_line(question)));
 
         // Some CI services give their jobs a terminal.
         let has_questions = may_ask && !plan.questions.is_empty() && !checkout::is_ci();
-        let needs_answer = !yes && (has_questions || !harms.is_empty());
+        let needs_answer = !yes && (has_questions || !destructive_changes.is_empty());
         ensure!(!needs_answer || confirm()?, "canceled; nothing has changed");
 
-        Ok(Vec::from_iter(harms.iter().map(|harm| harm.id.as_str())).join(","))
+        Ok(Vec::from_iter(destructive_changes.iter().map(|destructive| destructive.id.as_str()))
+            .join(","))
     }
 }
 
@@ -160,7 +165,7 @@ fn confirm() -> io::Result<bool> {
     Ok(["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))
 }
 
-/// Lets the next write of a stack accept these harms, and no others.
+/// Lets the next write of a stack accept these destructive changes, and no others.
 pub(in crate::command) fn accept(stack: &mut Stack, ids: &str) {
     let annotations = stack.metadata.annotations.get_or_insert_default();
     match ids {

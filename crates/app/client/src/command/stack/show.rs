@@ -70,7 +70,9 @@ pub(super) fn state(stack: &Stack) -> String {
         _ if stack.metadata.deletion_timestamp.is_some() => "Removing",
         Some(git) if git.is_building => "Building",
         Some(git) if !git.fetch_error.is_empty() => "FetchFailed",
-        Some(git) if !git.needs.is_empty() || !git.harms.is_empty() => "AwaitingApproval",
+        Some(git) if !git.needs.is_empty() || !git.destructive_changes.is_empty() => {
+            "AwaitingApproval"
+        }
         Some(git) if !git.build_error.is_empty() => "BuildFailed",
         _ if !status.drift.is_empty() => "Drifted",
         _ if stack.spec.version.stopped && status.phase == Some(DeploymentPhase::Succeeded) => {

@@ -278,7 +278,7 @@ impl<'w> Waiter<'w> {
             } else if !git.is_building
                 && !git.build_error.is_empty()
                 && git.needs.is_empty()
-                && git.harms.is_empty()
+                && git.destructive_changes.is_empty()
             {
                 git.log.text.lines().for_each(|line| self.spinner.note(line));
             }

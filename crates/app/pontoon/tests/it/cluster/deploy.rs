@@ -55,7 +55,7 @@ scenario!(three_managers: set_up => [
     templates::a_password_and_a_domain_outlast_a_deployment,
     registry::real_clients_push_and_pull_by_their_roles,
     git::a_push_changes_the_site_without_a_failed_request,
-    plans::options_stay_and_harm_changes_nothing,
+    plans::options_stay_and_a_refusal_changes_nothing,
     plans::only_the_newest_commit_that_changes_something_is_deployed,
     directory::a_new_leader_finishes_a_deployment,
     variables::values_arrive_unchanged_and_only_in_secrets,

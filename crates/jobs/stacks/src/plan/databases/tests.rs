@@ -22,8 +22,8 @@ fn stack(service: &str) -> DesiredStack {
 fn message(old: &str, new: &str) -> String {
     let old = stack(old);
     let before = old.services.iter().map(|service| (service.spec.name.as_str(), &service.spec));
-    let harms = newly_published(&stack(new), &before.collect(), &cache_with(&[]));
-    String::from_iter(harms.into_iter().map(|harm| harm.message))
+    let destructive_changes = newly_published(&stack(new), &before.collect(), &cache_with(&[]));
+    String::from_iter(destructive_changes.into_iter().map(|change| change.message))
 }
 
 #[test]

@@ -64,8 +64,8 @@ fn findings(story: &str) -> Findings {
 
 fn assert_all(expected: Verdict, stories: &[&str]) {
     for story in stories {
-        let Findings { harms, questions } = findings(story);
-        let verdict = match (harms.len(), questions.len()) {
+        let Findings { destructive_changes, questions } = findings(story);
+        let verdict = match (destructive_changes.len(), questions.len()) {
             (0, 0) => Intended,
             (0, _) => Unclear,
             _ => Mistake,
@@ -151,8 +151,9 @@ fn committed_imported_and_accepted_values_need_no_consent() {
 
 #[test]
 fn a_message_has_names_and_advice_but_no_values() {
-    let harms = findings("ann@laptop KEY=live-4711, bob@desk KEY=test-4711 DEBUG=4711").harms;
-    let Harm { id, message, .. } = &harms[0];
+    let destructive_changes =
+        findings("ann@laptop KEY=live-4711, bob@desk KEY=test-4711 DEBUG=4711").destructive_changes;
+    let DestructiveChange { id, message, .. } = &destructive_changes[0];
     assert_eq!(id, "env-file=.env");
     assert!(message.contains("changes DEBUG, KEY, compared with the one that ann"), "{message}");
     assert!(message.contains("`pontoon env import .env --stack shop`"), "{message}");

@@ -56,7 +56,7 @@ impl Deployed {
     }
 
     /// Its plan while these stacks run.
-    fn plan(&self, running: &[&Self]) -> (Vec<PlannedChange>, Vec<Harm>) {
+    fn plan(&self, running: &[&Self]) -> (Vec<PlannedChange>, Vec<DestructiveChange>) {
         let stacks = Vec::from_iter(running.iter().map(|stack| stack.desired()));
         let mut cache = cache_with(&Vec::from_iter(&stacks));
         for Self { name, version } in running {
@@ -121,8 +121,8 @@ fn a_split_stops_one_deploy_and_stays_in_later_plans() {
     );
     assert!(message.contains("external volume downloader_media-"), "{message}");
 
-    let (lines, harms) = first.plan(&[&downloader, &first]);
-    assert_eq!(harms, []);
+    let (lines, destructive_changes) = first.plan(&[&downloader, &first]);
+    assert_eq!(destructive_changes, []);
     assert_eq!(lines[0].name, "../media");
     assert_eq!(lines[0].detail, "not shared with the stack downloader");
 

@@ -2,7 +2,7 @@
 //! forgotten. Pure.
 
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::plan::DestructiveChange;
 use pontoon_stack_types::{Stack, StackDeployment};
 
 use super::{Finding, known_branch, live};
@@ -51,7 +51,10 @@ impl BranchChoice<'_> {
         ));
         Some(match self.may_be_intended(history) {
             true => Finding::Question(message),
-            false => Finding::Harm(Harm::new(format!("branch={}", self.stack.name), message)),
+            false => Finding::DestructiveChange(DestructiveChange::new(
+                format!("branch={}", self.stack.name),
+                message,
+            )),
         })
     }
 

@@ -3,7 +3,7 @@
 //! It is a destructive change only if that is certain. If the checkout may contain the commit after
 //! all, or may have been chosen on purpose, it is a question.
 
-use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::plan::DestructiveChange;
 use pontoon_stack_types::{Checkout, StackDeployment, StackVersion};
 
 use super::{Candidate, Finding, known_branch, live};
@@ -165,7 +165,10 @@ impl Comparison<'_> {
         let message = format!("this checkout doesn't include {commit}. To keep it, {advice}");
         Some(match self.may_be_intended() {
             true => Finding::Question(message),
-            false => Finding::Harm(Harm::new(format!("commit={:.12}", self.old.commit), message)),
+            false => Finding::DestructiveChange(DestructiveChange::new(
+                format!("commit={:.12}", self.old.commit),
+                message,
+            )),
         })
     }
 

@@ -77,7 +77,7 @@ fn level(finding: Option<&Finding>) -> &'static str {
         None => "passes",
         Some(Finding::Note(_)) => "notes",
         Some(Finding::Question(_)) => "asks",
-        Some(Finding::Harm(_)) => "stops",
+        Some(Finding::DestructiveChange(_)) => "stops",
     }
 }
 
@@ -109,10 +109,13 @@ fn the_error_names_the_commit_and_who_deployed_it() {
     let mut history = [deployed("alice", "ba", ""), deployed("alice", "ba", "")];
     "carol, who set a variable".clone_into(&mut history[1].spec.user);
 
-    let Some(Finding::Harm(harm)) = find(&history, &clone_of("bob", "a", ""), "") else { panic!() };
+    let Some(Finding::DestructiveChange(change)) = find(&history, &clone_of("bob", "a", ""), "")
+    else {
+        panic!()
+    };
     let expected =
         "commit b (\"Change b\"), which alice deployed to shop. To keep it, run `git pull`";
-    assert!(harm.message.contains(expected), "{}", harm.message);
+    assert!(change.message.contains(expected), "{}", change.message);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Plans, their harms, and the options that a stack keeps.
+//! Plans, their destructive changes, and the options that a stack keeps.
 
 use serde_json::json;
 
@@ -17,7 +17,7 @@ FROM site
 RUN false
 ";
 
-pub(super) fn options_stay_and_harm_changes_nothing(cluster: &Cluster) {
+pub(super) fn options_stay_and_a_refusal_changes_nothing(cluster: &Cluster) {
     let directory = cluster.write("kiosk", &[("Dockerfile.live", DOCKERFILE), ("live.env", "A=1")]);
     let dev = |line: &str| cluster.dev(&directory, line);
     let options = "--dockerfile Dockerfile.live --target site --env-file live.env --volume a:/data";

@@ -14,7 +14,7 @@ use pontoon_model::volumes::absolute_path;
 use pontoon_services::left_data::{
     advice_to_move, describe_new_driver, excluded_volumes, outside_source,
 };
-use pontoon_stack_types::plan::Harm;
+use pontoon_stack_types::plan::DestructiveChange;
 
 use super::mounted::{Mounted, Storage, constraints, tasks};
 use super::unnamed::{Naming, is_ephemeral, is_of_image};
@@ -32,8 +32,12 @@ struct Comparison<'c> {
     predecessors: Vec<Option<&'c AppService>>,
 }
 
-/// At most one harm for each volume.
-pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache) -> Vec<Harm> {
+/// At most one destructive change for each volume.
+pub(super) fn find(
+    desired: &DesiredStack,
+    present: &[AppService],
+    cache: &Cache,
+) -> Vec<DestructiveChange> {
     let predecessors =
         desired.services.iter().map(|service| predecessor(desired, service, present));
     let predecessors = Vec::from_iter(predecessors);
@@ -57,11 +61,14 @@ pub(super) fn find(desired: &DesiredStack, present: &[AppService], cache: &Cache
     for (service, old) in comparison.services.iter().zip(&comparison.predecessors) {
         findings.extend(comparison.hidden(service, *old));
     }
-    findings.into_iter().map(|(name, text)| Harm::new(format!("volume={name}"), text)).collect()
+    findings
+        .into_iter()
+        .map(|(name, text)| DestructiveChange::new(format!("volume={name}"), text))
+        .collect()
 }
 
 /// Lets tasks leave the volumes from which new constraints keep them. Without the label they would
-/// wait, although a deployment only begins once that harm is accepted.
+/// wait, although a deployment only begins once that destructive change is accepted.
 pub(super) fn release_nodes(desired: &mut DesiredStack, is_way_back: bool, cache: &Cache) {
     let present = present_specs(desired, cache);
     for service in &mut desired.services {
