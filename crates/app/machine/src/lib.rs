@@ -10,13 +10,13 @@ mod disk;
 mod enter;
 mod ext4;
 mod init;
-mod keeper;
 mod lock;
 mod machine;
 mod machines;
 mod process;
 mod record;
 mod relay;
+mod shim;
 mod size;
 mod ssh;
 pub mod ssh_machine;
@@ -29,7 +29,7 @@ pub use size::MachineSize;
 pub use ssh::{SshDestination, scp};
 pub use ssh_machine::SshMachine;
 
-/// If this process was started as a part of a machine (its keeper, its init, a command in it, or
+/// If this process was started as a part of a machine (its shim, its init, a command in it, or
 /// the relay of a socket), does that work and exits. Returns otherwise. Call this first in `main`,
 /// before any thread is started. `hide_tokens` overwrites the tokens in this process's arguments:
 /// the command may have some.
@@ -37,7 +37,7 @@ pub fn run_if_machine(hide_tokens: impl FnOnce()) {
     let mut args = std::env::args_os().skip(1);
     let Some(subcommand) = args.next() else { return };
     let code = match subcommand.to_str() {
-        Some(keeper::SUBCOMMAND) => keeper::main(args),
+        Some(shim::SUBCOMMAND) => shim::main(args),
         Some(init::SUBCOMMAND) => init::main(args),
         Some(relay::SUBCOMMAND) => relay::main(args),
         Some(relay::DIAL_SUBCOMMAND) => relay::dial_main(args),

@@ -44,7 +44,8 @@ pub struct Machine {
     pub size: MachineSize,
     /// The process that created the machine's namespaces, and process 1 in them. `None` after the
     /// machine was stopped; after a reboot of the host, processes that no longer exist.
-    pub(crate) keeper: Option<Process>,
+    #[serde(rename = "keeper")]
+    pub(crate) shim: Option<Process>,
     pub(crate) init: Option<Process>,
     /// Whether a command has begun to shut it down. That command may have been interrupted.
     #[serde(default)]
@@ -76,7 +77,7 @@ impl Machine {
         self.dir.join("run")
     }
 
-    /// The log file: the output of the daemon, keeper and init.
+    /// The log file: the output of the daemon, shim and init.
     #[must_use]
     pub fn log_file(&self) -> PathBuf {
         self.dir.join("machine.log")

@@ -19,7 +19,7 @@ use crate::machine::{DaemonBinary, Machine, MachineState};
 use crate::process::Process;
 use crate::record::{is_missing, is_taken, read_record, write_json, write_record};
 use crate::size::MachineSize;
-use crate::{cgroup, disk, enter, keeper, ssh_machine};
+use crate::{cgroup, disk, enter, shim, ssh_machine};
 
 /// The highest number of a machine. The number is the last byte of its address; the host has 1, and
 /// the first machine 2.
@@ -177,7 +177,7 @@ impl Machines {
             bridge: subnet.bridge,
             args: args.to_vec(),
             size,
-            keeper: None,
+            shim: None,
             init: None,
             is_stopping: false,
             dir: self.dir.join(name),
@@ -223,10 +223,10 @@ impl Machines {
             .append(true)
             .open(machine.log_file())
             .map_err(|source| file_error("open", &machine.log_file(), source))?;
-        // The keeper creates the namespaces and prints `UNSHARED`. Then it waits for a line, with
+        // The shim creates the namespaces and prints `UNSHARED`. Then it waits for a line, with
         // any text, so that their network can be connected, starts init, and prints init's PID.
         let mut child = Command::new("/proc/self/exe")
-            .arg(keeper::SUBCOMMAND)
+            .arg(shim::SUBCOMMAND)
             .arg(name)
             .arg(&machine.dir)
             .arg(&binary.path)
@@ -242,16 +242,16 @@ impl Machines {
             .map_err(|e| start_error(e.to_string()))?;
         let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
         let mut next_line = || lines.next().and_then(Result::ok);
-        if next_line().as_deref() != Some(keeper::UNSHARED) {
+        if next_line().as_deref() != Some(shim::UNSHARED) {
             return Err(start_error("cannot create its namespaces".to_owned()));
         }
-        let keeper_pid = child.id();
-        self.connect(&machine, keeper_pid).await?;
+        let shim_pid = child.id();
+        self.connect(&machine, shim_pid).await?;
         writeln!(child.stdin.take().expect("it is piped"), "go")
             .map_err(|e| start_error(e.to_string()))?;
         let init = next_line().and_then(|line| line.parse().ok()).and_then(Process::find);
         let init = init.ok_or_else(|| start_error("its init did not start".to_owned()))?;
-        machine.keeper = i32::try_from(keeper_pid).ok().and_then(Process::find);
+        machine.shim = i32::try_from(shim_pid).ok().and_then(Process::find);
         machine.init = Some(init);
         reap_in_background(child);
         let recorded = write_record(&machine).and_then(|()| {
@@ -410,11 +410,11 @@ impl Machines {
         // Disconnect it first: the kernel closes the connections of a killed process, and after a
         // power failure its peers would see none of that.
         self.detach(&machine).await?;
-        for process in [machine.init, machine.keeper].into_iter().flatten() {
+        for process in [machine.init, machine.shim].into_iter().flatten() {
             process.signal(Signal::KILL);
             wait_for_exit(process, STOP_TIMEOUT).await;
         }
-        (machine.init, machine.keeper, machine.is_stopping) = (None, None, false);
+        (machine.init, machine.shim, machine.is_stopping) = (None, None, false);
         write_record(&machine)?;
         Ok(machine)
     }
@@ -539,11 +539,11 @@ async fn wait_for_exit(process: Process, timeout: Duration) {
     }
 }
 
-/// The keeper is a child of this process, which must wait for it to avoid a zombie.
+/// The shim is a child of this process, which must wait for it to avoid a zombie.
 fn reap_in_background(mut child: std::process::Child) {
     let reaper = std::thread::Builder::new().name("machine".to_owned()).spawn(move || child.wait());
     if let Err(error) = reaper {
-        tracing::debug!(%error, "cannot wait for a machine's keeper");
+        tracing::debug!(%error, "cannot wait for a machine's shim");
     }
 }
 

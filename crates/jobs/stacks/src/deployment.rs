@@ -28,11 +28,11 @@ use crate::data_rollback::{self, SnapshotRestorer};
 use crate::databases::keep_undeployed;
 use crate::hosts::{self, Survey};
 use crate::images::{KnownImages, Pinning, Purpose};
-use crate::keeper::Keeper;
 use crate::needs::{Scope, advice};
 use crate::plan::obstacles;
 use crate::previews::Provision;
 use crate::reader::StackReader;
+use crate::reconciler::Reconciler;
 use crate::rollout::{self, Rollout, StopWatch};
 use crate::site::{self, RunningService, SiteCheck};
 use crate::store::patch_status;
@@ -44,7 +44,7 @@ use crate::{deferred, dependents, drift, history, images, log, uploads};
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Run<'r> {
-    keeper: &'r Keeper,
+    reconciler: &'r Reconciler,
     deployment: &'r StackDeployment,
     earlier: &'r [StackDeployment],
     timeout: Duration,
@@ -64,12 +64,12 @@ struct Run<'r> {
 
 /// Brings a deployment to a final phase.
 pub(crate) async fn carry_out(
-    keeper: &Keeper,
+    reconciler: &Reconciler,
     stack: &Stack,
     deployment: &StackDeployment,
     earlier: &[StackDeployment],
 ) -> Result<(), Status> {
-    keeper.host.view.wait_until_synced().await;
+    reconciler.host.view.wait_until_synced().await;
     let seconds = stack.spec.timeout_seconds.unwrap_or(TIMEOUT_SECONDS_DEFAULT);
     // An app's new workers only start once the old ones have used their grace period.
     let versions = history::current(earlier).into_iter().chain([deployment]);
@@ -78,7 +78,7 @@ pub(crate) async fn carry_out(
     let follows_success =
         earlier.last().is_some_and(|last| last.status.phase == DeploymentPhase::Succeeded);
     let run = Run {
-        keeper,
+        reconciler,
         deployment,
         earlier,
         timeout: Duration::from_secs(seconds.into()),
@@ -105,7 +105,7 @@ impl Run<'_> {
         let report = |event| self.report(event);
         loop {
             let phase = self.status.borrow().phase;
-            let stack = self.keeper.name.label();
+            let stack = self.reconciler.name.label();
             tracing::info!(stack, number = self.deployment.spec.number, ?phase, "deployment");
             let next = match phase {
                 // A newer version waits for the steps: a migration must not be cut off.
@@ -141,7 +141,8 @@ impl Run<'_> {
     /// rollout itself.
     async fn roll_out_and_wait(&self, report: &StackReporter<'_>) -> Option<Result<(), String>> {
         let version = &self.deployment.spec.version;
-        let stops = StopWatch::new(&self.keeper.host.view, &self.keeper.name, version, report);
+        let stops =
+            StopWatch::new(&self.reconciler.host.view, &self.reconciler.name, version, report);
         let work = async {
             let result = self.unless_replaced(self.roll_out(report)).await;
             if result == Some(Ok(()))
@@ -163,7 +164,7 @@ impl Run<'_> {
         let _turn = self.saving.lock().await;
         let name = self.deployment.metadata.name.as_deref().unwrap_or_default();
         let status = json!(*self.status.borrow());
-        let (objects, namespace) = (self.keeper.objects(), &self.keeper.name.namespace);
+        let (objects, namespace) = (self.reconciler.objects(), &self.reconciler.name.namespace);
         patch_status(objects, STACK_DEPLOYMENTS, namespace, name, status).await
     }
 
@@ -180,7 +181,7 @@ impl Run<'_> {
         };
         tokio::select! {
             biased;
-            () = self.keeper.wait_for(is_replaced) => None,
+            () = self.reconciler.wait_for(is_replaced) => None,
             result = work => Some(result),
         }
     }
@@ -226,12 +227,12 @@ impl Run<'_> {
     }
 
     fn account(&self) -> Account<'_> {
-        Account::new(&self.keeper.host, &self.keeper.name, &self.deployment.spec.user)
+        Account::new(&self.reconciler.host, &self.reconciler.name, &self.deployment.spec.user)
     }
 
     /// The account that writes the objects of a version.
     fn account_for(&self, desired: &DesiredStack) -> Account<'_> {
-        let host = &self.keeper.host;
+        let host = &self.reconciler.host;
         let scope = Scope::new(desired, host.reader.names.clone(), &host.view.read());
         self.account().limited_to(scope, self.grants.clone())
     }
@@ -262,7 +263,7 @@ impl Run<'_> {
         deployment: &StackDeployment,
         report: &StackReporter<'_>,
     ) -> Result<Arc<DesiredStack>, String> {
-        let (host, number) = (&self.keeper.host, deployment.spec.number);
+        let (host, number) = (&self.reconciler.host, deployment.spec.number);
         let has_run = number != self.deployment.spec.number;
         let inputs = DeploymentInputs {
             salt: self.salt.to_owned(),
@@ -272,7 +273,7 @@ impl Run<'_> {
         };
 
         let version = &source.spec.version;
-        let mut desired = StackReader::deployed(&self.keeper.name, source, inputs).await?;
+        let mut desired = StackReader::deployed(&self.reconciler.name, source, inputs).await?;
         if !has_run && self.status.borrow().log.text.is_empty() {
             desired.notices.iter().for_each(|notice| report(StackEvent::Notice(notice.clone())));
         }
@@ -322,7 +323,7 @@ impl Run<'_> {
         let has_compose_file = self.deployment.spec.version.app.is_none();
         let pinning =
             Pinning { request, known, purpose, required_registries: "", has_compose_file };
-        let pinned = images::pin(&self.keeper.host, desired, pinning, report).await?;
+        let pinned = images::pin(&self.reconciler.host, desired, pinning, report).await?;
         if !is_way_back {
             self.status.send_modify(|status| status.pins = pinned.pins);
         }
@@ -337,7 +338,7 @@ impl Run<'_> {
 
     /// Refuses what can be known beforehand, and runs the steps.
     async fn prepare(&self, report: &StackReporter<'_>) -> Result<(), String> {
-        let (host, desired) = (&self.keeper.host, self.desired(report).await?);
+        let (host, desired) = (&self.reconciler.host, self.desired(report).await?);
         let missing =
             grant::missing(&host.reader.needs_of(Arc::clone(&desired)).await?, &self.grants);
         if !missing.is_empty() {
@@ -351,7 +352,7 @@ impl Run<'_> {
         survey.carry_out(account, report).await?;
         let restorer = SnapshotRestorer {
             volumes: &host.volumes,
-            stack: &self.keeper.name,
+            stack: &self.reconciler.name,
             deployment: self.deployment,
             timeout: self.timeout,
             report,
@@ -381,12 +382,12 @@ impl Run<'_> {
     /// another stack may have taken a name or a port since then.
     async fn check_plan(&self, desired: &Arc<DesiredStack>, survey: &Survey) -> Result<(), String> {
         if self.status.borrow().plan.is_none() {
-            let (reader, version) = (&self.keeper.host.reader, &self.deployment.spec.version);
+            let (reader, version) = (&self.reconciler.host.reader, &self.deployment.spec.version);
             let is_rollback = history::reused(self.deployment, self.earlier).is_some();
             let mut plan =
                 reader.plan(self.earlier, version, is_rollback, Arc::clone(desired)).await?;
             let deleted =
-                undelete_warnings(&self.keeper.host, &desired.name.namespace, &plan).await;
+                undelete_warnings(&self.reconciler.host, &desired.name.namespace, &plan).await;
             for text in [plan.questions.clone(), deleted, survey.add_to(&mut plan)].concat() {
                 self.report(StackEvent::Notice(text));
             }
@@ -401,7 +402,7 @@ impl Run<'_> {
     }
 
     fn running(&self, desired: &DesiredStack) -> Vec<RunningService> {
-        let host = &self.keeper.host;
+        let host = &self.reconciler.host;
         let mut pins = self.status.borrow().pins.clone();
         pins.retain(|_, pin| images::has_health_check(host, pin));
         let health_checked = Vec::from_iter(pins.into_keys());
@@ -424,7 +425,7 @@ impl Run<'_> {
             Some(origin) => origin.status.sites_after.clone(),
             None => {
                 let services = self.running(desired);
-                let host = &self.keeper.host;
+                let host = &self.reconciler.host;
                 site::baseline::measure(host, &services, self.earlier, self.was_asleep).await
             }
         };
@@ -444,10 +445,12 @@ impl Run<'_> {
     ) -> Result<(), String> {
         let before = &self.status.borrow().sites_before.clone().unwrap_or_default();
         let has_compose_file = self.deployment.spec.version.app.is_none();
-        let check = SiteCheck { host: &self.keeper.host, before, has_compose_file, report };
+        let check = SiteCheck { host: &self.reconciler.host, before, has_compose_file, report };
         let checked = check.run(services).await?;
         if let Some(began) = &self.deployment.metadata.creation_timestamp {
-            check.check_visitors(&self.keeper.name, services, began.0, checked.warmed_up).await?;
+            check
+                .check_visitors(&self.reconciler.name, services, began.0, checked.warmed_up)
+                .await?;
         }
         self.status.send_modify(|status| status.sites_after = checked.statuses);
         Ok(())
@@ -458,7 +461,7 @@ impl Run<'_> {
         desired: &DesiredStack,
         report: &StackReporter<'_>,
     ) -> Result<(), String> {
-        let stack = &self.keeper.retry(|| self.keeper.newest()).await;
+        let stack = &self.reconciler.retry(|| self.reconciler.newest()).await;
         let is_resumed = self.deployment.status != DeploymentStatus::default();
         Provision { account: &self.account(), stack, desired, report }.run(is_resumed).await
     }
@@ -469,7 +472,7 @@ impl Run<'_> {
         desired: &DesiredStack,
         report: &StackReporter<'_>,
     ) -> Result<(), String> {
-        let (host, spec) = (&self.keeper.host, &self.deployment.spec);
+        let (host, spec) = (&self.reconciler.host, &self.deployment.spec);
         let scope = SnapshotScope::new(desired, &spec.version, self.earlier, &host.view.read());
         if scope.services().is_empty() || self.status.borrow().copies.is_some() {
             return Ok(());
@@ -492,7 +495,7 @@ impl Run<'_> {
     }
 
     async fn roll_out(&self, report: &StackReporter<'_>) -> Result<(), String> {
-        let (host, desired) = (&self.keeper.host, self.desired(report).await?);
+        let (host, desired) = (&self.reconciler.host, self.desired(report).await?);
         let account = self.account_for(&desired);
         let controls = &self.deployment.spec.version.controls;
         // The first deployment may take over services of `docker stack deploy`.
@@ -561,7 +564,7 @@ impl Run<'_> {
                 "this rollback keeps what the {writer} wrote to volumes. To roll back \
                  the data too, run `pontoon rollback {} --to {number} --restore-data`, which also \
                  discards all later writes",
-                self.keeper.name.argument()
+                self.reconciler.name.argument()
             )));
         }
 
@@ -595,7 +598,7 @@ impl Run<'_> {
 
     /// Notes the state of the services, from which they can drift.
     fn record(&self, desired: &DesiredStack) {
-        let services = Some(drift::records(desired, &self.keeper.host.view.read()));
+        let services = Some(drift::records(desired, &self.reconciler.host.view.read()));
         self.status.send_modify(|status| status.services = services);
     }
 
@@ -606,7 +609,7 @@ impl Run<'_> {
         });
         // A port in a Compose file may be that of a database.
         let scheme = if self.deployment.spec.version.app.is_some() { "http://" } else { "" };
-        let address = |port: &u16| SocketAddr::new(self.keeper.host.address, *port);
+        let address = |port: &u16| SocketAddr::new(self.reconciler.host.address, *port);
         sites.chain(service.ports.iter().map(|port| format!("{scheme}{}", address(port)))).collect()
     }
 }

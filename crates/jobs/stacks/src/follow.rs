@@ -33,8 +33,8 @@ use self::fetch::{Wanted, fetch};
 use self::publish::Publication;
 use self::setback::Setback;
 use crate::history;
-use crate::keeper::Keeper;
 use crate::log::save_changes;
+use crate::reconciler::Reconciler;
 use crate::source::{Source, SourceBuilder, SourceTree, ignore_development_file};
 use crate::store::read_history;
 
@@ -45,20 +45,20 @@ const REHEARSAL_INTERVAL: Duration = Duration::from_secs(1);
 const PARENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Follows whichever branch the stack names. Never returns.
-pub(crate) async fn run(keeper: &Keeper) {
+pub(crate) async fn run(reconciler: &Reconciler) {
     loop {
-        let git = keeper.stack.borrow().spec.git.clone();
+        let git = reconciler.stack.borrow().spec.git.clone();
         let following = async {
             match &git {
-                Some(git) => follow(keeper, git).await,
-                None if keeper.stack.borrow().status.git.is_none() => {}
-                None => keeper.retry(|| keeper.patch_status(json!({"git": null}))).await,
+                Some(git) => follow(reconciler, git).await,
+                None if reconciler.stack.borrow().status.git.is_none() => {}
+                None => reconciler.retry(|| reconciler.patch_status(json!({"git": null}))).await,
             }
             std::future::pending().await
         };
         tokio::select! {
             () = following => {}
-            () = keeper.wait_for(|stack| stack.spec.git != git) => {}
+            () = reconciler.wait_for(|stack| stack.spec.git != git) => {}
         }
     }
 }
@@ -70,25 +70,25 @@ fn poll_interval(git: &GitSource) -> Duration {
     }
 }
 
-async fn follow(keeper: &Keeper, git: &GitSource) {
+async fn follow(reconciler: &Reconciler, git: &GitSource) {
     let poll = poll_interval(git);
     let (mut backoff, mut failing_since) = (BACKOFF.start(), None);
     loop {
         // A new request gets the rehearsal's refusal, because somebody waits for an answer.
-        while !keeper.host.reader.may_fetch() && is_answered(&keeper.stack.borrow(), git) {
+        while !reconciler.host.reader.may_fetch() && is_answered(&reconciler.stack.borrow(), git) {
             tokio::time::sleep(REHEARSAL_INTERVAL).await;
         }
 
-        let stack = keeper.retry(|| keeper.newest()).await;
+        let stack = reconciler.retry(|| reconciler.newest()).await;
         let began = failing_since.unwrap_or_else(Instant::now);
-        let pause = match check(keeper, git, &stack, began).await {
+        let pause = match check(reconciler, git, &stack, began).await {
             Ok(()) => {
                 (backoff, failing_since) = (BACKOFF.start(), None);
                 poll
             }
             Err(setback) => {
                 let error = &setback.message;
-                tracing::info!(stack = keeper.name.label(), %error, "cannot follow a branch");
+                tracing::info!(stack = reconciler.name.label(), %error, "cannot follow a branch");
 
                 failing_since = setback.retry_in.and(Some(began));
                 tokio::time::sleep(setback.least_wait()).await;
@@ -104,7 +104,7 @@ async fn follow(keeper: &Keeper, git: &GitSource) {
                         || newer.spec.version.domains != stack.spec.version.domains
                         || newer.spec.grants != stack.spec.grants))
         };
-        drop(tokio::time::timeout(pause, keeper.wait_for(has_news)).await);
+        drop(tokio::time::timeout(pause, reconciler.wait_for(has_news)).await);
     }
 }
 
@@ -124,7 +124,7 @@ fn attempt(git: &GitSource, commit: &str, failed_with: Option<&StackVersion>) ->
 
 /// Deploys the newest commit, unless it has had its attempt. Attempts have failed since `began`.
 async fn check(
-    keeper: &Keeper,
+    reconciler: &Reconciler,
     git: &GitSource,
     stack: &Stack,
     began: Instant,
@@ -133,10 +133,10 @@ async fn check(
     let is_requested = known.is_requested || known.request != git.request;
     let request = git.request.clone();
     let status = watch::Sender::new(GitStatus { request, is_requested, ..known.clone() });
-    let save = |status: GitStatus| keeper.patch_status(json!({ "git": status }));
+    let save = |status: GitStatus| reconciler.patch_status(json!({ "git": status }));
 
     let result = tokio::select! {
-        result = update(keeper, git, stack, &status) => result,
+        result = update(reconciler, git, stack, &status) => result,
         never = save_changes(&status, save) => match never {},
     };
     let mut status = status.borrow().clone();
@@ -151,19 +151,19 @@ async fn check(
     }
 
     if status != known || has_saved_progress {
-        keeper.retry(|| save(status.clone())).await;
+        reconciler.retry(|| save(status.clone())).await;
     }
     result
 }
 
 async fn update(
-    keeper: &Keeper,
+    reconciler: &Reconciler,
     git: &GitSource,
     stack: &Stack,
     status: &watch::Sender<GitStatus>,
 ) -> Result<(), Setback> {
     let earlier = &stack.spec.version;
-    let newest = newest_commit(keeper, git).await?;
+    let newest = newest_commit(reconciler, git).await?;
     let attempts = [None, Some(earlier)].map(|failed_with| attempt(git, &newest.id, failed_with));
     if attempts.contains(&status.borrow().attempt) && !is_approved(stack) {
         return Ok(());
@@ -182,12 +182,12 @@ async fn update(
         ..unfinished.unwrap_or(fresh)
     });
 
-    let failure = match deploy(keeper, git, stack, status).await {
+    let failure = match deploy(reconciler, git, stack, status).await {
         Err(setback) if setback.retry_in.is_some() => return Err(setback),
         result => result.err().map(|setback| setback.message),
     };
     if failure.is_some() {
-        keeper.retry(|| withdraw_consent(keeper, git)).await;
+        reconciler.retry(|| withdraw_consent(reconciler, git)).await;
     }
     status.send_if_modified(|status| {
         status.attempt = attempt(git, &status.commit, failure.is_some().then_some(earlier));
@@ -206,45 +206,45 @@ fn is_approved(stack: &Stack) -> bool {
 }
 
 /// What a person has allowed for a commit that has failed does not pass to the next one.
-async fn withdraw_consent(keeper: &Keeper, git: &GitSource) -> Result<(), Status> {
-    let mut stack = keeper.newest().await?;
+async fn withdraw_consent(reconciler: &Reconciler, git: &GitSource) -> Result<(), Status> {
+    let mut stack = reconciler.newest().await?;
     let is_followed = stack.spec.git.as_ref() == Some(git);
     let annotations = stack.metadata.annotations.get_or_insert_default();
     let had_accepted = annotations.remove(ANNOTATION_ACCEPT).is_some();
     match is_followed && (approval::narrow(&mut stack) || had_accepted) {
-        true => keeper.objects().update_as(&stack).await.map(drop),
+        true => reconciler.objects().update_as(&stack).await.map(drop),
         false => Ok(()),
     }
 }
 
 /// Builds the newest commit, and makes it the stack's version. A newer one ends the build.
 async fn deploy(
-    keeper: &Keeper,
+    reconciler: &Reconciler,
     git: &GitSource,
     stack: &Stack,
     status: &watch::Sender<GitStatus>,
 ) -> Result<(), Setback> {
-    while is_parent_building(keeper, stack) {
+    while is_parent_building(reconciler, stack) {
         tokio::time::sleep(PARENT_INTERVAL).await;
     }
-    let _turn = keeper.builds.acquire().await;
+    let _turn = reconciler.builds.acquire().await;
     let version = loop {
-        let notified_at = keeper.stack.borrow().status.notified_at;
-        let (commit, checkout) = fetch(keeper, git, Wanted::Files).await?;
+        let notified_at = reconciler.stack.borrow().status.notified_at;
+        let (commit, checkout) = fetch(reconciler, git, Wanted::Files).await?;
         status.send_modify(|status| status.commit.clone_from(&commit.id));
 
-        let mut builder = OwnBuilder::new(keeper, status);
+        let mut builder = OwnBuilder::new(reconciler, status);
         let updated = updated_services(git, status.borrow().is_requested);
         if let Some(updated) = updated {
-            let deployments = keeper.retry(|| read_history(keeper.objects(), stack)).await;
+            let deployments = reconciler.retry(|| read_history(reconciler.objects(), stack)).await;
             if let Some(running) = history::current(&deployments) {
                 builder.choose_base_images(&running.spec.version, &updated);
             }
         }
-        let (name, earlier) = (&keeper.name, &stack.spec.version);
+        let (name, earlier) = (&reconciler.name, &stack.spec.version);
         let built = tokio::select! {
             built = build_commit(name, git, earlier, &commit, &checkout.files, &mut builder) => Some(built),
-            () = overtaken(keeper, git, &commit.id, notified_at) => None,
+            () = overtaken(reconciler, git, &commit.id, notified_at) => None,
         };
         match built {
             Some(Ok(version)) => break version,
@@ -253,15 +253,16 @@ async fn deploy(
             }
             None => builder.note("\na newer commit canceled this build"),
         }
-        keeper.retry(|| withdraw_consent(keeper, git)).await;
+        reconciler.retry(|| withdraw_consent(reconciler, git)).await;
     };
 
     let known = stack.status.git.as_ref();
     let is_requested = known.is_none_or(|known| {
         known.request != git.request || known.attempt.is_empty() || !known.needs.is_empty()
     });
-    let publication = Publication { keeper, git, version: &version, status, is_requested, known };
-    let result = keeper.retry(|| publication.attempt()).await;
+    let publication =
+        Publication { reconciler, git, version: &version, status, is_requested, known };
+    let result = reconciler.retry(|| publication.attempt()).await;
     result.map_err(|message| Setback { message, retry_in: None, is_of_build: true })
 }
 
@@ -277,18 +278,18 @@ fn updated_services(git: &GitSource, is_requested: bool) -> Option<BTreeSet<Stri
 
 /// Returns when the branch has left this commit.
 async fn overtaken(
-    keeper: &Keeper,
+    reconciler: &Reconciler,
     git: &GitSource,
     commit: &str,
     mut notified_at: Option<Timestamp>,
 ) {
     let (mut backoff, mut pause) = (BACKOFF.start(), poll_interval(git));
     loop {
-        let pushed = keeper.wait_for(|stack| stack.status.notified_at > notified_at);
+        let pushed = reconciler.wait_for(|stack| stack.status.notified_at > notified_at);
         drop(tokio::time::timeout(pause, pushed).await);
-        notified_at = keeper.stack.borrow().status.notified_at;
+        notified_at = reconciler.stack.borrow().status.notified_at;
 
-        pause = match newest_commit(keeper, git).await {
+        pause = match newest_commit(reconciler, git).await {
             Ok(newest) if newest.id != commit => return,
             Ok(_) => poll_interval(git),
             Err(setback) => setback.pause(backoff.next_delay(), poll_interval(git)),
@@ -296,24 +297,24 @@ async fn overtaken(
     }
 }
 
-async fn newest_commit(keeper: &Keeper, git: &GitSource) -> Result<GitCommit, Setback> {
-    let _turn = keeper.polls.acquire().await;
-    Ok(fetch(keeper, git, Wanted::Commit).await?.0)
+async fn newest_commit(reconciler: &Reconciler, git: &GitSource) -> Result<GitCommit, Setback> {
+    let _turn = reconciler.polls.acquire().await;
+    Ok(fetch(reconciler, git, Wanted::Commit).await?.0)
 }
 
 /// The newest commit of each branch but the one that the stack follows.
 pub(crate) async fn list_branches(
-    keeper: &Keeper,
+    reconciler: &Reconciler,
     git: &GitSource,
 ) -> Result<BTreeMap<String, String>, Setback> {
-    let _turn = keeper.polls.acquire().await;
-    Ok(fetch(keeper, git, Wanted::Branches).await?.0.branches)
+    let _turn = reconciler.polls.acquire().await;
+    Ok(fetch(reconciler, git, Wanted::Branches).await?.0.branches)
 }
 
-fn is_parent_building(keeper: &Keeper, stack: &Stack) -> bool {
+fn is_parent_building(reconciler: &Reconciler, stack: &Stack) -> bool {
     let Some(preview) = stack.preview() else { return false };
-    let cache = keeper.host.view.read();
-    let parent = cache.get::<Stack>(keeper.namespace(), &preview.parent);
+    let cache = reconciler.host.view.read();
+    let parent = cache.get::<Stack>(reconciler.namespace(), &preview.parent);
     parent.and_then(|parent| parent.status.git.as_ref()).is_some_and(|git| git.is_building)
 }
 

@@ -1,4 +1,5 @@
-//! Runs a keeper for each stack while this manager leads, and wakes it when its services change.
+//! Runs a reconciler for each stack while this manager leads, and wakes it when its services
+//! change.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::keeper::Keeper;
+use crate::reconciler::Reconciler;
 use crate::sleep::{SleepState, WakeSignals};
 use crate::{StackHost, strays};
 
@@ -27,29 +28,29 @@ const BUILDS_MAX: usize = 4;
 /// Previews take turns among themselves, which leaves the builder room for the other stacks.
 const PREVIEW_BUILDS_MAX: usize = 1;
 
-struct RunningKeeper {
+struct RunningReconciler {
     stack: watch::Sender<Stack>,
     touched: Arc<Notify>,
     _task: AbortOnDropHandle<()>,
 }
 
-struct Keepers {
+struct Reconcilers {
     host: Arc<StackHost>,
     polls: Arc<Semaphore>,
     builds: Arc<Semaphore>,
     preview_builds: Arc<Semaphore>,
     signals: Arc<WakeSignals>,
-    running: HashMap<StackName, RunningKeeper>,
+    running: HashMap<StackName, RunningReconciler>,
 }
 
-/// Dropping the future stops all keepers. The next leader continues from the objects.
+/// Dropping the future stops all reconcilers. The next leader continues from the objects.
 pub async fn run(host: Arc<StackHost>) {
     let mut informer = Informer::of(&host.objects, &[STACKS], &host.stop);
     let mut changes = host.view.subscribe();
     let mut sweep = strays::sweep(&host).boxed();
     let signals = WakeSignals::new();
     let mut listening = signals.run(&host).boxed();
-    let mut keepers = Keepers {
+    let mut reconcilers = Reconcilers {
         host: Arc::clone(&host),
         polls: Arc::new(Semaphore::new(POLLS_MAX)),
         builds: Arc::new(Semaphore::new(BUILDS_MAX)),
@@ -63,7 +64,7 @@ pub async fn run(host: Arc<StackHost>) {
             update = informer.next() => match update {
                 Some(InformerUpdate::Change(change)) => {
                     let name = StackName::new(change.namespace.as_deref().unwrap_or_default(), &change.name);
-                    keepers.set(name, change.object.and_then(|object| object.typed().ok()));
+                    reconcilers.set(name, change.object.and_then(|object| object.typed().ok()));
                 }
                 Some(_) => {}
                 None => return,
@@ -71,21 +72,21 @@ pub async fn run(host: Arc<StackHost>) {
             never = &mut sweep => match never {},
             never = &mut listening => match never {},
             change = changes.recv() => match change {
-                Ok(change) => keepers.wake(&change),
-                Err(RecvError::Lagged(_)) => keepers.running.values().for_each(|keeper| keeper.touched.notify_one()),
+                Ok(change) => reconcilers.wake(&change),
+                Err(RecvError::Lagged(_)) => reconcilers.running.values().for_each(|reconciler| reconciler.touched.notify_one()),
                 Err(RecvError::Closed) => return,
             },
         }
     }
 }
 
-impl Keepers {
+impl Reconcilers {
     fn set(&mut self, name: StackName, stack: Option<Stack>) {
         let Some(stack) = stack else {
             self.running.remove(&name);
             return;
         };
-        let known = self.running.get(&name).map(|keeper| &keeper.stack);
+        let known = self.running.get(&name).map(|reconciler| &reconciler.stack);
         if let Some(sender) =
             known.filter(|known| known.borrow().metadata.uid == stack.metadata.uid)
         {
@@ -100,10 +101,10 @@ impl Keepers {
         let polls = Arc::clone(&self.polls);
         let builds = Arc::clone(builds);
         let signals = Arc::clone(&self.signals);
-        // After a panic, a new keeper continues from the objects, as it would on a new leader.
-        let keeper = supervise("stack-reconciler", move || {
+        // After a panic, a new reconciler continues from the objects, as it would on a new leader.
+        let reconciler = supervise("stack-reconciler", move || {
             let (host, name, stack, touched) = inputs.clone();
-            let keeper = Keeper {
+            let reconciler = Reconciler {
                 host,
                 name,
                 stack,
@@ -113,10 +114,10 @@ impl Keepers {
                 sleep: SleepState::new(&signals),
                 unused: Default::default(),
             };
-            keeper.run()
+            reconciler.run()
         });
-        let task = AbortOnDropHandle::new(tokio::spawn(keeper));
-        self.running.insert(name, RunningKeeper { stack: sender, touched, _task: task });
+        let task = AbortOnDropHandle::new(tokio::spawn(reconciler));
+        self.running.insert(name, RunningReconciler { stack: sender, touched, _task: task });
     }
 
     fn wake(&self, change: &CacheChange) {
@@ -130,7 +131,7 @@ impl Keepers {
         let stacks = change.states().filter_map(|entry| stack_of(entry, &self.host.view.read()));
         stacks
             .filter_map(|stack| self.running.get(&stack))
-            .for_each(|keeper| keeper.touched.notify_one());
+            .for_each(|reconciler| reconciler.touched.notify_one());
     }
 }
 

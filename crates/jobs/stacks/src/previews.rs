@@ -1,5 +1,6 @@
 //! Keeps the previews of a stack: lists its repository's branches, and creates, wakes and deletes
-//! the stacks for them. Each of those has a keeper of its own. A webhook only starts a round early.
+//! the stacks for them. Each of those has a reconciler of its own. A webhook only starts a round
+//! early.
 
 mod branches;
 mod child;
@@ -25,8 +26,8 @@ pub(crate) use self::child::owner_reference;
 pub use self::child::{NewPreview, labels_in_use};
 pub(crate) use self::claims::Provision;
 use crate::follow::list_branches;
-use crate::keeper::Keeper;
 use crate::passwords::new_password;
+use crate::reconciler::Reconciler;
 use crate::store::{patch_status, read_history};
 
 /// The longest time between two rounds, also for a stack that relies on its webhook.
@@ -60,16 +61,17 @@ pub async fn running_parent(objects: &Objects, parent: Stack) -> Result<Stack, S
 }
 
 /// Never returns.
-pub(crate) async fn run(keeper: &Keeper) {
+pub(crate) async fn run(reconciler: &Reconciler) {
     loop {
-        keeper.wait_for(may_have_previews).await;
-        keeper.host.view.wait_until_synced().await;
-        let newest = keeper.retry(|| keeper.newest()).await;
-        let parent = keeper.retry(|| running_parent(keeper.objects(), newest.clone())).await;
+        reconciler.wait_for(may_have_previews).await;
+        reconciler.host.view.wait_until_synced().await;
+        let newest = reconciler.retry(|| reconciler.newest()).await;
+        let parent =
+            reconciler.retry(|| running_parent(reconciler.objects(), newest.clone())).await;
         let has_command = databases::has_command(&parent);
         match &parent.spec.previews {
-            Some(settings) => Box::pin(follow(keeper, &parent, settings)).await,
-            None => keeper.retry(|| turn_off(keeper)).await,
+            Some(settings) => Box::pin(follow(reconciler, &parent, settings)).await,
+            None => reconciler.retry(|| turn_off(reconciler)).await,
         }
 
         let has_news = |newer: &Stack| {
@@ -77,17 +79,17 @@ pub(crate) async fn run(keeper: &Keeper) {
                 || newer.metadata.generation > parent.metadata.generation
                 || (has_command && newer.status.current > parent.status.current)
         };
-        drop(tokio::time::timeout(interval(&parent), keeper.wait_for(has_news)).await);
+        drop(tokio::time::timeout(interval(&parent), reconciler.wait_for(has_news)).await);
     }
 }
 
 /// Deletes what a deleted stack has as a parent, or as a preview.
-pub(crate) async fn remove(keeper: &Keeper, stack: &Stack) -> Result<(), Status> {
+pub(crate) async fn remove(reconciler: &Reconciler, stack: &Stack) -> Result<(), Status> {
     if stack.preview().is_some() {
-        claims::erase(&keeper.host, stack).await?;
+        claims::erase(&reconciler.host, stack).await?;
     }
     if may_have_previews(stack) {
-        delete_all(keeper).await?;
+        delete_all(reconciler).await?;
     }
     Ok(())
 }
@@ -105,30 +107,30 @@ fn interval(parent: &Stack) -> Duration {
     }
 }
 
-async fn turn_off(keeper: &Keeper) -> Result<(), Status> {
-    delete_all(keeper).await?;
-    keeper.patch_status(json!({"previews": null})).await
+async fn turn_off(reconciler: &Reconciler) -> Result<(), Status> {
+    delete_all(reconciler).await?;
+    reconciler.patch_status(json!({"previews": null})).await
 }
 
-async fn delete_all(keeper: &Keeper) -> Result<(), Status> {
-    for stack in read_previews(keeper.objects(), &keeper.name).await? {
-        delete(keeper, &stack).await?;
+async fn delete_all(reconciler: &Reconciler) -> Result<(), Status> {
+    for stack in read_previews(reconciler.objects(), &reconciler.name).await? {
+        delete(reconciler, &stack).await?;
     }
     Ok(())
 }
 
-async fn delete(keeper: &Keeper, stack: &Stack) -> Result<(), Status> {
+async fn delete(reconciler: &Reconciler, stack: &Stack) -> Result<(), Status> {
     let name = stack.full_name();
     tracing::info!(stack = name.label(), "removing a preview");
 
     let options = DeleteOptions { uid: stack.metadata.uid.clone(), ..DeleteOptions::default() };
-    match keeper.objects().delete(STACKS, keeper.namespace(), &name.name, &options).await {
+    match reconciler.objects().delete(STACKS, reconciler.namespace(), &name.name, &options).await {
         Err(status) if !status.is_not_found() => Err(status),
         _ => Ok(()),
     }
 }
 
-async fn follow(keeper: &Keeper, parent: &Stack, settings: &PreviewSettings) {
+async fn follow(reconciler: &Reconciler, parent: &Stack, settings: &PreviewSettings) {
     let mut status = PreviewsStatus {
         observed_generation: parent.metadata.generation.unwrap_or_default(),
         fetch_error: String::new(),
@@ -138,7 +140,7 @@ async fn follow(keeper: &Keeper, parent: &Stack, settings: &PreviewSettings) {
     let (mut branches, mut least_wait) = (None, Duration::ZERO);
     match parent.spec.git.as_ref().filter(|_| !settings.branches.is_empty()) {
         None => (status.url, status.seen, status.waiting) = Default::default(),
-        Some(git) => match list_branches(keeper, git).await {
+        Some(git) => match list_branches(reconciler, git).await {
             Ok(listed) => branches = Some(listed),
             Err(setback) => {
                 (least_wait, status.fetch_error) = (setback.least_wait(), setback.message);
@@ -146,15 +148,15 @@ async fn follow(keeper: &Keeper, parent: &Stack, settings: &PreviewSettings) {
         },
     }
 
-    let round = Round { keeper, parent, settings, branches: branches.as_ref() };
-    keeper.retry(|| round.run(status.clone())).await;
-    let changed = keeper.wait_for(|stack| stack.spec.previews != parent.spec.previews);
+    let round = Round { reconciler, parent, settings, branches: branches.as_ref() };
+    reconciler.retry(|| round.run(status.clone())).await;
+    let changed = reconciler.wait_for(|stack| stack.spec.previews != parent.spec.previews);
     drop(tokio::time::timeout(least_wait, changed).await);
 }
 
 /// Brings the previews in line with one listing. It can be repeated.
 struct Round<'r> {
-    keeper: &'r Keeper,
+    reconciler: &'r Reconciler,
     parent: &'r Stack,
     settings: &'r PreviewSettings,
     branches: Option<&'r Branches>,
@@ -164,11 +166,11 @@ impl Round<'_> {
     /// A commit is seen after its preview exists, and before that is deleted. So a new leader
     /// neither loses a preview nor brings one back.
     async fn run(&self, mut status: PreviewsStatus) -> Result<(), Status> {
-        let Self { keeper, parent, settings, branches } = *self;
+        let Self { reconciler, parent, settings, branches } = *self;
         let (git, known) = (parent.spec.git.as_ref(), parent.status.previews.as_ref());
         let url = git.map_or("", |git| git.url.as_str());
         let seen = known.filter(|known| known.url == url).map(|known| &known.seen);
-        let previews = &read_previews(keeper.objects(), &keeper.name).await?;
+        let previews = &read_previews(reconciler.objects(), &reconciler.name).await?;
         let now = Timestamp::now();
         let mut changes = Comparison { settings, git, previews, branches, seen, now }.changes();
 
@@ -180,12 +182,12 @@ impl Round<'_> {
             let has_new_copying = child::update_copying(&mut stack, settings, &new_password());
             if has_new_variables || has_new_databases || has_new_copying {
                 databases::forget_command(&mut stack);
-                note_refusal(keeper.objects().update_as(&stack).await, &mut status)?;
+                note_refusal(reconciler.objects().update_as(&stack).await, &mut status)?;
             }
         }
         for stack in changes.behind {
             let (name, news) = (stack.full_name(), json!({"notifiedAt": now}));
-            patch_status(keeper.objects(), STACKS, &name.namespace, &name.name, news).await?;
+            patch_status(reconciler.objects(), STACKS, &name.namespace, &name.name, news).await?;
         }
 
         if branches.is_some() {
@@ -194,10 +196,10 @@ impl Round<'_> {
                 (url.to_owned(), changes.seen, waiting.collect());
         }
         if known != Some(&status) {
-            keeper.patch_status(json!({"previews": status})).await?;
+            reconciler.patch_status(json!({"previews": status})).await?;
         }
         for stack in changes.ended {
-            delete(keeper, stack).await?;
+            delete(reconciler, stack).await?;
         }
         Ok(())
     }
@@ -207,20 +209,20 @@ impl Round<'_> {
         changes: &mut Changes<'_>,
         status: &mut PreviewsStatus,
     ) -> Result<(), Status> {
-        let Self { keeper, parent, settings, .. } = *self;
+        let Self { reconciler, parent, settings, .. } = *self;
         let mut taken = BTreeSet::new();
         for (name, mark) in std::mem::take(&mut changes.new) {
-            taken.extend(labels_in_use(&settings.domain, &keeper.host.view.read()));
+            taken.extend(labels_in_use(&settings.domain, &reconciler.host.view.read()));
             let (is_of_branch, password) = (true, new_password());
             let new = NewPreview { parent, settings, name, is_of_branch, taken: &taken, password };
             let stack = new.stack();
             taken.extend(stack.preview().map(|preview| preview.label.clone()));
 
             let own = stack.full_name();
-            if !keeper.host.reader.takeover_needs(&own).is_empty() {
+            if !reconciler.host.reader.takeover_needs(&own).is_empty() {
                 status.refusal =
                     format!("a stack named {} already has services; remove them first", own.name);
-            } else if note_refusal(keeper.objects().create_as(&stack).await, status)? {
+            } else if note_refusal(reconciler.objects().create_as(&stack).await, status)? {
                 changes.seen.insert(mark);
             }
         }

@@ -1,7 +1,8 @@
 //! Stops the tasks of an idle stack, and starts them for a request.
 //!
-//! The state is in the [marks](pontoon_model::sleep) of the stack's Deployments. A keeper that finds
-//! them in any state but fully asleep wakes the stack, so all of this may be dropped at any point.
+//! The state is in the [marks](pontoon_model::sleep) of the stack's Deployments. A reconciler that
+//! finds them in any state but fully asleep wakes the stack, so all of this may be dropped at any
+//! point.
 
 mod nodes;
 mod obstacles;
@@ -29,8 +30,8 @@ use tokio::time::{Instant, sleep, timeout};
 pub(crate) use self::nodes::WakeSignals;
 use self::transition::Transition;
 use crate::images::{self, KnownImages, Pinning, Purpose};
-use crate::keeper::Keeper;
 use crate::reader::StackReader;
+use crate::reconciler::Reconciler;
 use crate::store::{patch_status, read_history};
 
 /// How often an obstacle is looked at again.
@@ -41,7 +42,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const START_TIME: Duration = Duration::from_secs(75);
 const START_TIME_OF_DEPLOYMENT: Duration = Duration::from_secs(15);
 
-/// What a keeper remembers across changes of its stack.
+/// What a reconciler remembers across changes of its stack.
 pub(crate) struct SleepState {
     signals: Arc<WakeSignals>,
     /// The last use that the leader itself knows of, such as a deployment.
@@ -60,40 +61,41 @@ impl SleepState {
 
 /// Wakes a stack for a deployment, if any of it sleeps.
 pub(crate) async fn wake_for(
-    keeper: &Keeper,
+    reconciler: &Reconciler,
     stack: &Stack,
     deployment: &StackDeployment,
 ) -> Result<(), Status> {
-    if is_awake(keeper, stack) {
+    if is_awake(reconciler, stack) {
         return Ok(());
     }
 
     let name = deployment.metadata.name.as_deref().unwrap_or_default();
     let status = json!({"progress": "the stack to wake"});
-    patch_status(keeper.objects(), STACK_DEPLOYMENTS, &keeper.name.namespace, name, status).await?;
-    IdleWatcher::new(keeper, stack).await?.wake(START_TIME_OF_DEPLOYMENT).boxed().await
+    patch_status(reconciler.objects(), STACK_DEPLOYMENTS, &reconciler.name.namespace, name, status)
+        .await?;
+    IdleWatcher::new(reconciler, stack).await?.wake(START_TIME_OF_DEPLOYMENT).boxed().await
 }
 
 /// Lets a stack sleep and wake between two changes of its specification. Never returns.
-pub(crate) async fn run(keeper: &Keeper) {
-    keeper.retry(|| watch(keeper).boxed()).await;
+pub(crate) async fn run(reconciler: &Reconciler) {
+    reconciler.retry(|| watch(reconciler).boxed()).await;
     std::future::pending().await
 }
 
 /// Returns if the stack is not meant to sleep.
-async fn watch(keeper: &Keeper) -> Result<(), Status> {
-    let stack = keeper.newest().await?;
+async fn watch(reconciler: &Reconciler) -> Result<(), Status> {
+    let stack = reconciler.newest().await?;
     if stack.spec.sleep_after_seconds.is_none() {
         if !stack.status.sleep_obstacle.is_empty() {
-            keeper.patch_status(json!({ "sleepObstacle": null })).await?;
+            reconciler.patch_status(json!({ "sleepObstacle": null })).await?;
         }
-        if !is_awake(keeper, &stack) {
-            IdleWatcher::new(keeper, &stack).await?.wake(START_TIME).await?;
+        if !is_awake(reconciler, &stack) {
+            IdleWatcher::new(reconciler, &stack).await?.wake(START_TIME).await?;
         }
         return Ok(());
     }
 
-    let watcher = IdleWatcher::new(keeper, &stack).await?;
+    let watcher = IdleWatcher::new(reconciler, &stack).await?;
     if stack.status.asleep_since.is_some() {
         watcher.sleep_until_needed(&stack.status.wake_request, async { Ok(()) }).await?;
     }
@@ -105,12 +107,12 @@ async fn watch(keeper: &Keeper) -> Result<(), Status> {
     }
 }
 
-fn is_awake(keeper: &Keeper, stack: &Stack) -> bool {
-    stack.status.asleep_since.is_none() && !has_marks(keeper)
+fn is_awake(reconciler: &Reconciler, stack: &Stack) -> bool {
+    stack.status.asleep_since.is_none() && !has_marks(reconciler)
 }
 
-fn has_marks(keeper: &Keeper) -> bool {
-    !steps::marked(&keeper.name, &keeper.host.view.read()).is_empty()
+fn has_marks(reconciler: &Reconciler) -> bool {
+    !steps::marked(&reconciler.name, &reconciler.host.view.read()).is_empty()
 }
 
 fn wake_request(stack: &Stack) -> &str {
@@ -125,7 +127,7 @@ fn has_database_copy(deployment: &StackDeployment) -> bool {
 
 /// Watches a stack while one deployment is current.
 struct IdleWatcher<'v> {
-    keeper: &'v Keeper,
+    reconciler: &'v Reconciler,
     /// The services of that deployment, or why they must not sleep.
     desired: Result<DesiredStack, String>,
     /// The same with the volumes that their images ask for.
@@ -133,9 +135,10 @@ struct IdleWatcher<'v> {
 }
 
 impl<'v> IdleWatcher<'v> {
-    async fn new(keeper: &'v Keeper, stack: &Stack) -> Result<Self, Status> {
-        let name = deployment_name(&keeper.name.name, stack.status.current);
-        let current = keeper.objects().get_as::<StackDeployment>(keeper.namespace(), &name).await;
+    async fn new(reconciler: &'v Reconciler, stack: &Stack) -> Result<Self, Status> {
+        let name = deployment_name(&reconciler.name.name, stack.status.current);
+        let current =
+            reconciler.objects().get_as::<StackDeployment>(reconciler.namespace(), &name).await;
         let desired = match current {
             Err(status) if status.is_not_found() => Err("no deployment has succeeded".to_owned()),
             Err(status) => return Err(status),
@@ -144,35 +147,35 @@ impl<'v> IdleWatcher<'v> {
                 Err("one of its databases has a copy; switch to the copy or remove it".to_owned())
             }
             Ok(current) if current.status.plan.is_none() => Err(obstacles::needs_deployment(
-                &keeper.name,
+                &reconciler.name,
                 "it was deployed by an older release",
             )),
             Ok(current) => {
-                StackReader::deployed(&keeper.name, &current, DeploymentInputs::default()).await
+                StackReader::deployed(&reconciler.name, &current, DeploymentInputs::default()).await
             }
         };
-        Ok(Self { keeper, desired, completed: OnceCell::new() })
+        Ok(Self { reconciler, desired, completed: OnceCell::new() })
     }
 
     fn transition(&self) -> Transition<'_> {
         let services = self.desired.as_ref().map_or(&[][..], |desired| &desired.services);
-        Transition::new(&self.keeper.host, &self.keeper.name, services)
+        Transition::new(&self.reconciler.host, &self.reconciler.name, services)
     }
 
     async fn fall_asleep(&self) -> Result<(), Status> {
-        tracing::info!(stack = self.keeper.name.label(), "an idle stack falls asleep");
-        self.keeper.patch_status(json!({ "asleepSince": Timestamp::now() })).await?;
+        tracing::info!(stack = self.reconciler.name.label(), "an idle stack falls asleep");
+        self.reconciler.patch_status(json!({ "asleepSince": Timestamp::now() })).await?;
         self.transition().stop().await
     }
 
     async fn wake(&self, max_wait: Duration) -> Result<(), Status> {
-        if has_marks(self.keeper) {
-            tracing::info!(stack = self.keeper.name.label(), "a stack wakes");
+        if has_marks(self.reconciler) {
+            tracing::info!(stack = self.reconciler.name.label(), "a stack wakes");
             let started = self.transition().start(max_wait).await;
-            self.keeper.sleep.note_use();
+            self.reconciler.sleep.note_use();
             started?;
         }
-        self.keeper.patch_status(json!({ "asleepSince": null })).await
+        self.reconciler.patch_status(json!({ "asleepSince": null })).await
     }
 
     /// Returns when the stack is needed, which may be before it has fallen asleep.
@@ -181,7 +184,7 @@ impl<'v> IdleWatcher<'v> {
         answered: &str,
         falling_asleep: impl Future<Output = Result<(), Status>>,
     ) -> Result<(), Status> {
-        let Keeper { host, name, .. } = self.keeper;
+        let Reconciler { host, name, .. } = self.reconciler;
         let changed = async {
             falling_asleep.await?;
             let asleep = steps::sleeping_generations(name, &host.view.read());
@@ -193,8 +196,8 @@ impl<'v> IdleWatcher<'v> {
         };
 
         tokio::select! {
-            () = self.keeper.sleep.signals.until_needed(host, name) => Ok(()),
-            () = self.keeper.wait_for(|stack| wake_request(stack) != answered) => Ok(()),
+            () = self.reconciler.sleep.signals.until_needed(host, name) => Ok(()),
+            () = self.reconciler.wait_for(|stack| wake_request(stack) != answered) => Ok(()),
             result = changed => result,
         }
     }
@@ -202,11 +205,11 @@ impl<'v> IdleWatcher<'v> {
     /// Returns the last request to wake that it has answered, or `None` if a service has a mark
     /// again, as after its rollback by hand.
     async fn until_idle(&self) -> Result<Option<String>, Status> {
-        while !has_marks(self.keeper) {
-            let stack = self.keeper.newest().await?;
+        while !has_marks(self.reconciler) {
+            let stack = self.reconciler.newest().await?;
             let (request, status) = (wake_request(&stack), &stack.status);
             if request != status.wake_request {
-                self.keeper.sleep.note_use();
+                self.reconciler.sleep.note_use();
             }
 
             let period = stack.spec.sleep_after_seconds.unwrap_or(u32::MAX);
@@ -217,7 +220,7 @@ impl<'v> IdleWatcher<'v> {
             };
             if request != status.wake_request || obstacle != status.sleep_obstacle {
                 let answer = json!({ "wakeRequest": request, "sleepObstacle": obstacle });
-                self.keeper.patch_status(answer).await?;
+                self.reconciler.patch_status(answer).await?;
             }
             if pause.is_zero() {
                 return Ok(Some(request.to_owned()));
@@ -229,14 +232,14 @@ impl<'v> IdleWatcher<'v> {
 
     async fn until_changed(&self, answered: &str) {
         let is_asked = |stack: &Stack| wake_request(stack) != answered;
-        while timeout(CHECK_INTERVAL, self.keeper.wait_for(is_asked)).await.is_err()
-            && !has_marks(self.keeper)
+        while timeout(CHECK_INTERVAL, self.reconciler.wait_for(is_asked)).await.is_err()
+            && !has_marks(self.reconciler)
         {}
     }
 
     /// For how long nobody has used the stack. The error says why it must stay awake.
     async fn idle_time(&self, stack: &Stack) -> Result<Duration, String> {
-        let Keeper { host, name, .. } = self.keeper;
+        let Reconciler { host, name, .. } = self.reconciler;
         if stack.status.phase == Some(DeploymentPhase::Failed) {
             return Err("its last deployment has failed".to_owned());
         }
@@ -244,11 +247,11 @@ impl<'v> IdleWatcher<'v> {
         obstacles::check(completed, &host.view.read())?;
 
         let idle = nodes::idle_time(host, name).await?;
-        Ok(idle.min(self.keeper.sleep.used_at.lock().elapsed()))
+        Ok(idle.min(self.reconciler.sleep.used_at.lock().elapsed()))
     }
 
     async fn complete(&self, stack: &Stack) -> Result<DesiredStack, String> {
-        let (host, mut desired) = (&self.keeper.host, self.desired.clone()?);
+        let (host, mut desired) = (&self.reconciler.host, self.desired.clone()?);
         obstacles::use_running_images(&mut desired, &host.view.read());
 
         let history = read_history(&host.objects, stack).await.map_err(|status| status.message)?;

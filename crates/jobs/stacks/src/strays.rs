@@ -1,5 +1,5 @@
-//! Removes the builds for stacks that never came to exist, as after a dry run or a refusal. A keeper
-//! removes those of its own stack.
+//! Removes the builds for stacks that never came to exist, as after a dry run or a refusal. A
+//! reconciler removes those of its own stack.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

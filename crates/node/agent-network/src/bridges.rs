@@ -1,7 +1,7 @@
 //! The bridge networks of this node, and the ports that their members publish. Neither depends on
 //! the assignments, so both work without a cluster.
 
-mod keeper;
+mod reconciler;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

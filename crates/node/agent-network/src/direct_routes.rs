@@ -40,7 +40,7 @@ pub(crate) async fn run(
     let (sender, wanted) = watch::channel(Wanted::Unknown);
     let subnet = watch::Sender::default();
     let deciding = decide(&network.config().node_name, assignments, subnet.subscribe(), sender);
-    let keeper = DirectRouteKeeper {
+    let reconciler = DirectRouteReconciler {
         network: &network,
         subnet,
         link: Err(DirectObstacle::NoNeighbours),
@@ -48,7 +48,7 @@ pub(crate) async fn run(
         next_resync: Instant::now(),
         admits_until: None,
     };
-    tokio::join!(shutdown.run_until_cancelled(deciding), keeper.run(wanted));
+    tokio::join!(shutdown.run_until_cancelled(deciding), reconciler.run(wanted));
 }
 
 async fn decide(
@@ -80,7 +80,7 @@ async fn decide(
     }
 }
 
-struct DirectRouteKeeper<'a> {
+struct DirectRouteReconciler<'a> {
     network: &'a NodeNetwork,
     /// Gets the subnet of the node's address, so that other nodes' changes cause no resync.
     subnet: watch::Sender<Option<Ipv4Net>>,
@@ -93,7 +93,7 @@ struct DirectRouteKeeper<'a> {
     admits_until: Option<Instant>,
 }
 
-impl DirectRouteKeeper<'_> {
+impl DirectRouteReconciler<'_> {
     /// Runs until the sender of `wanted` is dropped.
     async fn run(mut self, mut wanted: watch::Receiver<Wanted>) {
         let mut choices = self.network.path_choices.subscribe();

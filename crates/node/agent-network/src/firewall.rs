@@ -45,13 +45,13 @@ const SAMPLE_MAX: usize = 16;
 /// Keeps the host's firewall open for pods, or reports what it drops. It runs in its own task,
 /// because firewalld takes seconds to respond while it reloads, and updates of services cannot wait
 /// for that.
-pub(crate) struct FirewallKeeper {
+pub(crate) struct FirewallReconciler {
     pub network: Arc<NodeNetwork>,
     pub assignments: watch::Receiver<Arc<Assignments>>,
     pub problems: Arc<Problems>,
 }
 
-impl FirewallKeeper {
+impl FirewallReconciler {
     pub(crate) async fn run(self, shutdown: CancellationToken) {
         shutdown.run_until_cancelled_owned(self.check_repeatedly()).await;
     }

@@ -37,7 +37,7 @@ const PORT_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The task that keeps the proxy.
-pub(crate) struct ProxyKeeper {
+pub(crate) struct ProxyReconciler {
     pub network: Arc<NodeNetwork>,
     pub assignments: watch::Receiver<Arc<Assignments>>,
     /// The TCP ports that Services have on this node, each with who that is.
@@ -69,7 +69,7 @@ struct Proxies {
     check_at: Instant,
 }
 
-impl ProxyKeeper {
+impl ProxyReconciler {
     /// Runs until `shutdown`, which leaves the proxy running.
     pub(crate) async fn run(self, shutdown: CancellationToken) {
         let loops = RedirectLoops::default();

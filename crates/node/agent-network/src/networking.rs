@@ -25,19 +25,19 @@ use crate::bridges::NodeBridges;
 use crate::config::NetworkConfig;
 use crate::direct_routes;
 use crate::docker_networks::DockerNetworks;
-use crate::firewall::{BuildNetwork, FirewallKeeper};
+use crate::firewall::{BuildNetwork, FirewallReconciler};
 use crate::host_ports::PodPorts;
-use crate::ingress::{IngressTraffic, ProxyKeeper};
+use crate::ingress::{IngressTraffic, ProxyReconciler};
 use crate::ipam::SELF_TEST_OWNER;
 use crate::local_networking::Bridge;
 use crate::network::NodeNetwork;
-use crate::networks::{KernelSegments, NetworkKeeper, NodeNetworks};
-use crate::paths::{PathKeeper, PathMonitor};
+use crate::networks::{KernelSegments, NetworkReconciler, NodeNetworks};
+use crate::paths::{PathMonitor, PathReconciler};
 use crate::pod_network::{PodMembership, PodNetwork, PodNetworkError};
 use crate::policies::{PolicyEnforcer, stored};
-use crate::rehearsal::{RehearsalKeeper, RehearsalState};
+use crate::rehearsal::{RehearsalReconciler, RehearsalState};
 use crate::services::{ServiceUpdater, empty_zone};
-use crate::tunnel::{self, TunnelKeeper, TunnelTrial};
+use crate::tunnel::{self, TunnelReconciler, TunnelTrial};
 
 /// Why the node's networking cannot be created.
 #[derive(Debug, Error)]
@@ -59,7 +59,7 @@ pub struct Networking {
     service_rules: ServiceRules,
     ipv6_rules: ServiceRules,
     policy_guard: PolicyGuard,
-    rehearsal: RehearsalKeeper,
+    rehearsal: RehearsalReconciler,
     paths: PathMonitor,
     tunnel: Arc<Tunnel>,
     trial: Arc<TunnelTrial>,
@@ -82,7 +82,7 @@ impl Networking {
         let service_rules = ServiceRules::new(&config.table).map_err(Tables)?;
         let ipv6_rules = ServiceRules::in_family(&config.table, IpFamily::V6).map_err(Tables)?;
         let policy_guard = PolicyGuard::new(&format!("{}-policy", config.table)).map_err(Tables)?;
-        let rehearsal = RehearsalKeeper::new(&config).map_err(Tables)?;
+        let rehearsal = RehearsalReconciler::new(&config).map_err(Tables)?;
         let tunnel = Tunnel::new(tunnel::config(&config), network.clone()).map_err(Tables)?;
         let route_stats = NodeTraffic::new(&config.data_dir, &config.run_dir);
         let network = Arc::new(NodeNetwork::new(network, config).map_err(Tables)?);
@@ -355,14 +355,14 @@ impl NetworkRun {
         let ServiceUpdater { network, assignments, problems, .. } = &services;
         tasks.spawn(bridges.run(problems.clone(), shutdown.clone()).boxed());
 
-        let firewall = FirewallKeeper {
+        let firewall = FirewallReconciler {
             network: network.clone(),
             assignments: assignments.clone(),
             problems: problems.clone(),
         };
         tasks.spawn(firewall.run(shutdown.clone()).boxed());
 
-        let overlays = NetworkKeeper {
+        let overlays = NetworkReconciler {
             networks: services.networks.clone(),
             pod_network: policies.clone(),
             choices: network.path_choices.subscribe(),
@@ -372,7 +372,7 @@ impl NetworkRun {
         tasks.spawn(overlays.run(shutdown.clone()).boxed());
 
         if services.config.in_cluster {
-            let proxy = ProxyKeeper {
+            let proxy = ProxyReconciler {
                 network: network.clone(),
                 assignments: assignments.clone(),
                 published: services.published.subscribe(),
@@ -386,7 +386,7 @@ impl NetworkRun {
                 direct_routes::run(network.clone(), assignments.clone(), shutdown.clone());
             tasks.spawn(routing.boxed());
 
-            let paths = PathKeeper {
+            let paths = PathReconciler {
                 network: network.clone(),
                 assignments: assignments.clone(),
                 tunnel_partners: services.networks.tunnel_partners.subscribe(),
@@ -395,7 +395,7 @@ impl NetworkRun {
             };
             tasks.spawn(paths.run(shutdown.clone()).boxed());
 
-            let tunnel = TunnelKeeper {
+            let tunnel = TunnelReconciler {
                 config: services.config.clone(),
                 tunnel,
                 trial,

@@ -1,9 +1,9 @@
 //! The additional overlay networks that this node's pods have joined. Pod workers announce their
-//! pods here, and connect them. The [`NetworkKeeper`] sets up a segment for each network, and
+//! pods here, and connect them. The [`NetworkReconciler`] sets up a segment for each network, and
 //! reports when pods can be attached to it.
 
 mod driver;
-mod keeper;
+mod reconciler;
 mod segment;
 mod segment_services;
 
@@ -31,7 +31,7 @@ use crate::node_set::NodeSet;
 use crate::pod_network::{PodMembership, PodNetworkError};
 pub(crate) use driver::{KernelSegments, SegmentDriver};
 use driver::{PodGuardRules, SegmentPort};
-pub(crate) use keeper::NetworkKeeper;
+pub(crate) use reconciler::NetworkReconciler;
 
 use crate::topology::guarded_addresses;
 

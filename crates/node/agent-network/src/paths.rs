@@ -108,7 +108,7 @@ impl PathMonitor {
 }
 
 /// The task that probes.
-pub(crate) struct PathKeeper {
+pub(crate) struct PathReconciler {
     pub network: Arc<NodeNetwork>,
     pub assignments: watch::Receiver<Arc<Assignments>>,
     pub tunnel_partners: watch::Receiver<BTreeSet<Ipv4Addr>>,
@@ -116,7 +116,7 @@ pub(crate) struct PathKeeper {
     pub problems: Arc<Problems>,
 }
 
-impl PathKeeper {
+impl PathReconciler {
     pub(crate) async fn run(self, shutdown: CancellationToken) {
         shutdown.run_until_cancelled_owned(self.probe_repeatedly()).await;
     }

@@ -27,7 +27,7 @@ pub struct RehearsalState {
     pub failure: Option<String>,
 }
 
-pub(crate) struct RehearsalKeeper {
+pub(crate) struct RehearsalReconciler {
     enclosure: Enclosure,
     file: PathBuf,
     containers: PathBuf,
@@ -35,7 +35,7 @@ pub(crate) struct RehearsalKeeper {
     pub state: watch::Sender<RehearsalState>,
 }
 
-impl RehearsalKeeper {
+impl RehearsalReconciler {
     pub(crate) fn new(config: &NetworkConfig) -> Result<Self, NetworkError> {
         let devices = vec![config.bridge.clone(), config.vxlan.clone(), config.tunnel.clone()];
         let enclosure = Enclosure::new(&format!("{}-rehearsal", config.table), devices)?;

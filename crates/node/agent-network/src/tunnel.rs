@@ -34,7 +34,7 @@ pub(crate) fn config(config: &NetworkConfig) -> TunnelConfig {
 }
 
 /// The task that does so.
-pub(crate) struct TunnelKeeper {
+pub(crate) struct TunnelReconciler {
     pub config: NetworkConfig,
     pub tunnel: Arc<Tunnel>,
     pub trial: Arc<TunnelTrial>,
@@ -44,7 +44,7 @@ pub(crate) struct TunnelKeeper {
     pub problems: Arc<Problems>,
 }
 
-impl TunnelKeeper {
+impl TunnelReconciler {
     pub(crate) async fn run(self, shutdown: CancellationToken) {
         let Self { config, tunnel, trial, mut choices, networks, mut assignments, problems } = self;
         let (sender, receiver) = watch::channel(Wanted::Unknown);

@@ -94,7 +94,7 @@ fn system_start() -> Option<Timestamp> {
 /// A lock that is held. Dropping it ends the job, and a halt of the job releases it.
 pub(crate) struct Lock {
     pub(crate) fence: Arc<Fence>,
-    keeper: Option<JoinHandle<()>>,
+    refresher: Option<JoinHandle<()>>,
 }
 
 /// Makes changes only while a lock is held.
@@ -130,8 +130,8 @@ impl Lock {
         let (session, file) = (Arc::clone(session), Mutex::new(file));
         let fence = Arc::new(Fence { session, file, change: Mutex::default() });
         let kept = Arc::clone(&fence);
-        let keeper = thread::Builder::new().spawn(move || kept.keep(access));
-        Ok(Self { fence, keeper: Some(keeper.map_err(Error::crashed)?) })
+        let refresher = thread::Builder::new().spawn(move || kept.keep(access));
+        Ok(Self { fence, refresher: Some(refresher.map_err(Error::crashed)?) })
     }
 
     /// A shared lock, or none if the target is read-only or full: for work that a prune can make
@@ -153,7 +153,7 @@ impl Lock {
 impl Drop for Lock {
     fn drop(&mut self) {
         self.fence.session.halt().cancel();
-        self.keeper.take().and_then(|keeper| keeper.join().ok());
+        self.refresher.take().and_then(|refresher| refresher.join().ok());
     }
 }
 

@@ -5,19 +5,19 @@ mod batch;
 mod control;
 mod device;
 mod echo;
-mod keeper;
 mod keys;
 mod mesh;
 mod process;
+mod reconciler;
 mod tun;
 mod udp;
 
 use std::io;
 
-pub use keeper::{Tunnel, TunnelConfig, TunnelState, Wanted};
 pub use mesh::{Contact, PathHints};
 use pontoon_network::NetworkError;
 pub use process::run_if_tunnel;
+pub use reconciler::{Tunnel, TunnelConfig, TunnelState, Wanted};
 
 /// Why the tunnel cannot be set up or removed.
 #[derive(Debug, thiserror::Error)]

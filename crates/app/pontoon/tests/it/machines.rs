@@ -37,9 +37,9 @@ fn spawn(world: &World, args: &[&str]) -> Background {
     Background::spawn(&mut world.pontoon_on_host_command(&[&["machine"], args].concat()))
 }
 
-/// The number of keepers of a machine. A keeper is the process `pontoon machine-keeper NAME …` that
+/// The number of shims of a machine. A shim is the process `pontoon machine-keeper NAME …` that
 /// holds the machine's namespaces; there is exactly one while the machine runs.
-fn keeper_count(name: &str) -> usize {
+fn shim_count(name: &str) -> usize {
     // In /proc, a zero byte follows each argument.
     let arguments = format!("machine-keeper\0{name}\0");
     let processes = fs::read_dir("/proc").unwrap().flatten();
@@ -50,7 +50,7 @@ fn keeper_count(name: &str) -> usize {
         .count()
 }
 
-/// The machine that gets concurrent commands. No other test uses this name: [`keeper_count`] sees
+/// The machine that gets concurrent commands. No other test uses this name: [`shim_count`] sees
 /// the processes of all.
 fn racer() -> String {
     format!("racer-{}", std::process::id())
@@ -85,12 +85,12 @@ fn several_starts_start_a_machine_once(world: &World) {
     // Two rounds, because a race does not show each time.
     for round in 0..2 {
         world.kill(name);
-        assert_eq!(keeper_count(name), 0, "there was one keeper before round {round}");
+        assert_eq!(shim_count(name), 0, "there was one shim before round {round}");
         let starts: Vec<Background> = (0..4).map(|_| spawn(world, &["start", name])).collect();
         for start in starts {
             start.finish().expect_ok();
         }
-        assert_eq!(keeper_count(name), 1, "round {round}");
+        assert_eq!(shim_count(name), 1, "round {round}");
         assert!(world.is_up(name));
     }
 }
@@ -105,7 +105,7 @@ fn a_removal_during_starts_leaves_nothing(world: &World) {
 
 /// Runs these commands at the same time. Whatever their order, the machine is removed in the end.
 fn assert_removed_by(world: &World, name: &str, commands: [&str; 3]) {
-    assert_eq!(keeper_count(name), 1, "{commands:?}");
+    assert_eq!(shim_count(name), 1, "{commands:?}");
     world.kill(name);
     let children = commands.map(|command| (command, spawn(world, &[command, name])));
     for (command, child) in children {
@@ -115,7 +115,7 @@ fn assert_removed_by(world: &World, name: &str, commands: [&str; 3]) {
             && (message.contains("not found") || message.contains("switched off"));
         assert!(ok || was_removed, "{command}: {message}");
     }
-    assert_eq!(keeper_count(name), 0, "{commands:?}");
+    assert_eq!(shim_count(name), 0, "{commands:?}");
     assert!(!world.machine_dir(name).exists(), "{commands:?}");
     // Nor is there a temporary file beside the machines' directories. Its name would begin with the
     // machine's.

@@ -31,7 +31,7 @@ struct SshServer {
     /// The server's files, and those of the client.
     dir: TempDir,
     /// The process that keeps its namespaces.
-    keeper: Child,
+    holder: Child,
 }
 
 impl SshServer {
@@ -45,14 +45,14 @@ impl SshServer {
         }
         let dir = tempfile::tempdir().unwrap();
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ssh/server");
-        let keeper = Command::new("unshare")
+        let holder = Command::new("unshare")
             .args(["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"])
             .arg(script)
             .arg(dir.path())
             .stdin(Stdio::null())
             .spawn()
             .unwrap();
-        let mut server = Self { dir, keeper };
+        let mut server = Self { dir, holder };
         server.write_client();
         wait_until("the server listens", || {
             assert!(server.is_running(), "the server has exited");
@@ -79,11 +79,11 @@ impl SshServer {
     }
 
     fn is_running(&mut self) -> bool {
-        matches!(self.keeper.try_wait(), Ok(None))
+        matches!(self.holder.try_wait(), Ok(None))
     }
 
     fn pid(&self) -> u64 {
-        u64::from(self.keeper.id())
+        u64::from(self.holder.id())
     }
 
     /// The client's `--data-dir`.
@@ -141,8 +141,8 @@ impl Drop for SshServer {
         if self.is_running() && self.data_dir().join("machines/far").exists() {
             self.machine(&["rm", "--purge", "--force", "far"]);
         }
-        self.keeper.kill().ok();
-        self.keeper.wait().ok();
+        self.holder.kill().ok();
+        self.holder.wait().ok();
     }
 }
 

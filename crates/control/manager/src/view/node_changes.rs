@@ -198,8 +198,8 @@ impl NodeSenders {
             let mut nodes = BTreeSet::from_iter(self.interests.nodes(key));
             // A node cannot know of a volume that it has yet to create.
             let volume = change.new.as_ref().and_then(|entry| entry.get::<PersistentVolume>());
-            let keepers = volume.into_iter().flat_map(|volume| nodes_with_data(volume));
-            nodes.extend(keepers.map(Arc::from));
+            let holders = volume.into_iter().flat_map(|volume| nodes_with_data(volume));
+            nodes.extend(holders.map(Arc::from));
             nodes.iter().for_each(|node| self.send_to(node, change));
             key.is(resource::SECRETS) && ingress::is_secret_used(cache, key)
         } else if key.is(resource::NODES) {

@@ -17,18 +17,18 @@ use super::rules::Occasion;
 use super::server::RunningServer;
 use super::state::read;
 use crate::StackHost;
-use crate::keeper::Keeper;
+use crate::reconciler::Reconciler;
 
 /// How often the view is compared, to notice that a server has started.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY: Schedule = Schedule::new(LOOK_INTERVAL, CHECK_INTERVAL);
 
-/// Never returns. The keeper ends it before each deployment.
-pub(crate) async fn watch_logins(keeper: &Keeper) {
-    let (host, name) = (&*keeper.host, &keeper.name);
-    keeper.wait_for(|stack| !stack.status.logins.is_empty()).await;
-    let Some(running) = keeper.retry(|| read(host, name)).await else {
+/// Never returns. The reconciler ends it before each deployment.
+pub(crate) async fn watch_logins(reconciler: &Reconciler) {
+    let (host, name) = (&*reconciler.host, &reconciler.name);
+    reconciler.wait_for(|stack| !stack.status.logins.is_empty()).await;
+    let Some(running) = reconciler.retry(|| read(host, name)).await else {
         return std::future::pending().await;
     };
     let services = running.services().await.unwrap_or_default();

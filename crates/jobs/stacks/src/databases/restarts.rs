@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::server::RunningServer;
 use super::state::read;
-use crate::keeper::Keeper;
+use crate::reconciler::Reconciler;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// A new server is checked sooner, because a crash before its first check goes unnoticed.
@@ -34,9 +34,9 @@ struct Observation {
     last_exit: Option<ServerRestart>,
 }
 
-/// Never returns. The keeper ends it before each deployment.
-pub(crate) async fn watch_restarts(keeper: &Keeper) {
-    let Some(running) = keeper.retry(|| read(&keeper.host, &keeper.name)).await else {
+/// Never returns. The reconciler ends it before each deployment.
+pub(crate) async fn watch_restarts(reconciler: &Reconciler) {
+    let Some(running) = reconciler.retry(|| read(&reconciler.host, &reconciler.name)).await else {
         return std::future::pending().await;
     };
     let services = running.services().await.unwrap_or_default();
@@ -49,7 +49,7 @@ pub(crate) async fn watch_restarts(keeper: &Keeper) {
 
         let mut servers = BTreeMap::new();
         for service in &services {
-            let observation = observe(keeper, service).await;
+            let observation = observe(reconciler, service).await;
             let before = known.get(&service.name).cloned().unwrap_or_default();
             let status = next_status(&before, observation, Timestamp::now());
             if status != ServerStatus::default() {
@@ -57,7 +57,7 @@ pub(crate) async fn watch_restarts(keeper: &Keeper) {
             }
         }
         if servers != known {
-            match keeper.patch_status(json!({"servers": merge_patch(&known, &servers)})).await {
+            match reconciler.patch_status(json!({"servers": merge_patch(&known, &servers)})).await {
                 Ok(()) => known = servers,
                 Err(error) => tracing::debug!(%error, "cannot save the status of the databases"),
             }
@@ -66,10 +66,12 @@ pub(crate) async fn watch_restarts(keeper: &Keeper) {
     std::future::pending().await
 }
 
-async fn observe(keeper: &Keeper, service: &DatabaseService) -> Observation {
-    let running = RunningServer::find(&keeper.name, &service.name, &keeper.host.view.read());
+async fn observe(reconciler: &Reconciler, service: &DatabaseService) -> Observation {
+    let running =
+        RunningServer::find(&reconciler.name, &service.name, &reconciler.host.view.read());
     let Some(RunningServer { pod, .. }) = running else { return Observation::default() };
-    let instance = match DatabaseServer::new(&keeper.host.volumes.dialer, service.engine, &pod) {
+    let instance = match DatabaseServer::new(&reconciler.host.volumes.dialer, service.engine, &pod)
+    {
         Ok(server) => server.postgres_instance().await.ok().flatten(),
         Err(_) => None,
     };

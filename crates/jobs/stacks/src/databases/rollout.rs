@@ -292,7 +292,7 @@ impl DatabaseRollout<'_> {
             // Another stack's new password is for its own deployment to set.
             let is_own = !login.is_generated() || login.created_for == self.name().name;
             let occasion = if is_own { self.occasion() } else { Occasion::Check };
-            // If the server is still read-only, the keeper does this later.
+            // If the server is still read-only, the reconciler does this later.
             let synced = self.sync(logins, login, occasion, OPTIONAL_TIMEOUT).await;
             if let Err(error) = synced.and(Box::pin(logins.renew(login)).await) {
                 tracing::warn!(stack = self.name().label(), %error, "cannot check a login");

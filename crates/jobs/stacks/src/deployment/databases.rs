@@ -53,7 +53,7 @@ impl Run<'_> {
     pub(super) async fn remove_first_database(&self, report: &StackReporter<'_>) {
         let databases = self.deployment.spec.version.controls.databases.keys();
         for name in databases.filter(|_| self.deployment.is_database_change()) {
-            let name = service_name(&self.keeper.name.name, name);
+            let name = service_name(&self.reconciler.name.name, name);
             if let Err(why) = rollout::remove_service(&self.account(), &name, report).await {
                 report(StackEvent::Notice(why));
             }

@@ -14,14 +14,14 @@ use tokio::sync::watch;
 
 use crate::checkout::build_checkout;
 use crate::isolation::check_needs;
-use crate::keeper::Keeper;
 use crate::needs::advice;
+use crate::reconciler::Reconciler;
 use crate::source::{SourceBuilder, repository};
 use crate::uploads::DataOptions;
 
 /// Builds a repository on this node, with the same restrictions as a user's build.
 pub(super) struct OwnBuilder<'o> {
-    keeper: &'o Keeper,
+    reconciler: &'o Reconciler,
     status: &'o watch::Sender<GitStatus>,
     /// The repositories of the builds that check for newer base images.
     pulling: BTreeSet<String>,
@@ -32,8 +32,8 @@ pub(super) struct OwnBuilder<'o> {
 }
 
 impl<'o> OwnBuilder<'o> {
-    pub(super) fn new(keeper: &'o Keeper, status: &'o watch::Sender<GitStatus>) -> Self {
-        Self { keeper, status, pulling: BTreeSet::new(), kept: BTreeMap::new(), retry_in: None }
+    pub(super) fn new(reconciler: &'o Reconciler, status: &'o watch::Sender<GitStatus>) -> Self {
+        Self { reconciler, status, pulling: BTreeSet::new(), kept: BTreeMap::new(), retry_in: None }
     }
 
     /// Builds the `updated` services on their newest base images, and the others on the base images
@@ -44,7 +44,7 @@ impl<'o> OwnBuilder<'o> {
         updated: &BTreeSet<String>,
     ) {
         for (service, build) in &running.builds {
-            let name = repository(&self.keeper.name, service);
+            let name = repository(&self.reconciler.name, service);
             if !updated.contains(service) {
                 self.kept.insert(name, build.base_images.clone());
             } else if !build.base_images.is_empty() {
@@ -55,9 +55,9 @@ impl<'o> OwnBuilder<'o> {
 
     /// A commit reads the images of other stacks and namespaces only if the stack was granted them.
     fn guest(&self, kept_bases: BTreeMap<String, String>) -> BuildGuest {
-        let (stack, reader) = (self.keeper.name.clone(), self.keeper.host.reader.clone());
-        let granted = self.keeper.stack.borrow().spec.granted();
-        let is_preview = self.keeper.stack.borrow().preview().is_some();
+        let (stack, reader) = (self.reconciler.name.clone(), self.reconciler.host.reader.clone());
+        let granted = self.reconciler.stack.borrow().spec.granted();
+        let is_preview = self.reconciler.stack.borrow().preview().is_some();
         let scope = match stack.namespace.as_str() {
             NAMESPACE_DEFAULT => format!("stack {}", stack.name),
             namespace => format!("stack {namespace}/{}", stack.name),
@@ -86,7 +86,7 @@ impl<'o> OwnBuilder<'o> {
 impl SourceBuilder for OwnBuilder<'_> {
     fn data_options(&self) -> DataOptions {
         DataOptions {
-            host: self.keeper.host.clone(),
+            host: self.reconciler.host.clone(),
             overwrite: Vec::new(),
             may_upload: true,
             may_take_over: false,
@@ -109,8 +109,8 @@ impl SourceBuilder for OwnBuilder<'_> {
         let order = &mut build.order;
         order.pulls |= order.repository.as_ref().is_some_and(|name| self.pulling.contains(name));
         let guest = self.guest(self.kept_bases(order.repository.as_deref().unwrap_or("")));
-        let host = &self.keeper.host;
-        let logins = logins::keychain(&host.view.read(), &self.keeper.name.namespace);
+        let host = &self.reconciler.host;
+        let logins = logins::keychain(&host.view.read(), &self.reconciler.name.namespace);
         let serve = |stream| host.services.serve_build(stream, guest, logins);
 
         let status = self.status.clone();

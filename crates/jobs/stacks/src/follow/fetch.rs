@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::setback::Setback;
 use crate::checkout::Checkout;
-use crate::keeper::Keeper;
+use crate::reconciler::Reconciler;
 
 /// Forges take any user with a token.
 const USERNAME_DEFAULT: &str = "git";
@@ -41,34 +41,38 @@ pub fn git_request(
 }
 
 /// A preview has no credentials, and is fetched with those of its parent.
-async fn authorized_request(keeper: &Keeper, git: &GitSource) -> Result<GitRequest, Setback> {
-    let parent = keeper.stack.borrow().preview().map(|preview| preview.parent.clone());
+async fn authorized_request(
+    reconciler: &Reconciler,
+    git: &GitSource,
+) -> Result<GitRequest, Setback> {
+    let parent = reconciler.stack.borrow().preview().map(|preview| preview.parent.clone());
     let Some(parent) = parent else {
-        let pinned = keeper.stack.borrow().status.host_key.clone();
-        return Ok(git_request(git, read_secret(keeper, git).await?, pinned));
+        let pinned = reconciler.stack.borrow().status.host_key.clone();
+        return Ok(git_request(git, read_secret(reconciler, git).await?, pinned));
     };
 
-    let parent = keeper.objects().get_as::<Stack>(keeper.namespace(), &parent).await;
+    let parent = reconciler.objects().get_as::<Stack>(reconciler.namespace(), &parent).await;
     let Stack { spec, status, .. } = parent.map_err(Setback::of_secret)?;
     let followed = spec.git.filter(|followed| followed.url == git.url);
     let followed = followed.ok_or_else(|| {
         Setback::own("its parent stack no longer deploys from this repository".to_owned())
     })?;
 
-    let request = git_request(git, read_secret(keeper, &followed).await?, status.host_key);
+    let request = git_request(git, read_secret(reconciler, &followed).await?, status.host_key);
     let is_private = request.login.is_some() || !request.ssh_key.is_empty();
     let skips_submodules = is_private && spec.previews.is_none_or(|settings| !settings.submodules);
     Ok(GitRequest { skips_submodules, ..request })
 }
 
 async fn read_secret(
-    keeper: &Keeper,
+    reconciler: &Reconciler,
     git: &GitSource,
 ) -> Result<BTreeMap<String, ByteString>, Setback> {
     if git.secret_name.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let secret = keeper.objects().get_as::<Secret>(keeper.namespace(), &git.secret_name).await;
+    let secret =
+        reconciler.objects().get_as::<Secret>(reconciler.namespace(), &git.secret_name).await;
     Ok(secret.map_err(Setback::of_secret)?.data.unwrap_or_default())
 }
 
@@ -81,21 +85,21 @@ pub(super) enum Wanted {
 }
 
 pub(super) async fn fetch(
-    keeper: &Keeper,
+    reconciler: &Reconciler,
     git: &GitSource,
     wanted: Wanted,
 ) -> Result<(GitCommit, Checkout), Setback> {
-    if !keeper.host.reader.may_fetch() {
+    if !reconciler.host.reader.may_fetch() {
         return Err(Setback { retry_in: None, ..Setback::own(Outlet::Git.refusal()) });
     }
 
-    let request = authorized_request(keeper, git).await?;
+    let request = authorized_request(reconciler, git).await?;
     let mut request = GitRequest {
         wants_files: wanted == Wanted::Files,
         wants_branches: wanted == Wanted::Branches,
         ..request
     };
-    let checkout = Checkout::prepare(&keeper.host, &mut request).map_err(Setback::own)?;
+    let checkout = Checkout::prepare(&reconciler.host, &mut request).map_err(Setback::own)?;
     let commit = pontoon_git::run(&request).await.map_err(|error| Setback {
         message: format!("read {}: {error}", git.url),
         retry_in: error.retry_in,
@@ -104,8 +108,8 @@ pub(super) async fn fetch(
 
     if !commit.host_key.is_empty() {
         let key = HostKey { url: git.url.clone(), key: commit.host_key.clone() };
-        keeper.retry(|| keeper.patch_status(json!({ "hostKey": key }))).await;
-        keeper.wait_for(|stack| stack.status.host_key.is_some()).await;
+        reconciler.retry(|| reconciler.patch_status(json!({ "hostKey": key }))).await;
+        reconciler.wait_for(|stack| stack.status.host_key.is_some()).await;
     }
     Ok((commit, checkout))
 }

@@ -10,10 +10,10 @@ use tokio::sync::watch;
 use super::approval;
 use crate::controls::inherit_controls;
 use crate::databases::read_retained;
-use crate::keeper::Keeper;
 use crate::needs::advice;
 use crate::plan::obstacles;
 use crate::planner::{Forecast, Planner};
+use crate::reconciler::Reconciler;
 use crate::store::read_history;
 use crate::version::has_same_content;
 
@@ -21,7 +21,7 @@ use crate::version::has_same_content;
 const USER: &str = "git";
 
 pub(super) struct Publication<'p> {
-    pub keeper: &'p Keeper,
+    pub reconciler: &'p Reconciler,
     pub git: &'p GitSource,
     pub version: &'p StackVersion,
     pub status: &'p watch::Sender<GitStatus>,
@@ -34,8 +34,8 @@ pub(super) struct Publication<'p> {
 impl Publication<'_> {
     /// The inner error says why the commit is refused.
     pub(super) async fn attempt(&self) -> Result<Result<(), String>, Status> {
-        let Self { keeper, git, .. } = *self;
-        let mut stack = keeper.newest().await?;
+        let Self { reconciler, git, .. } = *self;
+        let mut stack = reconciler.newest().await?;
         if stack.spec.git.as_ref() != Some(git) {
             return Ok(Err("the stack now deploys from another branch".to_owned()));
         }
@@ -57,9 +57,11 @@ impl Publication<'_> {
         annotations.extend(authors.map(|name| (name.to_owned(), USER.to_owned())));
 
         // The services may have drifted, although the files are the same.
-        let (host, history) = (&*keeper.host, &read_history(keeper.objects(), &stack).await?);
+        let (host, history) =
+            (&*reconciler.host, &read_history(reconciler.objects(), &stack).await?);
         let retained = read_retained(&host.objects, &host.view, &stack, history).await?;
-        inherit_controls(&keeper.name, &mut stack.spec.version, history, retained.as_ref()).await;
+        inherit_controls(&reconciler.name, &mut stack.spec.version, history, retained.as_ref())
+            .await;
         let planner = Planner { reader: &host.reader, stack: &stack, history };
         let Forecast { plan, digests } = match planner.plan(may_skip.then_some(host)).await {
             Ok(forecast) => forecast,
@@ -71,7 +73,7 @@ impl Publication<'_> {
         }
         stack.spec.images.get_or_insert_default().digests = digests;
         match self.check_destructive_changes(&plan, &accepted) {
-            Ok(()) => save(keeper, &stack).await,
+            Ok(()) => save(reconciler, &stack).await,
             Err(why) => Ok(Err(why)),
         }
     }
@@ -118,7 +120,7 @@ impl Publication<'_> {
         stack: &mut Stack,
         version: &StackVersion,
     ) -> Result<Result<(), String>, Status> {
-        let (name, reader) = (&self.keeper.name, &self.keeper.host.reader);
+        let (name, reader) = (&self.reconciler.name, &self.reconciler.host.reader);
         let needs = match reader.needs(name, version).await {
             Ok(needs) => needs,
             Err(why) => return Ok(Err(why)),
@@ -129,7 +131,7 @@ impl Publication<'_> {
         }
 
         // What the commit may take needs no approval later either.
-        let saved = save(self.keeper, stack).await?;
+        let saved = save(self.reconciler, stack).await?;
         self.status.send_if_modified(|status| {
             status.needs = grant::texts(&awaited);
             false
@@ -147,7 +149,7 @@ impl Publication<'_> {
             return Ok(());
         }
 
-        let command = format!("pontoon stack redeploy {} --yes", self.keeper.name.argument());
+        let command = format!("pontoon stack redeploy {} --yes", self.reconciler.name.argument());
         let why = refusal(&destructive_changes, &format!("To deploy anyway, run `{command}`."));
         self.status.send_if_modified(|status| {
             status.destructive_changes = destructive_changes;
@@ -171,8 +173,8 @@ fn changes_nothing(plan: &DeploymentPlan) -> bool {
 }
 
 /// The inner error is one that another attempt would have, too.
-async fn save(keeper: &Keeper, stack: &Stack) -> Result<Result<(), String>, Status> {
-    match keeper.objects().update_as(stack).await {
+async fn save(reconciler: &Reconciler, stack: &Stack) -> Result<Result<(), String>, Status> {
+    match reconciler.objects().update_as(stack).await {
         Err(status) if status.is_conflict() || status.code >= 500 => Err(status),
         result => Ok(result.map(drop).map_err(|status| status.message)),
     }

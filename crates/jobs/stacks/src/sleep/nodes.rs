@@ -94,8 +94,8 @@ enum WakeSignal {
     Unknown,
 }
 
-/// Passes the nodes' news of waiting requests to the keepers of sleeping stacks. A signal is
-/// repeated as long as its cause lasts, so a keeper may miss one.
+/// Passes the nodes' news of waiting requests to the reconcilers of sleeping stacks. A signal is
+/// repeated as long as its cause lasts, so a reconciler may miss one.
 pub(crate) struct WakeSignals {
     sender: broadcast::Sender<WakeSignal>,
     subscribed: Notify,

@@ -24,7 +24,7 @@ use super::batches::{Batch, is_still_relevant, skipped};
 use super::{check_updates, is_idle};
 use crate::controls::inherit_controls;
 use crate::history;
-use crate::keeper::Keeper;
+use crate::reconciler::Reconciler;
 use crate::store::read_history;
 
 /// The user in the history.
@@ -40,54 +40,57 @@ const CHECK_RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(10), Duration::fr
 const FAILURES_MAX: usize = 20;
 
 /// Follows whichever schedule the stack has. Never returns.
-pub(crate) async fn run(keeper: &Keeper) {
+pub(crate) async fn run(reconciler: &Reconciler) {
     loop {
-        let schedule = keeper.stack.borrow().spec.updates.clone();
+        let schedule = reconciler.stack.borrow().spec.updates.clone();
         let following = async {
             match &schedule {
                 Some(schedule) => loop {
-                    keeper.retry(|| advance(keeper, schedule).boxed()).await;
+                    reconciler.retry(|| advance(reconciler, schedule).boxed()).await;
                 },
-                None if keeper.stack.borrow().status.updates.is_none() => {}
-                None => keeper.retry(|| keeper.patch_status(json!({"updates": null}))).await,
+                None if reconciler.stack.borrow().status.updates.is_none() => {}
+                None => {
+                    reconciler.retry(|| reconciler.patch_status(json!({"updates": null}))).await
+                }
             }
             std::future::pending().await
         };
         tokio::select! {
             () = following => {}
-            () = keeper.wait_for(|stack| stack.spec.updates != schedule) => {}
+            () = reconciler.wait_for(|stack| stack.spec.updates != schedule) => {}
         }
     }
 }
 
 /// Does a run if one is due. Otherwise waits for a while.
-async fn advance(keeper: &Keeper, schedule: &UpdateSchedule) -> Result<(), Status> {
-    let stack = keeper.newest().await?;
+async fn advance(reconciler: &Reconciler, schedule: &UpdateSchedule) -> Result<(), Status> {
+    let stack = reconciler.newest().await?;
     let known = stack.status.updates.clone().unwrap_or_default();
     let mut status = known.clone();
     if status.failures.iter().any(|failure| !failure.is_acknowledged) {
-        acknowledge(&mut status.failures, &read_history(keeper.objects(), &stack).await?);
+        acknowledge(&mut status.failures, &read_history(reconciler.objects(), &stack).await?);
     }
 
     let now = Timestamp::now();
     status.schedule = format!("{} {}", schedule.schedule, schedule.time_zone).trim().to_owned();
     let is_due = |time: &Timestamp| *time <= now && now.duration_since(*time) <= LATENESS_MAX;
     let due = known.next_run.filter(|time| status.schedule == known.schedule && is_due(time));
-    let is_rehearsal = Outlet::CronJobs.is_closed(keeper.host.view.read().setting_annotations());
+    let is_rehearsal =
+        Outlet::CronJobs.is_closed(reconciler.host.view.read().setting_annotations());
     if let Some(due) = due.filter(|_| !is_rehearsal) {
-        Run { keeper, due, status: &mut status }.apply_all().await?;
+        Run { reconciler, due, status: &mut status }.apply_all().await?;
     }
 
     // Runs that were due during a long one are left out.
     let after = if due.is_some() { Timestamp::now() } else { now };
     status.next_run = next_run(schedule, after).await?;
     if status != known {
-        save(keeper, &status).await?;
+        save(reconciler, &status).await?;
     }
 
     let left = status.next_run.map(|next| Timestamp::now().duration_until(next));
     let wait = left.map_or(CLOCK_INTERVAL, |left| left.try_into().unwrap_or_default());
-    let deployed = keeper.wait_for(|newer| newer.status.current > stack.status.current);
+    let deployed = reconciler.wait_for(|newer| newer.status.current > stack.status.current);
     drop(timeout(wait.min(CLOCK_INTERVAL), deployed).await);
     Ok(())
 }
@@ -104,8 +107,8 @@ async fn next_run(
     Ok(cron.next_after(after, &zone))
 }
 
-async fn save(keeper: &Keeper, status: &UpdateStatus) -> Result<(), Status> {
-    keeper.patch_status(json!({ "updates": status })).await
+async fn save(reconciler: &Reconciler, status: &UpdateStatus) -> Result<(), Status> {
+    reconciler.patch_status(json!({ "updates": status })).await
 }
 
 /// A failure stays a problem until a deployment succeeds that isn't the schedule's own.
@@ -123,7 +126,7 @@ fn latest(history: &[StackDeployment]) -> u32 {
 }
 
 struct Run<'r> {
-    keeper: &'r Keeper,
+    reconciler: &'r Reconciler,
     due: Timestamp,
     status: &'r mut UpdateStatus,
 }
@@ -181,7 +184,7 @@ impl Run<'_> {
         });
         let Some(failed) = failed else { return Ok(ControlFlow::Continue(())) };
 
-        let report = check_updates(&self.keeper.host, &stack, &history).await;
+        let report = check_updates(&self.reconciler.host, &stack, &history).await;
         let failure = Batch::of_rebuild(failed, &report).and_then(|batch| batch.failure(failed));
         let Some(failure) = failure else { return Ok(ControlFlow::Continue(())) };
 
@@ -202,7 +205,7 @@ impl Run<'_> {
     async fn check(&self, stack: &Stack, history: &[StackDeployment]) -> UpdateReport {
         let mut delays = CHECK_RETRY_DELAYS.into_iter();
         loop {
-            let report = check_updates(&self.keeper.host, stack, history).await;
+            let report = check_updates(&self.reconciler.host, stack, history).await;
             let has_error = report.images.iter().any(|it| it.is_scheduled && !it.error.is_empty());
             match delays.next().filter(|_| has_error) {
                 Some(delay) => sleep(delay).await,
@@ -226,7 +229,7 @@ impl Run<'_> {
 
         if !is_submitted {
             let services = &batch.services;
-            tracing::info!(stack = self.keeper.name.label(), ?services, "updating images");
+            tracing::info!(stack = self.reconciler.name.label(), ?services, "updating images");
             let images = batch.image_request(&request);
             match stack.spec.git.as_mut().filter(|_| batch.is_rebuild) {
                 Some(git) => {
@@ -238,7 +241,7 @@ impl Run<'_> {
                     self.request_deployment(&mut stack, images, history).await;
                 }
             }
-            self.keeper.objects().update_as(&stack).await?;
+            self.reconciler.objects().update_as(&stack).await?;
         }
 
         let has_ended = |stack: &Stack, history: &[StackDeployment]| {
@@ -253,7 +256,7 @@ impl Run<'_> {
         if let Some(own) = history.iter().rfind(is_own) {
             failure = batch.failure(own);
         } else if let Some(cause) = withdraw_rebuild(&mut stack, &request) {
-            self.keeper.objects().update_as(&stack).await?;
+            self.reconciler.objects().update_as(&stack).await?;
             failure = Some(skipped(batch.services.clone(), latest(&history), &cause));
         }
         Ok((history, failure))
@@ -276,7 +279,7 @@ impl Run<'_> {
         let request = format!("discard-{}", latest(&history));
         let images = ImageRequest { is_scheduled: true, ..ImageRequest::keep(&request) };
         self.request_deployment(&mut stack, images, &history).await;
-        self.keeper.objects().update_as(&stack).await?;
+        self.reconciler.objects().update_as(&stack).await?;
         Ok(self.wait_until(is_idle).await?.1)
     }
 
@@ -289,18 +292,18 @@ impl Run<'_> {
         stack.spec.request.clone_from(&images.request);
         stack.spec.images = Some(images);
         stack.spec.restore_data = None;
-        inherit_controls(&self.keeper.name, &mut stack.spec.version, history, None).await;
+        inherit_controls(&self.reconciler.name, &mut stack.spec.version, history, None).await;
         let annotations = stack.metadata.annotations.get_or_insert_default();
         annotations.insert(ANNOTATION_CHANGED_BY.to_owned(), USER.to_owned());
     }
 
     async fn record(&mut self, failure: UpdateFailure) -> Result<(), Status> {
-        let stack = self.keeper.name.label();
+        let stack = self.reconciler.name.label();
         tracing::warn!(stack, cause = failure.cause, "a scheduled update was not applied");
         let failures = &mut self.status.failures;
         failures.push(UpdateFailure { since: Some(Timestamp::now()), ..failure });
         failures.drain(..failures.len().saturating_sub(FAILURES_MAX));
-        save(self.keeper, self.status).await
+        save(self.reconciler, self.status).await
     }
 
     async fn wait_until(
@@ -308,13 +311,13 @@ impl Run<'_> {
         condition: impl Fn(&Stack, &[StackDeployment]) -> bool,
     ) -> Result<(Stack, Vec<StackDeployment>), Status> {
         loop {
-            let seen = self.keeper.stack.borrow().metadata.resource_version.clone();
-            let stack = self.keeper.newest().await?;
-            let history = read_history(self.keeper.objects(), &stack).await?;
+            let seen = self.reconciler.stack.borrow().metadata.resource_version.clone();
+            let stack = self.reconciler.newest().await?;
+            let history = read_history(self.reconciler.objects(), &stack).await?;
             if condition(&stack, &history) {
                 return Ok((stack, history));
             }
-            let changed = self.keeper.wait_for(|newer| newer.metadata.resource_version != seen);
+            let changed = self.reconciler.wait_for(|newer| newer.metadata.resource_version != seen);
             drop(timeout(POLL_INTERVAL, changed).await);
         }
     }

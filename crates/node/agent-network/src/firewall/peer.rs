@@ -128,7 +128,7 @@ impl NodeNetwork {
         forwarding.unwrap_or(Ruling::Uncertain).max(self.judge_port(port).await)
     }
 
-    /// The keeper of the firewall reports rules that cannot be read.
+    /// The firewall reconciler reports rules that cannot be read.
     async fn judge_port(&self, traffic: PortTraffic) -> Ruling {
         let rulings = self.firewall.firewall.judge_port(self.kernel(), traffic).await;
         rulings.map_or(Ruling::Uncertain, |rulings| rulings.inbound.max(rulings.outbound))

@@ -170,7 +170,7 @@ impl PodNetwork for FakeNetwork {
     }
 }
 
-/// The networks of the node `n1`, with their keeper.
+/// The networks of the node `n1`, with their reconciler.
 struct NodeFixture {
     kernel: Arc<FakeKernel>,
     networks: Arc<NodeNetworks>,
@@ -187,8 +187,8 @@ impl Drop for NodeFixture {
 }
 
 impl NodeFixture {
-    /// Starts the keeper. `kernel` may have the segments of an earlier daemon, whose pods `adopted`
-    /// are in the network 1.
+    /// Starts the reconciler. `kernel` may have the segments of an earlier daemon, whose pods
+    /// `adopted` are in the network 1.
     fn start(kernel: Arc<FakeKernel>, assignments: Assignments, adopted: &[&str]) -> Self {
         let (sender, receiver) = watch::channel(Arc::new(assignments));
         let config = NetworkConfig::new("n1", [192, 0, 2, 1].into(), "/nowhere", "/nowhere");
@@ -198,14 +198,14 @@ impl NodeFixture {
         }
         let (problems, stop) = (Arc::new(Problems::default()), CancellationToken::new());
         let choices = watch::Sender::default();
-        let keeper = NetworkKeeper {
+        let reconciler = NetworkReconciler {
             choices: choices.subscribe(),
             networks: networks.clone(),
             pod_network: Arc::new(FakeNetwork),
             network_up: watch::channel(true).1,
             problems: problems.clone(),
         };
-        tokio::spawn(keeper.run(stop.clone()));
+        tokio::spawn(reconciler.run(stop.clone()));
         Self { kernel, networks, assignments: sender, choices, problems, stop }
     }
 

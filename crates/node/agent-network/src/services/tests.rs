@@ -1,7 +1,7 @@
 //! Tests of change detection, and of the whole node network in a network namespace.
 
 use super::*;
-use crate::firewall::FirewallKeeper;
+use crate::firewall::FirewallReconciler;
 use crate::networks::tests::FakeKernel;
 use pontoon_model::names::ANNOTATION_CLIENT_ADDRESS;
 use pontoon_network::{Netns, Network};
@@ -125,7 +125,7 @@ fn with_node(test: impl AsyncFnOnce(HostFixture) + Send) {
             problems: problems.clone(),
             report_queue: report_queue.clone(),
         };
-        let firewall = FirewallKeeper {
+        let firewall = FirewallReconciler {
             network: node_network.clone(),
             assignments,
             problems: problems.clone(),

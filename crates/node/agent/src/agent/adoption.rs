@@ -143,7 +143,7 @@ impl Agent {
     }
 
     /// Reserves the address of a recovered pod, and announces its networks and host ports: before
-    /// any worker writes the restrictions, and before the keeper compares the networks with the
+    /// any worker writes the restrictions, and before the reconciler compares the networks with the
     /// kernel. The pod's own worker may wait for its shim or its volumes for minutes.
     fn adopt_networks(
         &self,

@@ -81,7 +81,7 @@ use run_files::RunFiles;
 pub(crate) use sandbox::{LABEL_ADDRESS, LABEL_NAME, LABEL_NAMESPACE, LABEL_UID, has_no_network};
 pub(crate) use shutdown::ShutdownGuard;
 use stop::StopTask;
-use tokens::TokenKeeper;
+use tokens::TokenRefresher;
 
 /// How long a container runs on after its image has changed. Clients count on kubelet's pace: they
 /// read or write the pod's status right after the change, and expect that the node has not yet.
@@ -190,7 +190,7 @@ pub(crate) struct PodWorker {
     admission: Admission,
     sandbox: Option<Arc<dyn SandboxHandle>>,
     volumes: PodVolumes,
-    tokens: TokenKeeper,
+    tokens: TokenRefresher,
     dirs: PodDirs,
     files: RunFiles,
     /// The versions of the ConfigMaps and Secrets that the pod uses; see
@@ -261,7 +261,11 @@ impl PodWorker {
             admission: Admission::new(shared.clone(), recorder.clone()),
             sandbox,
             volumes: PodVolumes::new(shared.volumes.clone(), dirs.clone()),
-            tokens: TokenKeeper::new(id.clone(), shared.config.tokens.clone(), pod_events.clone()),
+            tokens: TokenRefresher::new(
+                id.clone(),
+                shared.config.tokens.clone(),
+                pod_events.clone(),
+            ),
             files: RunFiles { shared: shared.clone(), dirs: dirs.clone() },
             dirs,
             object_versions: update.object_versions.clone(),

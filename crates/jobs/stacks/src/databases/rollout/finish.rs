@@ -11,7 +11,7 @@ use crate::databases::{DatabaseError, server};
 
 impl DatabaseRollout<'_> {
     /// Disables the logins that the version has replaced, and warns about rejected passwords. What
-    /// fails here is tried again by the keeper of the database's stack.
+    /// fails here is tried again by the reconciler of the database's stack.
     pub(crate) async fn finish(&self) {
         let mut result = Ok(());
         let had_databases = self.replaced.is_some_and(|it| !it.controls.databases.is_empty());

@@ -30,7 +30,7 @@ struct HeldToken {
 }
 
 /// The tokens of service accounts in one pod's volumes.
-pub(super) struct TokenKeeper {
+pub(super) struct TokenRefresher {
     id: PodId,
     source: Option<Arc<dyn TokenSource>>,
     /// Gets a [`PodEvent::TokenRenewed`] for each new token.
@@ -38,7 +38,7 @@ pub(super) struct TokenKeeper {
     held: BTreeMap<TokenKey, HeldToken>,
 }
 
-impl TokenKeeper {
+impl TokenRefresher {
     pub(super) fn new(
         id: PodId,
         source: Option<Arc<dyn TokenSource>>,

@@ -5,13 +5,13 @@ use std::time::Duration;
 use pontoon_stack_types::ServiceRecord;
 use serde_json::json;
 
-use super::Keeper;
+use super::Reconciler;
 use crate::drift;
 
 /// A change by hand can take several writes.
 const DRIFT_DELAY: Duration = Duration::from_secs(1);
 
-impl Keeper {
+impl Reconciler {
     /// Keeps the differences from these records in the status. Never returns.
     pub(super) async fn report_drift(&self, records: &[ServiceRecord]) {
         let mut reported = None;

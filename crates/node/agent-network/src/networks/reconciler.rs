@@ -32,7 +32,7 @@ const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::fr
 const UNUSED_DELAY: Duration = Duration::from_secs(30);
 
 /// Keeps the networks of this node's pods up to date.
-pub(crate) struct NetworkKeeper {
+pub(crate) struct NetworkReconciler {
     pub networks: Arc<NodeNetworks>,
     pub pod_network: Arc<dyn PodNetwork>,
     pub choices: watch::Receiver<Arc<Choices>>,
@@ -44,8 +44,8 @@ pub(crate) struct NetworkKeeper {
 /// The networks by uid, each with the attachment of one of its pods.
 type UsedNetworks<'a> = BTreeMap<&'a str, &'a NetworkAttachment>;
 
-/// The state of the keeper.
-struct KeeperState {
+/// The state of the reconciler.
+struct ReconcilerState {
     /// `None` until a pod is in a network, and again once no segment is left.
     index: Option<NetworkIndex>,
     /// Those of the last update.
@@ -55,13 +55,13 @@ struct KeeperState {
     segments: BTreeMap<String, NetworkSegment>,
 }
 
-impl NetworkKeeper {
+impl NetworkReconciler {
     pub(crate) async fn run(self, shutdown: CancellationToken) {
         shutdown.run_until_cancelled_owned(self.keep()).await;
     }
 
     async fn keep(mut self) {
-        let mut state = KeeperState {
+        let mut state = ReconcilerState {
             index: None,
             assignments: Arc::default(),
             choices: Arc::default(),
@@ -123,7 +123,7 @@ impl NetworkKeeper {
     /// the kernel. Returns what failed, if anything.
     async fn update(
         &self,
-        state: &mut KeeperState,
+        state: &mut ReconcilerState,
         pods: &NetworkPods,
         assignments: &Arc<Assignments>,
         checks: bool,
@@ -175,7 +175,7 @@ impl NetworkKeeper {
     /// has changed.
     fn update_names(
         &self,
-        state: &mut KeeperState,
+        state: &mut ReconcilerState,
         used: &UsedNetworks<'_>,
         assignments: &Assignments,
     ) -> BTreeSet<ObjectKey> {
@@ -202,12 +202,12 @@ impl NetworkKeeper {
     /// Returns the problems.
     async fn write_segments(
         &self,
-        state: &mut KeeperState,
+        state: &mut ReconcilerState,
         used: &UsedNetworks<'_>,
         changed: &BTreeSet<ObjectKey>,
         checks: bool,
     ) -> Vec<String> {
-        let KeeperState { index, assignments, choices, segments } = state;
+        let ReconcilerState { index, assignments, choices, segments } = state;
         let (Some(index), Some(mtu)) = (&*index, self.pod_network.mtu()) else {
             return Vec::new();
         };
@@ -266,7 +266,11 @@ impl NetworkKeeper {
     }
 
     /// Removes the segments that no pod has used for a while. Returns the problems.
-    async fn remove_unused(&self, state: &mut KeeperState, used: &UsedNetworks<'_>) -> Vec<String> {
+    async fn remove_unused(
+        &self,
+        state: &mut ReconcilerState,
+        used: &UsedNetworks<'_>,
+    ) -> Vec<String> {
         let (mut problems, mut removed) = (Vec::new(), Vec::new());
         for (id, segment) in &mut state.segments {
             if used.contains_key(id.as_str()) {

@@ -36,14 +36,14 @@ use crate::{
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(30));
 
-pub(crate) struct Keeper {
+pub(crate) struct Reconciler {
     pub host: Arc<StackHost>,
     pub name: StackName,
     /// The newest state that the watch has delivered.
     pub stack: watch::Receiver<Stack>,
     /// Told when one of the stack's services may have changed.
     pub touched: Arc<Notify>,
-    /// Shared by all keepers.
+    /// Shared by all reconcilers.
     pub polls: Arc<Semaphore>,
     pub builds: Arc<Semaphore>,
     pub sleep: SleepState,
@@ -51,7 +51,7 @@ pub(crate) struct Keeper {
     pub unused: Mutex<BTreeMap<String, Instant>>,
 }
 
-impl Keeper {
+impl Reconciler {
     pub(crate) async fn run(self) {
         let deploying = async {
             loop {

@@ -1,6 +1,6 @@
-//! A machine's keeper, comparable to a container shim: it creates the machine's namespaces, starts
+//! A machine's shim, like that of a pod: it creates the machine's namespaces, starts
 //! init in them, and waits for init's exit. Before it starts init, its parent connects the network
-//! namespace. The keeper is single-threaded, because `unshare` affects only the calling thread.
+//! namespace. The shim is single-threaded, because `unshare` affects only the calling thread.
 
 use std::env::ArgsOs;
 use std::io::{self, BufRead, Write};
@@ -14,9 +14,9 @@ use rustix::thread::UnshareFlags;
 
 use crate::init;
 
-/// The first argument of a keeper.
+/// The first argument of a shim.
 pub(crate) const SUBCOMMAND: &str = "machine-keeper";
-/// The line that the keeper prints when the namespaces exist. It waits for a line from its parent
+/// The line that the shim prints when the namespaces exist. It waits for a line from its parent
 /// then, and finally prints init's PID.
 pub(crate) const UNSHARED: &str = "unshared";
 
@@ -26,7 +26,7 @@ pub(crate) fn main(args: Skip<ArgsOs>) -> i32 {
         Ok(code) => code,
         Err(error) => {
             // Standard error is the machine's log.
-            drop(writeln!(io::stderr(), "machine keeper: {error}"));
+            drop(writeln!(io::stderr(), "machine shim: {error}"));
             1
         }
     }
