@@ -6,7 +6,6 @@
 
 mod archives;
 pub mod backup_access;
-pub mod backup_loans;
 mod backup_reader;
 pub mod backup_sets;
 mod bind_records;
@@ -27,11 +26,11 @@ mod replication;
 pub mod restore;
 mod sets;
 mod snapshots;
+pub mod temporary_access;
 mod transfer;
 mod uploads;
 
 pub use archives::Archives;
-pub use backup_loans::Loans;
 pub use backup_reader::{BackupReader, VolumeBackup};
 pub use bind_records::BindClaims;
 pub use claims::Claims;
@@ -57,4 +56,5 @@ pub use restore::{RestoreSource, Restores};
 pub use snapshots::Snapshots;
 pub use snapshots::rules::{CopySchedule, parse_pause, parse_rate};
 pub use snapshots::schedules::run as run_schedules;
+pub use temporary_access::AccessIssuer;
 pub use uploads::Uploads;

@@ -68,7 +68,8 @@ pub struct LocalVolumes {
     has_removals: Notify,
     /// The claims for which a tree is incoming.
     busy: Mutex<HashSet<(ClaimName, IncomingTree)>>,
-    /// The ways to the managers that sign requests to the backups, by the ids of their loans.
+    /// The ways to the managers that sign requests to the backups, by the ID of each temporary
+    /// access.
     pub(crate) signers: Counted<HashMap<String, Weak<RemoteSigner>>>,
     tickets: Counted<HashMap<String, Ticket>>,
     /// The pods that are paused for copies, by the id of the pause.

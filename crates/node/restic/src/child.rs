@@ -16,10 +16,10 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::{Error, Result};
 use crate::halt::{Halt, catching};
-use crate::loan::RemoteSigner;
 use crate::meter::Caller;
 use crate::protocol::{Answer, Event, Job, line};
 use crate::results::Progress;
+use crate::signing::RemoteSigner;
 use crate::store::Store;
 use crate::{job, storage};
 

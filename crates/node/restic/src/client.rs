@@ -22,7 +22,6 @@ use tokio::process::{Child, Command};
 
 use crate::child;
 use crate::error::{Error, Reason};
-use crate::loan::Signer;
 use crate::protocol::{Answer, Event, Job, Task, line};
 use crate::repository::Repository;
 use crate::requests::{Backup, Restore, Subset};
@@ -30,6 +29,7 @@ use crate::results::{
     Checked, Opened, PackMark, Progress, Pruned, Restored, Saved, SavedFiles, Snapshot,
 };
 use crate::settings::Settings;
+use crate::signing::Signer;
 use crate::stream::Stream;
 
 /// Stops the writers of a backup's sources, so that the snapshot shows one moment.
@@ -77,7 +77,7 @@ impl Client {
         Self { is_in_process: true, ..self }
     }
 
-    /// Names the lender of a repository that is on loan.
+    /// Names the lender of a repository to which access is temporary.
     pub fn signed_by(self, signer: Arc<dyn Signer>) -> Self {
         Self { signer: Some(signer), ..self }
     }
@@ -345,7 +345,7 @@ impl Client {
                 (Event::Sign(question), _) => {
                     let Some(signer) = &self.signer else {
                         return Ok(Some(Err(Error::crashed(
-                            "the loan of the repository has ended",
+                            "the temporary access to the repository has ended",
                         ))));
                     };
                     replies.push(question.put_to(&**signer));

@@ -33,7 +33,6 @@ mod job;
 mod keys;
 mod layout;
 mod library;
-mod loan;
 mod lock;
 mod maintenance;
 mod meter;
@@ -49,6 +48,7 @@ mod restore;
 mod results;
 mod session;
 mod settings;
+mod signing;
 mod snapshots;
 mod storage;
 mod store;
@@ -61,8 +61,6 @@ pub use crate::cache::clean_cache;
 pub use crate::child::run_if_restic;
 pub use crate::client::{Client, Pause, Paused};
 pub use crate::error::{Error, Reason};
-pub use crate::loan::rules::Purpose;
-pub use crate::loan::{Action, Permit, Question, RemoteSigner, Reply, Signer};
 pub use crate::repository::{Credentials, Nested, Repository, Secret};
 pub use crate::requests::{Backup, GrowingFile, GrowingFiles, Restore, Source, Subset};
 pub use crate::restore::LEFT_OUT_MAX;
@@ -70,6 +68,8 @@ pub use crate::results::{
     Checked, DamagedSnapshot, FileKind, Opened, PackMark, Phase, Progress, Pruned, Restored, Saved,
     SavedFile, SavedFiles, Snapshot, split_snapshot_id,
 };
+pub use crate::signing::rules::Purpose;
+pub use crate::signing::{Action, Permit, Question, RemoteSigner, Reply, Signer};
 pub use crate::storage::Lender;
 pub use crate::target::{Bucket, Target};
 

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::error::{Error, Result};
-use crate::loan::Question;
 use crate::repository::{Repository, Secret};
 use crate::requests::{Backup, Restore, Subset};
 use crate::results::Progress;
 use crate::settings::Settings;
+use crate::signing::Question;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Job {

@@ -31,7 +31,8 @@ pub struct Repository {
     /// Present in a nested repository, where it stands in for the password.
     pub nested: Option<Nested>,
     /// Stands in for the credentials: what the borrower knows its [`crate::Signer`] by.
-    pub loan: Option<String>,
+    #[serde(rename = "loan")]
+    pub access_id: Option<String>,
 }
 
 /// What opens a nested repository.
@@ -54,7 +55,7 @@ impl Repository {
             id: None,
             is_root: false,
             nested: None,
-            loan: None,
+            access_id: None,
         }
     }
 
@@ -71,12 +72,12 @@ impl Repository {
     }
 
     /// All that a borrower gets of a nested repository.
-    pub fn for_borrower(&self, loan: Option<String>) -> Self {
+    pub fn for_borrower(&self, access_id: Option<String>) -> Self {
         Self {
             ca_certificate: self.ca_certificate.clone(),
             upload_limit: self.upload_limit,
             nested: self.nested.clone(),
-            loan,
+            access_id,
             ..Self::new(self.target.clone(), "")
         }
     }

@@ -24,8 +24,8 @@ pub use self::lender::Lender;
 use self::pace::Pace;
 use self::s3::S3;
 use crate::error::Result;
-use crate::loan::Signer;
 use crate::repository::Repository;
+use crate::signing::Signer;
 use crate::target::Target;
 
 /// The size of the largest file that is read at once.
@@ -85,13 +85,13 @@ pub(crate) fn connect(repository: &Repository, stall_time: Duration) -> Result<A
     })
 }
 
-/// Like [`connect`]. If the repository is on loan, `signer` signs the requests.
+/// Like [`connect`]. If the access is temporary, `signer` signs the requests.
 pub(crate) fn connect_through(
     repository: &Repository,
     signer: Arc<dyn Signer>,
     stall_time: Duration,
 ) -> Result<Arc<dyn Storage>> {
-    let (Target::S3(bucket), Some(_)) = (&repository.target, &repository.loan) else {
+    let (Target::S3(bucket), Some(_)) = (&repository.target, &repository.access_id) else {
         return connect(repository, stall_time);
     };
     let pace = Pace::new(repository.upload_limit)?;

@@ -8,15 +8,15 @@ use pontoon_backup_types::{BackupSettings, FailureKind, Isolation};
 use pontoon_data_wire::backup::requests::{JobError, Need, NodeRequest, Outcome, client};
 use pontoon_data_wire::backup_layout::{BackupTags, SavedVolume};
 use pontoon_restic::{Nested, Purpose, Repository};
-use pontoon_volumes::backup_loans::Loan;
-use pontoon_volumes::{Loans, ReportStep};
+use pontoon_volumes::temporary_access::TemporaryAccess;
+use pontoon_volumes::{AccessIssuer, ReportStep};
 
 use super::coordinator::BackupCoordinator;
 
 /// The repository that a probe looks for. It never exists.
 const PROBED_NAME: &str = "probe";
 /// A job that never ends would hold up all prunes and checks. The next attempt reuses its uploads.
-const LOAN_TIME_MAX: Duration = Duration::from_hours(48);
+const ACCESS_TIME_MAX: Duration = Duration::from_hours(48);
 
 impl BackupCoordinator {
     /// Lets a node run a job with no more access than that needs, and waits for its end. Dropping
@@ -32,24 +32,24 @@ impl BackupCoordinator {
         let Some((repository, need)) = request.access() else {
             return self.follow_job(node, &request, report).await;
         };
-        let loan = Box::pin(self.lend(node, repository, need)).await?;
-        let target = std::mem::replace(repository, loan.repository.clone());
+        let access = Box::pin(self.lend(node, repository, need)).await?;
+        let target = std::mem::replace(repository, access.repository.clone());
 
-        let limit = if loan.lender.is_some() { LOAN_TIME_MAX } else { Duration::MAX };
+        let limit = if access.lender.is_some() { ACCESS_TIME_MAX } else { Duration::MAX };
         let late = |_| JobError::new(FailureKind::Node, format!("node {node} needs over 48 hours"));
         let job = tokio::time::timeout(limit, self.follow_job(node, &request, report));
         let mut outcome = job.await.map_err(late)??;
 
         let is_saved = matches!(request, NodeRequest::Volumes { .. } | NodeRequest::Engine { .. })
             || (matches!(request, NodeRequest::Dump { .. }) && outcome.snapshot.is_some());
-        if let Some(lender) = loan.lender.as_ref().filter(|_| is_saved) {
+        if let Some(lender) = access.lender.as_ref().filter(|_| is_saved) {
             let message =
                 format!("node {node} reported a successful backup, but no new snapshot was saved");
             let published = lender.published();
             outcome.snapshot = Some(published.ok_or(JobError::new(FailureKind::Node, message))?);
         }
         if let Some(snapshot) = outcome.snapshot.as_deref().filter(|_| is_saved) {
-            let nested = loan.repository.nested.as_ref().map(|nested| nested.name.as_str());
+            let nested = access.repository.nested.as_ref().map(|nested| nested.name.as_str());
             self.record_snapshot(&target, snapshot, nested).await;
         }
         Ok(outcome)
@@ -60,25 +60,25 @@ impl BackupCoordinator {
         node: &str,
         target: &Repository,
         need: Need<'_>,
-    ) -> Result<Loan, JobError> {
-        let loan = match need {
-            _ if !target.is_root => Ok(Loan::unsigned(target.clone())),
+    ) -> Result<TemporaryAccess, JobError> {
+        let access = match need {
+            _ if !target.is_root => Ok(TemporaryAccess::unsigned(target.clone())),
             Need::Probe => {
                 let nested = target.below(Nested { name: PROBED_NAME.to_owned(), key: "".into() });
-                Loans::new(&self.volumes).lend(node, &nested, Purpose::Restore).await
+                AccessIssuer::new(&self.volumes).lend(node, &nested, Purpose::Restore).await
             }
             Need::Read { snapshot } => {
-                Loans::new(&self.volumes).lend_snapshot(node, target, snapshot).await
+                AccessIssuer::new(&self.volumes).lend_snapshot(node, target, snapshot).await
             }
             Need::Save { tags, is_awaited } => {
                 let (name, silent) = (self.repository_for(tags), Arc::new(drop::<String>) as _);
                 let nested = client(target, is_awaited, &silent).create_nested(&name).await?;
                 let purpose =
                     Purpose::Backup { host: self.cluster.clone(), tags: tags.to_strings() };
-                Loans::new(&self.volumes).lend(node, &nested, purpose).await
+                AccessIssuer::new(&self.volumes).lend(node, &nested, purpose).await
             }
         };
-        loan.map_err(|error| JobError::new(FailureKind::Node, error.message))
+        access.map_err(|error| JobError::new(FailureKind::Node, error.message))
     }
 
     /// A set has the repository of its oldest volume, so that a further volume uploads only itself.

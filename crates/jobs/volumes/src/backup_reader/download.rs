@@ -10,8 +10,8 @@ use pontoon_restic::LEFT_OUT_MAX;
 use pontoon_units::format_progress;
 
 use super::BackupReader;
-use crate::backup_loans::Loans;
 use crate::coordinator::{ClaimedVolume, ReportStep, new_operation};
+use crate::temporary_access::AccessIssuer;
 
 /// Describes the files that a download has left out of a volume, for the result of a restore.
 pub(crate) fn describe_left_out(volume: &str, paths: &[String]) -> Vec<SkippedFile> {
@@ -34,14 +34,14 @@ impl BackupReader<'_> {
             BackupFiles::Recovered { repository, point } => Some((repository, &point.base)),
             BackupFiles::Empty { .. } => None,
         };
-        let _loan = match source {
+        let _access = match source {
             Some((repository, snapshot)) => {
-                let loan = Box::pin(
-                    Loans::new(self.coordinator).lend_snapshot(node, repository, snapshot),
+                let access = Box::pin(
+                    AccessIssuer::new(self.coordinator).lend_snapshot(node, repository, snapshot),
                 )
                 .await?;
-                **repository = loan.repository.clone();
-                Some(loan)
+                **repository = access.repository.clone();
+                Some(access)
             }
             None => None,
         };

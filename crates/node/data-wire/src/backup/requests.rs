@@ -75,7 +75,7 @@ impl NodeRequest {
             Self::Volumes { job, .. } | Self::Dump { job, .. } | Self::Engine { job } => {
                 (&mut job.repository, Need::Save { tags: &job.tags, is_awaited: job.is_awaited })
             }
-            // The jobs of an archive are built with a loan, because they have other tags.
+            // The jobs of an archive are built with temporary access, because they have other tags.
             Self::Standstill { .. } | Self::BaseBackup { .. } | Self::Wal { .. } => return None,
         })
     }

@@ -14,7 +14,7 @@ use reqwest::Url;
 use super::signature::md5_of;
 use crate::error::{Error, Result};
 use crate::layout::Kind;
-use crate::loan::{Action, Permit, Signer};
+use crate::signing::{Action, Permit, Signer};
 use crate::target::Bucket;
 
 /// For how long a signature is used again, and how many for reads are kept.

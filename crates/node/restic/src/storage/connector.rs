@@ -19,7 +19,7 @@ use super::refusal::Failure;
 use super::signature::{BucketKeys, CONTENT_MD5, md5_of};
 use super::transport::Transport;
 use crate::error::Error;
-use crate::loan::Permit;
+use crate::signing::Permit;
 
 #[derive(Clone)]
 pub(super) struct Connector {

@@ -26,9 +26,9 @@ use super::transport::Transport;
 use crate::cipher::{Cipher, hash};
 use crate::error::{Error, Reason, Result};
 use crate::layout::{CONFIG, Kind};
-use crate::loan::rules::{Purpose, file_at};
-use crate::loan::{Action, Permit, Signer};
 use crate::repository::Repository;
+use crate::signing::rules::{Purpose, file_at};
+use crate::signing::{Action, Permit, Signer};
 use crate::target::{Bucket, Target};
 
 const STALL_TIME: Duration = Duration::from_secs(20);
@@ -53,7 +53,7 @@ pub struct Lender {
     /// Learnt at the first need, so that the borrower's retries cover a server that fails.
     keys: OnceCell<BucketKeys>,
     guards: [OnceCell<bool>; GUARDS.len()],
-    /// The only snapshot of the loan, and its id once it is written.
+    /// The only snapshot that the borrower may write, and its id once it is written.
     endorsed: Mutex<Option<Bytes>>,
     published: OnceCell<Id>,
 }

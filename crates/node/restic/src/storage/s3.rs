@@ -23,8 +23,8 @@ use super::signature::BucketKeys;
 use super::transport::Transport;
 use super::{Listed, Storage};
 use crate::error::{Error, Reason, Result, shortened};
-use crate::loan::Signer;
 use crate::repository::Repository;
+use crate::signing::Signer;
 use crate::target::Bucket;
 
 pub(super) struct S3 {

@@ -14,8 +14,8 @@ use pontoon_model::names::ANNOTATION_ARCHIVE_STATUS;
 use pontoon_model::resource::PERSISTENT_VOLUMES;
 use pontoon_restic::{Client, Purpose, Repository, Snapshot};
 use pontoon_volumes::backup_access::read_repository;
-use pontoon_volumes::backup_loans::Loan;
-use pontoon_volumes::{Loans, ReportStep};
+use pontoon_volumes::temporary_access::TemporaryAccess;
+use pontoon_volumes::{AccessIssuer, ReportStep};
 use serde_json::json;
 
 use super::databases::Server;
@@ -120,16 +120,16 @@ impl BackupCoordinator {
     ) -> Result<Snapshot, JobError> {
         let node = &server.node;
         let failed = |what: &str| JobError::new(FailureKind::Node, format!("node {node} {what}"));
-        let loan = if destination.root.is_root {
+        let access = if destination.root.is_root {
             let purpose = Purpose::Backup { host: self.cluster.clone(), tags: tags.clone() };
-            Loans::new(&self.volumes).lend(node, &destination.repository, purpose).await?
+            AccessIssuer::new(&self.volumes).lend(node, &destination.repository, purpose).await?
         } else {
-            Loan::unsigned(destination.repository.clone())
+            TemporaryAccess::unsigned(destination.repository.clone())
         };
 
         let request = request(Box::new(ArchiveJob {
             server: server.location.clone(),
-            repository: loan.repository.clone(),
+            repository: access.repository.clone(),
             host: self.cluster.clone(),
             tags: tags.clone(),
         }));
@@ -138,7 +138,7 @@ impl BackupCoordinator {
         let outcome = job.await.map_err(|_| failed("needs over 48 hours"))??;
 
         // The slot only advances for a snapshot that the lender has written itself.
-        let id = loan.lender.as_ref().map_or(outcome.snapshot, |lender| lender.published());
+        let id = access.lender.as_ref().map_or(outcome.snapshot, |lender| lender.published());
         let id = id.filter(|id| id.len() == ID_DIGITS && is_hex(id));
         Ok(Snapshot {
             id: id.ok_or_else(|| failed("reported success, but no new snapshot was saved"))?,

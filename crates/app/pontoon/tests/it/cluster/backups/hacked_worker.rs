@@ -205,14 +205,14 @@ async fn misuse_lender(own: &Repository, other: &Repository, pack: &str) {
     assert_eq!(status_of("PUT", &url, &headers), "403");
 }
 
-/// A loan gives one snapshot, with the lender's host and tags.
+/// Temporary access gives one snapshot, with the lender's host and tags.
 async fn forge_snapshots(root: &Client, own: &Repository) {
     let files = tempfile::tempdir().unwrap();
     let forged = Backup {
         tags: vec!["pontoon=cluster".to_owned()],
         ..Backup::new("forger", vec![Source::new(files.path(), "/forged")])
     };
-    let borrowed = own.for_borrower(Some("loan".to_owned()));
+    let borrowed = own.for_borrower(Some("access".to_owned()));
     let borrower = Client::new(borrowed).in_process().signed_by(lender_of(own));
     for _ in 0..2 {
         borrower.backup(&forged, None).await.unwrap();

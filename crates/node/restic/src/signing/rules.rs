@@ -50,7 +50,7 @@ impl Purpose {
     }
 
     /// The snapshot that the lender writes for the borrower's. All that a retention or the choice
-    /// of a snapshot looks at is the lender's own, or lies within the time of the loan.
+    /// of a snapshot looks at is the lender's own, or lies within the time of the access.
     pub(crate) fn endorse(
         &self,
         offered: SnapshotFile,

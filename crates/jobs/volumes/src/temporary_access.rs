@@ -2,7 +2,7 @@
 //!
 //! The manager sends `POST borrow` to the node, and keeps that request open for the time of the
 //! job. The node's questions come in the response, and the signed requests go in the body. So a
-//! manager serves nothing to nodes that have no job, and a loan ends with its connection.
+//! manager serves nothing to nodes that have no job, and temporary access ends with its connection.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::coordinator::{VolumeCoordinator, new_operation};
 const QUESTIONS_ANSWERED: usize = 8;
 
 /// Access of one node to one repository. It ends when this is dropped.
-pub struct Loan {
+pub struct TemporaryAccess {
     /// What the node gets.
     pub repository: Repository,
     /// `None` if the node needs no signatures.
@@ -28,8 +28,8 @@ pub struct Loan {
     _signing: Option<AbortOnDropHandle<()>>,
 }
 
-impl Loan {
-    /// A loan that gives the node all that `repository` has.
+impl TemporaryAccess {
+    /// Access that gives the node all that `repository` has.
     #[must_use]
     pub fn unsigned(repository: Repository) -> Self {
         Self { repository, lender: None, _signing: None }
@@ -38,11 +38,11 @@ impl Loan {
 
 /// Gives nodes temporary access to backups.
 #[derive(Clone, Copy)]
-pub struct Loans<'a> {
+pub struct AccessIssuer<'a> {
     coordinator: &'a VolumeCoordinator,
 }
 
-impl<'a> Loans<'a> {
+impl<'a> AccessIssuer<'a> {
     #[must_use]
     pub fn new(coordinator: &'a VolumeCoordinator) -> Self {
         Self { coordinator }
@@ -57,9 +57,9 @@ impl<'a> Loans<'a> {
         node: &str,
         target: &Repository,
         snapshot: &str,
-    ) -> Result<Loan, RpcError> {
+    ) -> Result<TemporaryAccess, RpcError> {
         if !target.is_root {
-            return Ok(Loan::unsigned(target.clone()));
+            return Ok(TemporaryAccess::unsigned(target.clone()));
         }
         let (_, Some(name)) = split_snapshot_id(snapshot) else {
             return Err(RpcError::conflict(format!(
@@ -82,18 +82,18 @@ impl<'a> Loans<'a> {
         node: &str,
         nested: &Repository,
         purpose: Purpose,
-    ) -> Result<Loan, RpcError> {
+    ) -> Result<TemporaryAccess, RpcError> {
         let lender =
             Lender::new(nested, purpose).map_err(|error| RpcError::conflict(error.message));
         let Some(lender) = lender?.map(Arc::new) else {
-            return Ok(Loan::unsigned(nested.for_borrower(None)));
+            return Ok(TemporaryAccess::unsigned(nested.for_borrower(None)));
         };
 
         let (id, (replies, body)) = (new_operation(), outgoing::<Reply>());
         let response =
             self.coordinator.send(node, &format!("borrow?{id}"), body.into_body()).await?;
         let signing = answer(response.into_body(), Arc::clone(&lender), replies);
-        Ok(Loan {
+        Ok(TemporaryAccess {
             repository: nested.for_borrower(Some(id)),
             lender: Some(lender),
             _signing: Some(AbortOnDropHandle::new(tokio::spawn(signing.boxed()))),

@@ -1,5 +1,5 @@
-//! The borrower's side of a loan: a manager signs this node's requests to the backup target for
-//! as long as it keeps `POST borrow` open. Both sides use the same streams of JSON lines.
+//! The node's side of temporary access: a manager signs this node's requests to the backup target
+//! for as long as it keeps `POST borrow` open. Both sides use the same streams of JSON lines.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use crate::local::LocalVolumes;
 impl LocalVolumes {
     /// A client for a repository that a manager has sent.
     pub fn backup_client(&self, repository: Repository) -> Client {
-        let signer = repository.loan.as_ref().and_then(|id| self.signers.lock().get(id)?.upgrade());
+        let signer =
+            repository.access_id.as_ref().and_then(|id| self.signers.lock().get(id)?.upgrade());
         match signer {
             Some(signer) => Client::new(repository).signed_by(signer),
             None => Client::new(repository),
