@@ -1,6 +1,6 @@
 //! The annotations in which Pontoon keeps its own records about objects that users write.
 //!
-//! They are stored in the object, so they are atomic with its writes, and backups and older nodes
+//! They are stored in the object, so they are atomic with its writes, and backups and nodes
 //! have them. The Kubernetes API neither shows them nor lets a client change them, because tools
 //! such as OpenTofu treat every annotation that they didn't write as drift.
 

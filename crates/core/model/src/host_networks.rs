@@ -62,7 +62,7 @@ impl HostNetworks {
         Self { addresses, routes, summarized }
     }
 
-    /// What a node has reported. Older nodes only report the addresses in their status.
+    /// What a node has reported, with the addresses in its status.
     #[must_use]
     pub fn of(node: &Node) -> Self {
         let annotations = node.metadata.annotations.as_ref();

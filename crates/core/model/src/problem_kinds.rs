@@ -1,7 +1,6 @@
 //! The annotation that gives the kinds of the problems in another one: `KIND,KIND;DIGEST`.
 //!
-//! A leader before 0.4.0 rewrites only the problems' text, and leaves the kinds of former problems.
-//! So the kinds hold only for the text that has their digest.
+//! The kinds hold only for the text that has their digest. Managers of 0.6.0 require it.
 
 use sha2::{Digest, Sha256};
 

@@ -228,17 +228,12 @@ impl ProjectOrder for TemplateOrder {
     type Result = Value;
 }
 
-/// Asks the manager to read a source's templates. The result has their texts by their names.
+/// Where the manager reads templates from.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum TemplateSourceOrder {
     Directory(String),
     Repository(String),
-}
-
-impl ProjectOrder for TemplateSourceOrder {
-    const KIND: &'static str = "template-source";
-    type Result = BTreeMap<String, String>;
 }
 
 /// Adds to `edited` the fields of `whole` that are not in `known`, which is what the editor has

@@ -63,7 +63,7 @@ pub struct Assignments {
     pub nodes: NodeMap,
     /// The nodes that have a key for the tunnel.
     pub tunnel: Arc<TunnelPeers>,
-    /// The namespace `kube-system`, for the cluster's settings. Older managers do not send it.
+    /// The namespace `kube-system`, for the cluster's settings.
     pub system: Option<Arc<Namespace>>,
     /// The Ingresses that nodes serve.
     pub ingresses: ObjectMap<Ingress>,

@@ -3,8 +3,6 @@
 //! has no pods or ConfigMaps, and of the Secrets only those of Ingresses; only root can read it.
 //!
 //! The first line of the file is a [`snapshot`], and each further line a batch of the [`journal`].
-//! Versions before protocol 9 read only a file without a journal, which is what a daemon leaves
-//! when it stops.
 
 mod journal;
 mod snapshot;

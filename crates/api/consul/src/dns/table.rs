@@ -299,7 +299,6 @@ impl DnsTable {
         service: &str,
         zone: &ConsulZone,
     ) -> Arc<QueryInstances> {
-        // Managers of an earlier version send all instances in the row of the template itself.
         let service_row = self.rows.query(&format!("{}/{service}", template.id));
         self.instances_of_query(service_row.unwrap_or(template), zone)
     }

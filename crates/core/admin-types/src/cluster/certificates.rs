@@ -58,7 +58,7 @@ pub struct RotateOptions {
     /// Finishes it even if nodes still need the previous CA.
     #[serde(default)]
     pub force: bool,
-    /// Rotates the token signing key instead of the CA. Older daemons reject this field.
+    /// Rotates the token signing key instead of the CA.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub token_key: bool,
 }

@@ -40,7 +40,7 @@ pub struct ForcedCluster {
     pub cluster: String,
 }
 
-/// The body of `POST join`. Unset flags are omitted, because older daemons reject them.
+/// The body of `POST join`. Unset flags are omitted.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct JoinParameters {

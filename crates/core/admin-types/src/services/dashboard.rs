@@ -14,7 +14,7 @@ pub struct NewLink {
     pub read_only: bool,
     /// How long the session lasts, in seconds.
     pub lifetime: Option<u32>,
-    /// How long the link is valid, in seconds. Older daemons reject this field.
+    /// How long the link is valid, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub valid: Option<u32>,
     /// A manager's name, or `HOST[:PORT]`.

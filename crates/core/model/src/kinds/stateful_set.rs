@@ -42,7 +42,6 @@ static RESOURCE: Resource = Resource {
     },
     pod_spec: Some("spec.template.spec"),
     quantities: &[&["spec", "volumeClaimTemplates", "*", "spec", "resources", "*", "*"]],
-    // A leader of a former version would replace pods that may still run.
     role_access: RoleAccess::ViewAndEdit,
     printer: Printer {
         columns: &[

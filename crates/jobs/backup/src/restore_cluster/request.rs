@@ -22,8 +22,7 @@ pub struct RestoreRequest {
     pub all_local: bool,
     /// The original lives on: takes no backups, and keeps away from its storage.
     pub rehearsal: bool,
-    /// The open outlets of a rehearsal. An older daemon, which would not keep silent, refuses a
-    /// request with this field.
+    /// The open outlets of a rehearsal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow: Option<Vec<String>>,
     /// Sets the state of the server's present cluster aside.

@@ -67,9 +67,7 @@ impl ReportedProblems {
             (ProblemKind::Network, "NetworkNotReady"),
             (ProblemKind::Tunnel, "TunnelNotReady"),
             (ProblemKind::Firewall, FIREWALL_BLOCKS_PODS),
-            // Managers of 0.6 and older would evict the pods for any other reason. A separate
-            // condition tells the two problems apart.
-            (ProblemKind::SelfTest, FIREWALL_BLOCKS_PODS),
+            (ProblemKind::SelfTest, SELF_TEST_FAILED),
         ];
         let not_ready =
             required.into_iter().filter_map(|(kind, reason)| Some((reason, problem(kind)?)));
@@ -425,9 +423,9 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_self_test_has_a_reason_for_which_older_managers_keep_the_pods() {
+    fn a_failed_self_test_makes_the_node_not_ready() {
         let reported = problem_conditions(&facts(), Some(ProblemKind::SelfTest));
-        let expected = [("Ready", "FirewallBlocksPods"), ("SelfTestFailed", "SelfTestFailed")];
+        let expected = [("Ready", "SelfTestFailed"), ("SelfTestFailed", "SelfTestFailed")];
         assert_eq!(reported, expected.map(|(kind, reason)| (kind.to_owned(), reason.to_owned())));
     }
 

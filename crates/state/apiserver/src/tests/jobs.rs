@@ -1,5 +1,5 @@
-//! Jobs and CronJobs: the generated selector, pods that are counted in one transaction, time zones,
-//! and what managers of a former version cannot run.
+//! Jobs and CronJobs: the generated selector, pods that are counted in one transaction, and time
+//! zones.
 
 use pontoon_model::names::FINALIZER_JOB_TRACKING;
 use pontoon_model::resource::{CRON_JOBS, JOBS, PODS};

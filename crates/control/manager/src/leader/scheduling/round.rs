@@ -256,7 +256,6 @@ impl Scheduling {
     fn is_reported(&self, key: &PodKey, pod: &Pod, reason: &str, no_room: NoRoom) -> bool {
         let known = self.unschedulable.get(key);
         // After a rebuild or a change of leader, only the pod's status has the last reason.
-        // A leader of an earlier release has written the message alone.
         let in_status = || {
             unschedulable_condition(pod)?.message.as_deref().filter(|_| NoRoom::of(pod) == no_room)
         };
