@@ -26,7 +26,6 @@ pub enum BackupFiles {
         repository: Box<Repository>,
         snapshot: String,
         path: String,
-        /// An older node ignores this, and fails on damage.
         #[serde(default)]
         skips_damaged: bool,
     },
