@@ -15,7 +15,6 @@ use pontoon_apiserver::{Objects, SecretsEncryption, SecretsKey};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_files::write_private;
-use pontoon_model::text;
 use pontoon_store::Read;
 use serde::{Deserialize, Serialize};
 
@@ -50,8 +49,8 @@ pub fn load(path: &Path) -> Result<Vec<SecretsKey>, RpcError> {
             "{why}; replace the file by that of another manager, or by a copy that you have kept"
         ))
     };
-    let text = text::decode(&bytes).map_err(|error| damaged(&error))?;
-    let file: KeyFile = serde_json::from_str(text).map_err(|error| damaged(&error))?;
+    let text = pontoon_text::decode(&bytes).map_err(|error| damaged(&error))?;
+    let file: KeyFile = serde_json::from_str(&text).map_err(|error| damaged(&error))?;
     if file.format > FORMAT {
         return Err(refusal(format!(
             "a newer version of Pontoon wrote them (format {}; this one reads {FORMAT}): install that version",
@@ -77,7 +76,7 @@ pub fn open(path: &Path) -> Result<Vec<SecretsKey>, RpcError> {
 /// are damaged, [`load`] reports it.
 fn repair(path: &Path) {
     let is_intact = |bytes: &[u8]| {
-        let file = text::decode(bytes).ok().and_then(|text| serde_json::from_str(text).ok());
+        let file = pontoon_text::decode(bytes).ok().and_then(|text| serde_json::from_str(&text).ok());
         file.is_some_and(|file: KeyFile| {
             file.format > FORMAT || file.keys.iter().all(SecretsKey::is_intact)
         })

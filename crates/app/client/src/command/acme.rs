@@ -155,7 +155,7 @@ fn read_ca_file(path: &Path) -> anyhow::Result<String> {
             path.display()
         );
     }
-    Ok(String::from_utf8_lossy(&content).into_owned())
+    Ok(pontoon_text::decode_lossy(&content).into_owned())
 }
 
 /// Waits until the leader has ended the trial of a configuration.

@@ -91,7 +91,7 @@ fn read_dockerfile(path: &Path, build: &mut LocalBuild) -> anyhow::Result<()> {
 fn read_text(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(2 * DOCKERFILE_BYTES_MAX as u64).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    pontoon_text::decode_commented(&bytes).map_err(io::Error::other)
 }
 
 fn mentions_of(order: &BuildOrder) -> Mentions {

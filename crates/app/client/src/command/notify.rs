@@ -64,8 +64,10 @@ async fn add(client: &DaemonClient, output: OutputFormat, new: NewChannel) -> an
         "can't read both the URL and the token from standard input; pass the token in a file \
          with --token-file"
     );
-    let read = |path: &Path| {
-        std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))
+    let read = |path: &Path| -> anyhow::Result<String> {
+        let action = || format!("read {}", path.display());
+        let content = std::fs::read(path).with_context(action)?;
+        Ok(pontoon_text::decode(&content).with_context(action)?.into_owned())
     };
     let values = [
         ("type", Some(new.kind.clone())),

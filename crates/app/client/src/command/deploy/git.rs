@@ -1,6 +1,7 @@
 //! `pontoon deploy --git`: has a stack follow a branch.
 
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
@@ -228,12 +229,17 @@ fn owned_by(stack: &Stack) -> Value {
 
 /// What the options add to the repository's Secret.
 fn credentials(options: &GitOptions) -> anyhow::Result<SecretData> {
-    let read = |path: &PathBuf| {
-        let text = match path == Path::new("-") {
-            true => std::io::read_to_string(std::io::stdin()),
-            false => std::fs::read_to_string(path),
+    let read = |path: &PathBuf| -> anyhow::Result<String> {
+        let action = || format!("read {}", path.display());
+        let mut content = Vec::new();
+        match path == Path::new("-") {
+            true => std::io::stdin().read_to_end(&mut content).with_context(action)?,
+            false => {
+                let file = std::fs::File::open(path);
+                file.and_then(|mut file| file.read_to_end(&mut content)).with_context(action)?
+            }
         };
-        text.with_context(|| format!("read {}", path.display()))
+        Ok(pontoon_text::decode(&content).with_context(action)?.into_owned())
     };
     let generated = options.webhook.then(|| new_request() + &new_request());
     let values = [
