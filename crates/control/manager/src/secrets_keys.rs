@@ -76,7 +76,8 @@ pub fn open(path: &Path) -> Result<Vec<SecretsKey>, RpcError> {
 /// are damaged, [`load`] reports it.
 fn repair(path: &Path) {
     let is_intact = |bytes: &[u8]| {
-        let file = pontoon_text::decode(bytes).ok().and_then(|text| serde_json::from_str(&text).ok());
+        let file =
+            pontoon_text::decode(bytes).ok().and_then(|text| serde_json::from_str(&text).ok());
         file.is_some_and(|file: KeyFile| {
             file.format > FORMAT || file.keys.iter().all(SecretsKey::is_intact)
         })

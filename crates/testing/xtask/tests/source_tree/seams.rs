@@ -13,7 +13,12 @@ struct Seam {
 
 const ADD_A_JOB: &str = "add a job to the daemon's list, or implement Dialect::leader_tasks";
 
-const SEAMS: [Seam; 10] = [
+const SEAMS: [Seam; 11] = [
+    Seam {
+        marks: &[r"'\u{feff}'", "from_utf16", "decode_utf16"],
+        homes: &["common/text"],
+        advice: "use pontoon-text",
+    },
     Seam {
         marks: &["tls.connect("],
         homes: &["state/cluster"],
