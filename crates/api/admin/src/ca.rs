@@ -17,7 +17,7 @@ use pontoon_cluster::rotation::{
     forced_finish_warning,
 };
 use pontoon_cluster::rpc::{RpcError, read_json};
-use pontoon_page::sessions::end_sessions;
+use pontoon_dashboard::sessions::end_sessions;
 use pontoon_store::Read;
 use pontoon_tokens::{KeyDescription, TokenKeys};
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use pontoon_admin_types::cluster::certificates::{
 };
 use pontoon_cluster::admins::{AdminCertificate, AdminCertificates, Revocation, SERIAL_DIGITS};
 use pontoon_cluster::rpc::{RpcError, read_json};
-use pontoon_page::sessions::end_sessions;
+use pontoon_dashboard::sessions::end_sessions;
 use pontoon_rbac::Identity;
 use pontoon_store::Read;
 

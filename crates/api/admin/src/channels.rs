@@ -13,6 +13,7 @@ use pontoon_admin_types::services::alerts::{
 };
 use pontoon_apiserver::{DeleteOptions, ListOptions};
 use pontoon_cluster::rpc::{RpcError, read_json};
+use pontoon_dashboard::sessions::dashboard_url;
 use pontoon_http::{Body, UrlQuery};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::{NAMESPACES, PODS, SECRETS};
@@ -20,7 +21,6 @@ use pontoon_model::status::Status;
 use pontoon_model::validate::name::dns_label;
 use pontoon_notify::channel::{CHANNELS_MAX, Channel, ChannelData, SECRET_PREFIX, StoredChannel};
 use pontoon_notify::records::Records;
-use pontoon_page::sessions::page_url;
 use pontoon_store::Read;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -187,8 +187,8 @@ impl OneChannel<'_> {
     async fn test(&self, channel: &Channel, consequence: &str) -> Result<(), RpcError> {
         let _turn = self.caller.take_turn("test messages", TESTS_PER_USER)?;
         let (manager, _permit) = (self.caller.manager, TESTS.acquire().await);
-        let page = page_url(&manager.store, self.node).await;
-        let sent = pontoon_notify::send_test(&manager.view, channel, page).await;
+        let dashboard = dashboard_url(&manager.store, self.node).await;
+        let sent = pontoon_notify::send_test(&manager.view, channel, dashboard).await;
         sent.map_err(|why| {
             RpcError::conflict(format!("the test message failed{consequence}: {why}"))
         })

@@ -1,4 +1,5 @@
-//! The history of problems and changes, on managers. A user gets what they could see on the page.
+//! The history of problems and changes, on managers. A user gets what they could see on the
+//! dashboard.
 
 pub(crate) mod response;
 

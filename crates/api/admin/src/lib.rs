@@ -3,7 +3,7 @@
 //!
 //! [`handle`] answers a request. It reaches the daemon through the trait [`Daemon`], which also
 //! returns the parts of the running [`Member`]. [`share`] offers some of the requests to the users of
-//! the Kubernetes API and of the page, by their roles.
+//! the Kubernetes API and of the dashboard, by their roles.
 
 mod backups;
 mod ca;

@@ -1,5 +1,5 @@
 //! Walks every cause of the diagnosis through the index to each reader: `pontoon status`, `pontoon
-//! problems`, the page, the metrics and a message.
+//! problems`, the dashboard, the metrics and a message.
 
 mod causes;
 
@@ -16,6 +16,8 @@ use jiff::Timestamp;
 use pontoon_admin_types::cluster::status::Status;
 use pontoon_admin_types::services::history::ListedProblem;
 use pontoon_cache::{ClusterSettings, Key};
+use pontoon_dashboard::live::{CopyOfVolume, Live, Managers};
+use pontoon_dashboard::{Action, DashboardUser, Endpoint};
 use pontoon_diagnosis::cause::{ConditionKind, Reach};
 use pontoon_diagnosis::node::{Conditions, of_condition};
 use pontoon_diagnosis::words::clause;
@@ -28,8 +30,6 @@ use pontoon_model::resource::NODES;
 use pontoon_notify::incident::{Incident, Incidents};
 use pontoon_notify::message::{Entry, Message};
 use pontoon_notify::outbox::Audience;
-use pontoon_page::live::{CopyOfVolume, Live, Managers};
-use pontoon_page::{Action, Endpoint, PageUser};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -104,8 +104,8 @@ async fn assert_shown(manager: Arc<Manager>, cause: &Cause) {
     let line = shown.warning.or(shown.problem).unwrap_or_default();
     assert!(line.ends_with(&clause(&sentence)), "`status` lacks {cause:?}: {line}");
 
-    let rows = rows_of_page(Live::new(Arc::clone(&index), manager, stop.clone())).await;
-    assert_eq!(rows[0]["cause"], sentence, "the page lacks {cause:?}");
+    let rows = rows_of_dashboard(Live::new(Arc::clone(&index), manager, stop.clone())).await;
+    assert_eq!(rows[0]["cause"], sentence, "the dashboard lacks {cause:?}");
 
     // A message is made from the stored incident.
     let problem = Observer::new(&index, Need::Counters).problems().unwrap().present.remove(0);
@@ -125,10 +125,10 @@ async fn assert_shown(manager: Arc<Manager>, cause: &Cause) {
     stop.cancel();
 }
 
-async fn rows_of_page(live: Live) -> Value {
+async fn rows_of_dashboard(live: Live) -> Value {
     let query = json!({"queries": {"q": {"list": "problems"}}}).to_string();
     let request = Request::post("/ui/live").body(Bytes::from(query)).unwrap();
-    let user = PageUser { name: "admin".into(), permissions: Arc::new(|_: &Action<'_>| true) };
+    let user = DashboardUser { name: "admin".into(), permissions: Arc::new(|_: &Action<'_>| true) };
 
     let mut lines = Arc::new(live).handle(user, request).await.unwrap().into_body();
     let line = lines.frame().await.unwrap().unwrap().into_data().unwrap();
@@ -157,7 +157,7 @@ impl pontoon_index::Source for Manager {
     }
 }
 
-impl pontoon_page::live::Source for Manager {
+impl pontoon_dashboard::live::Source for Manager {
     fn managers(&self) -> Managers {
         Managers::default()
     }

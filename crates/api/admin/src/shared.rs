@@ -1,5 +1,5 @@
-//! The requests that the users of the Kubernetes API and of the page may send, too. Each names the
-//! permission that it needs, and root on the socket has all of them.
+//! The requests that the users of the Kubernetes API and of the dashboard may send, too. Each names
+//! the permission that it needs, and root on the socket has all of them.
 
 use std::sync::Arc;
 

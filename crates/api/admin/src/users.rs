@@ -17,10 +17,10 @@ use pontoon_cluster::admins::{
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::{self, RpcError, read_json};
 use pontoon_cluster::users::check_user;
+use pontoon_dashboard::sessions::end_sessions;
 use pontoon_http::Body;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, Resource};
-use pontoon_page::sessions::end_sessions;
 use pontoon_store::Read;
 use serde_json::{Value, json};
 

@@ -33,8 +33,8 @@ pub use request::{AuditedBody, RequestAudit};
 const SOCKET: &str = "socket";
 /// The name of Docker's API, which has its own socket.
 const DOCKER: &str = "docker";
-/// The name of the page's port, whichever API a request is for.
-pub const PAGE: &str = "page";
+/// The name of the dashboard's port, whichever API a request is for.
+pub const DASHBOARD: &str = "page";
 /// The log target of the lines in the daemon's log, for filters in `PONTOON_LOG`.
 const TARGET: &str = "audit";
 /// Longer object names are truncated in the daemon's log.

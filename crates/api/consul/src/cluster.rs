@@ -96,7 +96,7 @@ pub enum MemberState {
 pub struct AuditedWrite {
     /// The accessor ID of the token; `None` if ACLs are disabled or the token was not found.
     pub accessor: Option<Uuid>,
-    /// The user of the cluster, if the request came through the page's port.
+    /// The user of the cluster, if the request came through the dashboard's port.
     pub user: Option<String>,
     /// The client's address, if known.
     pub address: Option<IpAddr>,

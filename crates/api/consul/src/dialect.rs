@@ -68,7 +68,7 @@ pub struct ConsulDialect {
     http: RetryingListener,
     dns: Arc<ConsulDns>,
     /// The files of `/ui`.
-    page: WebInterface,
+    dashboard: WebInterface,
     leaving: Leaving,
     /// A manager's server while it runs; always `None` on a worker.
     server: watch::Sender<Option<ManagerServer>>,
@@ -232,12 +232,12 @@ impl ConsulDialect {
         options: &ConsulOptions,
         definitions_record: PathBuf,
         cached: &CachedDnsRecords,
-        page: WebInterface,
+        dashboard: WebInterface,
     ) -> Arc<Self> {
         Arc::new(Self {
             http: RetryingListener::new("Consul's API", PORT_ADVICE, options.api),
             dns: Arc::new(ConsulDns::new(options.dns, cached)),
-            page,
+            dashboard,
             leaving: Leaving::default(),
             server: watch::Sender::new(None),
             definitions_dir: options.definitions.clone(),
@@ -280,7 +280,7 @@ impl ConsulDialect {
             tracing::warn!("{warning}");
         }
         let is_exposed = self.http.listen.is_some_and(|address| !address.ip().is_loopback());
-        let (close, page) = (CancellationToken::new(), self.page);
+        let (close, dashboard) = (CancellationToken::new(), self.dashboard);
         let closing = async {
             stop.cancelled().await;
             self.leaving.linger().await;
@@ -288,7 +288,7 @@ impl ConsulDialect {
         };
         let serving =
             listen::serve_plain(listener, TOO_MANY_CONNECTIONS, close.clone(), move |stream| {
-                serve_connection(api.clone(), stream, is_exposed, page)
+                serve_connection(api.clone(), stream, is_exposed, dashboard)
             });
         tokio::join!(serving, closing);
     }
@@ -300,14 +300,16 @@ async fn serve_connection(
     api: ApiBackend,
     stream: TcpStream,
     is_exposed: bool,
-    page: WebInterface,
+    dashboard: WebInterface,
 ) {
     let unrestricted =
         || Caller::unrestricted().at(stream.peer_addr().ok().map(|client| client.ip()));
     let caller = if is_exposed { Ok(unrestricted()) } else { Caller::local(&stream) };
     match (caller, api) {
-        (Ok(caller), ApiBackend::Server(server)) => server.serve_with(stream, caller, page).await,
-        (Ok(caller), ApiBackend::Relay(relay)) => relay.serve_with(stream, caller, page).await,
+        (Ok(caller), ApiBackend::Server(server)) => {
+            server.serve_with(stream, caller, dashboard).await
+        }
+        (Ok(caller), ApiBackend::Relay(relay)) => relay.serve_with(stream, caller, dashboard).await,
         (Err(error), _) => {
             tracing::debug!(%error, "a connection of a Consul client ended before it was served")
         }

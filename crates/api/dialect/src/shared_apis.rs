@@ -1,4 +1,4 @@
-//! The APIs that are served on more than one port: on their own, and on the page's.
+//! The APIs that are served on more than one port: on their own, and on the dashboard's.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -50,7 +50,7 @@ pub struct ClientAddress(pub IpAddr);
 #[derive(Clone, Debug)]
 pub struct ConnectionCancellation(pub CancellationToken);
 
-/// Consul's API on a manager, for the page.
+/// Consul's API on a manager, for the dashboard.
 pub trait CatalogApi: Send + Sync {
     /// Handles and audits a request of a user, who is not an operator.
     fn handle_for_user(

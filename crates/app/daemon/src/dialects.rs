@@ -1,5 +1,5 @@
-//! The list of the dialects: Kubernetes, etcd, Consul, Docker and the page. Other modules use only
-//! the trait, except those of Docker's API, which is also served without a cluster.
+//! The list of the dialects: Kubernetes, etcd, Consul, Docker and the dashboard. Other modules use
+//! only the trait, except those of Docker's API, which is also served without a cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::listen::ListenError;
 use pontoon_cluster::membership::Membership;
 use pontoon_config::DaemonConfig;
+use pontoon_dashboard::DashboardDialect;
+use pontoon_dashboard::files::{self, DashboardMode};
 use pontoon_dialect::{Dialect, Dialects};
 use pontoon_discovery::dns::CachedDnsRecords;
 use pontoon_manager::report::OwnAnnotation;
-use pontoon_page::PageDialect;
-use pontoon_page::files::{self, PageMode};
 use pontoon_store::DeleteRange;
 use serde_json::value::RawValue;
 
 use crate::prometheus::Prometheus;
 
-/// Creates the dialects, and opens the ports of Kubernetes' and etcd's API. Consul and the page
-/// open theirs later, and retry while another program uses them. DNS starts with the `cached`
-/// records of the last run and their later `changes`.
+/// Creates the dialects, and opens the ports of Kubernetes' and etcd's API. Consul and the
+/// dashboard open theirs later, and retry while another program uses them. DNS starts with the
+/// `cached` records of the last run and their later `changes`.
 ///
 /// # Errors
 /// When a port is taken or may not be opened.
@@ -38,14 +38,14 @@ pub(crate) async fn open(
     changes: &[Arc<RawValue>],
 ) -> Result<Dialects, ListenError> {
     let consul =
-        ConsulDialect::new(&config.consul, config.definitions_file(), &cached, catalog_page);
+        ConsulDialect::new(&config.consul, config.definitions_file(), &cached, catalog_dashboard);
     let mut all: Vec<Arc<dyn Dialect>> = vec![consul.clone()];
     all.push(Arc::new(Prometheus));
     all.push(EtcdDialect::open(config.etcd, membership).await?);
     if membership.role == NodeRole::Manager {
         all.push(KubeDialect::open(membership.listen_ip(config.listen_ip()), membership).await?);
         all.push(Arc::<DockerDialect>::default());
-        all.push(PageDialect::new(config, membership, consul));
+        all.push(DashboardDialect::new(config, membership, consul));
     }
 
     let all: Dialects = all.into();
@@ -55,9 +55,9 @@ pub(crate) async fn open(
     Ok(all)
 }
 
-/// The page on Consul's port, where it shows only the catalog.
-fn catalog_page(request: &Request<Incoming>) -> Option<Response<Bytes>> {
-    files::serve(PageMode::Catalog, request.method(), request.uri().path(), request.headers())
+/// The dashboard on Consul's port, where it shows only the catalog.
+fn catalog_dashboard(request: &Request<Incoming>) -> Option<Response<Bytes>> {
+    files::serve(DashboardMode::Catalog, request.method(), request.uri().path(), request.headers())
 }
 
 /// The annotations that each node may set on its own Node object for the dialects.
@@ -84,7 +84,7 @@ pub(crate) fn is_admin_path(path: &str) -> bool {
         ConsulDialect::admin_paths(),
         EtcdDialect::admin_paths(),
         KubeDialect::admin_paths(),
-        PageDialect::admin_paths(),
+        DashboardDialect::admin_paths(),
     ]
     .iter()
     .any(|paths| paths.contains(&path))

@@ -7,6 +7,7 @@ mod cert;
 mod compose;
 mod consul;
 mod daemon;
+mod dashboard;
 mod etcd;
 mod firewall;
 mod forwarding;
@@ -16,7 +17,6 @@ mod ingress;
 mod install;
 mod local;
 mod machine;
-mod page;
 mod policy;
 #[cfg(test)]
 mod reference;

@@ -1,5 +1,5 @@
-//! What is wrong with an object, and why. The page and the command line show these findings, and
-//! have no rules of their own.
+//! What is wrong with an object, and why. The dashboard and the command line show these findings,
+//! and have no rules of their own.
 //!
 //! Each kind of object has a module whose functions return [`Finding`]s. A finding has a typed
 //! [`Cause`], so callers match on variants and never on sentences. The crate is pure: objects,

@@ -8,7 +8,7 @@ use pontoon_model::object::Meta;
 use pontoon_model::text::cut_at;
 use pontoon_units::format_size;
 
-/// The most characters of a text that the page shows.
+/// The most characters of a text that the dashboard shows.
 pub(crate) const TEXT_MAX: usize = 1_000;
 /// The most characters of a message that a cause keeps.
 const QUOTE_MAX: usize = 4 * TEXT_MAX;
@@ -17,7 +17,7 @@ const NAMES_MAX: usize = 5;
 
 pub type Labels = BTreeMap<String, String>;
 
-/// A text, shortened to fit the page.
+/// A text, shortened to fit the dashboard.
 pub fn cut(text: &str) -> String {
     cut_at(text, TEXT_MAX)
 }

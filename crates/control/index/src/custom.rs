@@ -31,7 +31,7 @@ pub struct ServedKind {
     /// With its group, as in `Certificate.cert-manager.io`. No built-in kind has a dot.
     pub name: String,
     pub definition: Arc<Definition>,
-    /// The position of the version that the page uses.
+    /// The position of the version that the dashboard uses.
     version: usize,
     columns: OnceLock<Vec<(usize, Column)>>,
 }

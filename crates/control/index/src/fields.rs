@@ -1,5 +1,5 @@
-//! What the rows of each list have besides the common fields. The page's `types.js` describes them;
-//! those that are skipped are for the index.
+//! What the rows of each list have besides the common fields. The dashboard's `types.js` describes
+//! them; those that are skipped are for the index.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
 //! A manager's one index of what exists and what is wrong with it. `pontoon status`, `pontoon
-//! problems`, the page, the metrics and notifications read it. The README says how it stays current.
+//! problems`, the dashboard, the metrics and notifications read it. The README says how it stays
+//! current.
 
 pub mod backups;
 pub mod custom;

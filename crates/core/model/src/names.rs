@@ -194,8 +194,8 @@ pub const INGRESS_CLASS: &str = "pontoon";
 /// On that IngressClass: the Ingresses written for Traefik that existed before the cluster could
 /// serve them, as `UID=GENERATION` with commas, or `*` if there were too many.
 pub const ANNOTATION_UNSERVED_INGRESSES: &str = "pontoon.io/unserved-ingresses";
-/// The Ingress in `kube-system` that publishes the page, and its Service.
-pub const PAGE_INGRESS: &str = "pontoon-ui";
+/// The Ingress in `kube-system` that publishes the dashboard, and its Service.
+pub const DASHBOARD_INGRESS: &str = "pontoon-ui";
 pub const INGRESS_CONTROLLER: &str = "pontoon.io/ingress";
 /// On a node: whether it serves Ingresses, and gets their Secrets. Once any has `true`, no other
 /// does.

@@ -214,9 +214,9 @@ pub const OIDC_GROUPS_PREFIX: Setting =
 pub const OIDC_REQUIRED_CLAIMS: Setting =
     text("oidc-required-claims", "CLAIM=VALUE that each token must have", Unit::Pairs, "");
 
-/// The scopes that the page asks for, besides `openid`.
+/// The scopes that the dashboard asks for, besides `openid`.
 pub const OIDC_SCOPES: Setting =
-    text("oidc-scopes", "scopes that the page asks for", Unit::Text, "email,profile");
+    text("oidc-scopes", "scopes that the dashboard asks for", Unit::Text, "email,profile");
 
 /// Whether managers serve a registry on the port of the Kubernetes API.
 pub const REGISTRY: Setting = flag("registry", "let clients push images to the managers", "false");

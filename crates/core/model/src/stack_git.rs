@@ -14,7 +14,7 @@ pub const KEY_SSH_KEY: &str = "ssh-privatekey";
 pub const KEY_KNOWN_HOSTS: &str = "known_hosts";
 pub const KEY_WEBHOOK: &str = "webhook";
 
-/// The path prefix of webhooks, which come without a user, and to the page's port, too.
+/// The path prefix of webhooks, which come without a user, and to the dashboard's port, too.
 pub const WEBHOOKS_PATH: &str = "/hooks/";
 
 #[must_use]

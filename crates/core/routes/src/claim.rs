@@ -9,8 +9,8 @@ use pontoon_model::names::{ANNOTATION_ADDED_HOSTS, ANNOTATION_SHARE_HOSTS};
 /// What comes before the age of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// The cluster's page. Another route on its host could act as the page's users.
-    Page,
+    /// The cluster's dashboard. Another route on its host could act as the dashboard's users.
+    Dashboard,
     Usual,
     /// A redirect to or from `www`, which gives way to real routes.
     Alias,
@@ -37,7 +37,7 @@ impl Claim {
     #[must_use]
     pub fn admits(&self, namespace: &str, invited_by: Option<&str>) -> bool {
         let is_of_gateway = |own: &str| own == namespace || Some(own) == invited_by;
-        self.rank != Rank::Page
+        self.rank != Rank::Dashboard
             && (is_of_gateway(&self.namespace)
                 || self.gateway_namespace.as_deref().is_some_and(is_of_gateway)
                 || self.shares.split(',').any(|other| ["*", namespace].contains(&other.trim())))
@@ -47,8 +47,8 @@ impl Claim {
     #[must_use]
     pub fn refusal(&self, host: &str) -> String {
         match self.rank {
-            Rank::Page => format!(
-                "the host {host} belongs to the cluster's page, which shares it with nobody"
+            Rank::Dashboard => format!(
+                "the host {host} belongs to the cluster's dashboard, which shares it with nobody"
             ),
             Rank::Usual | Rank::Alias => format!(
                 "the host {host} belongs to the namespace {}, whose oldest {} can share it by the \

@@ -169,12 +169,12 @@ impl Line {
             return;
         }
 
-        let page = host.page_url().await;
+        let dashboard = host.dashboard_url().await;
         let entries = batch
             .iter()
-            .map(|incident| Entry::of(incident, all, audience, page.as_deref()))
+            .map(|incident| Entry::of(incident, all, audience, dashboard.as_deref()))
             .collect();
-        let message = Message::of(entries, &self.outbox.uid, page.as_deref());
+        let message = Message::of(entries, &self.outbox.uid, dashboard.as_deref());
         if !self.retry.allows(&message.id) {
             return;
         }

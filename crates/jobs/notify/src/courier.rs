@@ -135,10 +135,10 @@ impl Courier {
     }
 
     async fn announce(&self, stack: &Stack) -> Message {
-        let page = self.manager.page_url().await;
+        let dashboard = self.manager.dashboard_url().await;
         let key = Key::new(STACKS, stack.metadata.namespace.as_deref(), text(&stack.metadata.name));
         let deployment = Deployment::of(&self.manager.view.read(), &key, stack.status.current);
-        Message::live(stack, deployment.unwrap_or_default(), &self.uid, page.as_deref())
+        Message::live(stack, deployment.unwrap_or_default(), &self.uid, dashboard.as_deref())
     }
 
     /// Sends heartbeats while the managers have a quorum. Only a change of the result is stored.
@@ -178,9 +178,10 @@ impl Courier {
     }
 
     async fn compose(&self, batch: &[Arc<Incident>], all: &Incidents) -> Message {
-        let page = self.manager.page_url().await;
-        let entry =
-            |incident: &Arc<Incident>| Entry::of(incident, all, self.audience(), page.as_deref());
+        let dashboard = self.manager.dashboard_url().await;
+        let entry = |incident: &Arc<Incident>| {
+            Entry::of(incident, all, self.audience(), dashboard.as_deref())
+        };
         let mut entries = Vec::from_iter(batch.iter().map(entry));
 
         let open =
@@ -190,7 +191,7 @@ impl Courier {
         for entry in with_pods {
             entry.log = self.last_lines(&entry.incident.problem).await.unwrap_or_default();
         }
-        Message::of(entries, &self.uid, page.as_deref())
+        Message::of(entries, &self.uid, dashboard.as_deref())
     }
 
     async fn last_lines(&self, problem: &Problem) -> Option<Vec<String>> {

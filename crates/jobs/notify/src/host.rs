@@ -18,12 +18,12 @@ pub struct NotifyHost {
     pub view: Arc<View>,
     pub index: Arc<SharedIndex>,
     pub dialer: NodeDialer,
-    /// Finds the address of the page, with a slash at its end.
-    pub find_page: fn(&NotifyHost) -> BoxFuture<'_, Option<String>>,
+    /// Finds the address of the dashboard, with a slash at its end.
+    pub find_dashboard: fn(&NotifyHost) -> BoxFuture<'_, Option<String>>,
 }
 
 impl NotifyHost {
-    pub(crate) async fn page_url(&self) -> Option<String> {
-        (self.find_page)(self).await
+    pub(crate) async fn dashboard_url(&self) -> Option<String> {
+        (self.find_dashboard)(self).await
     }
 }

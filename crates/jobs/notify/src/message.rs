@@ -66,7 +66,7 @@ impl Entry {
         incident: &Incident,
         all: &Incidents,
         audience: Audience<'_>,
-        page: Option<&str>,
+        dashboard: Option<&str>,
     ) -> Self {
         let later = all.range(incident.id..).map(|(_, other)| other);
         let children = later.filter(|it| it.ancestors(all).any(|parent| parent.id == incident.id));
@@ -88,7 +88,7 @@ impl Entry {
 
         let subject = &problem.subject;
         let open = [&subject.kind, &subject.namespace, &subject.name].map(encode).join("/");
-        let link = page.map(|page| format!("{page}?open={open}"));
+        let link = dashboard.map(|dashboard| format!("{dashboard}?open={open}"));
         Self { incident, affected, log: Vec::new(), link }
     }
 
@@ -148,7 +148,7 @@ impl Entry {
 
 impl Message {
     /// `entries` are all open or all ended, and not empty. `channel` is a uid.
-    pub fn of(entries: Vec<Entry>, channel: &str, page: Option<&str>) -> Self {
+    pub fn of(entries: Vec<Entry>, channel: &str, dashboard: Option<&str>) -> Self {
         let is_firing = entries.iter().any(|entry| entry.incident.is_open());
         let (title, text, link) = match &entries[..] {
             [only] => (only.headline(), only.details(), only.link.clone()),
@@ -162,7 +162,7 @@ impl Message {
                 let others = subjects.get(DESCRIBED_MAX..).filter(|others| !others.is_empty());
                 parts.extend(others.map(|others| one_line(&format!("Also: {}.", names(others)))));
                 let title = format!("{} problems: {}", all.len(), names(&subjects));
-                (one_line(&title), parts.join("\n\n"), page.map(str::to_owned))
+                (one_line(&title), parts.join("\n\n"), dashboard.map(str::to_owned))
             }
         };
 
@@ -193,7 +193,7 @@ impl Message {
         stack: &Stack,
         deployment: Deployment,
         channel: &str,
-        page: Option<&str>,
+        dashboard: Option<&str>,
     ) -> Self {
         let Deployment { stack: name, number, .. } = &deployment;
         let mut lines = vec![one_line(&format!("{deployment}."))];
@@ -206,13 +206,13 @@ impl Message {
             severity: Severity::Warning,
             title: format!("stack {name}: deployment {number} is live"),
             text: lines.join("\n"),
-            link: page.map(|page| format!("{page}?open=Stack/{namespace}/{name}")),
+            link: dashboard.map(|dashboard| format!("{dashboard}?open=Stack/{namespace}/{name}")),
             problems: Vec::new(),
             deployment: Some(deployment),
         }
     }
 
-    pub(crate) fn test(namespace: Option<&str>, page: Option<String>, now: Timestamp) -> Self {
+    pub(crate) fn test(namespace: Option<&str>, dashboard: Option<String>, now: Timestamp) -> Self {
         let scope = namespace.map_or("the cluster".to_owned(), |it| format!("the namespace {it}"));
         Self {
             id: format!("test-{}", now.as_nanosecond()),
@@ -223,7 +223,7 @@ impl Message {
                 "You'll get an alert here when something in {scope} breaks, and another when it's \
                  resolved."
             ),
-            link: page,
+            link: dashboard,
             problems: Vec::new(),
             deployment: None,
         }
@@ -257,7 +257,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::tracker::tests::{at, problem};
 
-    pub(crate) const PAGE: &str = "https://ui.test/ui/";
+    pub(crate) const DASHBOARD: &str = "https://ui.test/ui/";
 
     pub(crate) fn incident(id: u64, name: &str, cause: &str) -> Incident {
         let (verdict, cause) = ("Crashing".to_owned(), cause.to_owned());
@@ -268,9 +268,10 @@ pub(crate) mod tests {
     /// The message about the first `count` incidents.
     pub(crate) fn message(all: &[Incident], count: usize, namespace: Option<&str>) -> Message {
         let map = Incidents::from_iter(all.iter().map(|it| (it.id, Arc::new(it.clone()))));
-        let entry =
-            |it| Entry::of(it, &map, Audience { namespace, ..Audience::default() }, Some(PAGE));
-        Message::of(all[..count].iter().map(entry).collect(), "uid", Some(PAGE))
+        let entry = |it| {
+            Entry::of(it, &map, Audience { namespace, ..Audience::default() }, Some(DASHBOARD))
+        };
+        Message::of(all[..count].iter().map(entry).collect(), "uid", Some(DASHBOARD))
     }
 
     #[test]

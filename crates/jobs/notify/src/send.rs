@@ -43,16 +43,20 @@ impl From<String> for SendError {
     }
 }
 
-/// Sends a test message, or a heartbeat. `page` is the address of the page.
+/// Sends a test message, or a heartbeat. `dashboard` is the address of the dashboard.
 ///
 /// # Errors
 /// Why it has not arrived.
-pub async fn send_test(view: &View, channel: &Channel, page: Option<String>) -> Result<(), String> {
+pub async fn send_test(
+    view: &View,
+    channel: &Channel,
+    dashboard: Option<String>,
+) -> Result<(), String> {
     if channel.outlet().is_closed(view.read().setting_annotations()) {
         return Err(channel.outlet().refusal());
     }
 
-    let message = Message::test(channel.namespace.as_deref(), page, Timestamp::now());
+    let message = Message::test(channel.namespace.as_deref(), dashboard, Timestamp::now());
     let refused = send(view, channel, &message).await.map_err(|error| error.message)?;
     channel
         .describe_refusals(&refused)

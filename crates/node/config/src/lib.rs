@@ -2,9 +2,9 @@
 
 mod audit;
 mod consul;
+mod dashboard;
 mod lock;
 pub mod node_meta;
-mod page;
 pub mod registries;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -19,8 +19,8 @@ pub use pontoon_store::{OLDEST_PROTOCOL, PROTOCOL};
 
 pub use audit::{AuditLevel, AuditOptions, DEFAULT_AUDIT_LOG_MAXBACKUP, DEFAULT_AUDIT_LOG_MAXSIZE};
 pub use consul::{CONSUL_DNS_PORT, CONSUL_PORT, ConsulOptions};
+pub use dashboard::{DASHBOARD_PORT, DashboardOptions};
 pub use lock::{lock, lock_in};
-pub use page::{PAGE_PORT, PageOptions};
 
 /// Default port of the etcd API.
 pub const ETCD_PORT: u16 = 2379;
@@ -136,7 +136,7 @@ pub struct DaemonConfig {
     /// Listen address of the etcd API on a manager; `None` disables it.
     pub etcd: Option<EtcdListen>,
     pub consul: ConsulOptions,
-    pub page: PageOptions,
+    pub dashboard: DashboardOptions,
     pub audit: AuditOptions,
     pub eviction: EvictionOptions,
     pub build: BuildOptions,
@@ -364,7 +364,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         etcd: None,
         eviction: EvictionOptions::default(),
         consul: ConsulOptions::default(),
-        page: PageOptions::default(),
+        dashboard: DashboardOptions::default(),
         audit: AuditOptions {
             level: AuditLevel::None,
             counts_keys: true,

@@ -1,4 +1,4 @@
-//! The rules for the names of users and groups, in certificates and in sessions of the page.
+//! The rules for the names of users and groups, in certificates and in sessions of the dashboard.
 
 use crate::rpc::RpcError;
 

@@ -17,7 +17,7 @@ use pontoon_model::waiting_reason::WaitingReason;
 use strum::EnumCount;
 
 pub(super) fn all() -> impl Iterator<Item = Cause> {
-    // These are details of the page, and never a problem by themselves.
+    // These are details of the dashboard, and never a problem by themselves.
     let mut all = vec![
         Cause::Fit(Misfit::Cordoned),
         Cause::Custom(CustomCause::NoStatus),

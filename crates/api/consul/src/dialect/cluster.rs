@@ -104,7 +104,7 @@ impl ClusterBackend for ConsulCluster {
     fn audit(&self, write: &AuditedWrite) {
         let user = write.accessor.map_or_else(|| "anonymous".to_owned(), |id| id.to_string());
         let (api, user) =
-            write.user.clone().map_or(("consul", user), |user| (pontoon_audit::PAGE, user));
+            write.user.clone().map_or(("consul", user), |user| (pontoon_audit::DASHBOARD, user));
         let address = write.address;
         let client = AuditedClient { api, user, groups: Vec::new(), certificate: None, address };
         if let Some(route) = write.key_route.filter(|_| write.status == Some(200)) {

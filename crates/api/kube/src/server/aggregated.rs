@@ -129,7 +129,7 @@ fn passed_on(
     let Parts { method, uri, mut headers, extensions, .. } = parts;
     // First, or the client could have the headers with its user removed by naming them.
     upgrade::remove_hop_by_hop(&mut headers);
-    // The page's session.
+    // The dashboard's session.
     headers.remove(COOKIE);
     set_user(&mut headers, identity)?;
     let host = uri.authority().and_then(|host| HeaderValue::try_from(host.as_str()).ok());
@@ -163,7 +163,7 @@ fn for_client(
     }
     let headers = &mut parts.headers;
     upgrade::remove_hop_by_hop(headers);
-    // In a browser, the server gets no rights at the origin of the API or of the page.
+    // In a browser, the server gets no rights at the origin of the API or of the dashboard.
     let cors = headers.keys().filter(|name| name.as_str().starts_with("access-control-"));
     for name in Vec::from_iter(cors.cloned().chain([SET_COOKIE])) {
         headers.remove(name);

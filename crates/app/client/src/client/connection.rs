@@ -61,7 +61,7 @@ impl Connection {
         };
         let authority = route.url()?.authority().context("`server` has no host")?.to_string();
         let credentials = route.credentials(&context)?;
-        let is_end_to_end = is_manager && !matches!(route, Route::Page(_));
+        let is_end_to_end = is_manager && !matches!(route, Route::Dashboard(_));
         let anonymous = Self {
             context,
             route,
@@ -84,7 +84,7 @@ impl Connection {
 
         let connection = Self { credentials, ..anonymous };
         // The dashboard's port only tells its version to a user who is signed in.
-        if matches!(connection.route, Route::Page(_)) && !connection.credentials.is_empty() {
+        if matches!(connection.route, Route::Dashboard(_)) && !connection.credentials.is_empty() {
             let response = connection.send(Request::get(VERSION_PATH).body(full(""))?).await?;
             floor::check(&floor::read_answer(response).await)?;
         }
@@ -92,7 +92,8 @@ impl Connection {
     }
 
     async fn identify(&self) -> anyhow::Result<Value> {
-        let path = if matches!(self.route, Route::Page(_)) { LOGIN_PATH } else { VERSION_PATH };
+        let path =
+            if matches!(self.route, Route::Dashboard(_)) { LOGIN_PATH } else { VERSION_PATH };
         let response = self.send(Request::get(path).body(full(""))?).await?;
         let status = response.status();
         ensure!(!status.is_server_error(), "the server returned {status}");
@@ -129,7 +130,8 @@ impl Connection {
         headers.extend(self.credentials.clone());
 
         // Only the API's port nests connections, and only for clients with a certificate.
-        let may_nest = self.context.certificate.is_some() && !matches!(self.route, Route::Page(_));
+        let may_nest =
+            self.context.certificate.is_some() && !matches!(self.route, Route::Dashboard(_));
         if let Some(mut sender) = self.sender.clone().filter(|_| may_nest) {
             let request = Request::connect(&self.authority).body(full(""))?;
             let response = sender.send_request(request).await?;

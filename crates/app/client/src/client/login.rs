@@ -7,7 +7,7 @@ use super::ssh::{SshHost, local_line};
 
 /// The name of the context's extension that holds a [`Login`].
 pub(crate) const EXTENSION: &str = "pontoon.io/login";
-/// Where the page's port names its CA, and redeems invitations.
+/// Where the dashboard's port names its CA, and redeems invitations.
 pub(crate) const LOGIN_PATH: &str = "/login";
 /// A name in the certificate of every manager.
 pub(crate) const ANY_MANAGER: &str = "manager.pontoon.internal";
@@ -26,13 +26,13 @@ pub(crate) struct Login {
     pub ssh: Option<SshHost>,
     /// The URLs at which the ssh host may reach the API.
     pub ssh_servers: Vec<String>,
-    pub session: Option<PageSession>,
+    pub session: Option<DashboardSession>,
 }
 
-/// A session at the page's port or public host.
+/// A session at the dashboard's port or public host.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) struct PageSession {
+pub(crate) struct DashboardSession {
     pub url: String,
     /// Whether the host's certificate is from a public CA, and not from the cluster's.
     pub is_public: bool,

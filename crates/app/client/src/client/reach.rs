@@ -18,8 +18,8 @@ impl DaemonClient {
         let url = match &remote.route {
             Route::Direct(url) => url,
             Route::Ssh(..) => &remote.context.server,
-            Route::Page(session) if session.is_public => return None,
-            Route::Page(session) => &session.url,
+            Route::Dashboard(session) if session.is_public => return None,
+            Route::Dashboard(session) => &session.url,
         };
         let url: Uri = url.parse().ok()?;
         let host = host_of(&url);
@@ -44,7 +44,7 @@ impl DaemonClient {
     /// The dashboard's URL, if this command is connected through it.
     pub(crate) fn dashboard_url(&self) -> Option<&str> {
         match &self.remote.as_ref()?.route {
-            Route::Page(session) => Some(&session.url),
+            Route::Dashboard(session) => Some(&session.url),
             _ => None,
         }
     }

@@ -1,4 +1,4 @@
-//! The ways to a cluster: the API's port, that port through ssh, and the page's host.
+//! The ways to a cluster: the API's port, that port through ssh, and the dashboard's host.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::kubeconfig::ClusterContext;
-use super::login::{ANY_MANAGER, PageSession};
+use super::login::{ANY_MANAGER, DashboardSession};
 use super::reach::authority;
 use super::ssh::SshHost;
 
@@ -37,7 +37,7 @@ pub(crate) enum Route {
     Direct(String),
     /// From this host to the API at this URL.
     Ssh(SshHost, String),
-    Page(PageSession),
+    Dashboard(DashboardSession),
 }
 
 impl Route {
@@ -52,7 +52,7 @@ impl Route {
             let servers = login.ssh_servers.iter();
             turns.extend(servers.map(|server| vec![Self::Ssh(host.clone(), server.clone())]));
         }
-        turns.extend(login.session.clone().map(|session| vec![Self::Page(session)]));
+        turns.extend(login.session.clone().map(|session| vec![Self::Dashboard(session)]));
 
         if context.certificate.is_some() || turns.is_empty() {
             turns.insert(if login.is_direct { 0 } else { turns.len() }, direct);
@@ -61,14 +61,15 @@ impl Route {
     }
 
     pub(super) fn url(&self) -> anyhow::Result<Uri> {
-        let (Self::Direct(url) | Self::Ssh(_, url) | Self::Page(PageSession { url, .. })) = self;
+        let (Self::Direct(url) | Self::Ssh(_, url) | Self::Dashboard(DashboardSession { url, .. })) =
+            self;
         url.parse().context("read `server`")
     }
 
     /// The headers that name the user.
     pub(super) fn credentials(&self, context: &ClusterContext) -> anyhow::Result<HeaderMap> {
         let mut headers = HeaderMap::new();
-        if let Self::Page(session) = self {
+        if let Self::Dashboard(session) = self {
             headers.insert(COOKIE, session.cookie.parse()?);
             headers.insert("x-pontoon-key", session.key.parse()?);
         } else if let Some(token) = &context.token {
@@ -110,8 +111,8 @@ impl Route {
         protocols: &[&[u8]],
     ) -> anyhow::Result<(TlsConnector, ServerName<'static>)> {
         let (ca, name) = match self {
-            Self::Page(session) if session.is_public => (None, None),
-            Self::Page(_) => (context.ca.as_deref(), Some(ANY_MANAGER)),
+            Self::Dashboard(session) if session.is_public => (None, None),
+            Self::Dashboard(_) => (context.ca.as_deref(), Some(ANY_MANAGER)),
             _ => (context.ca.as_deref(), context.server_name.as_deref()),
         };
         let trust = ca.map_or_else(|| Trust::system_and(&[]), Trust::from_pem)?;
@@ -132,7 +133,7 @@ impl Route {
 impl fmt::Display for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Direct(url) | Self::Page(PageSession { url, .. }) => f.write_str(url),
+            Self::Direct(url) | Self::Dashboard(DashboardSession { url, .. }) => f.write_str(url),
             Self::Ssh(host, _) => write!(f, "ssh {}", host.destination),
         }
     }
@@ -181,7 +182,8 @@ mod tests {
         for (is_direct, has_certificate, expected) in
             [(true, true, "a b, page"), (false, true, "page, a b"), (true, false, "page")]
         {
-            let session = Some(PageSession { url: "page".to_owned(), ..PageSession::default() });
+            let session =
+                Some(DashboardSession { url: "page".to_owned(), ..DashboardSession::default() });
             let other_servers = vec!["b".to_owned()];
             let context = ClusterContext {
                 server: "a".to_owned(),

@@ -116,7 +116,7 @@ async fn find_route(context: &mut ClusterContext) -> anyhow::Result<()> {
             }
         }
         Route::Ssh(_, url) => login.ssh_servers = vec![url],
-        Route::Page(_) => {}
+        Route::Dashboard(_) => {}
     }
     Ok(())
 }

@@ -174,7 +174,7 @@ async fn silence(
     seconds: u32,
     comment: Option<String>,
 ) -> anyhow::Result<()> {
-    // As messages and the page write it.
+    // As messages and the dashboard write it.
     let (namespace, name) = match subject.name.as_deref().and_then(|name| name.split_once('/')) {
         Some(("node", name)) => (None, Some(name.to_owned())),
         Some((namespace, name)) => (Some(namespace.to_owned()), Some(name.to_owned())),

@@ -32,7 +32,7 @@ pub(super) async fn run(global: &Global, cluster: &ClusterChoice) -> anyhow::Res
 fn lines(status: &Status) -> Vec<(&'static str, Option<String>)> {
     let no_cluster = "none; run `pontoon init` to create a cluster, or `pontoon join` to join one";
     let drill = status.rehearsal.get().map(|drill| &drill.summary);
-    let dashboard = status.dialects.page.get();
+    let dashboard = status.dialects.dashboard.get();
     let encryption = status.secrets_encrypted.get().map(|is_encrypted| match is_encrypted {
         true => "encrypted on disk",
         false => "plain text on disk; run `pontoon secrets-key rotate` to encrypt them",
@@ -55,7 +55,10 @@ fn lines(status: &Status) -> Vec<(&'static str, Option<String>)> {
         ("Backups", status.backups.as_ref().map(|backups| backup::summary(&backups.summary))),
         ("Secrets", encryption.map(str::to_owned)),
         ("HTTPS", status.certificates.as_ref().map(certificates_text)),
-        ("Page", dashboard.map(|url| format!("{url}; run `pontoon ui` to get a sign-in link"))),
+        (
+            "Dashboard",
+            dashboard.map(|url| format!("{url}; run `pontoon ui` to get a sign-in link")),
+        ),
         ("Waiting", waiting_text(status)),
         ("Problem", status.problem.clone()),
         ("Warning", status.warning.clone()),

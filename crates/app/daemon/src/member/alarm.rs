@@ -80,7 +80,9 @@ impl ClusterMember {
             view: manager.view,
             index: manager.index,
             dialer: manager.dialer,
-            find_page: |host| pontoon_page::sessions::page_url(&host.store, &host.node).boxed(),
+            find_dashboard: |host| {
+                pontoon_dashboard::sessions::dashboard_url(&host.store, &host.node).boxed()
+            },
         })
     }
 

@@ -13,8 +13,8 @@ use pontoon_config::{
 use super::EtcdPort;
 use super::audit::AuditLogOptions;
 use super::build::BuildFlags;
+use super::dashboard::DashboardPort;
 use super::forwarding::ForwardingOptions;
-use super::page::PagePort;
 use super::values::{
     cgroup_path, cluster_range, join_target, listen_address, manager_address, max_pods, node_label,
     node_meta, node_name, pids_limit, public_address, seconds, service_range,
@@ -115,7 +115,7 @@ pub(crate) struct DaemonOptions {
     #[command(flatten)]
     pub etcd: EtcdPort,
     #[command(flatten)]
-    pub page: PagePort,
+    pub dashboard: DashboardPort,
     /// Address for the Consul API to listen on. The API uses plain HTTP, and only requires
     /// authentication if you enable ACLs
     #[arg(

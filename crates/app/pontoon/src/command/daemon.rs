@@ -11,8 +11,8 @@ use futures::future::BoxFuture;
 use pontoon_admin_types::cluster::status::Status;
 use pontoon_config::node_meta::NodeMeta;
 use pontoon_config::{
-    AuditLevel, AuditOptions, ConsulOptions, DaemonConfig, ETCD_PORT, EtcdListen, EvictionOptions,
-    PageOptions, Ports, audit_log_in, parse_address,
+    AuditLevel, AuditOptions, ConsulOptions, DaemonConfig, DashboardOptions, ETCD_PORT, EtcdListen,
+    EvictionOptions, Ports, audit_log_in, parse_address,
 };
 use pontoon_daemon::daemon::Daemon;
 use tokio::signal::unix::{SignalKind, signal};
@@ -115,9 +115,9 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
             for_memory: !options.eviction.no_memory_eviction,
         },
         audit: audit_options(options.audit, &global.data_dir),
-        page: PageOptions {
-            port: Some(options.page.ui_port).filter(|port| *port != 0),
-            certificate: options.page.ui_cert.zip(options.page.ui_key),
+        dashboard: DashboardOptions {
+            port: Some(options.dashboard.ui_port).filter(|port| *port != 0),
+            certificate: options.dashboard.ui_cert.zip(options.dashboard.ui_key),
         },
         consul: ConsulOptions {
             api: consul_listener(options.consul_port),

@@ -1,7 +1,7 @@
 //! `pontoon demo`: runs an application on three local machines, kills one and shows the recovery.
 
 mod app;
-mod page;
+mod dashboard;
 mod site;
 
 use std::collections::BTreeSet;
@@ -119,7 +119,7 @@ async fn show_demo(machines: &Machines, data_dir: &Path, once: bool) -> anyhow::
     deploy(&first).await?;
     check_load_balancing(&first).await?;
     check_site(&running_machines).await?;
-    page::invite(&running_machines[0], once).await?;
+    dashboard::invite(&running_machines[0], once).await?;
     kill_one(machines, &running_machines).await?;
     check_site(&running_machines[..2]).await?;
     if !once {

@@ -93,9 +93,9 @@ def readme(lab: Lab) -> None:
     until("the pods have spread", has_spread)
     say("3. each server serves the site, and has one of its pods")
 
-    check(f"https://{first.address}:6444" in first.sh("pontoon ui"), "no link to the page")
-    check("<html" in run(*CURL, "--insecure", f"https://{first.address}:6444/ui/"), "no page")
+    check(f"https://{first.address}:6444" in first.sh("pontoon ui"), "no link to the dashboard")
+    check("<html" in run(*CURL, "--insecure", f"https://{first.address}:6444/ui/"), "no dashboard")
     until("`ps` has the pods", lambda: first.sh("pontoon ps").count("Running") == 3)
     until("`top` has the servers", lambda: first.sh("pontoon top").count("server") == 3)
     until("`logs` has nginx's", lambda: "start worker" in first.sh("pontoon logs blog"))
-    say("4. the page, `ps`, `top` and `logs` answer")
+    say("4. the dashboard, `ps`, `top` and `logs` answer")

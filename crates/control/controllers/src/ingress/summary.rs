@@ -1,5 +1,5 @@
 //! The served hosts with their backends, certificates and problems, for `pontoon ingress ls`,
-//! `pontoon status` and the page.
+//! `pontoon status` and the dashboard.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The typed causes of pods. The page's tests have their sentences.
+//! The typed causes of pods. The dashboard's tests have their sentences.
 
 use pontoon_model::names::CONDITION_NO_ROOM;
 use pontoon_model::waiting_reason::WaitingReason;

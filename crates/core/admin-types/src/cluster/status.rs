@@ -102,7 +102,8 @@ pub struct Status {
 pub struct DialectStatus {
     /// The dashboard URL.
     #[serde(skip_serializing_if = "is_omitted")]
-    pub page: Omittable<String>,
+    #[serde(rename = "page")]
+    pub dashboard: Omittable<String>,
     #[serde(skip_serializing_if = "is_omitted")]
     pub etcd: Omittable<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -203,7 +203,7 @@ fn a_host_belongs_to_the_namespace_that_has_named_it_first() {
     check(&with(&first, &[ingress("old/0", "a.test", "/a")]), &of_ingress);
     first.shares = "x, other".to_owned();
     check(&with(&first, &[]), &[("GET a.test/a/b", "other"), ("GET a.test/a", "shop")]);
-    // The page wins although it is the youngest.
+    // The dashboard wins although it is the youngest.
     check(&with(&first, &[ingress("kube-system/pontoon-ui", "a.test", "/a")]), &of_ingress);
 }
 

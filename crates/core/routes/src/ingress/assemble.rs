@@ -1,5 +1,5 @@
 //! Joins the Ingresses that name one host. The host belongs to the namespace of the oldest, and
-//! each path to the oldest that has it. The page has its host alone.
+//! each path to the oldest that has it. The dashboard has its host alone.
 //!
 //! On a host with Traefik routers, the routes are ordered by priority, as Traefik orders them. The
 //! routers that were generated from an Ingress replace its own routes.
@@ -47,11 +47,12 @@ pub fn assemble<'s>(
 ) -> Option<Assembled<'s>> {
     sites.sort_by_cached_key(|site| site.claim(name));
     let owner = sites.first().map(|site| site.claim(name)).into_iter().chain(of_gateways).min()?;
-    let (mut conflicts, mut is_page) = (Vec::new(), owner.rank == Rank::Page);
+    let (mut conflicts, mut is_dashboard) = (Vec::new(), owner.rank == Rank::Dashboard);
     sites.retain(|site| {
-        // Only the first can be the page.
-        let is_admitted =
-            std::mem::take(&mut is_page) || name == ANY_HOST || owner.admits(&site.namespace, None);
+        // Only the first can be the dashboard.
+        let is_admitted = std::mem::take(&mut is_dashboard)
+            || name == ANY_HOST
+            || owner.admits(&site.namespace, None);
         conflicts.extend(
             (!is_admitted).then(|| (*site, ProblemKind::HostConflict.with(owner.refusal(name)))),
         );

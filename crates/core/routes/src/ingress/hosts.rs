@@ -6,7 +6,7 @@ use std::hash::Hasher;
 use fnv::FnvHasher;
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{Ingress, IngressBackend};
-use pontoon_model::names::{ANNOTATION_SHARE_HOSTS, NAMESPACE_SYSTEM, PAGE_INGRESS};
+use pontoon_model::names::{ANNOTATION_SHARE_HOSTS, DASHBOARD_INGRESS, NAMESPACE_SYSTEM};
 
 use super::annotations::nginx_value;
 use super::{NGINX_CLASS, class_of, own};
@@ -168,7 +168,7 @@ pub fn age_on<'i>(ingress: &'i Ingress, host: &str) -> (Option<Timestamp>, &'i s
 pub fn claim_of(ingress: &Ingress, references: &References, host: &str) -> Claim {
     let (meta, (since, uid)) = (&ingress.metadata, age_on(ingress, host));
     let rank = match (meta.namespace.as_deref(), meta.name.as_deref()) {
-        (Some(NAMESPACE_SYSTEM), Some(PAGE_INGRESS)) => Rank::Page,
+        (Some(NAMESPACE_SYSTEM), Some(DASHBOARD_INGRESS)) => Rank::Dashboard,
         _ if references.aliases.contains_key(host) => Rank::Alias,
         _ => Rank::Usual,
     };

@@ -437,7 +437,7 @@ fn a_name_keeps_the_routes_of_its_wildcard_beside_a_solver() {
 }
 
 #[test]
-fn the_page_shares_its_host_with_nobody() {
+fn the_dashboard_shares_its_host_with_nobody() {
     let shared = [("pontoon.io/share-hosts", "*")];
     let with_owner = |source| {
         table(&[

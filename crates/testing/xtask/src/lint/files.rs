@@ -13,7 +13,7 @@ use crate::workspace::Workspace;
 /// The linters' own files, which are not linted.
 pub(super) const CONFIG_DIR: &str = ".ci/lint";
 /// Other people's libraries, which are not linted.
-const VENDOR_DIR: &str = "crates/api/page/assets/vendor";
+const VENDOR_DIR: &str = "crates/api/dashboard/assets/vendor";
 /// The list of the files that are older than the linters.
 const EXEMPT_LIST: &str = ".ci/lint/exempt.txt";
 /// The kernel reads no more of a shebang.
@@ -72,7 +72,7 @@ impl Files {
         self.0.iter().filter(|(_, its)| **its == language).map(|(path, _)| path.as_str()).collect()
     }
 
-    /// The files of a language, without tests other than the journeys through the page.
+    /// The files of a language, without tests other than the journeys through the dashboard.
     pub(super) fn sources(&self, language: Language) -> Vec<&str> {
         let is_typed = |path: &&str| !is_test(path) || Path::new(path).starts_with(BROWSER.source);
         self.all(language).into_iter().filter(is_typed).collect()
@@ -176,7 +176,8 @@ mod tests {
 
     #[test]
     fn vendored_files_are_exempt_and_journeys_are_typed() {
-        let paths = ["crates/api/page/assets/vendor/a.js", "crates/app/pontoon/tests/page/a.js"];
+        let paths =
+            ["crates/api/dashboard/assets/vendor/a.js", "crates/app/pontoon/tests/dashboard/a.js"];
         let files = select(&paths, "").unwrap();
         assert_eq!(files.all(JavaScript), paths[1..]);
         assert_eq!(files.sources(JavaScript), paths[1..]);

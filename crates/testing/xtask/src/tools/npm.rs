@@ -10,9 +10,9 @@ use crate::command::CommandExt;
 use crate::workspace::Workspace;
 
 pub(crate) const NODE: conda::Package = conda::Package { name: "nodejs", version: "24.16.0" };
-/// What the journeys through the page drive a browser with.
+/// What the journeys through the dashboard drive a browser with.
 pub(crate) const BROWSER: Packages =
-    Packages { source: "crates/app/pontoon/tests/page", name: "browser" };
+    Packages { source: "crates/app/pontoon/tests/dashboard", name: "browser" };
 
 const LOCK_FILE: &str = "package-lock.json";
 

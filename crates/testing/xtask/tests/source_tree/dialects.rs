@@ -8,7 +8,7 @@ const DIALECTS: [&str; 5] = [
     "pontoon-api-docker",
     "pontoon-api-etcd",
     "pontoon-api-kube",
-    "pontoon-page",
+    "pontoon-dashboard",
 ];
 /// The packages that all dialects may use.
 const SHARED: [&str; 2] = ["pontoon-audit", "pontoon-dialect"];
@@ -19,7 +19,7 @@ const TYPES: [(&str, &str); 5] = [
     ("docker", "DockerDialect"),
     ("etcd", "EtcdDialect"),
     ("kube", "KubeDialect"),
-    ("page", "PageDialect"),
+    ("dashboard", "DashboardDialect"),
 ];
 const LIST: &str = "crates/app/daemon/src/dialects.rs";
 
@@ -44,7 +44,8 @@ fn only_the_list_of_dialects_names_them() {
     }
 }
 
-/// The Kubernetes API is also the daemon's own, and commands on users end sessions of the page.
+/// The Kubernetes API is also the daemon's own, and commands on users end sessions of the
+/// dashboard.
 #[test]
 fn only_the_list_of_dialects_uses_consul_and_etcd() {
     for name in ["pontoon_api_consul", "pontoon_api_etcd"] {

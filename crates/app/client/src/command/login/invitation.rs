@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::client::kubeconfig::ClusterContext;
-use crate::client::login::{ANY_MANAGER, LOGIN_PATH, Login, PageSession};
+use crate::client::login::{ANY_MANAGER, DashboardSession, LOGIN_PATH, Login};
 use crate::client::route::{CONNECT_TIMEOUT, connect_tcp, host_of, server_url, within};
 use crate::client::{error_for_status, request};
 
@@ -46,7 +46,12 @@ pub(super) async fn redeem(link: &str) -> anyhow::Result<ClusterContext> {
         user: given.user,
         expires: given.expires,
         other_servers: given.managers.iter().map(|ip| server_url(ip, given.api_port)).collect(),
-        session: Some(PageSession { url, is_public, cookie: given.cookie, key: given.session_key }),
+        session: Some(DashboardSession {
+            url,
+            is_public,
+            cookie: given.cookie,
+            key: given.session_key,
+        }),
         ..Login::default()
     };
     Ok(ClusterContext {

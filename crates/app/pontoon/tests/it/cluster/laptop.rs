@@ -28,7 +28,7 @@ scenario!(one_manager: set_up => [
     admin::the_dashboard_is_forwarded_if_its_port_is_closed,
     sites::a_deploy_warns_about_dns_and_a_closed_port,
     logins::a_second_login_adds_no_role,
-    logins::an_invitation_works_through_the_page (after a_folder_is_deployed_and_entered_over_ssh),
+    logins::an_invitation_works_through_the_dashboard (after a_folder_is_deployed_and_entered_over_ssh),
     logins::the_certificate_of_an_invitation_has_its_rights_and_ends_with_it,
     projects::a_file_outside_of_the_project_is_sent_only_if_it_is_named,
     projects::files_for_another_context_change_nothing,

@@ -42,7 +42,7 @@ scenario!(scraping: start => [
     promtool_accepts_the_rules_and_each_endpoint,
     the_state_of_objects_has_a_right_of_its_own_and_no_secrets,
     requests_are_counted_once_through_a_restart_of_the_proxy,
-    the_page_has_the_history_of_a_host,
+    the_dashboard_has_the_history_of_a_host,
     a_job_that_panics_on_a_worker_is_restarted_and_reported,
     a_manager_without_a_quorum_shows_no_objects,
 ]);
@@ -282,9 +282,9 @@ fn curl(args: &[&str]) -> String {
 }
 
 /// Only other nodes than the manager that is asked get requests that fail.
-fn the_page_has_the_history_of_a_host(cluster: &Monitored) {
+fn the_dashboard_has_the_history_of_a_host(cluster: &Monitored) {
     let world = &cluster.world;
-    let link = wait_until("b serves the page", || {
+    let link = wait_until("b serves the dashboard", || {
         world.json_or_null("b", &["ui"])["url"].as_str().map(str::to_owned)
     });
     let (origin, once) = link.split_once("/ui/#once=").unwrap();

@@ -1,4 +1,4 @@
-//! The page's port without a browser: signing in and out, and what a session can reach.
+//! The dashboard's port without a browser: signing in and out, and what a session can reach.
 
 mod client;
 mod issuer;
@@ -33,9 +33,9 @@ scenario!(managers: set_up => [
     no_content_of_a_pod_is_served,
     signing_out_ends_streams_and_terminals,
     removed_users_are_signed_out,
-    an_issuer_signs_in_to_kubectl_and_the_page,
+    an_issuer_signs_in_to_kubectl_and_the_dashboard,
     consuls_port_shows_the_catalog,
-    the_page_has_its_host_alone,
+    the_dashboard_has_its_host_alone,
     sessions_outlive_the_quorum,
 ]);
 
@@ -56,7 +56,9 @@ fn set_up() -> Option<World> {
     world.wait_for_nodes("a", MANAGERS.len());
     world.run_app("a", "hello", &Workload::hello().port(80, 8080));
     world.wait_for_pods("a", "hello", 1);
-    wait_until("a serves the page", || world.json("a", &["status"])["page"].as_str().map(drop));
+    wait_until("a serves the dashboard", || {
+        world.json("a", &["status"])["page"].as_str().map(drop)
+    });
     Some(world)
 }
 
@@ -72,7 +74,7 @@ fn exec(world: &World, port: u16) -> String {
 
 /// The links of a session that sign in at the two other managers.
 fn others(tab: &Tab) -> Vec<String> {
-    wait_until("the other managers serve the page", || {
+    wait_until("the other managers serve the dashboard", || {
         let others = tab.get(SESSION).json()["others"].as_array()?.clone();
         (others.len() == 2).then(|| others.iter().map(|other| text(&other["url"])).collect())
     })
@@ -143,7 +145,7 @@ fn foreign_origins_are_refused(world: &World) {
     assert_eq!(api.send("GET", PODS, &["-H", "Sec-Fetch-Site: none"]).code, 200);
     api.send("GET", PODS, &["-H", "Sec-Fetch-Site: cross-site"])
         .assert_refused(403, "another origin");
-    // On the page's port a certificate is worth nothing.
+    // On the dashboard's port a certificate is worth nothing.
     Tab { origin: tab.origin, ..api }.get(PODS).assert_refused(401, "not signed in");
 }
 
@@ -262,7 +264,7 @@ fn removed_users_are_signed_out(world: &World) {
     assert_eq!(admin.get(SESSION).code, 200);
 }
 
-fn an_issuer_signs_in_to_kubectl_and_the_page(world: &World) {
+fn an_issuer_signs_in_to_kubectl_and_the_dashboard(world: &World) {
     issuer::check(world);
 }
 
@@ -283,14 +285,14 @@ fn consuls_port_shows_the_catalog(world: &World) {
     assert_eq!(headers.map(|name| value.header(name)), ["text/plain", "nosniff", "sandbox"]);
 }
 
-fn the_page_has_its_host_alone(world: &World) {
+fn the_dashboard_has_its_host_alone(world: &World) {
     let at = |host: &str| {
         let options = vec!["--resolve".to_owned(), format!("{host}:443:{}", world.address("c"))];
         Tab { origin: format!("https://{host}"), options, ..Tab::default() }
     };
     let (mut tab, once) = (at("ui.example"), link(world, "b", &["--host", "ui.example"]));
     assert!(once.starts_with("https://ui.example/ui/#once="), "{once}");
-    wait_until("the page is published", || (tab.get("/ui/").code == 200).then_some(()));
+    wait_until("the dashboard is published", || (tab.get("/ui/").code == 200).then_some(()));
     assert_eq!(tab.sign_in(&once).code, 200);
     assert_eq!(tab.web_socket(&exec(world, 9003)).1.code, 101);
     let rules = ["--rule=ui.example/ui/x=hello:80,tls", "--rule=shop.example/ui/x=hello:80,tls"];

@@ -46,7 +46,7 @@ pub(super) fn a_second_login_adds_no_role(laptop: &Laptop) {
     laptop.pontoon_as("bob", "ps").expect_ok();
 }
 
-pub(super) fn an_invitation_works_through_the_page(laptop: &Laptop) {
+pub(super) fn an_invitation_works_through_the_dashboard(laptop: &Laptop) {
     on_manager(laptop, "user add eve --role pontoon:deployer --namespace default");
     let login = format!("login {}", text(&on_manager(laptop, "ui --user eve")["url"]));
     let of_other_cluster = format!("{}00000000", &login[..login.len() - 8]);

@@ -1,4 +1,4 @@
-//! A client of the page's port, which is curl.
+//! A client of the dashboard's port, which is curl.
 
 use std::process::Command;
 
@@ -40,7 +40,7 @@ impl Reply {
     }
 }
 
-/// What a browser has of the page at one origin.
+/// What a browser has of the dashboard at one origin.
 #[derive(Clone, Default)]
 pub(super) struct Tab {
     pub origin: String,

@@ -1,4 +1,4 @@
-//! The rows that the page's port sends for real pods.
+//! The rows that the dashboard's port sends for real pods.
 
 use serde_json::{Value, json};
 

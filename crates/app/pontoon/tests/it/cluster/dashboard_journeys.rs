@@ -1,0 +1,44 @@
+//! The dashboard in a real browser. The journeys themselves are in `tests/dashboard`.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use super::kubectl::box_archive;
+use crate::harness::{require, skip, tests};
+use crate::world::{binary, machines_with_variable};
+
+tests![a_browser_completes_the_journeys];
+
+/// The main ones, or those of `PONTOON_JOURNEYS`. The script has its own time limits.
+fn a_browser_completes_the_journeys() {
+    let script_runner = require("node");
+    // Linux shares the cores equally among sessions. In this one, the browser's threads would starve
+    // the clients of all other tests.
+    let mut node = Command::new(require("setsid"));
+    node.arg("--wait").arg(require("nsenter"));
+    // The whole browser takes twice as much CPU, for a window that nobody sees.
+    node.env("PONTOON_CHROMIUM", require("chromium-headless-shell"));
+    node.env("PONTOON_KUBECTL", require("kubectl"));
+    if std::env::var_os("PONTOON_BROWSER_PACKAGES").is_none() {
+        skip("playwright-core is not installed; `cargo xtask test` gets it");
+    }
+    if std::env::var_os("PONTOON_IMAGES").is_none() {
+        skip("the images are missing: `cargo xtask test` makes them, or PONTOON_IMAGES names them");
+    }
+    let names = ["a", "b", "c", "desk"];
+    // The browser also opens Consul's port.
+    let Some(world) = machines_with_variable(&names, "PONTOON_CLIENT_ADDR", "0.0.0.0") else {
+        return;
+    };
+    world.form_cluster(&names[..3]);
+    // Chromium aborts its requests whenever an address of its network namespace changes, as other
+    // tests do on the host. So it runs in that of a machine that is in no cluster.
+    node.arg(format!("--net=/proc/{}/ns/net", world.pid("desk"))).arg(script_runner);
+    node.env("PONTOON_HOST_NETWORK", format!("/proc/{}/ns/net", std::process::id()));
+    world.pontoon("a", &["image", "import", &box_archive(&world), "box:1"]).expect_ok();
+    let machine = world.machine_dir("a");
+    node.env("PONTOON_BINARY", binary()).env("PONTOON_MACHINES", machine.parent().unwrap());
+    node.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/dashboard/run.js"));
+    let status = node.stdin(Stdio::null()).status().unwrap();
+    assert!(status.success(), "a journey has failed; the output above says which");
+}
