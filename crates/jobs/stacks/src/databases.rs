@@ -1,91 +1,9 @@
-//! The databases of a stack: how `pontoon db` changes them, and how their passwords stay in sync
-//! with their data. The README of this crate has the rules.
+//! What `pontoon db` uses of each layer.
 
-mod attached;
-mod change;
-mod commands;
-mod inherit;
-mod logins;
-mod monitor;
-mod restarts;
-pub(crate) mod retained;
-mod rollback;
-mod rollout;
-mod rules;
-mod server;
-mod state;
-
-use pontoon_cluster::rpc::RpcError;
-use pontoon_database_engines::EngineError;
-use pontoon_model::status::Status;
-
-pub use self::change::{ControlsEdit, DatabaseChange};
-pub use self::commands::{attachment_grant, attachment_grants, new_added};
-pub(crate) use self::inherit::{corrected, databases as inherit};
-pub(crate) use self::monitor::watch_logins;
-pub(crate) use self::restarts::watch_restarts;
-pub use self::retained::read as read_retained;
-pub use self::rollback::keep_passwords;
-pub(crate) use self::rollback::{outdated_snapshots, release_variables, reverted_passwords};
-pub(crate) use self::rollout::{DatabaseRollout, keep_undeployed};
-pub use self::state::{StackDatabases, check_removal, read};
-
-/// Why a `db` command has failed.
-#[derive(Debug, thiserror::Error)]
-pub enum DatabaseError {
-    #[error(
-        "the stack {0} has services that `pontoon deploy` didn't create; deploy it with that \
-         command first"
-    )]
-    NotKept(String),
-    #[error("the stack {0} was not found")]
-    NoStack(String),
-    #[error("the stack {0} is being deleted")]
-    Deleted(String),
-    #[error("the stack's next deployment is refused: {0}")]
-    NotDeployable(String),
-    #[error("deployment {number} has failed: {cause}")]
-    Failed { number: u32, cause: String },
-    #[error("the stack {stack} has no database {database}; `pontoon db ls` lists them")]
-    NoDatabase { stack: String, database: String },
-    #[error(
-        "the stack {stack} is attached to {database}; first run `pontoon db detach` for that stack"
-    )]
-    InUse { database: String, stack: String },
-    #[error("{database} isn't running; check it with `pontoon stack show {stack}`")]
-    NotRunning { stack: String, database: String },
-    #[error("{0}")]
-    Invalid(String),
-    #[error(transparent)]
-    Engine(#[from] EngineError),
-    /// An edit has refused the change.
-    #[error(transparent)]
-    Refused(RpcError),
-    #[error(transparent)]
-    Store(#[from] Status),
-}
-
-impl DatabaseError {
-    /// Whether another attempt may work soon.
-    fn is_transient(&self) -> bool {
-        match self {
-            Self::NotRunning { .. } => true,
-            Self::Engine(error) => error.is_transient(),
-            Self::Store(status) => (502..=504).contains(&status.code),
-            _ => false,
-        }
-    }
-}
-
-impl From<DatabaseError> for RpcError {
-    fn from(error: DatabaseError) -> Self {
-        match error {
-            DatabaseError::Refused(error) => error,
-            DatabaseError::Store(status) => status.into(),
-            DatabaseError::NoStack(_) | DatabaseError::NoDatabase { .. } => {
-                Self::not_found(error.to_string())
-            }
-            _ => Self::conflict(error.to_string()),
-        }
-    }
-}
+pub use crate::apply::databases::change::{ControlsEdit, DatabaseChange};
+pub use crate::apply::databases::commands::new_added;
+pub use crate::plan::database_rollback::keep_passwords;
+pub use crate::read::databases::DatabaseError;
+pub use crate::read::databases::retained::read as read_retained;
+pub use crate::read::databases::state::{StackDatabases, check_removal, read};
+pub use crate::read::needs::attachments::{attachment_grant, attachment_grants};

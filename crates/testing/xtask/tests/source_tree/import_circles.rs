@@ -23,14 +23,14 @@ const LOW_LIMITS: [(&str, usize); 8] = [
 const EXPORTS_MAX: usize = 8;
 
 /// The names of the modules around an item, and its own.
-type ItemPath = Vec<String>;
+pub(crate) type ItemPath = Vec<String>;
 
 /// What a file imports.
 #[derive(Default)]
-struct FileImports {
-    used: Vec<ItemPath>,
+pub(crate) struct FileImports {
+    pub used: Vec<ItemPath>,
     /// What other files can import from this one, by name.
-    exported: BTreeMap<String, ItemPath>,
+    pub exported: BTreeMap<String, ItemPath>,
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn largest_circle(files: &BTreeMap<ItemPath, FileImports>) -> Vec<String> {
 }
 
 /// The files that a file uses, directly or through others.
-fn used_by(file: &str, used: &BTreeMap<String, BTreeSet<String>>) -> BTreeSet<String> {
+pub(crate) fn used_by(file: &str, used: &BTreeMap<String, BTreeSet<String>>) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut queue = vec![file];
     while let Some(file) = queue.pop() {
@@ -97,7 +97,7 @@ fn used_by(file: &str, used: &BTreeMap<String, BTreeSet<String>>) -> BTreeSet<St
 }
 
 /// The file that defines an item, and not one that exports it.
-fn defining_file<'f>(
+pub(crate) fn defining_file<'f>(
     path: &[String],
     files: &'f BTreeMap<ItemPath, FileImports>,
 ) -> Option<&'f ItemPath> {
@@ -114,7 +114,7 @@ fn defining_file<'f>(
 }
 
 /// The code of a crate's files, by the path of each file's module.
-fn codes(src: &Path) -> BTreeMap<ItemPath, String> {
+pub(crate) fn codes(src: &Path) -> BTreeMap<ItemPath, String> {
     let mut codes = BTreeMap::new();
     for file in non_test_sources(src) {
         let path = file.strip_prefix(src).unwrap().with_extension("");
@@ -125,7 +125,7 @@ fn codes(src: &Path) -> BTreeMap<ItemPath, String> {
     codes
 }
 
-fn imports(codes: &BTreeMap<ItemPath, String>) -> BTreeMap<ItemPath, FileImports> {
+pub(crate) fn imports(codes: &BTreeMap<ItemPath, String>) -> BTreeMap<ItemPath, FileImports> {
     let mut files = BTreeMap::new();
     for (module, code) in codes {
         let mut imports = FileImports::default();

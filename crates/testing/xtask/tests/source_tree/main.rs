@@ -10,6 +10,7 @@ mod programs;
 mod purity;
 mod seams;
 mod shared_names;
+mod stack_layers;
 mod style;
 mod test_features;
 mod tree;

@@ -1,0 +1,16 @@
+//! The third layer: carries out one deployment or `db` command, as the stack's account.
+
+pub(crate) mod account;
+pub(crate) mod cleanup;
+mod data_restore;
+pub(crate) mod databases;
+pub(crate) mod deployment;
+pub(crate) mod handle;
+mod handover;
+mod hosts;
+pub(crate) mod preview_claims;
+mod rollout;
+mod site;
+mod snapshots;
+pub(crate) mod takeover;
+pub(crate) mod uploads;

@@ -1,0 +1,76 @@
+//! Saves the database records of a removed stack, and deletes them once their volumes are gone.
+
+use jiff::{SignedDuration, Timestamp};
+use pontoon_apiserver::{DeleteOptions, ListOptions, Objects};
+use pontoon_model::resource::STACK_DEPLOYMENTS;
+use pontoon_model::selector::ParsedLabelSelector;
+use pontoon_model::stack::StackName;
+use pontoon_model::status::Status;
+use pontoon_stack_types::{Stack, StackDeployment};
+
+use crate::read::databases::retained::{deployment_name, drop_deleted, records_to_save};
+use crate::read::host::StackHost;
+
+const LABEL_RETAINED: &str = "pontoon.io/retained-databases";
+/// How long the records outlive their volumes, which can be undeleted for a week.
+const GRACE_PERIOD: SignedDuration = SignedDuration::from_hours(7 * 24);
+
+/// Stores the records of a stack that is being removed.
+pub(crate) async fn save(
+    objects: &Objects,
+    stack: &Stack,
+    history: &[StackDeployment],
+) -> Result<(), Status> {
+    let Some(records) = records_to_save(stack, history) else { return Ok(()) };
+    let name = stack.full_name();
+    // A deployment is immutable. After a crash, the stack's finalizer repeats both writes.
+    delete(objects, &name).await?;
+    if records.is_empty() {
+        return Ok(());
+    }
+
+    let mut retained = StackDeployment::default();
+    retained.metadata.name = Some(deployment_name(&name));
+    retained.metadata.namespace = Some(name.namespace);
+    retained.metadata.labels = Some([(LABEL_RETAINED.to_owned(), "true".to_owned())].into());
+    retained.spec.stack = name.name;
+    retained.spec.version.controls.databases = records;
+    objects.create_as(&retained).await.map(drop)
+}
+
+async fn delete(objects: &Objects, stack: &StackName) -> Result<(), Status> {
+    let (name, options) = (deployment_name(stack), DeleteOptions::default());
+    match objects.delete(STACK_DEPLOYMENTS, Some(&stack.namespace), &name, &options).await {
+        Err(status) if !status.is_not_found() => Err(status),
+        _ => Ok(()),
+    }
+}
+
+/// Deletes the records whose volumes have all been gone for [`GRACE_PERIOD`]. The deployment's
+/// finish time is when they were first missed.
+pub(crate) async fn sweep(host: &StackHost) -> Result<(), Status> {
+    if !host.view.is_synced() || pontoon_deletions::are_held() {
+        return Ok(());
+    }
+    let labels = ParsedLabelSelector::parse(&format!("{LABEL_RETAINED}=true")).ok();
+    let options = ListOptions { labels, ..ListOptions::default() };
+    let all: Vec<StackDeployment> = host.objects.list_as(None, &options).await?;
+
+    // The label only narrows the search.
+    for mut retained in all.into_iter().filter(|one| one.spec.number == 0) {
+        let namespace = retained.metadata.namespace.as_deref().unwrap_or_default();
+        let stack = StackName::new(namespace, &retained.spec.stack);
+        let mut records = retained.spec.version.controls.databases.clone();
+        drop_deleted(&mut records, &stack, &host.view.read());
+
+        let now = Timestamp::now();
+        let since = records.is_empty().then(|| retained.status.finished_at.unwrap_or(now));
+        if since.is_some_and(|since| now.duration_since(since) > GRACE_PERIOD) {
+            delete(&host.objects, &stack).await?;
+        } else if since != retained.status.finished_at {
+            retained.status.finished_at = since;
+            host.objects.update_status_as(&retained).await?;
+        }
+    }
+    Ok(())
+}

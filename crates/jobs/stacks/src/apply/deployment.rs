@@ -1,0 +1,622 @@
+//! Carries out one deployment. Each phase is saved before it begins, and can be repeated, so a new
+//! leader continues where the last one has stopped.
+
+mod databases;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use pontoon_compose::{DeploymentInputs, DesiredStack, StackEvent, StackReporter};
+use pontoon_model::grant::{self, Grants};
+use pontoon_model::ingress_label::Scheme;
+use pontoon_model::resource::STACK_DEPLOYMENTS;
+use pontoon_model::stack::DeploymentPhase;
+use pontoon_model::status::Status;
+use pontoon_stack_types::plan::{ACCEPT_ALL, refusal};
+use pontoon_stack_types::{
+    Adjustment, DeploymentStatus, ImageRequest, Stack, StackDeployment, TIMEOUT_SECONDS_DEFAULT,
+    Takeover,
+};
+use serde_json::json;
+use tokio::sync::{OnceCell, watch};
+
+use crate::apply::account::Account;
+use crate::apply::data_restore::SnapshotRestorer;
+use crate::apply::databases::rollout::change::keep_undeployed;
+use crate::apply::handle::StackHandle;
+use crate::apply::preview_claims::Provision;
+use crate::apply::rollout::Rollout;
+use crate::apply::rollout::stops::StopWatch;
+use crate::apply::site::{self, RunningService, SiteCheck, baseline};
+use crate::apply::takeover::Handoff;
+use crate::apply::uploads::verify;
+use crate::apply::{cleanup, hosts, snapshots};
+use crate::plan::changes::obstacles;
+use crate::plan::deleted_volumes::undelete_warnings;
+use crate::plan::hosts::Survey;
+use crate::plan::images::choice::KnownImages;
+use crate::plan::images::{self, Pinning, Purpose, details};
+use crate::plan::snapshots::Copies;
+use crate::plan::snapshots::scope::SnapshotScope;
+use crate::plan::{deferred, dependents, runs, uploads};
+use crate::read::history::{self, data_rollback};
+use crate::read::needs::{Scope, advice};
+use crate::read::reader::StackReader;
+use crate::read::store::patch_status;
+use crate::read::{drift, takeover};
+use crate::shared::log;
+use crate::shared::workloads::present_specs;
+
+/// How long a node may take to measure the volumes that are copied before the steps.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(120);
+
+struct Run<'r> {
+    handle: &'r StackHandle,
+    deployment: &'r StackDeployment,
+    earlier: &'r [StackDeployment],
+    timeout: Duration,
+    /// Those of the stack when this began.
+    salt: &'r str,
+    grants: Grants,
+    generation: Option<i64>,
+    /// Whether the services that exist have proven that they keep running.
+    is_settled: bool,
+    was_asleep: bool,
+    /// The objects of the deployment, with their images pinned.
+    desired: OnceCell<Result<Arc<DesiredStack>, String>>,
+    status: watch::Sender<DeploymentStatus>,
+    /// An older status must not overwrite a newer one.
+    saving: tokio::sync::Mutex<()>,
+}
+
+/// Brings a deployment to a final phase.
+pub(crate) async fn carry_out(
+    handle: &StackHandle,
+    stack: &Stack,
+    deployment: &StackDeployment,
+    earlier: &[StackDeployment],
+) -> Result<(), Status> {
+    handle.host.view.wait_until_synced().await;
+    let seconds = stack.spec.timeout_seconds.unwrap_or(TIMEOUT_SECONDS_DEFAULT);
+    // An app's new workers only start once the old ones have used their grace period.
+    let versions = history::current(earlier).into_iter().chain([deployment]);
+    let grace = versions.filter_map(|one| one.spec.version.app.as_ref()?.stop_grace_seconds).max();
+    let seconds = seconds.saturating_add(grace.unwrap_or(0));
+    let follows_success =
+        earlier.last().is_some_and(|last| last.status.phase == DeploymentPhase::Succeeded);
+    let run = Run {
+        handle,
+        deployment,
+        earlier,
+        timeout: Duration::from_secs(seconds.into()),
+        salt: stack.metadata.uid.as_deref().unwrap_or_default(),
+        grants: stack.spec.granted(),
+        generation: stack
+            .metadata
+            .generation
+            .filter(|_| history::is_wanted(stack, &deployment.spec)),
+        is_settled: follows_success && deployment.status == DeploymentStatus::default(),
+        was_asleep: stack.status.asleep_since.is_some(),
+        desired: OnceCell::new(),
+        status: watch::Sender::new(deployment.status.clone()),
+        saving: tokio::sync::Mutex::default(),
+    };
+    tokio::select! {
+        result = run.phases() => result,
+        never = log::save_changes(&run.status, |_| run.save()) => match never {},
+    }
+}
+
+impl Run<'_> {
+    async fn phases(&self) -> Result<(), Status> {
+        let report = |event| self.report(event);
+        loop {
+            let phase = self.status.borrow().phase;
+            let stack = self.handle.name.label();
+            tracing::info!(stack, number = self.deployment.spec.number, ?phase, "deployment");
+            let next = match phase {
+                // A newer version waits for the steps: a migration must not be cut off.
+                DeploymentPhase::Preparing => self
+                    .prepare(&report)
+                    .await
+                    .map_or_else(|why| self.fail(why), |()| DeploymentPhase::RollingOut),
+                DeploymentPhase::RollingOut => match self.roll_out_and_wait(&report).await {
+                    Some(result) => {
+                        result.map_or_else(|why| self.fail(why), |()| DeploymentPhase::Succeeded)
+                    }
+                    None => DeploymentPhase::Superseded,
+                },
+                DeploymentPhase::RollingBack => self
+                    .unless_replaced(self.roll_back(&report))
+                    .await
+                    .unwrap_or(DeploymentPhase::Failed),
+                _ => return Ok(()),
+            };
+
+            self.status.send_modify(|status| {
+                (status.phase, status.finished_at) = (next, next.is_final().then(Timestamp::now));
+                status.progress.clear();
+            });
+            self.save().await?;
+            if phase == DeploymentPhase::Preparing {
+                cleanup::remove_steps(&self.account(), &report).await;
+            }
+        }
+    }
+
+    /// Rolls out, and sees how the old replicas end. `None` if a newer deployment interrupts the
+    /// rollout itself.
+    async fn roll_out_and_wait(&self, report: &StackReporter<'_>) -> Option<Result<(), String>> {
+        let version = &self.deployment.spec.version;
+        let stops = StopWatch::new(&self.handle.host.view, &self.handle.name, version, report);
+        let work = async {
+            let result = self.unless_replaced(self.roll_out(report)).await;
+            if result == Some(Ok(()))
+                && let Some(Ok(desired)) = self.desired.get()
+            {
+                self.unless_replaced(stops.wait_for_workers(desired)).await;
+                self.unless_replaced(self.finish_databases(desired, report)).await;
+            }
+            result
+        };
+        tokio::select! {
+            biased;
+            never = stops.report_kills() => match never {},
+            result = work => result,
+        }
+    }
+
+    async fn save(&self) -> Result<(), Status> {
+        let _turn = self.saving.lock().await;
+        let name = self.deployment.metadata.name.as_deref().unwrap_or_default();
+        let status = json!(*self.status.borrow());
+        let (objects, namespace) = (self.handle.objects(), &self.handle.name.namespace);
+        patch_status(objects, STACK_DEPLOYMENTS, namespace, name, status).await
+    }
+
+    /// `None` if the stack asks for another deployment before the work is done.
+    async fn unless_replaced<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let is_replaced = |stack: &Stack| {
+            // A takeover must end with either the stack or the originals running. A restore needs
+            // its stop to finish. Later deployments depend on the outcome of a database change.
+            self.takeover().is_none()
+                && !self.deployment.is_database_change()
+                && data_rollback::stops_for(&self.deployment.spec).is_none()
+                && stack.metadata.generation > self.generation
+                && !history::is_wanted(stack, &self.deployment.spec)
+        };
+        tokio::select! {
+            biased;
+            () = self.handle.wait_for(is_replaced) => None,
+            result = work => Some(result),
+        }
+    }
+
+    fn report(&self, event: StackEvent) {
+        self.status.send_if_modified(|status| {
+            match event {
+                StackEvent::Done(text) => status.log.push(&format!("{text}\n")),
+                StackEvent::Notice(text) => status.log.push(&format!("warning: {text}\n")),
+                StackEvent::Waiting(text) if text == status.progress => return false,
+                StackEvent::Waiting(text) => status.progress = text,
+            }
+            true
+        });
+    }
+
+    /// Records the cause of a failure, and returns the phase after it.
+    fn fail(&self, cause: String) -> DeploymentPhase {
+        self.status.send_modify(|status| status.cause = cause);
+        match history::current_app(self.earlier) {
+            Some(_) => DeploymentPhase::RollingBack,
+            None if self.deployment.is_database_change() => DeploymentPhase::RollingBack,
+            None if self.takeover().is_some() => DeploymentPhase::RollingBack,
+            None => DeploymentPhase::Failed,
+        }
+    }
+
+    fn takeover(&self) -> Option<&Takeover> {
+        takeover::pending(&self.deployment.spec.version, self.earlier)
+    }
+
+    fn handoff<'a>(
+        &'a self,
+        account: &'a Account<'a>,
+        report: &'a StackReporter<'a>,
+    ) -> Option<Handoff<'a>> {
+        Some(Handoff {
+            account,
+            takeover: self.takeover()?,
+            id: self.deployment.metadata.uid.as_deref()?,
+            report,
+        })
+    }
+
+    fn account(&self) -> Account<'_> {
+        Account::new(&self.handle.host, &self.handle.name, &self.deployment.spec.user)
+    }
+
+    /// The account that writes the objects of a version.
+    fn account_for(&self, desired: &DesiredStack) -> Account<'_> {
+        let host = &self.handle.host;
+        let scope = Scope::new(desired, host.reader.names.clone(), &host.view.read());
+        self.account().limited_to(scope, self.grants.clone())
+    }
+
+    fn rollout<'a>(
+        &self,
+        account: &'a Account<'a>,
+        desired: &'a DesiredStack,
+        report: &'a StackReporter<'a>,
+    ) -> Rollout<'a> {
+        // The steps may have changed services.
+        let is_settled = self.is_settled && desired.steps.is_empty();
+        Rollout {
+            account,
+            desired,
+            timeout: self.timeout,
+            is_settled,
+            report,
+            warned: Default::default(),
+        }
+    }
+
+    /// The objects of `source`'s version in a deployment. One that has run gives it the images that
+    /// it had, and runs no job again.
+    async fn load(
+        &self,
+        source: &StackDeployment,
+        deployment: &StackDeployment,
+        report: &StackReporter<'_>,
+    ) -> Result<Arc<DesiredStack>, String> {
+        let (host, number) = (&self.handle.host, deployment.spec.number);
+        let has_run = number != self.deployment.spec.number;
+        let inputs = DeploymentInputs {
+            salt: self.salt.to_owned(),
+            nodes: host.view.read().list::<Node>(None).count() as u64,
+            number,
+            former_images: has_run.then(|| deployment.status.images.clone()),
+        };
+
+        let version = &source.spec.version;
+        let mut desired = StackReader::deployed(&self.handle.name, source, inputs).await?;
+        if !has_run && self.status.borrow().log.text.is_empty() {
+            desired.notices.iter().for_each(|notice| report(StackEvent::Notice(notice.clone())));
+        }
+        let is_way_back = self.status.borrow().phase == DeploymentPhase::RollingBack;
+        self.pin(&mut desired, has_run.then_some(deployment), is_way_back, report).await?;
+        let restored = deployment.status.services.as_deref().filter(|_| is_way_back);
+        let notices =
+            deferred::choose_forms(&mut desired, restored.unwrap_or_default(), &host.view.read());
+        notices.into_iter().for_each(|notice| report(StackEvent::Notice(notice)));
+        if is_way_back && let Some(Ok(failed)) = self.desired.get() {
+            let present = present_specs(&desired, &host.view.read());
+            uploads::number(&mut desired, &present, Some(failed));
+        }
+        if version.has_only_databases() {
+            let all = Vec::from_iter(self.earlier.iter().chain([self.deployment]));
+            keep_undeployed(&mut desired, &all, &host.view.read());
+        }
+        if has_run {
+            let adjustment = version.controls.adjustment.as_ref().filter(|_| !is_way_back);
+            runs::leave_out_ended(&mut desired, adjustment, &host.view.read());
+        }
+        dependents::follow_dependencies(&mut desired, &host.view.read());
+        Ok(Arc::new(desired))
+    }
+
+    /// Pins the images, and records them. A version that has run keeps those of its `origin`.
+    async fn pin(
+        &self,
+        desired: &mut DesiredStack,
+        origin: Option<&StackDeployment>,
+        is_way_back: bool,
+        report: &StackReporter<'_>,
+    ) -> Result<(), String> {
+        // A new leader keeps what the last one has resolved.
+        let resumed = Some(self.deployment).filter(|own| !own.status.pins.is_empty());
+        let origin = if is_way_back { origin } else { resumed.or(origin) };
+        let request = &match origin {
+            Some(_) => ImageRequest::default(),
+            None => self.deployment.spec.images.clone().unwrap_or(ImageRequest::resolve_all("")),
+        };
+        let known = &mut KnownImages::new(origin, self.earlier);
+        if origin.is_some() && resumed.is_none() && !is_way_back {
+            self.keep_database_images(known);
+        }
+        let purpose = if is_way_back { Purpose::Recovery } else { Purpose::Deployment };
+
+        let has_compose_file = self.deployment.spec.version.app.is_none();
+        let pinning =
+            Pinning { request, known, purpose, required_registries: "", has_compose_file };
+        let pinned = images::pin(&self.handle.host, desired, pinning, report).await?;
+        if !is_way_back {
+            self.status.send_modify(|status| status.pins = pinned.pins);
+        }
+        Ok(())
+    }
+
+    /// The objects that this deployment is to bring about.
+    async fn desired(&self, report: &StackReporter<'_>) -> Result<Arc<DesiredStack>, String> {
+        let deployment = history::reused(self.deployment, self.earlier).unwrap_or(self.deployment);
+        self.desired.get_or_init(|| self.load(self.deployment, deployment, report)).await.clone()
+    }
+
+    /// Refuses what can be known beforehand, and runs the steps.
+    async fn prepare(&self, report: &StackReporter<'_>) -> Result<(), String> {
+        let (host, desired) = (&self.handle.host, self.desired(report).await?);
+        let missing =
+            grant::missing(&host.reader.needs_of(Arc::clone(&desired)).await?, &self.grants);
+        if !missing.is_empty() {
+            return Err(advice(&desired.name, &missing));
+        }
+
+        let survey = Survey::take(host, &desired, self.takeover()).await?;
+        self.check_plan(&desired, &survey).await?;
+        self.record_baseline(&desired).await?;
+        let account = &self.account();
+        hosts::prepare(&survey, account, report).await?;
+        let restorer = SnapshotRestorer {
+            volumes: &host.volumes,
+            stack: &self.handle.name,
+            deployment: self.deployment,
+            timeout: self.timeout,
+            report,
+        };
+        restorer.run(self.earlier).await.map_err(|error| error.to_string())?;
+        if let Some(handoff) = self.handoff(account, report) {
+            // A new leader must not plan again once there are copies.
+            self.save().await.map_err(|status| format!("record the plan: {}", status.message))?;
+            handoff.begin(&desired).await?;
+        }
+        match desired.is_preview {
+            true => self.provide_volumes(&desired, report).await?,
+            false if self.deployment.is_database_change() => {}
+            false => self.copy_volumes(&desired, report).await?,
+        }
+
+        let mut services = history::services(self.earlier);
+        services.extend(desired.declared.iter().map(String::as_str));
+        cleanup::remove_leftovers(&self.account(), &services).await?;
+
+        let account = self.account_for(&desired);
+        Box::pin(self.databases(&account, &desired, report).prepare()).await?;
+        self.rollout(&account, &desired, report).run_steps().await
+    }
+
+    /// Records the plan. Its destructive changes were accepted with the write of the stack, but
+    /// another stack may have taken a name or a port since then.
+    async fn check_plan(&self, desired: &Arc<DesiredStack>, survey: &Survey) -> Result<(), String> {
+        if self.status.borrow().plan.is_none() {
+            let (reader, version) = (&self.handle.host.reader, &self.deployment.spec.version);
+            let is_rollback = history::reused(self.deployment, self.earlier).is_some();
+            let mut plan =
+                reader.plan(self.earlier, version, is_rollback, Arc::clone(desired)).await?;
+            let deleted =
+                undelete_warnings(&self.handle.host, &desired.name.namespace, &plan).await;
+            for text in [plan.questions.clone(), deleted, survey.add_to(&mut plan)].concat() {
+                self.report(StackEvent::Notice(text));
+            }
+            self.status.send_modify(|status| status.plan = Some(plan));
+        }
+
+        let conflicts = self.status.borrow().plan.as_ref().map(|plan| obstacles(plan, ACCEPT_ALL));
+        match conflicts.filter(|conflicts| !conflicts.is_empty()) {
+            Some(conflicts) => Err(refusal(&conflicts, "")),
+            None => Ok(()),
+        }
+    }
+
+    fn running(&self, desired: &DesiredStack) -> Vec<RunningService> {
+        let host = &self.handle.host;
+        let mut pins = self.status.borrow().pins.clone();
+        pins.retain(|_, pin| details::has_health_check(host, pin));
+        let health_checked = Vec::from_iter(pins.into_keys());
+        site::running(
+            desired,
+            &self.deployment.spec,
+            self.earlier,
+            &health_checked,
+            &host.view.read(),
+        )
+    }
+
+    /// Records how the sites respond, before a migration can break the running version.
+    async fn record_baseline(&self, desired: &DesiredStack) -> Result<(), String> {
+        if self.status.borrow().sites_before.is_some() {
+            return Ok(());
+        }
+        let statuses = match history::reused(self.deployment, self.earlier) {
+            // A version that comes back gets no warning for the errors that it had.
+            Some(origin) => origin.status.sites_after.clone(),
+            None => {
+                let services = self.running(desired);
+                let host = &self.handle.host;
+                baseline::measure(host, &services, self.earlier, self.was_asleep).await
+            }
+        };
+        self.status.send_modify(|status| status.sites_before = Some(statuses));
+
+        // Without pre-deploy commands, nothing changes before the next phase is saved.
+        if desired.steps.is_empty() {
+            return Ok(());
+        }
+        self.save().await.map_err(|status| format!("record the sites: {}", status.message))
+    }
+
+    async fn check_sites(
+        &self,
+        services: &[RunningService],
+        report: &StackReporter<'_>,
+    ) -> Result<(), String> {
+        let before = &self.status.borrow().sites_before.clone().unwrap_or_default();
+        let has_compose_file = self.deployment.spec.version.app.is_none();
+        let check = SiteCheck { host: &self.handle.host, before, has_compose_file, report };
+        let checked = check.run(services).await?;
+        if let Some(began) = &self.deployment.metadata.creation_timestamp {
+            check.check_visitors(&self.handle.name, services, began.0, checked.warmed_up).await?;
+        }
+        self.status.send_modify(|status| status.sites_after = checked.statuses);
+        Ok(())
+    }
+
+    async fn provide_volumes(
+        &self,
+        desired: &DesiredStack,
+        report: &StackReporter<'_>,
+    ) -> Result<(), String> {
+        let stack = &self.handle.retry(|| self.handle.newest()).await;
+        let is_resumed = self.deployment.status != DeploymentStatus::default();
+        Provision { account: &self.account(), stack, desired, report }.run(is_resumed).await
+    }
+
+    /// The copies are recorded before a step begins, so a new leader copies no half-migrated data.
+    async fn copy_volumes(
+        &self,
+        desired: &DesiredStack,
+        report: &StackReporter<'_>,
+    ) -> Result<(), String> {
+        let (host, spec) = (&self.handle.host, &self.deployment.spec);
+        let scope = SnapshotScope::new(desired, &spec.version, self.earlier, &host.view.read());
+        if scope.services().is_empty() || self.status.borrow().copies.is_some() {
+            return Ok(());
+        }
+
+        let copies = Copies::prepare(host, &scope, self.earlier, MEASURE_TIMEOUT, report).await?;
+        // Nobody watches a scheduled update, so a warning is not enough.
+        let is_required = spec.is_scheduled() && !scope.upgraded.is_empty();
+        if is_required && let Some(why) = copies.gap(&scope) {
+            return Err(why);
+        }
+        self.status.send_modify(|status| copies.add_to(status.plan.get_or_insert_default()));
+
+        let made = snapshots::take(&copies, host, self.earlier, report).await?;
+        if made.is_empty() && desired.steps.is_empty() && !is_required {
+            return Ok(());
+        }
+        self.status.send_modify(|status| status.copies = Some(made));
+        self.save().await.map_err(|status| format!("record the snapshots: {}", status.message))
+    }
+
+    async fn roll_out(&self, report: &StackReporter<'_>) -> Result<(), String> {
+        let (host, desired) = (&self.handle.host, self.desired(report).await?);
+        let account = self.account_for(&desired);
+        let controls = &self.deployment.spec.version.controls;
+        // The first deployment may take over services of `docker stack deploy`.
+        let has_plain_revisions = history::current(self.earlier).is_none()
+            || cleanup::moves_variables(&desired, &host.view.read());
+        let rollout = self.rollout(&account, &desired, report);
+        match &controls.adjustment {
+            Some(Adjustment::Database(_)) => {
+                Box::pin(self.databases(&account, &desired, report).apply_change()).await?;
+            }
+            Some(adjustment) => rollout.adjust(adjustment).await?,
+            None => rollout.replace_services().await?,
+        }
+        let old = history::current(self.earlier).map(|good| &good.spec.version);
+        match verify(host, &desired, old).await {
+            // The files that a service has changed since then are its data.
+            Err(why) if desired.is_rollback || desired.is_preview => {
+                report(StackEvent::Notice(why))
+            }
+            result => result?,
+        }
+        let services = self.running(&desired);
+        self.check_sites(&services, report).await?;
+        if controls.maintenance && controls.adjustment.is_none() {
+            let text = "maintenance mode is on, so no test request was sent to the new version";
+            report(StackEvent::Notice(text.to_owned()));
+        }
+        hosts::settle_pins(host, &desired).await?;
+        cleanup::remove_others(&account, &desired, report).await;
+        for warning in site::silent_ports(&desired, &host.view.read()) {
+            report(StackEvent::Notice(warning));
+        }
+
+        if has_plain_revisions {
+            cleanup::forget_revisions(&account, &desired, report).await;
+        }
+
+        let urls = services.iter().flat_map(|service| self.urls(service)).collect();
+        let images = desired.services.iter().flat_map(|service| service.images()).collect();
+        self.status.send_modify(|status| (status.urls, status.images) = (urls, images));
+        self.record(&desired);
+        Ok(())
+    }
+
+    async fn roll_back(&self, report: &StackReporter<'_>) -> DeploymentPhase {
+        if let Some(handoff) = self.handoff(&self.account(), report)
+            && let Err(why) = handoff.undo(self.timeout).await
+        {
+            self.status.send_modify(|status| {
+                status.cause += &format!("\nthe original containers are not restored: {why}")
+            });
+        }
+        let Some(good) = history::current(self.earlier) else {
+            self.remove_first_database(report).await;
+            return DeploymentPhase::Failed;
+        };
+        let number = good.spec.number;
+        report(StackEvent::Done(format!("rolling back to deployment {number}")));
+        if self.status.borrow().copies.as_ref().is_some_and(|copies| !copies.is_empty()) {
+            let desired = self.desired.get().and_then(|desired| desired.as_ref().ok());
+            let writer = match desired.is_some_and(|desired| desired.steps.is_empty()) {
+                true => "new images",
+                false => "pre-deploy commands",
+            };
+            report(StackEvent::Notice(format!(
+                "this rollback keeps what the {writer} wrote to volumes. To roll back \
+                 the data too, run `pontoon rollback {} --to {number} --restore-data`, which also \
+                 discards all later writes",
+                self.handle.name.argument()
+            )));
+        }
+
+        // In the form that it had, so that the services which were not touched stay.
+        let restore = async {
+            let desired = self.load(good, good, report).await?;
+            let account = self.account_for(&desired);
+            hosts::restore_pins(account.host, &desired).await?;
+            let databases = self.databases(&account, &desired, report);
+            Box::pin(databases.prepare()).await?;
+            match databases.is_database_change() {
+                true => Box::pin(databases.apply_change()).await?,
+                false => databases.rollout.replace_services().await?,
+            }
+            if let Err(why) =
+                verify(account.host, &desired, Some(&self.deployment.spec.version)).await
+            {
+                report(StackEvent::Notice(why));
+            }
+            cleanup::remove_others(&account, &desired, report).await;
+            self.record(&desired);
+            Box::pin(databases.finish()).await;
+            Ok::<(), String>(())
+        };
+        let Err(why) = restore.await else { return DeploymentPhase::RolledBack };
+        self.status.send_modify(|status| {
+            status.cause += &format!("\nthe rollback to deployment {number} also failed: {why}")
+        });
+        DeploymentPhase::Failed
+    }
+
+    /// Notes the state of the services, from which they can drift.
+    fn record(&self, desired: &DesiredStack) {
+        let services = Some(drift::records(desired, &self.handle.host.view.read()));
+        self.status.send_modify(|status| status.services = services);
+    }
+
+    fn urls(&self, service: &RunningService) -> Vec<String> {
+        let sites = service.routes.iter().map(|route| {
+            let scheme = if route.scheme == Scheme::Http { "http" } else { "https" };
+            format!("{scheme}://{}{}", route.host, route.path.trim_end_matches('/'))
+        });
+        // A port in a Compose file may be that of a database.
+        let scheme = if self.deployment.spec.version.app.is_some() { "http://" } else { "" };
+        let address = |port: &u16| SocketAddr::new(self.handle.host.address, *port);
+        sites.chain(service.ports.iter().map(|port| format!("{scheme}{}", address(port)))).collect()
+    }
+}

@@ -1,0 +1,148 @@
+//! Replaces a Compose project that runs on a node with the stack of the same name.
+//!
+//! There are never two writers. The originals lose their restart policies and stop before any data
+//! is copied. If the deployment fails, they start again only after the stack's tasks have ended.
+//! The same goes for [the services of `docker stack deploy`](swarm) that write to the project's paths.
+
+mod swarm;
+
+use std::time::Duration;
+
+use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
+use pontoon_controllers::volumes::records_named;
+use pontoon_data_wire::host::HostChange;
+use pontoon_model::docker::ComposeSettings;
+use pontoon_model::pod_state::PodExt;
+use pontoon_stack_types::Takeover;
+use pontoon_volumes::Hosts;
+
+use crate::apply::account::Account;
+use crate::apply::cleanup;
+use crate::plan::takeover;
+use crate::read::host::StackHost;
+use crate::shared::workloads;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a node may take to report a new or a deleted volume.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// One deployment's takeover. Both directions can be repeated.
+pub(crate) struct Handoff<'h> {
+    pub account: &'h Account<'h>,
+    pub takeover: &'h Takeover,
+    /// The uid of the deployment.
+    pub id: &'h str,
+    pub report: &'h StackReporter<'h>,
+}
+
+impl Handoff<'_> {
+    fn host(&self) -> &StackHost {
+        self.account.host
+    }
+
+    async fn change(&self, what: String, change: HostChange) -> Result<(), String> {
+        (self.report)(StackEvent::Done(what.clone()));
+        let changed =
+            Hosts::new(&self.host().volumes).change_host(&self.takeover.node, change).await;
+        changed.map_err(|error| format!("{what}: {}", error.message))
+    }
+
+    async fn stop_containers(&self, desired: &DesiredStack) -> Result<(), String> {
+        // Against the order of `depends_on`, so that an application stops before its database.
+        let mut containers = Vec::from_iter(&self.takeover.containers);
+        containers.sort_by_key(|it| {
+            desired.services.iter().rev().position(|service| service.name == it.service)
+        });
+        for container in containers {
+            self.change(
+                format!("stopping the container {}", container.name),
+                HostChange::Stop(container.clone()),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn begin(&self, desired: &DesiredStack) -> Result<(), String> {
+        match self.takeover.services.is_empty() {
+            true => self.stop_containers(desired).await?,
+            false => self.stop_services(desired).await?,
+        }
+
+        let mut imports = takeover::imports(desired, self.takeover, self.id);
+        imports.retain(|import| !takeover::exists_already(import, &self.host().view.read()));
+        for import in imports {
+            let volume = import.volume.clone();
+            self.change(
+                format!("copying {} to the volume {volume}", import.path.source),
+                HostChange::Import(import),
+            )
+            .await?;
+            self.await_record(&volume).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the stack's services and the copies, and starts the originals again.
+    pub(crate) async fn undo(&self, timeout: Duration) -> Result<(), String> {
+        if !self.takeover.services.is_empty() {
+            self.restore_services(timeout).await?;
+            return self.delete_copies().await;
+        }
+        let stack = self.account.stack;
+        let removed = cleanup::remove_all(self.account).await;
+        let has_stopped = || {
+            let cache = self.host().view.read();
+            let mut pods = cache.list::<k8s_openapi::api::core::v1::Pod>(Some(&stack.namespace));
+            workloads::workloads_of(stack, &cache).next().is_none()
+                && !pods.any(|pod| {
+                    !pod.is_finished()
+                        && ComposeSettings::of(&pod.metadata)
+                            .is_some_and(|it| it.stack == stack.name)
+                })
+        };
+        if !wait_until(timeout.max(REPORT_TIMEOUT), has_stopped).await {
+            return removed.and(Err("the stack's replicas have not stopped".to_owned()));
+        }
+
+        let mut result = Ok(());
+        for container in &self.takeover.containers {
+            let revived = self
+                .change(
+                    format!("restoring the container {}", container.name),
+                    HostChange::Revive(container.clone()),
+                )
+                .await;
+            result = result.and(revived);
+        }
+        self.delete_copies().await?;
+        result
+    }
+
+    /// The originals make the copies outdated, so the next attempt must not find them.
+    async fn delete_copies(&self) -> Result<(), String> {
+        self.change(
+            "deleting the copied data".to_owned(),
+            HostChange::UndoImports(self.id.to_owned()),
+        )
+        .await?;
+        let has_none = || !takeover::has_imports(self.id, &self.host().view.read());
+        wait_until(REPORT_TIMEOUT, has_none).await;
+        Ok(())
+    }
+
+    async fn await_record(&self, volume: &str) -> Result<(), String> {
+        let is_known = || !records_named(&self.host().view.read(), volume).is_empty();
+        let why = || format!("node {} has not reported the volume {volume}", self.takeover.node);
+        wait_until(REPORT_TIMEOUT, is_known).await.then_some(()).ok_or_else(why)
+    }
+}
+
+async fn wait_until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
+    let waiting = async {
+        while !condition() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(timeout, waiting).await.is_ok()
+}

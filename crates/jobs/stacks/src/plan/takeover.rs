@@ -1,0 +1,236 @@
+//! Matches the mounts of plain containers with those of a stack. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use pontoon_cache::Cache;
+use pontoon_compose::{DesiredStack, ProjectPath};
+use pontoon_controllers::volumes::{nodes_meeting, records_named};
+use pontoon_data_wire::host::{ImportedPath, LABEL_IMPORT, VolumeImport};
+use pontoon_docker_types::app::AppService;
+use pontoon_docker_types::spec::TaskMount;
+use pontoon_image::ImageReference;
+use pontoon_model::docker_volumes::VolumeUse;
+use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::stack::{ContainerEngine, OriginalContainer, OriginalMount};
+use pontoon_model::stack_volumes::is_system_path;
+use pontoon_services::mounted::{Mounted, Storage, constraints};
+use pontoon_stack_types::Takeover;
+use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
+
+use crate::plan::host_needs::Facts;
+use crate::read::takeover::{mounts, new_data, original, still_writes};
+use crate::shared::lines::list;
+
+/// The volumes to fill. A named volume of Pontoon's own engine is used in place.
+pub(crate) fn imports(desired: &DesiredStack, takeover: &Takeover, id: &str) -> Vec<VolumeImport> {
+    let import = |(service, _, mount): (&String, _, &TaskMount)| {
+        let volume = Mounted { container: 0, mount: mount.clone() };
+        let name = volume.name();
+        let project = desired.project_paths.iter().find(|path| path.mount.source == name);
+        let is_part = project.is_some_and(|path| path.top() != mount.volume_options.subpath);
+        if !mount.is_volume() || name.is_empty() || volume.storage() != Storage::Node || is_part {
+            return None;
+        }
+        let from = match original(takeover, service, &mount.target) {
+            Some((container, from))
+                if container.engine == ContainerEngine::Pontoon && from.volume == name =>
+            {
+                return None;
+            }
+            Some((_, from)) if !from.source.is_empty() => from,
+            _ => takeover.volumes.iter().find(|it| it.volume == name)?,
+        };
+        let top = project.map_or("", ProjectPath::top).to_owned();
+        let path = ImportedPath {
+            source: from.source.clone(),
+            is_baseline: from.is_in_project && !top.is_empty(),
+            top,
+        };
+        let labels = mount.volume_options.labels.clone();
+        Some((name.clone(), VolumeImport { id: id.to_owned(), volume: name, labels, path }))
+    };
+    BTreeMap::from_iter(mounts(desired).filter_map(import)).into_values().collect()
+}
+
+fn is_imported_by(id: &str, record: &PersistentVolume) -> bool {
+    VolumeUse::of(record).labels.get(LABEL_IMPORT).is_some_and(|own| own == id)
+}
+
+/// Whether the volume is from before this deployment, as when a removed stack is deployed again.
+pub(crate) fn exists_already(import: &VolumeImport, cache: &Cache) -> bool {
+    records_named(cache, &import.volume).iter().any(|record| !is_imported_by(&import.id, record))
+}
+
+pub(crate) fn has_imports(id: &str, cache: &Cache) -> bool {
+    cache.list::<PersistentVolume>(None).any(|record| is_imported_by(id, record))
+}
+
+/// The lines of the plan, the question to the user, and what makes the takeover impossible.
+pub(crate) fn describe(
+    desired: &DesiredStack,
+    takeover: &Takeover,
+    cache: &Cache,
+) -> (Vec<PlannedChange>, Vec<DestructiveChange>) {
+    let node = &takeover.node;
+    let running =
+        Vec::from_iter(takeover.containers.iter().filter(|it| it.is_running).map(|it| &it.name));
+    let stop = |name: &&String| {
+        PlannedChange::new(
+            PlannedAction::Remove,
+            PlannedKind::Service,
+            name,
+            &match takeover.services.is_empty() {
+                true => format!("a container on node {node}; it is stopped, not deleted"),
+                false => format!("a Swarm service on node {node}; it is stopped, then replaced"),
+            },
+        )
+    };
+    let mut lines = Vec::from_iter(running.iter().map(stop));
+    let mut conflicts = mismatches(desired, takeover, cache);
+    for import in imports(desired, takeover, "") {
+        let VolumeImport { volume, path, .. } = &import;
+        if !exists_already(&import, cache) {
+            lines.push(PlannedChange::new(
+                PlannedAction::Add,
+                PlannedKind::Volume,
+                volume,
+                &format!("copied from {}", path.source),
+            ));
+        } else if running.is_empty() {
+            let detail = format!("already in the cluster; {} is not copied", path.source);
+            lines.push(PlannedChange::new(
+                PlannedAction::Keep,
+                PlannedKind::Volume,
+                volume,
+                &detail,
+            ));
+        } else {
+            conflicts.push(format!(
+                "the cluster already has a volume {volume}, but the containers have different data \
+                 in {}; remove the volume to use the containers' data, or stop the containers to \
+                 use the volume",
+                path.source
+            ));
+        }
+    }
+
+    let mut destructive_changes = Vec::from_iter(
+        conflicts.into_iter().map(|why| DestructiveChange::conflict("takeover".to_owned(), why)),
+    );
+    if !lines.is_empty() {
+        let stops =
+            if running.is_empty() { String::new() } else { format!("stops {}, ", list(running)) };
+        let message = format!(
+            "this takes over the Compose project {} on node {node}: it {stops}copies the data as \
+             shown, and starts the stack",
+            desired.name.name
+        );
+        destructive_changes.push(DestructiveChange::new("takeover".to_owned(), message));
+        lines.extend(left_out(desired, takeover));
+    }
+    (lines, destructive_changes)
+}
+
+/// The mounts that would start without the data that the originals have there.
+fn mismatches(desired: &DesiredStack, takeover: &Takeover, cache: &Cache) -> Vec<String> {
+    let mismatch = |(name, service, mount): (&String, &AppService, &TaskMount)| {
+        let (container, from) = original(takeover, name, &mount.target).filter(|(_, it)| {
+            it.is_writable && !it.source.is_empty() && !is_system_path(&it.source)
+        })?;
+        let why = if mount.is_bind() && Path::new(&mount.source) != Path::new(&from.source) {
+            format!("the file mounts {} there", mount.source)
+        } else if mount.storage_class().is_some() {
+            "data can only be copied to a volume with the `local` driver".to_owned()
+        } else if !service.fits_one_node()
+            && mount.is_volume()
+            && nodes_meeting(cache, constraints(service)).len() > 1
+        {
+            format!("{name} would run on several nodes")
+        } else if !nodes_meeting(cache, constraints(service)).contains(&takeover.node) {
+            format!("the constraints of {name} exclude node {}", takeover.node)
+        } else {
+            return None;
+        };
+        Some(format!(
+            "the container {} has {} at {}, but {why}",
+            container.name, from.source, from.target
+        ))
+    };
+    mounts(desired).filter_map(mismatch).collect()
+}
+
+/// A line for each writable mount of the originals that the stack doesn't have.
+fn left_out(desired: &DesiredStack, takeover: &Takeover) -> Vec<PlannedChange> {
+    let kept = mounts(desired).filter(|(_, _, mount)| !mount.source.is_empty());
+    let kept =
+        BTreeSet::from_iter(kept.filter_map(|(name, _, mount)| {
+            Some(&original(takeover, name, &mount.target)?.1.source)
+        }));
+    let mut lines = Vec::new();
+    for container in &takeover.containers {
+        for mount in container
+            .mounts
+            .iter()
+            .filter(|it| it.is_writable && !it.source.is_empty() && !kept.contains(&it.source))
+        {
+            let name = format!("{}:{}", container.name, mount.target);
+            lines.push(PlannedChange::new(
+                PlannedAction::Keep,
+                PlannedKind::Volume,
+                &name,
+                "not copied: the stack mounts no volume at this path",
+            ));
+        }
+    }
+    lines
+}
+
+/// Fails if a service would start beside a container that is the same program on the same data.
+/// Other programs often share a directory on purpose, such as one with media.
+pub(crate) fn check_writers(
+    desired: &DesiredStack,
+    present: &[AppService],
+    takeover: Option<&Takeover>,
+    facts: &Facts,
+) -> Result<(), String> {
+    let new = new_data(desired, present);
+    let repository = |image: &str| image.parse::<ImageReference>().ok().map(|image| image.name());
+    for (node, facts) in facts.iter().filter(|_| !new.is_empty()) {
+        if let Some(why) = &facts.engine_error {
+            return Err(format!(
+                "cannot list the containers on node {node}, which may have this data: {why}"
+            ));
+        }
+        let is_replaced = |container: &OriginalContainer| {
+            takeover.iter().flat_map(|it| &it.containers).any(|it| it.id == container.id)
+        };
+        for container in facts
+            .containers
+            .iter()
+            .filter(|it| (it.is_running || it.restart_policy == "always") && !is_replaced(it))
+        {
+            let is_same_project = container.project == desired.name.name
+                && desired.name.namespace == NAMESPACE_DEFAULT;
+            let shares = |from: &&OriginalMount| {
+                new.iter().any(|(service, mount)| {
+                    let is_same_program = service
+                        .configs()
+                        .any(|it| repository(&it.image) == repository(&container.image));
+                    let is_same_data = [&from.source, &from.volume].contains(&&mount.source);
+                    (is_same_project && (is_same_data || from.target == mount.target))
+                        || (is_same_program && is_same_data)
+                })
+            };
+            if let Some(from) = container.mounts.iter().filter(|it| it.is_writable).find(shares) {
+                return Err(still_writes(
+                    container,
+                    node,
+                    if from.volume.is_empty() { &from.source } else { &from.volume },
+                ));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,133 @@
+//! Gives each new version its controls. They come from the stack's history and never from a client,
+//! so a failed adjustment leaves nothing behind.
+
+use pontoon_compose::load_kept;
+use pontoon_model::stack::{DeploymentPhase, StackName};
+use pontoon_stack_types::rollback::has_same_source;
+use pontoon_stack_types::{Adjustment, Stack, StackControls, StackDeployment, StackVersion};
+
+use crate::read::apps::completed_app;
+use crate::read::databases::inherit;
+use crate::read::history;
+use crate::shared::blocking::off_runtime;
+
+/// Why a stack can't be adjusted.
+#[derive(Debug, thiserror::Error)]
+pub enum NotAdjustable {
+    #[error(
+        "a deploy is in progress; try again when it has finished, or cancel it with `pontoon rollback`"
+    )]
+    Deploying,
+    #[error("no deploy has succeeded yet; run `pontoon deploy` first")]
+    NeverDeployed,
+    #[error("the stack is stopped; start it with `pontoon stack start {0}`")]
+    Stopped(String),
+    #[error("an annotation can't change databases; use `pontoon db`")]
+    Database,
+    #[error("{0}")]
+    Invalid(String),
+}
+
+/// Sets the controls of a version that is about to be deployed. `retained` is the result of
+/// [`databases::read_retained`].
+pub async fn inherit_controls(
+    name: &StackName,
+    version: &mut StackVersion,
+    history: &[StackDeployment],
+    retained: Option<&StackVersion>,
+) {
+    use DeploymentPhase::{Preparing, RollingOut, Succeeded};
+    let last = history.iter().rfind(|one| match one.status.phase {
+        Succeeded => true,
+        // A scale that hasn't finished may not fit the cluster.
+        Preparing | RollingOut => {
+            !matches!(one.spec.version.controls.adjustment, Some(Adjustment::Scale(_)))
+        }
+        _ => false,
+    });
+    let last = last.map(|one| &one.spec.version);
+    inherit::databases(version, last.or(retained));
+    version.controls = StackControls {
+        databases: std::mem::take(&mut version.controls.databases),
+        adjustment: None,
+        ..last.map(|last| last.controls.clone()).unwrap_or_default()
+    };
+    if let Some(last) = last {
+        release_variables(version, last);
+    }
+    if version.controls.scale.is_empty() && version.controls.restarts.is_empty() {
+        return;
+    }
+
+    let name = name.clone();
+    let files = version.clone();
+    // The deployment reports files that are invalid.
+    if let Ok(Ok(app)) = off_runtime(move || Ok(load_kept(&name, &files))).await {
+        app.expire_controls(&mut version.controls);
+    }
+}
+
+/// Makes `new` ask for the running version with an adjustment. Like a rollback, that reuses the
+/// images, and runs no pre-deploy command or job.
+///
+/// # Errors
+/// If no version is running, or the adjustment doesn't fit it.
+pub async fn adjust(
+    old: &Stack,
+    new: &mut Stack,
+    history: &[StackDeployment],
+    adjustment: Adjustment,
+) -> Result<(), NotAdjustable> {
+    if matches!(adjustment, Adjustment::Database(_)) {
+        return Err(NotAdjustable::Database);
+    }
+    let name = old.full_name();
+    // Replacing a deploy would roll it back. A scale that can't finish may be corrected, though.
+    let is_idle = history.last().is_none_or(|last| last.status.phase.is_final())
+        && history::next(old, history).is_none();
+    let unfinished = match (&old.spec.version.controls.adjustment, &adjustment) {
+        _ if is_idle => None,
+        (Some(scale @ Adjustment::Scale(_)), Adjustment::Scale(_)) => Some(scale.clone()),
+        _ => return Err(NotAdjustable::Deploying),
+    };
+    let running = history::current(history).ok_or(NotAdjustable::NeverDeployed)?;
+    let current = &running.spec;
+    if current.version.stopped && matches!(adjustment, Adjustment::Restart(_)) {
+        return Err(NotAdjustable::Stopped(name.argument()));
+    }
+
+    let mut version = current.version.clone();
+    version.preview.clone_from(&old.spec.version.preview);
+
+    let running = running.clone();
+    let adjusted = off_runtime(move || {
+        let app = completed_app(&running)?;
+        app.adjust(&mut version.controls, &adjustment).map_err(|why| why.to_string())?;
+        Ok(version)
+    });
+    let version = adjusted.await.map_err(NotAdjustable::Invalid)?;
+    if let (Some(Adjustment::Scale(counts)), Some(correction)) =
+        (unfinished, &version.controls.adjustment)
+        && !counts.keys().all(|service| correction.names(service))
+    {
+        return Err(NotAdjustable::Deploying);
+    }
+
+    new.spec.version = version;
+    new.spec.rollback_to = Some(current.number);
+    Ok(())
+}
+
+/// Ends the variables that a rollback has set, once the stack has new files or the user sets them.
+pub(crate) fn release_variables(version: &mut StackVersion, earlier: &StackVersion) {
+    for name in std::mem::take(&mut version.controls.kept_variables) {
+        if version.variables.get(&name) != earlier.variables.get(&name) {
+            continue;
+        }
+        if has_same_source(version, earlier) {
+            version.controls.kept_variables.insert(name);
+        } else {
+            version.variables.remove(&name);
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! The databases of a stack as they run now.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::Namespace;
+use pontoon_cache::Cache;
+use pontoon_compose::databases::DatabaseService;
+use pontoon_diagnosis::stack::{rejected_logins, restarted_databases};
+use pontoon_model::stack::StackName;
+use pontoon_model::status::Status;
+use pontoon_stack_types::{LoginState, Stack, StackDeployment, StackVersion};
+
+use super::DatabaseError;
+use crate::read::apps::deployed_databases;
+use crate::read::history;
+use crate::read::host::StackHost;
+use crate::read::store::read_history;
+use crate::shared::blocking::off_runtime;
+
+pub struct StackDatabases {
+    pub stack: Stack,
+    /// That of the last deployment that has succeeded. Empty if there is none.
+    pub version: StackVersion,
+    /// The number of that deployment.
+    pub number: Option<u32>,
+    /// Whether a deployment is running or about to.
+    pub is_pending: bool,
+    current: Option<StackDeployment>,
+}
+
+/// `None` if the stack doesn't exist.
+///
+/// # Errors
+/// When the store cannot be read.
+pub async fn read(host: &StackHost, name: &StackName) -> Result<Option<StackDatabases>, Status> {
+    Ok(load(host, name).await?.map(|(stack, history)| StackDatabases::new(stack, &history)))
+}
+
+pub(crate) async fn load(
+    host: &StackHost,
+    name: &StackName,
+) -> Result<Option<(Stack, Vec<StackDeployment>)>, Status> {
+    let stack = match host.objects.get_as::<Stack>(Some(&name.namespace), &name.name).await {
+        Err(status) if status.is_not_found() => return Ok(None),
+        stack => stack?,
+    };
+    let history = read_history(&host.objects, &stack).await?;
+    Ok(Some((stack, history)))
+}
+
+/// Checks that no other stack needs the databases of a stack that is about to be removed.
+///
+/// # Errors
+/// If one is attached.
+pub fn check_removal(owner: &Stack, cache: &Cache) -> Result<(), DatabaseError> {
+    let name = owner.full_name();
+    // Otherwise two stacks that are attached to each other would block their namespace's deletion.
+    let namespace = cache.get::<Namespace>(None, &name.namespace);
+    if namespace.is_some_and(|it| it.metadata.deletion_timestamp.is_some()) {
+        return Ok(());
+    }
+    // A stack's specification also has an attachment that has failed, but its login is disabled.
+    for login in owner.status.logins.values().filter(|it| it.state != LoginState::Disabled) {
+        let Some(client) = cache.get::<Stack>(Some(&name.namespace), &login.created_for) else {
+            continue;
+        };
+        let mut attached = client.spec.version.controls.attached.values();
+        if client.metadata.deletion_timestamp.is_none()
+            && attached.any(|it| it.stack == name.name && it.service == login.database)
+        {
+            let (database, stack) = (login.database.clone(), login.created_for.clone());
+            return Err(DatabaseError::InUse { database, stack });
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn list(deployment: &StackDeployment) -> Result<Vec<DatabaseService>, String> {
+    let deployment = deployment.clone();
+    off_runtime(move || deployed_databases(&deployment)).await
+}
+
+impl StackDatabases {
+    pub(crate) fn new(stack: Stack, history: &[StackDeployment]) -> Self {
+        let current = history::current(history).map(|current| &current.spec);
+        Self {
+            version: current.map(|current| current.version.clone()).unwrap_or_default(),
+            number: current.map(|current| current.number),
+            is_pending: Self::is_pending(&stack, history),
+            current: history::current(history).cloned(),
+            stack,
+        }
+    }
+
+    /// The databases that the last successful deployment runs.
+    ///
+    /// # Errors
+    /// If that deployment can't be read.
+    pub async fn services(&self) -> Result<Vec<DatabaseService>, String> {
+        match &self.current {
+            Some(current) => list(current).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    pub(crate) fn is_pending(stack: &Stack, history: &[StackDeployment]) -> bool {
+        history.last().is_some_and(|last| !last.status.phase.is_final())
+            || history::next(stack, history).is_some()
+    }
+
+    /// The passwords that a database rejects, and its last crash, each with what to do.
+    #[must_use]
+    pub fn problems(&self, database: &str) -> Vec<String> {
+        let rejected = rejected_logins(&self.stack).filter(|it| it.database == database);
+        let restarted = restarted_databases(&self.stack).filter(|it| it.database == database);
+        rejected.map(|it| it.to_string()).chain(restarted.map(|it| it.to_string())).collect()
+    }
+
+    /// The other stacks that have a login to a database.
+    #[must_use]
+    pub fn attached_stacks(&self, database: &str) -> Vec<String> {
+        let own = self.stack.full_name().name;
+        let logins = self.stack.status.logins.values();
+        let logins =
+            logins.filter(|it| it.database == database && it.state != LoginState::Disabled);
+        let stacks = BTreeSet::from_iter(logins.map(|login| &login.created_for));
+        stacks.into_iter().filter(|stack| !stack.is_empty() && **stack != own).cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::resource::STACKS;
+    use pontoon_stack_types::LoginStatus;
+    use serde_json::json;
+
+    use super::*;
+    use crate::read::needs::tests::{cache_with, insert};
+
+    #[test]
+    fn only_an_attached_stack_blocks_a_removal() {
+        let mut cache = cache_with(&[]);
+        let attached = json!({"DATABASE_URL": {"stack": "shop", "service": "db"}});
+        for (name, attached) in [("blog", attached), ("detached", json!({}))] {
+            let metadata = json!({"namespace": "default", "name": name});
+            let spec = json!({"version": {"controls": {"attached": attached}}});
+            insert(&mut cache, STACKS, json!({"metadata": metadata, "spec": spec}));
+        }
+
+        for (client, state, is_allowed) in [
+            ("blog", LoginState::Working, false),
+            ("blog", LoginState::Disabled, true),
+            ("detached", LoginState::Working, true),
+            ("removed", LoginState::Working, true),
+        ] {
+            let mut owner = Stack::default();
+            owner.metadata.namespace = Some("default".to_owned());
+            owner.metadata.name = Some("shop".to_owned());
+            let (database, created_for) = ("db".to_owned(), client.to_owned());
+            let login = LoginStatus { database, created_for, state, ..LoginStatus::default() };
+            owner.status.logins.insert("db/user".to_owned(), login);
+
+            assert_eq!(check_removal(&owner, &cache).is_ok(), is_allowed, "{client} {state:?}");
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! The builds that a repository without a Dockerfile orders.
+
+use futures::future::BoxFuture;
+use pontoon_build_wire::{BuildSummary, LocalBuild};
+use pontoon_compose::ProjectOptions;
+use pontoon_model::stack::StackName;
+use pontoon_stack_types::previews::Preview;
+use pontoon_stack_types::{ServiceImage, StackVersion};
+
+use super::*;
+use crate::read::host;
+use crate::read::source::SourceBuilder;
+
+const SERVER: (&str, &str) = ("package.json", r#"{"scripts": {"start": "node a.js"}}"#);
+
+/// Keeps the first build, and fails it.
+impl SourceBuilder for Option<LocalBuild> {
+    fn note(&mut self, _: &str) {}
+
+    fn data_options(&self) -> host::DataOptions {
+        panic!("uploads come after the builds")
+    }
+
+    fn build(&mut self, build: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
+        *self = Some(build);
+        Box::pin(async { Err(String::new()) })
+    }
+}
+
+async fn order(files: &[(&str, &str)], earlier: &StackVersion) -> Result<LocalBuild, String> {
+    let directory = tempfile::tempdir().unwrap();
+    for (name, text) in [("vars", "A=file")].iter().chain(files) {
+        let path = directory.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+
+    let tree = &SourceTree::Confined(directory.path().canonicalize().unwrap());
+    let env_files = vec!["./vars".into()];
+    let options = &ProjectOptions { directory: "/".into(), env_files, ..ProjectOptions::default() };
+    let stack = &StackName::new("default", "shop");
+    let mut build: Option<LocalBuild> = None;
+    let result = Source { stack, tree, options, earlier, commit: "" }.build(&mut build).await;
+    build.ok_or(result.unwrap_err())
+}
+
+fn built_by(recipe: &str) -> StackVersion {
+    let built = ServiceImage { recipe: recipe.to_owned(), ..ServiceImage::default() };
+    StackVersion { builds: [("web".to_owned(), built)].into(), ..StackVersion::default() }
+}
+
+#[tokio::test]
+async fn no_context_of_a_preview_has_the_files_of_its_parent() {
+    let preview = Preview { parent_files: vec!["live.cfg".into()], ..Preview::default() };
+    let earlier = StackVersion { preview: Some(preview), ..StackVersion::default() };
+    let file = "services: {web: {build: {context: ., additional_contexts: {more: .}}}}";
+
+    let build = order(&[("compose.yaml", file), ("Dockerfile", "FROM a")], &earlier).await.unwrap();
+    for context in ["", "more"] {
+        assert_eq!(build.hidden[context], "**/.env*\n**/*.env\n/live.cfg\n");
+    }
+}
+
+#[tokio::test]
+async fn a_kept_dockerfile_gets_later_variables_and_no_private_files() {
+    let mut earlier = built_by("node 22");
+    let generated = order(&[SERVER], &earlier).await.unwrap().order;
+    assert!(generated.dockerfile.contains("FROM node:22-slim"));
+
+    earlier.variables.insert("B".to_owned(), "new".to_owned());
+    let files = [("Dockerfile", &*generated.dockerfile), ("Dockerfile.dockerignore", "!.env")];
+    let kept = order(&files, &earlier).await.unwrap();
+    assert_eq!(kept.secrets[SECRET_VARIABLES], b"export A='file'\nexport B='new'\n");
+    assert_ne!(kept.order.arguments, generated.arguments);
+    assert_eq!(kept.ignored.unwrap(), "!.env\n**/.git\n**/.env*\n**/*.env\n/vars\n");
+
+    let own = order(&[SERVER, ("Dockerfile", "FROM a")], &earlier).await.unwrap();
+    assert!(own.secrets.is_empty() && own.order.arguments.is_empty() && own.ignored.is_none());
+}
+
+#[tokio::test]
+async fn a_compose_service_gives_only_its_own_settings() {
+    let file = "services: {web: {build: {args: [B=1]}, environment: [C=2], ports: ['81:82'], \
+                volumes: ['data:/data']}, db: {image: a, secrets: [key]}}\n\
+                volumes: {data: {}}\nsecrets: {key: {file: ./key}}";
+    let build = order(&[SERVER, ("compose.yaml", file), ("key", "a")], &StackVersion::default())
+        .await
+        .unwrap();
+    assert_eq!(build.secrets[SECRET_VARIABLES], b"export B='1'\nexport C='2'\n");
+    assert_eq!(build.order.arguments["PONTOON_PORT"], "82");
+    assert_eq!(build.order.arguments["PONTOON_VOLUMES"], "/data");
+    assert!(build.ignored.unwrap().ends_with("/key\n/vars\n"));
+}
+
+#[tokio::test]
+async fn an_app_in_a_workspace_is_built_from_the_root_without_its_secrets() {
+    let file = "services: {web: {build: apps/web, secrets: [key]}}\nsecrets: {key: {file: ./key}}";
+    let mut files = vec![
+        ("compose.yaml", file),
+        ("key", "a"),
+        ("package.json", r#"{"workspaces": ["apps/*"]}"#),
+        ("apps/web/package.json", SERVER.1),
+    ];
+    let generated = order(&files, &StackVersion::default()).await.unwrap();
+    files.push(("apps/web/Dockerfile", &generated.order.dockerfile));
+    let kept = order(&files, &StackVersion::default()).await.unwrap();
+
+    for build in [&generated, &kept] {
+        assert!(!build.directories[""].ends_with("apps/web"));
+        assert!(build.ignored.as_ref().unwrap().ends_with("/key\n/vars\n"));
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_is_missing_by_mistake_is_not_replaced() {
+    let named = ("compose.yaml", "services: {web: {build: {dockerfile: Dockerfile}}}");
+    let files = [("compose.yaml".to_owned(), String::new())].into();
+    for (file, earlier, reason) in [
+        (named, StackVersion::default(), "read Dockerfile"),
+        (("Dockerfile.prod", ""), StackVersion::default(), "select Dockerfile.prod"),
+        (SERVER, built_by(RECIPE_KEPT), "the last build used it"),
+        (SERVER, built_by(""), "the last build used it"),
+        (SERVER, StackVersion { files, ..built_by("node 24") }, "Compose file from the last"),
+    ] {
+        let error = order(&[SERVER, file], &earlier).await.err().unwrap();
+        assert!(error.contains(reason), "{error}");
+    }
+}

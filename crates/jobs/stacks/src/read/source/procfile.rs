@@ -1,0 +1,73 @@
+//! Reads the Procfile of an app that is about to be built.
+
+use pontoon_compose::ImageBuild;
+use pontoon_recipe::{Procfile, RecipeId};
+use pontoon_stack_types::{AppProcesses, AppSettings, Stack};
+
+use super::generated::Context;
+use super::processes::ProcessChoice;
+use super::{Source, SourceBuilder};
+use crate::read::source_tree::SourceTree;
+
+impl Source<'_> {
+    /// Assumes that a stack with an earlier web service serves requests.
+    pub(super) async fn read_procfile<'c>(
+        &'c self,
+        settings: &'c AppSettings,
+    ) -> Result<ProcessChoice<'c>, String> {
+        let read = self.with_files(|options, tree| {
+            let context = Context { tree, directory: &options.directory, web_command: None };
+            Procfile::read(&context).map_err(|error| error.to_string())
+        });
+        let earlier = self.earlier.processes();
+        let procfile = match read.await {
+            Ok(procfile) => procfile,
+            Err(why) if settings.procfile.unwrap_or(earlier.is_some()) => return Err(why),
+            // If a Dockerfile has to be generated, that reports the error.
+            Err(_) => Procfile::default(),
+        };
+        let omitted_web = earlier.is_some_and(|processes| processes.omits_web);
+        Ok(ProcessChoice {
+            procfile,
+            stack: self.stack,
+            settings,
+            earlier: self.earlier,
+            is_serving: !self.earlier.builds.is_empty() && !omitted_web,
+            is_from_git: matches!(self.tree, SourceTree::Confined(_)),
+        })
+    }
+
+    /// Like [`Self::read_procfile`], but knows if the web service has never run.
+    pub(super) async fn choose_processes<'c>(
+        &'c self,
+        settings: &'c AppSettings,
+        builder: &mut (dyn SourceBuilder + Send),
+    ) -> Result<ProcessChoice<'c>, String> {
+        let mut choice = self.read_procfile(settings).await?;
+        if choice.is_serving && choice.procfile.web.is_none() && !choice.procfile.others.is_empty()
+        {
+            let host = builder.data_options().host;
+            let cache = host.view.read();
+            let stack = cache.get::<Stack>(Some(&self.stack.namespace), &self.stack.name);
+            choice.is_serving =
+                self.earlier.stopped || stack.is_some_and(|stack| !stack.status.urls.is_empty());
+        }
+        Ok(choice)
+    }
+
+    /// Like [`Self::complete`]. For an app, it also returns the processes to store with the build.
+    pub(super) async fn complete_app(
+        &self,
+        wanted: &mut ImageBuild,
+        choice: Option<&ProcessChoice<'_>>,
+        builder: &mut (dyn SourceBuilder + Send),
+    ) -> Result<(RecipeId, Option<AppProcesses>), String> {
+        wanted.worker_command = choice.and_then(ProcessChoice::sole_worker).map(str::to_owned);
+        let recipe = self.complete(wanted, &mut |text| builder.note(text)).await?;
+        let Some(choice) = choice else { return Ok((recipe, None)) };
+
+        let build = &mut wanted.build;
+        let processes = choice.resolve(build.inline_dockerfile.as_deref(), &mut build.notices);
+        Ok((recipe, processes.map_err(|error| error.to_string())?))
+    }
+}

@@ -1,0 +1,290 @@
+//! Compares one path of a project with its volume, and receives the files that have changed.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
+
+use pontoon_compose::{ProjectPath, preview_filter};
+use pontoon_data_wire::uploads::{UploadSpool, VolumeState};
+use pontoon_mounts::uploads::UploadName;
+use pontoon_services::mounted::Mounted;
+use pontoon_stack_types::ProjectVolume;
+use pontoon_units::format_size;
+use pontoon_uploads::{Manifest, Upload, digest_of};
+use pontoon_volumes::Uploads;
+use tokio::task::spawn_blocking;
+
+use super::{Note, claim_of, offline_node};
+use crate::read::host::StackHost;
+use crate::read::preview_volumes::has_opted_out;
+use crate::read::source::Source;
+
+/// One request to the client has at most this many files, and ends once it has this many bytes.
+const BATCH_FILES: usize = 1_000;
+const BATCH_BYTES: u64 = 256 << 20;
+/// A change of configuration up to this size may use a node's reserved disk space.
+const SMALL_BYTES: u64 = 1 << 20;
+
+/// A service on several nodes gets an empty directory on each.
+fn check_spread(project: Option<&Manifest>) -> Result<(), String> {
+    let is_file = |project: &Manifest| project.0.get("").is_some_and(|root| !root.is_directory());
+    if project.is_some_and(|project| project.has_data() || is_file(project)) {
+        let why = "this path can't become a volume, because a service that mounts it runs on \
+             several nodes. To be copied to each node, the path must be small, not empty, and \
+             read-only for all services. Copy the files into the image, or run the service on one \
+             node";
+        return Err(why.to_owned());
+    }
+    Ok(())
+}
+
+fn why_not_copied(path: &ProjectPath, project: Option<&Manifest>) -> String {
+    let why = match project {
+        None => "is missing, so it becomes an empty directory",
+        Some(project) if project.bytes() == 0 => "is empty, so it becomes a volume",
+        Some(_) => "is large or has symlinks, so it becomes a volume",
+    };
+    format!("warning: {} {why}; services that mount it can only run on one node", path.shown())
+}
+
+pub(super) struct Uploader<'u> {
+    pub source: &'u Source<'u>,
+    pub host: &'u StackHost,
+    pub path: &'u ProjectPath,
+    pub overwrite: Vec<String>,
+    /// Whether a takeover creates its volume.
+    pub is_copied: bool,
+}
+
+impl Uploader<'_> {
+    pub(super) async fn run(
+        &self,
+        earlier: &ProjectVolume,
+        note: Note<'_>,
+    ) -> Result<ProjectVolume, String> {
+        let claim = claim_of(self.host, &self.source.stack.namespace, self.path);
+        let volume = Mounted { container: 0, mount: self.path.mount.clone() };
+        let starts_empty = self.source.earlier.preview.iter().any(|it| !it.is_of_branch)
+            && self.path.is_written
+            && has_opted_out(&volume);
+        if starts_empty || (self.is_copied && claim == Ok(None)) {
+            return Ok(ProjectVolume::default());
+        }
+        let project = self.read_project(claim != Ok(None), note).await?;
+        if self.path.is_spread {
+            return check_spread(project.as_ref()).map(|()| earlier.clone());
+        }
+        if !self.path.is_written && claim == Ok(None) {
+            note(&why_not_copied(self.path, project.as_ref()));
+        }
+
+        let digest = project.as_ref().map(Manifest::digest).unwrap_or_default();
+        if let Some(node) = offline_node(self.host, &self.source.stack.namespace, self.path) {
+            let is_unchanged =
+                self.overwrite.is_empty() && (project.is_none() || digest == earlier.digest);
+            let why = format!(
+                "its volume is on node {node}, which is not ready; see `pontoon volume ls`"
+            );
+            return if is_unchanged { Ok(earlier.clone()) } else { Err(why) };
+        }
+        let mut state = VolumeState::default();
+        match claim? {
+            None => state.comparison.target = project.unwrap_or_default(),
+            Some(claim) => {
+                let comparing = Uploads::new(&self.host.volumes).compare_upload(
+                    &claim,
+                    self.path.top(),
+                    project,
+                    self.overwrite.clone(),
+                    !self.path.is_written,
+                );
+                state = comparing.await.map_err(|error| error.message)?;
+            }
+        }
+        let VolumeState { status, baseline, comparison, free_bytes } = state;
+        if let Some(first) = &comparison.first_kept {
+            let first = Path::new(&self.path.shown()).join(first).display().to_string();
+            note(&format!(
+                "files that you removed from the project are still in the volume ({}); to delete \
+                 one, add `--overwrite {first}`",
+                comparison.kept_files
+            ));
+        }
+
+        let target = comparison.target;
+        let has_changes =
+            target.changed_since(&baseline).chain(target.removed_since(&baseline)).next().is_some();
+        let mut record = if has_changes || !self.overwrite.is_empty() {
+            self.check_space(&baseline, &target, free_bytes)?;
+            self.upload(&baseline, target, earlier, note)
+                .await
+                .map_err(|error| error.to_string())?
+        } else if status.id == earlier.upload {
+            earlier.clone()
+        } else {
+            ProjectVolume { upload: status.id, size: earlier.size, ..ProjectVolume::default() }
+        };
+        record.digest.clone_from(&digest);
+        record.declined = if comparison.conflicts.is_empty() { String::new() } else { digest };
+        record.conflicts = comparison.conflicts;
+        Ok(record)
+    }
+
+    /// The service is stopped by the time its node would run out of space.
+    fn check_space(
+        &self,
+        baseline: &Manifest,
+        target: &Manifest,
+        free: Option<u64>,
+    ) -> Result<(), String> {
+        let baseline = baseline.without(&self.overwrite);
+        let bytes: u64 = target.changed_since(&baseline).map(|(_, entry)| entry.size()).sum();
+        let volume = Mounted { container: 0, mount: self.path.mount.clone() };
+        let nodes = volume.nodes(&self.source.stack.namespace, &self.host.view.read());
+        let Some((node, free)) = nodes.into_iter().flatten().next().zip(free) else {
+            return Ok(());
+        };
+
+        // This manager keeps a second copy until the volume has the files.
+        let needed = if node == self.host.node { 2 * bytes } else { bytes };
+        if needed <= free || bytes <= SMALL_BYTES {
+            return Ok(());
+        }
+        Err(format!(
+            "it needs {} of disk space on node {node}, which has {} available",
+            format_size(needed),
+            format_size(free)
+        ))
+    }
+
+    /// `None` if there is nothing to upload.
+    async fn read_project(
+        &self,
+        has_volume: bool,
+        note: Note<'_>,
+    ) -> Result<Option<Manifest>, String> {
+        let Self { source, path, .. } = *self;
+        let mut manifest =
+            match source.tree.manifest(&path.source, Vec::from_iter(path.skipped.clone())).await {
+                Ok(manifest) => manifest,
+                Err(error) if !self.overwrite.is_empty() => return Err(error.to_string()),
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+                // A database that has run on the laptop leaves a directory that only it can read.
+                Err(error) if has_volume && error.kind() == ErrorKind::Other => {
+                    note(&format!("warning: {} was not uploaded: {error}", path.shown()));
+                    return Ok(None);
+                }
+                Err(error) if error.kind() == ErrorKind::Other => {
+                    return Err(format!(
+                        "{error}; fix this error, or mount an absolute path on the server \
+                         instead. To start with an empty volume, move the path out of the project"
+                    ));
+                }
+                Err(error) => return Err(error.to_string()),
+            };
+        let is_hidden = preview_filter(source.options, source.earlier);
+        manifest
+            .0
+            .retain(|file, entry| entry.is_directory() || !is_hidden(&path.source.join(file)));
+        // Like a missing directory, an empty one that root has created goes to the service's user.
+        if path.is_written && !manifest.has_data() {
+            for entry in manifest.0.values_mut() {
+                entry.owner.take_if(|owner| owner.uid == 0);
+            }
+        }
+        if manifest.0.is_empty() && is_hidden(&path.source) {
+            let why = "a preview doesn't get its parent's variables and secrets; pass the file \
+                       with --env-file, or mount another file";
+            return Err(why.to_owned());
+        }
+        Ok(Some(manifest).filter(|manifest| !manifest.0.is_empty()))
+    }
+
+    async fn upload(
+        &self,
+        baseline: &Manifest,
+        target: Manifest,
+        earlier: &ProjectVolume,
+        note: Note<'_>,
+    ) -> io::Result<ProjectVolume> {
+        let mut upload = Upload::new(baseline, target, self.overwrite.clone());
+        upload.is_for_copy =
+            baseline.0.is_empty() && self.source.earlier.preview.iter().any(|it| it.copy_volumes);
+        let mut header = Vec::new();
+        upload.write_header(&mut header)?;
+        // A deploy after its dry run gets the same ID, and so doesn't send the files again.
+        let salt = if self.overwrite.is_empty() {
+            earlier.upload.clone()
+        } else {
+            uuid::Uuid::new_v4().to_string()
+        };
+        let id = format!("{:.32}", digest_of((digest_of(&header) + &salt).as_bytes()));
+        let bytes = upload.sizes().map(|(_, size)| size).sum();
+
+        let name = UploadName {
+            namespace: self.source.stack.namespace.clone(),
+            volume: self.path.mount.source.clone(),
+            id: id.clone(),
+        };
+        let spool = UploadSpool::new(self.host.images.data_dir());
+        let begin = move || {
+            let mut partial = spool.create(&name, bytes)?;
+            partial.iter_mut().try_for_each(|partial| partial.file.write_all(&header))?;
+            io::Result::Ok(partial)
+        };
+        if let Some(partial) = spawn_blocking(begin).await?? {
+            self.transfer(&upload, bytes, &partial.file, note).await?;
+            spawn_blocking(|| partial.finish()).await??;
+        }
+
+        let manifest = &upload.manifest;
+        let before = baseline.without(&self.overwrite);
+        Ok(ProjectVolume {
+            upload: id,
+            node: self.host.node.clone(),
+            written: manifest.changed_since(&before).filter(|(_, it)| !it.is_directory()).count()
+                as u64,
+            deleted: manifest.removed_since(baseline).filter(|(_, it)| !it.is_directory()).count()
+                as u64,
+            bytes,
+            size: earlier.size.max((2 * manifest.bytes()).div_ceil(1 << 30)),
+            overwritten: self.overwrite.clone(),
+            ..ProjectVolume::default()
+        })
+    }
+
+    async fn transfer(
+        &self,
+        upload: &Upload,
+        total: u64,
+        target: &std::fs::File,
+        note: Note<'_>,
+    ) -> io::Result<()> {
+        let mut batch = BTreeMap::new();
+        let mut sent = 0;
+        let mut queued = 0;
+        let mut next_note = 0;
+        for (path, size) in Vec::from_iter(upload.sizes()) {
+            batch.insert(path.clone(), size);
+            queued += size;
+            if batch.len() < BATCH_FILES && queued - sent < BATCH_BYTES && queued < total {
+                continue;
+            }
+            if sent >= next_note && total > 1 << 20 {
+                note(&format!(
+                    "uploading {}: {} of {}",
+                    self.path.shown(),
+                    format_size(sent),
+                    format_size(total)
+                ));
+                next_note = sent + total / 10;
+            }
+            self.source
+                .tree
+                .upload(&self.path.source, std::mem::take(&mut batch), target.try_clone()?)
+                .await?;
+            sent = queued;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,58 @@
+//! Finds what a stack has in the cluster now: its workloads, their specifications and their claims.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use pontoon_cache::{Cache, CachedObject};
+use pontoon_compose::DesiredStack;
+use pontoon_controllers::volumes::records_named;
+use pontoon_docker_types::app::AppService;
+use pontoon_docker_types::names::object_name;
+use pontoon_model::docker::docker_name;
+use pontoon_model::names::{LABEL_DOCKER_STACK, NAMESPACE_DEFAULT};
+use pontoon_model::stack::StackName;
+use pontoon_services::mounted::{Mounted, Storage};
+use pontoon_services::{named, workloads_in};
+
+/// The workloads with the label of a stack.
+pub(crate) fn workloads_of<'c>(
+    stack: &'c StackName,
+    cache: &'c Cache,
+) -> impl Iterator<Item = &'c Arc<CachedObject>> {
+    let label = stack.label();
+    let all = workloads_in(cache, Some(&stack.namespace));
+    all.filter(move |workload| workload.meta().labels.get(LABEL_DOCKER_STACK) == Some(&label))
+}
+
+/// The name in Docker, without the namespace.
+pub(crate) fn own_name(entry: &CachedObject) -> &str {
+    docker_name(&entry.meta().name, Some(&entry.meta().annotations))
+}
+
+pub(crate) fn present_spec(namespace: &str, name: &str, cache: &Cache) -> Option<AppService> {
+    AppService::read(&named(cache, namespace, name)?.workload, None, cache)
+}
+
+/// The stack's services as they are now.
+pub(crate) fn present_specs(desired: &DesiredStack, cache: &Cache) -> Vec<AppService> {
+    let workloads = workloads_of(&desired.name, cache);
+    let specs = workloads.filter_map(|workload| AppService::read(workload, None, cache));
+    specs.filter(|spec| !spec.is_step()).collect()
+}
+
+/// The names of the claims that a mount may have, on any node and for any replica.
+pub(crate) fn claims_of(volume: &Mounted, namespace: &str, cache: &Cache) -> Vec<String> {
+    match volume.storage() {
+        Storage::Claim => vec![object_name(&volume.mount.source)],
+        Storage::Node if namespace == NAMESPACE_DEFAULT => {
+            let slots = 1..=if volume.is_per_slot() { u32::MAX } else { 1 };
+            let records =
+                slots.map(|slot| records_named(cache, &volume.name_in(&slot.to_string())));
+            let records = records.take_while(|records| !records.is_empty()).flatten();
+            let claim =
+                |record: &PersistentVolume| record.spec.as_ref()?.claim_ref.as_ref()?.name.clone();
+            records.filter_map(|record| claim(&record)).collect()
+        }
+        Storage::Node | Storage::Elsewhere => Vec::new(),
+    }
+}

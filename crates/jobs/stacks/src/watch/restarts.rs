@@ -1,0 +1,166 @@
+//! Notices when a database restarts by itself, and keeps that in the stack's status for a while.
+//!
+//! A pod's status shows that a server has exited. But PostgreSQL also restarts within its container
+//! when one of its processes crashes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_compose::databases::DatabaseService;
+use pontoon_database_engines::DatabaseServer;
+use pontoon_model::task_runs;
+use pontoon_stack_types::{PostgresInstance, ServerRestart, ServerStatus};
+use serde_json::{Map, json};
+use tokio::time::sleep;
+
+use crate::apply::handle::StackHandle;
+use crate::read::databases::server::RunningServer;
+use crate::read::databases::state::read;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// A new server is checked sooner, because a crash before its first check goes unnoticed.
+const START_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a restart is a problem.
+const REPORTED_FOR: SignedDuration = SignedDuration::from_hours(1);
+/// The reasons of a container that ended with its node. The node has its own alert for that.
+const NODE_REASONS: [&str; 2] = ["ContainerStatusUnknown", "Interrupted"];
+
+/// What a check has found out about a server.
+#[derive(Clone, Copy, Default)]
+struct Observation {
+    instance: Option<PostgresInstance>,
+    last_exit: Option<ServerRestart>,
+}
+
+/// Never returns. The reconciler ends it before each deployment.
+pub(crate) async fn watch_restarts(handle: &StackHandle) {
+    let Some(running) = handle.retry(|| read(&handle.host, &handle.name)).await else {
+        return std::future::pending().await;
+    };
+    let services = running.services().await.unwrap_or_default();
+    let mut known = running.stack.status.servers;
+
+    let mut interval = START_INTERVAL;
+    while !(services.is_empty() && known.is_empty()) {
+        sleep(interval).await;
+        interval = CHECK_INTERVAL;
+
+        let mut servers = BTreeMap::new();
+        for service in &services {
+            let observation = observe(handle, service).await;
+            let before = known.get(&service.name).cloned().unwrap_or_default();
+            let status = next_status(&before, observation, Timestamp::now());
+            if status != ServerStatus::default() {
+                servers.insert(service.name.clone(), status);
+            }
+        }
+        if servers != known {
+            match handle.patch_status(json!({"servers": merge_patch(&known, &servers)})).await {
+                Ok(()) => known = servers,
+                Err(error) => tracing::debug!(%error, "cannot save the status of the databases"),
+            }
+        }
+    }
+    std::future::pending().await
+}
+
+async fn observe(handle: &StackHandle, service: &DatabaseService) -> Observation {
+    let running = RunningServer::find(&handle.name, &service.name, &handle.host.view.read());
+    let Some(RunningServer { pod, .. }) = running else { return Observation::default() };
+    let instance = match DatabaseServer::new(&handle.host.volumes.dialer, service.engine, &pod) {
+        Ok(server) => server.postgres_instance().await.ok().flatten(),
+        Err(_) => None,
+    };
+    Observation { instance, last_exit: last_exit(&pod) }
+}
+
+/// The exit after which the pod's container was started again.
+fn last_exit(pod: &Pod) -> Option<ServerRestart> {
+    let present = task_runs::present(pod);
+    let run = task_runs::ended(pod).into_iter().rfind(|run| run.number < present)?;
+    let restart = ServerRestart { at: run.end.finished_at?.0, exit_code: Some(run.end.exit_code) };
+    (!NODE_REASONS.contains(&run.end.reason.as_deref().unwrap_or_default())).then_some(restart)
+}
+
+fn next_status(known: &ServerStatus, observation: Observation, now: Timestamp) -> ServerStatus {
+    let known_crash = known.restart.filter(|restart| restart.exit_code.is_none());
+    let crash = match (known.instance, observation.instance) {
+        (Some(old), Some(new)) if old.started_at != new.started_at => None,
+        (Some(old), Some(new)) if old != new => Some(ServerRestart { at: now, exit_code: None }),
+        _ => known_crash,
+    };
+    let restart = crash.into_iter().chain(observation.last_exit).max_by_key(|restart| restart.at);
+    ServerStatus {
+        instance: observation.instance.or(known.instance),
+        restart: restart.filter(|restart| now.duration_since(restart.at) < REPORTED_FOR),
+    }
+}
+
+/// A JSON merge patch only removes what it sets to null.
+fn merge_patch(
+    old: &BTreeMap<String, ServerStatus>,
+    new: &BTreeMap<String, ServerStatus>,
+) -> Map<String, serde_json::Value> {
+    let value =
+        |server: &ServerStatus| json!({"instance": server.instance, "restart": server.restart});
+    old.keys()
+        .chain(new.keys())
+        .map(|name| (name.clone(), json!(new.get(name).map(value))))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    fn seen(started_at: i64, memory_id: u64) -> Observation {
+        Observation { instance: Some(PostgresInstance { started_at, memory_id }), last_exit: None }
+    }
+
+    #[test]
+    fn a_crash_is_reported_for_an_hour_or_until_the_server_is_replaced() {
+        let crash = Some(ServerRestart { at: at(200), exit_code: None });
+        let mut status = ServerStatus::default();
+        for (now, observation, expected) in [
+            (100, seen(90, 0), None),
+            (130, Observation::default(), None),
+            (200, seen(90, 1), crash),
+            (230, Observation::default(), crash),
+            (3_799, seen(90, 1), crash),
+            (3_800, seen(90, 1), None),
+            (4_000, seen(90, 2), Some(ServerRestart { at: at(4_000), exit_code: None })),
+            (4_030, seen(4_010, 3), None),
+        ] {
+            status = next_status(&status, observation, at(now));
+            assert_eq!(status.restart, expected, "at {now}");
+        }
+    }
+
+    #[test]
+    fn any_exit_is_a_restart_except_for_a_reboot() {
+        for (reason, code, expected) in
+            [("Error", 1, Some(1)), ("Completed", 0, Some(0)), ("Interrupted", 0, None)]
+        {
+            let end = json!({"reason": reason, "exitCode": code, "finishedAt": at(50)});
+            let container = json!({
+                "name": "db", "image": "redis", "imageID": "", "ready": true, "restartCount": 1,
+                "state": {"running": {}}, "lastState": {"terminated": end},
+            });
+            let pod = json!({
+                "spec": {"containers": [{"name": "db"}]},
+                "status": {"containerStatuses": [container]},
+            });
+            let last_exit = last_exit(&serde_json::from_value(pod).unwrap());
+
+            let observation = Observation { instance: None, last_exit };
+            let status = next_status(&ServerStatus::default(), observation, at(60));
+            assert_eq!(status.restart.and_then(|restart| restart.exit_code), expected, "{reason}");
+        }
+    }
+}
