@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use pontoon_backup_types::FailureKind;
-use pontoon_cluster::tags;
 use pontoon_data_wire::backup::requests::{JobError, NodeRequest, Outcome, SnapshotJob};
 use pontoon_data_wire::backup_layout::{BackupKind, BackupTags};
 use pontoon_distribution::records::{ImageRecords, SharedImages};

@@ -6,7 +6,6 @@ use std::time::Duration;
 use jiff::Timestamp;
 use pontoon_backup_types::{ArchiveRecord, FailureKind};
 use pontoon_cluster::rpc::read_json;
-use pontoon_cluster::tags;
 use pontoon_data_wire::backup::archive::{ArchiveJob, DatabaseContainer, Inspection, ServerState};
 use pontoon_data_wire::backup::requests::{JobError, NodeRequest, client};
 use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName, Lsn};
