@@ -4,8 +4,8 @@
 //! --no-start` of the new binary on each node, and prints the error if that fails. The daemon that
 //! the checks ask is still the old one, so they may only use requests that it knows.
 //!
-//! A package's `postinst` runs them before it restarts the daemon. Its `preinst` runs before the new
-//! binary is unpacked, and so repeats those for old nodes, protocols and pods in shell.
+//! A package's `postinst` runs them before it restarts the daemon. Its `preinst` runs before the
+//! new binary is unpacked, and so repeats a simpler form of them in shell.
 
 mod old_nodes;
 mod removed_options;
