@@ -191,7 +191,7 @@ impl<'l> FileLoader<'l> {
     }
 
     /// The entries of a path that services get a copy of. A pipe has none, and neither has a
-    /// project that an older client has sent.
+    /// project that a client of 0.6.0 has sent.
     pub(crate) fn entries(&self, path: &Path, skipped: &[PathBuf]) -> ComposeResult<CopiedEntries> {
         match self.files.entries(path, skipped) {
             Err(error) if [ErrorKind::NotFound, ErrorKind::Unsupported].contains(&error.kind()) => {

@@ -9,7 +9,6 @@ use pontoon_apiserver::{DeleteOptions, ListOptions};
 use pontoon_backoff::Schedule;
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_data_wire::ClaimName;
-use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
 use pontoon_model::names::{
     ANNOTATION_BACKUP, ANNOTATION_ERASE_ON_DELETE, ANNOTATION_PRE_DEPLOY_COPY, STORAGE_CLASS_LOCAL,
@@ -32,7 +31,7 @@ use crate::read::preview_volumes;
 use crate::read::store::patch_status;
 use crate::shared::lines;
 use crate::shared::owner::{is_owned_by, owner_reference};
-use crate::shared::workloads::{claims_of, workloads_of};
+use crate::shared::workloads::{claims_of, specs_of};
 
 /// The most volumes of a preview, with those that its earlier commits had.
 const VOLUMES_MAX: usize = 32;
@@ -150,13 +149,7 @@ impl Provision<'_> {
             return Err(format!("{} has not run yet, so it has no data to copy", name.name));
         }
 
-        let services = {
-            let cache = host.view.read();
-            let workloads = workloads_of(&name, &cache);
-            Vec::from_iter(
-                workloads.filter_map(|workload| AppService::read(workload, None, &*cache)),
-            )
-        };
+        let services = specs_of(&name, &host.view.read());
         let wanted = volumes.iter().map(Mounted::name).collect();
         let sources = preview_volumes::find(self.desired, &wanted, &name.name, &services)?;
         for volume in volumes.iter().filter(|volume| !sources.contains_key(&volume.name())) {

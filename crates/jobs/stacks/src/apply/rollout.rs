@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use pontoon_compose::{
     DependencyCondition, DesiredService, DesiredStack, StackEvent, StackReporter,
 };
-use pontoon_docker_types::app::{AppService, LABEL_DEPLOYMENT};
+use pontoon_docker_types::app::LABEL_DEPLOYMENT;
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::names::shown_labels;
 use pontoon_model::names::LABEL_DOCKER_STACK;
@@ -27,6 +27,7 @@ use self::watch::Watch;
 use crate::apply::account::Account;
 use crate::apply::handover;
 use crate::plan::runs::needs_restart;
+use crate::shared::workloads::spec_with_ports;
 
 /// How long a service may crash while it waits for another, as many do until their database is up.
 const CRASH_GRACE: Duration = Duration::from_secs(60);
@@ -168,7 +169,7 @@ impl Rollout<'_> {
     async fn restart(&self, service: &DesiredService) -> DockerResult<bool> {
         let access = &self.account.access;
         let Some(found) = self.present(service) else { return Ok(false) };
-        let stored = AppService::read(&found.workload, found.service(), &*access.view.read());
+        let stored = spec_with_ports(&found, &access.view.read());
         let Some(mut spec) = stored.map(Box::new) else { return Ok(false) };
 
         spec.force_update = spec.force_update.wrapping_add(1);

@@ -14,7 +14,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::Cache;
 use pontoon_compose::{APP_SERVICE, DesiredService, DesiredStack, StackEvent, StackReporter};
-use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
 use pontoon_docker_types::spec::published_ports;
 use pontoon_model::ingress_label::LabelRoute;
@@ -30,6 +29,7 @@ use self::health_path::predates_path;
 use self::request::Target;
 use self::rule::{Check, Responses, Verdict};
 use crate::read::host::StackHost;
+use crate::shared::workloads::spec_of;
 
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long a site may stay silent while its tasks run, as when its application warms up.
@@ -140,7 +140,7 @@ pub(crate) fn running(
         Some(RunningService {
             uid: found.workload.meta().uid.clone(),
             routes: if is_off { Vec::new() } else { spec.routes.to_vec() },
-            deployed_routes: AppService::read(&found.workload, None, cache)
+            deployed_routes: spec_of(&found.workload, cache)
                 .map(|deployed| deployed.routes.to_vec())
                 .unwrap_or_default(),
             ports: ports

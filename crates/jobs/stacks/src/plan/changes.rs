@@ -68,7 +68,7 @@ impl Transition<'_> {
         let desired = self.desired;
         let existing = Vec::from_iter(workloads_of(&desired.name, cache).filter_map(|workload| {
             let found = FoundService::of(cache, workload);
-            Some((own_name(workload), AppService::read(workload, found.service(), cache)?))
+            Some((own_name(workload), workloads::spec_with_ports(&found, cache)?))
         }));
         let before: Specs<'_> = existing.iter().map(|(name, spec)| (*name, spec)).collect();
         let mut after = before.clone();

@@ -18,6 +18,8 @@ use pontoon_model::stack::StackName;
 use pontoon_services::{UpdateEffect, effect, named};
 use pontoon_stack_types::ServiceRecord;
 
+use crate::shared::workloads::spec_of;
+
 /// Chooses each service's form, once the images are pinned. Returns a notice for each service that
 /// lacks something until its restart.
 ///
@@ -72,7 +74,7 @@ fn keeps_former(
     if restored.iter().any(|record| record.name == former.name && is_former(record.revision)) {
         return replaces(&service.spec);
     }
-    let running = AppService::read(&found.workload, None, cache);
+    let running = spec_of(&found.workload, cache);
     let compose = running.and_then(|running| running.container.compose);
     compose.is_some_and(|compose| is_former(compose.revision)) && !replaces(former)
 }

@@ -8,7 +8,7 @@ use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_docker_types::app::AppService;
 use pontoon_services::{FoundService, named};
 
-use crate::shared::workloads::{own_name, workloads_of};
+use crate::shared::workloads::{own_name, spec_with_ports, workloads_of};
 
 /// What a service must not share with its successor: published ports, and what it writes to.
 fn holdings(spec: &AppService) -> BTreeSet<String> {
@@ -30,7 +30,7 @@ pub(crate) fn displaced_by(
     service: &DesiredService,
     cache: &Cache,
 ) -> BTreeSet<String> {
-    let read = |found: FoundService| AppService::read(&found.workload, found.service(), cache);
+    let read = |found: FoundService| spec_with_ports(&found, cache);
     let present = named(cache, &desired.name.namespace, &service.spec.name).and_then(read);
     let gained = &holdings(&service.spec) - &present.as_ref().map(holdings).unwrap_or_default();
     if gained.is_empty() || service.spec.is_step() {

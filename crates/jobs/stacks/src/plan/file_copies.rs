@@ -11,6 +11,7 @@ use pontoon_services::mounted::tasks;
 use pontoon_services::{FoundService, UpdateEffect, effect, named};
 
 use crate::plan::runs::needs_restart;
+use crate::shared::workloads::spec_of;
 
 fn has_copies(service: &AppService) -> bool {
     service.containers().flat_map(|it| &it.compose).any(|it| !it.exact_copies.is_empty())
@@ -79,7 +80,7 @@ pub(crate) fn keep_running(desired: &mut DesiredStack, cache: &Cache) -> Vec<Str
     let namespace = &desired.name.namespace;
     for service in &mut desired.services {
         if let Some(found) = named(cache, namespace, &service.spec.name)
-            && let Some(running) = AppService::read(&found.workload, None, cache)
+            && let Some(running) = spec_of(&found.workload, cache)
             && let Some(kept) = with_running_copies(&service.spec, &running)
             && kept != service.spec
             && !(has_copies(&running) && is_failing(service, namespace, cache))

@@ -15,7 +15,7 @@ use pontoon_services::mounted::{constraints, tasks};
 use pontoon_stack_types::plan::DestructiveChange;
 
 use crate::shared::lines::list;
-use crate::shared::workloads::workloads_of;
+use crate::shared::workloads::specs_of;
 
 #[derive(Default, PartialEq)]
 pub(crate) struct HostNeeds {
@@ -60,8 +60,6 @@ impl HostNeeds {
 
 /// Pins for the services of a stack that write to host paths and run on exactly one node.
 pub fn pins_in_place(stack: &StackName, cache: &Cache) -> Pins {
-    let services =
-        workloads_of(stack, cache).filter_map(|workload| AppService::read(workload, None, cache));
     let pin = |service: AppService| {
         let data = HostNeeds::of(&service).written;
         let nodes = running_nodes(&stack.namespace, &service, cache);
@@ -69,7 +67,7 @@ pub fn pins_in_place(stack: &StackName, cache: &Cache) -> Pins {
         (stays && !data.is_empty() && nodes.len() == 1)
             .then(|| (service.name, Pin { nodes, data, ..Pin::default() }))
     };
-    services.filter_map(pin).collect()
+    specs_of(stack, cache).into_iter().filter_map(pin).collect()
 }
 
 /// The nodes on which a service has tasks that have started.

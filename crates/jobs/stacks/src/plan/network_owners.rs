@@ -3,12 +3,11 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
-use pontoon_docker_types::app::AppService;
 use pontoon_model::docker::ComposeSettings;
 use pontoon_model::stack::StackName;
 use pontoon_services::workloads_in;
 
-use crate::shared::workloads::present_spec;
+use crate::shared::workloads::{present_spec, spec_of};
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum OwnerError {
@@ -54,7 +53,7 @@ fn find(stack: &StackName, container: &str, cache: &Cache) -> Result<String, Own
         compose.stack != stack.name && name.is_some_and(|name| name == container)
     };
     let mut owners = workloads_in(cache, Some(&stack.namespace)).filter_map(|workload| {
-        let spec = AppService::read(workload, None, cache)?;
+        let spec = spec_of(workload, cache)?;
         let has_it = spec.containers().filter_map(|it| it.compose.as_deref()).any(is_meant);
         has_it.then(|| (workload.meta().name.clone(), spec))
     });

@@ -18,13 +18,12 @@ use pontoon_controllers::volumes::{is_split, nodes_meeting, services_by_node};
 use pontoon_docker_types::app::AppService;
 use pontoon_image::ImageConfig;
 use pontoon_services::mounted::{Mounted, Storage, constraints};
-use pontoon_services::named;
 use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
 
 use self::unnamed::Naming;
 use crate::plan::{file_copies, uploads};
 use crate::shared::lines::list;
-use crate::shared::workloads::present_specs;
+use crate::shared::workloads::{present_spec, present_specs};
 
 /// The defaults of the images that could be read, by their names in the specifications.
 pub(crate) type ImageConfigs = BTreeMap<String, ImageConfig>;
@@ -38,9 +37,7 @@ pub(crate) fn complete(
 ) -> Result<Vec<String>, String> {
     let (stack, mut notices) = (&desired.name, Vec::new());
     for service in &mut desired.services {
-        let found = named(cache, &stack.namespace, &service.spec.name);
-        let present =
-            found.as_ref().and_then(|found| AppService::read(&found.workload, None, cache));
+        let present = present_spec(&stack.namespace, &service.spec.name, cache);
         let has_step = desired.steps.iter().any(|step| step.name == service.name);
         let naming = Naming { stack, configs, present: present.as_ref(), is_way_back, has_step };
         let (spec, own_notices) = naming.apply(service);

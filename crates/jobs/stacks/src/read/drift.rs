@@ -12,6 +12,8 @@ use pontoon_services::{FoundService, named};
 use pontoon_stack_types::ServiceRecord;
 use serde_json::json;
 
+use crate::shared::workloads::spec_with_ports;
+
 /// The most differences in a stack's status.
 const DIFFERENCES_MAX: usize = 20;
 
@@ -28,7 +30,7 @@ pub(crate) fn records(desired: &DesiredStack, cache: &Cache) -> Vec<ServiceRecor
 }
 
 fn record_of(found: &FoundService, cache: &Cache) -> Option<ServiceRecord> {
-    AppService::read(&found.workload, found.service(), cache).map(record_of_spec)
+    spec_with_ports(found, cache).map(record_of_spec)
 }
 
 fn record_of_spec(mut spec: AppService) -> ServiceRecord {

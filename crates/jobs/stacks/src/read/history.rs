@@ -78,8 +78,7 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
     let user = stack.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_CHANGED_BY));
     let origin = origin(spec.rollback_to, &spec.version, history);
     let rollback_to = match spec.version.controls.adjustment {
-        // Clients of 0.5.0 don't know adjustments. If one looked like a rollback, their next
-        // rollback would skip a version.
+        // An adjustment runs the same release, so it must not count as a rollback of its own.
         Some(_) => origin.and_then(|origin| origin.spec.rollback_to),
         None => origin.map(|origin| origin.spec.number),
     };
@@ -203,24 +202,6 @@ mod tests {
 
             assert_eq!(rollback_target(&all, false).unwrap().spec.number, target, "{letters}");
         }
-    }
-
-    #[test]
-    fn a_client_that_does_not_know_adjustments_rolls_back_to_the_same_version() {
-        let mut all = history("abb");
-        all[2].spec.version.variables.insert("MODE".to_owned(), "new".to_owned());
-        let mut stack = stack('b');
-        stack.spec.version = all[2].spec.version.clone();
-        stack.spec.version.controls.adjustment = Some(Adjustment::Maintenance(true));
-        stack.spec.rollback_to = Some(3);
-        let mut adjustment = next(&stack, &all).unwrap();
-        assert_eq!(reused(&adjustment, &all).unwrap().spec.number, 3);
-
-        adjustment.status.phase = DeploymentPhase::Succeeded;
-        adjustment.spec.version.controls = Default::default();
-        all.push(adjustment);
-
-        assert_eq!(rollback_target(&all, false).unwrap().spec.number, 2);
     }
 
     #[test]

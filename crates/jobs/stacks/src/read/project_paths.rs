@@ -12,7 +12,7 @@ use pontoon_model::docker_volumes::VolumeUse;
 use pontoon_model::names::{LABEL_DOCKER_STACK, LABEL_PROJECT_PATH};
 use pontoon_model::stack::StackName;
 
-use crate::shared::workloads::workloads_of;
+use crate::shared::workloads::specs_of;
 
 /// The keys of the stack's volumes that are at, above or below one of these paths.
 pub(crate) fn overlapping(stack: &StackName, paths: &[ProjectPath], cache: &Cache) -> Vec<String> {
@@ -47,9 +47,7 @@ pub(crate) fn overlapping(stack: &StackName, paths: &[ProjectPath], cache: &Cach
 
 /// The project paths that the stack's services have now, each after the key of its volume.
 fn mounted_paths(stack: &StackName, cache: &Cache) -> Vec<(String, String)> {
-    let services = workloads_of(stack, cache).filter_map(|it| AppService::read(it, None, cache));
-    let services = Vec::from_iter(services);
-    services.iter().flat_map(AppService::mounts).filter_map(project_path).collect()
+    specs_of(stack, cache).iter().flat_map(AppService::mounts).filter_map(project_path).collect()
 }
 
 /// The key of a mount's volume and the mounted path, if the volume stands for a path of a project.

@@ -1,4 +1,8 @@
 //! Finds what a stack has in the cluster now: its workloads, their specifications and their claims.
+//!
+//! What a deployment asked for is in its stored app. Only use these functions where the difference
+//! matters: after a failed deploy, a manual change, an autoscaler or a webhook, or for what a rollout
+//! adds, such as image digests and the names of anonymous volumes.
 
 use std::sync::Arc;
 
@@ -12,7 +16,7 @@ use pontoon_model::docker::docker_name;
 use pontoon_model::names::{LABEL_DOCKER_STACK, NAMESPACE_DEFAULT};
 use pontoon_model::stack::StackName;
 use pontoon_services::mounted::{Mounted, Storage};
-use pontoon_services::{named, workloads_in};
+use pontoon_services::{FoundService, named, workloads_in};
 
 /// The workloads with the label of a stack.
 pub(crate) fn workloads_of<'c>(
@@ -29,15 +33,29 @@ pub(crate) fn own_name(entry: &CachedObject) -> &str {
     docker_name(&entry.meta().name, Some(&entry.meta().annotations))
 }
 
-pub(crate) fn present_spec(namespace: &str, name: &str, cache: &Cache) -> Option<AppService> {
-    AppService::read(&named(cache, namespace, name)?.workload, None, cache)
+/// The specification that a workload has now, without the ports of its Service.
+pub(crate) fn spec_of(workload: &CachedObject, cache: &Cache) -> Option<AppService> {
+    AppService::read(workload, None, cache)
 }
 
-/// The stack's services as they are now.
+pub(crate) fn spec_with_ports(found: &FoundService, cache: &Cache) -> Option<AppService> {
+    AppService::read(&found.workload, found.service(), cache)
+}
+
+pub(crate) fn present_spec(namespace: &str, name: &str, cache: &Cache) -> Option<AppService> {
+    spec_of(&named(cache, namespace, name)?.workload, cache)
+}
+
+/// A stack's services as they are now, including the jobs of pre-deploy commands.
+pub(crate) fn specs_of(stack: &StackName, cache: &Cache) -> Vec<AppService> {
+    workloads_of(stack, cache).filter_map(|workload| spec_of(workload, cache)).collect()
+}
+
+/// The same without those jobs.
 pub(crate) fn present_specs(desired: &DesiredStack, cache: &Cache) -> Vec<AppService> {
-    let workloads = workloads_of(&desired.name, cache);
-    let specs = workloads.filter_map(|workload| AppService::read(workload, None, cache));
-    specs.filter(|spec| !spec.is_step()).collect()
+    let mut specs = specs_of(&desired.name, cache);
+    specs.retain(|spec| !spec.is_step());
+    specs
 }
 
 /// The names of the claims that a mount may have, on any node and for any replica.

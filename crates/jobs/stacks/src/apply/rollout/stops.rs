@@ -9,7 +9,6 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
-use pontoon_docker_types::app::AppService;
 use pontoon_manager::view::View;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::pod_state::PodExt;
@@ -19,7 +18,7 @@ use pontoon_stack_types::StackVersion;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 
-use crate::shared::workloads::{own_name, workloads_of};
+use crate::shared::workloads::{own_name, spec_of, workloads_of};
 
 const EXIT_CODE_KILLED: i32 = 137;
 /// With a shorter grace period, the user expects the kill.
@@ -97,7 +96,7 @@ impl<'w> StopWatch<'w> {
         let cache = view.read();
         let mut services = BTreeMap::new();
         for workload in workloads_of(stack, &cache) {
-            let Some(spec) = AppService::read(workload, None, &*cache) else { continue };
+            let Some(spec) = spec_of(workload, &cache) else { continue };
             let is_worker = spec.options.ready_port.is_none() && !spec.is_job();
             let name = own_name(workload).to_owned();
             services.insert(workload.meta().name.clone(), OldService { name, is_worker });

@@ -7,7 +7,6 @@ use std::time::Duration;
 use pontoon_cache::CacheChange;
 use pontoon_compose::{DependencyCondition, DesiredService, Lifetime, StackEvent};
 use pontoon_controllers::volumes::nodes_meeting;
-use pontoon_docker_types::app::AppService;
 use pontoon_model::docker::{self, UpdateState, UpdateStatus};
 use pontoon_model::names::ANNOTATION_UPDATE_STATUS;
 use pontoon_model::pod_state::PodExt;
@@ -22,7 +21,7 @@ use super::progress::{Progress, has_failed};
 use super::{Rollout, failure};
 use crate::apply::account::Account;
 use crate::plan::runs::{present_pod, tasks};
-use crate::shared::workloads::present_specs;
+use crate::shared::workloads::{present_specs, spec_of};
 
 /// The least time between two looks, in which changes gather.
 const LOOK_PAUSE: Duration = Duration::from_millis(25);
@@ -243,7 +242,7 @@ impl<'w> Watch<'w> {
 
         // An autoscaler or a webhook may have changed what was written.
         let cache = self.rollout.account.access.view.read();
-        let stored = AppService::read(&found.workload, None, &*cache);
+        let stored = spec_of(&found.workload, &cache);
         let mut tasks = tasks(&cache, &found);
         tasks.retain(|task| {
             task.is_current && (self.is_crash(task) || present_pod(task, &cache).is_some())

@@ -17,7 +17,7 @@ use super::{Handoff, REPORT_TIMEOUT, wait_until};
 use crate::apply::cleanup;
 use crate::apply::handover::hand_over;
 use crate::read::takeover::swarm::is_project_volume;
-use crate::shared::workloads::workloads_of;
+use crate::shared::workloads::{spec_with_ports, workloads_of};
 
 /// Gives a service the anonymous volumes that the stack has named, because they have its data now.
 fn with_named_volumes(mut service: AppService, from: &AppService) -> AppService {
@@ -41,7 +41,7 @@ impl Handoff<'_> {
         let cache = self.host().view.read();
         let workloads = workloads_of(self.account.stack, &cache);
         let found = workloads.map(|workload| pontoon_services::FoundService::of(&cache, workload));
-        found.filter_map(|it| AppService::read(&it.workload, it.service(), &*cache)).collect()
+        found.filter_map(|it| spec_with_ports(&it, &cache)).collect()
     }
 
     async fn apply(&self, service: &AppService) -> Result<(), String> {

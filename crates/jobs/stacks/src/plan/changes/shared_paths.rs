@@ -20,7 +20,7 @@ use pontoon_stack_types::{Stack, StackVersion};
 use super::Transition;
 use crate::read::project_paths::project_path;
 use crate::shared::lines::list;
-use crate::shared::workloads::workloads_of;
+use crate::shared::workloads::specs_of;
 
 /// A relative path that a stack mounts.
 struct MountedPath {
@@ -138,9 +138,7 @@ pub(crate) fn plan(
         if name == desired.name || !is_neighbor(&desired.name.namespace, new, stack) {
             continue;
         }
-        let services =
-            workloads_of(&name, cache).filter_map(|it| AppService::read(it, None, cache));
-        let services = Vec::from_iter(services);
+        let services = specs_of(&name, cache);
         let Some(other) = Project::new(&stack.spec.version, &services) else { continue };
 
         // An older version has the files of a copy, and not its directory.

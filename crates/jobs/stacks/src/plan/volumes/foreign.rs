@@ -12,6 +12,8 @@ use pontoon_stack_types::plan::DestructiveChange;
 
 use pontoon_services::mounted::Mounted;
 
+use crate::shared::workloads::spec_of;
+
 /// The stack whose file declares a volume; `None` where it is external.
 fn declared_by(volume: &Mounted) -> Option<&String> {
     volume.mount.volume_options.labels.get(LABEL_DOCKER_STACK)
@@ -36,7 +38,7 @@ pub(super) fn find(
     }
 
     let workloads = workloads_in(cache, Some(&desired.name.namespace));
-    let specs = workloads.filter_map(|workload| AppService::read(workload, None, cache));
+    let specs = workloads.filter_map(|workload| spec_of(workload, cache));
     let mut owners = BTreeMap::new();
     for volume in specs.flat_map(|spec| Mounted::all(&spec)) {
         let owner = declared_by(&volume).filter(|owner| **owner != desired.name.label());

@@ -19,13 +19,13 @@ use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::SERVICES;
 use pontoon_model::stack::StackName;
 use pontoon_model::volumes::claim_names;
+use pontoon_services::FoundService;
 use pontoon_services::mounted::Mounted;
-use pontoon_services::{FoundService, named};
 use pontoon_volumes::backup_sets::is_saved_only_in_use;
 
 use super::nodes::services_of;
 use super::steps::pods;
-use crate::shared::workloads::workloads_of;
+use crate::shared::workloads::{present_spec, spec_of, workloads_of};
 
 const PUBLISHES: &str = "publishes a port, and connections to a port can't wake the stack";
 
@@ -37,8 +37,7 @@ pub(super) fn needs_deployment(stack: &StackName, why: &str) -> String {
 pub(super) fn use_running_images(desired: &mut DesiredStack, cache: &Cache) {
     desired.steps.clear();
     for service in &mut desired.services {
-        let found = named(cache, &desired.name.namespace, &service.spec.name);
-        let present = found.and_then(|found| AppService::read(&found.workload, None, cache));
+        let present = present_spec(&desired.name.namespace, &service.spec.name, cache);
         let running = present.iter().flat_map(AppService::configs);
         for (container, running) in service.spec.containers_mut().zip(running) {
             container.config.image.clone_from(&running.image);
@@ -51,7 +50,7 @@ pub(super) fn check(desired: &DesiredStack, cache: &Cache) -> Result<(), String>
     let stack = &desired.name;
     let own = BTreeSet::from_iter(workloads_of(stack, cache).map(|entry| &entry.meta().name));
     for workload in workloads_of(stack, cache) {
-        let Some(spec) = AppService::read(workload, None, cache) else { continue };
+        let Some(spec) = spec_of(workload, cache) else { continue };
         let service = RunningService {
             stack,
             cache,

@@ -15,6 +15,8 @@ use pontoon_model::pod_state::PodExt;
 use pontoon_model::sleep::{ANNOTATION_SLEEPING_SERVER, is_marked};
 use pontoon_model::stack::StackName;
 
+use crate::shared::workloads::spec_of;
+
 pub(super) type Workload = Arc<Deployment>;
 
 /// The next state of a workload.
@@ -162,7 +164,7 @@ impl Situation<'_> {
     fn is_terminating_with_mounts(&self, workload: &Workload) -> bool {
         let has_mounts = || {
             let entry = workload.metadata.uid.as_ref().and_then(|uid| self.cache.by_uid(uid));
-            let spec = entry.and_then(|(_, entry)| AppService::read(entry, None, self.cache));
+            let spec = entry.and_then(|(_, entry)| spec_of(entry, self.cache));
             let mut containers = spec.iter().flat_map(AppService::configs);
             containers.any(|container| !container.mounts.is_empty())
         };
