@@ -1,5 +1,6 @@
 //! What a migration works with: the stored objects, and a list of those that it couldn't migrate.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -23,13 +24,24 @@ pub struct Failure {
 pub struct Context {
     objects: Objects,
     pub(crate) image_names: ImageNames,
+    /// The keys of the objects that an earlier migration couldn't convert.
+    skipped: BTreeSet<String>,
     failures: Mutex<Vec<Failure>>,
 }
 
 impl Context {
     pub(crate) fn new(objects: &Objects, image_names: ImageNames) -> Self {
         // Webhooks may not be running yet, and must not change the result.
-        Self { objects: objects.without_plugins(), image_names, failures: Mutex::default() }
+        Self {
+            objects: objects.without_plugins(),
+            image_names,
+            skipped: BTreeSet::new(),
+            failures: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn skipping(self, skipped: BTreeSet<String>) -> Self {
+        Self { skipped, ..self }
     }
 
     /// The API objects. Their verbs validate, and raise an object's generation.
@@ -38,12 +50,14 @@ impl Context {
     }
 
     /// Lists a resource in all namespaces. Objects that can't be decoded are reported and skipped.
+    /// Those that an earlier migration has reported are skipped, too.
     pub async fn list(&self, resource: &'static Resource) -> Result<Vec<Object>, Status> {
-        let (list, damaged) =
+        let (mut list, damaged) =
             self.objects.list_intact(resource, None, &ListOptions::default()).await?;
         for (key, status) in damaged {
             self.report(&String::from_utf8_lossy(&key), &status.message);
         }
+        list.items.retain(|object| !self.skipped.contains(&object.key()));
         Ok(list.items)
     }
 
@@ -81,6 +95,9 @@ impl Context {
         object: &Object,
         convert: impl Fn(&mut Value) -> Result<(), Status> + Send + Sync,
     ) -> Result<(), Status> {
+        if self.skipped.contains(&object.key()) {
+            return Ok(());
+        }
         // Most objects need no change, and this finds that out without a request.
         match needs_change(object, &convert) {
             Ok(true) => {}
@@ -103,6 +120,9 @@ impl Context {
 
     /// Records that the object with this key stays in its old format.
     pub fn report(&self, key: &str, error: &str) {
+        if self.skipped.contains(key) {
+            return;
+        }
         tracing::warn!(key, error, "cannot migrate an object");
         self.failures.lock().push(Failure { key: key.to_owned(), error: error.to_owned() });
     }

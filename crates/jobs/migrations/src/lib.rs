@@ -23,12 +23,12 @@ pub use runner::Migrator;
 /// All migrations, in the order in which they run. Add new ones at the end.
 pub const MIGRATIONS: &[Migration] = &[
     node_ports::MIGRATION,
+    traefik_ingresses::MIGRATION,
+    load_balancer_annotations::MIGRATION,
     stack_grants::MIGRATION,
     stack_pins::MIGRATION,
     limited_writers::MIGRATION,
     backup_inventory::MIGRATION,
-    traefik_ingresses::MIGRATION,
-    load_balancer_annotations::MIGRATION,
     stack_apps::MIGRATION,
     removed_settings::MIGRATION,
 ];

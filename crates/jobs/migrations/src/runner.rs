@@ -88,19 +88,34 @@ impl Migrator {
         }
     }
 
-    /// Runs the unfinished migrations that this protocol version allows, in order.
+    /// Runs the unfinished migrations that this protocol version allows, in order. A migration may
+    /// erase what an earlier one needs, so none gets an object that an earlier one hasn't converted.
     async fn run_pending(&self, protocol: u32) -> Vec<(&'static str, Failure)> {
         let finished = self.finished().await;
-        let mut failures = Vec::new();
+        let mut failures: Vec<(&'static str, Failure)> = Vec::new();
         let mut record = Txn::new();
         for migration in self.list {
-            if migration.protocol > protocol || finished.contains(migration.name) {
+            if migration.protocol > protocol {
+                break;
+            }
+            if finished.contains(migration.name) {
                 continue;
             }
-            let own = self.run_one(migration).await;
-            failures.extend(own.into_iter().map(|failure| (migration.name, failure)));
+            let skipped =
+                BTreeSet::from_iter(failures.iter().map(|(_, failure)| failure.key.clone()));
+            match self.run_one(migration, &skipped).await {
+                Ok(own) => {
+                    failures.extend(own.into_iter().map(|failure| (migration.name, failure)))
+                }
+                Err(status) => {
+                    let failure = Failure { key: "the store".to_owned(), error: status.message };
+                    // It comes first in the problem, because it holds up all later migrations.
+                    failures.insert(0, (migration.name, failure));
+                    break;
+                }
+            }
             // Until the protocol is raised, a manager of the previous release can write the old
-            // format again. After a failure, later migrations may have missed that object, too.
+            // format again. After a failure, later migrations have skipped that object.
             if protocol >= PROTOCOL && failures.is_empty() {
                 record = record.then(Put::new(format!("{FINISHED_PREFIX}{}", migration.name), ""));
             }
@@ -126,18 +141,27 @@ impl Migrator {
             .collect()
     }
 
-    async fn run_one(&self, migration: &Migration) -> Vec<Failure> {
+    /// Runs a migration on all objects but those with the `skipped` keys.
+    async fn run_one(
+        &self,
+        migration: &Migration,
+        skipped: &BTreeSet<String>,
+    ) -> Result<Vec<Failure>, Status> {
         let mut attempts = 0;
         loop {
-            let context = Context::new(&self.objects, self.image_names.clone());
+            let context =
+                Context::new(&self.objects, self.image_names.clone()).skipping(skipped.clone());
             let Err(status) = attempt(migration, &context).await else {
-                return context.into_failures();
+                return Ok(context.into_failures());
             };
-            let error = status.message;
-            tracing::warn!(migration = migration.name, error, "a migration failed");
+            tracing::warn!(
+                migration = migration.name,
+                error = status.message,
+                "a migration failed"
+            );
             attempts += 1;
             if attempts == ATTEMPTS {
-                return vec![Failure { key: "the store".to_owned(), error }];
+                return Err(status);
             }
             sleep(ATTEMPT_DELAY).await;
         }
@@ -161,8 +185,8 @@ fn describe(failures: &[(&str, Failure)]) -> Option<String> {
         count => format!(" ({count} more are in the leader's log)"),
     };
     Some(format!(
-        "the migration {name} can't convert {key}: {error}{others}. Fix or delete the object, and \
-         the leader will try again"
+        "the migration {name} can't convert {key}: {error}{others}. The leader keeps trying; if \
+         an object is invalid, fix or delete it"
     ))
 }
 
@@ -202,6 +226,17 @@ mod tests {
         run: |context| Box::pin(context.rewrite_all(CONFIG_MAPS, rename)),
     };
     const LATE_RENAME: Migration = Migration { protocol: PROTOCOL, ..RENAME };
+    /// Erases what [`RENAME`] needs.
+    const ERASE: Migration = Migration {
+        name: "erase",
+        run: |context| {
+            Box::pin(context.rewrite_all(CONFIG_MAPS, |config| {
+                config["data"] = json!({"erased": "yes"});
+                Ok(())
+            }))
+        },
+        ..RENAME
+    };
     const PANIC: Migration = Migration { name: "panic", run: |_| panic!("a bug"), ..RENAME };
 
     fn migrator(store: &TestStore, list: &'static [Migration]) -> Migrator {
@@ -261,36 +296,38 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_odd_object_is_reported_and_tried_again() {
+    async fn an_odd_object_is_reported_and_kept_for_the_next_attempt() {
         let store = TestStore::new().await;
-        let migrator = migrator(&store, &[RENAME]);
+        let migrator = migrator(&store, &[RENAME, ERASE]);
         put_old(&store, "a", "odd").await;
         put_old(&store, "b", "1").await;
 
         let problem = start_term(&migrator).await.unwrap();
         assert!(problem.contains("rename can't convert"), "{problem}");
         assert!(problem.contains("default/a: it is odd"), "{problem}");
-        assert!(is_migrated(&store, "b").await);
+        assert_eq!(store.get(CONFIG_MAPS, "default", "a").await["data"], json!({"old": "odd"}));
+        assert_eq!(store.get(CONFIG_MAPS, "default", "b").await["data"], json!({"erased": "yes"}));
 
         put_old(&store, "a", "fixed").await;
         assert_eq!(start_term(&migrator).await, None);
-        assert!(is_migrated(&store, "a").await);
+        assert_eq!(store.get(CONFIG_MAPS, "default", "a").await["data"], json!({"erased": "yes"}));
     }
 
     #[tokio::test]
-    async fn a_panic_stops_neither_the_leader_nor_later_migrations() {
+    async fn a_panic_holds_up_later_migrations_but_not_the_leader() {
         let store = TestStore::new().await;
         let migrator = migrator(&store, &[PANIC, RENAME]);
         put_old(&store, "a", "1").await;
 
         let problem = start_term(&migrator).await.unwrap();
         assert!(problem.contains("panicked"), "{problem}");
-        assert!(is_migrated(&store, "a").await);
+        assert!(!is_migrated(&store, "a").await);
         assert_eq!(migrator.finished().await, BTreeSet::new());
     }
 
     #[test]
-    fn the_names_of_migrations_are_unique() {
+    fn the_list_has_unique_names_and_is_ordered_by_protocol() {
+        assert!(MIGRATIONS.is_sorted_by_key(|migration| migration.protocol));
         let names = BTreeSet::from_iter(MIGRATIONS.iter().map(|migration| migration.name));
         assert_eq!(names.len(), MIGRATIONS.len());
     }
