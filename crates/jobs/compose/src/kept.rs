@@ -20,6 +20,7 @@ mod settings;
 mod stored;
 mod swarm;
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -196,12 +197,16 @@ fn kept_copies(name: &StackName, version: &StackVersion) -> BTreeSet<KeptCopy> {
     if version.files.is_empty() && version.binary_files.is_empty() {
         return BTreeSet::new();
     }
-    let options = ProjectOptions { fills_unset_variables: true, ..options_of(version) };
-    let reading =
-        Reading { has_swarm_form: false, ..Reading::of_version(version, VariableValues::Revealed) };
-    // If its files are invalid, the plan still notices a copy that becomes a volume.
-    let loaded = load_with(name, options, version, version, reading);
-    loaded.map(|(app, _)| app.kept_copies).unwrap_or_default()
+    let read = |has_swarm_form: bool| {
+        let options = ProjectOptions { fills_unset_variables: true, ..options_of(version) };
+        let reading =
+            Reading { has_swarm_form, ..Reading::of_version(version, VariableValues::Revealed) };
+        load_with(name, options, version, version, reading).ok().map(|(app, _)| app.kept_copies)
+    };
+    // A migrated version can have values that only Swarm ignores. If neither can read it, the plan
+    // still notices a copy that becomes a volume.
+    let may_be_migrated = version.copied_files.is_empty() && version.project_volumes.is_empty();
+    read(false).or_else(|| may_be_migrated.then(|| read(true))?).unwrap_or_default()
 }
 
 /// A new version needs these before it inherits its controls, because its files can use the URLs.
@@ -423,6 +428,11 @@ impl App {
             let has_swarm_form = reading.has_swarm_form;
             return Ok(Self { name: name.name.clone(), has_swarm_form, ..Self::default() });
         }
+        let mut version = Cow::Borrowed(version);
+        if reading.has_swarm_form && !version.copied_files.is_empty() {
+            swarm::use_plain_modes(version.to_mut());
+        }
+        let version = &*version;
         let mut app = load_as(name, version, reading)?;
         for path in
             app.project_paths.iter().filter(|it| !version.project_volumes.contains_key(&it.key))

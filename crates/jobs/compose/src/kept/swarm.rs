@@ -1,4 +1,4 @@
-//! New versions of a stack that has not been migrated to Compose semantics yet.
+//! New versions of a stack that still runs Swarm services.
 
 use pontoon_stack_types::StackVersion;
 
@@ -20,12 +20,17 @@ pub(super) fn keep_format(version: &mut StackVersion, earlier: &StackVersion) ->
     }
 
     version.format = earlier.format;
+    use_plain_modes(version);
+    Ok(())
+}
+
+/// The copies of a Swarm service belong to root, and only keep their executable bits.
+pub(super) fn use_plain_modes(version: &mut StackVersion) {
     version.copied_entries.clear();
     for (path, access) in std::mem::take(&mut version.copied_files) {
         let mode = if access.mode & OWNER_EXECUTES == 0 { 0o644 } else { 0o755 };
         version.file_modes.insert(path, mode);
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -70,6 +75,16 @@ mod tests {
 
         let changed = file("'./html:/html:rw', ./app.ini:/app.ini");
         assert_eq!(volumes(&project(&changed, &FILES, &version).unwrap()), "app.ini html");
+    }
+
+    #[test]
+    fn copies_stay_copies_if_only_swarm_accepts_the_earlier_file() {
+        let mut earlier = stored("./html:/html", VersionFormat::Current);
+        let text = file("./html:/html").replace("image: a", "image: a, pid: 'service:b'");
+        earlier.files.insert("compose.yaml".to_owned(), text);
+        assert!(App::resolve(&shop(), &earlier).is_err());
+
+        assert_eq!(volumes(&project(&file("./html:/html"), &FILES, &earlier).unwrap()), "");
     }
 
     #[test]

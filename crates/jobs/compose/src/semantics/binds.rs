@@ -92,6 +92,12 @@ pub(crate) fn place_binds(
 ) -> ComposeResult<PlacedBinds> {
     let mut placed = PlacedBinds::default();
     let Some(kept) = &scope.loader.kept else { return Ok(placed) };
+    if kept.reading.has_swarm_form {
+        // These services have their copies already.
+        let binds = services.iter_mut().flat_map(|service| service.binds.drain(..));
+        placed.kept_copies = binds.map(|bind| bind.as_kept(kept)).collect();
+        return Ok(placed);
+    }
     let mut binds = Vec::new();
     for (position, service) in services.iter_mut().enumerate() {
         for bind in service.binds.drain(..) {

@@ -58,9 +58,12 @@ pub(super) fn read(
     {
         return Ok(false);
     }
-    match is_swarm {
-        true => bind.copy(all_items, context.scope, draft).map_err(|why| item.error(why))?,
-        false => draft.binds.push(bind.relative(item, all_items)?),
+    if is_swarm {
+        bind.copy(all_items, context.scope, draft).map_err(|why| item.error(why))?;
+        // Swarm also accepts a relative target for a file.
+        draft.binds.extend(bind.relative(item, all_items).ok());
+    } else {
+        draft.binds.push(bind.relative(item, all_items)?);
     }
     Ok(true)
 }

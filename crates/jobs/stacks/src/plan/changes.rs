@@ -109,7 +109,7 @@ impl Transition<'_> {
         destructive_changes.extend(databases::newly_published(desired, &before, cache));
         let mut findings = Findings { destructive_changes, questions: Vec::new() };
         findings.extend(env_files::check(self));
-        findings.extend(swarm_services::check(desired, &before));
+        findings.extend(swarm_services::check(desired, &before, self.old.is_none()));
 
         let mut changes = Vec::from_iter(source::change(self));
         changes.extend(source::uncommitted(self));

@@ -36,7 +36,7 @@ fn is_similar(running: &ComposeSettings, wanted: &ComposeSettings) -> bool {
     })
 }
 
-fn has_writable_data(service: &AppService) -> bool {
+pub(crate) fn has_writable_data(service: &AppService) -> bool {
     service.mounts().any(|mount| !mount.read_only && (mount.is_volume() || mount.is_bind()))
 }
 

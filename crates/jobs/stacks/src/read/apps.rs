@@ -37,11 +37,25 @@ pub(crate) fn deployed_databases(
     completed_app(deployment).map(App::into_databases)
 }
 
+/// Whether two versions have the same files and builds. A new commit or checkout alone must not
+/// replace the containers of a Swarm service.
+fn has_same_files(old: &StackVersion, new: &StackVersion) -> bool {
+    let content = |version: &StackVersion| StackVersion {
+        commit: String::new(),
+        message: String::new(),
+        file_modes: [].into(),
+        copied_files: [].into(),
+        copied_entries: [].into(),
+        ..version.clone()
+    };
+    has_same_source(&content(old), &content(new))
+}
+
 /// What the app of a stack's next deployment depends on.
 pub(crate) struct NextApp {
     name: StackName,
     version: StackVersion,
-    /// The deployment that it repeats, or else the running one, if that has the same source.
+    /// The deployment that it repeats, or else the running one, if that has the same files.
     earlier: Option<StackDeployment>,
     is_repeated: bool,
 }
@@ -55,12 +69,12 @@ impl NextApp {
         history: &[StackDeployment],
     ) -> Self {
         let earlier = origin.or(current(history));
-        let earlier = earlier.filter(|it| has_same_source(&it.spec.version, version));
+        let earlier = earlier.filter(|it| has_same_files(&it.spec.version, version));
         Self {
             name: name.clone(),
             version: version.clone(),
             earlier: earlier.cloned(),
-            is_repeated: origin.is_some(),
+            is_repeated: origin.is_some_and(|it| has_same_source(&it.spec.version, version)),
         }
     }
 
@@ -87,7 +101,7 @@ impl NextApp {
 mod tests {
     use pontoon_compose::{DeploymentInputs, DesiredStack};
     use pontoon_model::stack::DeploymentPhase;
-    use pontoon_stack_types::VersionFormat;
+    use pontoon_stack_types::{FileAccess, VersionFormat};
 
     use super::*;
 
@@ -103,24 +117,46 @@ mod tests {
     }
 
     /// A deployment with Swarm semantics, after its migration.
-    fn migrated() -> StackDeployment {
-        let old = StackVersion { format: VersionFormat::Swarm, ..version(FILE) };
+    fn migrated(version: StackVersion) -> StackDeployment {
+        let old = StackVersion { format: VersionFormat::Swarm, ..version.clone() };
         let mut deployment = StackDeployment::default();
         deployment.metadata.namespace = Some("default".to_owned());
         "shop".clone_into(&mut deployment.spec.stack);
-        deployment.spec.version = version(FILE);
+        deployment.spec.version = version;
         deployment.spec.resolved_app = NextApp::new(&shop(), &old, None, &[]).store().unwrap();
         deployment.status.phase = DeploymentPhase::Succeeded;
         deployment
     }
 
     #[test]
+    fn a_new_checkout_of_the_same_files_changes_no_service() {
+        let mut old = version("services: {web: {image: a, volumes: [./html:/html]}}");
+        old.files.insert("html/index.html".to_owned(), "hello".to_owned());
+        let mut new = old.clone();
+        old.file_modes.insert("html/index.html".to_owned(), 0o644);
+        let private = FileAccess { mode: 0o600, ..FileAccess::default() };
+        new.copied_files.insert("html/index.html".to_owned(), private);
+
+        let history = [migrated(old)];
+        let app = NextApp::new(&shop(), &new, None, &history).resolve().unwrap();
+        let services = |app: App, version: &StackVersion| {
+            let inputs = DeploymentInputs::default();
+            DesiredStack::render(app, &shop(), version, &inputs).unwrap().services
+        };
+        let before = services(deployed_app(&history[0]).unwrap(), &history[0].spec.version);
+        assert_eq!(services(app, &new), before);
+    }
+
+    #[test]
     fn only_a_new_source_gives_a_migrated_stack_its_ports() {
-        let history = [migrated()];
+        let history = [migrated(version(FILE))];
         let mut with_variable = version(FILE);
         with_variable.variables.insert("A".to_owned(), "1".to_owned());
 
+        let next_commit = StackVersion { commit: "readme".to_owned(), ..version(FILE) };
+
         for (version, origin, ports) in [
+            (next_commit, None, 0),
             (version(FILE), history.first(), 0),
             (with_variable.clone(), history.first(), 0),
             (with_variable, None, 0),

@@ -6,8 +6,9 @@ use pontoon_docker_types::app::AppService;
 use pontoon_stack_types::plan::DestructiveChange;
 
 use super::{Findings, Specs, conflicts};
+use crate::plan::file_copies::has_writable_data;
 use crate::plan::host_needs::HostNeeds;
-use crate::plan::volumes::destructive_changes::has_copy_at;
+use crate::plan::volumes::destructive_changes::{has_copy_at, has_same_program};
 use crate::shared::lines::list;
 
 fn is_swarm(service: &AppService) -> bool {
@@ -15,7 +16,8 @@ fn is_swarm(service: &AppService) -> bool {
 }
 
 /// Swarm ignores some settings, and nobody may have noticed. They only take effect with consent.
-pub(super) fn check(desired: &DesiredStack, before: &Specs<'_>) -> Findings {
+/// A routine deploy also needs consent to restart a database that it doesn't change.
+pub(super) fn check(desired: &DesiredStack, before: &Specs<'_>, is_first: bool) -> Findings {
     let old_of = |new: &AppService| before.get(new.name.as_str()).copied();
     let services = desired.services.iter().filter(|service| !is_swarm(&service.spec));
     let replaced = services.clone().filter(|service| old_of(&service.spec).is_some_and(is_swarm));
@@ -34,17 +36,30 @@ pub(super) fn check(desired: &DesiredStack, before: &Specs<'_>) -> Findings {
         // A stopped stack lacks its global services.
         let old = old_of(&service.spec);
         let effects = new_effects(&service.spec, old);
-        if old.is_none_or(is_swarm) && !effects.is_empty() {
-            let message = format!(
+        let is_only_restarted = |old: &AppService| {
+            is_swarm(old)
+                && !old.is_job()
+                && has_writable_data(old)
+                && has_same_program(old, &service.spec)
+        };
+        let message = if old.is_none_or(is_swarm) && !effects.is_empty() {
+            format!(
                 "{} would now {}. Swarm services don't do that; if you don't want it, change the \
                  Compose file",
                 service.name,
                 effects.join(", and ")
-            );
-            findings
-                .destructive_changes
-                .push(DestructiveChange::new(format!("swarm={}", service.name), message));
-        }
+            )
+        } else if !is_first && old.is_some_and(is_only_restarted) {
+            format!(
+                "{} has data and is unchanged, but would restart once, because it still runs as a \
+                 Swarm service",
+                service.name
+            )
+        } else {
+            continue;
+        };
+        let id = format!("swarm={}", service.name);
+        findings.destructive_changes.push(DestructiveChange::new(id, message));
     }
     findings
 }
@@ -85,7 +100,7 @@ mod tests {
     fn destructive_changes(old: &DesiredStack, new: &DesiredStack) -> String {
         let before = old.services.iter().map(|it| (it.spec.name.as_str(), &it.spec)).collect();
         String::from_iter(
-            check(new, &before).destructive_changes.into_iter().map(|change| change.message),
+            check(new, &before, false).destructive_changes.into_iter().map(|change| change.message),
         )
     }
 
@@ -96,7 +111,8 @@ mod tests {
             ("pid: host", "use `pid: host`"),
             ("post_start: [{command: a}]", "use `post_start`"),
             ("volumes: ['/srv:/srv'], scale: 2", "create /srv on"),
-            ("ports: ['80:80'], volumes: ['/srv:/srv'], cpu_shares: 5", ""),
+            ("volumes: ['/srv:/srv']", "would restart once"),
+            ("ports: ['80:80'], volumes: ['/srv:/srv:ro'], cpu_shares: 5", ""),
         ] {
             let file = format!("services: {{web: {{image: a, {fields}}}}}");
             let old = with_swarm_form(&file);

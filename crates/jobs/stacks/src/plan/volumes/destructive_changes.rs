@@ -173,7 +173,7 @@ fn with_names(
 }
 
 /// Whether two versions of a service have the same image, command, variables and files.
-fn has_same_program(old: &AppService, new: &AppService) -> bool {
+pub(crate) fn has_same_program(old: &AppService, new: &AppService) -> bool {
     let program = |spec: &AppService| {
         let labels = [spec.marks.image.clone(), spec.container.variables_secret.clone()];
         let container = spec.container.config.clone();
