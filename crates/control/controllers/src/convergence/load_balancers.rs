@@ -8,7 +8,9 @@ use pontoon_model::load_balancer::{
     ANNOTATION_NODE_ADDRESSES, CLASS, Grant, INGRESS_SERVICE, LABEL_EXCLUDED, condition,
     status_addresses,
 };
-use pontoon_model::names::{ANNOTATION_ANY_PORT, ANNOTATION_SERVES_TRAFFIC, LABEL_INGRESS};
+use pontoon_model::names::{
+    ANNOTATION_ANY_PORT, ANNOTATION_SERVES_TRAFFIC, LABEL_INGRESS, VERSION_TOO_OLD,
+};
 use pontoon_model::resource;
 use serde_json::{Value, json};
 
@@ -364,6 +366,30 @@ fn an_address_moves_only_if_its_holder_cannot_keep_it() {
             assert_eq!(holders(&world, "web"), expected);
         }
     }
+}
+
+#[test]
+fn a_node_that_is_too_old_keeps_its_address_and_gets_no_other() {
+    let mut world = cluster(0);
+    set(&mut world, "load-balancer-pool", "192.0.2.9");
+    create(&mut world, "web", json!({}));
+    assert_eq!(holders(&world, "web"), "abc");
+
+    let too_old = json!({"type": "Ready", "status": "False", "reason": VERSION_TOO_OLD});
+    for name in ["a", "b"] {
+        world.report(&node_key(name), json!({"conditions": [too_old]}));
+    }
+    world.settle(60);
+    assert_eq!(holders(&world, "web"), "ac");
+
+    world.stop_node("a");
+    world.settle(1);
+    assert_eq!(holders(&world, "web"), "c");
+
+    world.stop_node("c");
+    world.settle(1);
+    let grant = Grant::of(&read(&world, "web"));
+    assert!(grant.is_none_or(|grant| grant.holders().is_empty()));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use pontoon_ip_family::IpFamily;
 use pontoon_model::conditions::ConditionExt;
 use pontoon_model::ip_families;
 use pontoon_model::load_balancer::{Grant, LABEL_EXCLUDED, is_of_ingress};
-use pontoon_model::names::{ANNOTATION_SERVES_TRAFFIC, LABEL_SERVICE_NAME};
+use pontoon_model::names::{ANNOTATION_SERVES_TRAFFIC, LABEL_SERVICE_NAME, VERSION_TOO_OLD};
 use pontoon_model::node_state::NodeExt;
 use pontoon_routes::gateway::is_of_gateway;
 
@@ -38,6 +38,7 @@ struct Facts<'c> {
     has_proxy: bool,
     port_problems: [Option<&'c str>; 2],
     is_recorded_lost: bool,
+    is_too_old: bool,
     /// `None` while it is ready.
     unready_since: Option<Timestamp>,
 }
@@ -57,9 +58,15 @@ impl<'c> Facts<'c> {
             has_proxy: proxy_problem(node).is_none(),
             port_problems: port_problems(node),
             is_recorded_lost: node.is_recorded_lost(),
+            is_too_old: is_too_old(node),
             unready_since,
         }
     }
+}
+
+/// Such a node gets no assignments, so it can neither give up an address nor take one.
+fn is_too_old(node: &Node) -> bool {
+    node.ready_condition().is_some_and(|ready| ready.reason() == VERSION_TOO_OLD)
 }
 
 /// Whether the change of a node concerns load balancers. Most are heartbeats.
@@ -146,7 +153,7 @@ impl<'c> Candidates<'c> {
         let needs_proxy = is_of_ingress(service);
         // What is wrong with each node, the worst first. Only the best nodes are used.
         let mut flaws: Vec<(&'c str, [bool; 3])> = Vec::new();
-        for (name, node) in &self.nodes {
+        for (name, node) in self.nodes.iter().filter(|(_, node)| !node.is_too_old) {
             if needs_proxy && !(node.has_proxy && may_serve(self.cache, name)) {
                 continue;
             }
@@ -172,8 +179,12 @@ impl<'c> Candidates<'c> {
         let least = flaws.iter().map(|(_, flaws)| *flaws).min();
         let best = flaws.iter().filter(|(_, flaws)| Some(*flaws) == least);
         let mut best: BTreeSet<&str> = best.map(|(name, _)| *name).collect();
-        let kept = before.iter().filter(|name| best.remove(name.as_str())).take(HOLDERS_MAX);
-        let mut holders: Vec<String> = kept.cloned().collect();
+        // A second node would announce the address too.
+        let stuck = before.first().filter(|holder| {
+            !self.cache.is_lost(holder) && self.cache.node(holder).is_some_and(|it| is_too_old(it))
+        });
+        let kept = before.iter().filter(|name| Some(*name) == stuck || best.remove(name.as_str()));
+        let mut holders: Vec<String> = kept.take(HOLDERS_MAX).cloned().collect();
         for load in self.loads.iter_mut().skip(holders.len()) {
             let least_loaded = best.iter().min_by_key(|name| load.get(**name));
             let Some(name) = least_loaded.copied() else { break };
