@@ -1,6 +1,9 @@
 //! Marks a node whose version is too old to get assignments.
 //!
-//! Its reports are still accepted, so its pods keep their status, their traffic and their lease.
+//! Its reports are still accepted, so its running pods keep their status, their traffic and their
+//! lease. A lease that has ended only restarts with assignments, so those pods stay stopped until
+//! the node is upgraded. They don't fail over either: a report doesn't say whether it renewed the
+//! lease, and refusing reports would stop the pods of every such node.
 
 use k8s_openapi::api::core::v1::NodeStatus;
 use pontoon_model::conditions::ConditionStatus;
@@ -21,9 +24,10 @@ pub(super) fn mark_if_too_old(status: &mut NodeStatus) {
     ready.status = ConditionStatus::False.as_str().to_owned();
     ready.reason = Some(VERSION_TOO_OLD.to_owned());
     ready.message = Some(format!(
-        "the node runs Pontoon {release}, but the managers need {OLDEST_RELEASE} or later. Its pods \
-         keep running, but it gets no new pods, routes or settings; install the managers' version \
-         of Pontoon on it"
+        "the node runs Pontoon {release}, but the managers need {OLDEST_RELEASE} or later. It gets \
+         no new pods, routes or settings. Running pods are left alone, but pods that stop, such as \
+         after a reboot or a long outage of the managers, may neither restart nor move to another \
+         node; install the managers' version of Pontoon on it"
     ));
 }
 
@@ -54,6 +58,8 @@ mod tests {
         let old = marked("0.5.0", "True");
         assert!(!old.is_ready() && old.can_run_pods());
         assert_eq!(old.ready_condition().unwrap().reason(), VERSION_TOO_OLD);
+        let message = old.ready_condition().unwrap().message.as_deref().unwrap();
+        assert!(message.contains("0.5.0") && message.contains("neither restart nor move"));
 
         assert!(!marked("0.5.0", "False").can_run_pods());
     }
