@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 
 use pontoon_ip_family::last_bits;
+use pontoon_model::names::VERSION_TOO_OLD;
 use pontoon_model::object::Object;
-use pontoon_model::resource::{NAMESPACES, SERVICES};
+use pontoon_model::resource::{NAMESPACES, NODES, SERVICES};
 use pontoon_model::status::Status;
 use serde_json::{Value, json};
 
@@ -13,7 +14,11 @@ use super::{ObjectsFixture, assert_refused, fixture};
 use crate::options::{Patch, WriteOptions, WrittenPart};
 
 async fn set_prefix(fixture: &ObjectsFixture, prefix: &str) -> Result<Object, Status> {
-    let settings = json!({"settings.pontoon.io/ipv6-prefix": prefix});
+    set(fixture, "ipv6-prefix", prefix).await
+}
+
+async fn set(fixture: &ObjectsFixture, name: &str, value: &str) -> Result<Object, Status> {
+    let settings = json!({format!("settings.pontoon.io/{name}"): value});
     let patch = Patch::Merge(json!({"metadata": {"annotations": settings}}));
     let options = WriteOptions::default();
     fixture.patch(NAMESPACES, None, "kube-system", &patch, WrittenPart::None, &options).await
@@ -52,6 +57,26 @@ async fn the_prefix_cannot_change() {
     }
     let old = patch_service(&fixture, "old", json!({"metadata": {"labels": {"a": "b"}}})).await;
     assert_eq!(families(&old.unwrap()), "4");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_too_old_blocks_dual_stack_and_encryption() {
+    let fixture = fixture().await;
+    let status = |status: &str, reason: &str| json!({"conditions": [{"type": "Ready", "status": status, "reason": reason}]});
+    let node = json!({"metadata": {"name": "n1"}, "status": status("False", VERSION_TOO_OLD)});
+    fixture.create(NODES, None, node, &WriteOptions::default()).await.unwrap();
+
+    let settings = [("encryption", "true"), ("ipv6-prefix", "fd00::/64")];
+    for (name, value) in settings {
+        assert_refused(set(&fixture, name, value).await, 403, "node n1 runs a version");
+    }
+    set(&fixture, "encryption", "false").await.unwrap();
+
+    let upgraded = json!({"status": status("True", "KubeletReady")});
+    fixture.put(NODES, "n1", upgraded, WrittenPart::Status).await.unwrap();
+    for (name, value) in settings {
+        set(&fixture, name, value).await.unwrap();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
