@@ -88,7 +88,9 @@ impl CachedObject {
         &self.object.meta
     }
 
-    /// The decoded object, if it is of the kind `K`.
+    /// The decoded object, if it is of the kind `K`. For a kind that is decoded on first use, such
+    /// as a Stack, also `None` if that fails. Before you delete anything because such an object is
+    /// missing, look for its [entry](crate::Cache::entry).
     pub fn get<K: Cached>(&self) -> Option<&Arc<K>> {
         match self.decoded.listed() {
             Some(decoded) => decoded.downcast_ref(),
@@ -99,7 +101,11 @@ impl CachedObject {
 
     fn decode_once<K: Cached>(&self) -> Option<&Arc<K>> {
         let decoded = self.decoded_later.get_or_init(|| {
-            let typed: Arc<K> = Arc::new(self.object.typed_to_keep().ok()?);
+            let typed = self.object.typed_to_keep::<K>().inspect_err(|error| {
+                let key = Key::of(&self.object);
+                tracing::warn!(%key, %error, "a stored object cannot be decoded");
+            });
+            let typed: Arc<K> = Arc::new(typed.ok()?);
             let erased: Arc<dyn Any + Send + Sync> = Arc::new(typed);
             Some(erased)
         });

@@ -1,6 +1,6 @@
 //! The [`Cache`]: a manager's copy of all objects, decoded and indexed, with the liveness of the
 //! nodes. The manager fills it; controllers and dialects read it. It is pure, without runtime,
-//! clock, randomness or I/O.
+//! clock, randomness or I/O, apart from one log line.
 
 mod cache;
 pub mod config_use;

@@ -11,7 +11,6 @@ use pontoon_model::resource::{CONFIG_MAPS, Resource, STACKS};
 use pontoon_model::stack::StackName;
 use pontoon_model::validate::name::dns_label;
 use pontoon_rbac::{AccessRequest, Identity};
-use pontoon_stack_types::Stack;
 use pontoon_stacks::{DataOptions, StackHost};
 
 use crate::builds::{BuildServer, BuildTarget, RemoteBuilds};
@@ -91,7 +90,11 @@ impl Caller {
 
     pub(super) fn data_options(&self) -> DataOptions {
         let Self { stack, host, .. } = self;
-        let exists = host.view.read().get::<Stack>(Some(&stack.namespace), &stack.name).is_some();
+        let exists = host
+            .view
+            .read()
+            .entries(STACKS, Some(&stack.namespace))
+            .any(|(key, _)| key.name == stack.name);
         let verb = if exists { "update" } else { "create" };
         let may_upload = self.may(verb, STACKS, &stack.namespace, &stack.name);
         DataOptions {

@@ -13,7 +13,7 @@ use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::host::HostChange;
 use pontoon_model::docker::docker_name;
 use pontoon_model::docker_volumes::recorded_name;
-use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
+use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, STACKS};
 use pontoon_model::volume_undo::asks_for_erasure;
 use pontoon_model::volumes::{is_kept_by_node, only_node, volume_name};
 use pontoon_stack_types::Stack;
@@ -115,9 +115,12 @@ fn plan(cache: &Cache, name: &ClaimName, is_forced: bool) -> Result<Removal, Rpc
 /// A stopped stack or a StatefulSet that the volume is named after. No pod template shows that.
 fn idle_owner(cache: &Cache, claim: &ClaimName, shown: &str) -> Option<String> {
     let namespace = Some(claim.namespace.as_str());
-    for stack in cache.list::<Stack>(namespace) {
-        let name = stack.metadata.name.as_deref()?;
-        let is_idle = stack.spec.version.stopped || stack.status.asleep_since.is_some();
+    for (key, entry) in cache.entries(STACKS, namespace) {
+        let name = &key.name;
+        // A stack that can't be decoded may be stopped.
+        let is_idle = entry
+            .get::<Stack>()
+            .is_none_or(|stack| stack.spec.version.stopped || stack.status.asleep_since.is_some());
         if is_idle && shown.starts_with(&format!("{name}_")) {
             return Some(format!("the stack {name}"));
         }
@@ -160,4 +163,26 @@ fn idle_user(
             || volume.is_some_and(|record| would_mount(cache, &pod, record))
     })?;
     Some(docker_name(owner.name.as_deref()?, owner.annotations.as_ref()).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::object::Object;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_stack_that_may_be_stopped_owns_its_volumes() {
+        let claim = ClaimName { namespace: "default".to_owned(), name: "shop-data".to_owned() };
+        for (stopped, is_owner) in [(json!(false), false), (json!(true), true), (json!(7), true)] {
+            let metadata = json!({"namespace": "default", "name": "shop"});
+            let stack = json!({"metadata": metadata, "spec": {"version": {"stopped": stopped}}});
+            let stack = Object::from_value(STACKS, stack, 1).unwrap();
+            let mut cache = Cache::default();
+            cache.apply(STACKS, Some("default"), "shop", Some(stack)).unwrap();
+
+            assert_eq!(idle_owner(&cache, &claim, "shop_data").is_some(), is_owner, "{stopped}");
+        }
+    }
 }

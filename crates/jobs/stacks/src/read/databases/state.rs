@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Namespace;
-use pontoon_cache::Cache;
+use pontoon_cache::{Cache, Key};
 use pontoon_compose::databases::DatabaseService;
 use pontoon_diagnosis::stack::{rejected_logins, restarted_databases};
+use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;
 use pontoon_model::status::Status;
 use pontoon_stack_types::{LoginState, Stack, StackDeployment, StackVersion};
@@ -61,13 +62,14 @@ pub fn check_removal(owner: &Stack, cache: &Cache) -> Result<(), DatabaseError> 
     }
     // A stack's specification also has an attachment that has failed, but its login is disabled.
     for login in owner.status.logins.values().filter(|it| it.state != LoginState::Disabled) {
-        let Some(client) = cache.get::<Stack>(Some(&name.namespace), &login.created_for) else {
-            continue;
-        };
-        let mut attached = client.spec.version.controls.attached.values();
-        if client.metadata.deletion_timestamp.is_none()
-            && attached.any(|it| it.stack == name.name && it.service == login.database)
-        {
+        let key = Key::new(STACKS, Some(&name.namespace), &login.created_for);
+        let Some(client) = cache.entry(&key) else { continue };
+        // A stack that can't be decoded may still be attached.
+        let is_attached = client.get::<Stack>().is_none_or(|client| {
+            let mut attached = client.spec.version.controls.attached.values();
+            attached.any(|it| it.stack == name.name && it.service == login.database)
+        });
+        if is_attached && !client.meta().is_terminating() {
             let (database, stack) = (login.database.clone(), login.created_for.clone());
             return Err(DatabaseError::InUse { database, stack });
         }
@@ -130,7 +132,6 @@ impl StackDatabases {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::resource::STACKS;
     use pontoon_stack_types::LoginStatus;
     use serde_json::json;
 
@@ -141,7 +142,8 @@ mod tests {
     fn only_an_attached_stack_blocks_a_removal() {
         let mut cache = cache_with(&[]);
         let attached = json!({"DATABASE_URL": {"stack": "shop", "service": "db"}});
-        for (name, attached) in [("blog", attached), ("detached", json!({}))] {
+        for (name, attached) in [("blog", attached), ("detached", json!({})), ("invalid", json!(7))]
+        {
             let metadata = json!({"namespace": "default", "name": name});
             let spec = json!({"version": {"controls": {"attached": attached}}});
             insert(&mut cache, STACKS, json!({"metadata": metadata, "spec": spec}));
@@ -151,6 +153,7 @@ mod tests {
             ("blog", LoginState::Working, false),
             ("blog", LoginState::Disabled, true),
             ("detached", LoginState::Working, true),
+            ("invalid", LoginState::Working, false),
             ("removed", LoginState::Working, true),
         ] {
             let mut owner = Stack::default();
