@@ -168,8 +168,9 @@ impl StackGuard {
     }
 }
 
-/// Refuses a CLI before 0.5.0, which would drop the fields that it doesn't know. It sends no
-/// version, but only such a CLI leaves out the grants.
+/// Refuses a CLI before 0.5.0, which would drop the fields that it doesn't know. Only such a CLI
+/// leaves out the grants. CLIs send their version from 0.7.0 on, so those of 0.5.0 and 0.6.0 look
+/// the same. Both write back the fields that they don't know.
 fn check_client(
     request: &AdmissionRequest<'_>,
     old: Option<&Stack>,

@@ -51,6 +51,8 @@ const SOCKET: &str = "pontoon.sock";
 /// What only the data directory of a cluster's member has.
 const MEMBERSHIP: &str = "node.json";
 const ERROR_BYTES_MAX: usize = 4 << 20;
+/// Lets a later release refuse this client once it is too old.
+const VERSION_HEADER: &str = "x-pontoon-version";
 
 /// The context of an error: no daemon listens.
 #[derive(Debug)]
@@ -403,8 +405,9 @@ impl DaemonClient {
 /// When the path is malformed.
 pub fn request(method: Method, path: &str, body: Body) -> anyhow::Result<Request<Body>> {
     let request = Request::builder().method(method).uri(path).header(header::HOST, "pontoon");
+    let request = request.header(VERSION_HEADER, env!("CARGO_PKG_VERSION"));
     // The API server records it as the manager of what the request changes, and shows its own
-    // annotations to this program only.
+    // annotations only to exactly this agent. So the version can't be a part of it.
     Ok(request.header(header::USER_AGENT, "pontoon").body(body)?)
 }
 
@@ -463,6 +466,13 @@ pub async fn follow_progress(response: Response<Incoming>) -> anyhow::Result<Val
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_request_has_the_version_outside_the_user_agent() {
+        let request = request(Method::GET, "/api", full("")).unwrap();
+        assert_eq!(request.headers()["x-pontoon-version"], env!("CARGO_PKG_VERSION"));
+        assert_eq!(request.headers()[header::USER_AGENT], "pontoon");
+    }
 
     #[test]
     fn a_worker_does_not_say_that_an_object_exists() {
