@@ -99,7 +99,7 @@ pub struct TemplateList<T> {
     pub templates: Vec<T>,
     /// False if the user may only see the built-in templates.
     pub is_complete: Option<bool>,
-    /// The apps of catalogs. They are listed separately because older clients can't deploy them.
+    /// The apps of catalogs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub catalog: Vec<CatalogEntry>,
 }

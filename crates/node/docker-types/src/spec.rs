@@ -209,8 +209,8 @@ pub fn render(
 fn write_options(spec: &AppService, workload: &mut Value) -> Labels {
     let mut labels = spec.plain_labels();
     let mut routes = spec.routes.text();
-    // Older managers know no guards, and would publish the site without them. Among the ordinary
-    // labels they don't find its routes.
+    // Stored workloads have the routes of a guarded site among the ordinary labels. An update only
+    // writes the difference between two renderings, so another form would lose or leave routes.
     if GUARDS.iter().any(|guard| labels.contains_key(*guard)) {
         labels.extend(routes.take().map(|routes| (LABEL_ROUTES.to_owned(), routes)));
     }

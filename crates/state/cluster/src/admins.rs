@@ -48,7 +48,7 @@ pub struct AdminCertificate {
     pub expires: i64,
     /// When it was revoked, in seconds since the epoch; `None` if it is valid.
     pub revoked: Option<i64>,
-    /// When it was issued. Managers before 0.6.0 drop this field and the next one.
+    /// When it was issued. `None` in records from before 0.6.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issued: Option<i64>,
     /// When it was last used after being replaced, to within a day.

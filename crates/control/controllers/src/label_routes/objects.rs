@@ -23,8 +23,7 @@ use crate::plan::{EventType, PatchedPart, Plan, PlanAction};
 
 /// The names of the annotations that come from labels, with commas. Only these are ever removed.
 const ANNOTATION_WRITTEN: &str = "pontoon.io/annotations-from-labels";
-/// The same for Pontoon's own options. A leader of an older version must not remove a password
-/// whose label it does not know.
+/// The same for Pontoon's own options, which stored Ingresses list separately.
 const ANNOTATION_OPTIONS_WRITTEN: &str = "pontoon.io/options-from-labels";
 /// The most problems that are reported for a workload.
 const PROBLEMS_MAX: usize = 10;

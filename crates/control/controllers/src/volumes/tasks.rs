@@ -235,8 +235,9 @@ fn has_one_task(workload: &CachedObject) -> bool {
     replicas.or_else(at_once).is_some_and(|count| count.unwrap_or(1) == 1)
 }
 
-/// The node of the slot's last task. It decides only where no record names the slot: a node before
-/// protocol version 8 reports no volumes, and the slot may not have run since the upgrade.
+/// The node of the slot's last task. It decides only where no record names the slot: data from
+/// before protocol version 8 has no records until its node reports, and the slot may not have run
+/// since.
 fn last_node<'c>(cache: &'c Cache, workload: &'c CachedObject, slot: u32) -> Option<&'c str> {
     let uid = &workload.meta().uid;
     let sets = cache.controlled::<ReplicaSet>(uid).filter_map(|set| set.metadata.uid.as_deref());

@@ -73,10 +73,9 @@ mod tests {
         assert!(!has_ended(7, 450));
         assert!(has_ended(7, 451));
         assert!(!has_ended(8, 452), "the node reports again");
-        // Its daemon was replaced by a former version, which has no lease.
-        let former_version = [NodeState { name: "n".to_owned(), ..NodeState::default() }];
-        leases.check(&former_version, start);
+        let without_lease = [NodeState { name: "n".to_owned(), ..NodeState::default() }];
+        leases.check(&without_lease, start);
         let later = start + Duration::from_secs(1000);
-        assert_eq!(leases.check(&former_version, later), [("n".to_owned(), false)]);
+        assert_eq!(leases.check(&without_lease, later), [("n".to_owned(), false)]);
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 /// The settings to change. A setting that is `None` keeps its value, or gets its default.
 ///
 /// The CLI sends plain strings. The daemon reads them into types that validate the target and keep
-/// secrets out of logs. Older daemons reject unknown fields, so newer fields are only sent if set.
+/// secrets out of logs.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetupRequest<Target, Secret, Credentials> {
@@ -21,7 +21,6 @@ pub struct SetupRequest<Target, Secret, Credentials> {
     pub upload_limit: Option<u64>,
     pub every_seconds: Option<i64>,
     /// The time between test restores of a volume, or 0 to turn them off.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub verify_seconds: Option<i64>,
     /// The start of any one round of backups.
     pub start: Option<Timestamp>,
@@ -32,7 +31,7 @@ pub struct SetupRequest<Target, Secret, Credentials> {
     #[serde(default)]
     pub force: bool,
     /// Gives a new bucket a single repository, whose password and keys are sent to the nodes.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default)]
     pub single_repository: bool,
 }
 

@@ -52,6 +52,7 @@ fn backups_keep_their_released_fields() {
     assert_round_trip::<SetupRequest<String, String, Value>>(json!({
         "target": "/b", "password": null, "credentials": null, "region": null, "start": null,
         "caCertificate": null, "uploadLimit": null, "everySeconds": 60, "keep": {}, "force": false,
+        "verifySeconds": null, "singleRepository": false,
     }));
 }
 

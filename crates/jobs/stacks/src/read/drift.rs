@@ -38,7 +38,7 @@ fn record_of_spec(mut spec: AppService) -> ServiceRecord {
     let image = std::mem::take(&mut spec.container.config.image);
     // A restart changes nothing.
     spec.force_update = 0;
-    // Older managers don't see the revision, and must get the same digest.
+    // Stored digests don't include the revision.
     let revision = spec.container.compose.as_mut().map_or(0, |it| std::mem::take(&mut it.revision));
 
     // Earlier deployments have stored digests of this form, which is the one that Docker's API

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_routes_of_a_guarded_site_are_hidden_from_older_managers() {
+    fn the_routes_of_a_guarded_site_are_stored_with_its_labels() {
         let spec = request(&[(LABEL_ROUTES, "a.test:80"), (ALLOWLIST, "192.0.2.1")]);
         let service = AppService::from_docker(spec.clone()).unwrap();
         let target = ServiceTarget::new("default", "web");

@@ -21,7 +21,7 @@ pub(crate) struct ContinueToken {
     pub(crate) rev: u64,
     /// The last key of the previous chunk.
     pub(crate) after: String,
-    /// When the token expires, in Unix seconds. Older managers set none.
+    /// When the token expires, in Unix seconds. `None` if it names no revision.
     pub(crate) expires: Option<i64>,
 }
 

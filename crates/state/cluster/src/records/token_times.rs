@@ -11,8 +11,7 @@ const DEFAULT_TTL_SECONDS: u32 = 24 * 3600;
 /// The end of a former token that does not expire.
 pub(super) const NEVER: i64 = i64::MAX;
 
-/// The lifetimes of the join tokens. Managers of version 0.1.0 drop them when they
-/// write the cluster's record; their tokens never expire.
+/// The lifetimes of the join tokens. Tokens that were stored without them never expire.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenTimes {
     #[serde(default)]

@@ -26,8 +26,8 @@ pub(crate) struct NodeState {
     pub is_recorded_lost: bool,
     /// The last heartbeat, by the node's clock.
     pub heartbeat: Option<Timestamp>,
-    /// Whether the node has a lease on pods that must not run on two nodes. Versions without
-    /// volumes do not support that.
+    /// Whether the node has a lease on pods that must not run on two nodes. A Node that a user
+    /// has created, or that a release without volumes has stored, has none.
     pub has_lease: bool,
 }
 
