@@ -11,7 +11,8 @@ mod tests;
 use std::borrow::Cow;
 use std::{panic, thread};
 
-use serde_saphyr::granit_parser::ErrorKind;
+use serde::de::DeserializeOwned;
+use serde_saphyr::granit_parser::{self, ErrorKind, Parser};
 use serde_saphyr::{
     DuplicateKeyPolicy, ExternalMessageSource, NonFiniteFloatPolicy, UserMessageFormatter,
 };
@@ -21,6 +22,8 @@ pub use crate::node::{Node, Value};
 
 /// The parser is recursive, and a deep document would overflow the 2 MiB stack of a usual thread.
 const STACK_BYTES_PER_LEVEL: usize = 128 << 10;
+
+const TAG_BYTES_MAX: usize = 128;
 
 /// The limits count each use of an anchor in full.
 #[derive(Clone, Copy, Debug)]
@@ -62,25 +65,49 @@ pub struct YamlError {
 /// # Errors
 /// If the text isn't valid YAML, or exceeds a limit.
 pub fn documents(text: &str, options: Options) -> Result<Vec<Node>, YamlError> {
+    parse(text, options, |text| {
+        let documents: Vec<ParsedNode> =
+            serde_saphyr::from_multiple_with_options(text, parser_options(options))?;
+        Ok(documents.into_iter().map(|document| Node::new(document, text)).collect())
+    })
+}
+
+/// Parses a file with one document into a struct.
+///
+/// # Errors
+/// If the text isn't valid YAML, exceeds a limit, or doesn't match the struct.
+pub fn from_str<T: DeserializeOwned + Send>(text: &str, options: Options) -> Result<T, YamlError> {
+    parse(text, options, |text| serde_saphyr::from_str_with_options(text, parser_options(options)))
+}
+
+/// Calls the library on a thread with a large stack.
+fn parse<T: Send>(
+    text: &str,
+    options: Options,
+    deserialize: impl Fn(&str) -> Result<T, serde_saphyr::Error> + Send,
+) -> Result<T, YamlError> {
+    let run = move || parse_here(text, options, deserialize);
     thread::scope(|scope| {
         let builder = thread::Builder::new().stack_size(options.depth_max * STACK_BYTES_PER_LEVEL);
-        let parser = builder.spawn_scoped(scope, || parse(text, options)).map_err(|error| {
-            YamlError { line: 1, message: format!("can't start the parser: {error}") }
+        let parser = builder.spawn_scoped(scope, run).map_err(|error| YamlError {
+            line: 1,
+            message: format!("can't start the parser: {error}"),
         })?;
         parser.join().unwrap_or_else(|payload| panic::resume_unwind(payload))
     })
 }
 
-fn parse(text: &str, options: Options) -> Result<Vec<Node>, YamlError> {
+fn parse_here<T>(
+    text: &str,
+    options: Options,
+    deserialize: impl Fn(&str) -> Result<T, serde_saphyr::Error>,
+) -> Result<T, YamlError> {
     let mut text = Cow::Borrowed(pontoon_text::without_byte_order_mark(text));
     let mut parsed_bytes = 0;
     loop {
-        let parsed = serde_saphyr::from_multiple_with_options(&text, parser_options(options));
-        let error = match parsed {
-            Ok(documents) => {
-                let node = |document: ParsedNode| Node::new(document, &text);
-                return Ok(documents.into_iter().map(node).collect());
-            }
+        check_tags(&text)?;
+        let error = match deserialize(&text) {
+            Ok(parsed) => return Ok(parsed),
             Err(error) => error,
         };
 
@@ -110,6 +137,25 @@ pub fn to_json(text: &str) -> Result<serde_json::Value, YamlError> {
     }
 }
 
+/// Each use of an anchor copies its tags, and the library's limits don't count those copies. It
+/// buffers some of them before we see a node, so this check comes first.
+fn check_tags(text: &str) -> Result<(), YamlError> {
+    if !text.contains('!') {
+        return Ok(());
+    }
+
+    // With the options of `parser_options`, both passes stop at the same syntax error.
+    let options = granit_parser::options! { bom_inside_document_as_content: true };
+    for (event, span) in Parser::new_from_str_with_options(text, options).map_while(Result::ok) {
+        let Some((prefix, suffix)) = event.tag().map(granit_parser::Tag::parts) else { continue };
+        if prefix.len() + suffix.len() > TAG_BYTES_MAX {
+            let message = format!("a tag is longer than {TAG_BYTES_MAX} bytes");
+            return Err(YamlError { line: span.start.line() as u64, message });
+        }
+    }
+    Ok(())
+}
+
 fn parser_options(options: Options) -> serde_saphyr::Options {
     let duplicate_keys = match options.allows_duplicate_keys {
         true => DuplicateKeyPolicy::PassThrough,
@@ -121,6 +167,8 @@ fn parser_options(options: Options) -> serde_saphyr::Options {
         duplicate_keys: duplicate_keys,
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
         bom_inside_document_as_content: true,
+        // For the number fields of a struct. In a tree, quoted scalars stay strings.
+        coerce_quoted_scalars: true,
         // Snippets could show secrets.
         with_snippet: false,
         budget: serde_saphyr::budget! {

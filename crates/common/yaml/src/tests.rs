@@ -49,6 +49,20 @@ fn nesting_is_allowed_up_to_the_limit() {
 }
 
 #[test]
+fn a_long_tag_is_refused_before_its_anchor_copies_it() {
+    let parse = |directive: &str, tag: &str| {
+        let text = format!("{directive}---\na: 'x'#c\nb: &b {tag} 1\nc: {{<<: {{d: [*b, *b]}}}}\n");
+        documents(&text, Options::default())
+    };
+    assert!(parse("", "!short").is_ok());
+
+    let long = "x".repeat(200);
+    for error in [parse("", &format!("!{long}")), parse(&format!("%TAG !e! !{long}\n"), "!e!a")] {
+        assert_eq!(error.unwrap_err().message, "a tag is longer than 128 bytes");
+    }
+}
+
+#[test]
 fn a_configuration_file_has_at_most_one_document() {
     assert_eq!(to_json("# empty\n").unwrap(), json!(null));
     assert_eq!(to_json("---\na: 1\n---\n").unwrap(), json!({"a": 1}));

@@ -85,7 +85,7 @@ impl Template {
             )));
         }
 
-        let file = serde_saphyr::from_str::<File>(pontoon_text::without_byte_order_mark(text));
+        let file = pontoon_yaml::from_str::<File>(text, pontoon_yaml::Options::default());
         let section = file.map_err(|error| ComposeError::new(error.to_string()))?.section;
         let named = |(name, variable)| TemplateVariable { name, ..variable };
         Ok(Self {

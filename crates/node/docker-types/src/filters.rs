@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
+use pontoon_go_compat::duration::GoDuration;
 use regex::RegexBuilder;
 use serde::Deserialize;
 
@@ -107,7 +108,7 @@ fn moment(text: &str) -> DockerResult<Timestamp> {
     } else if let Ok(time) = text.parse::<DateTime>() {
         TimeZone::UTC.to_timestamp(time).ok()
     } else {
-        let ago = text.parse::<SignedDuration>().ok();
+        let ago = text.parse::<GoDuration>().ok().map(|ago| SignedDuration::from_nanos(ago.nanos));
         ago.and_then(|ago| Timestamp::now().checked_sub(ago).ok())
     };
     parsed.ok_or_else(|| {

@@ -100,9 +100,8 @@ impl Spec {
             serde_json::from_str(&text).map_err(|error| error.to_string())?
         } else {
             // Go reads the mode 0660 as an octal number.
-            let options = serde_saphyr::options! { legacy_octal_numbers: true, coerce_quoted_scalars: true, with_snippet: false };
-            serde_saphyr::from_str_with_options(&text, options)
-                .map_err(|error| error.to_string())?
+            let options = pontoon_yaml::Options { is_yaml_1_1: true, ..Default::default() };
+            pontoon_yaml::from_str(&text, options).map_err(|error| error.to_string())?
         };
         spec.check().map(|()| spec)
     }
