@@ -106,7 +106,9 @@ mod tests {
             .map(|name| &stack.services.iter().find(|service| service.name == name).unwrap().spec);
         let config = &worker.container.config;
         assert_eq!(config.image, "built:1");
-        assert_eq!(config.env, ["QUEUE=mail"]);
+        let secret = worker.container.variables_secret.as_deref().unwrap();
+        let secret = stack.objects.iter().find(|object| object.object_name() == secret).unwrap();
+        assert_eq!(secret.manifest["stringData"]["QUEUE"], "mail");
         assert_eq!(config.mounts, web.container.config.mounts);
         for service in [web, worker, &stack.steps[0].spec] {
             assert!(service.networks.iter().any(|network| network.target == "db_default"));

@@ -152,7 +152,8 @@ fn only_a_service_that_may_end_goes_on_after_an_early_exit() {
         ("", awaits, Lifetime::Ends),
         ("restart: 'no'", "", Lifetime::MayEnd),
         ("restart: on-failure", "", Lifetime::MayEnd),
-        ("", "", Lifetime::Lasting),
+        ("", "", Lifetime::MayEnd),
+        ("restart: always", "", Lifetime::Lasting),
         ("restart: 'no', ports: [80]", "", Lifetime::Lasting),
         ("restart: 'no', healthcheck: {test: a}", "", Lifetime::Lasting),
     ] {

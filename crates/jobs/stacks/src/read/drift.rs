@@ -86,7 +86,7 @@ fn difference(namespace: &str, record: &ServiceRecord, cache: &Cache) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::read::needs::tests::{cache_with, desired};
+    use crate::read::needs::tests::{cache_with, desired, with_swarm_form};
 
     fn after(change: &str) -> Vec<String> {
         let file = |fields: &str| {
@@ -119,7 +119,7 @@ mod tests {
     fn the_digest_of_a_service_stays() {
         let file =
             "services: {web: {image: a, ports: ['80:80'], volumes: ['d:/d']}}\nvolumes: {d: {}}";
-        let deployed = desired("default", "shop", file);
+        let deployed = with_swarm_form(file);
         let cache = cache_with(&[&deployed]);
         let found = named(&cache, "default", "shop_web").unwrap();
         assert_eq!(record_of(&found, &cache).unwrap().digest, "d73db6d614c2");

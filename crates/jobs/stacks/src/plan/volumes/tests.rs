@@ -149,7 +149,8 @@ fn services_are_grouped_through_others() {
     let all = stack.steps.iter().chain(&stack.services);
     let labels = all.map(|service| service.spec.to_docker().labels.remove(LABEL_VOLUME_GROUP));
     let labels = Vec::from_iter(labels.map(Option::unwrap_or_default));
-    assert_eq!(labels, [shared, shared, shared, shared, r#"{"volumes":["shop_z"]}"#, ""]);
+    let own = r#"{"allReplicas":true,"volumes":["shop_z"]}"#;
+    assert_eq!(labels, [shared, shared, shared, shared, own, ""]);
 }
 
 #[test]
@@ -171,7 +172,8 @@ fn each_volume_has_a_line() {
     ];
     assert_eq!(lines(after, &cache), expected);
 
-    let replicas = "db: {image: app, volumes: ['z:/z'], deploy: {replicas: 2}}";
+    let replicas = "db: {image: app, volumes: ['z:/z'], \
+        deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}}";
     assert_eq!(
         lines(replicas, &cache)[0],
         "Add shop_z: new, at /z of db, one for each replica's node"
