@@ -8,6 +8,7 @@ use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
 use pontoon_docker_types::app::AppService;
 use pontoon_image::Digest;
+use pontoon_model::docker::ComposeSettings;
 use pontoon_services::{FoundService, named};
 use pontoon_stack_types::ServiceRecord;
 use serde_json::json;
@@ -33,6 +34,19 @@ fn record_of(found: &FoundService, cache: &Cache) -> Option<ServiceRecord> {
     spec_with_ports(found, cache).map(record_of_spec)
 }
 
+/// Removes the settings that 0.6.0 drops when it reads a service, so that both releases get the same
+/// digest.
+fn forget_new_settings(compose: &mut ComposeSettings) {
+    compose.exact_copies.clear();
+    compose.cpu_shares = None;
+    compose.links.clear();
+    compose.network_of = None;
+    compose.network_workload.clear();
+    compose.restart = None;
+    compose.is_awaited = false;
+    compose.restarts_with.clear();
+}
+
 fn record_of_spec(mut spec: AppService) -> ServiceRecord {
     let replicas = spec.mode.replicated.as_mut().and_then(|mode| mode.replicas.take());
     let image = std::mem::take(&mut spec.container.config.image);
@@ -40,6 +54,9 @@ fn record_of_spec(mut spec: AppService) -> ServiceRecord {
     spec.force_update = 0;
     // Stored digests don't include the revision.
     let revision = spec.container.compose.as_mut().map_or(0, |it| std::mem::take(&mut it.revision));
+    for compose in spec.containers_mut().filter_map(|it| it.compose.as_deref_mut()) {
+        forget_new_settings(compose);
+    }
 
     // Earlier deployments have stored digests of this form, which is the one that Docker's API
     // shows.
@@ -112,6 +129,18 @@ mod tests {
         ] {
             assert_eq!(after(change), expected, "{change}");
         }
+    }
+
+    #[test]
+    fn settings_that_the_previous_release_drops_are_not_drift() {
+        let file = "services: {web: {image: a}}";
+        let plain = desired("default", "shop", file).services.remove(0).spec;
+        let mut newer = plain.clone();
+        let compose = newer.container.compose.as_mut().unwrap();
+        compose.exact_copies.entry("/run/secrets/key".to_owned()).or_default().is_secret = true;
+        compose.cpu_shares = Some(512);
+
+        assert_eq!(record_of_spec(newer).digest, record_of_spec(plain).digest);
     }
 
     /// Digests are stored. If this one changes, every stack has drifted after the upgrade.
