@@ -1,8 +1,11 @@
-//! Hints for Docker users: the equivalents of commands and options that exist only in Docker.
+//! Hints for commands and options that users are likely to guess, mostly from Docker.
 
 use std::ffi::OsString;
 
+use clap::CommandFactory;
 use clap::error::{ContextKind, ContextValue};
+
+use super::Cli;
 
 /// A command, its unknown subcommand or option, and the hint. The empty command is `pontoon`
 /// itself.
@@ -32,7 +35,7 @@ const HINTS: &[(&str, &str, &str)] = &[
         "use `pontoon node drain`, `activate`, `promote` or `demote`. For labels, use `kubectl label node`",
     ),
     ("compose", "up", "to deploy your Compose file, run `pontoon deploy`"),
-    ("compose", "down", "`pontoon stack rm NAME` removes a stack, and keeps its volumes"),
+    ("compose", "down", "use `pontoon stack rm NAME` for a stack, or `pontoon service rm --project NAME` for other projects. Volumes are kept"),
     ("compose", "ps", "`pontoon ps NAME` lists the replicas of a stack or service"),
     ("compose", "logs", "`pontoon logs NAME` shows the logs of a stack or service"),
     ("compose", "config", "to see the generated objects, run `pontoon compose convert`"),
@@ -65,6 +68,10 @@ const HINTS: &[(&str, &str, &str)] = &[
         "ls",
         "use `pontoon stack ls` to list stacks, or `pontoon service ls` to list services",
     ),
+    ("stack", "set", "to set a variable, run `pontoon env set NAME=VALUE --stack STACK`"),
+    ("stack", "unset", "to remove a variable, run `pontoon env unset NAME --stack STACK`"),
+    ("stack", "domain", "to add a domain, run `pontoon domain add example.com --stack STACK`"),
+    ("stack", "previews", "to list previews, run `pontoon preview list --stack STACK`"),
     ("node", "ps", "`pontoon ps -A -o wide` lists all pods with their nodes"),
     (
         "volume",
@@ -115,9 +122,9 @@ pub(super) fn explain(mut error: clap::Error, words: &[OsString]) -> clap::Error
         });
     let Some(unknown_word) = unknown_word else { return error };
     let preceding_words = || words.iter().skip(1).take_while(|word| **word != *unknown_word);
-    // Only options may precede a command of `pontoon` itself.
+    let parser = Cli::command();
     let is_after = |command: &str| match command {
-        "" => preceding_words().all(|word| word.to_string_lossy().starts_with('-')),
+        "" => preceding_words().all(|word| parser.find_subcommand(word).is_none()),
         command => preceding_words().any(|word| word == command),
     };
     let hint = HINTS.iter().find(|(command, word, _)| *word == unknown_word && is_after(command));
@@ -135,7 +142,6 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::cli::Cli;
 
     fn error_text(words: &str) -> String {
         let words: Vec<OsString> = words.split_whitespace().map(OsString::from).collect();
@@ -160,6 +166,7 @@ mod tests {
                 );
             }
         }
+        assert!(error_text("pontoon --run-dir /a run web").contains("pontoon deploy --image"));
         assert!(!error_text("pontoon acl rm").contains("service rm"));
     }
 }
