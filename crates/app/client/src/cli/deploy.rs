@@ -191,7 +191,7 @@ pub struct AppOptions {
     #[arg(long, value_name = "PATH", value_parser = health_path)]
     pub health_path: Option<String>,
     /// Arguments for the program of --image [default: the image's CMD]
-    #[arg(last = true, value_name = "ARGUMENT", requires = "image")]
+    #[arg(last = true, value_name = "ARGUMENT", conflicts_with_all = ["git", "template"])]
     pub args: Vec<String>,
 }
 

@@ -248,6 +248,11 @@ async fn make_version(
 
     let image =
         earlier.app.as_ref().map(|app| repository(&app.image)).filter(|name| !name.is_empty());
+    ensure!(
+        image.is_some() || options.app.args.is_empty(),
+        "arguments after -- only apply to --image; set `command` in your Compose file, or CMD in \
+         your Dockerfile"
+    );
     if image.is_some() && options.app.image.is_none() {
         ensure!(
             resolver::directory_stack(client.cluster, client.namespace).await?.is_none(),

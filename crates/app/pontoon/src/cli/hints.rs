@@ -35,7 +35,11 @@ const HINTS: &[(&str, &str, &str)] = &[
         "use `pontoon node drain`, `activate`, `promote` or `demote`. For labels, use `kubectl label node`",
     ),
     ("compose", "up", "to deploy your Compose file, run `pontoon deploy`"),
-    ("compose", "down", "use `pontoon stack rm NAME` for a stack, or `pontoon service rm --project NAME` for other projects. Volumes are kept"),
+    (
+        "compose",
+        "down",
+        "use `pontoon stack rm NAME` for a stack, or `pontoon service rm --project NAME` for other projects. Volumes are kept",
+    ),
     ("compose", "ps", "`pontoon ps NAME` lists the replicas of a stack or service"),
     ("compose", "logs", "`pontoon logs NAME` shows the logs of a stack or service"),
     ("compose", "config", "to see the generated objects, run `pontoon compose convert`"),
