@@ -40,7 +40,7 @@ fn lines(status: &Status) -> Vec<(&'static str, Option<String>)> {
     vec![
         ("Node", status.node.clone()),
         ("Version", Some(status.version.clone())),
-        ("Protocol", status.protocol.map(|protocol| protocol.to_string())),
+        ("Protocol", protocol_text(status)),
         ("Cluster", Some(status.cluster.as_deref().unwrap_or(no_cluster).to_owned())),
         ("User", status.user.clone()),
         ("Access", status.namespaces.as_ref().map(access_text)),
@@ -63,6 +63,15 @@ fn lines(status: &Status) -> Vec<(&'static str, Option<String>)> {
         ("Problem", status.problem.clone()),
         ("Warning", status.warning.clone()),
     ]
+}
+
+/// The cluster's version is lower than the daemon's for as long as managers can roll back.
+fn protocol_text(status: &Status) -> Option<String> {
+    let supported = status.protocol?;
+    Some(match status.cluster_protocol {
+        Some(used) if used < supported => format!("{used}; this node also supports {supported}"),
+        _ => supported.to_string(),
+    })
 }
 
 fn access_text(namespaces: &BTreeSet<String>) -> String {
@@ -120,6 +129,16 @@ fn certificates_text(certificates: &CertificateOverview) -> String {
 mod tests {
 
     use super::*;
+
+    #[test]
+    fn the_protocol_is_the_one_that_the_cluster_uses() {
+        let text = |cluster_protocol| {
+            protocol_text(&Status { protocol: Some(11), cluster_protocol, ..Status::default() })
+        };
+        assert_eq!(text(Some(10)).unwrap(), "10; this node also supports 11");
+        assert_eq!(text(Some(11)).unwrap(), "11");
+        assert_eq!(text(None).unwrap(), "11");
+    }
 
     #[test]
     fn the_problem_is_not_repeated_in_waits_for() {
