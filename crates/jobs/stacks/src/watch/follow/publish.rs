@@ -119,7 +119,12 @@ impl Publication<'_> {
         version: &StackVersion,
     ) -> Result<Result<(), String>, Status> {
         let (name, reader) = (&self.handle.name, &self.handle.host.reader);
-        let needs = match reader.needs(name, version).await {
+        // A commit that keeps its Swarm services needs no grant for the settings that they ignore.
+        let history = read_history(self.handle.objects(), stack).await?;
+        let mut next = stack.clone();
+        next.spec.version = version.clone();
+        next.spec.rollback_to = None;
+        let needs = match reader.needs_of_next(&next, &history).await {
             Ok(needs) => needs,
             Err(why) => return Ok(Err(why)),
         };
