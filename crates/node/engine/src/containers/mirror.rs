@@ -30,8 +30,17 @@ pub(crate) fn mirror_of(pod: &Pod) -> Pod {
         annotations: Some(annotations),
         ..ObjectMeta::default()
     };
-    // These came from an earlier mirror, and a new object can't have them.
-    let mut spec = pod.spec.clone().map(|spec| PodSpec { ephemeral_containers: None, ..spec });
+    // Managers set these when they admit a pod, and refuse them in a new mirror.
+    let mut spec = pod.spec.clone().map(|spec| PodSpec {
+        ephemeral_containers: None,
+        image_pull_secrets: None,
+        preemption_policy: None,
+        priority: None,
+        priority_class_name: None,
+        service_account: None,
+        service_account_name: None,
+        ..spec
+    });
     // Objects have no ports on IPv6.
     for container in spec.iter_mut().flat_map(|spec| &mut spec.containers) {
         container.ports.iter_mut().for_each(|ports| ports.retain(|port| !is_ipv6(port)));
