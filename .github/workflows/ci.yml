@@ -25,7 +25,7 @@ jobs:
     # The tests download Debian's packages, and make namespaces, cgroups and overlay mounts as root.
     # /tmp is a volume because an overlay cannot keep its changes on another overlay.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init --volume /tmp
       # Preinstalled SDKs that `.ci/free-disk` may delete.
       volumes:
@@ -60,7 +60,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init --volume /tmp
     steps:
       - uses: actions/checkout@v5
@@ -82,4 +82,4 @@ jobs:
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
           command: check advisories
-          rust-version: "1.95.0"
+          rust-version: "1.100.1"

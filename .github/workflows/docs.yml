@@ -24,8 +24,8 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: rustup toolchain install 1.95 --profile minimal
-      - run: cargo +1.95 xtask lint site
+      - run: rustup toolchain install 1.100 --profile minimal
+      - run: cargo +1.100 xtask lint site
         env:
           PONTOON_BUILD_DIR: ${{ runner.temp }}/build
           PONTOON_SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.sha }}

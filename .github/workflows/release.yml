@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 150
     # The link order and the profile are recorded in a cluster, which needs what the tests in ci.yml need.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init --volume /tmp
     steps:
       - uses: actions/checkout@v5

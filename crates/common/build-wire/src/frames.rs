@@ -26,7 +26,7 @@ pub fn framed(stream: BoxedStream) -> Frames {
 /// # Errors
 /// If it is too large.
 pub fn encode(message: &impl Serialize) -> io::Result<Bytes> {
-    bounded(postcard::to_stdvec(message).map_err(io::Error::other)?)
+    bounded(postcard::to_vec(message).map_err(io::Error::other)?)
 }
 
 /// Decodes a message of a build.

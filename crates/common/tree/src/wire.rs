@@ -17,7 +17,7 @@ const ITEM_BYTES_MAX: u32 = 1 << 20;
 /// # Errors
 /// Never for plain data.
 pub fn encode(value: &impl Serialize) -> io::Result<Vec<u8>> {
-    postcard::to_stdvec(value).map_err(io::Error::other)
+    postcard::to_vec(value).map_err(io::Error::other)
 }
 
 /// Decodes what [`encode`] has encoded.

@@ -144,7 +144,7 @@ pub(crate) enum ShimFrameError {
 /// Encodes a message as one frame.
 pub(crate) fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, ShimFrameError> {
     let mut frame = vec![0; HEADER];
-    frame = postcard::to_extend(message, frame).map_err(|_| ShimFrameError::Body)?;
+    postcard::to_extend(message, &mut frame).map_err(|_| ShimFrameError::Body)?;
     let length = frame.len() - HEADER;
     if length > MAX_FRAME {
         return Err(ShimFrameError::TooLong(length));
@@ -169,7 +169,7 @@ pub(crate) fn decode<T: DeserializeOwned>(
     let Some(body) = buffer.get(HEADER..HEADER + length) else { return Ok(None) };
     let message = match postcard::from_bytes(body) {
         // The message of an older peer ends before the newest fields.
-        Err(postcard::Error::DeserializeUnexpectedEnd) => {
+        Err(postcard::DeserializerError::Decode(postcard::DecodeError::Pop(_))) => {
             postcard::from_bytes(&[body, &[0; MISSING_FIELDS]].concat())
         }
         result => result,

@@ -22,8 +22,8 @@ pub(crate) enum ReadError {
 }
 
 pub(crate) fn encode(history: &RouteHistory) -> Vec<u8> {
-    let start = [HEADER, &[0; 4]].concat();
-    let mut bytes = postcard::to_extend(history, start).expect("plain data can be serialized");
+    let mut bytes = [HEADER, &[0; 4]].concat();
+    postcard::to_extend(history, &mut bytes).expect("plain data can be serialized");
     let (checksum, content) = bytes[HEADER.len()..].split_at_mut(4);
     checksum.copy_from_slice(&crc32fast::hash(content).to_be_bytes());
     bytes

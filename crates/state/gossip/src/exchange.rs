@@ -41,7 +41,7 @@ pub(crate) enum SwimState {
 
 impl FullState {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("plain data always serialises")
+        postcard::to_vec(self).expect("plain data always serialises")
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {

@@ -91,8 +91,8 @@ mod tests {
 
     #[test]
     fn a_name_is_plain_text_on_the_wire() {
-        let (name, text) = (MemberName::from("a"), postcard::to_stdvec("a").unwrap());
-        assert_eq!(postcard::to_stdvec(&name).unwrap(), text);
+        let (name, text) = (MemberName::from("a"), postcard::to_vec("a").unwrap());
+        assert_eq!(postcard::to_vec(&name).unwrap(), text);
         assert_eq!(postcard::from_bytes::<MemberName>(&text).unwrap(), name);
     }
 }

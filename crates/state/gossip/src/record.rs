@@ -2,6 +2,7 @@
 //! metadata, requests to rejoin, and network coordinates.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -59,7 +60,7 @@ pub(crate) enum Broadcast {
 
 impl Broadcast {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("plain data always serialises")
+        postcard::to_vec(self).expect("plain data always serialises")
     }
 }
 
@@ -236,13 +237,13 @@ impl foca::Invalidates for BroadcastKey {
 
 impl foca::BroadcastHandler<Id> for SharedRecords {
     type Key = BroadcastKey;
-    type Error = postcard::Error;
+    type Error = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
 
     fn receive_item(
         &mut self,
         data: &[u8],
         sender: Option<&Id>,
-    ) -> Result<Option<BroadcastKey>, postcard::Error> {
+    ) -> Result<Option<BroadcastKey>, Self::Error> {
         let broadcast: Broadcast = postcard::from_bytes(data)?;
         let (name, is_rejoin) = match &broadcast {
             Broadcast::Record(GossipRecord { name, .. }) => (name, false),

@@ -2,6 +2,7 @@
 //! idempotent.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -11,6 +12,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::error::WriteError;
 use crate::lease::Lease;
 use crate::txn::{Txn, TxnResponse};
+
+type DecodeError = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;
 
 /// A command that changes the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,9 +103,9 @@ impl ProposalBatch {
     /// Encodes proposals.
     pub(crate) fn encode(proposals: Vec<Proposal>) -> ProposalBatch {
         // A buffer that grows would copy the values several times.
-        let size = postcard::experimental::serialized_size(&proposals).unwrap_or_default();
-        let bytes = postcard::to_extend(&proposals, Vec::with_capacity(size));
-        let bytes = bytes.expect("plain data always encodes");
+        let size = postcard::serialized_size(&proposals).unwrap_or_default();
+        let mut bytes = Vec::with_capacity(size);
+        postcard::to_extend(&proposals, &mut bytes).expect("plain data always encodes");
         let decoded = OnceLock::new();
         decoded.get_or_init(|| Arc::from(proposals));
         ProposalBatch { encoded: Bytes::from(bytes), decoded: Arc::new(decoded) }
@@ -119,7 +122,7 @@ impl ProposalBatch {
     }
 
     /// The decoded proposals.
-    pub(crate) fn proposals(&self) -> Result<Arc<[Proposal]>, postcard::Error> {
+    pub(crate) fn proposals(&self) -> Result<Arc<[Proposal]>, DecodeError> {
         if let Some(proposals) = self.decoded.get() {
             return Ok(Arc::clone(proposals));
         }

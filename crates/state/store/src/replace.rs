@@ -88,7 +88,7 @@ impl Store {
                 bytes += key.len() + value.len();
                 part.push((key, value, lease));
             }
-            let part = postcard::to_stdvec(&part).expect("plain data always encodes");
+            let part = postcard::to_vec(&part).expect("plain data always encodes");
             let key = [&staged[..], format!("{parts:08x}").as_bytes()].concat();
             self.txn(Txn::new().then(Put::new(key, part).lease(lease))).await?;
             self.lease_keepalive(lease).await?;

@@ -84,7 +84,9 @@ impl SnapshotState {
 
     pub(super) fn encode(&self) -> Result<Vec<u8>, ApiError> {
         let failed = |error| ApiError::Failed(format!("write the snapshot: {error}"));
-        postcard::to_extend(self, MAGIC.to_vec()).map_err(failed)
+        let mut bytes = MAGIC.to_vec();
+        postcard::to_extend(self, &mut bytes).map_err(failed)?;
+        Ok(bytes)
     }
 
     /// Decodes and validates a state.

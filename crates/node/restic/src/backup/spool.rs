@@ -45,7 +45,7 @@ impl<'a> List<'a> {
     }
 
     pub(super) fn push(&mut self, entry: &Entry) -> Result<()> {
-        let record = postcard::to_stdvec(entry).map_err(Error::crashed)?;
+        let record = postcard::to_vec(entry).map_err(Error::crashed)?;
         self.count += 1;
         let written = self.file.write_all(&record.len().to_ne_bytes());
         written

@@ -89,7 +89,10 @@ impl GossipEngine {
     }
 
     /// A gossip message with a single update, which says that its receiver is suspected.
-    fn suspect_message(&self, key: &SuspicionKey) -> Result<bytes::Bytes, postcard::Error> {
+    fn suspect_message(
+        &self,
+        key: &SuspicionKey,
+    ) -> Result<bytes::Bytes, <PostcardCodec as Codec<Id>>::Error> {
         let header = Header {
             src: self.foca.identity().clone(),
             // The lowest incarnation is always valid. It says nothing about this node except that

@@ -95,7 +95,7 @@ fn stage(letter: u8, keys: u8, lease: i64) -> Txn {
         .filter(|key| keys & (1 << key) != 0)
         .map(|key| (name(letter * 3 + key), Bytes::from(vec![keys]), lease));
     let (first, others): (Vec<_>, Vec<_>) = all.partition(|(key, ..)| key.ends_with(b"a"));
-    let part = |part: &Vec<(Bytes, Bytes, i64)>| postcard::to_stdvec(part).unwrap();
+    let part = |part: &Vec<(Bytes, Bytes, i64)>| postcard::to_vec(part).unwrap();
     Txn::new().then(Put::new("staged/0", part(&first))).then(Put::new("staged/1", part(&others)))
 }
 

@@ -137,7 +137,7 @@ impl Sessions {
 /// The outcome to remember, which a retry gets. It must depend only on the original outcome, to be
 /// the same on every member.
 fn without_large_parts(outcome: Arc<CommandOutcome>) -> Arc<CommandOutcome> {
-    let bytes = postcard::experimental::serialized_size(&*outcome).unwrap_or(usize::MAX);
+    let bytes = postcard::serialized_size(&*outcome).unwrap_or(usize::MAX);
     if bytes <= MAX_OUTCOME_BYTES {
         return outcome;
     }

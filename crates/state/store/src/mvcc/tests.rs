@@ -230,7 +230,7 @@ fn large_responses_are_not_remembered() {
         assert!(matches!(*refused, Err(WriteError::KeyNotFound { .. })));
     }
     assert_eq!(state.revision(), 3);
-    let sizes = state.sessions.images().map(|image| postcard::to_stdvec(&image).unwrap().len());
+    let sizes = state.sessions.images().map(|image| postcard::to_vec(&image).unwrap().len());
     assert!(sizes.sum::<usize>() < 10_000);
 }
 

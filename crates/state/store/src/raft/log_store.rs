@@ -74,7 +74,7 @@ fn to_record(entry: LogEntry) -> io::Result<LogRecord> {
         EntryPayload::Blank => (RecordKind::Blank, Bytes::new()),
         EntryPayload::Normal(entry) => (RecordKind::Commands, entry.encoded().clone()),
         EntryPayload::Membership(membership) => {
-            let bytes = postcard::to_stdvec(&membership).map_err(io::Error::other)?;
+            let bytes = postcard::to_vec(&membership).map_err(io::Error::other)?;
             (RecordKind::Members, Bytes::from(bytes))
         }
     };
@@ -145,7 +145,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     /// Durable when it returns.
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        let bytes = postcard::to_stdvec(vote).map_err(io::Error::other)?;
+        let bytes = postcard::to_vec(vote).map_err(io::Error::other)?;
         wait_for(self.log.save_vote(Bytes::from(bytes))).await
     }
 

@@ -26,8 +26,9 @@ pub(crate) fn single_member_after(
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership };
     // The vote is uncommitted: the member still has to win an election in a later term.
     let vote = Vote::new(position.term, member.id);
-    let encode = |result: Result<Vec<u8>, postcard::Error>| result.map_err(io::Error::other);
-    Ok((encode(postcard::to_stdvec(&meta))?, encode(postcard::to_stdvec(&vote))?))
+    let meta = postcard::to_vec(&meta).map_err(io::Error::other)?;
+    let vote = postcard::to_vec(&vote).map_err(io::Error::other)?;
+    Ok((meta, vote))
 }
 
 /// Applies all log entries from `next` on and returns the position of the last one. Every member

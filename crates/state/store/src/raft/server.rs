@@ -252,7 +252,7 @@ fn encode_response(id: u64, result: Result<PeerResponse, PeerError>) -> Bytes {
 fn fit_into_frame(
     mut results: Vec<Result<CommandOutcome, PeerError>>,
 ) -> Vec<Result<CommandOutcome, PeerError>> {
-    let size = |result| postcard::experimental::serialized_size(result).unwrap_or(usize::MAX);
+    let size = |result| postcard::serialized_size(result).unwrap_or(usize::MAX);
     let mut sizes: Vec<_> = results.iter().map(size).zip(0..).collect();
     sizes.sort_unstable();
     let mut free = MAX_FRAME - FRAME_HEAD;

@@ -324,7 +324,7 @@ impl SnapshotBuilder {
         };
         let replica = Arc::clone(&self.replica);
         let snapshots = Arc::clone(&self.snapshots);
-        let meta = postcard::to_stdvec(&self.meta).map_err(io::Error::other)?;
+        let meta = postcard::to_vec(&self.meta).map_err(io::Error::other)?;
         let work = move || {
             let unfinished = snapshots.begin();
             let result = snapshot::write(unfinished.path(), meta, &mut dump, &replica.state)
@@ -399,7 +399,7 @@ mod tests {
         let meta = SnapshotMeta { last_log_id: Some(log_id(last)), ..SnapshotMeta::default() };
         let (unfinished, state) = (files.begin(), RwLock::new(ReplicatedState::default()));
         let mut dump = state.read().dump();
-        let encoded = postcard::to_stdvec(&meta).unwrap();
+        let encoded = postcard::to_vec(&meta).unwrap();
         snapshot::write(unfinished.path(), encoded, &mut dump, &state).unwrap();
         let file = Arc::new(StoreFile::open(unfinished.path()).unwrap());
         let received = Some((unfinished, Box::new(ReplicatedState::default())));

@@ -201,7 +201,7 @@ pub(super) fn frames(stream: BoxedStream) -> Frames {
 
 /// Encodes one frame.
 pub(super) fn encode<T: Serialize>(value: &T) -> io::Result<Bytes> {
-    let bytes = postcard::to_stdvec(value).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(value).map_err(io::Error::other)?;
     if bytes.len() > MAX_FRAME {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "the message is too large"));
     }

@@ -62,7 +62,7 @@ struct BlockWriter {
 
 impl BlockWriter {
     fn write_block(&mut self, block: &Block) -> io::Result<()> {
-        let bytes = postcard::to_stdvec(block).map_err(io::Error::other)?;
+        let bytes = postcard::to_vec(block).map_err(io::Error::other)?;
         if bytes.len() > MAX_BLOCK {
             // The reader would refuse it.
             return Err(io::Error::other(format!("a block of {} bytes is too large", bytes.len())));

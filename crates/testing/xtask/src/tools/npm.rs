@@ -9,7 +9,7 @@ use super::{conda, put_first_in_path};
 use crate::command::CommandExt;
 use crate::workspace::Workspace;
 
-pub(crate) const NODE: conda::Package = conda::Package { name: "nodejs", version: "24.16.0" };
+pub(crate) const NODE: conda::Package = conda::Package { name: "nodejs", version: "26.10.0" };
 /// What the journeys through the dashboard drive a browser with.
 pub(crate) const BROWSER: Packages =
     Packages { source: "crates/app/pontoon/tests/dashboard", name: "browser" };
