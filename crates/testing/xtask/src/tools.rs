@@ -22,7 +22,7 @@ use crate::workspace::Workspace;
 const KUBECTL: conda::Package = conda::Package { name: "kubernetes-client", version: "1.32.3" };
 
 /// Programs from conda-forge, which Debian lacks or has in too old a version.
-const CONDA_PROGRAMS: [(&str, conda::Package); 14] = [
+const CONDA_PROGRAMS: [(&str, conda::Package); 13] = [
     ("crane", conda::Package { name: "crane", version: "0.21.6" }),
     ("docker", conda::Package { name: "docker-cli", version: "28.3.1" }),
     ("docker-buildx", conda::Package { name: "docker-buildx", version: "0.34.1" }),
@@ -31,8 +31,6 @@ const CONDA_PROGRAMS: [(&str, conda::Package); 14] = [
     // The newest that conda-forge has.
     ("kube-apiserver", conda::Package { name: "kubernetes-server", version: "1.34.3" }),
     ("kubectl", KUBECTL),
-    // The major version must be that of rustc's LLVM.
-    ("llvm-profdata", conda::Package { name: "llvm-tools", version: "22.1.2" }),
     ("ntfy", conda::Package { name: "ntfy", version: "2.21.0" }),
     // Debian's cannot discover the targets of Kubernetes, and this one has no promtool.
     ("prometheus", conda::Package { name: "prometheus", version: "2.34.0" }),
@@ -87,6 +85,7 @@ pub(crate) fn set_up(workspace: &Workspace, report: &Report) -> Result<Tools> {
         let installed = package.install(workspace);
         attempt(program, installed.and_then(|dir| link(&dir.join(program), &bin)));
     }
+    attempt("llvm-profdata", install_llvm_tools());
     attempt("Node.js, playwright-core and axe-core", install_browser_driver(workspace, &bin));
     attempt("kopf", pip::install(workspace).and_then(|dir| link(&dir.join("kopf"), &bin)));
     attempt("the client libraries", build_client_libraries(workspace, &bin));
@@ -96,6 +95,11 @@ pub(crate) fn set_up(workspace: &Workspace, report: &Report) -> Result<Tools> {
         Some((name, env::var_os(name).or(ours.map(OsString::from))?))
     });
     Ok(Tools { bin, variables: variables.collect() })
+}
+
+/// Profiles need the tools of rustc's own LLVM version. rustup does nothing if it has them.
+fn install_llvm_tools() -> Result<()> {
+    command::new("rustup").args(["--quiet", "component", "add", "llvm-tools"]).read().map(drop)
 }
 
 /// Gets what the lab's scenarios need: kubectl, pebble, and the images of nginx and PostgreSQL.
