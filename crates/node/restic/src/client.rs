@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base64::Engine;
@@ -31,6 +31,18 @@ use crate::results::{
 use crate::settings::Settings;
 use crate::signing::Signer;
 use crate::stream::Stream;
+
+type TaskRunner = dyn Fn(Task) -> BoxFuture<'static, Result<Value, Error>> + Send + Sync;
+
+static SIMULATED: OnceLock<Box<TaskRunner>> = OnceLock::new();
+
+/// Gives the tasks of all clients in this process to `runner` instead of a child process. It is only
+/// for simulations, which need a repeatable order of events. Only the first call has an effect.
+pub fn simulate_tasks(
+    runner: impl Fn(Task) -> BoxFuture<'static, Result<Value, Error>> + Send + Sync + 'static,
+) {
+    SIMULATED.get_or_init(|| Box::new(runner));
+}
 
 /// Stops the writers of a backup's sources, so that the snapshot shows one moment.
 pub trait Pause: Send + Sync {
@@ -278,6 +290,9 @@ impl Client {
         pause: Option<&'a dyn Pause>,
         stream: Option<Stream<'s>>,
     ) -> BoxFuture<'a, Result<Value, Error>> {
+        if let Some(runner) = SIMULATED.get() {
+            return runner(task);
+        }
         let job =
             Job { repository: self.repository.clone(), settings: self.settings.clone(), task };
         Box::pin(async move {

@@ -59,8 +59,9 @@ mod windows;
 
 pub use crate::cache::clean_cache;
 pub use crate::child::run_if_restic;
-pub use crate::client::{Client, Pause, Paused};
+pub use crate::client::{Client, Pause, Paused, simulate_tasks};
 pub use crate::error::{Error, Reason};
+pub use crate::protocol::{RootTask, Task};
 pub use crate::repository::{Credentials, Nested, Repository, Secret};
 pub use crate::requests::{Backup, GrowingFile, GrowingFiles, Restore, Source, Subset};
 pub use crate::restore::LEFT_OUT_MAX;

@@ -21,8 +21,9 @@ pub(crate) struct Job {
     pub(crate) task: Task,
 }
 
+/// What one call of a client asks for.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Task {
+pub enum Task {
     Init,
     Open,
     Snapshots,
@@ -67,7 +68,7 @@ pub(crate) enum Task {
 
 /// A task on a root together with its nested repositories.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum RootTask {
+pub enum RootTask {
     Open(String),
     Create(String),
     OpenAll,
