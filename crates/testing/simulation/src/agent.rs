@@ -11,6 +11,7 @@ use pontoon_cache::Cache;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_controllers::volumes::claims_used_by;
 use pontoon_manager::report::{Reporter, WireReport};
+use pontoon_model::docker::ComposeSettings;
 use pontoon_model::names::{
     ANNOTATION_SERVES_COMPOSE, ANNOTATION_VOLUMES_DIRECTORY, LABEL_HOSTNAME, RESOURCE_VOLUMES,
 };
@@ -20,7 +21,8 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::SimulatedCluster;
-use crate::disk::{DIRECTORY, Database, NodeDisk};
+use crate::disk::{Content, DIRECTORY, NodeDisk};
+use crate::ledger::Ledger;
 use crate::system::random;
 
 /// The pods of this version never start. Its pre-deploy command succeeds.
@@ -30,11 +32,10 @@ const ROUNDS_PER_HEARTBEAT: u32 = 40;
 /// What the app has seen.
 #[derive(Default)]
 pub(crate) struct Observations {
-    /// The rows that were written, by lineage.
-    pub rows: BTreeMap<u64, u64>,
+    pub ledger: Ledger,
     /// Each version that has written to a migrated volume, with the volume's last migration.
     pub pairings: BTreeSet<(u32, u32)>,
-    /// The last write to each claim.
+    /// The last write of each service.
     pub writes: BTreeMap<String, LastWrite>,
     /// The pods whose pre-deploy command has run.
     migrated: BTreeSet<String>,
@@ -43,8 +44,9 @@ pub(crate) struct Observations {
 #[derive(Clone, Debug)]
 pub(crate) struct LastWrite {
     pub node: &'static str,
+    pub claim: String,
     pub version: u32,
-    pub content: Database,
+    pub content: Content,
 }
 
 pub(crate) async fn run(cluster: Arc<SimulatedCluster>, node: &'static str) {
@@ -137,8 +139,7 @@ impl AgentRound<'_> {
         if only_node(volume) != Some(self.node) || VolumeState::of(volume).size.is_some() {
             return None;
         }
-        let empty = Database { lineage: random(), ..Database::default() };
-        self.disk.volumes.entry(local_path(volume)).or_insert(empty);
+        self.disk.volumes.entry(local_path(volume)).or_default();
         let size = &volume.spec.as_ref()?.capacity.as_ref()?["storage"];
         let meta = &volume.metadata;
         Some(json!({"volume": {"name": meta.name, "uid": meta.uid, "state": {"size": size}}}))
@@ -179,14 +180,13 @@ impl AgentRound<'_> {
         }
 
         self.disk.memory.mounts.insert(uid, path);
-        let written = self.seen.rows.entry(content.lineage).or_insert(content.rows);
-        assert_eq!(content.rows, *written, "{claim} has lost rows");
-        content.rows += 1;
-        *written += 1;
+        let service = ComposeSettings::of(meta).unwrap().service;
+        self.seen.ledger.write(&service, &mut content.rows);
         self.seen.pairings.extend(content.migrations.last().map(|schema| (version, *schema)));
-        self.seen
-            .writes
-            .insert(claim, LastWrite { node: self.node, version, content: content.clone() });
+        self.seen.writes.insert(
+            service,
+            LastWrite { node: self.node, claim, version, content: content.clone() },
+        );
         (!pod.is_ready()).then(|| pod_status(pod, true))
     }
 }

@@ -38,6 +38,8 @@ pub(crate) struct SimulatedCluster {
     pub disks: Mutex<BTreeMap<&'static str, NodeDisk>>,
     pub seen: Mutex<Observations>,
     pub faults: Mutex<FaultPlan>,
+    /// How many killed processes are still to restart.
+    pub outages: Mutex<u32>,
 }
 
 /// Runs a task of a process. It takes no further step once the process is killed.
@@ -79,6 +81,7 @@ impl SimulatedCluster {
             disks: Mutex::new(NODES.map(|node| (node, NodeDisk::default())).into()),
             seen: Mutex::default(),
             faults: Mutex::default(),
+            outages: Mutex::default(),
         });
         let follower = cluster.follower.get_or_init(|| SimulatedManager::start(&cluster));
         pontoon_manager::leader::create_default_objects(&follower.volumes.objects).await.unwrap();

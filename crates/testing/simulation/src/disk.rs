@@ -19,14 +19,13 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::SimulatedCluster;
+use crate::ledger::Rows;
 use crate::system::random;
 
 /// The content of a volume.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Database {
-    /// A restore gives it a new one. Within one lineage, no row may get lost.
-    pub lineage: u64,
-    pub rows: u64,
+pub(crate) struct Content {
+    pub rows: Rows,
     /// The versions whose pre-deploy commands have run on it.
     pub migrations: Vec<u32>,
 }
@@ -34,10 +33,10 @@ pub(crate) struct Database {
 #[derive(Default)]
 pub(crate) struct NodeDisk {
     /// By their paths.
-    pub volumes: BTreeMap<String, Database>,
-    pub copies: Vec<(VolumeCopy, Database)>,
+    pub volumes: BTreeMap<String, Content>,
+    pub copies: Vec<(VolumeCopy, Content)>,
     /// By claim and operation.
-    incoming: BTreeMap<(String, String), Database>,
+    incoming: BTreeMap<(String, String), Content>,
     pub memory: NodeMemory,
 }
 
@@ -107,7 +106,7 @@ fn transfer(
         StoredTree::Copy(claim, name) => {
             let mut copies = source.copies.iter();
             let found = copies.find(|(copy, _)| copy.claim == claim.name && copy.name == *name);
-            found.map(|(_, content)| Database { lineage: random(), ..content.clone() })
+            found.map(|(_, content)| content.clone())
         }
         StoredTree::Deleted(_) => None,
     };

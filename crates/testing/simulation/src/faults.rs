@@ -1,56 +1,89 @@
-//! Counts the steps of an operation, and kills a process at one of them. A step is a write of a job
-//! to the store, a request that arrives at a node, or the node's response.
+//! Counts the steps of a command, and injects a fault at one of them. A step is a write of a job to
+//! the store, a request that arrives at a node, or the node's response.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::AbortHandle;
 use pontoon_store::WatchRequest;
-use tokio::task::AbortHandle;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::cluster::{NODES, SimulatedCluster};
+use crate::second_commands::SecondCommand;
 use crate::system::random;
 
-pub(crate) const KILLING: &str = "killing a process";
-/// No operation has more steps, so three times as many seeds in a row try every fault.
-pub(crate) const STEPS_MAX: u64 = 100;
+pub(crate) const INJECTING: &str = "injecting a fault";
 /// Parts of the keys that jobs write.
 const JOB_KEYS: [&str; 5] =
     ["/stack", "/operations/", "/persistentvolumes/", "/deployments/", "/jobs/"];
 const OUTAGE_MILLISECONDS_MAX: u64 = 8000;
+/// 2^64 divided by the golden ratio. Its multiples spread evenly, however few of them there are.
+const GOLDEN_FRACTION: u64 = 0x9e37_79b9_7f4a_7c15;
+const KINDS: &[FaultKind] = &[
+    FaultKind::KillLeader,
+    FaultKind::KillNode,
+    FaultKind::KillClient,
+    FaultKind::Run(SecondCommand::RemoveStack),
+    FaultKind::Run(SecondCommand::RemoveVolumes),
+    FaultKind::Run(SecondCommand::Deploy),
+    FaultKind::Run(SecondCommand::Drain),
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Victim {
-    Leader,
-    Node,
+pub(crate) enum FaultKind {
+    KillLeader,
+    KillNode,
     /// The client, and the manager that took its request.
-    Client,
+    KillClient,
+    Run(SecondCommand),
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) struct Fault {
-    pub victim: Victim,
+    pub kind: FaultKind,
     step: u64,
 }
 
 impl Fault {
-    pub(crate) fn of_seed(seed: u64) -> Self {
-        let victim = match seed % 3 {
-            0 => Victim::Leader,
-            1 => Victim::Node,
-            _ => Victim::Client,
-        };
-        Self { victim, step: seed / 3 % STEPS_MAX + 1 }
+    /// Consecutive seeds try every kind of fault, at steps that spread over the whole command.
+    pub(crate) fn of_seed(seed: u64, steps: u64) -> Self {
+        let kinds = KINDS.len() as u64;
+        let fraction = (seed / kinds).wrapping_mul(GOLDEN_FRACTION) >> 32;
+        Self { kind: KINDS[(seed % kinds) as usize], step: ((fraction * steps) >> 32) + 1 }
     }
 }
 
-/// The faults of the current operation.
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{:?} at step {}", self.kind, self.step)
+    }
+}
+
+/// The faults of the current command.
 #[derive(Default)]
 pub(crate) struct FaultPlan {
-    pub next: Option<Fault>,
     pub steps: u64,
-    pub kills: u32,
-    pub client: Option<AbortHandle>,
+    pub injected: u32,
+    next: Option<Fault>,
+    client: Option<AbortHandle>,
+    second_command: Option<oneshot::Sender<SecondCommand>>,
+}
+
+impl FaultPlan {
+    pub(crate) fn new(
+        fault: Fault,
+        client: AbortHandle,
+        second_command: oneshot::Sender<SecondCommand>,
+    ) -> Self {
+        Self {
+            next: Some(fault),
+            client: Some(client),
+            second_command: Some(second_command),
+            ..Self::default()
+        }
+    }
 }
 
 impl SimulatedCluster {
@@ -66,40 +99,47 @@ impl SimulatedCluster {
         }
     }
 
+    /// Counts a step. If it is a node's step, then that node is the one to kill.
     pub(crate) fn step(self: &Arc<Self>, what: &str, node: Option<&'static str>) {
         let mut plan = self.faults.lock();
         plan.steps += 1;
         let step = plan.steps;
         tracing::info!(step, node, what);
-        let Some(Fault { victim, .. }) = plan.next.take_if(|fault| fault.step == step) else {
+        let Some(Fault { kind, .. }) = plan.next.take_if(|fault| fault.step == step) else {
             return;
         };
-        tracing::warn!(?victim, "{KILLING}");
+        tracing::warn!(?kind, "{INJECTING}");
         // The recovery can be interrupted, too.
-        if plan.kills == 0 && random().is_multiple_of(3) {
-            plan.next = Some(Fault { victim: Victim::Leader, step: step + 1 + random() % 20 });
+        if plan.injected == 0 && random().is_multiple_of(3) {
+            plan.next = Some(Fault { kind: FaultKind::KillLeader, step: step + 1 + random() % 20 });
         }
-        plan.kills += 1;
+        plan.injected += 1;
 
-        let cluster = Arc::clone(self);
-        let outage = sleep(Duration::from_millis(random() % OUTAGE_MILLISECONDS_MAX));
-        match victim {
-            Victim::Client => plan.client.iter().for_each(AbortHandle::abort),
-            Victim::Leader => {
+        match kind {
+            FaultKind::KillClient => plan.client.take().unwrap().abort(),
+            FaultKind::Run(command) => plan.second_command.take().unwrap().send(command).unwrap(),
+            FaultKind::KillLeader => {
                 self.leader.lock().take();
-                tokio::spawn(async move {
-                    outage.await;
-                    cluster.elect();
-                });
+                self.after_outage(Self::elect);
             }
-            Victim::Node => {
+            FaultKind::KillNode => {
                 let node = node.unwrap_or(NODES[usize::from(random().is_multiple_of(2))]);
-                self.power_off(node);
-                tokio::spawn(async move {
-                    outage.await;
-                    cluster.power_on(node);
-                });
+                // A node that the story has turned off stays off.
+                if self.power.lock().contains_key(node) {
+                    self.power_off(node);
+                    self.after_outage(move |cluster| cluster.power_on(node));
+                }
             }
         }
+    }
+
+    fn after_outage(self: &Arc<Self>, restart: impl FnOnce(&Arc<Self>) + Send + 'static) {
+        *self.outages.lock() += 1;
+        let cluster = Arc::clone(self);
+        tokio::spawn(async move {
+            sleep(Duration::from_millis(random() % OUTAGE_MILLISECONDS_MAX)).await;
+            restart(&cluster);
+            *cluster.outages.lock() -= 1;
+        });
     }
 }

@@ -1,0 +1,238 @@
+//! Runs the commands of a story, and checks that each of them ends and leaves the app running.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{Aborted, abortable};
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use pontoon_apiserver::Objects;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_model::stack::DeploymentPhase;
+use pontoon_model::volumes::hold;
+use pontoon_stack_types::{Stack, StackDeployment, StackSpec, StackVersion};
+use pontoon_stacks::read_history;
+use pontoon_volumes::VolumeCoordinator;
+use serde_json::json;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cluster::SimulatedCluster;
+use crate::faults::{Fault, FaultKind, FaultPlan};
+use crate::system::random;
+
+pub(crate) const NAMESPACE: &str = "default";
+pub(crate) const STACK: &str = "shop";
+/// In virtual time.
+const WAIT_MAX: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(crate) struct User {
+    pub cluster: Arc<SimulatedCluster>,
+    pub fault: Fault,
+    steps_max: u64,
+    /// The last version that the user has deployed successfully.
+    project: RefCell<Option<StackVersion>>,
+}
+
+/// The shared invariants hold in both cases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The command must have had its whole effect.
+    Done,
+    /// A second command may have stopped it, or undone its effect.
+    Disturbed,
+}
+
+/// A new request to deploy a Compose file.
+pub(crate) fn spec_of(compose_file: &str) -> StackSpec {
+    let mut spec = StackSpec {
+        request: random().to_string(),
+        timeout_seconds: Some(30),
+        grants: Some(Vec::new()),
+        ..StackSpec::default()
+    };
+    spec.version.files.insert("compose.yaml".to_owned(), compose_file.to_owned());
+    spec
+}
+
+impl User {
+    pub(crate) fn new(cluster: Arc<SimulatedCluster>, fault: Fault, steps_max: u64) -> Self {
+        Self { cluster, fault, steps_max, project: RefCell::default() }
+    }
+
+    /// Runs a command without a fault. It must succeed.
+    pub(crate) async fn prepare<T>(&self, command: impl Future<Output = Result<T, RpcError>>) -> T {
+        let result = timeout(WAIT_MAX, command).await.expect("the command never ends");
+        let output = result.unwrap_or_else(|error| panic!("the command failed: {}", error.message));
+        self.wait_until_idle().await;
+        self.settle().await;
+        output
+    }
+
+    /// Runs a command with the seed's fault, and waits until the app runs again. If a node was
+    /// killed, the command may fail, and then a second try must succeed.
+    pub(crate) async fn run<T>(
+        &self,
+        name: &str,
+        command: impl AsyncFn() -> Result<T, RpcError>,
+    ) -> Outcome {
+        tracing::info!(name, fault = %self.fault, "the user runs a command");
+        let (result, has_struck) = self.run_with_fault(command()).await;
+        if self.stack().await.is_none() && self.project.borrow().is_some() {
+            self.prepare(self.deploy_again()).await;
+        }
+        self.settle().await;
+
+        match (self.fault.kind, result) {
+            (FaultKind::Run(_), _) if has_struck => return Outcome::Disturbed,
+            // The leader finishes the work of a client that was killed.
+            (_, Ok(Ok(_)) | Err(Aborted)) => {}
+            (FaultKind::KillNode, Ok(Err(_))) if has_struck => drop(self.prepare(command()).await),
+            (_, Ok(Err(error))) => panic!("{name} failed: {}", error.message),
+        }
+        Outcome::Done
+    }
+
+    /// Also returns whether the command has reached the step of the fault.
+    async fn run_with_fault<T>(
+        &self,
+        command: impl Future<Output = Result<T, RpcError>>,
+    ) -> (Result<Result<T, RpcError>, Aborted>, bool) {
+        let (client, abort_handle) = abortable(command);
+        let (sender, second_command) = oneshot::channel();
+        *self.cluster.faults.lock() = FaultPlan::new(self.fault, abort_handle, sender);
+
+        let first = async {
+            let result = timeout(WAIT_MAX, client).await.expect("the command never ends");
+            self.wait_until_idle().await;
+            let plan = std::mem::take(&mut *self.cluster.faults.lock());
+            let error = result.as_ref().ok().and_then(|result| result.as_ref().err());
+            tracing::info!(steps = plan.steps, ?error, "the command has ended");
+            assert!(
+                plan.injected > 0 || plan.steps <= self.steps_max,
+                "some steps never get a fault; raise the story's steps to {}",
+                plan.steps
+            );
+            (result, plan.injected > 0)
+        };
+        let second = async {
+            if let Ok(command) = second_command.await {
+                self.run_second_command(command).await;
+            }
+        };
+        let (ending, ()) = futures::join!(first, second);
+        self.wait_until_idle().await;
+        ending
+    }
+
+    /// Deploys, and fails unless the deployment succeeds.
+    pub(crate) async fn deploy(&self, spec: StackSpec) -> Result<StackDeployment, RpcError> {
+        let deployment = self.submit(spec).await?;
+        if deployment.status.phase != DeploymentPhase::Succeeded {
+            return Err(RpcError::conflict(deployment.status.cause));
+        }
+        self.project.replace(Some(deployment.spec.version.clone()));
+        Ok(deployment)
+    }
+
+    /// Deploys the stack's version again. A removed stack gets the last version that worked.
+    pub(crate) async fn deploy_again(&self) -> Result<StackDeployment, RpcError> {
+        let stored = self.stack().await.map(|stack| stack.spec.version);
+        let version = stored.or_else(|| self.project.borrow().clone());
+        let version = version.ok_or_else(|| RpcError::not_found("there is no stack"))?;
+        self.deploy(StackSpec { version, ..spec_of("") }).await
+    }
+
+    /// Creates or updates the stack, and returns the deployment once it has ended.
+    pub(crate) async fn submit(&self, spec: StackSpec) -> Result<StackDeployment, RpcError> {
+        let write = async || {
+            let mut stack = self.stack().await.unwrap_or_default();
+            stack.metadata.name = Some(STACK.to_owned());
+            stack.metadata.namespace = Some(NAMESPACE.to_owned());
+            stack.spec = spec.clone();
+            match stack.metadata.uid {
+                Some(_) => self.objects().update_as(&stack).await.ok(),
+                None => self.objects().create_as(&stack).await.ok(),
+            }
+        };
+        self.wait_for("the stack is written", write).await;
+
+        let ended = async || {
+            let mut history = self.history().await.into_iter();
+            if let Some(own) = history.rfind(|other| other.spec.request == spec.request) {
+                return own.status.phase.is_final().then_some(Ok(own));
+            }
+            let is_due = self.stack().await.is_some_and(|stack| stack.spec.request == spec.request);
+            (!is_due).then(|| Err(RpcError::conflict("the stack was changed or removed")))
+        };
+        let deployment = self.wait_for("the deployment ends", ended).await?;
+        tracing::info!(cause = deployment.status.cause, log = deployment.status.log.text);
+        Ok(deployment)
+    }
+
+    /// Waits until no operation, deployment or removal of the stack is under way.
+    async fn wait_until_idle(&self) {
+        let is_idle = async || {
+            let list = pontoon_operations::list(&self.cluster.store).await.unwrap();
+            if list.operations.iter().any(|operation| operation.state == "running") {
+                return None;
+            }
+            let Some(stack) = self.stack().await else { return Some(()) };
+            let last = self.history().await.pop()?;
+            let has_ended = last.spec.request == stack.spec.request && last.status.phase.is_final();
+            (has_ended && stack.metadata.deletion_timestamp.is_none()).then_some(())
+        };
+        self.wait_for("every operation ends", is_idle).await;
+    }
+
+    /// Waits until the killed processes are back, no volume is held, and every service writes.
+    pub(crate) async fn settle(&self) {
+        let is_whole = async || {
+            let cache = self.volumes().view.read();
+            let is_free = cache.list::<PersistentVolume>(None).all(|volume| hold(volume).is_none());
+            (is_free && *self.cluster.outages.lock() == 0).then_some(())
+        };
+        self.wait_for("no volume is held", is_whole).await;
+        self.cluster.seen.lock().ledger.expect_writes();
+        // Lets the controllers catch up, so their writes don't count as steps of the next command.
+        sleep(Duration::from_secs(2)).await;
+        let all_write = async || {
+            self.cluster.seen.lock().ledger.silent_services().next().is_none().then_some(())
+        };
+        self.wait_for("every service writes again", all_write).await;
+    }
+
+    pub(crate) async fn wait_for<T>(&self, what: &str, poll: impl AsyncFn() -> Option<T>) -> T {
+        let began = Instant::now();
+        while began.elapsed() < WAIT_MAX {
+            if let Some(result) = poll().await {
+                return result;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        for pod in self.volumes().view.read().list::<Pod>(None) {
+            tracing::info!(pod = pod.metadata.name, status = %json!(pod.status));
+        }
+        panic!("timed out waiting until {what}")
+    }
+
+    /// The coordinator of the manager that clients talk to.
+    pub(crate) fn volumes(&self) -> &VolumeCoordinator {
+        &self.cluster.follower().volumes
+    }
+
+    pub(crate) fn objects(&self) -> &Objects {
+        &self.volumes().objects
+    }
+
+    pub(crate) async fn stack(&self) -> Option<Stack> {
+        self.objects().get_as(Some(NAMESPACE), STACK).await.ok()
+    }
+
+    /// The stack's deployments, oldest first.
+    pub(crate) async fn history(&self) -> Vec<StackDeployment> {
+        let Some(stack) = self.stack().await else { return Vec::new() };
+        read_history(self.objects(), &stack).await.unwrap()
+    }
+}
