@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 pub use leader::lead;
 use records::{OperationRecord, OperationRecords};
-pub use records::{PREFIX, list};
+pub use records::{PREFIX, is_unfinished, list};
 
 /// Says what an operation is doing.
 pub type ReportStep = dyn Fn(String) + Send + Sync;

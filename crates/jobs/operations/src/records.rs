@@ -76,6 +76,15 @@ pub async fn list(store: &Store) -> Result<OperationList, RpcError> {
     Ok(OperationList { operations: all.into_iter().map(OperationRecord::summary).collect() })
 }
 
+/// Whether an operation is stored and has no outcome yet.
+///
+/// # Errors
+/// When the store can't be read.
+pub async fn is_unfinished(store: &Store, kind: &str, id: &str) -> Result<bool, RpcError> {
+    let found = OperationRecords::of(store, kind).get(id).await?;
+    Ok(found.is_some_and(|(record, _)| record.outcome.is_none()))
+}
+
 /// The records of one kind.
 pub(crate) struct OperationRecords<'s> {
     store: &'s Store,

@@ -17,6 +17,7 @@ mod disks;
 mod duplicate;
 mod hold;
 mod hosts;
+mod locks;
 mod metrics;
 mod migration;
 mod moves;
@@ -41,6 +42,7 @@ pub use deleted::{DeletedChoice, DeletedVolumes, UndeleteTarget};
 pub use disks::measure_disks;
 pub use duplicate::{Duplicates, Original};
 pub use hosts::Hosts;
+pub use locks::{LockOwner, LockedVolume, VolumeLock, VolumeLocks};
 pub use metrics::write_metrics;
 pub use migration::{
     DisplacedSnapshot, DisplacementReason, MIGRATION_SNAPSHOTS_MAX, MigrationForecast,

@@ -60,8 +60,27 @@ pub struct RestoredVolume {
     pub former: Omittable<PathBuf>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub left_out: Option<Vec<SkippedFile>>,
+    /// How to get the replaced data back. A set of volumes can need several commands.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub undo: Vec<Undo>,
+    /// For how long the pods were stopped, if the volume kept its data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stopped_seconds: Option<u64>,
+    /// The node with the second copy, if the volume has become a replicated one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<String>,
     #[serde(skip_serializing_if = "Omittable::is_omitted")]
     pub warning: Omittable<String>,
+}
+
+/// Data that was replaced and kept.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Undo {
+    /// The name of its snapshot.
+    pub copy: String,
+    /// The command that restores it.
+    pub command: String,
 }
 
 /// A damaged file that wasn't restored.

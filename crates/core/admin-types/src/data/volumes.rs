@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Omittable;
+use super::restores::Undo;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -151,6 +152,8 @@ pub struct UndeletedVolume {
     /// The snapshot that holds the replaced data.
     #[serde(skip_serializing_if = "Omittable::is_omitted")]
     pub former_copy: Omittable<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub undo: Vec<Undo>,
     pub warning: Option<String>,
 }
 
