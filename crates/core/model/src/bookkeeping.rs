@@ -21,6 +21,7 @@ pub const ANNOTATIONS: &[&str] = &[
     names::ANNOTATION_CONFIG_HASH,
     names::ANNOTATION_UPDATE_STATUS,
     names::ANNOTATION_RUNTIME_HANDLER,
+    names::ANNOTATION_REQUIRED_VOLUMES,
     // ResourceQuotas and token Secrets.
     names::ANNOTATION_QUOTA_COUNTED,
     names::ANNOTATION_TOKEN_KEY,
@@ -43,6 +44,7 @@ pub const ANNOTATIONS: &[&str] = &[
     stack::ANNOTATION_LIMITED_WRITER,
     stack::ANNOTATION_VARIABLES_SET_BY,
     names::ANNOTATION_PINS,
+    names::ANNOTATION_RECORDED_VOLUMES,
 ];
 
 /// Removes the bookkeeping from an object, and returns the names that it had. `annotations` is

@@ -434,6 +434,11 @@ pub const LABEL_PROJECT_PATH: &str = "pontoon.project-path";
 pub const ANNOTATION_SERVES_COMPOSE: &str = "pontoon.io/serves-compose";
 /// The nodes to which host paths tie the services of a stack. The leader sets it on the stack.
 pub const ANNOTATION_PINS: &str = "pontoon.io/pins";
+/// The identities of a stack's volumes. The leader sets it on the stack.
+pub const ANNOTATION_RECORDED_VOLUMES: &str = "pontoon.io/recorded-volumes";
+/// On a task: the PersistentVolume that each of these named volumes must be, as a JSON object. Its
+/// node never creates them.
+pub const ANNOTATION_REQUIRED_VOLUMES: &str = "pontoon.io/required-volumes";
 /// The stack of a service, network, secret or config.
 pub const LABEL_DOCKER_STACK: &str = "com.docker.stack.namespace";
 /// `true` on a pod that `docker run` has created: label.
