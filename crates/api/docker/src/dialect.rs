@@ -9,6 +9,8 @@
 mod check;
 mod volumes;
 
+pub use volumes::apply as apply_volume_reports;
+
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;

@@ -27,7 +27,7 @@ use crate::engine::Engine;
 use crate::events::record_volume_event;
 use containers::WaitingContainers;
 use sizes::Sizes;
-use survey::{Findings, Survey};
+pub use survey::{Findings, Survey, SurveyedContainer};
 
 /// The most reports in a request.
 pub const REPORTS_MAX: usize = 50;

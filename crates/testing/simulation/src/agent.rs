@@ -1,22 +1,26 @@
 //! A model of a node's agent, and of the app: each pod adds rows to its volume, and a pre-deploy
-//! command migrates it.
+//! command migrates it. With `WRITES=requests`, a pod only writes while outside requests reach it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::Cache;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_controllers::volumes::claims_used_by;
 use pontoon_manager::report::{Reporter, WireReport};
 use pontoon_model::docker::ComposeSettings;
+use pontoon_model::docker_volumes::{is_record, mounted_by};
 use pontoon_model::names::{
     ANNOTATION_SERVES_COMPOSE, ANNOTATION_VOLUMES_DIRECTORY, LABEL_HOSTNAME, RESOURCE_VOLUMES,
 };
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::volumes::{VolumeState, hold, only_node, volume_name};
+use pontoon_model::volumes::{VolumeState, hold, must_be_removed, only_node, volume_name};
+use pontoon_services::host_ports;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -83,6 +87,12 @@ fn node_status(node: &str) -> Value {
     }})
 }
 
+/// Each pod has its own, taken from its random uid.
+fn address_of(pod: &Pod) -> Ipv4Addr {
+    let number = u32::from_str_radix(&pod.metadata.uid.as_ref().unwrap()[..6], 16).unwrap();
+    Ipv4Addr::from_bits(0x0a00_0000 | number)
+}
+
 fn pod_status(pod: &Pod, is_running: bool) -> Value {
     let now = Timestamp::now();
     let (phase, ready, state) = match is_running {
@@ -93,6 +103,7 @@ fn pod_status(pod: &Pod, is_running: bool) -> Value {
     let status = json!({
         "phase": phase,
         "startTime": now,
+        "podIP": address_of(pod),
         "conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": now}],
         "containerStatuses": [{
             "name": container.name, "image": container.image, "imageID": "", "restartCount": 0,
@@ -103,10 +114,31 @@ fn pod_status(pod: &Pod, is_running: bool) -> Value {
     json!({"podStatus": {"namespace": meta.namespace, "name": meta.name, "uid": meta.uid, "status": status}})
 }
 
-fn version_of(pod: &Pod) -> u32 {
-    let mut variables = pod.spec.as_ref().unwrap().containers[0].env.iter().flatten();
-    let version = variables.find(|variable| variable.name == "VERSION").unwrap();
-    version.value.as_ref().unwrap().parse().unwrap()
+fn variable<'p>(pod: &'p Pod, name: &str) -> Option<&'p str> {
+    let mut variables = pod.spec.as_ref()?.containers[0].env.iter().flatten();
+    variables.find(|variable| variable.name == name)?.value.as_deref()
+}
+
+/// Whether a published port or a route leads to the pod.
+fn is_reachable(cache: &Cache, pod: &Pod) -> bool {
+    let labels = pod.metadata.labels.clone().unwrap_or_default();
+    let is_routed = |service: &Service| {
+        let ingresses = cache.list::<Ingress>(None).flat_map(|ingress| &ingress.spec);
+        let rules = ingresses.flat_map(|spec| spec.rules.iter().flatten());
+        let paths = rules.flat_map(|rule| &rule.http).flat_map(|http| &http.paths);
+        let mut backends = paths.flat_map(|path| &path.backend.service);
+        backends.any(|backend| service.metadata.name.as_ref() == Some(&backend.name))
+    };
+    let leads_here = |service: &Arc<Service>| {
+        let spec = service.spec.as_ref().unwrap();
+        let selects = spec.selector.as_ref().is_some_and(|selector| {
+            selector.iter().all(|(key, value)| labels.get(key) == Some(value))
+        });
+        let is_published = spec.ports.iter().flatten().any(|port| port.node_port.is_some());
+        selects && (is_published || is_routed(service))
+    };
+    host_ports(pod).next().is_some()
+        || (pod.is_ready() && cache.list::<Service>(None).any(leads_here))
 }
 
 fn local_path(volume: &PersistentVolume) -> String {
@@ -128,6 +160,7 @@ impl AgentRound<'_> {
             Vec::from_iter(cache.list::<Pod>(None).filter(|pod| pod.node_name() == Some(node)));
         let exists = |uid: &String| pods.iter().any(|pod| pod.metadata.uid.as_ref() == Some(uid));
         self.disk.memory.mounts.retain(|uid, _| exists(uid));
+        self.disk.run_containers(&mut self.seen.ledger);
 
         let volumes = cache.list::<PersistentVolume>(None);
         let mut reports = Vec::from_iter(volumes.filter_map(|volume| self.provision(volume)));
@@ -136,13 +169,23 @@ impl AgentRound<'_> {
     }
 
     fn provision(&mut self, volume: &PersistentVolume) -> Option<Value> {
-        if only_node(volume) != Some(self.node) || VolumeState::of(volume).size.is_some() {
+        if only_node(volume) != Some(self.node) || is_record(volume) {
             return None;
         }
-        self.disk.volumes.entry(local_path(volume)).or_default();
-        let size = &volume.spec.as_ref()?.capacity.as_ref()?["storage"];
+        let old = VolumeState::of(volume);
+        let path = local_path(volume);
+        let state = if must_be_removed(volume) && !old.removed && !self.disk.is_used(&path) {
+            self.disk.volumes.remove(&path);
+            VolumeState { removed: true, ..VolumeState::default() }
+        } else if !must_be_removed(volume) && old.size.is_none() {
+            self.disk.volumes.create(&path);
+            let size = &volume.spec.as_ref()?.capacity.as_ref()?["storage"];
+            VolumeState { size: Some(size.0.clone()), ..VolumeState::default() }
+        } else {
+            return None;
+        };
         let meta = &volume.metadata;
-        Some(json!({"volume": {"name": meta.name, "uid": meta.uid, "state": {"size": size}}}))
+        Some(json!({"volume": {"name": meta.name, "uid": meta.uid, "state": state}}))
     }
 
     /// Like a real node, this one doesn't mount a volume that is held.
@@ -161,15 +204,22 @@ impl AgentRound<'_> {
                 json!({"podGone": {"namespace": meta.namespace, "name": meta.name, "uid": uid}}),
             );
         }
-        let version = version_of(pod);
+        let version = variable(pod, "VERSION").map_or(0, |text| text.parse().unwrap());
         let is_migration = meta.owner_references.iter().flatten().any(|owner| owner.kind == "Job");
         if pod.is_finished() || (version == BROKEN_VERSION && !is_migration) {
             return None;
         }
 
-        let claim = claims_used_by(self.cache, pod).into_iter().next().unwrap();
-        let path =
-            self.disk.memory.mounts.get(&uid).cloned().or_else(|| self.mountable_path(&claim))?;
+        let running = (!pod.is_ready()).then(|| pod_status(pod, true));
+        let claim = claims_used_by(self.cache, pod).into_iter().next();
+        let path = match self.disk.memory.mounts.get(&uid) {
+            Some(path) => path.clone(),
+            None => match (mounted_by(pod, self.node, None).first(), &claim) {
+                (Some(named), _) => self.disk.open_named_volume(self.cache, self.node, named)?,
+                (None, Some(claim)) => self.mountable_path(claim)?,
+                (None, None) => return running,
+            },
+        };
         if self.disk.memory.pauses.get(&path).is_some_and(|end| *end > Instant::now()) {
             return None;
         }
@@ -181,12 +231,15 @@ impl AgentRound<'_> {
 
         self.disk.memory.mounts.insert(uid, path);
         let service = ComposeSettings::of(meta).unwrap().service;
+        if variable(pod, "WRITES") == Some("requests") && !is_reachable(self.cache, pod) {
+            self.seen.ledger.check(&service, &content.rows);
+            return running;
+        }
         self.seen.ledger.write(&service, &mut content.rows);
         self.seen.pairings.extend(content.migrations.last().map(|schema| (version, *schema)));
-        self.seen.writes.insert(
-            service,
-            LastWrite { node: self.node, claim, version, content: content.clone() },
-        );
-        (!pod.is_ready()).then(|| pod_status(pod, true))
+        let claim = claim.unwrap_or_default();
+        let write = LastWrite { node: self.node, claim, version, content: content.clone() };
+        self.seen.writes.insert(service, write);
+        running
     }
 }

@@ -20,6 +20,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::agent::{self, Observations};
 use crate::disk::{self, NodeDisk};
+use crate::engine;
 use crate::faults::FaultPlan;
 use crate::manager::SimulatedManager;
 
@@ -107,6 +108,8 @@ impl SimulatedCluster {
     pub(crate) fn power_on(self: &Arc<Self>, node: &'static str) {
         let process = CancellationToken::new();
         spawn_in(&process, agent::run(Arc::clone(self), node));
+        spawn_in(&process, engine::run(Arc::clone(self), node));
+        self.disks.lock().get_mut(node).unwrap().restart_containers();
         self.power.lock().insert(node, process);
         self.spread_gossip();
     }

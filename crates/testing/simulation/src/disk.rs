@@ -7,18 +7,21 @@ use std::time::Duration;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::{RpcError, read_json};
+use pontoon_data_wire::host::HostRequest;
 use pontoon_data_wire::requests::{
     FinishRequest, PauseRequest, PlaceRequest, RemoveRequest, RetireRequest, StoredTree,
     StoredVolumes, TicketRequest, TransferReport, TransferRequest, VolumeData,
 };
 use pontoon_data_wire::{PREFIX, VolumeCopy};
 use pontoon_http::{Body, full};
+use pontoon_model::stack::OriginalContainer;
 use pontoon_tree::{CopyTotals, SourceUser};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::SimulatedCluster;
+use crate::directories::Directories;
 use crate::ledger::Rows;
 use crate::system::random;
 
@@ -32,8 +35,9 @@ pub(crate) struct Content {
 
 #[derive(Default)]
 pub(crate) struct NodeDisk {
-    /// By their paths.
-    pub volumes: BTreeMap<String, Content>,
+    pub volumes: Directories,
+    /// The containers of dockerd.
+    pub containers: Vec<OriginalContainer>,
     pub copies: Vec<(VolumeCopy, Content)>,
     /// By claim and operation.
     incoming: BTreeMap<(String, String), Content>,
@@ -51,6 +55,7 @@ pub(crate) struct NodeMemory {
 }
 
 pub(crate) const DIRECTORY: &str = "/volumes";
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn path_of(data: &VolumeData) -> String {
     format!("{DIRECTORY}/{}/{}", data.volume, data.directory)
@@ -74,7 +79,10 @@ pub(crate) async fn serve(
         let name = parts.uri.path().strip_prefix(PREFIX);
         let name = name.ok_or_else(|| RpcError::not_found("not simulated"))?;
         let body: Value = read_json(body).await?;
-        let is_step = !["list", "host", "measure", "deleted", "revoke-ticket"].contains(&name);
+        let is_step = match name {
+            "host" => matches!(parse(body.clone()), HostRequest::Change(_)),
+            _ => !["list", "measure", "deleted", "revoke-ticket"].contains(&name),
+        };
         let step = async || {
             if is_step {
                 cluster.step(name, Some(node));
@@ -84,6 +92,9 @@ pub(crate) async fn serve(
             is_on.then_some(()).ok_or_else(|| RpcError::unavailable("the node is off"))
         };
         step().await?;
+        if name == "retire" {
+            wait_for_release(&cluster, node, &parse::<RetireRequest>(body.clone()).data).await;
+        }
         let result = match name {
             "transfer" => transfer(&mut cluster.disks.lock(), node, parse(body)),
             _ => cluster.disks.lock().get_mut(node).unwrap().answer(name, body),
@@ -93,6 +104,15 @@ pub(crate) async fn serve(
     answer
         .await
         .map_or_else(RpcError::into_response, |value| Response::new(full(format!("{value}\n"))))
+}
+
+/// The engine takes former data out of a named volume when it sees the record's new path.
+async fn wait_for_release(cluster: &SimulatedCluster, node: &str, data: &VolumeData) {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    let is_in_volume = || cluster.disks.lock()[node].volumes.is_link(&path_of(data));
+    while is_in_volume() && Instant::now() < deadline {
+        sleep(Duration::from_millis(100)).await;
+    }
 }
 
 fn transfer(
@@ -119,6 +139,7 @@ impl NodeDisk {
     fn answer(&mut self, name: &str, body: Value) -> Result<Value, RpcError> {
         match name {
             "list" => return Ok(json!(self.list())),
+            "host" => return self.serve_host(parse(body)),
             "ticket" => {
                 let TicketRequest { tree, user, .. } = parse(body);
                 if let (StoredTree::Volume(data), SourceUser::Stopped) = (&tree, user) {
@@ -131,10 +152,11 @@ impl NodeDisk {
             "revoke-ticket" => drop(self.memory.tickets.remove(&parse::<String>(body))),
             "pause" => {
                 let PauseRequest { data, seconds, .. } = parse(body);
+                let path = self.volumes.resolve(&path_of(&data));
                 self.memory
                     .pauses
-                    .insert(path_of(&data), Instant::now() + Duration::from_secs(seconds));
-                return Ok(json!(path_of(&data)));
+                    .insert(path.clone(), Instant::now() + Duration::from_secs(seconds));
+                return Ok(json!(path));
             }
             "resume" => {
                 let end = self.memory.pauses.remove(&parse::<String>(body));
@@ -149,12 +171,15 @@ impl NodeDisk {
                 let PlaceRequest { claim, operation, volume, .. } = parse(body);
                 let content = self.incoming.remove(&(claim.name, operation.clone()));
                 let path = path_of(&VolumeData { volume, directory: operation });
-                self.volumes.insert(path.clone(), content.ok_or_else(missing)?);
+                self.volumes.insert(&path, content.ok_or_else(missing)?);
                 return Ok(json!(path));
             }
             "retire" => {
                 let RetireRequest { data, copy } = parse(body);
                 self.check_unused(&data)?;
+                if self.volumes.is_link(&path_of(&data)) {
+                    return Err(RpcError::conflict("the volume is still using this data"));
+                }
                 let content = self.volumes.remove(&path_of(&data));
                 self.copies.push((copy, content.ok_or_else(missing)?));
             }
@@ -168,19 +193,23 @@ impl NodeDisk {
     }
 
     fn list(&self) -> StoredVolumes {
-        let data = |path: &String| {
-            let mut names = path.rsplit('/').map(str::to_owned);
-            Some(VolumeData { directory: names.next()?, volume: names.next()? })
+        let directories = |volume: String| {
+            let names = self.volumes.list(&format!("{DIRECTORY}/{volume}")).into_iter();
+            names.map(move |directory| VolumeData { volume: volume.clone(), directory })
         };
         StoredVolumes {
             free_bytes: 1 << 40,
             copies: self.copies.iter().map(|(copy, _)| copy.clone()).collect(),
-            volumes: self.volumes.keys().filter_map(data).collect(),
+            volumes: self.volumes.list(DIRECTORY).into_iter().flat_map(directories).collect(),
         }
     }
 
+    pub(crate) fn is_used(&self, path: &str) -> bool {
+        self.memory.mounts.values().any(|mounted| mounted == path)
+    }
+
     fn check_unused(&self, data: &VolumeData) -> Result<(), RpcError> {
-        if self.memory.mounts.values().any(|path| *path == path_of(data)) {
+        if self.is_used(&self.volumes.resolve(&path_of(data))) {
             return Err(RpcError::conflict("a pod still uses the volume"));
         }
         Ok(())

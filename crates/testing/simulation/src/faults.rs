@@ -27,6 +27,7 @@ const KINDS: &[FaultKind] = &[
     FaultKind::KillClient,
     FaultKind::Run(SecondCommand::RemoveStack),
     FaultKind::Run(SecondCommand::RemoveVolumes),
+    FaultKind::Run(SecondCommand::Prune),
     FaultKind::Run(SecondCommand::Deploy),
     FaultKind::Run(SecondCommand::Drain),
 ];

@@ -5,10 +5,14 @@
 
 mod agent;
 mod cluster;
+mod directories;
 mod disk;
+mod engine;
 mod faults;
+mod host;
 mod ledger;
 mod manager;
+mod project;
 mod runner;
 mod second_commands;
 mod stories;

@@ -100,7 +100,7 @@ impl SimulatedManager {
         }
     }
 
-    fn stack_host(&self) -> Arc<StackHost> {
+    pub(crate) fn stack_host(&self) -> Arc<StackHost> {
         let view = &self.volumes.view;
         let names = ImageNames { default_registry: Default::default(), api_port: 6443 };
         Arc::new(StackHost {

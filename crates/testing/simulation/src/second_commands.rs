@@ -19,10 +19,12 @@ const DRAIN_MILLISECONDS_MAX: u64 = 20_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SecondCommand {
-    /// `pontoon stack rm`. The story deploys the stack again afterwards.
+    /// `pontoon stack rm`. Afterwards, the user prunes and deploys the stack again.
     RemoveStack,
     /// `pontoon volume rm` for every volume.
     RemoveVolumes,
+    /// `docker volume prune --all` on every node that is on.
+    Prune,
     /// `pontoon deploy` with the same files.
     Deploy,
     /// Drains a node, and makes it active again after a while.
@@ -39,6 +41,11 @@ impl User {
                 tracing::info!(error = ?result.err(), "stack rm");
             }
             SecondCommand::RemoveVolumes => self.remove_volumes().await,
+            SecondCommand::Prune => {
+                for node in self.cluster.power.lock().keys() {
+                    self.cluster.disks.lock()[node].prune();
+                }
+            }
             SecondCommand::Deploy => {
                 let result = self.deploy_again().await;
                 tracing::info!(error = ?result.err(), "deploy");

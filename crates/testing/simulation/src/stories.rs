@@ -1,5 +1,6 @@
 //! The list of stories. A story prepares a stack, and then runs a command that gets a fault.
 
+mod takeovers;
 mod volumes;
 
 use futures::future::LocalBoxFuture;
@@ -17,7 +18,7 @@ pub(crate) struct Story {
 }
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Story> {
-    [volumes::STORIES].into_iter().flatten()
+    [volumes::STORIES, takeovers::STORIES].into_iter().flatten()
 }
 
 impl Story {

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::SimulatedCluster;
 use crate::faults::{Fault, FaultKind, FaultPlan};
+use crate::second_commands::SecondCommand;
 use crate::system::random;
 
 pub(crate) const NAMESPACE: &str = "default";
@@ -32,7 +33,9 @@ pub(crate) struct User {
     pub fault: Fault,
     steps_max: u64,
     /// The last version that the user has deployed successfully.
-    project: RefCell<Option<StackVersion>>,
+    deployed: RefCell<Option<StackVersion>>,
+    /// The Compose file in the user's directory, if the story deploys from one.
+    pub directory: RefCell<Option<String>>,
 }
 
 /// The shared invariants hold in both cases.
@@ -58,7 +61,13 @@ pub(crate) fn spec_of(compose_file: &str) -> StackSpec {
 
 impl User {
     pub(crate) fn new(cluster: Arc<SimulatedCluster>, fault: Fault, steps_max: u64) -> Self {
-        Self { cluster, fault, steps_max, project: RefCell::default() }
+        Self {
+            cluster,
+            fault,
+            steps_max,
+            deployed: RefCell::default(),
+            directory: RefCell::default(),
+        }
     }
 
     /// Runs a command without a fault. It must succeed.
@@ -79,7 +88,13 @@ impl User {
     ) -> Outcome {
         tracing::info!(name, fault = %self.fault, "the user runs a command");
         let (result, has_struck) = self.run_with_fault(command()).await;
-        if self.stack().await.is_none() && self.project.borrow().is_some() {
+        if self.stack().await.is_none() {
+            self.wait_for_restarts().await;
+            // Lets the pods end.
+            sleep(Duration::from_secs(2)).await;
+            self.run_second_command(SecondCommand::Prune).await;
+            // An abandoned hold takes longer to expire than the stories' deploys wait.
+            self.wait_until_released().await;
             self.prepare(self.deploy_again()).await;
         }
         self.settle().await;
@@ -132,14 +147,19 @@ impl User {
         if deployment.status.phase != DeploymentPhase::Succeeded {
             return Err(RpcError::conflict(deployment.status.cause));
         }
-        self.project.replace(Some(deployment.spec.version.clone()));
+        self.deployed.replace(Some(deployment.spec.version.clone()));
         Ok(deployment)
     }
 
-    /// Deploys the stack's version again. A removed stack gets the last version that worked.
+    /// Deploys the user's directory, or else the stack's version again. A removed stack gets the
+    /// last version that worked.
     pub(crate) async fn deploy_again(&self) -> Result<StackDeployment, RpcError> {
+        let directory = self.directory.borrow().clone();
+        if let Some(compose_file) = directory {
+            return self.deploy(self.read_project(&compose_file).await?).await;
+        }
         let stored = self.stack().await.map(|stack| stack.spec.version);
-        let version = stored.or_else(|| self.project.borrow().clone());
+        let version = stored.or_else(|| self.deployed.borrow().clone());
         let version = version.ok_or_else(|| RpcError::not_found("there is no stack"))?;
         self.deploy(StackSpec { version, ..spec_of("") }).await
     }
@@ -186,14 +206,23 @@ impl User {
         self.wait_for("every operation ends", is_idle).await;
     }
 
+    async fn wait_for_restarts(&self) {
+        let are_back = async || (*self.cluster.outages.lock() == 0).then_some(());
+        self.wait_for("the killed processes restart", are_back).await;
+    }
+
+    async fn wait_until_released(&self) {
+        let is_free = async || {
+            let cache = self.volumes().view.read();
+            cache.list::<PersistentVolume>(None).all(|volume| hold(volume).is_none()).then_some(())
+        };
+        self.wait_for("no volume is held", is_free).await;
+    }
+
     /// Waits until the killed processes are back, no volume is held, and every service writes.
     pub(crate) async fn settle(&self) {
-        let is_whole = async || {
-            let cache = self.volumes().view.read();
-            let is_free = cache.list::<PersistentVolume>(None).all(|volume| hold(volume).is_none());
-            (is_free && *self.cluster.outages.lock() == 0).then_some(())
-        };
-        self.wait_for("no volume is held", is_whole).await;
+        self.wait_for_restarts().await;
+        self.wait_until_released().await;
         self.cluster.seen.lock().ledger.expect_writes();
         // Lets the controllers catch up, so their writes don't count as steps of the next command.
         sleep(Duration::from_secs(2)).await;

@@ -27,7 +27,10 @@ const PATH_BYTES_MAX: usize = 1200;
 const SIZE: &str = "1";
 
 /// Applies the reports of a node, in their order.
-pub(super) async fn apply(
+///
+/// # Errors
+/// If there are too many reports, or the store fails.
+pub async fn apply(
     access: &ClusterAccess,
     node: &str,
     reports: Vec<VolumeReport>,

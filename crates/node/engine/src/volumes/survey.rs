@@ -32,13 +32,14 @@ const WATCHED_FOR: SignedDuration = SignedDuration::from_secs(20);
 const LABEL_BYTES_MAX: usize = 16 << 10;
 
 /// A container of `docker run` that has named volumes.
-pub(super) struct SurveyedContainer {
+pub struct SurveyedContainer {
     pub name: String,
     pub created: Timestamp,
     pub volumes: Vec<String>,
 }
 
-pub(super) struct Survey {
+/// One comparison of a node's named volumes with their records.
+pub struct Survey {
     pub named: NamedVolumes,
     pub node: String,
     pub assignments: Arc<Assignments>,
@@ -50,8 +51,9 @@ pub(super) struct Survey {
     pub now: Timestamp,
 }
 
+/// The result of a [`Survey`].
 #[derive(Default)]
-pub(super) struct Findings {
+pub struct Findings {
     pub reports: Vec<VolumeReport>,
     /// The volumes with which no container may run, because their data is being replaced.
     pub blocked: BTreeSet<String>,
@@ -80,7 +82,10 @@ struct Subject<'s> {
 
 impl Survey {
     /// `is_used` says whether a container runs with the volume of a name.
-    pub(super) fn run(&self, is_used: &dyn Fn(&str) -> bool) -> io::Result<Findings> {
+    ///
+    /// # Errors
+    /// If the volumes can't be listed, or a removed record can't be forgotten.
+    pub fn run(&self, is_used: &dyn Fn(&str) -> bool) -> io::Result<Findings> {
         let (mut findings, mut subjects) = (Findings::default(), self.subjects());
         let mut room =
             RECORDS_MAX.saturating_sub(subjects.values().map(|it| it.records.len()).sum());

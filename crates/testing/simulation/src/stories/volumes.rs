@@ -1,5 +1,6 @@
-//! Stories of a stack whose volumes come from a StorageClass: a deploy with a migration, a move, a
-//! rollback with data, a restore, and a deploy that fails.
+//! Stories of a stack with two volumes: a deploy with a migration, a move, a rollback with data, a
+//! restore, and a deploy that fails. The volumes come from a StorageClass, or are Docker's named
+//! volumes.
 
 use std::sync::Arc;
 
@@ -23,34 +24,56 @@ pub(super) const STORIES: &[Story] = &[
     Story {
         name: "migrate",
         steps: 100,
-        seeds_in_ci: &[7],
-        run: |user| migrate(user).boxed_local(),
+        seeds_in_ci: &[8],
+        run: |user| migrate(user, CLASS).boxed_local(),
     },
     Story {
         name: "move",
         steps: 100,
-        seeds_in_ci: &[8],
-        run: |user| move_volume(user).boxed_local(),
+        seeds_in_ci: &[9],
+        run: |user| move_volume(user, CLASS).boxed_local(),
     },
     Story {
         name: "rollback",
         steps: 100,
-        seeds_in_ci: &[7],
-        run: |user| roll_back(user).boxed_local(),
+        seeds_in_ci: &[8],
+        run: |user| roll_back(user, CLASS).boxed_local(),
     },
     Story {
         name: "restore",
         steps: 100,
-        seeds_in_ci: &[9],
-        run: |user| restore(user).boxed_local(),
+        seeds_in_ci: &[10],
+        run: |user| restore(user, CLASS).boxed_local(),
     },
     Story {
         name: "failed-deploy",
         steps: 100,
-        seeds_in_ci: &[7],
-        run: |user| fail_to_deploy(user).boxed_local(),
+        seeds_in_ci: &[11],
+        run: |user| fail_to_deploy(user, NAMED).boxed_local(),
+    },
+    Story {
+        name: "named-move",
+        steps: 100,
+        seeds_in_ci: &[13],
+        run: |user| move_volume(user, NAMED).boxed_local(),
+    },
+    Story {
+        name: "named-rollback",
+        steps: 100,
+        seeds_in_ci: &[12],
+        run: |user| roll_back(user, NAMED).boxed_local(),
+    },
+    Story {
+        name: "named-restore",
+        steps: 100,
+        seeds_in_ci: &[8],
+        run: |user| restore(user, NAMED).boxed_local(),
     },
 ];
+
+/// The drivers of volumes.
+const CLASS: &str = "simulated";
+const NAMED: &str = "local";
 
 const COMPOSE_FILE: &str = "
 services:
@@ -64,12 +87,12 @@ services:
     environment: {VERSION: 0}
     volumes: [uploads:/data]
 volumes:
-  db: {driver: simulated}
-  uploads: {driver: simulated}
+  db: {driver: DRIVER}
+  uploads: {driver: DRIVER}
 ";
 
-fn version(number: u32) -> StackSpec {
-    spec_of(&COMPOSE_FILE.replace("NUMBER", &number.to_string()))
+fn version(number: u32, driver: &str) -> StackSpec {
+    spec_of(&COMPOSE_FILE.replace("NUMBER", &number.to_string()).replace("DRIVER", driver))
 }
 
 fn last_write(user: &User) -> LastWrite {
@@ -84,22 +107,22 @@ fn losses(user: &User) -> u32 {
     user.cluster.seen.lock().ledger.losses("db")
 }
 
-async fn set_up(user: &User) {
+async fn set_up(user: &User, driver: &str) {
     let class = json!({
-        "metadata": {"name": "simulated"},
+        "metadata": {"name": CLASS},
         "provisioner": PROVISIONER_LOCAL,
         "volumeBindingMode": "WaitForFirstConsumer",
     });
     let class: StorageClass = serde_json::from_value(class).unwrap();
     user.objects().create_as(&class).await.unwrap();
-    user.prepare(user.deploy(version(1))).await;
+    user.prepare(user.deploy(version(1, driver))).await;
 }
 
 /// Deploys a migration, and agrees to go back to its snapshots. Returns its deployment.
-async fn set_up_snapshots(user: &User) -> StackDeployment {
-    set_up(user).await;
+async fn set_up_snapshots(user: &User, driver: &str) -> StackDeployment {
+    set_up(user, driver).await;
     let before = user.cluster.seen.lock().writes.clone();
-    let migration = user.prepare(user.deploy(version(2))).await;
+    let migration = user.prepare(user.deploy(version(2, driver))).await;
     for (service, write) in before {
         if migration.status.copies.iter().flatten().any(|copy| copy.claim == write.claim) {
             user.cluster.seen.lock().ledger.agree_to_loss(&service, write.content.rows);
@@ -108,10 +131,10 @@ async fn set_up_snapshots(user: &User) -> StackDeployment {
     migration
 }
 
-async fn migrate(user: &User) {
-    set_up(user).await;
+async fn migrate(user: &User, driver: &str) {
+    set_up(user, driver).await;
 
-    let outcome = user.run("deploy", async || user.deploy(version(2)).await).await;
+    let outcome = user.run("deploy", async || user.deploy(version(2, driver)).await).await;
 
     if outcome == Outcome::Done {
         let database = last_write(user);
@@ -122,8 +145,8 @@ async fn migrate(user: &User) {
     }
 }
 
-async fn move_volume(user: &User) {
-    set_up(user).await;
+async fn move_volume(user: &User, driver: &str) {
+    set_up(user, driver).await;
     let claim = claim(user);
     let target = NODES[usize::from(last_write(user).node == NODES[0])];
 
@@ -137,12 +160,12 @@ async fn move_volume(user: &User) {
     }
 }
 
-async fn roll_back(user: &User) {
-    let migration = set_up_snapshots(user).await;
+async fn roll_back(user: &User, driver: &str) {
+    let migration = set_up_snapshots(user, driver).await;
     user.cluster.seen.lock().pairings.clear();
 
     let command = async || {
-        let spec = version(1);
+        let spec = version(1, driver);
         let restore =
             DataRestore { request: spec.request.clone(), deployment: migration.spec.number };
         user.deploy(StackSpec { rollback_to: Some(1), restore_data: Some(restore), ..spec }).await
@@ -158,8 +181,8 @@ async fn roll_back(user: &User) {
     }
 }
 
-async fn restore(user: &User) {
-    let migration = set_up_snapshots(user).await;
+async fn restore(user: &User, driver: &str) {
+    let migration = set_up_snapshots(user, driver).await;
     let claim = claim(user);
     let copy = migration.status.copies.iter().flatten().find(|copy| copy.claim == claim.name);
 
@@ -173,11 +196,11 @@ async fn restore(user: &User) {
     }
 }
 
-async fn fail_to_deploy(user: &User) {
-    set_up(user).await;
+async fn fail_to_deploy(user: &User, driver: &str) {
+    set_up(user, driver).await;
 
     let command = async || {
-        let status = user.submit(version(BROKEN_VERSION)).await?.status;
+        let status = user.submit(version(BROKEN_VERSION, driver)).await?.status;
         match status.phase {
             DeploymentPhase::RolledBack => Ok(()),
             phase => Err(RpcError::conflict(format!("{phase:?}: {}", status.cause))),
