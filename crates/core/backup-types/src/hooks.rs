@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume, VolumeMount};
 
+use pontoon_database_engines::DumpPreset;
 use pontoon_model::docker::{ContainerSettings, annotation};
 use pontoon_model::docker_volumes::mounted_by_name;
 use pontoon_model::names::{
@@ -43,68 +44,10 @@ pub fn timeout(pod: &Pod) -> Result<Option<Duration>, String> {
     }
 }
 
-/// A database for whose official image there is a preset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Database {
-    Postgres,
-    MariaDb,
-    MySql,
-}
-
-impl Database {
-    /// The name of the preset, and of the image.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Postgres => "postgres",
-            Self::MariaDb => "mariadb",
-            Self::MySql => "mysql",
-        }
-    }
-
-    fn named(name: &str) -> Option<Self> {
-        [Self::Postgres, Self::MariaDb, Self::MySql].into_iter().find(|known| known.name() == name)
-    }
-
-    /// The database of an official image, which may come from a mirror.
-    #[must_use]
-    pub fn of_image(image: &str) -> Option<Self> {
-        let (owner, name) = image.rsplit_once('/').unwrap_or(("library", image));
-        let is_official = matches!(owner.rsplit('/').next(), Some("library" | "docker.io"));
-        Self::named(name.split([':', '@']).next()?).filter(|_| is_official)
-    }
-
-    fn data_directory(self, container: &Container) -> &str {
-        match self {
-            Self::Postgres => variable(container, "PGDATA").unwrap_or("/var/lib/postgresql/data"),
-            Self::MariaDb | Self::MySql => "/var/lib/mysql",
-        }
-    }
-
-    /// Refuses the variables of the image with which a preset cannot work.
-    fn check(self, container: &Container) -> Result<(), String> {
-        let (names, why): (&[&str], _) = match self {
-            Self::Postgres => (&["POSTGRES_INITDB_WALDIR"], "needs the log in the data directory"),
-            Self::MariaDb | Self::MySql => (
-                &[
-                    "MARIADB_RANDOM_ROOT_PASSWORD",
-                    "MARIADB_ROOT_PASSWORD_HASH",
-                    "MYSQL_RANDOM_ROOT_PASSWORD",
-                ],
-                "needs the password of root",
-            ),
-        };
-        match names.iter().find(|name| variable(container, name).is_some()) {
-            Some(name) => Err(format!("the preset {} {why}, but {name} is set", self.name())),
-            None => Ok(()),
-        }
-    }
-}
-
 /// How a dump is made and loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DumpMethod {
-    Preset(Database),
+    Preset(DumpPreset),
     Commands { dump: String, load: String },
 }
 
@@ -144,8 +87,8 @@ impl DumpOptions {
         };
 
         let load = option(pod, ANNOTATION_BACKUP_LOAD).filter(|load| !load.trim().is_empty());
-        let method = match (Database::named(dump.trim()), load) {
-            (Some(database), None) => DumpMethod::Preset(database),
+        let method = match (DumpPreset::named(dump.trim()), load) {
+            (Some(preset), None) => DumpMethod::Preset(preset),
             (None, Some(load)) => DumpMethod::Commands { dump, load },
             (Some(_), Some(_)) => {
                 return Err(format!("a preset takes no {ANNOTATION_BACKUP_LOAD}"));
@@ -166,8 +109,10 @@ impl DumpOptions {
     pub fn with_method(pod: &Pod, method: DumpMethod) -> Result<Self, String> {
         let mounts = data_mounts(pod);
         let (container, mount) = choose_mount(pod, &method, &mounts)?;
-        if let DumpMethod::Preset(database) = &method {
-            database.check(container)?;
+        if let DumpMethod::Preset(DumpPreset { name, conflicts, needs, .. }) = &method
+            && let Some(set) = conflicts.iter().find(|name| variable(container, name).is_some())
+        {
+            return Err(format!("the preset {name} needs {needs}, but {set} is set"));
         }
 
         let parts = [&mount.sub_path, &mount.sub_path_expr];
@@ -194,7 +139,7 @@ impl DumpOptions {
     /// replace that volume.
     #[must_use]
     pub fn of_postgres_data(pod: &Pod) -> Option<Self> {
-        let method = DumpMethod::Preset(Database::Postgres);
+        let method = DumpMethod::Preset(DumpPreset::POSTGRES);
         let (container, mount) = choose_mount(pod, &method, &data_mounts(pod)).ok()?;
         Some(Self {
             method,
@@ -256,9 +201,10 @@ fn choose_mount<'a>(
         });
     }
 
-    if let DumpMethod::Preset(database) = method {
+    if let DumpMethod::Preset(preset) = method {
         let above = mounts.iter().rev().filter(|(container, mount)| {
-            Path::new(database.data_directory(container)).starts_with(&mount.mount_path)
+            let own = preset.directory_variable.and_then(|name| variable(container, name));
+            Path::new(own.unwrap_or(preset.data_directory)).starts_with(&mount.mount_path)
         });
         if let Some(nearest) = above.max_by_key(|(_, mount)| mount.mount_path.len()) {
             return Ok(*nearest);

@@ -2,9 +2,9 @@
 //! [controls](super::StackControls), so deploys and rollbacks keep it.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use jiff::Timestamp;
+use pontoon_database_engines::{DatabaseEngine, DatabaseLogin, Password};
 use pontoon_model::docker;
 use pontoon_model::names::{ANNOTATION_DOCKER_LABELS, LABEL_DOCKER_STACK};
 use pontoon_model::stack::StackName;
@@ -35,52 +35,6 @@ pub fn archived_service(
         docker::annotation(annotations, ANNOTATION_DOCKER_LABELS)?;
     let stack = StackName::of_label(namespace, labels.get(LABEL_DOCKER_STACK)?)?;
     Some((stack, labels.remove(LABEL_ARCHIVED)?))
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum DatabaseEngine {
-    #[default]
-    Postgres,
-    Mariadb,
-    Redis,
-    Valkey,
-}
-
-impl DatabaseEngine {
-    pub const ALL: [Self; 4] = [Self::Postgres, Self::Mariadb, Self::Redis, Self::Valkey];
-
-    /// The name that users type.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Postgres => "postgres",
-            Self::Mariadb => "mariadb",
-            Self::Redis => "redis",
-            Self::Valkey => "valkey",
-        }
-    }
-
-    #[must_use]
-    pub fn port(self) -> u16 {
-        match self {
-            Self::Postgres => 5432,
-            Self::Mariadb => 3306,
-            Self::Redis | Self::Valkey => 6379,
-        }
-    }
-}
-
-/// Shows the product's name.
-impl fmt::Display for DatabaseEngine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Postgres => "PostgreSQL",
-            Self::Mariadb => "MariaDB",
-            Self::Redis => "Redis",
-            Self::Valkey => "Valkey",
-        })
-    }
 }
 
 /// The record of one database service. A database in the user's own files has none until a command
@@ -115,24 +69,6 @@ pub struct AddedDatabase {
     pub admin_password: Password,
     /// The login in the URL. A rotation alternates between two users.
     pub login: DatabaseLogin,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct DatabaseLogin {
-    pub user: String,
-    pub password: Password,
-}
-
-/// A password that debug output doesn't show.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Password(pub String);
-
-impl fmt::Debug for Password {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("[hidden]")
-    }
 }
 
 /// A data volume, and the image that can open it.

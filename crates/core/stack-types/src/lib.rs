@@ -35,8 +35,8 @@ pub use commit::CommitDetails;
 pub use controls::{ANNOTATION_ADJUST, Adjustment, ServiceScale, StackControls};
 pub use database::{
     AddedDatabase, AttachedDatabase, COPY_SUFFIX, CopyOrigin, DatabaseCopy, DatabaseData,
-    DatabaseEngine, DatabaseLogin, LABEL_ADDED_DATABASE, LABEL_ARCHIVED, LABEL_PITR, Password,
-    PreviousData, StackDatabase, archived_service,
+    LABEL_ADDED_DATABASE, LABEL_ARCHIVED, LABEL_PITR, PreviousData, StackDatabase,
+    archived_service,
 };
 pub use deployment::{
     DataCopy, DataRestore, DeploymentSpec, DeploymentStatus, ServiceRecord, SiteStatuses,
@@ -48,10 +48,11 @@ pub use images::{
 };
 pub use logins::{LoginState, LoginStatus};
 pub use object::ObjectWithStatus;
+pub use pontoon_database_engines::{DatabaseEngine, DatabaseLogin, Password, PostgresInstance};
 pub use previous_release::{AlwaysTrue, COMPOSE_ONLY_PROTOCOL, VersionFormat};
 pub use procfile::{AppProcess, AppProcesses};
 pub use project::{FileAccess, ProjectVolume, Takeover};
-pub use servers::{PostgresInstance, ServerRestart, ServerStatus};
+pub use servers::{ServerRestart, ServerStatus};
 pub use stack::{
     POLL_SECONDS_DEFAULT, Stack, StackDeployment, StackSpec, StackStatus, TIMEOUT_SECONDS_DEFAULT,
     VARIABLE_COMMIT, VERSION_BYTES_MAX, deployment_name,

@@ -1,6 +1,7 @@
 //! What a stack remembers about its database servers, to report when one restarts by itself.
 
 use jiff::Timestamp;
+use pontoon_database_engines::PostgresInstance;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,16 +13,6 @@ pub struct ServerStatus {
     /// The last restart that nobody has asked for, while it is recent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<ServerRestart>,
-}
-
-/// After a backend crashes, the same postmaster restarts the server with new shared memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct PostgresInstance {
-    /// When the postmaster started, in seconds since 1970.
-    pub started_at: i64,
-    /// The ID of its System V shared memory segment.
-    pub memory_id: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

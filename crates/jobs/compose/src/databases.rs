@@ -9,13 +9,13 @@ mod added;
 mod clients;
 mod copy;
 mod data;
-mod images;
 mod settings;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
+use pontoon_database_engines::images::{self, major_version};
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::{
     COPY_SUFFIX, DatabaseData, DatabaseEngine, DatabaseLogin, LABEL_ADDED_DATABASE, LABEL_ARCHIVED,
@@ -26,29 +26,15 @@ pub use self::added::{ADDED_DATABASE_NAME, check_name};
 pub use self::clients::{check_variable, default_variable, network_name};
 pub(crate) use self::clients::{digest_of_urls, variables_with_urls};
 pub use self::data::{data_for, new_volume, volume_name};
-pub use self::images::{engine_of_image, major_version, resolve_image, retag};
 use self::settings::ServerSettings;
 use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};
 use crate::names::dns_name;
 use crate::service::StackService;
 
-/// Why a `db` command can't use an image, a name or a variable.
+/// Why a `db` command can't use a name or a variable.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DatabaseSpecError {
-    #[error("{0:?} is not a valid image name")]
-    InvalidImage(String),
-    #[error(
-        "can't tell which database {0} is; use postgres, mariadb, redis or valkey, or set --engine"
-    )]
-    UnknownEngine(String),
-    #[error("{image} is an image of {found}, not of {wanted}")]
-    OtherEngine { image: String, found: DatabaseEngine, wanted: DatabaseEngine },
-    #[error(
-        "the tag of {0} has no major version, so an update could start a server that can't open \
-         the data; use a tag such as 18"
-    )]
-    NoMajorVersion(String),
     #[error(
         "{0:?} is not a valid database name; use up to 32 lowercase letters, digits and dashes, \
          start with a letter, and don't end with -copy"

@@ -11,7 +11,7 @@ use pontoon_admin_types::databases::{
 };
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{DatabaseService, copy_name};
-use pontoon_database_engines::{Tool, tool_command};
+use pontoon_database_engines::scripts::{Tool, tool_command};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::{AttachedDatabase, CopyOrigin, DatabaseEngine, Stack};

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{DatabaseService, copy_name, service_name};
-use pontoon_database_engines::{DatabaseServer, EngineError};
+use pontoon_data_wire::database::{DatabaseServer, EngineError};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;

@@ -5,6 +5,7 @@
 pub mod backup;
 pub mod backup_layout;
 pub mod binds;
+pub mod database;
 pub mod deleted;
 pub mod download;
 pub mod host;

@@ -2,11 +2,9 @@
 //! to prove that a backup works, and to rebuild a volume from a dump or from a WAL archive.
 
 mod candidates;
-mod databases;
 mod project;
 mod rebuild;
 mod replay;
-mod segments;
 mod trial;
 mod verdict;
 mod verify;

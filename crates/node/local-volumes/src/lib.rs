@@ -11,7 +11,6 @@ mod deleted;
 mod directories;
 mod disk;
 mod download;
-pub mod hook_command;
 mod host;
 mod host_directory;
 mod local;

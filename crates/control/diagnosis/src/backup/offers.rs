@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod};
 use pontoon_backup_types::ClaimOptions;
-use pontoon_backup_types::hooks::{Database, DumpMethod, DumpOptions, option};
+use pontoon_backup_types::hooks::{DumpMethod, DumpOptions, option};
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::pods_using_claim;
+use pontoon_database_engines::{DumpPreset, Engine};
 use pontoon_model::docker_volumes::docker_name;
 use pontoon_model::names::{ANNOTATION_BACKUP_DUMP, ANNOTATION_CONTAINER};
 use pontoon_model::pod_state::PodExt;
@@ -26,9 +27,9 @@ pub fn dump_offers(cache: &Cache) -> Vec<String> {
 fn offer(pod: &Pod, claim: &PersistentVolumeClaim) -> Option<String> {
     let mut containers =
         pod.spec.as_ref()?.containers.iter().filter(|container| starts_server(container));
-    let database =
-        containers.find_map(|container| Database::of_image(container.image.as_deref()?))?;
-    let dump = DumpOptions::with_method(pod, DumpMethod::Preset(database)).ok()?;
+    let preset =
+        containers.find_map(|container| DumpPreset::of_image(container.image.as_deref()?))?;
+    let dump = DumpOptions::with_method(pod, DumpMethod::Preset(preset)).ok()?;
 
     let meta = &claim.metadata;
     let (namespace, name) = (meta.namespace.as_deref()?, meta.name.as_deref()?);
@@ -45,7 +46,7 @@ fn offer(pod: &Pod, claim: &PersistentVolumeClaim) -> Option<String> {
     Some(format!(
         "Backups pause the database in {volume}. To back it up without a pause, set the \
          `{ANNOTATION_BACKUP_DUMP}: {}` {place}.",
-        database.name()
+        preset.name
     ))
 }
 
@@ -54,7 +55,7 @@ fn starts_server(container: &Container) -> bool {
     let mut words = container.command.iter().chain(&container.args).flatten();
     words.find(|word| !word.ends_with("docker-entrypoint.sh")).is_none_or(|first| {
         let program = first.rsplit('/').next();
-        first.starts_with('-') || matches!(program, Some("postgres" | "mariadbd" | "mysqld"))
+        first.starts_with('-') || program.and_then(Engine::of_program).is_some()
     })
 }
 

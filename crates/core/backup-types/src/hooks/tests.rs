@@ -56,14 +56,6 @@ fn a_dump_that_would_not_bring_the_volume_back_is_refused() {
 }
 
 #[test]
-fn only_official_images_are_known() {
-    for image in ["mysql", "mysql:8@sha256:0", "docker.io/mysql", "mirror:5000/library/mysql:8"] {
-        assert_eq!(Database::of_image(image), Some(Database::MySql), "{image}");
-    }
-    assert_eq!(["bitnami/mysql:8", "mysql-router"].map(Database::of_image), [None, None]);
-}
-
-#[test]
 fn a_dump_can_replace_a_project_path_but_not_a_part_of_it() {
     let mut pod = pod(&json!({ANNOTATION_BACKUP_DUMP: "mysql"}), &["/var/lib/mysql"]);
     let volume = pod["spec"]["volumes"][0]["name"].as_str().unwrap();

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use pontoon_backup_types::hooks::Database;
+use pontoon_database_engines::DumpPreset;
 use pontoon_docker_types::app::{AppService, ServiceOptions};
 use pontoon_docker_types::spec::{ReplicatedMode, ServiceMode, TaskMount, TaskNetwork};
 use pontoon_model::docker::{ComposeSettings, Healthcheck};
@@ -152,7 +152,7 @@ fn turn_off_archiving(copy: &mut StackService, wanted: &DatabaseCopy) {
         return;
     }
     // Restored files have the original's settings. Another image may have a command of its own.
-    let is_official = Database::of_image(&wanted.data.image).is_some();
+    let is_official = DumpPreset::of_image(&wanted.data.image).is_some();
     if config.args.is_empty() && is_official && matches!(wanted.origin, CopyOrigin::Restore(_)) {
         config.args.push("postgres".to_owned());
     }

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use data_encoding::HEXLOWER;
+use pontoon_database_engines::images::{major_version, without_digest};
 use pontoon_docker_types::spec::{DRIVER_DEFAULT_CLASS, TaskMount, VolumeMountSettings};
 use pontoon_model::names::{LABEL_EXACT_DEVICE, LABEL_PROJECT_PATH, NAMESPACE_DEFAULT};
 use pontoon_stack_types::{DatabaseData, DatabaseEngine};
 use sha2::{Digest, Sha256};
 
-use super::images::{major_version, without_digest};
 use super::settings::{remove_variable, set_plain_variable, variable};
 use super::{DatabaseService, RenderContext};
 use crate::app::App;

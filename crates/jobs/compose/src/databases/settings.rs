@@ -2,17 +2,17 @@
 
 use std::path::Path;
 
+use pontoon_database_engines::images::engine_of_image;
+use pontoon_database_engines::{DumpPreset, Engine};
 use pontoon_model::docker::SECRET_PART_PREFIX;
 use pontoon_model::names::ANNOTATION_BACKUP_DUMP;
 use pontoon_stack_types::{DatabaseEngine, DatabaseLogin, Password, StackDatabase};
 
-use super::{DatabaseUser, data, engine_of_image};
+use super::{DatabaseUser, data};
 use crate::contents::AppContent;
 use crate::lifetime::Lifetime;
 use crate::service::StackService;
 
-const SERVER_PROGRAMS: [&str; 5] =
-    ["postgres", "mariadbd", "mysqld", "redis-server", "valkey-server"];
 /// How a specification writes two braces that aren't one of Swarm's placeholders.
 const ESCAPED_BRACES: &str = "{{\"{{\"}}";
 const PASSWORD_OPTION: &str = "--requirepass";
@@ -32,9 +32,8 @@ pub(super) fn recognize(
     }
 
     let preset = spec.container.config.labels.get(ANNOTATION_BACKUP_DUMP);
-    let by_label = [DatabaseEngine::Postgres, DatabaseEngine::Mariadb]
-        .into_iter()
-        .find(|engine| preset.is_some_and(|preset| preset.trim() == engine.name()));
+    let preset = preset.and_then(|name| DumpPreset::named(name.trim())).map(|preset| preset.name);
+    let by_label = DatabaseEngine::ALL.into_iter().find(|engine| preset == Some(engine.name()));
     let by_image = engine_of_image(service.image());
     // Whatever a later file changes, the service must keep the volume that it has switched to.
     let has_switched = record.is_some_and(|record| record.data.is_some());
@@ -50,7 +49,7 @@ fn runs_server(service: &StackService, engine: DatabaseEngine) -> bool {
     let Some(first) = config.command.iter().chain(&config.args).next() else { return true };
     let program = first.rsplit('/').next().unwrap_or(first);
     first.starts_with('-')
-        || SERVER_PROGRAMS.contains(&program)
+        || Engine::of_program(program).is_some()
         || words(service).contains(&format!("{}-server", engine.name()))
         || data::mount_of(service, engine).is_some_and(|mount| !mount.read_only)
 }

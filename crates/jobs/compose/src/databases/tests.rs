@@ -1,5 +1,6 @@
 //! Tests of the databases in a rendered stack.
 
+use pontoon_database_engines::images::resolve_image;
 use pontoon_stack_types::previews::Preview;
 use pontoon_stack_types::{
     AddedDatabase, Adjustment, AppSettings, AttachedDatabase, CopyOrigin, DatabaseCopy, Password,

@@ -2,7 +2,8 @@
 
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_compose::databases::{DatabaseService, copy_name, major_version, resolve_image, retag};
+use pontoon_compose::databases::{DatabaseService, copy_name};
+use pontoon_database_engines::images::{major_version, resolve_image, retag};
 use pontoon_stack_types::{CopyOrigin, DatabaseEngine};
 
 use super::settings::invalid;

@@ -1,9 +1,8 @@
 //! Plans the commands that leave a database's data where it is. Pure.
 
 use pontoon_cluster::rpc::RpcError;
-use pontoon_compose::databases::{
-    DatabaseService, DatabaseSpecError, check_name, check_variable, default_variable, resolve_image,
-};
+use pontoon_compose::databases::{DatabaseService, check_name, check_variable, default_variable};
+use pontoon_database_engines::images::resolve_image;
 use pontoon_stack_types::{AttachedDatabase, DatabaseEngine};
 
 use super::{Plan, Planner, refuse};
@@ -14,7 +13,7 @@ use crate::text;
 /// The most databases that a stack can add, and the most that it can attach.
 const DATABASES_MAX: usize = 16;
 
-pub(super) fn invalid(error: DatabaseSpecError) -> RpcError {
+pub(super) fn invalid(error: impl std::error::Error) -> RpcError {
     RpcError::conflict(error.to_string())
 }
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::volume_name;
-use pontoon_data_wire::wal_archive::{self, RecoveryPoint};
-use pontoon_database_engines::{
+use pontoon_data_wire::database::{
     DatabaseServer, ExistingPassword, compare, copy_accounts, copy_main_database, copy_server,
     upgrade_obstacles,
 };
+use pontoon_data_wire::wal_archive::{self, RecoveryPoint};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
 use pontoon_model::stack::StackName;

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{DatabaseService, copy_name, new_volume, volume_name};
 use pontoon_controllers::volumes::pods_using_claim;
-use pontoon_database_engines::ExistingPassword;
+use pontoon_data_wire::database::ExistingPassword;
 use pontoon_stack_types::{CopyOrigin, DatabaseCopy, StackDatabase};
 use pontoon_volumes::Claims;
 use tokio::time::{Instant, sleep};

@@ -7,7 +7,7 @@ pub(crate) mod server;
 pub(crate) mod state;
 
 use pontoon_cluster::rpc::RpcError;
-use pontoon_database_engines::EngineError;
+use pontoon_data_wire::database::EngineError;
 use pontoon_model::status::Status;
 
 /// Why a `db` command has failed.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_compose::databases::DatabaseService;
-use pontoon_database_engines::DatabaseServer;
+use pontoon_data_wire::database::DatabaseServer;
 use pontoon_model::task_runs;
 use pontoon_stack_types::{PostgresInstance, ServerRestart, ServerStatus};
 use serde_json::{Map, json};

@@ -30,7 +30,7 @@ pub struct DatabaseContainer {
 /// A PostgreSQL server and its data volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct DatabaseServer {
+pub struct ArchivedServer {
     pub container: DatabaseContainer,
     pub claim: ClaimName,
     pub files: VolumeFiles,
@@ -40,7 +40,7 @@ pub struct DatabaseServer {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Inspection {
-    pub server: DatabaseServer,
+    pub server: ArchivedServer,
     /// Whether to create the slot, limit its size and advance it. Only the leader does that.
     pub keeps_slot: bool,
     /// The end of the archive. The slot advances to the byte before it, so that the server keeps
@@ -120,7 +120,7 @@ impl WalSpan {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveJob {
-    pub server: DatabaseServer,
+    pub server: ArchivedServer,
     pub repository: Repository,
     /// The cluster's ID.
     pub host: String,

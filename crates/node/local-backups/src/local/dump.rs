@@ -10,15 +10,16 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::ContainerKey;
 use pontoon_backup_types::FailureKind;
-use pontoon_backup_types::hooks::{Database, DumpMethod, DumpOptions};
+use pontoon_backup_types::hooks::{DumpMethod, DumpOptions};
 use pontoon_container::{ExecSession, ExecSpec};
 use pontoon_data_wire::backup::requests::{JobError, Outcome, SnapshotJob};
 use pontoon_data_wire::backup::staging::Staging;
 use pontoon_data_wire::backup_layout::{IMAGES_PATH, dump_path, recipe_path};
 use pontoon_data_wire::volume_files::{DumpSource, VolumeFiles};
 use pontoon_data_wire::{ClaimName, ReportStep};
+use pontoon_database_engines::scripts::preset_command;
 use pontoon_image::{Image, ImageLayout, Origin};
-use pontoon_local_volumes::hook_command::{Ending, Failed, argv, finish_within};
+use pontoon_local_databases::hook_command::{Ending, Failed, argv, finish_within};
 use pontoon_restic::{Backup, Client, Source};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
@@ -196,19 +197,10 @@ impl Dump {
 
 /// The commands that make a dump, and that load it.
 fn commands(options: &DumpOptions) -> [Vec<String>; 2] {
-    let database = match &options.method {
-        DumpMethod::Commands { dump, load } => return [argv(dump), argv(load)],
-        DumpMethod::Preset(database) => *database,
-    };
-    let functions = match database {
-        Database::Postgres => include_str!("presets/postgres.sh"),
-        Database::MariaDb | Database::MySql => include_str!("presets/mysql.sh"),
-    };
-
-    let script =
-        [functions, include_str!("presets/setting.sh"), include_str!("presets/main.sh")].concat();
-    let volume = options.mount_path.trim_end_matches('/');
-    ["dump", "load"].map(|action| {
-        ["bash", "-c", &script, database.name(), action, volume].map(str::to_owned).to_vec()
-    })
+    match &options.method {
+        DumpMethod::Commands { dump, load } => [argv(dump), argv(load)],
+        DumpMethod::Preset(preset) => {
+            ["dump", "load"].map(|action| preset_command(preset, action, &options.mount_path))
+        }
+    }
 }

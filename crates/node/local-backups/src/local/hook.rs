@@ -7,7 +7,7 @@ use pontoon_agent::{Agent, ContainerKey, UsedVolumes};
 use pontoon_backup_types::FailureKind;
 use pontoon_backup_types::hooks::{option, timeout};
 use pontoon_container::ExecSpec;
-use pontoon_local_volumes::hook_command::{argv_with, checks_pipes, finish_within};
+use pontoon_local_databases::hook_command::{argv_with, checks_pipes, finish_within};
 use pontoon_model::names::{
     ANNOTATION_BACKUP_HOOK, ANNOTATION_BACKUP_HOOK_CONTAINER, ANNOTATION_DOCKER_NAME,
 };

@@ -11,14 +11,14 @@ use pontoon_agent::{ContainerKey, UsedVolumes};
 use pontoon_backup_types::hooks::option;
 use pontoon_data_wire::requests::ClaimName;
 use pontoon_data_wire::volume_files::VolumeFiles;
+use pontoon_database_engines::verification::TableQuery;
+use pontoon_local_databases::hook_command;
 use pontoon_model::names::{
     ANNOTATION_BACKUP_HOOK_CONTAINER, ANNOTATION_BACKUP_VERIFY, ANNOTATION_BACKUP_VERIFY_TIMEOUT,
     ANNOTATION_DOCKER_NAME,
 };
 
-use super::databases::TableQuery;
 use super::rebuild::blocking;
-use crate::hook_command;
 use crate::local::LocalVolumes;
 
 /// How long each step of a verification container may take, by default and at most, in seconds.
@@ -54,7 +54,7 @@ impl LocalVolumes {
             all.extend(self.candidates_in(pod, &paths, directory).await?);
         }
         all.sort_by_key(|Candidate { query, recipe, .. }| {
-            (query.is_none(), TableQuery::of(recipe).is_none(), !recipe.has_check())
+            (query.is_none(), TableQuery::of(&recipe.processes).is_none(), !recipe.has_check())
         });
 
         let mut chosen: Vec<Candidate> = Vec::new();

@@ -13,17 +13,17 @@ use pontoon_agent::aside::{AsideDirectory, Recipe, VerificationContainer, Verifi
 use pontoon_data_wire::backup_layout::{IMAGES_PATH, dump_path, recipe_path};
 use pontoon_data_wire::requests::ClaimName;
 use pontoon_data_wire::volume_files::VolumeFiles;
+use pontoon_database_engines::verification::TableQuery;
 use pontoon_image::{Image, UnnamedImage};
+use pontoon_local_databases::{Contents, hook_command};
 use pontoon_mounts::disk_usage::disk_usage;
 use pontoon_restic::{Client, Reason, Restore};
 use serde::{Deserialize, Serialize};
 use tokio::io::sink;
 use tokio::time::timeout;
 
-use super::databases::{Contents, TableQuery};
 use super::project::ProjectTop;
 use super::trial::Trial;
-use crate::hook_command;
 use crate::local::LocalVolumes;
 
 /// The file with a [`DumpRecipe`], beside the files of its container.
@@ -139,7 +139,7 @@ impl LocalVolumes {
         self.run_server(&recipe, &options, Some(job)).await?;
         let path = tree.to_owned();
         let contents = blocking(move || Contents::of(&path)).await?;
-        let is_database = TableQuery::of(&recipe.container).is_some();
+        let is_database = TableQuery::of(&recipe.container.processes).is_some();
         if !contents.has_files || (is_database && contents.marks.is_empty()) {
             return Err(unusable(&recipe, "has loaded the dump, but not into this volume"));
         }

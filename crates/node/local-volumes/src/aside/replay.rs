@@ -8,27 +8,19 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use pontoon_agent::aside::{AsideDirectory, VerificationContainer};
-use pontoon_container::{ExecSession, ExecSpec, User};
 use pontoon_data_wire::wal_archive::{
     ArchiveSnapshot, BASE_PATH, RecoveryPoint, WAL_PATH, wal_between,
 };
+use pontoon_local_databases::{Contents, Segments, WAL_MOUNT, replay};
 use pontoon_restic::{Reason, Restore};
-use tokio::io::{AsyncReadExt, sink};
+use tokio::io::sink;
 use tokio::time::timeout;
 
-use super::databases::Contents;
 use super::rebuild::{LOAD_TIMEOUT, Rebuild, blocking};
-use super::segments::Segments;
-use crate::hook_command;
 use crate::local::LocalVolumes;
 
-const SCRIPT: &str = include_str!("replay.sh");
-/// Where the container finds the WAL.
-const WAL_MOUNT: &str = "/pontoon-wal";
 /// How often the WAL is listed, because a snapshot can be superseded before it is read.
 const LISTINGS_MAX: usize = 3;
-/// The most output that is read from a step of the script.
-const OUTPUT_BYTES_MAX: u64 = 256;
 
 impl LocalVolumes {
     /// `job` names the base backup. An error of the kind `InvalidData` is the fault of the archive.
@@ -56,7 +48,9 @@ impl LocalVolumes {
         tracing::info!(claim = %point.claim, time = %point.time, "recovering a database");
         let container =
             self.agent.start_verification_container(&recipe.container, &options).await?;
-        let replayed = timeout(LOAD_TIMEOUT, replay(&container, job, point).boxed()).await;
+        let replayed =
+            timeout(LOAD_TIMEOUT, replay(&container, job.client, job.snapshot, point).boxed())
+                .await;
         let result = match replayed.unwrap_or_else(|_| Err("timed out after two days".to_owned())) {
             Ok(end) => Ok(end),
             Err(setback) => Err(explain(&container, job, point, &setback).boxed().await),
@@ -113,51 +107,6 @@ impl LocalVolumes {
             }
         }
     }
-}
-
-/// Runs both steps of the script, and returns what the replay has printed.
-async fn replay(
-    container: &VerificationContainer,
-    job: &Rebuild<'_>,
-    point: &RecoveryPoint,
-) -> Result<String, String> {
-    let spec = ExecSpec { stdin: true, ..script(&["unpack"]) };
-    let mut session = container.exec_with(spec).await.map_err(|error| error.to_string())?;
-    let output = output_of(&mut session);
-    let unpacked = hook_command::load(session, job.client, job.snapshot, BASE_PATH).await;
-    unpacked.map_err(|why| format!("the command that unpacks the base backup {why}"))?;
-    let user = parse_owner(&output.await).ok_or("the base backup has no owner")?;
-
-    // PostgreSQL doesn't know the time zone Z before it has started.
-    let time = point.time.strftime("%Y-%m-%d %H:%M:%S%.6f+00").to_string();
-    let time = if point.is_latest { "" } else { time.as_str() };
-    let spec = ExecSpec { user: Some(user), ..script(&["replay", WAL_MOUNT, time]) };
-    let mut session = container.exec_with(spec).await.map_err(|error| error.to_string())?;
-    let output = output_of(&mut session);
-    hook_command::finish(session).await.map_err(|why| format!("the WAL replay {why}"))?;
-    Ok(output.await)
-}
-
-fn script(arguments: &[&str]) -> ExecSpec {
-    let argv = ["bash", "-c", SCRIPT, "replay"].into_iter().chain(arguments.iter().copied());
-    ExecSpec { argv: argv.map(str::to_owned).collect(), ..ExecSpec::default() }
-}
-
-/// Takes a command's output, which is short enough to be read after its exit.
-fn output_of(session: &mut ExecSession) -> impl Future<Output = String> + use<> {
-    let stdout = session.stdout.take();
-    async move {
-        let mut text = String::new();
-        if let Some(stdout) = stdout {
-            drop(stdout.take(OUTPUT_BYTES_MAX).read_to_string(&mut text).await);
-        }
-        text.trim().to_owned()
-    }
-}
-
-fn parse_owner(text: &str) -> Option<User> {
-    let (uid, gid) = text.split_once(':')?;
-    Some(User::Ids { uid: uid.parse().ok()?, gid: gid.parse().ok()?, groups: Vec::new() })
 }
 
 /// Blames the archive only if neither the node nor the target has caused the failure.

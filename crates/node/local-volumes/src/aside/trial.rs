@@ -7,11 +7,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pontoon_agent::aside::{Recipe, VerificationContainer};
 use pontoon_backup_types::ProofDepth;
+use pontoon_database_engines::verification::{TableQuery, blames_files};
+use pontoon_local_databases::hook_command;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::databases::{TableQuery, blames_files};
 use super::verdict::Attempt;
-use crate::hook_command;
 
 /// The first and the longest pause between two looks at a verification container.
 const POLL_FIRST: Duration = Duration::from_millis(100);
@@ -46,7 +46,7 @@ impl<'a> Trial<'a> {
     /// # Errors
     /// When the sandbox has died, which says nothing about the data.
     pub(super) async fn attempt(mut self, query: Option<&[String]>) -> io::Result<Attempt> {
-        self.is_patient = query.is_some() || TableQuery::of(self.recipe).is_some();
+        self.is_patient = query.is_some() || TableQuery::of(&self.recipe.processes).is_some();
         let mut attempt = Attempt::default();
         let setback = self.climb(query, &mut attempt).await.err();
 
@@ -80,7 +80,7 @@ impl<'a> Trial<'a> {
             attempt.depth = ProofDepth::Healthy;
         }
 
-        let Some(query) = TableQuery::of(self.recipe) else { return Ok(()) };
+        let Some(query) = TableQuery::of(&self.recipe.processes) else { return Ok(()) };
         let read = timeout_at(Instant::now() + self.timeout, self.read_tables(query)).await;
         attempt.unread = read.unwrap_or_else(|_| Ok(Some("that took too long".to_owned())))?;
         if attempt.unread.is_none() {
@@ -105,7 +105,7 @@ impl<'a> Trial<'a> {
     /// Waits until the container looks like its original, and stays alive.
     pub(super) async fn until_started(&self) -> Result<(), String> {
         self.until("did not start", &|| self.resembles_original().boxed()).await?;
-        if let Some(query) = TableQuery::of(self.recipe)
+        if let Some(query) = TableQuery::of(&self.recipe.processes)
             && self.run(shell("true")).await.is_ok()
         {
             self.until("did not recover", &|| self.run(shell(query.recovered)).boxed()).await?;

@@ -9,8 +9,7 @@ use std::collections::BTreeSet;
 use pontoon_agent::aside::Recipe;
 use pontoon_backup_types::ProofDepth;
 use pontoon_data_wire::verify::Verdict;
-
-use super::databases::TableQuery;
+use pontoon_database_engines::verification::TableQuery;
 
 /// How far a verification container has come.
 #[derive(Clone, Debug, Default)]
@@ -53,7 +52,7 @@ impl Evidence {
     /// What explains a setback, other than the backup.
     fn excuse(&self, recipe: &Recipe) -> Option<String> {
         // An application often needs its surroundings only once it has data. A database does not.
-        let is_database = TableQuery::of(recipe).is_some();
+        let is_database = TableQuery::of(&recipe.processes).is_some();
         let mut lacks = Vec::new();
         if !is_database || self.works_empty == Some(false) {
             lacks.extend(self.attempt.has_lacked_network.then_some("a network"));
@@ -84,7 +83,7 @@ impl Evidence {
             ));
         }
 
-        let is_database = TableQuery::of(recipe).is_some() && !self.has_query;
+        let is_database = TableQuery::of(&recipe.processes).is_some() && !self.has_query;
         if is_database && self.marks_before.is_empty() {
             return match recipe.other_volumes.is_empty() {
                 true => Verdict::Failed(format!(

@@ -15,10 +15,10 @@ use pontoon_backup_types::ProofDepth;
 use pontoon_data_wire::backup_layout::volume_path;
 use pontoon_data_wire::requests::{ClaimName, ReportStep};
 use pontoon_data_wire::verify::{Proof, Verdict, VerifyRequest};
+use pontoon_local_databases::Contents;
 use pontoon_restic::{Client, Reason, Restore};
 
 use super::candidates::Candidate;
-use super::databases::Contents;
 use super::rebuild::{Rebuild, blocking};
 use super::trial::Trial;
 use super::verdict::{Attempt, Evidence};

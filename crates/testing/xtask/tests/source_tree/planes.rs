@@ -49,6 +49,7 @@ fn the_client_uses_only_the_model_and_small_libraries() {
         "backup-types",
         "build-wire",
         "codec",
+        "database-engines",
         "model",
         "replication",
         "stack-types",

@@ -9,7 +9,7 @@ use pontoon_backup_types::ArchiveRecord;
 use pontoon_backup_types::hooks::DumpOptions;
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::pods_using_claim;
-use pontoon_data_wire::backup::archive::{DatabaseContainer, DatabaseServer};
+use pontoon_data_wire::backup::archive::{ArchivedServer, DatabaseContainer};
 use pontoon_data_wire::wal_archive::DatabaseName;
 use pontoon_model::docker::docker_name;
 use pontoon_model::docker_volumes::recorded_name;
@@ -46,7 +46,7 @@ pub(super) struct Server {
     /// When a restore last replaced the volume's data.
     pub restored_at: Option<Timestamp>,
     /// What the node needs to know.
-    pub location: DatabaseServer,
+    pub location: ArchivedServer,
 }
 
 pub(super) fn database_of(record: &ArchiveRecord) -> DatabaseName {
@@ -128,7 +128,7 @@ fn server_of(cache: &Cache, pod: &Pod, volumes: &BackupVolumes) -> Option<Server
         is_ready: pod.is_ready(),
         volume: volume.clone(),
         restored_at: annotations.and_then(|all| all.get(ANNOTATION_RESTORED_AT)?.parse().ok()),
-        location: DatabaseServer { container: describe(pod, &data)?, claim, files: files.clone() },
+        location: ArchivedServer { container: describe(pod, &data)?, claim, files: files.clone() },
     })
 }
 

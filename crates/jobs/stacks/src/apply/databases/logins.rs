@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use pontoon_compose::databases::DatabaseService;
-use pontoon_database_engines::{DatabaseServer, EngineError, ExistingPassword};
+use pontoon_data_wire::database::{DatabaseServer, EngineError, ExistingPassword};
 use pontoon_image::Digest;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;

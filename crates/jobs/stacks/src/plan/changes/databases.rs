@@ -1,19 +1,21 @@
 //! Stops a deployment that would newly publish a database that anybody can log in to.
 
-mod engines;
 mod passwords;
 #[cfg(test)]
 mod tests;
+mod weakness;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_cache::Cache;
 use pontoon_compose::DesiredStack;
+use pontoon_database_engines::images::likely_engine;
+use pontoon_database_engines::{ENGINES, Engine};
 use pontoon_docker_types::app::{AppContainer, AppService};
 use pontoon_model::docker::SECRET_PART_PREFIX;
 use pontoon_stack_types::plan::DestructiveChange;
 
-use self::engines::{ENGINES, Engine, Weakness};
+use self::weakness::{ARGUMENTS, Weakness, weakness};
 use super::{Specs, variables};
 use crate::shared::lines::{LINES_MAX, cut};
 
@@ -44,7 +46,7 @@ impl<'s> Settings<'s> {
 
         let mut texts =
             Vec::from_iter(config.command.iter().chain(&config.args).map(|it| reveal(it)));
-        texts.extend(engines::ARGUMENTS.iter().filter_map(|name| variables.get(*name).cloned()));
+        texts.extend(ARGUMENTS.iter().filter_map(|name| variables.get(*name).cloned()));
         let words = texts.iter().flat_map(|text| text.split_whitespace());
         let words = words.map(|word| word.trim_matches(['"', '\'']).to_owned()).collect();
         Self { image: &config.image, variables, words }
@@ -111,7 +113,10 @@ pub(super) fn newly_published(
         let exposure = Exposure { service: &spec.name, new_ports, joins_host_network };
         destructive_changes.extend(spec.containers().find_map(|container| {
             let settings = Settings::of(container, desired, cache);
-            ENGINES.iter().find_map(|engine| exposure.change(engine, &settings))
+            let by_image = likely_engine(settings.image);
+            by_image.and_then(|engine| exposure.change(engine, true, &settings)).or_else(|| {
+                ENGINES.iter().find_map(|engine| exposure.change(engine, false, &settings))
+            })
         }));
     }
     destructive_changes.truncate(LINES_MAX);
@@ -126,8 +131,12 @@ struct Exposure<'e> {
 }
 
 impl Exposure<'_> {
-    fn change(&self, engine: &Engine, settings: &Settings<'_>) -> Option<DestructiveChange> {
-        let is_known_image = engine.has_image(settings.image);
+    fn change(
+        &self,
+        engine: &Engine,
+        is_known_image: bool,
+        settings: &Settings<'_>,
+    ) -> Option<DestructiveChange> {
         let leads_to_database = |port: &&OpenPort| match is_known_image {
             true => engine.ports.contains(&port.target) || settings.mentions_port(port.target),
             false => engine.ports.first() == Some(&port.target),
@@ -144,10 +153,10 @@ impl Exposure<'_> {
             None => return None,
         };
 
-        let weakness = match engine.weakness(settings)? {
+        let weakness = match weakness(&engine.authentication, settings)? {
             // Any program can listen on that port.
             Weakness::NoPassword if !is_known_image => return None,
-            Weakness::NoPassword if engine.needs_option => {
+            Weakness::NoPassword if engine.authentication.needs_option => {
                 "it has no password, because its command lacks --requirepass".to_owned()
             }
             Weakness::NoPassword => "it has no password".to_owned(),
@@ -159,7 +168,7 @@ impl Exposure<'_> {
             "{service} would open {} to other machines on {place}, and {weakness}. Set a strong \
              password, or remove {remedy}: the stack's other services don't need it, and you can \
              connect with `pontoon port-forward`",
-            engine.name
+            engine.title
         );
         Some(DestructiveChange::new(format!("database={service}"), message))
     }

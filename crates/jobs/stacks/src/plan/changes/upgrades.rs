@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use pontoon_compose::DesiredStack;
-use pontoon_compose::databases::{DatabaseService, engine_of_image, major_version, volume_name};
+use pontoon_compose::databases::{DatabaseService, volume_name};
+use pontoon_database_engines::images::{engine_of_image, major_version};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::spec::TaskMount;
 use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};

@@ -1,6 +1,6 @@
 //! Why a database tool failed.
 
-use pontoon_stack_types::DatabaseEngine;
+use pontoon_database_engines::DatabaseEngine;
 
 /// No message contains a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -38,7 +38,7 @@ const STDERR_BYTES_MAX: usize = 2048;
 
 /// The container in which commands run.
 #[derive(Clone, Debug)]
-pub(crate) struct ExecTarget {
+pub(super) struct ExecTarget {
     pub node: String,
     pub namespace: String,
     pub pod: String,
@@ -46,21 +46,21 @@ pub(crate) struct ExecTarget {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Exit {
+pub(super) struct Exit {
     pub code: i32,
     pub stderr: String,
 }
 
 /// Why a command's result is unknown.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Disconnected(pub String);
+pub(super) struct Disconnected(pub String);
 
 fn disconnected(reason: impl Display) -> Disconnected {
     Disconnected(reason.to_string())
 }
 
 /// A command's standard input and output.
-pub(crate) struct Streams {
+pub(super) struct Streams {
     /// Sent before `input`.
     pub header: Bytes,
     pub input: mpsc::Receiver<Bytes>,
@@ -69,7 +69,7 @@ pub(crate) struct Streams {
 }
 
 /// Runs a command. If this is dropped, the node kills the command and all of its processes.
-pub(crate) async fn exec(
+pub(super) async fn exec(
     dialer: &NodeDialer,
     target: &ExecTarget,
     command: &[String],

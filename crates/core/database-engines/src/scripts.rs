@@ -1,7 +1,7 @@
 //! Builds the commands that run the scripts. A command has an engine's `common.sh` and one other
 //! file, and calls one function.
 
-use pontoon_stack_types::DatabaseEngine;
+use crate::{DatabaseEngine, DumpPreset};
 
 /// A manager starts standard input with the login to try first. Both lines may be empty.
 const READ_ADMIN: &str = "IFS= read -r admin_user\nIFS= read -r admin_password";
@@ -19,7 +19,7 @@ pub enum Tool {
 
 /// The file that has a function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Script {
+pub enum Script {
     Admin,
     Client,
     Import,
@@ -41,12 +41,41 @@ pub fn tool_command(engine: DatabaseEngine, tool: Tool) -> Vec<String> {
 }
 
 /// The command with which a manager calls a function.
-pub(crate) fn manager_command(
-    engine: DatabaseEngine,
-    script: Script,
-    function: &str,
-) -> Vec<String> {
+#[must_use]
+pub fn manager_command(engine: DatabaseEngine, script: Script, function: &str) -> Vec<String> {
     command(engine, script, READ_ADMIN, function)
+}
+
+/// The command with which a backup makes a dump, or loads it. `action` is `dump` or `load`.
+#[must_use]
+pub fn preset_command(preset: &DumpPreset, action: &str, volume: &str) -> Vec<String> {
+    let functions = match preset.scripts {
+        DatabaseEngine::Postgres => include_str!("scripts/postgres/preset.sh"),
+        _ => include_str!("scripts/mariadb/preset.sh"),
+    };
+    let script = [functions, include_str!("scripts/setting.sh"), include_str!("scripts/preset.sh")];
+    bash(&script.concat(), &[preset.name, action, volume.trim_end_matches('/')])
+}
+
+/// The command with which a node archives PostgreSQL. `archive.sh` lists the actions.
+#[must_use]
+pub fn archive_command(action: &str, volume: &str) -> Vec<String> {
+    let script = concat!(
+        include_str!("scripts/postgres/preset.sh"),
+        include_str!("scripts/setting.sh"),
+        include_str!("scripts/postgres/archive.sh")
+    );
+    bash(script, &["pontoon-archive", action, volume.trim_end_matches('/')])
+}
+
+/// The command for a step of `replay.sh`.
+#[must_use]
+pub fn replay_command(arguments: &[&str]) -> Vec<String> {
+    bash(include_str!("scripts/postgres/replay.sh"), &[&["replay"][..], arguments].concat())
+}
+
+fn bash(script: &str, arguments: &[&str]) -> Vec<String> {
+    [&["bash", "-c", script][..], arguments].concat().into_iter().map(str::to_owned).collect()
 }
 
 fn command(engine: DatabaseEngine, script: Script, setup: &str, function: &str) -> Vec<String> {
@@ -102,8 +131,6 @@ fn redis(script: Script) -> [&'static str; 2] {
 mod tests {
     use std::process::Command;
 
-    use pontoon_http::percent::encode;
-
     use super::*;
 
     /// Proxies and CDNs in front of the dashboard's port reject longer URLs.
@@ -132,7 +159,9 @@ mod tests {
             for tool in [Tool::Connect, Tool::Export, Tool::Import] {
                 let command = tool_command(engine, tool);
                 assert!(command[2].contains(&format!("\n{}() {{", command[4])), "{engine}");
-                assert!(encode(&command[2]).len() < URL_BYTES_MAX, "{engine} {tool:?}");
+                let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+                let encoded = command[2].bytes().map(|byte| if is_plain(byte) { 1 } else { 3 });
+                assert!(encoded.sum::<usize>() < URL_BYTES_MAX, "{engine} {tool:?}");
             }
         }
     }

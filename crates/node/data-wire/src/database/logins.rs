@@ -1,10 +1,10 @@
 //! Checks, creates and disables the accounts with which apps log in.
 
-use pontoon_stack_types::DatabaseLogin;
+use pontoon_database_engines::DatabaseLogin;
+use pontoon_database_engines::scripts::Script;
 
-use crate::scripts::Script;
-use crate::server::Call;
-use crate::{DatabaseServer, EngineError};
+use super::server::Call;
+use super::{DatabaseServer, EngineError};
 
 /// What [`DatabaseServer::ensure_login`] does if the login exists and is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,12 +4,12 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use pontoon_stack_types::DatabaseEngine;
+use pontoon_database_engines::DatabaseEngine;
+use pontoon_database_engines::scripts::Script;
 use tokio::sync::mpsc;
 
-use crate::scripts::Script;
-use crate::server::{BLOCKS_BUFFERED, Call, no_input};
-use crate::{DatabaseServer, EngineError};
+use super::server::{BLOCKS_BUFFERED, Call, no_input};
+use super::{DatabaseServer, EngineError};
 
 /// Gives an empty copy the original's accounts with their passwords. For PostgreSQL, this includes
 /// the settings, and deletes all data in the copy. Returns notes for the user.
@@ -51,7 +51,7 @@ pub async fn copy_main_database(
 
 /// Copies PostgreSQL's configuration, which applies from the copy's next start. Returns notes about
 /// what it leaves out: WAL archiving, and settings that the copy's version no longer has.
-pub(crate) async fn copy_settings(
+pub(super) async fn copy_settings(
     original: &DatabaseServer,
     copy: &DatabaseServer,
 ) -> Result<Vec<String>, EngineError> {
@@ -62,7 +62,7 @@ pub(crate) async fn copy_settings(
 }
 
 /// Connects the output of one function to the input of another, and returns the output of that.
-pub(crate) async fn pipe(
+pub(super) async fn pipe(
     (source, read): (&DatabaseServer, Call<'_>),
     (target, write): (&DatabaseServer, Call<'_>),
     bytes: &AtomicU64,

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 
-use pontoon_stack_types::DatabaseEngine;
+use pontoon_database_engines::DatabaseEngine;
+use pontoon_database_engines::scripts::Script;
 
-use crate::scripts::Script;
-use crate::server::{Call, no_input};
-use crate::transfer::{copy_settings, pipe};
-use crate::{DatabaseServer, EngineError};
+use super::server::{Call, no_input};
+use super::transfer::{copy_settings, pipe};
+use super::{DatabaseServer, EngineError};
 
 /// How many differences an error names.
 const DIFFERENCES_SHOWN: usize = 5;

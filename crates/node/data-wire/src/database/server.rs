@@ -7,13 +7,13 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cluster::dialer::NodeDialer;
+use pontoon_database_engines::scripts::{Script, manager_command};
+use pontoon_database_engines::{DatabaseEngine, DatabaseLogin, PostgresInstance};
 use pontoon_model::pod_state::PodExt;
-use pontoon_stack_types::{DatabaseEngine, DatabaseLogin, PostgresInstance};
 use tokio::sync::mpsc;
 
-use crate::EngineError;
-use crate::exec::{Disconnected, ExecTarget, Exit, Streams, exec};
-use crate::scripts::{Script, manager_command};
+use super::EngineError;
+use super::exec::{Disconnected, ExecTarget, Exit, Streams, exec};
 
 /// The exit codes in `shared.sh`.
 const NOT_READY: i32 = 75;
@@ -27,23 +27,23 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const OUTPUT_BYTES_MAX: usize = 64 << 20;
 const INPUT_LINE_BYTES_MAX: usize = 1024;
 /// How many blocks of a stream are in memory.
-pub(crate) const BLOCKS_BUFFERED: usize = 16;
+pub(super) const BLOCKS_BUFFERED: usize = 16;
 
 /// A database server in a running pod. Its tools log in as the administrator in the container's
 /// environment.
 #[derive(Clone)]
 pub struct DatabaseServer {
     dialer: NodeDialer,
-    pub(crate) engine: DatabaseEngine,
+    pub(super) engine: DatabaseEngine,
     target: ExecTarget,
     /// The pod's IP address.
-    pub(crate) address: String,
+    pub(super) address: String,
     admin: DatabaseLogin,
 }
 
 /// A call of a script's function.
 #[derive(Clone, Copy)]
-pub(crate) struct Call<'a> {
+pub(super) struct Call<'a> {
     pub script: Script,
     pub function: &'static str,
     /// Completes "cannot …" in an error message.
@@ -54,7 +54,7 @@ pub(crate) struct Call<'a> {
 }
 
 impl Call<'_> {
-    pub(crate) fn new(script: Script, function: &'static str, action: &'static str) -> Self {
+    pub(super) fn new(script: Script, function: &'static str, action: &'static str) -> Self {
         Self { script, function, action, arguments: &[], password: None }
     }
 }
@@ -163,24 +163,24 @@ impl DatabaseServer {
         self.lines(Call::new(Script::Admin, "other_databases", "list the databases")).await
     }
 
-    pub(crate) async fn number<T: FromStr>(&self, call: Call<'_>) -> Result<T, EngineError> {
+    pub(super) async fn number<T: FromStr>(&self, call: Call<'_>) -> Result<T, EngineError> {
         let output = self.call(call).await?;
         output.parse().map_err(|_| self.failed(call, "the result isn't a number".to_owned()))
     }
 
-    pub(crate) async fn lines(&self, call: Call<'_>) -> Result<Vec<String>, EngineError> {
+    pub(super) async fn lines(&self, call: Call<'_>) -> Result<Vec<String>, EngineError> {
         Ok(self.call(call).await?.lines().map(str::to_owned).collect())
     }
 
     /// Calls a function that takes little time, and returns its output.
-    pub(crate) async fn call(&self, call: Call<'_>) -> Result<String, EngineError> {
+    pub(super) async fn call(&self, call: Call<'_>) -> Result<String, EngineError> {
         let result = tokio::time::timeout(CALL_TIMEOUT, self.output(call, no_input())).await;
         result
             .map_err(|_| EngineError::Timeout { pod: self.pod().to_owned(), action: call.action })?
     }
 
     /// Calls a function without a time limit, and returns its output.
-    pub(crate) async fn output(
+    pub(super) async fn output(
         &self,
         call: Call<'_>,
         input: mpsc::Receiver<Bytes>,
@@ -201,7 +201,7 @@ impl DatabaseServer {
     }
 
     /// Calls a function without a time limit. Boxed, to keep the callers' futures small.
-    pub(crate) fn stream<'a>(
+    pub(super) fn stream<'a>(
         &'a self,
         call: Call<'a>,
         input: mpsc::Receiver<Bytes>,
@@ -245,7 +245,7 @@ fn parse_instance(output: &str) -> Option<PostgresInstance> {
 }
 
 /// Standard input that ends at once.
-pub(crate) fn no_input() -> mpsc::Receiver<Bytes> {
+pub(super) fn no_input() -> mpsc::Receiver<Bytes> {
     mpsc::channel(1).1
 }
 

@@ -2,14 +2,29 @@
 
 use pontoon_image_name::ImageReference;
 use pontoon_model::stack::build_namespace;
-use pontoon_stack_types::DatabaseEngine;
 
-use super::DatabaseSpecError;
+use crate::{DatabaseEngine, ENGINES, Engine};
 
-/// The official image, and those that extend it.
-const POSTGRES_IMAGES: [&str; 5] = ["postgres", "postgis", "pgvector", "pgvecto-rs", "timescaledb"];
 /// These publish images with the official names, but with other variables and paths.
 const OTHER_LAYOUTS: [&str; 3] = ["bitnami", "linuxserver", "chainguard"];
+
+/// Why `pontoon db` can't use an image.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ImageError {
+    #[error("{0:?} is not a valid image name")]
+    InvalidImage(String),
+    #[error(
+        "can't tell which database {0} is; use postgres, mariadb, redis or valkey, or set --engine"
+    )]
+    UnknownEngine(String),
+    #[error("{image} is an image of {found}, not of {wanted}")]
+    OtherEngine { image: String, found: DatabaseEngine, wanted: DatabaseEngine },
+    #[error(
+        "the tag of {0} has no major version, so an update could start a server that can't open \
+         the data; use a tag such as 18"
+    )]
+    NoMajorVersion(String),
+}
 
 /// The repository and the tag, without a digest.
 fn split(image: &str) -> (&str, Option<&str>) {
@@ -29,10 +44,21 @@ pub fn engine_of_image(image: &str) -> Option<DatabaseEngine> {
     if is_built || OTHER_LAYOUTS.iter().any(|owner| repository.contains(owner)) {
         return None;
     }
-    match repository.rsplit('/').next()? {
-        name if POSTGRES_IMAGES.contains(&name) => Some(DatabaseEngine::Postgres),
-        name => DatabaseEngine::ALL.into_iter().find(|engine| engine.name() == name),
-    }
+    let name = repository.rsplit('/').next()?;
+    DatabaseEngine::ALL.into_iter().find(|engine| has_official_layout(engine.entry(), name))
+}
+
+fn has_official_layout(engine: &Engine, name: &str) -> bool {
+    engine.name == name || engine.extensions.contains(&name)
+}
+
+/// The engine that an image's name suggests, whoever has published it and whatever its layout is.
+#[must_use]
+pub fn likely_engine(image: &str) -> Option<&'static Engine> {
+    let name = split(image).0.rsplit('/').next()?;
+    ENGINES
+        .iter()
+        .find(|engine| has_official_layout(engine, name) || engine.other_images.contains(&name))
 }
 
 fn leading_number(text: &str) -> Option<u32> {
@@ -68,7 +94,8 @@ pub fn major_version(image: &str) -> Option<u32> {
 }
 
 /// Removes a digest that the tag can replace, so that the database still gets minor updates.
-pub(super) fn without_digest(image: &str) -> &str {
+#[must_use]
+pub fn without_digest(image: &str) -> &str {
     let name = image.split('@').next().unwrap_or(image);
     if major_version(name).is_some() { name } else { image }
 }
@@ -98,9 +125,9 @@ pub fn retag(image: &str, version: &str) -> String {
 pub fn resolve_image(
     text: &str,
     engine: Option<DatabaseEngine>,
-) -> Result<(DatabaseEngine, String), DatabaseSpecError> {
+) -> Result<(DatabaseEngine, String), ImageError> {
     if text.parse::<ImageReference>().is_err() {
-        return Err(DatabaseSpecError::InvalidImage(text.to_owned()));
+        return Err(ImageError::InvalidImage(text.to_owned()));
     }
     let image = match (text, split(text).0) {
         ("postgres" | "postgresql", _) => "postgres:18".to_owned(),
@@ -114,19 +141,20 @@ pub fn resolve_image(
 
     let engine = match (engine, engine_of_image(&image)) {
         (Some(wanted), Some(found)) if wanted != found => {
-            return Err(DatabaseSpecError::OtherEngine { image, found, wanted });
+            return Err(ImageError::OtherEngine { image, found, wanted });
         }
         (Some(engine), _) | (None, Some(engine)) => engine,
-        (None, None) => return Err(DatabaseSpecError::UnknownEngine(image)),
+        (None, None) => return Err(ImageError::UnknownEngine(image)),
     };
     if engine == DatabaseEngine::Postgres && major_version(&image).is_none() {
-        return Err(DatabaseSpecError::NoMajorVersion(image));
+        return Err(ImageError::NoMajorVersion(image));
     }
     Ok((engine, image))
 }
 
 /// The image in the stack's files if that can open the data, and otherwise the recorded one.
-pub(super) fn choose<'i>(engine: DatabaseEngine, declared: &'i str, recorded: &'i str) -> &'i str {
+#[must_use]
+pub fn choose<'i>(engine: DatabaseEngine, declared: &'i str, recorded: &'i str) -> &'i str {
     let Some((major, minor)) = version(recorded) else { return declared };
     let fits = version(declared).is_some_and(|(own_major, own_minor)| match engine {
         DatabaseEngine::Postgres => own_major == major,
@@ -137,7 +165,8 @@ pub(super) fn choose<'i>(engine: DatabaseEngine, declared: &'i str, recorded: &'
 }
 
 /// Says why a service doesn't run the image in the stack's files.
-pub(super) fn explain_choice(service: &str, declared: &str, running: &str) -> String {
+#[must_use]
+pub fn explain_choice(service: &str, declared: &str, running: &str) -> String {
     let advice = match major_version(declared) {
         Some(major) if Some(major) > major_version(running) => {
             format!("to upgrade, run `pontoon db upgrade {major} {service}`")

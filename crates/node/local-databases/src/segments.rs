@@ -21,7 +21,7 @@ const RECORD_BYTES: std::ops::RangeInclusive<u64> = 24..=(1 << 30);
 
 /// Contiguous segments in one directory, zeroed after the position `to`.
 #[derive(Debug)]
-pub(super) struct Segments {
+pub struct Segments {
     /// By the position at which each starts.
     files: BTreeMap<u64, PathBuf>,
     segment_bytes: u64,
@@ -31,7 +31,7 @@ pub(super) struct Segments {
 impl Segments {
     /// Moves the segments from `from` to `to` out of downloaded directories into a new one. Later
     /// downloads have the more complete version of a segment. Blocking.
-    pub(super) fn collect(
+    pub fn collect(
         downloads: &[PathBuf],
         directory: &Path,
         Lsn(from): Lsn,
@@ -73,7 +73,7 @@ impl Segments {
 
     /// Fails unless a replay that has ended at this position has applied every complete record.
     /// PostgreSQL takes a damaged record for the end of the WAL. Blocking.
-    pub(super) fn check_end(&self, Lsn(end): Lsn) -> io::Result<()> {
+    pub fn check_end(&self, Lsn(end): Lsn) -> io::Result<()> {
         let record = end.saturating_add(self.header_bytes_at(end));
         if record >= self.to {
             return Ok(());
