@@ -168,8 +168,8 @@ fn has_superblock(group: u32) -> bool {
 
 /// Writes numbers, one after the other.
 fn put(block: &mut [u8], offset: usize, numbers: &[u32]) {
-    for (target, number) in block[offset..].chunks_exact_mut(4).zip(numbers) {
-        target.copy_from_slice(&number.to_le_bytes());
+    for (target, number) in block[offset..].as_chunks_mut().0.iter_mut().zip(numbers) {
+        *target = number.to_le_bytes();
     }
 }
 

@@ -132,6 +132,7 @@ pub fn client_config(trust: Trust) -> Result<ClientConfig, Error> {
 
 /// The cryptography provider of all TLS connections.
 #[must_use]
+#[expect(deprecated, reason = "the post-quantum provider needs more build tools than gcc")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -59,7 +59,7 @@ impl Proxies {
     /// The proxy of a request to this URL.
     pub(crate) fn find(&self, url: &Uri) -> Option<Intercept> {
         let matcher = Matcher::builder().http(&self.http).https(&self.https).no(&self.exempt);
-        matcher.build().intercept(url)
+        matcher.build_lossy().intercept(url)
     }
 }
 

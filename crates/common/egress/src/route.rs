@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     fn proxy(url: &Uri) -> Intercept {
-        Matcher::builder().all("http://me:pw@proxy.test:3128").build().intercept(url).unwrap()
+        Matcher::builder().all("http://me:pw@proxy.test:3128").build_lossy().intercept(url).unwrap()
     }
 
     /// Asks for a tunnel at a proxy that gives this answer. Returns the request, too.

@@ -14,8 +14,9 @@ use std::thread;
 
 use data_encoding::HEXLOWER;
 use gix::attrs::Search;
-use gix::attrs::search::{MetadataCollection, Outcome};
+use gix::attrs::search::{Attributes, MetadataCollection, Outcome};
 use gix::glob::pattern::Case;
+use gix::glob::search::pattern::List;
 use gix::objs::Kind;
 use sha2::{Digest, Sha256};
 
@@ -94,7 +95,8 @@ fn attributes(objects: &Objects, found: &Found) -> Result<impl FnMut(&Path) -> b
     for (path, id) in &found.attributes {
         let (text, source) = (objects.load(*id, Kind::Blob)?, root.join(path));
         let may_have_macros = source.parent() == Some(root);
-        search.add_patterns_buffer(&text, source, Some(root), &mut names, may_have_macros)?;
+        let patterns = List::from_bytes(&text, source, Some(root), Attributes)?;
+        search.add_pattern_list(patterns, &mut names, may_have_macros);
     }
 
     let mut outcome = Outcome::default();

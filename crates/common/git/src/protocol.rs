@@ -121,7 +121,9 @@ impl Conversation {
         self.is_over = version != Protocol::V2;
         let (is_done, negotiates) = (true, false);
         let mut reader = arguments.send(&mut self.transport, is_done)?;
-        if !Response::from_line_reader(version, &mut reader, is_done, negotiates)?.has_pack() {
+        let response =
+            Response::from_line_reader(version, commit.kind(), &mut reader, is_done, negotiates)?;
+        if !response.has_pack() {
             return Err(format!("the server does not send the commit {commit}").into());
         }
 

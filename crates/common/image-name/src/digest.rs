@@ -62,8 +62,8 @@ impl FromStr for Digest {
             return Err(invalid());
         }
         let mut out = [0; 32];
-        for (byte, pair) in out.iter_mut().zip(hex.as_bytes().chunks_exact(2)) {
-            *byte = nibble(pair[0]) << 4 | nibble(pair[1]);
+        for (byte, &[high, low]) in out.iter_mut().zip(hex.as_bytes().as_chunks::<2>().0) {
+            *byte = nibble(high) << 4 | nibble(low);
         }
         Ok(Self(out))
     }

@@ -108,7 +108,8 @@ impl<'a> DnsUpdater<'a> {
                 return Err(Failure::refused(format!("{name} is not in the zone {zone}")));
             }
             let mut set = RecordSet::with_ttl(name, RecordType::TXT, TTL);
-            set.add_rdata(RData::TXT(TXT::new(vec![record.text.clone()])));
+            let text = TXT::try_from(record.text.clone());
+            set.add_rdata(RData::TXT(text.map_err(|error| Failure::refused(error.to_string()))?));
             self.send_signed(key, message(set, zone)).await.map_err(|why| {
                 let (name, server) = (&record.name, &self.config.server);
                 Failure::unavailable(format!(

@@ -217,7 +217,7 @@ impl Policy<Validations> {
                     expression.text,
                     value.type_name()
                 )),
-                Err(Failure::Expression(why)) => Some(why).filter(|_| !self.ignores_failures),
+                Err(Failure::Expression(why)) => (!self.ignores_failures).then_some(why),
                 Err(Failure::Budget) => return Err(Failure::Budget),
             };
             verdict.annotation_error = verdict.annotation_error.take().or(error);

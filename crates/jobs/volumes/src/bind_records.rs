@@ -181,7 +181,7 @@ impl<'a> BindClaims<'a> {
     async fn update_bind(self, record: &BindRecord, bind: &SavedBind) -> Result<(), Status> {
         let option = json!({ANNOTATION_BACKUP: bind.option});
         let of_claim = (PERSISTENT_VOLUME_CLAIMS, Some(NAMESPACE_SYSTEM), option);
-        let of_claim = Some(of_claim).filter(|_| bind.option != record.bind.option);
+        let of_claim = (bind.option != record.bind.option).then_some(of_claim);
         let of_volume =
             (PERSISTENT_VOLUMES, None, json!({ANNOTATION_BIND: json!(bind).to_string()}));
 

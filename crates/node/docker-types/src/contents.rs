@@ -96,7 +96,8 @@ impl ContentBody {
         };
         let bytes = STANDARD.decode(data).map_err(|error| {
             let at = match error {
-                DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol(at, _) => at,
+                DecodeError::InvalidByte(at, _)
+                | DecodeError::InvalidLastSymbol { offset: at, .. } => at,
                 DecodeError::InvalidLength(_) | DecodeError::InvalidPadding => data.len(),
             };
             DockerError::bad_request(format!("illegal base64 data at input byte {at}"))

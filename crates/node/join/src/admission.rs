@@ -170,7 +170,7 @@ fn check_behind_nat(
 /// Whether the joining node was admitted before, but did not receive the response.
 fn is_repeated_join(existing: &NodeRecord, joining: &NodeRecord) -> bool {
     // Each attempt from behind NAT is offered another address.
-    let address = |node: &NodeRecord| Some(node.address).filter(|_| !node.is_behind_nat());
+    let address = |node: &NodeRecord| (!node.is_behind_nat()).then_some(node.address);
     let NodeRecord { name, role, request_digest, .. } = existing;
     (name, role, address(existing), request_digest)
         == (&joining.name, &joining.role, address(joining), &joining.request_digest)

@@ -150,7 +150,7 @@ impl Search {
                 next_time.is_none_or(|time| time_text(file.first) <= time)
             };
             let (place, is_new) = if let Some((place, file)) = self.waiting.pop_if(is_due) {
-                chunk.extend(time_text(file.first).into_iter().chain([b'\n']));
+                chunk.extend(time_text(file.first).into_iter().chain(*b"\n"));
                 open.extend(Scanner::open(file, &self.filter)?.map(|scanner| (place, scanner)));
                 (place, true)
             } else if let Some(Reverse((_, place, line))) = heads.pop() {
@@ -194,6 +194,6 @@ impl Search {
                 *bytes -= line.len();
             }
         }
-        Ok(time_text(Timestamp::UNIX_EPOCH).into_iter().chain([b'\n']).collect())
+        Ok(time_text(Timestamp::UNIX_EPOCH).into_iter().chain(*b"\n").collect())
     }
 }

@@ -97,7 +97,7 @@ impl Cache {
     fn save(&self, path: &Path, content: &[u8]) -> bool {
         let bytes = (content.len() as u64).next_multiple_of(BLOCK_BYTES);
         statvfs(&self.directory).is_ok_and(|disk| can_spare(&disk, bytes))
-            && self.budget.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
+            && self.budget.try_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
             && fs::write(path, content).is_ok()
     }
 }

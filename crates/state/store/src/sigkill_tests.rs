@@ -28,7 +28,7 @@ fn child_process_that_writes_until_killed() {
         let writers = (0..8).map(|writer| {
             let store = store.clone();
             async move {
-                for number in 0_u64.. {
+                for number in 0_u64..=u64::MAX {
                     let key = format!("{}/{writer}/{number}", std::process::id());
                     store.put(key.clone(), vec![b'v'; 500]).await.expect("written");
                     // A new line, since the test harness has printed the test's name without one.

@@ -137,7 +137,7 @@ impl ConsulServer {
                 return Ok(());
             }
             // Without the last rows, all are computed again.
-            last = Some(current).filter(|_| !permissions_changed);
+            last = (!permissions_changed).then_some(current);
         }
     }
 

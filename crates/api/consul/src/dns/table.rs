@@ -375,9 +375,10 @@ fn texts(meta: &StringMap) -> Vec<RData> {
             true => vec![b""],
             false => text.as_bytes().chunks(TEXT_BYTES).collect(),
         };
-        RData::TXT(TXT::from_bytes(parts))
+        // A text over 64 KiB fits into no DNS message.
+        TXT::try_new(parts.into_iter()).ok().map(RData::TXT)
     };
-    view.map(record).collect()
+    view.filter_map(record).collect()
 }
 
 /// The text of an attribute, as in RFC 1464: backquotes escape what would end or change the key.

@@ -77,7 +77,7 @@ impl SharedKey {
     /// must still not be deleted.
     pub(super) fn set_rewritten(&self, revision: u64) {
         let if_created = |written_at: u64| (written_at > 0).then_some(revision);
-        self.written_at.fetch_update(Ordering::SeqCst, Ordering::SeqCst, if_created).ok();
+        self.written_at.try_update(Ordering::SeqCst, Ordering::SeqCst, if_created).ok();
     }
 
     /// Notes that one of the calls has succeeded. The key then belongs to the client.

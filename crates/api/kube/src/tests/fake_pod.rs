@@ -24,7 +24,6 @@ use pontoon_http::{BoxedStream, ByteStream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 
 pub(super) fn connect(address: SocketAddr) -> io::Result<BoxedStream> {
@@ -53,7 +52,7 @@ async fn send_incomplete_response(mut stream: DuplexStream) {
 async fn with_tls(stream: DuplexStream) -> impl ByteStream {
     let certificate = rcgen::generate_simple_self_signed(vec!["pod".to_owned()]).unwrap();
     let key = PrivatePkcs8KeyDer::from(certificate.signing_key.serialize_der());
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(pontoon_dial::tls::provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

@@ -5,7 +5,6 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::sync::atomic::AtomicBool;
 
 use gix::index::entry::{Flags, Mode, Stat};
 use gix::index::{Entry, State};
@@ -69,9 +68,8 @@ fn is_unchanged(
         // Opening a pipe would block.
         let length = fs::symlink_metadata(path).ok().filter(fs::Metadata::is_file)?.len();
         let mut file = File::open(path).ok()?;
-        let interrupt = AtomicBool::new(false);
         let progress = &mut gix::progress::Discard;
-        compute_stream_hash(hash, Kind::Blob, &mut file, length, progress, &interrupt)
+        compute_stream_hash(hash, Kind::Blob, &mut file, length, progress, || false)
     };
     if id.ok()? == entry.id {
         return Some(true);

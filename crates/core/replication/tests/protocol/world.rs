@@ -241,7 +241,7 @@ impl World {
             }
             Event::LateReport(node) => {
                 let epoch =
-                    Some(self.record().epoch).filter(|_| !self.has(Rule::ReportsCountInTheirEpoch));
+                    (!self.has(Rule::ReportsCountInTheirEpoch)).then_some(self.record().epoch);
                 let late = self.machines[node].late.take();
                 self.machines[node].report =
                     late.map(|it| Report { epoch: epoch.unwrap_or(it.epoch), ..it });

@@ -52,7 +52,7 @@ impl SegmentDriver for FakeKernel {
     fn ensure<'a>(&'a self, id: &'a str, spec: SegmentSpec) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let less_one = |n: u32| n.checked_sub(1);
-            if self.failures.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less_one).is_ok() {
+            if self.failures.try_update(Ordering::Relaxed, Ordering::Relaxed, less_one).is_ok() {
                 return Err(NetworkError::NoSuchLink("vxlan".to_owned()));
             }
             self.call(format!("ensure {id} {} {} mtu={}", spec.vni, spec.subnet, spec.mtu));

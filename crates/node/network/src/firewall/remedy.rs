@@ -121,7 +121,11 @@ pub(super) fn open_port(
         table: base.table.to_owned(),
         chain: base.chain.to_owned(),
         zone: None,
-        allowance: Allowance::Node { source, protocol, ports: vec![port..=port] },
+        allowance: Allowance::Node {
+            source,
+            protocol,
+            ports: Vec::from_iter(std::iter::once(port..=port)),
+        },
     };
     one_line(rule.add().iter().map(ToString::to_string))
 }

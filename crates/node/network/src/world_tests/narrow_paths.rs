@@ -122,7 +122,7 @@ async fn one_end_clamps_ipv6_below_its_minimum_and_only_our_ports_of_hosts() {
     let paths = |port: u16| NarrowPaths {
         ranges: [(Stack::Ipv6(prefix()).range(second.subnet), 1100)].into(),
         hosts: [(IpAddr::V4(second.underlay).into(), 1150)].into(),
-        ports: vec![port..=port],
+        ports: Vec::from_iter(std::iter::once(port..=port)),
     };
     clamp.set(paths(BULK_PORT)).await.unwrap();
     Transfer::start(&client.netns, &server.netns, (derived(server.address), BULK_PORT)).finish();

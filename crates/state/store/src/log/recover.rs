@@ -231,7 +231,7 @@ impl Recovery<'_> {
         damaged: &dyn Fn(usize, &'static str) -> OpenError,
     ) -> Result<(), OpenError> {
         if segment.reset || self.segments.is_empty() {
-            let obsolete: Vec<LogSegment> = self.segments.drain(..).collect();
+            let obsolete: Vec<LogSegment> = std::mem::take(&mut self.segments);
             self.entries = EntryIndex::after(segment.prev);
             if self.purpose == RecoveryPurpose::Verify {
                 return Ok(());

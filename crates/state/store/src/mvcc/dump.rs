@@ -233,8 +233,8 @@ impl KeyImage {
                     [*create_revision, *mod_revision, *version, lease.cast_unsigned()]
                 }
             };
-            for (field, part) in meta.chunks_exact_mut(8).zip(parts) {
-                field.copy_from_slice(&part.to_le_bytes());
+            for (field, part) in meta.as_chunks_mut().0.iter_mut().zip(parts) {
+                *field = part.to_le_bytes();
             }
             bytes(&meta);
         }

@@ -188,7 +188,7 @@ impl SnapshotFiles {
     #[cfg(test)]
     fn inject_failure(&self) -> io::Result<()> {
         let decrement = |times: u64| times.checked_sub(1);
-        match self.failing.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement) {
+        match self.failing.try_update(Ordering::SeqCst, Ordering::SeqCst, decrement) {
             Ok(_) => Err(rustix::io::Errno::MFILE.into()),
             Err(_) => Ok(()),
         }

@@ -127,7 +127,7 @@ fn raft_connector(credentials: &Value) -> TlsConnector {
         |pem: &[u8]| CertificateDer::pem_slice_iter(pem).map(Result::unwrap).collect::<Vec<_>>();
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates(&ca));
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = pontoon_dial::tls::provider();
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -62,7 +62,7 @@ impl RuleMatch {
     fn and(&self, other: &Self) -> Option<Self> {
         let host = match (self.host.as_str(), other.host.as_str()) {
             ("", host) | (host, "") => host,
-            (host, same) => Some(host).filter(|_| host == same)?,
+            (host, same) => (host == same).then_some(host)?,
         };
         let path = match self.path.covers(&other.path) {
             true => &other.path,

@@ -91,5 +91,5 @@ fn allow_scheduling(allowed: &mut PodTemplateSpec, new: &PodTemplateSpec) {
     affinity.node_affinity = node_affinity;
     // An empty affinity means the same as none.
     let is_set = new.affinity.is_some() || affinity != Affinity::default();
-    allowed.affinity = Some(affinity).filter(|_| is_set);
+    allowed.affinity = is_set.then_some(affinity);
 }

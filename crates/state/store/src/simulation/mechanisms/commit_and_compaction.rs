@@ -101,7 +101,7 @@ fn entries_recovered_after_a_kill_survive_a_power_loss() {
                 let (log, _) =
                     RaftLog::open("/store".as_ref(), 1, tuning).expect("an empty log opens");
                 disk_of_log.crash_after(dice.between(1..60), kill_current_process);
-                for index in 0.. {
+                for index in 0..=u64::MAX {
                     log.save_vote(Bytes::from(vec![7; index as usize % 50])).await.ok();
                     append(&log, index).await.ok();
                 }

@@ -40,8 +40,14 @@ impl Gate {
         let key = PrivateKeyDer::from_pem_file(servers.path("server.key")).unwrap();
         let mut roots = rustls::RootCertStore::empty();
         roots.add(certificate.clone()).unwrap();
-        let server = ServerConfig::builder().with_no_client_auth();
-        let client = ClientConfig::builder().with_root_certificates(roots);
+        let server = ServerConfig::builder_with_provider(pontoon_dial::tls::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth();
+        let client = ClientConfig::builder_with_provider(pontoon_dial::tls::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots);
         let shared = Arc::new(Shared {
             server: Arc::new(server.with_single_cert(vec![certificate], key).unwrap()),
             client: Arc::new(client.with_no_client_auth()),

@@ -88,8 +88,7 @@ pub(super) fn get_secure(
 ) -> io::Result<Response> {
     let mut roots = RootCertStore::empty();
     roots.add(trusted.clone()).unwrap();
-    let config =
-        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let config = ClientConfig::builder_with_provider(pontoon_dial::tls::provider());
     let config = config.with_safe_default_protocol_versions().unwrap();
     let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
     let connection = ClientConnection::new(config, host.to_owned().try_into().unwrap()).unwrap();

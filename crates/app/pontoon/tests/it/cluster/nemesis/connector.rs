@@ -75,7 +75,7 @@ impl Connector {
         }
         let certificates = CertificateDer::pem_file_iter(files.join("cert.pem")).unwrap();
         let key = PrivateKeyDer::from_pem_file(files.join("key.pem")).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = pontoon_dial::tls::provider();
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -49,7 +49,7 @@ pub(super) fn record_call(calls: &FakeCalls, call: String) {
 /// Takes one from a number of requested failures. False if none is left.
 pub(super) fn take_one(failures: &AtomicU32) -> bool {
     let less_one = |n: u32| n.checked_sub(1);
-    failures.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less_one).is_ok()
+    failures.try_update(Ordering::Relaxed, Ordering::Relaxed, less_one).is_ok()
 }
 
 /// A runtime with at most one sandbox.
