@@ -127,9 +127,10 @@ pub(crate) fn why_it_waits(cache: &Cache, pod: &Pod) -> Option<String> {
 /// `docker service ps` shows its first 30 characters.
 pub(crate) fn waiting_message(node: &str, volume: &str) -> String {
     format!(
-        "waiting for node {node}, which has the volume {volume}; if the node is lost, see `pontoon \
-         volume restore --node-is-off`; to start elsewhere with an empty volume, give the service \
-         the label pontoon.wait-for-node=false"
+        "waiting for node {node}, which has the volume {volume}; if the node is powered off for \
+         good, run `{}`; to start elsewhere with an empty volume, give the service the label \
+         pontoon.wait-for-node=false",
+        fencing::recover_command(node)
     )
 }
 

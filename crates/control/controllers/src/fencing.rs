@@ -29,6 +29,13 @@ pub fn is_out_of_service(cache: &Cache, node: &str) -> bool {
     taints.any(|taint| taint.key == names::TAINT_OUT_OF_SERVICE)
 }
 
+/// The command that declares a node off and recovers its data. Every message about a lost node names
+/// it.
+#[must_use]
+pub fn recover_command(node: &str) -> String {
+    format!("pontoon node recover {node} --node-is-off")
+}
+
 /// Whether the pod may be replaced although its node does not respond.
 pub(crate) fn may_be_replaced(cache: &Cache, pod: &Pod) -> bool {
     !runs_once(cache, pod) || pod.node_name().is_none() || has_stopped(cache, pod)

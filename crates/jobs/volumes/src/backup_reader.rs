@@ -2,21 +2,20 @@
 
 pub(crate) mod download;
 mod files;
+pub(crate) mod listing;
 
 use std::collections::BTreeSet;
 
 use pontoon_admin_types::data::restores::{RestoredVolume, SkippedFile};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::ClaimName;
-use pontoon_data_wire::backup_layout::{BackupKind, SavedVolume, TaggedSnapshot, volume_path};
+use pontoon_data_wire::backup_layout::{SavedVolume, TaggedSnapshot, volume_path};
 use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
-use pontoon_distribution::records::ImageRecords;
-use pontoon_restic::{Client, Repository};
+use pontoon_restic::Repository;
 
 use self::download::describe_left_out;
-use crate::backup_access::read_repository;
 use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
-use crate::restore::choice::{Moment, history, short_id};
+use crate::restore::choice::{Moment, short_id};
 
 /// How long a person waits for a target that does not answer.
 pub(crate) const RETRY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
@@ -149,47 +148,13 @@ impl<'a> BackupReader<'a> {
         moment: &Moment,
         only_dumps: bool,
     ) -> Result<VolumeBackup, RpcError> {
-        let repository = read_repository(&self.coordinator.objects).await?;
-        let listed = Client::new(repository.clone()).retry_timeout(RETRY_TIMEOUT).snapshots().await;
-        let all = TaggedSnapshot::among(listed.map_err(|it| RpcError::unavailable(it.message))?);
-
-        let host = self.coordinator.records.cluster().await?.id;
-        let writer = ImageRecords(self.coordinator.objects.store().clone()).restored().await?;
-        let past = history(&all, &host, &writer);
-        let mut candidates = match moment {
-            Moment::Snapshot(_) => all.iter().collect(),
-            _ => past.clone(),
-        };
+        let listing = self.list().await?;
+        let backups = listing.backups(moment);
         let shown = self.coordinator.shown(claim);
-        let (mut snapshot, mut volume) = choose(&candidates, claim, &shown, moment)?;
-        let newest = snapshot;
-        if only_dumps {
-            candidates.retain(|candidate| candidate.tags.is_dump);
-            (snapshot, volume) = choose(&candidates, claim, &shown, moment).map_err(|_| {
-                RpcError::not_found(format!(
-                    "{shown} has no database dump{}; to restore its files instead, run `pontoon \
-                     volume restore --backup`",
-                    moment.condition()
-                ))
-            })?;
-        }
-
-        let is_of_node = |it: &&TaggedSnapshot| {
-            it.tags.kind == BackupKind::Node
-                && it.tags.node == snapshot.tags.node
-                && it.tags.round <= snapshot.tags.round
-        };
-        let node_snapshot = past.into_iter().find(is_of_node).map(|it| it.snapshot.id.clone());
+        let (newest, _) = choose(&backups, claim, &shown, moment)?;
+        let (snapshot, volume) = named_backup(&backups, claim, &shown, moment, only_dumps)?;
         let warning = note_on_newer(newest, snapshot);
-        let (snapshot, volume) = (snapshot.clone(), volume.clone());
-        Ok(VolumeBackup {
-            repository,
-            snapshot,
-            volume,
-            node_snapshot,
-            skips_damaged: false,
-            warning,
-        })
+        Ok(VolumeBackup { warning, ..listing.open(snapshot, volume) })
     }
 
     /// Brings the files of volumes from their backup to `target`. Returns the id of the operation,
@@ -222,6 +187,28 @@ fn note_on_newer(newest: &TaggedSnapshot, chosen: &TaggedSnapshot) -> Option<Str
             "a newer backup from {time:.0} contains files instead of a dump; to use that backup, \
              run `pontoon volume restore` with --backup {id}"
         )
+    })
+}
+
+/// The best backup of the volume with this name, among all backups or only among dumps.
+pub(crate) fn named_backup<'a>(
+    backups: &[&'a TaggedSnapshot],
+    claim: &ClaimName,
+    shown: &str,
+    moment: &Moment,
+    only_dumps: bool,
+) -> Result<(&'a TaggedSnapshot, &'a SavedVolume), RpcError> {
+    let best = choose(backups, claim, shown, moment)?;
+    if !only_dumps {
+        return Ok(best);
+    }
+    let dumps = Vec::from_iter(backups.iter().copied().filter(|backup| backup.tags.is_dump));
+    choose(&dumps, claim, shown, moment).map_err(|_| {
+        RpcError::not_found(format!(
+            "{shown} has no database dump{}; to restore its files instead, run `pontoon volume \
+             restore --backup`",
+            moment.condition()
+        ))
     })
 }
 

@@ -18,6 +18,7 @@ mod duplicate;
 mod hold;
 mod hosts;
 mod locks;
+mod lost_nodes;
 mod metrics;
 mod migration;
 mod moves;
@@ -27,6 +28,7 @@ mod replication;
 pub mod restore;
 mod sets;
 mod snapshots;
+pub mod source;
 pub mod temporary_access;
 mod transfer;
 mod uploads;
@@ -43,6 +45,7 @@ pub use disks::measure_disks;
 pub use duplicate::{Duplicates, Original};
 pub use hosts::Hosts;
 pub use locks::{LockOwner, LockedVolume, VolumeLock, VolumeLocks};
+pub use lost_nodes::LostNodes;
 pub use metrics::write_metrics;
 pub use migration::{
     DisplacedSnapshot, DisplacementReason, MIGRATION_SNAPSHOTS_MAX, MigrationForecast,

@@ -34,6 +34,11 @@ impl<'a> Placement<'a> {
                 "node {node} is cordoned, so the pods of the volume could not start there; see `pontoon node activate`"
             )));
         }
+        if node != volume.node && is_out_of_service(&cache, node) {
+            return Err(RpcError::conflict(format!(
+                "node {node} is out of service; to use it again, run `pontoon node activate {node}`"
+            )));
+        }
         let claim = &volume.claim;
         let obstacle = |node: &str| why_pods_avoid(&cache, node, &claim.namespace, &claim.name);
         match obstacle(node) {

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::wal_archive::{RecoveryPoint, WalArchive};
 use pontoon_model::volumes::is_kept_by_node;
 use pontoon_volumes::restore::awaited::Awaited;
 use pontoon_volumes::restore::choice::Moment;
+use pontoon_volumes::source::{LostData, Source as Chosen, Sources, Wanted, choose};
 
 use super::state::Source;
 use super::volumes::Fate;
@@ -20,32 +22,43 @@ pub(super) fn with_recovery(
     damaged: &BTreeSet<String>,
 ) -> Fate {
     let Fate::Awaits { awaited, becomes_local } = fate else { return fate };
-    let uid = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.uid.as_deref());
-    let uid = uid.filter(|_| is_kept_by_node(volume) || becomes_local.is_some());
-    let archive = uid.map(|uid| WalArchive::of_volume(source.archives, uid));
-    let point =
-        archive.and_then(|it| better_point(&awaited, &it.avoiding(damaged.clone()), source));
+    let lost = lost_data(volume).filter(|_| is_kept_by_node(volume) || becomes_local.is_some());
+    let point = lost.and_then(|lost| better_point(&awaited, &lost, source, damaged));
     let awaited = point.map_or(awaited, |point| Awaited::Recovery(Box::new(point)));
     Fate::Awaits { awaited, becomes_local }
 }
 
+fn lost_data(volume: &PersistentVolume) -> Option<LostData> {
+    let owner = volume.spec.as_ref()?.claim_ref.clone()?;
+    Some(LostData {
+        claim: ClaimName { namespace: owner.namespace?, name: owner.name? },
+        uid: owner.uid?,
+        volume: volume.metadata.name.clone()?,
+        linked: BTreeSet::new(),
+    })
+}
+
 fn better_point(
     awaited: &Awaited,
-    archive: &WalArchive,
+    lost: &LostData,
     source: &Source<'_>,
+    damaged: &BTreeSet<String>,
 ) -> Option<RecoveryPoint> {
-    let point = archive.point_until(limit(source))?;
-    let Awaited::Backup { snapshot, .. } = awaited else { return Some(point) };
     // An ID stands for the backups of its round.
-    if matches!(source.request.moment, Moment::Snapshot(_)) {
+    if matches!((awaited, &source.request.moment), (Awaited::Backup { .. }, Moment::Snapshot(_))) {
         return None;
     }
-
-    // A dump has the data of its start, which can be long before its snapshot's time.
-    let backup = source.companions.iter().find(|saved| saved.snapshot.id == *snapshot)?;
-    let started = backup.tags.started.unwrap_or(backup.tags.round);
-    let taken = if backup.tags.is_dump { started } else { backup.snapshot.time };
-    (point.time >= taken).then_some(point)
+    // The snapshots were lost with the nodes.
+    let sources = Sources {
+        backups: source.companions,
+        archives: source.archives,
+        damaged: Some(damaged),
+        ..Sources::default()
+    };
+    match choose(Wanted::Newest { lost, until: limit(source) }, &sources) {
+        Ok(Chosen::Archive(point)) => Some(*point),
+        _ => None,
+    }
 }
 
 /// The latest time that the user wants.
@@ -137,7 +150,10 @@ mod tests {
     }
 
     fn point_for(awaited: &Awaited, uid: &str, source: &Source<'_>) -> Option<RecoveryPoint> {
-        better_point(awaited, &WalArchive::of_volume(source.archives, uid), source)
+        let claim = ClaimName { namespace: "n".to_owned(), name: "d".to_owned() };
+        let lost =
+            LostData { claim, uid: uid.to_owned(), volume: String::new(), linked: BTreeSet::new() };
+        better_point(awaited, &lost, source, &BTreeSet::new())
     }
 
     #[test]

@@ -64,7 +64,14 @@ impl BackupReader<'_> {
                 TransferReport::LeftOut(_) if left_out.len() >= LEFT_OUT_MAX => break,
                 TransferReport::LeftOut(path) => left_out.push(format!("{path:.4096}")),
                 TransferReport::Done(_) => return Ok(left_out),
-                TransferReport::Failed(error) => return Err(error),
+                TransferReport::Failed(mut error) => {
+                    if let BackupFiles::Recovered { point, .. } = &request.files
+                        && let Some(advice) = Box::pin(self.advice_after_replay(&point.claim)).await
+                    {
+                        error.message = format!("{}\n{advice}", error.message);
+                    }
+                    return Err(error);
+                }
             }
         }
         Err(RpcError::unavailable(format!(

@@ -18,36 +18,57 @@ impl Snapshots<'_> {
         name: Option<&str>,
         only: bool,
     ) -> Result<(String, VolumeCopy), RpcError> {
+        let stored = self.stored_for_choice(name).await?;
+        let (node, copy) = named_copy(&stored, claim, name, only, Timestamp::now())?;
+        Ok((node.to_owned(), copy.clone()))
+    }
+
+    /// What the live nodes store. Unless the user has named a copy, all of them must respond.
+    pub(crate) async fn stored_for_choice(
+        self,
+        name: Option<&str>,
+    ) -> Result<BTreeMap<String, StoredVolumes>, RpcError> {
         let stored = self.coordinator.stored_volumes().await;
         let silent =
             self.coordinator.live_nodes().into_iter().find(|node| !stored.contains_key(node));
-        if let Some(node) = silent.filter(|_| name.is_none()) {
-            return Err(RpcError::unavailable(format!(
+        match silent.filter(|_| name.is_none()) {
+            None => Ok(stored),
+            Some(node) => Err(RpcError::unavailable(format!(
                 "node {node} is not responding, and may have a newer copy; try again, or choose a \
-                 copy with --copy (see `pontoon volume ls --copies`)"
-            )));
+                 copy with `pontoon volume restore --copy` (see `pontoon volume ls --copies`)"
+            ))),
         }
-        newest_copy(&stored, claim, name, only).ok_or_else(|| {
-            let which = name.map_or_else(String::new, |name| format!(" {name:?}"));
-            if newest_copy(&stored, claim, name, true).is_some() {
-                return RpcError::conflict(format!(
-                    "the copy{which} of {claim} is missing other volumes that would be restored \
-                     with it; add --only to restore just this volume"
-                ));
-            }
-            if let Some(former) = newest_former(&stored, claim).filter(|_| name.is_none()) {
-                return RpcError::conflict(format!(
-                    "{claim} only has copies from before it was moved or restored; to restore the \
-                     newest one, use --copy {}",
-                    former.name
-                ));
-            }
-            RpcError::not_found(format!(
-                "copy{which} of {claim} not found on any reachable node; see `pontoon volume ls \
-                 --copies`, or restore a backup with --backup"
-            ))
-        })
     }
+}
+
+/// The copy with this name, or the newest one, and its node.
+pub(crate) fn named_copy<'s>(
+    stored: &'s BTreeMap<String, StoredVolumes>,
+    claim: &ClaimName,
+    name: Option<&str>,
+    only: bool,
+    now: Timestamp,
+) -> Result<(&'s str, &'s VolumeCopy), RpcError> {
+    newest_copy(stored, claim, name, only, now).ok_or_else(|| {
+        let which = name.map_or_else(String::new, |name| format!(" {name:?}"));
+        if newest_copy(stored, claim, name, true, now).is_some() {
+            return RpcError::conflict(format!(
+                "the copy{which} of {claim} is missing other volumes that would be restored with \
+                 it; add --only to restore just this volume"
+            ));
+        }
+        if let Some(former) = newest_former(stored, claim).filter(|_| name.is_none()) {
+            return RpcError::conflict(format!(
+                "{claim} only has copies from before it was moved or restored; to restore the \
+                 newest one, use --copy {}",
+                former.name
+            ));
+        }
+        RpcError::not_found(format!(
+            "copy{which} of {claim} not found on any reachable node; see `pontoon volume ls \
+             --copies`, or restore a backup with --backup"
+        ))
+    })
 }
 
 /// The newest data that a move or restore of the claim has replaced.
@@ -62,12 +83,13 @@ pub(crate) fn newest_former<'s>(
 }
 
 /// The newest copy of a claim, with its node. Unless `only`, the node must have its whole set.
-fn newest_copy(
-    stored: &BTreeMap<String, StoredVolumes>,
+fn newest_copy<'s>(
+    stored: &'s BTreeMap<String, StoredVolumes>,
     claim: &ClaimName,
     name: Option<&str>,
     only: bool,
-) -> Option<(String, VolumeCopy)> {
+    now: Timestamp,
+) -> Option<(&'s str, &'s VolumeCopy)> {
     let copies = stored.iter().flat_map(|(node, stored)| {
         let of_claim = stored.copies.iter().filter(|copy| ClaimName::of(copy) == *claim);
         of_claim
@@ -79,11 +101,10 @@ fn newest_copy(
         // Former data is what the last restore has replaced.
         None => copy.purpose != CopyPurpose::Former,
     });
-    let now = Timestamp::now();
     // The copy for an archive is of one claim alone.
     let rank = |copy: &VolumeCopy| (only || copy.purpose != CopyPurpose::Backup, copy.recency(now));
     let (node, copy) = wanted.max_by_key(|(_, copy)| rank(copy))?;
-    Some((node.clone(), copy.clone()))
+    Some((node.as_str(), copy))
 }
 
 #[cfg(test)]
@@ -106,8 +127,10 @@ mod tests {
         let stored =
             [("b".to_owned(), StoredVolumes { copies, ..StoredVolumes::default() })].into();
         let data = ClaimName { namespace: "n".to_owned(), name: "data".to_owned() };
-        let chosen =
-            |name, only| newest_copy(&stored, &data, name, only).map(|(_, copy)| copy.name);
+        let chosen = |name, only| {
+            newest_copy(&stored, &data, name, only, Timestamp::MAX)
+                .map(|(_, copy)| copy.name.clone())
+        };
         assert_eq!(chosen(None, false).as_deref(), Some("1"));
         assert_eq!(chosen(None, true).as_deref(), Some("2"));
         assert_eq!(chosen(Some("2"), false), None);

@@ -1,0 +1,188 @@
+//! Chooses what a volume is restored from: a snapshot, a backup, a dump or the WAL archive. Pure.
+//!
+//! A user whose data is still there wants to go back, and gets the kind of source that they asked
+//! for. A user whose data is lost gets the newest state of any kind. A name or a time always wins.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::backup_layout::{SavedVolume, TaggedSnapshot};
+use pontoon_data_wire::requests::StoredVolumes;
+use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName, RecoveryPoint, WalArchive};
+use pontoon_data_wire::{ClaimName, CopyPurpose, VolumeCopy};
+
+use crate::backup_reader::named_backup;
+use crate::restore::choice::Moment;
+use crate::sets;
+use crate::snapshots::choice::named_copy;
+
+/// Everything that data can be restored from.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sources<'s> {
+    /// What each live node stores. `None` if the nodes weren't asked.
+    pub nodes: Option<&'s BTreeMap<String, StoredVolumes>>,
+    /// Backups of files and dumps, the best first.
+    pub backups: &'s [&'s TaggedSnapshot],
+    pub archives: &'s [ArchiveSnapshot],
+    /// The IDs of the backups that a check has found damaged.
+    pub damaged: Option<&'s BTreeSet<String>>,
+    pub now: Timestamp,
+}
+
+/// A volume whose data is gone. Another volume with the same name doesn't count as its source.
+#[derive(Clone, Debug)]
+pub struct LostData {
+    pub claim: ClaimName,
+    /// The claim's UID, which backups record.
+    pub uid: String,
+    /// The name of the PersistentVolume, which snapshots record.
+    pub volume: String,
+    /// The other claims of its pods.
+    pub linked: BTreeSet<String>,
+}
+
+/// What the user has asked for.
+#[derive(Clone, Copy, Debug)]
+pub enum Wanted<'w> {
+    /// The newest state of lost data. The WAL is replayed no further than `until`.
+    Newest { lost: &'w LostData, until: Timestamp },
+    /// The snapshot with this name, or the latest one. With `only`, it may lack the rest of its set.
+    Snapshot { claim: &'w ClaimName, name: Option<&'w str>, only: bool },
+    /// `shown` is the name by which the user knows the volume.
+    Backup { claim: &'w ClaimName, shown: &'w str, moment: &'w Moment, only_dumps: bool },
+    /// A database at exactly this time or else at the latest one, on whichever volume it was then.
+    Archive { database: &'w DatabaseName, time: Option<Timestamp> },
+}
+
+impl<'w> Wanted<'w> {
+    /// What the same request means once the data is lost.
+    #[must_use]
+    pub fn after_loss(self, lost: &'w LostData) -> Self {
+        match self {
+            Self::Snapshot { name: None, .. }
+            | Self::Backup { moment: Moment::Newest, only_dumps: false, .. } => {
+                Self::Newest { lost, until: Timestamp::MAX }
+            }
+            named => named,
+        }
+    }
+}
+
+/// The chosen source.
+#[derive(Clone, Debug)]
+pub enum Source<'s> {
+    Snapshot { node: &'s str, copy: &'s VolumeCopy },
+    Backup { backup: &'s TaggedSnapshot, volume: &'s SavedVolume },
+    Archive(Box<RecoveryPoint>),
+}
+
+impl Source<'_> {
+    /// The time of its data.
+    #[must_use]
+    pub fn time(&self) -> Timestamp {
+        match self {
+            Self::Snapshot { copy, .. } => copy.created,
+            // A dump has the data of its start, which can be long before it was saved.
+            Self::Backup { backup: TaggedSnapshot { tags, .. }, .. } if tags.is_dump => {
+                tags.started.unwrap_or(tags.round)
+            }
+            Self::Backup { backup, .. } => backup.snapshot.time,
+            Self::Archive(point) => point.time,
+        }
+    }
+
+    /// The other claims whose files it has from the same moment. Bind mounts don't count.
+    #[must_use]
+    pub fn other_claims(&self) -> BTreeSet<&str> {
+        match self {
+            Self::Snapshot { copy, .. } => copy.set.iter().map(String::as_str).collect(),
+            Self::Backup { backup, volume } => {
+                let others = backup.tags.volumes.iter().filter(|other| {
+                    other.claim != volume.claim
+                        && other.claim.namespace == volume.claim.namespace
+                        && other.bind_path().is_none()
+                });
+                others.map(|other| other.claim.name.as_str()).collect()
+            }
+            Self::Archive(_) => BTreeSet::new(),
+        }
+    }
+}
+
+/// # Errors
+/// If there is no such source. The message says what the user can restore instead.
+pub fn choose<'s>(wanted: Wanted<'_>, sources: &Sources<'s>) -> Result<Source<'s>, RpcError> {
+    match wanted {
+        Wanted::Newest { lost, until } => newest(lost, until, sources).ok_or_else(|| {
+            RpcError::not_found("it has no backup, and no snapshot on a node that responds")
+        }),
+        Wanted::Snapshot { claim, name, only } => {
+            static NO_NODES: BTreeMap<String, StoredVolumes> = BTreeMap::new();
+            let nodes = sources.nodes.unwrap_or(&NO_NODES);
+            let (node, copy) = named_copy(nodes, claim, name, only, sources.now)?;
+            Ok(Source::Snapshot { node, copy })
+        }
+        Wanted::Backup { claim, shown, moment, only_dumps } => {
+            let (backup, volume) = named_backup(sources.backups, claim, shown, moment, only_dumps)?;
+            Ok(Source::Backup { backup, volume })
+        }
+        Wanted::Archive { database, time } => {
+            let archive = sources.without_damage(WalArchive::of(sources.archives, database));
+            let point = archive.point_at(time).map_err(|outside| {
+                RpcError::conflict(format!("can't restore {}: {outside}", database.service))
+            })?;
+            Ok(Source::Archive(Box::new(point)))
+        }
+    }
+}
+
+fn newest<'s>(lost: &LostData, until: Timestamp, sources: &Sources<'s>) -> Option<Source<'s>> {
+    // A time in the future comes from a wrong clock, and says nothing about the data's age.
+    let age = |source: &Source<'_>| match source {
+        Source::Snapshot { copy, .. } => copy.recency(sources.now),
+        other => (true, other.time()),
+    };
+    let backup = sources.backups.iter().find_map(|&backup| {
+        let volume = backup.tags.volumes.iter().find(|volume| volume.uid == lost.uid)?;
+        Some(Source::Backup { backup, volume })
+    });
+    let (dump, backup) = match backup {
+        Some(Source::Backup { backup: saved, .. }) if saved.tags.is_dump => (backup, None),
+        _ => (None, backup),
+    };
+
+    // Files only fit together if they are from one moment: a database whose data is older than its
+    // log doesn't start. A dump or a replay needs no other volume.
+    let files = sources.snapshots_of(lost).into_iter().chain(backup).max_by_key(|source| {
+        let others = source.other_claims();
+        (lost.linked.iter().filter(|claim| others.contains(claim.as_str())).count(), age(source))
+    });
+    let archive = sources.without_damage(WalArchive::of_volume(sources.archives, &lost.uid));
+    let replay = archive.point_until(until).map(|point| Source::Archive(Box::new(point)));
+    [dump, files, replay].into_iter().flatten().max_by_key(age)
+}
+
+impl<'s> Sources<'s> {
+    fn without_damage(&self, archive: WalArchive) -> WalArchive {
+        archive.avoiding(self.damaged.cloned().unwrap_or_default())
+    }
+
+    /// Leaves out the data that a restore has replaced, because the user didn't want it.
+    fn snapshots_of(&self, lost: &LostData) -> Vec<Source<'s>> {
+        let mut found = Vec::new();
+        for (node, stored) in self.nodes.into_iter().flatten() {
+            let own = stored.copies.iter().filter(|copy| {
+                ClaimName::of(copy) == lost.claim
+                    && copy.volume.as_ref().is_none_or(|volume| *volume == lost.volume)
+                    && copy.purpose != CopyPurpose::Former
+                    && sets::is_whole(copy, &stored.copies)
+            });
+            found.extend(own.map(|copy| Source::Snapshot { node, copy }));
+        }
+        found
+    }
+}
