@@ -202,6 +202,9 @@ pub struct VolumeSettings {
     /// The StorageClass that a service has named as the driver. The pod's volume is a claim then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub class: Option<VolumeClass>,
+    /// Set by the agent for one of a task's [`crate::docker_volumes::required_volumes`].
+    #[serde(skip)]
+    pub must_exist: bool,
 }
 
 /// A StorageClass as the driver of a volume.

@@ -15,8 +15,8 @@ use crate::names::{
     ANNOTATION_BACKUP, ANNOTATION_BACKUP_STATUS, ANNOTATION_CONTAINER, ANNOTATION_COPIES,
     ANNOTATION_COPIES_STATUS, ANNOTATION_DOCKER_VOLUME, ANNOTATION_DOCKER_VOLUME_USE,
     ANNOTATION_ERASE_ON_DELETE, ANNOTATION_PRE_DEPLOY_COPY, ANNOTATION_PROVISIONED_BY,
-    ANNOTATION_SLOT, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE, LABEL_LEAVE_VOLUMES,
-    NAMESPACE_DEFAULT, PROVISIONER_DOCKER, STORAGE_CLASS_DOCKER,
+    ANNOTATION_REQUIRED_VOLUMES, ANNOTATION_SLOT, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE,
+    LABEL_LEAVE_VOLUMES, NAMESPACE_DEFAULT, PROVISIONER_DOCKER, STORAGE_CLASS_DOCKER,
 };
 use crate::pod_state::{PodExt, PodPhase};
 use crate::task_placeholders::PlaceholderValues;
@@ -201,6 +201,13 @@ pub fn slot_of(pod: &Pod) -> Option<String> {
     let slot =
         pod.metadata.annotations.as_ref()?.get(ANNOTATION_SLOT).filter(|slot| *slot != "0")?;
     Some(format!("{service}.{slot}"))
+}
+
+/// The named volumes that a task's node must not create, each with the name of its record.
+#[must_use]
+pub fn required_volumes(pod: &Pod) -> BTreeMap<String, String> {
+    docker::annotation(pod.metadata.annotations.as_ref(), ANNOTATION_REQUIRED_VOLUMES)
+        .unwrap_or_default()
 }
 
 /// Whether the container of a task has ever started.

@@ -21,8 +21,8 @@ use crate::links::replace_link;
 use crate::named::NamedVolumes;
 use crate::spec::{LocalVolume, NfsShare, Storage};
 
-/// Creates the pod's volume `name` unless it exists, and marks it as in use. Returns what its
-/// driver has to publish. Blocking.
+/// Creates the pod's volume `name` unless it exists or must exist, and marks it as in use. Returns
+/// what its driver has to publish. Blocking.
 pub(crate) fn open(
     named: &NamedVolumes,
     dirs: &PodDirs,
@@ -36,10 +36,18 @@ pub(crate) fn open(
         (path, settings.options.clone())
     } else {
         let link = dirs.run_volume(name);
-        let found = named.ensure(&settings.name, &settings.options, &settings.labels);
+        let found = match settings.must_exist {
+            true => {
+                named.get(&settings.name).and_then(|it| it.ok_or(io::ErrorKind::NotFound.into()))
+            }
+            false => named.ensure(&settings.name, &settings.options, &settings.labels),
+        };
         let found = found.and_then(|found| replace_link(&found.path, &link).map(|()| found));
         let found = found.map_err(|error| match error.kind() {
             io::ErrorKind::InvalidInput => Cause::Rejected(error.to_string()),
+            io::ErrorKind::NotFound if settings.must_exist => {
+                Cause::Unavailable(format!("the volume {} was deleted", settings.name))
+            }
             _ => Cause::file("create", &link)(error),
         })?;
         // An existing volume keeps the options with which it was created.

@@ -10,15 +10,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
-use pontoon_files::{spare, sync_dir};
+use pontoon_files::{spare, sync_dir, write_private};
 use pontoon_model::names::{DOCKER_VOLUMES_DIRECTORY, LABEL_ANONYMOUS_VOLUME};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::deleted::{self, DeletedVolume, DeletedVolumes};
+use crate::deleted::{self, DeletedVolume, DeletedVolumes, KeptVolume};
 use crate::disk_usage::disk_usage;
 use crate::host_mounts::remove_tree;
+use crate::recorded::VolumeMark;
 
 pub(crate) const DATA: &str = "_data";
 /// Marks a volume whose data is being taken away, because the volume is on another node now.
@@ -278,25 +279,32 @@ impl NamedVolumes {
         target.parent().into_iter().chain([&*self.0]).try_for_each(sync_dir)
     }
 
-    /// Makes a deleted volume a volume again, which gets a new record. Under another name it loses
-    /// its labels: Compose would take it for the original. Durable when this returns.
+    /// Makes a deleted volume a volume again. Under another name it loses its record and its labels,
+    /// because stacks and Compose would take it for the original. Durable when this returns.
     ///
     /// # Errors
     /// If the name is taken, or the disk cannot be written.
     pub fn undelete(&self, id: &str, name: &str) -> io::Result<()> {
-        DeletedVolumes::new(self.data_dir()).release(id, |kept| {
-            self.adopt(&kept.path, name, name == kept.volume.name).map(|()| self.directory(name))
-        })
+        DeletedVolumes::new(self.data_dir())
+            .release(id, |kept| self.adopt(kept, name).map(|()| self.directory(name)))
     }
 
-    fn adopt(&self, directory: &Path, name: &str, keeps_labels: bool) -> io::Result<()> {
+    fn adopt(&self, kept: &KeptVolume, name: &str) -> io::Result<()> {
         if !is_name(name) {
             return Err(io::Error::other(format!("{name:?} cannot be the name of a volume")));
         }
+        let directory = &kept.path;
+        let is_original = name == kept.volume.name;
         let mut labels = Description::read(&directory.join(DESCRIPTION))?.labels;
         // Without its container, an anonymous volume would go with the next prune.
-        labels.retain(|key, _| keeps_labels && key != LABEL_ANONYMOUS_VOLUME);
-        fs::remove_file(directory.join(MARK)).ok();
+        labels.retain(|key, _| is_original && key != LABEL_ANONYMOUS_VOLUME);
+        // The mark comes before the name, or the volume might get a new record in between.
+        let record = kept.volume.volume.as_deref().filter(|_| is_original);
+        let mark = record.and_then(VolumeMark::returning_to);
+        match &mark {
+            Some(mark) => write_private(&directory.join(MARK), &serde_json::to_vec(mark)?)?,
+            None => drop(fs::remove_file(directory.join(MARK))),
+        }
 
         fs::rename(directory, self.directory(name)).map_err(|error| match error.kind() {
             io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::AlreadyExists => {
@@ -305,6 +313,9 @@ impl NamedVolumes {
             _ => error,
         })?;
         sync_dir(&self.0)?;
+        if let Some(mark) = mark.filter(|mark| self.is_removed(&mark.record)) {
+            self.forget_record(&mark.record)?;
+        }
         self.set_labels(name, &labels)
     }
 

@@ -18,12 +18,14 @@ use std::path::PathBuf;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_files::{is_safe_file_name, sync_dir, write_private};
 use pontoon_model::docker_volumes::{
-    VolumeLabels, VolumeUse, directory, is_record_name, is_worth_restoring, recorded_name,
+    VOLUME_PREFIX, VolumeLabels, VolumeUse, directory, is_record_name, is_worth_restoring,
+    recorded_name,
 };
 use pontoon_model::volumes::{hold, only_node};
 use serde::{Deserialize, Serialize};
 
 use crate::dirs::{is_real_directory, volumes_dir};
+use crate::error::Cause;
 use crate::host_mounts::remove_tree;
 use crate::links::replace_link;
 use crate::named::{DATA, LEAVING, MARK, NamedVolumes, lock_directories};
@@ -144,6 +146,39 @@ impl NamedVolumes {
         } else {
             Standing::Missing(record)
         })
+    }
+
+    /// Checks that a pod may start with the volume `name`. `required` is the record that the volume
+    /// must belong to.
+    ///
+    /// # Errors
+    /// [`Cause::Unavailable`] while the pod has to wait for the data. [`Cause::Rejected`] once the
+    /// required record is gone too, so that the scheduler decides anew for the next task.
+    pub fn check_mount<'r>(
+        &self,
+        name: &str,
+        node: &str,
+        required: Option<&str>,
+        records: impl Iterator<Item = &'r PersistentVolume>,
+    ) -> Result<(), Cause> {
+        let unreadable = |error: io::Error| Cause::Unavailable(error.to_string());
+        let standing = self.standing(name, node, records).map_err(unreadable)?;
+        if let Some(why) = standing.obstacle(name) {
+            return Err(Cause::Unavailable(why));
+        }
+        let Some(required) = required else { return Ok(()) };
+
+        let present = match standing {
+            Standing::Missing(record) => return Err(Cause::Unavailable(missing(name, record))),
+            Standing::InPlace(record) => record.metadata.name.clone(),
+            _ => self.mark(name).map_err(unreadable)?.map(|mark| mark.record),
+        };
+        if present.as_deref() == Some(required) {
+            return Ok(());
+        }
+        Err(Cause::Rejected(format!(
+            "the volume {name} was deleted; bring it back with `pontoon volume undelete {name}`"
+        )))
     }
 
     /// Durably gives a volume this mark, and makes the record's path lead to it.
@@ -297,6 +332,13 @@ impl VolumeMark {
     pub fn of(record: &PersistentVolume) -> Option<Self> {
         let (name, directory) = (record.metadata.name.clone()?, directory(record)?.to_owned());
         Some(Self { record: name, directory, declared: VolumeLabels::new() }).filter(Self::is_valid)
+    }
+
+    /// The mark of an undeleted volume that gets its former record again.
+    pub(crate) fn returning_to(record: &str) -> Option<Self> {
+        let directory = record.strip_prefix(VOLUME_PREFIX)?.to_owned();
+        Some(Self { record: record.to_owned(), directory, ..Self::default() })
+            .filter(Self::is_valid)
     }
 
     fn is_valid(&self) -> bool {

@@ -19,6 +19,7 @@ use serde_json::json;
 
 use super::claim::{selected_node, waits_for_pod};
 use super::conditions::BOUND;
+use super::identity::RequiredVolumes;
 use super::{annotation, binds, choice, claim_key, classes, drivers, name_of, provisioning, tasks};
 use crate::plan::{PatchedPart, PlanAction};
 use crate::{edit, replication};
@@ -35,6 +36,15 @@ pub enum ClaimsOfPod {
 /// The state of the claims of a pod for which the scheduler has chosen this node.
 #[must_use]
 pub fn claims_of_pod(cache: &Cache, pod: &Pod, node: &str) -> ClaimsOfPod {
+    let required = RequiredVolumes::of(cache, pod);
+    // The volume may have been deleted since the node was chosen.
+    if required.why_missing(cache).is_some() {
+        return ClaimsOfPod::Waiting(Vec::new());
+    }
+    if let Some(annotation) = required.annotate(cache, pod, node) {
+        return ClaimsOfPod::Waiting(vec![annotation]);
+    }
+
     let unbound: Vec<_> = claims(cache, pod).filter(|claim| !is_bound(claim)).collect();
     if unbound.is_empty() {
         let moves = replication::request_move(cache, pod, node);
@@ -114,6 +124,11 @@ fn needs_of(cache: &Cache, snapshot: &ClusterSnapshot, pod: &Pod) -> Option<Volu
     let namespace = pod.metadata.namespace.as_deref();
     let pod_name = pod.metadata.name.as_deref().unwrap_or_default();
     let mut needs = VolumeNeeds::default();
+    let required = RequiredVolumes::of(cache, pod);
+    if required.why_missing(cache).is_some() {
+        let problem = "a volume of the task was deleted".to_owned();
+        return Some(VolumeNeeds { problem: Some(problem), ..needs });
+    }
     let mut claims = Vec::new();
     for volume in spec.volumes.iter().flatten() {
         let Some(name) = volumes::claim_name(pod_name, volume) else { continue };
@@ -125,7 +140,8 @@ fn needs_of(cache: &Cache, snapshot: &ClusterSnapshot, pod: &Pod) -> Option<Volu
     }
     drivers::add_drivers(cache, pod, &mut needs);
     binds::add_needs(cache, pod, &mut needs);
-    add_named_volumes(tasks::nodes_of_task(cache, snapshot, pod), &mut needs);
+    let avoided = required.nodes_to_avoid(cache, pod);
+    add_named_volumes(tasks::nodes_of_task(cache, snapshot, pod), avoided, &mut needs);
     if claims.is_empty()
         && needs.affinity.is_empty()
         && needs.group.is_none()
@@ -144,15 +160,16 @@ fn needs_of(cache: &Cache, snapshot: &ClusterSnapshot, pod: &Pod) -> Option<Volu
     Some(needs)
 }
 
-fn add_named_volumes(nodes: tasks::TaskNodes, needs: &mut VolumeNeeds) {
+fn add_named_volumes(nodes: tasks::TaskNodes, mut avoided: Vec<String>, needs: &mut VolumeNeeds) {
     if let Some((name, suitable)) = nodes.new_group {
         needs.group = Some(name);
         needs.affinity.extend((!suitable.is_empty()).then(|| any_of(suitable)));
     }
 
     let required = nodes.required.into_iter().map(|(_, nodes)| RequirementOperator::In(nodes));
-    let held = (!nodes.held.is_empty()).then_some(RequirementOperator::NotIn(nodes.held));
-    for operator in required.chain(held) {
+    avoided.extend(nodes.held);
+    let avoided = (!avoided.is_empty()).then_some(RequirementOperator::NotIn(avoided));
+    for operator in required.chain(avoided) {
         let fields = vec![Requirement { key: "metadata.name".to_owned(), operator }];
         needs.affinity.push(vec![NodeTerm { labels: Vec::new(), fields }]);
     }

@@ -7,6 +7,7 @@ use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::{is_provisioned_here, only_node, volume_name};
 use pontoon_scheduler::ClusterSnapshot;
 
+use super::identity::RequiredVolumes;
 use super::named::records_named;
 use super::needs::claims;
 use super::{binds, name_of, tasks};
@@ -44,6 +45,9 @@ pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
 
 /// What the named volumes of a task without a node have to do with that.
 fn why_task_waits(cache: &Cache, pod: &Pod) -> Option<String> {
+    if let Some(why) = RequiredVolumes::of(cache, pod).why_missing(cache) {
+        return Some(why);
+    }
     let nodes = tasks::nodes_of_task(cache, &ClusterSnapshot::new(), pod);
     if let Some(node) = nodes.held.first() {
         return Some(format!("waiting for the move or restore of a volume on node {node}"));

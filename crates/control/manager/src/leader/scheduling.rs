@@ -22,6 +22,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 use pontoon_backoff::Backoff;
 use pontoon_cache::CacheChange;
 use pontoon_controllers::EventType;
+use pontoon_model::docker_volumes::required_volumes;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use pontoon_rbac::Identity;
@@ -224,9 +225,13 @@ impl Scheduling {
             None => self.snapshot.withdraw_nomination(&key.0, &key.1),
         }
         if needs_node {
-            // Usually this is our own status update. Retry the pod only if its spec has changed.
+            // Usually this is our own status update. Retry the pod only if its spec has changed, or
+            // if it was only waiting for the annotation with its volumes.
+            let is_same = |known: &Pod| {
+                known.spec == pod.spec && required_volumes(known) == required_volumes(pod)
+            };
             match self.unschedulable.get_mut(&key) {
-                Some(known) if known.pod.spec == pod.spec => known.pod = pod.clone(),
+                Some(known) if is_same(&known.pod) => known.pod = pod.clone(),
                 _ => {
                     self.pending.insert(key, pod.clone());
                 }

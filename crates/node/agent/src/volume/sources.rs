@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, Volume};
 use pontoon_agent_state::pod_spec::{all_containers, docker_settings, spec};
 use pontoon_files::is_safe_file_name;
 use pontoon_model::docker::{ComposeSettings, ContainerSettings, VolumeSettings};
+use pontoon_model::docker_volumes::required_volumes;
 use pontoon_model::names::LABEL_DOCKER_STACK;
 use pontoon_model::quantity::bytes;
 use pontoon_model::stack_volumes::{is_system_path, is_time_zone_path};
@@ -101,7 +102,10 @@ fn source(
                 };
                 Ok(VolumeSource::Memory(tmpfs(own, size_limit)))
             }
-            (_, Some(own)) => Ok(VolumeSource::Docker(own.clone())),
+            (_, Some(own)) => {
+                let must_exist = required_volumes(context.pod).contains_key(&own.name);
+                Ok(VolumeSource::Docker(VolumeSettings { must_exist, ..own.clone() }))
+            }
             (None | Some(""), None) => Ok(VolumeSource::EmptyDir),
             (Some(_), None) => Err(ConfigError::Unsupported("this medium of an emptyDir")),
         };

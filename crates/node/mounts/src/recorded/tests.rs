@@ -55,6 +55,31 @@ fn a_damaged_mark_does_not_hide_the_data() {
 }
 
 #[test]
+fn a_required_volume_is_neither_created_nor_taken_for_a_namesake() {
+    let dir = tempfile::tempdir().unwrap();
+    let named = recorded(dir.path());
+    let record = record("old", &[]);
+    let check = |required| named.check_mount("db", "a", required, std::iter::once(&record));
+    assert!(check(Some(RECORD)).is_ok());
+
+    named.remove("db").unwrap();
+    assert!(check(None).is_ok());
+    assert!(matches!(check(Some(RECORD)), Err(Cause::Rejected(_))));
+
+    named.ensure("db", &VolumeLabels::new(), &VolumeLabels::new()).unwrap();
+    assert!(matches!(check(Some(RECORD)), Err(Cause::Rejected(_))));
+
+    named.erase("db").unwrap();
+    let deleted = crate::deleted::DeletedVolumes::new(dir.path()).list().remove(0);
+    named.undelete(&deleted.volume.id, "db").unwrap();
+    assert!(check(Some(RECORD)).is_ok());
+    assert!(named.removed_records().is_empty());
+
+    fs::remove_dir_all(named.directory("db")).unwrap();
+    assert!(matches!(check(Some(RECORD)), Err(Cause::Unavailable(_))));
+}
+
+#[test]
 fn new_data_arrives_whatever_step_a_crash_has_ended() {
     for steps in 0..=4 {
         let dir = tempfile::tempdir().unwrap();

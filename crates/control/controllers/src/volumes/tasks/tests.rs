@@ -1,12 +1,14 @@
 //! Tests of where tasks with named volumes start, in a simulated cluster of the nodes `a` to `c`.
 
 use pontoon_cache::Key;
+use pontoon_model::docker_volumes::required_volumes;
 use pontoon_model::names::{
     ANNOTATION_AWAITS_RESTORE, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS,
     ANNOTATION_DOCKER_VOLUME, ANNOTATION_DOCKER_VOLUME_USE, ANNOTATION_PLACEMENT,
-    ANNOTATION_PROVISIONED_BY, ANNOTATION_RECORDS_VOLUMES, ANNOTATION_UPDATE,
-    ANNOTATION_VOLUME_HOLD, ANNOTATION_WAIT_FOR_NODE, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK,
-    LABEL_HOSTNAME, LABEL_LEAVE_VOLUMES, LABEL_VOLUME_GROUP, PROVISIONER_DOCKER, TAINT_DRAINED,
+    ANNOTATION_PROVISIONED_BY, ANNOTATION_RECORDED_VOLUMES, ANNOTATION_RECORDS_VOLUMES,
+    ANNOTATION_RESTORED_AT, ANNOTATION_UPDATE, ANNOTATION_VOLUME_HOLD, ANNOTATION_WAIT_FOR_NODE,
+    LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK, LABEL_HOSTNAME, LABEL_LEAVE_VOLUMES,
+    LABEL_VOLUME_GROUP, PROVISIONER_DOCKER, TAINT_DRAINED,
 };
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::{DEPLOYMENTS, JOBS, NODES, PERSISTENT_VOLUMES, STACKS};
@@ -94,6 +96,48 @@ fn a_new_service_finds_the_volumes_of_its_slots() {
             assert_eq!(nodes(&world), expected, "{records:?}");
         }
     }
+}
+
+/// Deploys `web` in a stack that requires the volume `data` which node `c` once had.
+fn deploy_with_required_volume(world: &mut SimulatedWorld) {
+    let recorded = json!([{"name": "data", "id": "on-c", "service": "web", "state": "required"}]);
+    let annotations = json!({ANNOTATION_RECORDED_VOLUMES: recorded.to_string()});
+    let stack = json!({"metadata": {"name": "shop", "annotations": annotations}, "spec": {}});
+    world.create(STACKS, Some("default"), stack);
+    world.settle(1);
+    let mut web = service("web", 1, &["data"]);
+    web["metadata"]["labels"][LABEL_DOCKER_STACK] = json!("shop");
+    world.create(DEPLOYMENTS, Some("default"), web);
+    world.settle(30);
+}
+
+#[test]
+fn a_task_gets_its_required_volume_and_no_namesake() {
+    let used = json!({"bytes": 9});
+    for seed in 0..4 {
+        let mut world = with_records(seed, &[("a", used.clone()), ("c", used.clone())]);
+        deploy_with_required_volume(&mut world);
+
+        assert_eq!(nodes(&world), "c");
+        assert_eq!(required_volumes(&world.pods()[0])["data"], "on-c");
+    }
+}
+
+#[test]
+fn a_task_waits_until_its_required_volume_is_restored() {
+    let mut world = with_records(0, &[]);
+    deploy_with_required_volume(&mut world);
+    assert_eq!(nodes(&world), "-");
+
+    add_record(&mut world, "b", &json!({"bytes": 9}));
+    world.settle(30);
+    assert_eq!(nodes(&world), "-");
+
+    let restored = json!({"metadata": {"annotations": {ANNOTATION_RESTORED_AT: "now"}}});
+    world.patch(&Key::new(PERSISTENT_VOLUMES, None, "on-b"), restored);
+    world.settle(30);
+    assert_eq!(nodes(&world), "b");
+    assert_eq!(required_volumes(&world.pods()[0])["data"], "on-b");
 }
 
 #[test]

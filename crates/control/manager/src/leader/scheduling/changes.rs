@@ -9,7 +9,7 @@ use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
 /// The resources that the scheduler reads. If some were not listed yet, nodes could get too many
 /// pods.
-pub(super) const NEEDED: [&Resource; 11] = [
+pub(super) const NEEDED: [&Resource; 12] = [
     resource::PODS,
     resource::NODES,
     resource::NAMESPACES,
@@ -21,6 +21,7 @@ pub(super) const NEEDED: [&Resource; 11] = [
     resource::CSI_STORAGE_CAPACITIES,
     resource::VOLUME_ATTACHMENTS,
     resource::POD_DISRUPTION_BUDGETS,
+    resource::STACKS,
 ];
 
 /// With more unread changes than this, the scheduler starts again from the whole cache. Each

@@ -73,7 +73,7 @@ impl PodWorker {
         let spec = sources::resolve_on_node(&context, &shared.config);
         if self.state.sandbox != SandboxState::Ready {
             self.check_rehearsal(&spec).map_err(SandboxError::Rehearsal)?;
-            super::named_volumes::check(&shared, &spec).await?;
+            super::named_volumes::check(&shared, &pod, &spec).await?;
         }
         if let Some(volume) = spec.volumes.iter().find(|volume| volume.source.is_csi())
             && self.has_lost_lease()
