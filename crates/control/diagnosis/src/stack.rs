@@ -80,7 +80,23 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
         lasting(AppCause::PasswordRejected(rejected.to_string())).since(since)
     }));
     all.extend(restarts(stack).map(|(cause, since)| lasting(cause).since(Some(since))));
+    let read_only = Vec::from_iter(read_only_databases(stack).map(|(_, text)| text));
+    if !read_only.is_empty() {
+        all.push(lasting(AppCause::DatabaseReadOnly(read_only.join(". "))));
+    }
     all
+}
+
+/// The databases whose read-only mode can't be ended, each with a description.
+pub fn read_only_databases(stack: &Stack) -> impl Iterator<Item = (&str, String)> {
+    stack.status.read_only.iter().map(|(database, why)| {
+        let text = format!(
+            "The database {database} is still read-only from an upgrade: {}. Pontoon keeps trying \
+             to allow writes",
+            why.lines().next().unwrap_or_default()
+        );
+        (database.as_str(), text)
+    })
 }
 
 /// A password that a stack has, and its database doesn't accept.
@@ -234,6 +250,20 @@ mod tests {
         let text = found[0].cause.sentence();
         assert!(text.starts_with("The database redis exited with code 137"), "{text}");
         assert!(text.contains("A process of the database db crashed"), "{text}");
+    }
+
+    #[test]
+    fn a_database_that_stays_read_only_is_a_problem() {
+        let mut stack = Stack::default();
+        assert!(findings(&stack).is_empty());
+
+        stack.status.read_only.insert("db".to_owned(), "the disk is full\ndetails".to_owned());
+
+        let text = findings(&stack)[0].cause.sentence();
+        assert!(
+            text.contains("db is still read-only from an upgrade: the disk is full."),
+            "{text}"
+        );
     }
 
     #[test]

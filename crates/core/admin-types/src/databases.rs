@@ -35,6 +35,8 @@ pub struct DatabaseSummary {
     /// The stack that runs it, if it is only attached to this one.
     pub owner: Option<String>,
     pub is_ready: bool,
+    /// Whether an upgrade has made it read-only.
+    pub is_read_only: bool,
     /// `None` if the server didn't respond.
     pub bytes: Option<u64>,
     /// `None` if point-in-time recovery is off.

@@ -187,4 +187,7 @@ pub struct StackStatus {
     /// Its database servers, by service.
     #[serde(skip_serializing_if = "is_default")]
     pub servers: BTreeMap<String, ServerStatus>,
+    /// Why Pontoon can't end the read-only mode that an upgrade has left, by service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub read_only: BTreeMap<String, String>,
 }

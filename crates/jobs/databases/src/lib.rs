@@ -1,6 +1,5 @@
 //! The commands of `pontoon db`. The README of this crate says how a database's data is replaced.
 
-mod cleanup;
 mod list;
 mod operation;
 mod plan;
@@ -20,7 +19,6 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_operations::ReportStep;
 use pontoon_stacks::StackHost;
 use pontoon_store::Store;
-use tokio::sync::Notify;
 
 pub use operation::DatabaseOperation;
 pub use plan::Plan;
@@ -29,14 +27,12 @@ pub use plan::Plan;
 pub struct DatabaseHost {
     stacks: Arc<StackHost>,
     backups: BackupCoordinator,
-    /// Wakes the leader's [cleanup](Self::clean_up) after an operation couldn't finish its own.
-    needs_cleanup: Notify,
 }
 
 impl DatabaseHost {
     #[must_use]
     pub fn new(stacks: Arc<StackHost>, backups: BackupCoordinator) -> Self {
-        Self { stacks, backups, needs_cleanup: Notify::new() }
+        Self { stacks, backups }
     }
 
     /// Stores an operation and waits for its result. Dropping the future doesn't cancel it.

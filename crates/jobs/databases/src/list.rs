@@ -18,6 +18,7 @@ use pontoon_stack_types::{AttachedDatabase, CopyOrigin, DatabaseEngine, Stack};
 use pontoon_stacks::databases::{StackDatabases, read};
 use tokio::time::timeout;
 
+use crate::operation::DatabaseName;
 use crate::state::StackState;
 use crate::{DatabaseHost, text};
 
@@ -79,17 +80,16 @@ impl DatabaseHost {
 
         let size = async { timeout(QUERY_TIMEOUT, server.as_ref()?.size()).await.ok()?.ok() };
         let is_read_only = async {
-            let was_changed = record.copy.is_some() || record.previous.is_some();
-            let may_be = was_changed && database.engine == DatabaseEngine::Postgres;
-            let server = server.as_ref().filter(|_| may_be)?;
+            let server = server.as_ref().filter(|_| database.engine == DatabaseEngine::Postgres)?;
             timeout(QUERY_TIMEOUT, server.is_read_only()).await.ok()?.ok()
         };
         let recovery = self.backups.recovery_status(namespace, stack, name);
         let (bytes, is_read_only, recovery) = tokio::join!(size, is_read_only, recovery);
 
         let mut problems = found.problems(name);
-        if is_read_only == Some(true) {
-            problems.push(format!("{name} is read-only until its upgrade has finished"));
+        let is_read_only = is_read_only == Some(true);
+        if is_read_only && !found.stack.status.read_only.contains_key(name) {
+            problems.push(self.read_only_note(&state.name, name).await);
         }
         if let (Some(recovery), Some(previous)) = (&recovery, &record.previous)
             && !recovery.windows.iter().any(|window| follows_switch(window, previous.switched_at))
@@ -110,6 +110,7 @@ impl DatabaseHost {
             variable: record.added.map(|added| added.variable),
             owner: None,
             is_ready: lookup.pod().is_some_and(|pod| pod.is_ready()),
+            is_read_only,
             bytes,
             recovery,
             copy: record.copy.map(|copy| CopySummary {
@@ -119,6 +120,19 @@ impl DatabaseHost {
             }),
             undo: record.previous.map(|previous| text::previous(&previous, database)),
             problems,
+        }
+    }
+
+    async fn read_only_note(&self, stack: &StackName, service: &str) -> String {
+        let name = DatabaseName::new(&stack.name, service);
+        let unfinished = self.unfinished().await.unwrap_or_default();
+        match unfinished.iter().find(|(_, other)| other.is_about(&stack.namespace, &name)) {
+            Some((_, other)) => {
+                format!("{service} is read-only until `db {}` has finished", other.command())
+            }
+            None => {
+                format!("{service} is read-only from an earlier upgrade; Pontoon is ending that")
+            }
         }
     }
 

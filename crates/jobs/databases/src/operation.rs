@@ -90,8 +90,6 @@ pub(crate) enum DataChange {
     Undo {
         switched_at: Timestamp,
     },
-    /// Cleans up after an operation that was given up.
-    Repair,
 }
 
 /// What a new copy is filled with.
@@ -165,7 +163,6 @@ impl DatabaseOperation {
             DataChange::Switch { .. } => format!("switch {service}"),
             DataChange::RemoveCopy { .. } => format!("rm {service}{COPY_SUFFIX}"),
             DataChange::Undo { .. } => format!("undo {service}"),
-            DataChange::Repair => format!("cleanup of {service}"),
         }
     }
 

@@ -53,10 +53,6 @@ impl Attempt<'_> {
         let note = self.clean_up(change).await.unwrap_or_else(|failure| {
             format!("\nThe cleanup failed too, and will be retried: {}", failure.message)
         });
-        // The cleanup's own operation is retried with a backoff.
-        if *change != DataChange::Repair {
-            self.host.needs_cleanup.notify_one();
-        }
         Err(RpcError { message: format!("{}{note}", error.message), ..error })
     }
 
@@ -100,8 +96,12 @@ impl Attempt<'_> {
 
     /// Returns what the error message should say about the database.
     async fn clean_up(&self, change: &DataChange) -> Result<String, RpcError> {
-        let replacement = self.observe(change).await?;
         let service = self.service();
+        let found = pontoon_stacks::databases::read(&self.host.stacks, &self.stack).await?;
+        if found.is_none_or(|found| found.stack.metadata.deletion_timestamp.is_some()) {
+            return Ok(format!("\n{service} keeps its data for the stack's next deploy."));
+        }
+        let replacement = self.observe(change).await?;
         if replacement.progress().has_switched() {
             return Ok(format!("\n{service} already has the new data; see `pontoon db ls`."));
         }
@@ -195,7 +195,6 @@ impl Replacement<'_> {
             DataChange::Undo { .. } => {
                 format!("{name} runs {} with its earlier data again.", data.image)
             }
-            DataChange::Repair => format!("{name} accepts writes."),
         }
     }
 }

@@ -68,7 +68,7 @@ impl<'p> Progress<'p> {
             DataChange::FinishImport { copy }
             | DataChange::Switch { copy }
             | DataChange::RemoveCopy { copy } => copy,
-            DataChange::Fill { .. } | DataChange::Undo { .. } | DataChange::Repair => self.id,
+            DataChange::Fill { .. } | DataChange::Undo { .. } => self.id,
         }
     }
 
@@ -83,7 +83,7 @@ impl<'p> Progress<'p> {
     }
 
     pub(crate) fn remaining(self) -> Result<Vec<Step>, Outdated> {
-        use Step::{CheckLoaded, RemoveCopy, Switch, Undo, Unfence};
+        use Step::{CheckLoaded, Switch, Undo, Unfence};
         let copy = self.own_copy();
         match self.change {
             DataChange::Fill { source, replaces } => self.of_fill(source, replaces.as_deref()),
@@ -104,8 +104,6 @@ impl<'p> Progress<'p> {
                 Some(_) => Err(Outdated),
                 None => Ok(vec![Unfence]),
             },
-            DataChange::Repair if has_unfilled_copy(self.record) => Ok(vec![Unfence, RemoveCopy]),
-            DataChange::Repair => Ok(vec![Unfence]),
         }
     }
 
@@ -156,11 +154,6 @@ fn removal(copy: &DatabaseCopy) -> Vec<Step> {
         CopyOrigin::Upgrade => vec![Step::Unfence, Step::RemoveCopy],
         _ => vec![Step::RemoveCopy],
     }
-}
-
-/// Whether a copy needs a running operation to become useful. A client fills an import's copy.
-pub(crate) fn has_unfilled_copy(record: &StackDatabase) -> bool {
-    record.copy.as_ref().is_some_and(|copy| !copy.is_complete && copy.origin != CopyOrigin::Import)
 }
 
 /// Gives the database its copy's data. `current` is the image and the mount that it has now.

@@ -6,6 +6,7 @@ mod records;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,6 +77,15 @@ pub async fn perform<O: StoredOperation>(
     records.create(&OperationRecord::new(&id, operation.title(host), request)).await?;
     let output = records.follow(&id, &*report).await?;
     serde_json::from_value(output).map_err(|error| RpcError::internal(&error))
+}
+
+/// The IDs of the unfinished operations of all kinds. An operation that has ended never runs again.
+///
+/// # Errors
+/// When the store can't be read.
+pub async fn unfinished_ids(store: &Store) -> Result<BTreeSet<String>, RpcError> {
+    let records = OperationRecords::of_all_kinds(store).all().await?;
+    Ok(records.into_iter().filter(|it| it.outcome.is_none()).map(|record| record.id).collect())
 }
 
 /// The unfinished operations of one kind with their IDs, in the order in which they were stored.

@@ -71,7 +71,7 @@ impl OperationRecord {
 /// # Errors
 /// When the store can't be read.
 pub async fn list(store: &Store) -> Result<OperationList, RpcError> {
-    let mut all = OperationRecords { store, prefix: PREFIX.to_owned() }.all().await?;
+    let mut all = OperationRecords::of_all_kinds(store).all().await?;
     all.sort_by_key(|record| record.submitted);
     Ok(OperationList { operations: all.into_iter().map(OperationRecord::summary).collect() })
 }
@@ -98,6 +98,10 @@ fn unavailable(error: impl std::error::Error) -> RpcError {
 impl<'s> OperationRecords<'s> {
     pub(crate) fn of(store: &'s Store, kind: &str) -> Self {
         Self { store, prefix: format!("{PREFIX}{kind}/") }
+    }
+
+    pub(crate) fn of_all_kinds(store: &'s Store) -> Self {
+        Self { store, prefix: PREFIX.to_owned() }
     }
 
     fn key(&self, id: &str) -> String {

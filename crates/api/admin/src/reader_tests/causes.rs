@@ -107,6 +107,7 @@ fn of_apps() -> impl Iterator<Item = AppCause> {
         AppCause::Drifted { stack: text(), differences: text() },
         AppCause::PasswordRejected(text()),
         AppCause::DatabaseRestarted(text()),
+        AppCause::DatabaseReadOnly(text()),
     ])
 }
 

@@ -42,7 +42,6 @@ const JOBS: &[(&str, Job)] = &[
     ("volume-restores", |parts| parts.operations::<VolumeRestore>(&parts.volumes)),
     ("manual-backups", |parts| parts.operations::<ManualBackup>(&parts.backups)),
     ("database-operations", |parts| parts.operations::<DatabaseOperation>(&parts.databases)),
-    ("database-cleanup", |parts| parts.once_synced(parts.databases.clean_up().boxed())),
     ("tunnel-sightings", |parts| {
         parts.once_synced(tunnel::note_sightings(parts.member.clone()).boxed())
     }),

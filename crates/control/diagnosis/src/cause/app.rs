@@ -52,6 +52,8 @@ pub enum AppCause {
     PasswordRejected(String),
     /// A database has restarted by itself. The text says how, and where to look.
     DatabaseRestarted(String),
+    /// The read-only mode of an upgrade can't be ended. The text says why.
+    DatabaseReadOnly(String),
 }
 
 impl AppCause {
@@ -90,7 +92,9 @@ impl AppCause {
                 "The stack has changed since it was deployed (run `pontoon stack restore {stack}` \
                  to undo the changes): {differences}"
             ),
-            Self::PasswordRejected(text) | Self::DatabaseRestarted(text) => text.clone(),
+            Self::PasswordRejected(text)
+            | Self::DatabaseRestarted(text)
+            | Self::DatabaseReadOnly(text) => text.clone(),
             Self::AutoscalerFailed(why) => {
                 format!("The autoscaler cannot scale: {}", clause(why))
             }

@@ -84,6 +84,7 @@ impl Cause {
                 | AppCause::RepositoryUnreadable(_),
             ) => Topic::Deployment,
             Self::App(AppCause::DatabaseRestarted(_)) => Topic::Processes,
+            Self::App(AppCause::DatabaseReadOnly(_)) => Topic::Volumes,
             _ => Topic::Health,
         }
     }
@@ -185,6 +186,7 @@ fn of_app(cause: &AppCause) -> &'static str {
         AppCause::Drifted { .. } => "Drifted",
         AppCause::PasswordRejected(_) => "Wrong password",
         AppCause::DatabaseRestarted(_) => "Database restarted",
+        AppCause::DatabaseReadOnly(_) => "Database read-only",
     }
 }
 

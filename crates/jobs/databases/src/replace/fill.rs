@@ -30,6 +30,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const RESTART_TIMEOUT: Duration = Duration::from_secs(180);
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long an upgrade waits for its copy while the original is read-only. The retry that follows
+/// waits a little more, and then allows writes.
+const FENCED_COPY_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_COPY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A load also writes WAL, up to PostgreSQL's default `max_wal_size`.
 const WAL_BYTES_MAX: u64 = 1 << 30;
 /// A load stops before it leaves less than this, or half of the free space. See `space.sh`.
@@ -66,12 +70,35 @@ impl Replacement<'_> {
         matches!(self.source(), Some(DataSource::Upgrade { .. }))
     }
 
+    /// The server of the copy, for the steps between an upgrade's fence and its switch.
+    async fn copy_server(&self) -> Result<DatabaseServer, RpcError> {
+        let copy = self.copy();
+        if !self.is_upgrade() {
+            return copy.responding().await;
+        }
+        timeout(FENCED_COPY_TIMEOUT, copy.responding()).await.unwrap_or_else(|_| {
+            Err(RpcError::unavailable(format!("{} doesn't respond", copy.service())))
+        })
+    }
+
     pub(super) async fn check(&self) -> Result<(), RpcError> {
         self.attempt.report("checking the new server");
         let source = self.source_server().await?;
         // An earlier attempt may have come as far as the switch.
-        self.copy().make_writable().await?;
-        let copy = self.copy().responding().await?;
+        let starting = async {
+            self.copy().make_writable().await?;
+            self.copy().responding().await
+        };
+        let mut starting = Box::pin(starting);
+        let copy = match timeout(RETRY_COPY_TIMEOUT, &mut starting).await {
+            Ok(copy) => copy?,
+            Err(_) => {
+                if self.is_upgrade() && source.is_read_only().await.map_err(tool_error)? {
+                    Box::pin(self.unfence()).await?;
+                }
+                starting.await?
+            }
+        };
 
         if self.is_upgrade() {
             self.check_upgrade(&source, &copy).await?;
@@ -114,13 +141,16 @@ impl Replacement<'_> {
 
     pub(super) async fn fence(&self) -> Result<(), RpcError> {
         let name = &self.database.name;
+        let id = &self.attempt.run.id;
         let server = self.original().responding().await?;
         if server.is_read_only().await.map_err(tool_error)? {
-            return Ok(());
+            // The fence may be left over from another operation, and must now have this one's ID.
+            server.request_read_only(id).await.map_err(tool_error)?;
+            return self.check_still_read_only().await;
         }
         self.archive_now().await;
         self.attempt.report(format!("restarting {name} in read-only mode"));
-        server.request_read_only().await.map_err(tool_error)?;
+        server.request_read_only(id).await.map_err(tool_error)?;
 
         // Unlike a deleted pod, a rollout stops the old server before it starts the new one.
         let state = self.attempt.settled().await?;
@@ -152,7 +182,7 @@ impl Replacement<'_> {
 
     /// This takes effect when the switch restarts the server. No app uses the copy until then.
     pub(super) async fn fence_copy(&self) -> Result<(), RpcError> {
-        self.copy().responding().await?.request_read_only().await.map_err(tool_error)
+        self.copy_server().await?.request_read_only(&self.attempt.run.id).await.map_err(tool_error)
     }
 
     /// After a switch whose rollback has failed, the service still has the copy's volume. Any write
@@ -168,8 +198,8 @@ impl Replacement<'_> {
         if self.database.engine != DatabaseEngine::Postgres {
             return Ok(());
         }
+        // The stack's reconciler ends the fence once the right server runs.
         if self.is_stopped || self.runs_on_copy() {
-            self.attempt.host.needs_cleanup.notify_one();
             return Ok(());
         }
         self.attempt.report(format!("allowing writes to {}", self.database.name));
@@ -216,7 +246,7 @@ impl Replacement<'_> {
 
     pub(super) async fn transfer(&self) -> Result<(), RpcError> {
         let source = self.source_server().await?;
-        let copy = self.copy().responding().await?;
+        let copy = self.copy_server().await?;
         let bytes = AtomicU64::new(0);
         let copied = || format!("copied {}", format_size(bytes.load(Ordering::Relaxed)));
         self.attempt.report("copying the data");
@@ -248,7 +278,7 @@ impl Replacement<'_> {
     pub(super) async fn compare(&self) -> Result<(), RpcError> {
         self.attempt.report("comparing the copy with the original");
         let old = self.original().responding().await?;
-        let new = self.copy().responding().await?;
+        let new = self.copy_server().await?;
         let equal = compare(&old, &new).await.map_err(tool_error)?;
         let rows = if equal.rows == 1 { "row" } else { "rows" };
         let tables = if equal.tables == 1 { "table" } else { "tables" };

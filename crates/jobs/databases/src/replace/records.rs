@@ -1,16 +1,12 @@
 //! The steps that change a database's record, each with one deployment.
 
-use std::time::Duration;
-
 use http::StatusCode;
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{DatabaseService, copy_name, new_volume, volume_name};
-use pontoon_controllers::volumes::pods_using_claim;
 use pontoon_data_wire::database::ExistingPassword;
 use pontoon_stack_types::{CopyOrigin, DatabaseCopy, StackDatabase};
-use pontoon_volumes::Claims;
-use tokio::time::{Instant, sleep};
+use pontoon_stacks::databases::delete_volume;
 
 use super::Replacement;
 use crate::operation::{DataChange, DataSource};
@@ -18,11 +14,6 @@ use crate::run::Attempt;
 use crate::servers::tool_error;
 use crate::state::new_record;
 use crate::steps::{self, Outdated};
-
-/// How long a removed server may take to stop, and its node to release the volume.
-const STOP_TIMEOUT: Duration = Duration::from_secs(75);
-const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The volume that nothing can return to after the next switch. The one in the stack's files stays.
 pub(crate) fn superseded_volume<'r>(
@@ -38,24 +29,7 @@ impl Attempt<'_> {
     /// A volume that can't be deleted only costs disk space, so that is no failure.
     pub(crate) async fn delete_volume(&self, volume: &str) {
         let name = volume_name(&self.stack.name, volume);
-        let volumes = &self.host.stacks.volumes;
-        let removal = async {
-            let claim = volumes.resolve(&self.stack.namespace, &name).await?;
-            let began = Instant::now();
-            loop {
-                let is_mounted =
-                    !pods_using_claim(&volumes.view.read(), &claim.namespace, &claim.name)
-                        .is_empty();
-                let timeout = if is_mounted { STOP_TIMEOUT } else { UNMOUNT_TIMEOUT };
-                match Claims::new(volumes).remove(&claim, false).await {
-                    Err(error) if error.status == StatusCode::NOT_FOUND => return Ok(()),
-                    Err(_) if began.elapsed() < timeout => sleep(RETRY_INTERVAL).await,
-                    result => return result,
-                }
-            }
-        };
-        let result: Result<(), RpcError> = Box::pin(removal).await;
-        if let Err(error) = result {
+        if let Err(error) = Box::pin(delete_volume(&self.host.stacks, &self.stack, volume)).await {
             self.report(format!("kept the volume {name}: {}", error.message));
         }
     }

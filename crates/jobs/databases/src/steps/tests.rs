@@ -143,14 +143,9 @@ fn an_upgrade_keeps_every_write_wherever_it_is_interrupted_twice() {
 }
 
 #[test]
-fn an_upgrade_that_is_given_up_or_cancelled_at_any_step_leaves_a_writable_database() {
+fn an_upgrade_that_is_cancelled_at_any_step_leaves_a_writable_database() {
     for done in 0..ALL {
-        let mut model = Model::after(ID, &upgrade(), done);
-        let mut cancelled = model.clone();
-
-        model.run("repair", &DataChange::Repair, ALL);
-        model.assert_has_every_write();
-
+        let mut cancelled = Model::after(ID, &upgrade(), done);
         if !cancelled.progress(ID, &upgrade()).has_switched() {
             cancelled.run("rm", &DataChange::RemoveCopy { copy: ID.to_owned() }, ALL);
             cancelled.assert_has_every_write();

@@ -4,6 +4,8 @@
 pub(crate) mod attached;
 pub(crate) mod change;
 pub(crate) mod commands;
+pub(crate) mod copies;
+pub(crate) mod fences;
 pub(crate) mod logins;
 pub(crate) mod retained;
 pub(crate) mod rollout;

@@ -1,5 +1,6 @@
 //! The databases of a stack: which ones it has, where they run, and the rules for their passwords.
 
+pub(crate) mod fence;
 pub(crate) mod inherit;
 pub(crate) mod retained;
 pub(crate) mod rules;
@@ -38,6 +39,8 @@ pub enum DatabaseError {
     Invalid(String),
     #[error(transparent)]
     Engine(#[from] EngineError),
+    #[error("cannot end read-only mode: {0}")]
+    ReadOnly(EngineError),
     /// An edit has refused the change.
     #[error(transparent)]
     Refused(RpcError),

@@ -18,6 +18,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::apply::databases::copies::CopyRemoval;
 use crate::apply::handle::StackHandle;
 use crate::read::host::StackHost;
 use crate::watch::reconciler::Reconciler;
@@ -51,6 +52,7 @@ pub async fn run(host: Arc<StackHost>) {
     let mut informer = Informer::of(&host.objects, &[STACKS], &host.stop);
     let mut changes = host.view.subscribe();
     let mut sweep = strays::sweep(&host).boxed();
+    let mut removals = pontoon_operations::lead::<CopyRemoval>(host.objects.store(), &host).boxed();
     let signals = WakeSignals::new();
     let mut listening = signals.run(&host).boxed();
     let mut reconcilers = Reconcilers {
@@ -73,6 +75,7 @@ pub async fn run(host: Arc<StackHost>) {
                 None => return,
             },
             never = &mut sweep => match never {},
+            () = &mut removals => return,
             never = &mut listening => match never {},
             change = changes.recv() => match change {
                 Ok(change) => reconcilers.wake(&change),

@@ -1,53 +1,82 @@
-//! Checks a stack's database passwords between deployments. That notices a password which was
-//! changed by hand, sets passwords again after a restore, and disables the logins of deleted stacks.
+//! Checks a stack's database servers between deployments. That notices a password which was changed
+//! by hand, sets passwords again after a restore, and disables the logins of deleted stacks. It also
+//! ends a read-only mode and removes a copy that no operation owns.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pontoon_backoff::Schedule;
 use pontoon_compose::databases::DatabaseService;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::StackVersion;
+use pontoon_stack_types::{StackDeployment, StackVersion};
+use serde_json::{Map, json};
 use tokio::time::{Instant, sleep};
 
 use crate::apply::databases::attached::{attached_logins, users_of};
+use crate::apply::databases::copies::remove_abandoned;
+use crate::apply::databases::fences::lift_abandoned;
 use crate::apply::databases::logins::{Login, Logins};
 use crate::apply::handle::StackHandle;
 use crate::read::databases::DatabaseError;
 use crate::read::databases::rules::Occasion;
 use crate::read::databases::server::RunningServer;
-use crate::read::databases::state::read;
+use crate::read::databases::state::{list, read};
 use crate::read::host::StackHost;
 
 /// How often the view is compared, to notice that a server has started.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY: Schedule = Schedule::new(LOOK_INTERVAL, CHECK_INTERVAL);
+/// A server that is still starting isn't reported as read-only before this many retries.
+const RETRIES_BEFORE_PROBLEM: u32 = 4;
 
 /// Never returns. The reconciler ends it before each deployment.
 pub(crate) async fn watch_logins(handle: &StackHandle) {
     let (host, name) = (&*handle.host, &handle.name);
-    handle.wait_for(|stack| !stack.status.logins.is_empty()).await;
     let Some(running) = handle.retry(|| read(host, name)).await else {
         return std::future::pending().await;
     };
     let services = running.services().await.unwrap_or_default();
     let version = running.version;
+    if services.is_empty() {
+        report_read_only(handle, BTreeMap::new()).await;
+        return std::future::pending().await;
+    }
 
+    let began = Instant::now();
     let mut backoff = RETRY.start();
     let mut renewed = Vec::new();
     loop {
         let checked = servers(host, name, &services);
         let mut has_failed = false;
+        let mut read_only = BTreeMap::new();
         for service in &services {
-            match check(host, name, &version, service, checked != renewed).await {
+            let lifted = Box::pin(lift_abandoned(host, name, service)).await;
+            if let Err(DatabaseError::ReadOnly(cause)) = &lifted
+                && (!cause.is_transient() || backoff.retries() >= RETRIES_BEFORE_PROBLEM)
+            {
+                read_only.insert(service.name.clone(), cause.to_string());
+            }
+            let mut result = lifted;
+            if !handle.stack.borrow().status.logins.is_empty() {
+                result = result.and(check(host, name, &version, service, checked != renewed).await);
+            }
+            // A removal is a deployment, which restarts this loop even if it fails.
+            if began.elapsed() >= CHECK_INTERVAL {
+                result = remove_abandoned(host, name, &version, &service.name).await.and(result);
+            }
+            match result {
                 Ok(()) | Err(DatabaseError::NotRunning { .. }) => {}
                 Err(error) => {
                     let (stack, database) = (name.label(), &service.name);
-                    tracing::debug!(stack, database, %error, "cannot check the logins");
+                    tracing::debug!(stack, database, %error, "cannot check a database");
                     has_failed = true;
                 }
             }
+        }
+        if !has_failed || !read_only.is_empty() || backoff.retries() >= RETRIES_BEFORE_PROBLEM {
+            report_read_only(handle, read_only).await;
         }
         if !has_failed {
             backoff.reset();
@@ -62,6 +91,44 @@ pub(crate) async fn watch_logins(handle: &StackHandle) {
                 break;
             }
         }
+    }
+}
+
+/// Never returns. A deployment's migrations, passwords and health checks may need to write.
+pub(crate) async fn lift_fences_during(handle: &StackHandle, deployment: &StackDeployment) {
+    let (host, name) = (&*handle.host, &handle.name);
+    let services = match deployment.is_database_change() {
+        true => Vec::new(),
+        false => list(deployment).await.unwrap_or_default(),
+    };
+    let mut checked = Vec::new();
+    while !services.is_empty() {
+        sleep(LOOK_INTERVAL).await;
+        let present = servers(host, name, &services);
+        if present == checked {
+            continue;
+        }
+        checked = present;
+        for service in &services {
+            if Box::pin(lift_abandoned(host, name, service)).await.is_err() {
+                checked.clear();
+            }
+        }
+    }
+    std::future::pending().await
+}
+
+/// Saves why databases can't be made writable. After a failure, the next check tries again.
+async fn report_read_only(handle: &StackHandle, causes: BTreeMap<String, String>) {
+    let known = handle.stack.borrow().status.read_only.clone();
+    if known == causes {
+        return;
+    }
+    // A JSON merge patch only removes what it sets to null.
+    let names = known.keys().chain(causes.keys());
+    let patch = Map::from_iter(names.map(|name| (name.clone(), json!(causes.get(name)))));
+    if let Err(error) = handle.patch_status(json!({"readOnly": patch})).await {
+        tracing::debug!(%error, "cannot save which databases are read-only");
     }
 }
 

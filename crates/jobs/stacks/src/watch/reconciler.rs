@@ -89,7 +89,11 @@ impl Reconciler {
                 history.split_last().filter(|(last, _)| !last.status.phase.is_final())
             {
                 sleep::wake_for(&self.handle, &self.sleep, &stack, last).await?;
-                deployment::carry_out(&self.handle, &stack, last, earlier).await?;
+                tokio::select! {
+                    biased;
+                    result = deployment::carry_out(&self.handle, &stack, last, earlier) => result?,
+                    () = logins::lift_fences_during(&self.handle, last).boxed() => {}
+                }
                 self.sleep.note_use();
             } else if let Some(next) = history::next(&stack, &history) {
                 let retained =
@@ -220,6 +224,7 @@ impl Reconciler {
                 self.handle.patch_status(json!({ "cause": cause })).await?;
                 return Err(Status::internal(cause));
             }
+            databases::copies::delete_unfinished(&self.handle.host, &stack, &history).await;
         }
         if !has(FINALIZER_ORPHAN) {
             previews::remove(&self.handle, &stack).await?;

@@ -29,11 +29,13 @@ impl DatabaseServer {
 
     /// Makes the server a hot standby without a primary from its next start. The caller restarts
     /// it, and waits for [`Self::is_read_only`]. No session can override that, and reads continue.
+    /// `owner` is the ID of the operation, and replaces that of an earlier request.
     ///
     /// # Errors
     /// If that would lose data, or the server doesn't respond.
-    pub async fn request_read_only(&self) -> Result<(), EngineError> {
-        self.call(self.upgrade_call("request_read_only", "stop writes")?).await.map(drop)
+    pub async fn request_read_only(&self, owner: &str) -> Result<(), EngineError> {
+        let call = self.upgrade_call("request_read_only", "stop writes")?;
+        self.call(Call { arguments: &[owner], ..call }).await.map(drop)
     }
 
     /// Whether [`Self::request_read_only`] has taken effect. A user's own standby doesn't count.
@@ -44,14 +46,23 @@ impl DatabaseServer {
         Ok(self.call(self.upgrade_call("is_read_only", "check for read-only mode")?).await? == "t")
     }
 
-    /// Whether [`Self::make_writable`] has anything to revert. The server may not have restarted
-    /// yet, and needn't accept connections.
+    /// The owner of the request that [`Self::make_writable`] would revert. The server may not have
+    /// restarted yet, and needn't accept connections.
     ///
     /// # Errors
     /// If the server isn't PostgreSQL, or its container doesn't respond.
-    pub async fn has_read_only_request(&self) -> Result<bool, EngineError> {
-        let call = self.upgrade_call("has_read_only_request", "check for read-only mode")?;
-        Ok(self.call(call).await? == "t")
+    pub async fn read_only_owner(&self) -> Result<Option<String>, EngineError> {
+        let call = self.upgrade_call("read_only_owner", "check for read-only mode")?;
+        Ok(Some(self.call(call).await?).filter(|owner| !owner.is_empty()))
+    }
+
+    /// Like [`Self::make_writable`], unless the request has got another owner meanwhile.
+    ///
+    /// # Errors
+    /// If the server isn't PostgreSQL, or doesn't respond.
+    pub async fn end_read_only_of(&self, owner: &str) -> Result<(), EngineError> {
+        let call = self.upgrade_call("make_writable", "allow writes")?;
+        self.call(Call { arguments: &[owner], ..call }).await.map(drop)
     }
 
     /// Reverts [`Self::request_read_only`] without a restart. It doesn't change any other server.

@@ -61,7 +61,11 @@ pub(super) async fn run(client: &DatabaseClient, listing: &DbListing) -> anyhow:
 /// The database's row, and that of its copy.
 fn rows(database: &DatabaseSummary, zone: &TimeZone) -> Vec<[String; 8]> {
     let DatabaseSummary { namespace, stack, .. } = database;
-    let state = if database.is_ready { "ready" } else { "not ready" };
+    let state = match (database.is_read_only, database.is_ready) {
+        (true, _) => "read-only",
+        (false, true) => "ready",
+        (false, false) => "not ready",
+    };
     let status = match &database.owner {
         Some(owner) => format!("{state}, attached from {owner}"),
         None => state.to_owned(),

@@ -224,7 +224,9 @@ fn an_upgrade_loses_no_write(shop: &Shop) {
     shop.assert_no_write_is_lost(since);
     assert_eq!(shop.sql(STATE), "18|9MB|large");
 
-    // A new stack with this name gets the upgraded database, and can still undo the upgrade.
+    // A new stack with this name gets the upgraded database, and can still undo the upgrade. It
+    // also ends a read-only mode that no upgrade owns.
+    shop.exec("shop_postgres", "cd $PGDATA && touch pontoon-read-only standby.signal").expect_ok();
     shop.pontoon("stack rm shop").expect_ok();
     shop.pontoon(&format!("deploy {} --name shop", shop.path("shop"))).expect_ok();
     shop.assert_no_write_is_lost(since);

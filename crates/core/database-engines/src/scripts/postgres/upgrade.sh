@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The checks before and after a major upgrade, and read-only mode.
 
-# Tells our standby.signal from that of a real standby.
+# Tells our standby.signal from that of a real standby. Its first line names its operation.
 marker=$PGDATA/pontoon-read-only
 
 major_version() {
@@ -9,13 +9,21 @@ major_version() {
     sql --command "SELECT current_setting('server_version_num')::int / 10000"
 }
 
-has_read_only_request() {
-    if [ -e "$marker" ]; then echo t; else echo f; fi
+# Prints nothing without a marker.
+read_only_owner() {
+    local line=
+    [ -e "$marker" ] || return 0
+    read -r line < "$marker" || true
+    if [[ $line == '# operation '?* ]]; then echo "${line##* }"; else echo unknown; fi
 }
 
 is_read_only() {
-    connect
-    if [ -e "$marker" ]; then sql --command 'SELECT pg_is_in_recovery()'; else echo f; fi
+    if [ -e "$marker" ]; then
+        connect
+        sql --command 'SELECT pg_is_in_recovery()'
+    else
+        echo f
+    fi
 }
 
 # Prints what a dump would lose, and what would keep the server from running as a standby.
@@ -83,7 +91,7 @@ give_to_server() {
     sync "$1" "$PGDATA"
 }
 
-# The limits are in the marker, so they only apply to a start in read-only mode.
+# request_read_only OWNER: the limits are in the marker, so they only apply to a read-only start.
 request_read_only() {
     local obstacles limits
     local include="include_if_exists '${marker##*/}'" settings=$PGDATA/postgresql.auto.conf
@@ -91,7 +99,7 @@ request_read_only() {
     [ -z "$obstacles" ] || refuse "$obstacles"
     connect
     limits=$(limits_to_keep)
-    printf '%s\n' "$limits" > "$marker"
+    printf '# operation %s\n%s\n' "$1" "$limits" > "$marker"
     give_to_server "$marker"
     if [ -n "$limits" ] && [ "$(tail -n 1 "$settings")" != "$include" ]; then
         printf '\n%s\n' "$include" >> "$settings"
@@ -114,16 +122,46 @@ promote_if_starting() {
     kill -USR1 "${server[0]}" || not_ready
 }
 
+# Whether the server gets WAL from a primary or an archive. Ours never does, but a user can build a
+# standby from files that have the marker. A server that is still starting has only its files to ask.
+is_users_standby() {
+    local sources
+    [ ! -e "$PGDATA/recovery.signal" ] || return 0
+    [ -e "$PGDATA/standby.signal" ] || return 1
+    sources=$( (connect && sql --command "SELECT current_setting('primary_conninfo')
+        || current_setting('restore_command')") 2> /dev/null) ||
+        sources=$({
+            postgres -C primary_conninfo -D "$PGDATA" || true
+            postgres -C restore_command -D "$PGDATA" || true
+            grep -E 'primary.conninfo=[^"]|restore.command=[^"]' "$PGDATA/postmaster.opts" || true
+        } 2> /dev/null)
+    [ -n "$sources" ]
+}
+
+# is_owner [OWNER]: whether there is a marker, and it has this owner if one is given.
+is_owner() {
+    [ -e "$marker" ] && { [ -z "$1" ] || [ "$1" = "$(read_only_owner)" ]; }
+}
+
+# make_writable [OWNER]: connecting can take long, so the owner is checked before each change.
 make_writable() {
-    [ -e "$marker" ] || return 0
+    local owner=${1:-}
+    is_owner "$owner" || return 0
+    if is_users_standby; then
+        rm -f "$marker"
+        return
+    fi
+    is_owner "$owner" || return 0
     promote_if_starting
     connect
     if [ "$(sql --command 'SELECT pg_is_in_recovery()')" = t ]; then
+        is_owner "$owner" || return 0
         [ "$(sql --command 'SELECT pg_promote(true, 45)')" = t ] || not_ready
     fi
+    is_owner "$owner" || return 0
     rm -f "$PGDATA/standby.signal"
     sync "$PGDATA"
-    rm "$marker"
+    rm -f "$marker"
 }
 
 # Prints `ROWS CHECKSUM DESCRIPTION` for each object. The checksum is a sum, so the order of the rows

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::Namespace;
 use pontoon_cache::{Cache, Key};
 use pontoon_compose::databases::DatabaseService;
-use pontoon_diagnosis::stack::{rejected_logins, restarted_databases};
+use pontoon_diagnosis::stack::{read_only_databases, rejected_logins, restarted_databases};
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;
 use pontoon_model::status::Status;
@@ -110,12 +110,14 @@ impl StackDatabases {
             || history::next(stack, history).is_some()
     }
 
-    /// The passwords that a database rejects, and its last crash, each with what to do.
+    /// What is wrong with a database, each with what to do.
     #[must_use]
     pub fn problems(&self, database: &str) -> Vec<String> {
+        let read_only = read_only_databases(&self.stack).filter(|(name, _)| *name == database);
         let rejected = rejected_logins(&self.stack).filter(|it| it.database == database);
         let restarted = restarted_databases(&self.stack).filter(|it| it.database == database);
-        rejected.map(|it| it.to_string()).chain(restarted.map(|it| it.to_string())).collect()
+        let problems = read_only.map(|(_, text)| text).chain(rejected.map(|it| it.to_string()));
+        problems.chain(restarted.map(|it| it.to_string())).collect()
     }
 
     /// The other stacks that have a login to a database.
