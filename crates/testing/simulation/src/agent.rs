@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::SimulatedCluster;
 use crate::disk::{Content, DIRECTORY, NodeDisk};
 use crate::ledger::Ledger;
+use crate::postgres;
 use crate::system::random;
 
 /// The pods of this version never start. Its pre-deploy command succeeds.
@@ -229,7 +230,12 @@ impl AgentRound<'_> {
             return Some(pod_status(pod, false));
         }
 
-        self.disk.memory.mounts.insert(uid, path);
+        self.disk.memory.mounts.insert(uid, path.clone());
+        if let Some(major) = postgres::version_in(pod) {
+            let is_ready = self.disk.run_server(pod, major, &mut self.seen.ledger);
+            return running.filter(|_| is_ready);
+        }
+        let content = self.disk.volumes.get_mut(&path).unwrap();
         let service = ComposeSettings::of(meta).unwrap().service;
         if variable(pod, "WRITES") == Some("requests") && !is_reachable(self.cache, pod) {
             self.seen.ledger.check(&service, &content.rows);

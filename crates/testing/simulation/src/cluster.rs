@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::agent::{self, Observations};
+use crate::backups::{self, Repository};
 use crate::disk::{self, NodeDisk};
 use crate::engine;
 use crate::faults::FaultPlan;
@@ -37,6 +38,7 @@ pub(crate) struct SimulatedCluster {
     /// The nodes that are on.
     pub power: Mutex<BTreeMap<&'static str, CancellationToken>>,
     pub disks: Mutex<BTreeMap<&'static str, NodeDisk>>,
+    pub repository: Mutex<Repository>,
     pub seen: Mutex<Observations>,
     pub faults: Mutex<FaultPlan>,
     /// How many killed processes are still to restart.
@@ -80,10 +82,12 @@ impl SimulatedCluster {
             follower: OnceLock::new(),
             power: Mutex::default(),
             disks: Mutex::new(NODES.map(|node| (node, NodeDisk::default())).into()),
+            repository: Mutex::default(),
             seen: Mutex::default(),
             faults: Mutex::default(),
             outages: Mutex::default(),
         });
+        backups::serve_managers(&cluster);
         let follower = cluster.follower.get_or_init(|| SimulatedManager::start(&cluster));
         pontoon_manager::leader::create_default_objects(&follower.volumes.objects).await.unwrap();
         follower.volumes.view.wait_until_synced().await;

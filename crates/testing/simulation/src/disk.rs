@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::{RpcError, read_json};
+use pontoon_data_wire::backup::requests::PREFIX as BACKUPS_PREFIX;
 use pontoon_data_wire::host::HostRequest;
 use pontoon_data_wire::requests::{
     FinishRequest, PauseRequest, PlaceRequest, RemoveRequest, RetireRequest, StoredTree,
@@ -20,9 +21,11 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use crate::backups::node::NodeBackups;
 use crate::cluster::SimulatedCluster;
 use crate::directories::Directories;
 use crate::ledger::Rows;
+use crate::postgres::{DataDirectory, Server, tools};
 use crate::system::random;
 
 /// The content of a volume.
@@ -31,6 +34,7 @@ pub(crate) struct Content {
     pub rows: Rows,
     /// The versions whose pre-deploy commands have run on it.
     pub migrations: Vec<u32>,
+    pub postgres: Option<DataDirectory>,
 }
 
 #[derive(Default)]
@@ -40,7 +44,7 @@ pub(crate) struct NodeDisk {
     pub containers: Vec<OriginalContainer>,
     pub copies: Vec<(VolumeCopy, Content)>,
     /// By claim and operation.
-    incoming: BTreeMap<(String, String), Content>,
+    pub incoming: BTreeMap<(String, String), Content>,
     pub memory: NodeMemory,
 }
 
@@ -51,17 +55,19 @@ pub(crate) struct NodeMemory {
     pub mounts: BTreeMap<String, String>,
     /// Until when the users of each path are paused.
     pub pauses: BTreeMap<String, Instant>,
+    /// By the UIDs of their pods. A server only runs while its pod has a mount.
+    pub servers: BTreeMap<String, Server>,
     tickets: BTreeMap<String, StoredTree>,
 }
 
 pub(crate) const DIRECTORY: &str = "/volumes";
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
-fn path_of(data: &VolumeData) -> String {
+pub(crate) fn path_of(data: &VolumeData) -> String {
     format!("{DIRECTORY}/{}/{}", data.volume, data.directory)
 }
 
-fn parse<T: DeserializeOwned>(body: Value) -> T {
+pub(crate) fn parse<T: DeserializeOwned>(body: Value) -> T {
     serde_json::from_value(body).unwrap()
 }
 
@@ -74,14 +80,20 @@ pub(crate) async fn serve(
     node: &'static str,
     request: Request<Incoming>,
 ) -> Response<Body> {
+    if request.uri().path().starts_with("/exec/") {
+        return tools::serve(cluster, node, request);
+    }
     let (parts, body) = request.into_parts();
+    let backups = NodeBackups { cluster: Arc::clone(&cluster), node };
     let answer = async {
-        let name = parts.uri.path().strip_prefix(PREFIX);
+        let backup_request = parts.uri.path().strip_prefix(BACKUPS_PREFIX);
+        let name = backup_request.or(parts.uri.path().strip_prefix(PREFIX));
         let name = name.ok_or_else(|| RpcError::not_found("not simulated"))?;
         let body: Value = read_json(body).await?;
         let is_step = match name {
             "host" => matches!(parse(body.clone()), HostRequest::Change(_)),
-            _ => !["list", "measure", "deleted", "revoke-ticket"].contains(&name),
+            _ => !["list", "measure", "deleted", "revoke-ticket", "paths", "has-containers"]
+                .contains(&name),
         };
         let step = async || {
             if is_step {
@@ -96,6 +108,8 @@ pub(crate) async fn serve(
             wait_for_release(&cluster, node, &parse::<RetireRequest>(body.clone()).data).await;
         }
         let result = match name {
+            _ if backup_request.is_some() => backups.answer(name, body).await,
+            "download" => Ok(backups.download(parse(body))),
             "transfer" => transfer(&mut cluster.disks.lock(), node, parse(body)),
             _ => cluster.disks.lock().get_mut(node).unwrap().answer(name, body),
         };

@@ -4,7 +4,9 @@
 #![cfg(test)]
 
 mod agent;
+mod backups;
 mod cluster;
+mod db_commands;
 mod directories;
 mod disk;
 mod engine;
@@ -12,6 +14,7 @@ mod faults;
 mod host;
 mod ledger;
 mod manager;
+mod postgres;
 mod project;
 mod runner;
 mod second_commands;

@@ -5,14 +5,17 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use pontoon_apiserver::{Objects, ServiceRanges};
+use pontoon_backup::offsite::{BackupCoordinator, run_archives, run_schedule};
 use pontoon_build_wire::{BuildGuest, BuildSummary};
 use pontoon_cache::ClusterSettings;
 use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 use pontoon_cluster::records::ClusterRecords;
+use pontoon_databases::{DatabaseHost, DatabaseOperation};
 use pontoon_distribution::Images;
 use pontoon_distribution::changes::{ImageMember, ImageNode, LayerReader};
 use pontoon_http::BoxedStream;
@@ -34,9 +37,16 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::cluster::{ManagerNetwork, SimulatedCluster, spawn_in};
 
+/// The ID in the test cluster's record.
+const CLUSTER_ID: &str = "c";
+const NAME: &str = "leader";
+
 pub(crate) struct SimulatedManager {
     pub volumes: VolumeCoordinator,
+    pub backups: BackupCoordinator,
+    pub databases: DatabaseHost,
     pub reports: ReportHandler,
+    stacks: Arc<StackHost>,
     process: CancellationToken,
 }
 
@@ -60,7 +70,17 @@ impl SimulatedManager {
             gossip_members: cluster.gossip.subscribe(),
             operation: None,
         };
-        Self { volumes, reports, process }
+        let backups = BackupCoordinator {
+            cluster: CLUSTER_ID.to_owned(),
+            node: NAME.to_owned(),
+            data_dir: std::env::current_dir().unwrap(),
+            volumes: volumes.clone(),
+            images: NoEngine.images().clone(),
+            recorder: Arc::clone(&reports.recorder),
+        };
+        let stacks = stack_host(&volumes, &process);
+        let databases = DatabaseHost::new(Arc::clone(&stacks), backups.clone());
+        Self { volumes, backups, databases, reports, stacks, process }
     }
 
     /// Leads until the result is dropped.
@@ -76,8 +96,11 @@ impl SimulatedManager {
                 run_schedules(volumes, &self.reports.recorder).boxed(),
                 lead::<VolumeMove>(volumes.objects.store(), volumes).boxed(),
                 lead::<VolumeRestore>(volumes.objects.store(), volumes).boxed(),
+                run_schedule(&self.backups).boxed(),
+                run_archives(&self.backups).boxed(),
+                lead::<DatabaseOperation>(volumes.objects.store(), &self.databases).boxed(),
             ];
-            futures::future::join_all(jobs).await;
+            FuturesUnordered::from_iter(jobs).collect::<()>().await;
         });
         process.drop_guard()
     }
@@ -86,9 +109,9 @@ impl SimulatedManager {
         let VolumeCoordinator { objects, view, records, dialer, gossip_members, .. } =
             self.volumes.clone();
         Leader {
-            cluster: "c".to_owned(),
+            cluster: CLUSTER_ID.to_owned(),
             slowdown: 1,
-            usage: ClusterUsage::new("leader", &dialer, &view, &watch::channel(Arc::default()).1),
+            usage: ClusterUsage::new(NAME, &dialer, &view, &watch::channel(Arc::default()).1),
             recorder: Arc::clone(&self.reports.recorder),
             objects,
             view,
@@ -101,23 +124,27 @@ impl SimulatedManager {
     }
 
     pub(crate) fn stack_host(&self) -> Arc<StackHost> {
-        let view = &self.volumes.view;
-        let names = ImageNames { default_registry: Default::default(), api_port: 6443 };
-        Arc::new(StackHost {
-            objects: self.volumes.objects.clone(),
-            view: Arc::clone(view),
-            reader: StackReader { view: Arc::clone(view), names },
-            node: "leader".to_owned(),
-            address: Ipv4Addr::LOCALHOST.into(),
-            images: Arc::new(NoEngine),
-            volumes: self.volumes.clone(),
-            services: Box::new(NoEngine),
-            stop: self.process.clone(),
-        })
+        Arc::clone(&self.stacks)
     }
 }
 
-/// The stack uses a built-in image, so nothing is pulled or built.
+fn stack_host(volumes: &VolumeCoordinator, process: &CancellationToken) -> Arc<StackHost> {
+    let view = &volumes.view;
+    let names = ImageNames { default_registry: Default::default(), api_port: 6443 };
+    Arc::new(StackHost {
+        objects: volumes.objects.clone(),
+        view: Arc::clone(view),
+        reader: StackReader { view: Arc::clone(view), names },
+        node: NAME.to_owned(),
+        address: Ipv4Addr::LOCALHOST.into(),
+        images: Arc::new(NoEngine),
+        volumes: volumes.clone(),
+        services: Box::new(NoEngine),
+        stop: process.clone(),
+    })
+}
+
+/// The stacks use images of the built-in registry, so nothing is pulled or built.
 struct NoEngine;
 
 impl ImageNode for NoEngine {

@@ -1,5 +1,7 @@
 //! The list of stories. A story prepares a stack, and then runs a command that gets a fault.
 
+mod backups;
+mod databases;
 mod takeovers;
 mod volumes;
 
@@ -18,7 +20,9 @@ pub(crate) struct Story {
 }
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Story> {
-    [volumes::STORIES, takeovers::STORIES].into_iter().flatten()
+    [volumes::STORIES, takeovers::STORIES, databases::STORIES, backups::STORIES]
+        .into_iter()
+        .flatten()
 }
 
 impl Story {

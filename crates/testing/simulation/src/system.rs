@@ -10,6 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::sync::mpsc;
 
+use jiff::SignedDuration;
+
 /// Ahead of any real uptime, so a thread that waits for a virtual deadline never times out.
 const START_MILLISECONDS: i64 = 1_800_000_000_000;
 const TICK_MILLISECONDS: i64 = 10;
@@ -18,6 +20,8 @@ const TICKS_PER_TURN: usize = 10;
 
 /// Zero until the simulation starts. The real functions are used until then.
 static NOW: AtomicI64 = AtomicI64::new(0);
+/// How far the wall clock has stepped, in milliseconds.
+static WALL_CLOCK_OFFSET: AtomicI64 = AtomicI64::new(0);
 static RANDOM: AtomicU64 = AtomicU64::new(0);
 
 unsafe extern "C" {
@@ -32,6 +36,7 @@ extern "C" fn __wrap_clock_gettime(clock: libc::clockid_t, time: &mut libc::time
         // SAFETY: the arguments are those of a call to this function.
         return unsafe { __real_clock_gettime(clock, time) };
     }
+    let now = now + if clock == libc::CLOCK_REALTIME { WALL_CLOCK_OFFSET.load(Relaxed) } else { 0 };
     time.tv_sec = now / 1000;
     time.tv_nsec = now % 1000 * 1_000_000;
     0
@@ -58,6 +63,12 @@ unsafe extern "C" fn __wrap_dlsym(_: *mut c_void, name: *const c_char) -> *const
         return __wrap_getrandom as *const c_void;
     }
     std::ptr::null()
+}
+
+/// Steps the wall clock of all nodes. Timers use the monotonic clock, so they don't notice.
+pub(crate) fn step_wall_clock(step: SignedDuration) {
+    tracing::warn!(%step, "the wall clock steps");
+    WALL_CLOCK_OFFSET.fetch_add(step.as_secs() * 1000, Relaxed);
 }
 
 /// The next number of the seed's sequence, by the splitmix64 algorithm.

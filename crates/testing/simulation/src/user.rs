@@ -11,7 +11,8 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_model::stack::DeploymentPhase;
 use pontoon_model::volumes::hold;
 use pontoon_stack_types::{Stack, StackDeployment, StackSpec, StackVersion};
-use pontoon_stacks::read_history;
+use pontoon_stacks::databases::read_retained;
+use pontoon_stacks::{inherit_controls, read_history};
 use pontoon_volumes::VolumeCoordinator;
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -171,6 +172,12 @@ impl User {
             stack.metadata.name = Some(STACK.to_owned());
             stack.metadata.namespace = Some(NAMESPACE.to_owned());
             stack.spec = spec.clone();
+            // The admission of stacks does this.
+            let history = read_history(self.objects(), &stack).await.unwrap();
+            let retained = read_retained(self.objects(), &self.volumes().view, &stack, &history);
+            let retained = retained.await.unwrap();
+            let name = stack.full_name();
+            inherit_controls(&name, &mut stack.spec.version, &history, retained.as_ref()).await;
             match stack.metadata.uid {
                 Some(_) => self.objects().update_as(&stack).await.ok(),
                 None => self.objects().create_as(&stack).await.ok(),
