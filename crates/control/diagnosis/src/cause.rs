@@ -172,7 +172,8 @@ impl ClaimCause {
             }
             Self::AwaitsVolume(why) => format!("The claim is waiting for a volume{}", because(why)),
             Self::NodeLost { node } => {
-                format!("The data is on node {node}, which is not responding")
+                let advice = node::recovery_advice(node);
+                format!("The data is on node {node}, which is not responding. {advice}")
             }
             Self::Unusable(why) => format!("The node cannot provide the volume{}", because(why)),
             Self::Split(places) => format!(

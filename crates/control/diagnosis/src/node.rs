@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use pontoon_model::conditions::ConditionExt;
-use pontoon_model::names::LABEL_CONTROL_PLANE;
+use pontoon_model::names::{LABEL_CONTROL_PLANE, TAINT_OUT_OF_SERVICE};
 use pontoon_model::node_state::NodeExt;
 
 use crate::cause::{Cause, ConditionKind, NodeCause, Reach};
@@ -99,14 +99,20 @@ fn not_ready(node: &Node, clock: &Clock) -> Option<Finding> {
             Finding::new(State::Pending, Show::Events, cause).since(created).problem_if(is_long),
         );
     };
+    let name = || text(&node.metadata.name).to_owned();
+    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    let is_off = taints.any(|taint| taint.key == TAINT_OUT_OF_SERVICE);
+    let since = seconds(&ready.last_transition_time);
     if ready.is_true() {
-        return None;
+        return is_off.then(|| {
+            let cause = Cause::Node(NodeCause::OutOfService(name()));
+            Finding::new(State::Warning, Show::Events, cause).since(since)
+        });
     }
 
     let (show, cause) = match ready.is_false() {
         true => (Show::Events, NodeCause::NotReady(quote(&ready.message))),
-        false => (Show::Moved, NodeCause::Silent),
+        false => (Show::Moved, NodeCause::Silent { node: name(), is_off }),
     };
-    let since = seconds(&ready.last_transition_time);
     Some(Finding::new(State::Failing, show, Cause::Node(cause)).since(since))
 }

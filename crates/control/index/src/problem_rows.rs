@@ -87,7 +87,7 @@ pub(crate) fn is_undecided(tables: &Tables, problem: &Problem) -> bool {
         Topic::Deployment => tables
             .row(List::Stacks, &id)
             .is_some_and(|row| matches!(&row.fields, Fields::Stack(stack) if stack.is_busy)),
-        _ => has(List::Nodes, |cause| matches!(cause, Cause::Node(NodeCause::Silent))),
+        _ => has(List::Nodes, |cause| matches!(cause, Cause::Node(NodeCause::Silent { .. }))),
     }
 }
 

@@ -115,7 +115,8 @@ fn of_nodes() -> impl Iterator<Item = NodeCause> {
     complete(vec![
         NodeCause::NotReported,
         NodeCause::NotReady(text()),
-        NodeCause::Silent,
+        NodeCause::Silent { node: text(), is_off: false },
+        NodeCause::OutOfService(text()),
         NodeCause::WasLost,
         NodeCause::Expiry(Box::new(ExpiryCause {
             credential: Credential::Authority,

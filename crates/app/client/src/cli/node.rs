@@ -31,7 +31,7 @@ pub enum NodeCommand {
         /// Node name
         name: String,
     },
-    /// Let a drained or cordoned node accept pods again
+    /// Let a drained, cordoned or out-of-service node accept pods again
     #[command(after_help = "Examples:\n  pontoon node activate a")]
     Activate {
         /// Node name

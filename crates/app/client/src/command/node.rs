@@ -60,7 +60,7 @@ async fn run_with(
             )
         }
         NodeCommand::Activate { name } => {
-            drain::uncordon(client, &name).await?;
+            drain::activate(client, &name).await?;
             output::print_result(
                 output,
                 &json!({ "node": name, "active": true }),

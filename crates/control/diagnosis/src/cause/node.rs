@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use pontoon_controllers::fencing::recover_command;
+
 use super::{ConditionKind, PathCause};
 use crate::expiry::ExpiryCause;
 use crate::words::{because, sentence};
@@ -11,7 +13,13 @@ use crate::words::{because, sentence};
 pub enum NodeCause {
     NotReported,
     NotReady(String),
-    Silent,
+    /// With `is_off`, the user has already declared it off.
+    Silent {
+        node: String,
+        is_off: bool,
+    },
+    /// This node was declared off, and responds again.
+    OutOfService(String),
     /// It became silent at the time of the finding, and may have returned since.
     WasLost,
     Unhealthy(ConditionKind, String),
@@ -25,11 +33,25 @@ impl NodeCause {
             Self::NotReported => "The node has not reported yet".to_owned(),
             Self::NotReady(why) if why.is_empty() => "The node is not ready".to_owned(),
             Self::NotReady(why) => sentence(why),
-            Self::Silent => "The node is not responding".to_owned(),
+            Self::Silent { node, is_off: false } => {
+                format!("The node is not responding. {}", recovery_advice(node))
+            }
+            Self::Silent { node, is_off: true } => format!(
+                "The node is not responding, and is out of service. If it won't come back, remove \
+                 it with `pontoon node rm {node}`"
+            ),
+            Self::OutOfService(node) => format!(
+                "The node is back, but runs nothing because it was declared off. To use it again, \
+                 run `pontoon node activate {node}`"
+            ),
             Self::WasLost => "The node stopped responding".to_owned(),
             Self::Unhealthy(kind, why) => format!("{}{}", kind.meaning(), because(why)),
             Self::Paths(cause) => cause.sentence(),
             Self::Expiry(cause) => cause.sentence(),
         }
     }
+}
+
+pub(super) fn recovery_advice(node: &str) -> String {
+    format!("If it is powered off for good, recover its data with `{}`", recover_command(node))
 }

@@ -68,6 +68,7 @@ impl Cause {
             Self::Node(NodeCause::Unhealthy(condition_kind, _)) => condition_kind.topic(),
             Self::Node(NodeCause::Paths(cause)) if cause.is_relayed() => Topic::Relays,
             Self::Node(NodeCause::Paths(_)) => Topic::Paths,
+            Self::Node(NodeCause::OutOfService(_)) => Topic::Membership,
             Self::Channel(_, ChannelCause::Refused(_)) => Topic::Recipients,
             Self::Channel(..) => Topic::Notifications,
             Self::Host(
@@ -193,7 +194,8 @@ fn of_app(cause: &AppCause) -> &'static str {
 fn of_node(cause: &NodeCause) -> &'static str {
     match cause {
         NodeCause::NotReported | NodeCause::NotReady(_) => "Not ready",
-        NodeCause::Silent | NodeCause::WasLost => "Not responding",
+        NodeCause::Silent { .. } | NodeCause::WasLost => "Not responding",
+        NodeCause::OutOfService(_) => "Out of service",
         NodeCause::Unhealthy(condition_kind, _) => condition_kind.verdict(),
         NodeCause::Paths(cause) => cause.verdict(),
         NodeCause::Expiry(cause) if cause.has_expired => "Certificate expired",

@@ -223,7 +223,11 @@ fn nodes_services_and_volumes_name_their_causes() {
     check(
         "nodes",
         [
-            (vec![lost_node("a", 5)], "failing | NotReady | The node is not responding | moved"),
+            (
+                vec![lost_node("a", 5)],
+                "failing | NotReady | The node is not responding. If it is powered off for good, recover its \
+                 data with `pontoon node recover a --node-is-off` | moved",
+            ),
             (
                 vec![with_conditions(node("a"), pressure)],
                 "warning | Ready | The disk is almost full: 2% free | events",
@@ -259,7 +263,8 @@ fn nodes_services_and_volumes_name_their_causes() {
             ([&bound_claim("a")[..], &[node("a")]].concat(), "fine | Bound"),
             (
                 [&bound_claim("a")[..], &[lost_node("a", 5)]].concat(),
-                "failing | Bound | The data is on node a, which is not responding | pods",
+                "failing | Bound | The data is on node a, which is not responding. If it is powered off for good, recover its \
+                 data with `pontoon node recover a --node-is-off` | pods",
             ),
         ],
     );

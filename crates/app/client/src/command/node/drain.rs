@@ -6,13 +6,15 @@ use std::time::Duration;
 use anyhow::bail;
 use http::{Method, StatusCode, header};
 use http_body_util::BodyExt;
+use k8s_openapi::api::core::v1::Node;
 use pontoon_admin_types::cluster::nodes::NodeList;
 use pontoon_http::full;
 use pontoon_http::percent::encode;
+use pontoon_model::names::TAINT_OUT_OF_SERVICE;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::client::{DaemonClient, error_for_status, explain_not_found, request};
+use crate::client::{DaemonClient, error_for_status, explain_not_found, is_conflict, request};
 use crate::output;
 
 /// How often the remaining pods of a drained node are looked at.
@@ -21,35 +23,47 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
 const REFUSED_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a drained node may keep all of its remaining pods.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(300);
+/// How often a node is read again after a conflicting write.
+const ACTIVATE_ATTEMPTS: usize = 5;
 
 /// Cordons a node, so that it takes no new pods.
 ///
 /// # Errors
 /// When there is no such node.
 pub(super) async fn cordon(client: &DaemonClient, node: &str) -> anyhow::Result<()> {
-    let unschedulable = true;
-    set_unschedulable(client, node, unschedulable).await
+    let response = client.merge(&path(node), &json!({ "spec": { "unschedulable": true } })).await;
+    response.map(drop).map_err(explain_not_found("node", node, "node ls"))
 }
 
-/// Uncordons a node.
+/// Uncordons a node, and puts it back into service if it was declared off.
 ///
 /// # Errors
 /// When there is no such node.
-pub(super) async fn uncordon(client: &DaemonClient, node: &str) -> anyhow::Result<()> {
-    let unschedulable = false;
-    set_unschedulable(client, node, unschedulable).await
+pub(super) async fn activate(client: &DaemonClient, node: &str) -> anyhow::Result<()> {
+    let mut attempts = 1;
+    loop {
+        let found = client.get_as::<Node>(&path(node)).await;
+        let Node { metadata, spec, .. } =
+            found.map_err(explain_not_found("node", node, "node ls"))?.known;
+        let mut taints = spec.and_then(|spec| spec.taints).unwrap_or_default();
+        let mut patch = json!({ "spec": { "unschedulable": false } });
+        if taints.iter().any(|taint| taint.key == TAINT_OUT_OF_SERVICE) {
+            taints.retain(|taint| taint.key != TAINT_OUT_OF_SERVICE);
+            // The patch replaces the whole list, in which a controller may change other taints.
+            patch = json!({
+                "metadata": { "resourceVersion": metadata.resource_version },
+                "spec": { "unschedulable": false, "taints": taints },
+            });
+        }
+        match client.merge(&path(node), &patch).await {
+            Err(error) if is_conflict(&error) && attempts < ACTIVATE_ATTEMPTS => attempts += 1,
+            result => return result.map(drop),
+        }
+    }
 }
 
-/// Sets the field `spec.unschedulable` of a node.
-async fn set_unschedulable(
-    client: &DaemonClient,
-    node: &str,
-    unschedulable: bool,
-) -> anyhow::Result<()> {
-    let path = format!("/api/v1/nodes/{}", encode(node));
-    let response =
-        client.merge(&path, &json!({ "spec": { "unschedulable": unschedulable } })).await;
-    response.map(drop).map_err(explain_not_found("node", node, "node ls"))
+fn path(node: &str) -> String {
+    format!("/api/v1/nodes/{}", encode(node))
 }
 
 /// Evicts all pods of a node except for those of DaemonSets, and waits until they are deleted. Says

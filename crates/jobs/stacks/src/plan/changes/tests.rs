@@ -3,7 +3,12 @@
 use pontoon_compose::DeploymentInputs;
 use pontoon_compose::databases::data_for;
 use pontoon_docker_types::names::object_name;
-use pontoon_model::resource::{INGRESSES, PODS, SERVICES};
+use pontoon_model::names::{
+    ANNOTATION_DOCKER_VOLUME, ANNOTATION_PROVISIONED_BY, LABEL_HOSTNAME, PROVISIONER_DOCKER,
+    TAINT_OUT_OF_SERVICE,
+};
+use pontoon_model::node_state::LOST;
+use pontoon_model::resource::{INGRESSES, NODES, PERSISTENT_VOLUMES, PODS, SERVICES};
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::previews::Preview;
 use pontoon_stack_types::{Adjustment, ProjectOrigin, ProjectVolume};
@@ -73,6 +78,47 @@ fn it_names_what_changes_and_nothing_else() {
             (expected, ""),
             "{new}"
         );
+    }
+}
+
+#[test]
+fn a_deployment_that_would_wait_for_a_lost_node_is_refused() {
+    let running = "web: {image: a}, db: {image: a, volumes: ['data:/data']}";
+    let is_refused = |reason: &str, taint: &str, new: &str| {
+        let old = version(running);
+        let mut cache = cache_with(&[&objects(&old)]);
+        let ready = json!({"type": "Ready", "status": "Unknown", "reason": reason});
+        let node = json!({
+            "metadata": {"name": "a"}, "status": {"conditions": [ready]},
+            "spec": {"taints": [{"key": taint, "effect": "NoExecute"}]},
+        });
+        insert(&mut cache, NODES, node);
+        let annotations = json!({
+            ANNOTATION_PROVISIONED_BY: PROVISIONER_DOCKER, ANNOTATION_DOCKER_VOLUME: "shop_data",
+        });
+        let host = json!({"key": LABEL_HOSTNAME, "operator": "In", "values": ["a"]});
+        let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}});
+        let record = json!({
+            "metadata": {"name": "record", "annotations": annotations},
+            "spec": {"local": {"path": "/v"}, "nodeAffinity": affinity},
+        });
+        insert(&mut cache, PERSISTENT_VOLUMES, record);
+        destructive_changes(&plan_in(&cache, Some(&old), &version(new))).contains("node=a!")
+    };
+    let new_web = running.replace("web: {image: a", "web: {image: b");
+    let new_db = running.replace("db: {image: a", "db: {image: b");
+    let other_volume = running.replace("'data:/data'", "");
+    let stopped_db = running.replace("db: {", "db: {scale: 0, ");
+
+    assert!(!is_refused("Other", "other", &new_db));
+    for (new, while_lost, once_off) in [
+        (&new_db, true, true),
+        (&new_web, false, true),
+        (&other_volume, true, false),
+        (&stopped_db, false, false),
+    ] {
+        assert_eq!(is_refused(LOST, "other", new), while_lost, "{new}");
+        assert_eq!(is_refused(LOST, TAINT_OUT_OF_SERVICE, new), once_off, "{new}");
     }
 }
 
