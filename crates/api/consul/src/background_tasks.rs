@@ -11,7 +11,6 @@ use crate::server::ConsulServer;
 impl ConsulServer {
     /// The tasks that every manager runs beside the API, each until it is dropped. One publishes
     /// the rows for DNS, of which there are none until they are known.
-    #[must_use]
     pub fn background_tasks(
         &self,
         dns_rows: watch::Sender<Option<Arc<DnsRows>>>,

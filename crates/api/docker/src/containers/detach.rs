@@ -23,7 +23,7 @@ impl DetachKeys {
         let Some(text) = text else { return Ok(Self { keys: DEFAULT.to_vec(), typed: 0 }) };
         let key = |key: &str| match key.strip_prefix("ctrl-").map(str::as_bytes) {
             Some([letter @ b'a'..=b'z']) => Some(letter - b'a' + 1),
-            Some([other]) => [b'@', b'[', b'\\', b']', b'^', b'_']
+            Some([other]) => br"@[\]^_"
                 .contains(other)
                 .then(|| if *other == b'@' { 0 } else { *other - b'[' + 27 }),
             Some(_) => None,

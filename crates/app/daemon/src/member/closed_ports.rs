@@ -43,7 +43,7 @@ const FRESH_PATHS_MAX: usize = 64;
 pub(super) async fn run(member: ClusterMember, manager: Manager) {
     let (own, mut ledger) = (member.membership().node, Ledger::default());
     let mut tunnels = SilentTunnels::default();
-    for round in 0_usize.. {
+    for round in 0..=usize::MAX {
         let mut pairs = ledger.suspects();
         tokio::time::sleep(if ledger.is_undecided() { SHORT_INTERVAL } else { INTERVAL }).await;
 

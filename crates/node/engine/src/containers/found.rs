@@ -58,14 +58,13 @@ pub fn running_key(found: &FoundContainer) -> DockerResult<ContainerKey> {
             let is_running = record.run.phase == RunPhase::Running;
             key_of_run(&record.run).filter(|_| is_running)
         }),
-        FoundContainer::Other(container) => Some(ContainerKey {
-            pod: container.pod.metadata.uid.clone().unwrap_or_default(),
-            container: container.container.clone(),
-        })
-        .filter(|_| {
+        FoundContainer::Other(container) => {
             let state = container.status().and_then(|status| status.state.as_ref());
-            state.is_some_and(|state| state.running.is_some())
-        }),
+            state.is_some_and(|state| state.running.is_some()).then(|| ContainerKey {
+                pod: container.pod.metadata.uid.clone().unwrap_or_default(),
+                container: container.container.clone(),
+            })
+        }
     };
     key.ok_or_else(|| DockerError::conflict(format!("Container {} is not running", found.id())))
 }

@@ -108,15 +108,15 @@ impl<'w> StopWatch<'w> {
         Self { view, namespace: &stack.namespace, services, setting, report }
     }
 
-    /// Warns once for each service that has a replica killed. It never returns.
-    pub(crate) async fn report_kills(&self) -> std::convert::Infallible {
+    /// Warns once for each service that has a replica killed.
+    pub(crate) async fn report_kills(&self) -> ! {
         let mut changes = self.view.subscribe();
         let mut reported = BTreeSet::new();
         loop {
             let change = match changes.recv().await {
                 Ok(change) if change.key.namespace() == self.namespace => change,
                 Ok(_) | Err(RecvError::Lagged(_)) => continue,
-                Err(RecvError::Closed) => return std::future::pending().await,
+                Err(RecvError::Closed) => std::future::pending::<!>().await,
             };
             let Some(entry) = change.new.as_ref().or(change.old.as_ref()) else { continue };
             let workload = entry.meta().labels.get(LABEL_DOCKER_SERVICE);
