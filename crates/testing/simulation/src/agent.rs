@@ -20,6 +20,7 @@ use pontoon_model::names::{
 };
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::{VolumeState, hold, must_be_removed, only_node, volume_name};
+use pontoon_mounts::Cause;
 use pontoon_services::host_ports;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -111,6 +112,14 @@ fn pod_status(pod: &Pod, is_running: bool) -> Value {
             "ready": is_running, "started": is_running, "state": state,
         }],
     });
+    status_report(pod, &status)
+}
+
+fn rejection(pod: &Pod, message: &str) -> Value {
+    status_report(pod, &json!({"phase": "Failed", "message": message}))
+}
+
+fn status_report(pod: &Pod, status: &Value) -> Value {
     let meta = &pod.metadata;
     json!({"podStatus": {"namespace": meta.namespace, "name": meta.name, "uid": meta.uid, "status": status}})
 }
@@ -216,7 +225,11 @@ impl AgentRound<'_> {
         let path = match self.disk.memory.mounts.get(&uid) {
             Some(path) => path.clone(),
             None => match (mounted_by(pod, self.node, None).first(), &claim) {
-                (Some(named), _) => self.disk.open_named_volume(self.cache, self.node, named)?,
+                (Some(named), _) => match self.disk.open_named_volume(self.cache, pod, named) {
+                    Ok(path) => path,
+                    Err(Cause::Rejected(why)) => return Some(rejection(pod, &why)),
+                    Err(_) => return None,
+                },
                 (None, Some(claim)) => self.mountable_path(claim)?,
                 (None, None) => return running,
             },

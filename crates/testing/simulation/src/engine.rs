@@ -16,8 +16,10 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_docker_swarm::ClusterAccess;
 use pontoon_engine::volumes::{Findings, Survey, VolumeAnswer, VolumeReport};
 use pontoon_model::docker::VolumeSettings;
+use pontoon_model::docker_volumes::required_volumes;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::only_node;
-use pontoon_mounts::NamedVolumes;
+use pontoon_mounts::{Cause, NamedVolumes};
 use tokio::time::sleep;
 
 use crate::cluster::SimulatedCluster;
@@ -109,21 +111,25 @@ impl NodeDisk {
         self.is_used(&self.volumes.node_path(&self.volumes.named().data_path(name)))
     }
 
-    /// Returns the path of a pod's named volume, or `None` if the pod has to wait.
+    /// Returns the path of a pod's named volume, and creates the volume if the pod may.
     pub(crate) fn open_named_volume(
         &self,
         cache: &Cache,
-        node: &str,
+        pod: &Pod,
         settings: &VolumeSettings,
-    ) -> Option<String> {
+    ) -> Result<String, Cause> {
         let named = self.volumes.named();
         let records = cache.list::<PersistentVolume>(None).map(|record| &**record);
-        let standing = named.standing(&settings.name, node, records).unwrap();
-        if standing.obstacle(&settings.name).is_some() {
-            return None;
-        }
+        let required = required_volumes(pod).remove(&settings.name);
+        named.check_mount(
+            &settings.name,
+            pod.node_name().unwrap(),
+            required.as_deref(),
+            records,
+        )?;
+        // Unlike on a real node, nothing can remove the volume after the check.
         let volume = named.ensure(&settings.name, &settings.options, &settings.labels).unwrap();
-        Some(self.volumes.node_path(&volume.path))
+        Ok(self.volumes.node_path(&volume.path))
     }
 
     /// `docker volume rm`

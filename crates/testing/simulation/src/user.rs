@@ -125,8 +125,10 @@ impl User {
             let plan = std::mem::take(&mut *self.cluster.faults.lock());
             let error = result.as_ref().ok().and_then(|result| result.as_ref().err());
             tracing::info!(steps = plan.steps, ?error, "the command has ended");
+            // Other faults add steps.
+            let is_plain_run = self.fault.kind == FaultKind::KillClient && plan.injected == 1;
             assert!(
-                plan.injected > 0 || plan.steps <= self.steps_max,
+                !is_plain_run || plan.steps <= self.steps_max,
                 "some steps never get a fault; raise the story's steps to {}",
                 plan.steps
             );

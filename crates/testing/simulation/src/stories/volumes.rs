@@ -1,24 +1,26 @@
 //! Stories of a stack with two volumes: a deploy with a migration, a move, a rollback with data, a
-//! restore, and a deploy that fails. The volumes come from a StorageClass, or are Docker's named
-//! volumes.
+//! restore, a deploy that fails, and the loss of a directory. The volumes come from a StorageClass,
+//! or are Docker's named volumes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::ClaimName;
-use pontoon_model::names::PROVISIONER_LOCAL;
+use pontoon_model::names::{DOCKER_VOLUMES_DIRECTORY, PROVISIONER_LOCAL};
 use pontoon_model::stack::DeploymentPhase;
 use pontoon_stack_types::{DataRestore, StackDeployment, StackSpec};
 use pontoon_volumes::{RestoreSource, VolumeMove, VolumeRestore};
 use serde_json::json;
+use tokio::time::sleep;
 
 use super::Story;
 use crate::agent::{BROKEN_VERSION, LastWrite};
 use crate::cluster::NODES;
 use crate::faults::FaultKind;
-use crate::user::{NAMESPACE, Outcome, User, spec_of};
+use crate::user::{NAMESPACE, Outcome, STACK, User, spec_of};
 
 pub(super) const STORIES: &[Story] = &[
     Story {
@@ -68,6 +70,12 @@ pub(super) const STORIES: &[Story] = &[
         steps: 100,
         seeds_in_ci: &[8],
         run: |user| restore(user, NAMED).boxed_local(),
+    },
+    Story {
+        name: "lost-volume",
+        steps: 100,
+        seeds_in_ci: &[5],
+        run: |user| lose_volume(user).boxed_local(),
     },
 ];
 
@@ -181,19 +189,43 @@ async fn roll_back(user: &User, driver: &str) {
     }
 }
 
-async fn restore(user: &User, driver: &str) {
-    let migration = set_up_snapshots(user, driver).await;
+async fn restore_snapshot(user: &User, migration: &StackDeployment) -> Result<(), RpcError> {
     let claim = claim(user);
     let copy = migration.status.copies.iter().flatten().find(|copy| copy.claim == claim.name);
+    let from = RestoreSource::Copy { name: Some(copy.unwrap().name.clone()), only: false };
+    VolumeRestore::perform(user.volumes(), claim, from, None, Arc::new(drop)).await.map(drop)
+}
 
-    let command = async || {
-        let from = RestoreSource::Copy { name: Some(copy.unwrap().name.clone()), only: false };
-        VolumeRestore::perform(user.volumes(), claim.clone(), from, None, Arc::new(drop)).await
-    };
+async fn restore(user: &User, driver: &str) {
+    let migration = set_up_snapshots(user, driver).await;
+
+    let command = async || restore_snapshot(user, &migration).await;
 
     if user.run("volume restore", command).await == Outcome::Done {
         assert_eq!(losses(user), 1, "the data is replaced exactly once");
     }
+}
+
+/// A node reboots without the directory of a named volume. The service must wait for a restore.
+async fn lose_volume(user: &User) {
+    let migration = set_up_snapshots(user, NAMED).await;
+    let node = last_write(user).node;
+    let directory = format!("/{DOCKER_VOLUMES_DIRECTORY}/{STACK}_db");
+    user.cluster.power_off(node);
+    user.cluster.disks.lock().get_mut(node).unwrap().volumes.remove(&directory).unwrap();
+    user.cluster.power_on(node);
+    sleep(Duration::from_secs(2)).await;
+
+    // The app can't run until a restore has succeeded.
+    let command = async || {
+        while restore_snapshot(user, &migration).await.is_err() {
+            sleep(Duration::from_secs(5)).await;
+        }
+        Ok(())
+    };
+
+    user.run("volume restore", command).await;
+    assert_eq!(losses(user), 1);
 }
 
 async fn fail_to_deploy(user: &User, driver: &str) {
