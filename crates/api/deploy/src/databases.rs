@@ -16,7 +16,7 @@ use pontoon_databases::DatabaseHost;
 use pontoon_dialect::{KubernetesApi, MountedApi};
 use pontoon_http::Body;
 use pontoon_model::grant::Grants;
-use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS, STACKS};
+use pontoon_model::resource::{NODES, PERSISTENT_VOLUME_CLAIMS, PODS, STACKS};
 use pontoon_model::stack::{LABEL_STACK, StackName};
 use pontoon_rbac::{AccessRequest, Identity};
 
@@ -132,12 +132,21 @@ impl Databases {
         if let Some(grants) = plan.operation.grants() {
             self.guard.check_database_access(user, stack, &grants).await?;
         }
+        if plan.off_node.is_some() && !self.allows(user, "", "update", NODES.plural, "") {
+            return Err(RpcError::forbidden(format!(
+                "{} cannot declare a node off; ask an administrator to run this command",
+                user.user
+            )));
+        }
         let command = format!("db {}", plan.operation.command());
         if let Some(loss) = plan.loss.filter(|_| !request.is_confirmed) {
             notes.audit.insert(AUDIT_COMMAND.to_owned(), format!("{command} (not confirmed)"));
             return Ok(progress::only(DatabaseReport::Confirm(loss)));
         }
         notes.audit.insert(AUDIT_COMMAND.to_owned(), command);
+        if let Some(node) = &plan.off_node {
+            self.host.declare_off(node).await?;
+        }
         Ok(progress::of(Arc::clone(&self.host), plan.operation))
     }
 

@@ -84,6 +84,9 @@ pub struct DatabaseRequest {
     /// Without this, a destructive action only reports [`DatabaseReport::Confirm`].
     #[serde(default)]
     pub is_confirmed: bool,
+    /// Lets a switch or an undo go ahead although the database's node doesn't respond.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub node_is_off: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! Turns a request into an operation, and says what that would lose. Nothing here changes anything.
 
 mod data;
+mod lost_nodes;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,8 @@ pub struct Plan {
     pub operation: DatabaseOperation,
     /// What the user must confirm first.
     pub loss: Option<String>,
+    /// The database's node, if it must be [declared off](DatabaseHost::declare_off) first.
+    pub off_node: Option<String>,
 }
 
 /// The pure part of the checks.
@@ -66,6 +69,7 @@ impl DatabaseHost {
             _ => StackState::default(),
         };
 
+        let node_is_off = request.node_is_off;
         let (user, request) = (user.to_owned(), request.clone());
         // Checking a name or a variable reads the stack's files.
         let planned = off_runtime(move || {
@@ -79,6 +83,7 @@ impl DatabaseHost {
         if let Turn::Taken(other) = plan.operation.turn("", &self.unfinished().await?) {
             return Err(busy(other));
         }
+        plan.off_node = self.check_nodes(&state, &plan.operation, node_is_off)?;
         if plan.operation.removes_database() {
             Box::pin(self.check_detached(stack, &plan.operation.database.service)).await?;
         }
@@ -197,7 +202,7 @@ impl Planner<'_> {
             earliest_restore: None,
             discards: Vec::new(),
         };
-        Plan { operation, loss: None }
+        Plan { operation, loss: None, off_node: None }
     }
 
     fn change_own(&self, database: &DatabaseService, change: Change) -> Plan {

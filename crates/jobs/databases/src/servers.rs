@@ -16,6 +16,8 @@ use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::one_off::is_one_off;
 use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_model::stack::StackName;
+use pontoon_services::mounted::Mounted;
+use pontoon_volumes::LostNodes;
 use tokio::time::{Instant, sleep};
 
 use crate::DatabaseHost;
@@ -61,6 +63,28 @@ impl DatabaseHost {
             .filter(|pod| pod.is_active() && pod.phase() == PodPhase::Running && !is_one_off(pod));
         pods.max_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0)).cloned()
     }
+
+    /// The node that has a volume of a service, if no such node responds. With `volume`, the volume
+    /// of that name counts instead of the service's own.
+    pub(crate) fn lost_node_of(
+        &self,
+        stack: &StackName,
+        service: &str,
+        volume: Option<&str>,
+    ) -> Option<String> {
+        let lost = LostNodes::new(&self.stacks.volumes);
+        let cache = self.stacks.view.read();
+        let name = service_name(&stack.name, service);
+        let found = pontoon_services::named(&cache, &stack.namespace, &name)?;
+        let spec = AppService::read(&found.workload, None, &*cache)?;
+        Mounted::all(&spec).into_iter().find_map(|mut mounted| {
+            if let Some(volume) = volume {
+                volume.clone_into(&mut mounted.mount.source);
+            }
+            let mut nodes = mounted.nodes(&stack.namespace, &cache)?;
+            if nodes.iter().any(|node| lost.is_alive(node)) { None } else { nodes.pop_first() }
+        })
+    }
 }
 
 impl ServerLookup<'_> {
@@ -103,6 +127,18 @@ impl ServerLookup<'_> {
         Ok(if admin.password.0.is_empty() { server } else { server.with_admin(admin.clone()) })
     }
 
+    /// A server may come back after a reboot, but not from a node that was declared off.
+    fn check_not_off(self) -> Result<(), RpcError> {
+        let lost = LostNodes::new(&self.host.stacks.volumes);
+        let service = self.service();
+        match self.host.lost_node_of(self.stack, &service, None) {
+            Some(node) if lost.is_off(&node) => {
+                lost.check_alive(&node, &format!("the data of {service}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Ends read-only mode. A server in that mode may not accept connections until then.
     pub(crate) async fn make_writable(self) -> Result<(), RpcError> {
         let began = Instant::now();
@@ -116,6 +152,7 @@ impl ServerLookup<'_> {
                 Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => error.message,
                 result => return result,
             };
+            self.check_not_off()?;
             if began.elapsed() > START_TIMEOUT {
                 return Err(RpcError::conflict(why));
             }
@@ -135,6 +172,7 @@ impl ServerLookup<'_> {
                 },
                 Err(error) => error.message,
             };
+            self.check_not_off()?;
             if began.elapsed() > START_TIMEOUT {
                 return Err(RpcError::conflict(why));
             }

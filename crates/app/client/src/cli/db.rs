@@ -134,12 +134,12 @@ pub enum DbCommand {
     },
     /// Switch your app to the restored copy
     #[command(after_help = "Examples:\n  pontoon db switch")]
-    Switch(DatabaseChange),
+    Switch(DataSwitch),
     /// Go back to the data from before the last switch, upgrade, import or clone
     #[command(
         after_help = "Examples:\n  pontoon db undo\n\nThe command first tells you which writes you would lose."
     )]
-    Undo(DatabaseChange),
+    Undo(DataSwitch),
 }
 
 #[derive(Args, Default)]
@@ -189,6 +189,16 @@ pub struct DatabaseChange {
     pub choice: DatabaseChoice,
     #[command(flatten)]
     pub consent: Consent,
+}
+
+/// The options of a change that gives a database another volume.
+#[derive(Args)]
+pub struct DataSwitch {
+    #[command(flatten)]
+    pub change: DatabaseChange,
+    /// Confirm that the database's node is powered off and no longer runs anything
+    #[arg(long)]
+    pub node_is_off: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]

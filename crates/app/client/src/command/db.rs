@@ -44,8 +44,12 @@ pub(super) async fn run(
             .context("run this in your project's directory, or add --stack NAME")?,
     };
 
-    let client =
-        DatabaseClient { cluster, stack: StackName { namespace, name }, output: global.output };
+    let node_is_off = matches!(
+        &command,
+        DbCommand::Switch(options) | DbCommand::Undo(options) if options.node_is_off
+    );
+    let stack = StackName { namespace, name };
+    let client = DatabaseClient { cluster, stack, output: global.output, node_is_off };
     let _awake = match command {
         DbCommand::Ls(_) => KeptAwake::default(),
         _ => wake(&client).await?,
@@ -107,8 +111,8 @@ async fn dispatch(client: &DatabaseClient, command: DbCommand) -> anyhow::Result
             note_time(time);
             of(change, DatabaseAction::Restore { time })
         }
-        DbCommand::Switch(change) => of(change, DatabaseAction::Switch),
-        DbCommand::Undo(change) => of(change, DatabaseAction::Undo),
+        DbCommand::Switch(options) => of(options.change, DatabaseAction::Switch),
+        DbCommand::Undo(options) => of(options.change, DatabaseAction::Undo),
     };
 
     let outcome = client.change(database, action, consent).await?;

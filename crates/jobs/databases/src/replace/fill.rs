@@ -295,7 +295,8 @@ impl Replacement<'_> {
 
     /// Extends the recovery window to this moment. A broken database must not stop a restore.
     pub(super) async fn archive_now(&self) {
-        if !self.database.is_archived || self.original().pod().is_none() {
+        let lost = self.attempt.host.lost_node_of(&self.attempt.stack, &self.database.name, None);
+        if !self.database.is_archived || self.original().pod().is_none() || lost.is_some() {
             return;
         }
         let StackName { namespace, name } = &self.attempt.stack;

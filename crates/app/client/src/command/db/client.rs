@@ -54,6 +54,8 @@ pub(super) struct DatabaseClient {
     pub cluster: DaemonClient,
     pub stack: StackName,
     pub output: OutputFormat,
+    /// Whether the user has passed `--node-is-off`.
+    pub node_is_off: bool,
 }
 
 impl DatabaseClient {
@@ -93,7 +95,8 @@ impl DatabaseClient {
         action: DatabaseAction,
         consent: Consent,
     ) -> anyhow::Result<DatabaseOutcome> {
-        let request = DatabaseRequest { database, action, is_confirmed: false };
+        let node_is_off = self.node_is_off;
+        let request = DatabaseRequest { database, action, is_confirmed: false, node_is_off };
         match self.submit(&request).await? {
             DatabaseReport::Confirm(loss) => {
                 confirm(&loss, consent).await?;
@@ -108,7 +111,9 @@ impl DatabaseClient {
         database: Option<String>,
         action: DatabaseAction,
     ) -> anyhow::Result<DatabaseOutcome> {
-        outcome(self.submit(&DatabaseRequest { database, action, is_confirmed: true }).await?)
+        let node_is_off = self.node_is_off;
+        let request = DatabaseRequest { database, action, is_confirmed: true, node_is_off };
+        outcome(self.submit(&request).await?)
     }
 
     /// Returns the last report.
