@@ -96,6 +96,18 @@ pub struct DeploymentStatus {
     /// How the sites responded after its rollout.
     #[serde(skip_serializing_if = "is_default")]
     pub sites_after: SiteStatuses,
+    /// How its takeover, or that of an earlier failed deployment, has ended.
+    #[serde(skip_serializing_if = "is_default")]
+    pub takeover: Option<TakeoverOutcome>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TakeoverOutcome {
+    /// Outside requests may have reached the stack, so the originals never start again.
+    Committed,
+    /// The originals run again, and the copies of their data are deleted.
+    Undone,
+    UndoFailed,
 }
 
 /// HTTP status codes by site, such as `shop.example.com/api`.

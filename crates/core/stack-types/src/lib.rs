@@ -40,6 +40,7 @@ pub use database::{
 };
 pub use deployment::{
     DataCopy, DataRestore, DeploymentSpec, DeploymentStatus, ServiceRecord, SiteStatuses,
+    TakeoverOutcome,
 };
 pub use git::{GitSource, GitStatus, HostKey};
 pub use images::{

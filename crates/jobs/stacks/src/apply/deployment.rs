@@ -2,6 +2,7 @@
 //! leader continues where the last one has stopped.
 
 mod databases;
+mod takeover;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use pontoon_model::status::Status;
 use pontoon_stack_types::plan::{ACCEPT_ALL, refusal};
 use pontoon_stack_types::{
     Adjustment, DeploymentStatus, ImageRequest, Stack, StackDeployment, TIMEOUT_SECONDS_DEFAULT,
-    Takeover,
+    TakeoverOutcome,
 };
 use serde_json::json;
 use tokio::sync::{OnceCell, watch};
@@ -31,7 +32,6 @@ use crate::apply::preview_claims::Provision;
 use crate::apply::rollout::Rollout;
 use crate::apply::rollout::stops::StopWatch;
 use crate::apply::site::{self, RunningService, SiteCheck, baseline};
-use crate::apply::takeover::Handoff;
 use crate::apply::uploads::verify;
 use crate::apply::{cleanup, hosts, snapshots};
 use crate::plan::changes::obstacles;
@@ -42,11 +42,12 @@ use crate::plan::images::{self, Pinning, Purpose, details};
 use crate::plan::snapshots::Copies;
 use crate::plan::snapshots::scope::SnapshotScope;
 use crate::plan::{deferred, dependents, runs, uploads};
+use crate::read::drift;
 use crate::read::history::{self, data_rollback};
 use crate::read::needs::{Scope, advice};
 use crate::read::reader::StackReader;
 use crate::read::store::patch_status;
-use crate::read::{drift, takeover};
+use crate::read::takeover::is_committed;
 use crate::shared::log;
 use crate::shared::workloads::present_specs;
 
@@ -87,6 +88,11 @@ pub(crate) async fn carry_out(
     let seconds = seconds.saturating_add(grace.unwrap_or(0));
     let follows_success =
         earlier.last().is_some_and(|last| last.status.phase == DeploymentPhase::Succeeded);
+    let mut status = deployment.status.clone();
+    // The deployment that has committed leaves the history if many more fail.
+    if history::current(earlier).is_none() && is_committed(earlier) {
+        status.takeover = Some(TakeoverOutcome::Committed);
+    }
     let run = Run {
         handle,
         deployment,
@@ -101,7 +107,7 @@ pub(crate) async fn carry_out(
         is_settled: follows_success && deployment.status == DeploymentStatus::default(),
         was_asleep: stack.status.asleep_since.is_some(),
         desired: OnceCell::new(),
-        status: watch::Sender::new(deployment.status.clone()),
+        status: watch::Sender::new(status),
         saving: tokio::sync::Mutex::default(),
     };
     tokio::select! {
@@ -218,23 +224,6 @@ impl Run<'_> {
         }
     }
 
-    fn takeover(&self) -> Option<&Takeover> {
-        takeover::pending(&self.deployment.spec.version, self.earlier)
-    }
-
-    fn handoff<'a>(
-        &'a self,
-        account: &'a Account<'a>,
-        report: &'a StackReporter<'a>,
-    ) -> Option<Handoff<'a>> {
-        Some(Handoff {
-            account,
-            takeover: self.takeover()?,
-            id: self.deployment.metadata.uid.as_deref()?,
-            report,
-        })
-    }
-
     fn account(&self) -> Account<'_> {
         Account::new(&self.handle.host, &self.handle.name, &self.deployment.spec.user)
     }
@@ -259,6 +248,7 @@ impl Run<'_> {
             desired,
             timeout: self.timeout,
             is_settled,
+            is_site_down: false,
             report,
             warned: Default::default(),
         }
@@ -367,11 +357,7 @@ impl Run<'_> {
             report,
         };
         restorer.run(self.earlier).await.map_err(|error| error.to_string())?;
-        if let Some(handoff) = self.handoff(account, report) {
-            // A new leader must not plan again once there are copies.
-            self.save().await.map_err(|status| format!("record the plan: {}", status.message))?;
-            handoff.begin(&desired).await?;
-        }
+        let starting = Box::pin(self.begin_takeover(&desired, report)).await?;
         match desired.is_preview {
             true => self.provide_volumes(&desired, report).await?,
             false if self.deployment.is_database_change() => {}
@@ -383,8 +369,8 @@ impl Run<'_> {
         cleanup::remove_leftovers(&self.account(), &services).await?;
 
         let account = self.account_for(&desired);
-        Box::pin(self.databases(&account, &desired, report).prepare()).await?;
-        self.rollout(&account, &desired, report).run_steps().await
+        Box::pin(self.databases(&account, &starting, report).prepare()).await?;
+        self.rollout(&account, &starting, report).run_steps().await
     }
 
     /// Records the plan. Its destructive changes were accepted with the write of the stack, but
@@ -508,6 +494,7 @@ impl Run<'_> {
         // The first deployment may take over services of `docker stack deploy`.
         let has_plain_revisions = history::current(self.earlier).is_none()
             || cleanup::moves_variables(&desired, &host.view.read());
+        Box::pin(self.prove_takeover(&desired, report)).await?;
         let rollout = self.rollout(&account, &desired, report);
         match &controls.adjustment {
             Some(Adjustment::Database(_)) => {
@@ -548,13 +535,7 @@ impl Run<'_> {
     }
 
     async fn roll_back(&self, report: &StackReporter<'_>) -> DeploymentPhase {
-        if let Some(handoff) = self.handoff(&self.account(), report)
-            && let Err(why) = handoff.undo(self.timeout).await
-        {
-            self.status.send_modify(|status| {
-                status.cause += &format!("\nthe original containers are not restored: {why}")
-            });
-        }
+        Box::pin(self.undo_takeover(report)).await;
         let Some(good) = history::current(self.earlier) else {
             self.remove_first_database(report).await;
             return DeploymentPhase::Failed;

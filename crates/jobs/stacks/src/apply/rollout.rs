@@ -41,6 +41,8 @@ pub(crate) struct Rollout<'r> {
     pub timeout: Duration,
     /// Whether the services that exist have proven that they keep running.
     pub is_settled: bool,
+    /// Whether users wait for it, so that an unhealthy replica is a failure before the timeout.
+    pub is_site_down: bool,
     pub report: &'r StackReporter<'r>,
     /// Each warning is reported once.
     pub warned: Mutex<BTreeSet<String>>,

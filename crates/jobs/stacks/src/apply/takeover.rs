@@ -1,7 +1,9 @@
 //! Replaces a Compose project that runs on a node with the stack of the same name.
 //!
 //! There are never two writers. The originals lose their restart policies and stop before any data
-//! is copied. If the deployment fails, they start again only after the stack's tasks have ended.
+//! is copied. If the deployment fails before its commit, they start again after the stack's tasks
+//! have ended.
+//!
 //! The same goes for [the services of `docker stack deploy`](swarm) that write to the project's paths.
 
 mod swarm;
@@ -83,7 +85,8 @@ impl Handoff<'_> {
         Ok(())
     }
 
-    /// Removes the stack's services and the copies, and starts the originals again.
+    /// Removes the stack's services, and starts the originals again. If one doesn't start, the
+    /// copies stay.
     pub(crate) async fn undo(&self, timeout: Duration) -> Result<(), String> {
         if !self.takeover.services.is_empty() {
             self.restore_services(timeout).await?;
@@ -115,8 +118,8 @@ impl Handoff<'_> {
                 .await;
             result = result.and(revived);
         }
-        self.delete_copies().await?;
-        result
+        result?;
+        self.delete_copies().await
     }
 
     /// The originals make the copies outdated, so the next attempt must not find them.

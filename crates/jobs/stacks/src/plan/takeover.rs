@@ -1,5 +1,7 @@
 //! Matches the mounts of plain containers with those of a stack. Pure.
 
+pub(crate) mod closed;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 

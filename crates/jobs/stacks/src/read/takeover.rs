@@ -12,19 +12,27 @@ use pontoon_docker_types::spec::TaskMount;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::stack::{OriginalContainer, OriginalMount};
 use pontoon_model::stack_volumes::is_system_path;
-use pontoon_stack_types::{Stack, StackDeployment, StackVersion, Takeover};
+use pontoon_stack_types::{Stack, StackDeployment, StackVersion, Takeover, TakeoverOutcome};
 use pontoon_volumes::Hosts;
 
 use crate::read::history;
 use crate::read::host::DataOptions;
 use crate::shared::workloads;
 
+/// Whether one of these deployments has let outside requests reach the copied data.
+pub(crate) fn is_committed(deployments: &[StackDeployment]) -> bool {
+    deployments.iter().any(|it| it.status.takeover == Some(TakeoverOutcome::Committed))
+}
+
 /// The takeover of a deployment after these.
 pub(crate) fn pending<'v>(
     version: &'v StackVersion,
     earlier: &[StackDeployment],
 ) -> Option<&'v Takeover> {
-    version.takeover.as_ref().filter(|_| history::current(earlier).is_none())
+    version
+        .takeover
+        .as_ref()
+        .filter(|_| history::current(earlier).is_none() && !is_committed(earlier))
 }
 
 /// Looks for the containers and volumes that a stack which has never run would replace.
@@ -163,4 +171,26 @@ pub(crate) fn still_writes(container: &OriginalContainer, node: &str, data: &str
         "the container {} on node {node} still writes to {data}; stop and remove it{advice}",
         container.name
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::DeploymentPhase;
+
+    use super::*;
+
+    #[test]
+    fn a_committed_takeover_is_never_repeated() {
+        let version = StackVersion { takeover: Some(Takeover::default()), ..Default::default() };
+        let mut failed = [StackDeployment::default()];
+        failed[0].status.phase = DeploymentPhase::Failed;
+        for (outcome, is_pending) in [
+            (TakeoverOutcome::Undone, true),
+            (TakeoverOutcome::UndoFailed, true),
+            (TakeoverOutcome::Committed, false),
+        ] {
+            failed[0].status.takeover = Some(outcome);
+            assert_eq!(pending(&version, &failed).is_some(), is_pending, "{outcome:?}");
+        }
+    }
 }

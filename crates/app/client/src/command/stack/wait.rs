@@ -8,7 +8,7 @@ use pontoon_model::grant;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::{DeploymentPhase, LogTail};
 use pontoon_stack_types::plan::PlannedKind;
-use pontoon_stack_types::{DataRestore, Stack, StackDeployment};
+use pontoon_stack_types::{DataRestore, Stack, StackDeployment, TakeoverOutcome};
 use serde_json::json;
 #[cfg(unix)]
 use tokio::signal::unix::{Signal as Interrupts, SignalKind, signal};
@@ -429,11 +429,27 @@ async fn report_with(
         _ if deployment.is_adjustment() => {
             format!("To find the cause, run `pontoon logs {}`.", client.id().argument())
         }
-        _ => format!(
-            "The services were left as they are. Fix the cause and deploy again, or remove them \
-             with `pontoon stack rm {}`.",
-            client.id().argument()
-        ),
+        _ => failure_advice(status.takeover, &client.id().argument()),
     };
     bail!("deployment {number} of {name} failed: {}\n{outcome}", status.cause)
+}
+
+/// What runs after a deployment has failed without a rollback, and what to do.
+fn failure_advice(takeover: Option<TakeoverOutcome>, stack: &str) -> String {
+    match takeover {
+        None => format!(
+            "The services were left as they are. Fix the cause and deploy again, or remove them \
+             with `pontoon stack rm {stack}`."
+        ),
+        Some(TakeoverOutcome::Undone) => "The takeover was undone before the stack's ports and \
+            routes opened, so the original project has all of its data. Fix the cause and deploy \
+            again."
+            .to_owned(),
+        Some(TakeoverOutcome::UndoFailed) => "The original data is unchanged, and the copies were \
+            kept. Start the original project yourself, or fix the cause and deploy again."
+            .to_owned(),
+        Some(TakeoverOutcome::Committed) => "Users may already have written to the stack, so it \
+            keeps the data, and the original project stays stopped. Fix the cause and deploy again."
+            .to_owned(),
+    }
 }

@@ -4,12 +4,33 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use pontoon_docker_types::app::AppService;
 use pontoon_services::tasks::TaskState;
 use tokio::time::Instant;
 
 const FULL_TIME: Duration = Duration::from_secs(3);
 /// Also the time in which the controllers and nodes follow a change that starts no task.
 const LEAST_TIME: Duration = Duration::from_millis(800);
+
+/// Docker's defaults for a health check.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
+const HEALTH_RETRIES: u32 = 3;
+/// Many health checks with short intervals fail for a while, and have no `start_period`.
+const HEALTH_LIMIT_MIN: Duration = Duration::from_secs(30);
+
+/// How long after its start a task that hasn't passed its health check is clearly unhealthy. `None`
+/// if the service doesn't state a health check.
+pub(super) fn health_limit(service: &AppService) -> Option<Duration> {
+    let check = service.container.config.healthcheck.as_ref()?;
+    let duration = |nanos: i64| Duration::from_nanos(nanos.try_into().unwrap_or(0));
+    let interval = if check.interval > 0 { duration(check.interval) } else { HEALTH_INTERVAL };
+    let retries = u32::try_from(check.retries).unwrap_or(u32::MAX);
+    let retries = if retries > 0 { retries } else { HEALTH_RETRIES };
+
+    let checks = interval.saturating_mul(retries.saturating_add(1));
+    let limit = duration(check.start_period).saturating_add(checks).max(HEALTH_LIMIT_MIN);
+    service.has_health_check().then_some(limit)
+}
 
 /// A time that passes once for each task.
 struct Period {
@@ -92,6 +113,26 @@ mod tests {
         assert_eq!(probation.end([("new", Starting)], start), start + FULL_TIME);
         assert_eq!(probation.end([("new", Running)], later), start + FULL_TIME);
         assert_eq!(probation.end([("restarted", Running)], later), later + FULL_TIME);
+    }
+
+    #[test]
+    fn a_task_is_unhealthy_after_its_start_period_and_retries() {
+        let mut service = AppService::default();
+        assert_eq!(health_limit(&service), None);
+
+        for (test, start_period, interval, retries, expected) in [
+            ("CMD", 0, 0, 0, Some(120)),
+            ("CMD", 0, 1, 2, Some(30)),
+            ("CMD", 600, 10, 5, Some(660)),
+            ("NONE", 0, 1, 2, None),
+        ] {
+            let check = service.container.config.healthcheck.get_or_insert_default();
+            check.test = vec![test.to_owned()];
+            check.start_period = start_period * 1_000_000_000;
+            check.interval = interval * 1_000_000_000;
+            check.retries = retries;
+            assert_eq!(health_limit(&service), expected.map(Duration::from_secs));
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use pontoon_services::{FoundService, named};
 use tokio::sync::broadcast::Receiver;
 use tokio::time::Instant;
 
-use super::probation::Probation;
+use super::probation::{Probation, health_limit};
 use super::progress::{Progress, has_failed};
 use super::{Rollout, failure};
 use crate::apply::account::Account;
@@ -42,6 +42,8 @@ pub(super) struct Watch<'w> {
     exempt_tasks: BTreeMap<&'w str, BTreeSet<String>>,
     earlier_constraints: BTreeMap<String, Vec<String>>,
     probations: BTreeMap<&'w str, Probation>,
+    /// When each task was first seen running, but not healthy yet.
+    starting_since: BTreeMap<String, Instant>,
 }
 
 fn update_of(found: &FoundService) -> Option<UpdateStatus> {
@@ -100,6 +102,7 @@ impl<'w> Watch<'w> {
             exempt_tasks,
             earlier_constraints: earlier.collect(),
             probations,
+            starting_since: BTreeMap::new(),
         }
     }
 
@@ -122,6 +125,27 @@ impl<'w> Watch<'w> {
             latest = latest.max(probation.end(states, now));
         }
         latest
+    }
+
+    /// While the site is down, fails if a new task has used up the retries of its health check.
+    /// Returns when the next task will have.
+    async fn check_health(&mut self, now: Instant) -> Result<Option<Instant>, String> {
+        let Rollout { account, is_site_down, .. } = *self.rollout;
+        let mut next = None;
+        for service in self.services.iter().filter(|_| is_site_down) {
+            let Some(limit) = health_limit(&service.spec) else { continue };
+            let tasks = tasks_of(account, service).into_iter();
+            for task in tasks.filter(|task| task.status.state == TaskState::Starting) {
+                let since = *self.starting_since.entry(task.id.clone()).or_insert(now);
+                let Some(end) = since.checked_add(limit) else { continue };
+                if end <= now {
+                    let why = failure::describe(account.host, service, &task, limit).await;
+                    return Err(format!("{why}\nIf it starts slowly, set `start_period`."));
+                }
+                next = next.into_iter().chain([end]).min();
+            }
+        }
+        Ok(next)
     }
 
     /// Waits until these services meet a condition, and their new tasks keep running.
@@ -160,8 +184,9 @@ impl<'w> Watch<'w> {
                 return Err(self.explain(why).await);
             }
 
-            let next = [settled_at, Some(deadline), Some(self.grace_ends_at)].into_iter().flatten();
-            let next = next.filter(|time| *time > now).min().unwrap_or(now);
+            let unhealthy_at = Box::pin(self.check_health(now)).await?;
+            let next = [settled_at, Some(deadline), Some(self.grace_ends_at), unhealthy_at];
+            let next = next.into_iter().flatten().filter(|time| *time > now).min().unwrap_or(now);
             drop(tokio::time::timeout_at(next, self.changed(&mut changes)).await);
         }
     }

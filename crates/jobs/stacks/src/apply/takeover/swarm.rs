@@ -1,5 +1,6 @@
 //! Takes over the services of `docker stack deploy` whose host paths become volumes. They stop
-//! while those paths are copied. Any other service is simply updated in place.
+//! while those paths are copied. Any other service keeps running without its ports and routes, and
+//! is updated in place.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,13 +10,14 @@ use pontoon_compose::{DesiredStack, StackEvent};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
-use pontoon_model::pod_state::PodExt;
+use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_services::mounted::Mounted;
 use pontoon_services::{ServiceChange, named};
 
 use super::{Handoff, REPORT_TIMEOUT, wait_until};
 use crate::apply::cleanup;
 use crate::apply::handover::hand_over;
+use crate::plan::takeover::closed::close;
 use crate::read::takeover::swarm::is_project_volume;
 use crate::shared::workloads::{spec_with_ports, workloads_of};
 
@@ -84,7 +86,16 @@ impl Handoff<'_> {
 
     /// Stops the services that use the copied paths, against the order of `depends_on`.
     pub(super) async fn stop_services(&self, desired: &DesiredStack) -> Result<(), String> {
-        let originals = self.original_services()?;
+        let mut originals = self.original_services()?;
+        // Any of them may pass a request on to a service that has the copied data.
+        for original in originals.iter_mut().filter(|original| !original.is_job()) {
+            let open = original.clone();
+            close(original);
+            let is_user = self.takeover.containers.iter().any(|it| it.name == open.name);
+            if *original != open && !is_user {
+                self.apply(original).await?;
+            }
+        }
         for service in desired.services.iter().rev() {
             let name = &service.spec.name;
             let is_user = self.takeover.containers.iter().any(|it| it.name == *name);
@@ -96,7 +107,20 @@ impl Handoff<'_> {
         Ok(())
     }
 
-    /// Removes the added services, and gives the others their original settings.
+    /// Waits for a service that was stopped to run on its host paths again.
+    async fn await_start(&self, name: &str, timeout: Duration) -> Result<(), String> {
+        let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), object_name(name))]);
+        let has_started = || {
+            let cache = self.host().view.read();
+            let mut pods = cache.pods_labelled(&self.account.stack.namespace, &labels);
+            pods.any(|pod| pod.is_active() && pod.phase() == PodPhase::Running)
+        };
+        let why = || format!("{name} has not started again");
+        wait_until(timeout.max(REPORT_TIMEOUT), has_started).await.then_some(()).ok_or_else(why)
+    }
+
+    /// Removes the added services, and gives the others their original settings. Returns once the
+    /// stopped services run.
     pub(super) async fn restore_services(&self, timeout: Duration) -> Result<(), String> {
         let present = self.present_services();
         for service in &present {
@@ -119,6 +143,15 @@ impl Handoff<'_> {
                 result = result.and(restored);
             }
         }
-        result
+        result?;
+
+        for original in self.original_services()? {
+            let was_stopped = self.takeover.containers.iter().any(|it| it.name == original.name);
+            let keeps_running = original.restart_condition() == "any" && !original.is_job();
+            if was_stopped && keeps_running && original.mode.tasks_at_once() != Some(0) {
+                self.await_start(&original.name, timeout).await?;
+            }
+        }
+        Ok(())
     }
 }

@@ -274,7 +274,8 @@ fn a_failed_takeover_restores_the_containers(cluster: &Cluster) {
     let first_start = started_at();
     let broken = "FIRST=echo lost > /data/rows";
     let deploy = ["deploy", &directory, "--yes", "--timeout", "5s", "--env", broken];
-    cluster.world.pontoon("a", &deploy).expect_error();
+    let failed = cluster.world.pontoon("a", &deploy).expect_error();
+    assert!(failed.contains("The takeover was undone"), "{failed}");
     let inspect = "inspect --format {{.State.Running}},{{.HostConfig.RestartPolicy.Name}}";
     wait_until("the container runs again", || {
         (cluster.docker(&format!("{inspect} undo-db-1")) == "true,always\n").then_some(())
