@@ -9,6 +9,7 @@ mod logins;
 mod projects;
 mod tasks;
 mod upgrade;
+mod volume_guard;
 mod webhook;
 
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use pontoon_stack_types::requests::PROJECTS_PATH;
 use pontoon_stacks::StackHost;
 
 pub use guard::StackGuard;
+pub use volume_guard::VolumeGuard;
 
 /// Serves the requests beside the Kubernetes API, until the future is dropped.
 pub fn serve(

@@ -11,6 +11,7 @@ mod volumes;
 
 pub use volumes::apply as apply_volume_reports;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
@@ -29,6 +30,7 @@ use pontoon_http::Body;
 use pontoon_model::names::{LABEL_DOCKER_CONTAINER, NAMESPACE_DEFAULT};
 use pontoon_model::object::Object;
 use pontoon_model::resource::PODS;
+use pontoon_volumes::needs::{NodeDeletion, refusals_on_node};
 use serde_json::{Map, Value};
 
 use crate::host::OwnNetworkRequest;
@@ -38,6 +40,7 @@ use crate::networks::handle_network_request;
 const PODS_PATH: &str = "/docker/v1/pods";
 const NETWORKS_PATH: &str = "/docker/v1/networks";
 const VOLUMES_PATH: &str = "/docker/v1/volumes";
+const NEEDED_VOLUMES_PATH: &str = "/docker/v1/needed-volumes";
 /// The maximum number of pods on a node, above which `docker run` is refused.
 const PODS_MAX: usize = 1000;
 
@@ -57,7 +60,7 @@ impl Dialect for DockerDialect {
     }
 
     fn paths(&self) -> &'static [&'static str] {
-        &[PODS_PATH, NETWORKS_PATH, VOLUMES_PATH]
+        &[PODS_PATH, NETWORKS_PATH, VOLUMES_PATH, NEEDED_VOLUMES_PATH]
     }
 
     fn handle<'a>(
@@ -82,6 +85,11 @@ impl Dialect for DockerDialect {
                 (&Method::POST, VOLUMES_PATH) => {
                     let reports = read_json(request.into_body()).await?;
                     Ok(json(&volumes::apply(access, &node.name, reports).await?))
+                }
+                (&Method::POST, NEEDED_VOLUMES_PATH) => {
+                    let request: NodeDeletion = read_json(request.into_body()).await?;
+                    let ClusterAccess { objects, view } = access;
+                    Ok(json(&refusals_on_node(objects, view, &node.name, &request).await?))
                 }
                 _ => Err(no_such_request(&request)),
             }
@@ -253,6 +261,18 @@ pub async fn report_volumes(
     match &context.manager {
         Some(manager) => volumes::apply(&access_of_nodes(manager), node, reports).await,
         None => context.client.call(Method::POST, VOLUMES_PATH, &reports).await,
+    }
+}
+
+/// Asks a manager, which may be this node, which of this node's volumes the cluster needs.
+pub async fn needed_volumes(
+    context: &DialectContext,
+    request: &NodeDeletion,
+) -> Result<BTreeMap<String, String>, RpcError> {
+    let node = &context.membership.node;
+    match &context.manager {
+        Some(manager) => refusals_on_node(&manager.objects, &manager.view, node, request).await,
+        None => context.client.call(Method::POST, NEEDED_VOLUMES_PATH, request).await,
     }
 }
 

@@ -1,10 +1,13 @@
 //! The interface between the API and the node that serves it.
 
+use std::collections::BTreeMap;
+
 use http::{Request, Response};
 use pontoon_builder::{BuildLimits, ImageHost};
 use pontoon_docker_swarm::SwarmHost;
 use pontoon_docker_types::error::HostFuture;
 use pontoon_http::Body;
+use pontoon_volumes::needs::NodeDeletion;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -19,6 +22,9 @@ pub trait DockerHost: SwarmHost + ImageHost {
     /// Asks a manager for the networks of this worker, which may create and delete only its own.
     /// Returns the objects.
     fn request_networks(&self, request: OwnNetworkRequest) -> HostFuture<'_, Vec<Value>>;
+
+    /// Asks a manager which of this node's volumes the cluster needs. Returns the reasons by name.
+    fn needed_volumes(&self, request: NodeDeletion) -> HostFuture<'_, BTreeMap<String, String>>;
 
     /// Sends a request to the Docker API of another node. If the response is a 101, the connection
     /// of the client, which is in the request's extensions, is connected with that node.

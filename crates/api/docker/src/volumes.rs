@@ -1,5 +1,7 @@
 //! `/volumes`: named volumes, which are directories of this node.
 
+mod needs;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,9 +23,11 @@ use pontoon_http::Body;
 use pontoon_model::docker_volumes;
 use pontoon_model::pod_state::PodExt;
 use pontoon_mounts::{NamedVolume, NamedVolumes};
+use pontoon_volumes::needs::{Deletion, NodeDeletion};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use self::needs::ClusterNeeds;
 use crate::containers::check_volume_name;
 use crate::server::DockerServer;
 use crate::system::record_prune;
@@ -298,6 +302,9 @@ async fn remove(server: &DockerServer, name: &str, force: bool) -> DockerResult<
         volume => volume?,
     };
     let mut users = VolumeUsers::for_removal(server).await?;
+    let deletion = Deletion::Docker { is_forced: force };
+    let request = NodeDeletion { name: Some(name.to_owned()), deletion };
+    let needs = ClusterNeeds::ask(server, request).await?;
     let remaining = users.wait_for_release(&volume).await?;
     if !remaining.is_empty() {
         let pods = users.agent.iter().flat_map(|agent| agent.pods()).collect();
@@ -305,6 +312,9 @@ async fn remove(server: &DockerServer, name: &str, force: bool) -> DockerResult<
             "remove {name}: volume is in use - [{}]",
             shown_ids(remaining, pods).join(", ")
         )));
+    }
+    if let Some(error) = needs.refusal(&volume) {
+        return Err(error);
     }
     with_volumes(server, move |volumes| volumes.remove(&volume.name)).await?;
     record_volume_event(&server.engine, "destroy", name);
@@ -316,11 +326,14 @@ async fn prune(server: &DockerServer, call: &DockerCall) -> DockerResult<Respons
     let filters = Filters::parse(call.parameter("filters"), PRUNE_FILTERS)?;
     let all = call.version < ANONYMOUS_ONLY_SINCE || filters.values("all").any(is_true);
     let mut users = VolumeUsers::for_removal(server).await?;
+    let request = NodeDeletion { name: None, deletion: Deletion::Prune };
+    let needs = ClusterNeeds::ask(server, request).await?;
     let (removed, bytes) = with_volumes(server, move |volumes| {
         let (mut removed, mut bytes) = (Vec::new(), 0);
         for volume in volumes.list()? {
             let is_pruned = (all || volume.labels.contains_key(ANONYMOUS))
                 && filters.prune(&volume.labels, None).unwrap_or_default()
+                && needs.refusal(&volume).is_none()
                 && users.of(&volume)?.is_empty();
             if !is_pruned {
                 continue;

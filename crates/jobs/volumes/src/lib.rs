@@ -22,6 +22,7 @@ mod lost_nodes;
 mod metrics;
 mod migration;
 mod moves;
+pub mod needs;
 mod placement;
 mod recoveries;
 mod replication;

@@ -127,11 +127,33 @@ impl<'a> VolumeLocks<'a> {
         title: &str,
         volumes: &[LockedVolume],
     ) -> Result<(), RpcError> {
+        self.change(&|locks| add(locks, owner, title, volumes)).await
+    }
+
+    /// Unlocks a volume that its owner is about to delete. No locked volume can be deleted.
+    ///
+    /// # Errors
+    /// When the store can't be written.
+    pub async fn release(self, owner: &LockOwner, volume: &LockedVolume) -> Result<(), RpcError> {
+        self.change(&|locks| {
+            let is_own = |lock: &&mut VolumeLock| lock.owner == *owner && lock.covers(volume);
+            let Some(own) = locks.iter_mut().find(is_own) else { return Ok(false) };
+            own.volumes.retain(|locked| !locked.overlaps(volume));
+            Ok(true)
+        })
+        .await
+    }
+
+    /// `edit` returns whether it has changed the locks.
+    async fn change(
+        self,
+        edit: &(dyn Fn(&mut Vec<VolumeLock>) -> Result<bool, RpcError> + Sync),
+    ) -> Result<(), RpcError> {
         let store = self.objects.store();
         for _ in 0..ATTEMPTS_MAX {
             let (mut locks, revision) = self.read().await?;
             // A full store has no record of the operation, so a lock wouldn't count anyway.
-            if !add(&mut locks, owner, title, volumes)? || store.status().is_over_quota() {
+            if !edit(&mut locks)? || store.status().is_over_quota() {
                 return Ok(());
             }
             let unchanged = match revision {

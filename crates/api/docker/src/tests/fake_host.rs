@@ -34,6 +34,7 @@ use pontoon_manager::view::View;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{NODES, Resource};
 use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
+use pontoon_volumes::needs::{NodeDeletion, refusals_on_node};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
@@ -295,6 +296,13 @@ impl DockerHost for FakeHost {
     fn request_networks(&self, request: OwnNetworkRequest) -> HostFuture<'_, Vec<Value>> {
         let access = ClusterAccess { objects: self.objects.clone(), view: self.view.clone() };
         Box::pin(async move { handle_network_request(&access, "n1", request).await })
+    }
+
+    fn needed_volumes(&self, request: NodeDeletion) -> HostFuture<'_, BTreeMap<String, String>> {
+        Box::pin(async move {
+            let refusals = refusals_on_node(&self.objects, &self.view, "n1", &request).await;
+            refusals.map_err(|error| DockerError::unavailable(error.message))
+        })
     }
 
     fn forward<'a>(&'a self, _: &'a str, _: Request<Body>) -> HostFuture<'a, Response<Body>> {

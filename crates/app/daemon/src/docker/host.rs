@@ -18,6 +18,7 @@ use pontoon_docker_swarm::{SwarmMembership, SwarmState};
 use pontoon_docker_types::error::{DockerError, ErrorReason, HostFuture};
 use pontoon_engine::{EngineHost, OwnPodRequest};
 use pontoon_http::Body;
+use pontoon_volumes::needs::NodeDeletion;
 use serde_json::Value;
 
 use super::error::docker_error;
@@ -150,6 +151,13 @@ impl DockerHost for DockerNode {
             let manager = context.manager.as_ref();
             let manager = manager.ok_or_else(|| member.swarm_membership().not_a_manager())?;
             forward::send(&manager.dialer, node, request).await
+        })
+    }
+
+    fn needed_volumes(&self, request: NodeDeletion) -> HostFuture<'_, BTreeMap<String, String>> {
+        Box::pin(async move {
+            let member = self.member().await?;
+            dialect::needed_volumes(member.context(), &request).await.map_err(docker_error)
         })
     }
 

@@ -13,7 +13,7 @@ use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_config::DaemonConfig;
-use pontoon_deploy::StackGuard;
+use pontoon_deploy::{StackGuard, VolumeGuard};
 use pontoon_distribution::records::ImageRecords;
 use pontoon_distribution::retention::{ImageRetention, NEEDS_PATH, NeedsSource};
 use pontoon_http::BoxedStream;
@@ -47,7 +47,8 @@ pub(super) fn guard(
     view: &Arc<View>,
 ) -> (Objects, Arc<StackGuard>) {
     let guard = StackGuard::new(objects.clone(), reader(config, view));
-    (objects.with_plugin(guard.clone()), guard)
+    let volumes = Arc::new(VolumeGuard { objects: objects.clone(), view: Arc::clone(view) });
+    (objects.with_plugin(guard.clone()).with_plugin(volumes), guard)
 }
 
 /// Connects the node's garbage collector to its own store, or to a manager.

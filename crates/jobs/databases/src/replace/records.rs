@@ -7,9 +7,10 @@ use pontoon_compose::databases::{DatabaseService, copy_name, new_volume, volume_
 use pontoon_data_wire::database::ExistingPassword;
 use pontoon_stack_types::{CopyOrigin, DatabaseCopy, StackDatabase};
 use pontoon_stacks::databases::delete_volume;
+use pontoon_volumes::{LockOwner, LockedVolume, VolumeLocks};
 
 use super::Replacement;
-use crate::operation::{DataChange, DataSource};
+use crate::operation::{DataChange, DataSource, DatabaseOperation};
 use crate::run::Attempt;
 use crate::servers::tool_error;
 use crate::state::new_record;
@@ -29,7 +30,13 @@ impl Attempt<'_> {
     /// A volume that can't be deleted only costs disk space, so that is no failure.
     pub(crate) async fn delete_volume(&self, volume: &str) {
         let name = volume_name(&self.stack.name, volume);
-        if let Err(error) = Box::pin(delete_volume(&self.host.stacks, &self.stack, volume)).await {
+        let deletion = async {
+            let owner = LockOwner::operation::<DatabaseOperation>(&self.run.id);
+            let locked = LockedVolume::named(&self.stack.namespace, &name);
+            VolumeLocks::new(&self.host.stacks.objects).release(&owner, &locked).await?;
+            delete_volume(&self.host.stacks, &self.stack, volume).await
+        };
+        if let Err(error) = Box::pin(deletion).await {
             self.report(format!("kept the volume {name}: {}", error.message));
         }
     }
@@ -138,7 +145,7 @@ impl Replacement<'_> {
 
         if let Some(volume) = &self.database.volume {
             self.attempt.report(format!(
-                "kept the newer data in the volume {volume}; delete it with `pontoon volume rm`"
+                "kept the volume {volume}, which has the only copy of the writes since the switch"
             ));
         }
         Ok(())

@@ -7,6 +7,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use pontoon_apiserver::{DeleteOptions, ListOptions};
 use pontoon_backoff::Schedule;
+use pontoon_cache::Cache;
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_data_wire::ClaimName;
 use pontoon_docker_types::names::object_name;
@@ -21,7 +22,8 @@ use pontoon_model::volume_undo::{PAUSE_SECONDS, parse_pre_deploy_copy};
 use pontoon_services::mounted::Mounted;
 use pontoon_stack_types::Stack;
 use pontoon_units::format_size;
-use pontoon_volumes::{Duplicates, Original, Snapshots};
+use pontoon_volumes::needs::{Deletion, VolumeNeeds, running_operations};
+use pontoon_volumes::{Duplicates, LockOwner, Original, Snapshots, VolumeLock};
 use serde_json::json;
 use tokio::sync::Mutex;
 
@@ -52,10 +54,18 @@ async fn owned(host: &StackHost, stack: &Stack) -> Result<BTreeMap<String, Strin
     Ok(own.filter_map(|meta| meta.name.zip(meta.uid)).collect())
 }
 
-/// Deletes the claims of a preview. Their nodes erase the data once the tasks have ended.
+/// Deletes the claims of a preview. Their nodes erase the data once the tasks have ended. Fails
+/// while an operation needs one of them, so the caller must retry.
 pub(crate) async fn erase(host: &StackHost, stack: &Stack) -> Result<(), Status> {
+    let locks = running_operations(&host.objects, &host.view).await;
+    let mut locks = locks.map_err(|error| Status::service_unavailable(error.message))?;
+    // The preview's own deployment was cut off, and never finishes.
+    locks.retain(|lock| matches!(lock.owner, LockOwner::Operation { .. }));
     for (name, uid) in owned(host, stack).await? {
         let claim = ClaimName { namespace: stack.full_name().namespace, name };
+        if let Some(why) = refusal(&claim, &locks, &host.view.read()) {
+            return Err(Status::conflict(PERSISTENT_VOLUME_CLAIMS, &claim.name, &why));
+        }
         Snapshots::new(&host.volumes).remove_copies(&claim).await;
 
         let options = DeleteOptions { uid: Some(uid), ..DeleteOptions::default() };
@@ -63,6 +73,13 @@ pub(crate) async fn erase(host: &StackHost, stack: &Stack) -> Result<(), Status>
         host.objects.delete(claims, namespace, &claim.name, &options).await?;
     }
     Ok(())
+}
+
+/// A preview's data isn't worth keeping, so only what no `--force` overrides can keep it.
+fn refusal(claim: &ClaimName, locks: &[VolumeLock], cache: &Cache) -> Option<String> {
+    let found = cache.get::<PersistentVolumeClaim>(Some(&claim.namespace), &claim.name)?;
+    let needs = VolumeNeeds::new(cache, locks).of(found);
+    Deletion::Object { has_data: false }.refusal(&claim.name, &needs)
 }
 
 /// Gives a deployment of a preview its volumes.

@@ -1,6 +1,6 @@
 //! `pontoon volume ls`: lists claims with their volumes and snapshots.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_admin_types::data::variant_name;
@@ -14,7 +14,8 @@ use pontoon_model::replicated::{Replication, is_replicated};
 use pontoon_model::volumes::{VolumeState, only_node};
 
 use super::Claims;
-use crate::coordinator::named::{shown_name, user_names};
+use crate::coordinator::named::shown_name;
+use crate::needs::{Need, VolumeNeeds, running_operations};
 use crate::snapshots::describe_copy;
 use crate::snapshots::rules::CopySchedule;
 use crate::snapshots::schedules::ANNOTATION;
@@ -37,6 +38,9 @@ impl Claims<'_> {
                 copies.entry(ClaimName::of(copy)).or_default().push(described);
             }
         }
+        let locks = running_operations(&self.coordinator.objects, &self.coordinator.view).await?;
+        let cache = self.coordinator.view.read();
+        let needs = VolumeNeeds::new(&cache, &locks);
         let mut items = Vec::new();
         for claim in claims? {
             let name = ClaimName {
@@ -44,7 +48,7 @@ impl Claims<'_> {
                 name: claim.metadata.name.clone().unwrap_or_default(),
             };
             let mut item = describe(&claim, &volumes, copies.remove(&name).unwrap_or_default());
-            item.users = Some(Vec::from_iter(user_names(&self.coordinator.view.read(), &claim)));
+            item.users = Some(users(needs.of(&claim)));
             items.push(item);
         }
         // The remaining copies belong to deleted claims.
@@ -57,6 +61,16 @@ impl Claims<'_> {
         }));
         Ok(VolumeList { volumes: items })
     }
+}
+
+/// A stack or a workload is only named while no pod stands for it.
+fn users(mut needs: BTreeSet<Need>) -> Vec<String> {
+    if needs.iter().any(|need| matches!(need, Need::Replica(_) | Need::Pod(_))) {
+        needs.retain(|need| !matches!(need, Need::Stack(_) | Need::Workload(_) | Need::Rollback(_)));
+    }
+    let mut users = Vec::from_iter(needs.iter().map(Need::to_string));
+    users.dedup();
+    users
 }
 
 /// The list's entry for a claim, with its volume and its copies.

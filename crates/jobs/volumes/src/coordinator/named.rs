@@ -1,20 +1,18 @@
 //! Translates between claims and the names that users type, such as Docker's volume names.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::binds::BindRecord;
 use pontoon_controllers::volumes::{pods_using_claim, records_named};
 use pontoon_data_wire::ClaimName;
 use pontoon_model::docker;
-use pontoon_model::docker_volumes::{self, VolumeUse};
+use pontoon_model::docker_volumes;
 use pontoon_model::mounted_paths::normal_path;
 use pontoon_model::names::{LABEL_DOCKER_SERVICE, NAMESPACE_DEFAULT, NAMESPACE_SYSTEM};
-use pontoon_model::pod_state::PodExt;
-use pontoon_model::volumes::{only_node, volume_name};
+use pontoon_model::volumes::only_node;
 use tokio::time::Instant;
 
 use super::VolumeCoordinator;
@@ -132,17 +130,6 @@ pub fn shown_name(claim: &PersistentVolumeClaim) -> &str {
     let own = metadata.name.as_deref().unwrap_or_default();
     docker_volumes::docker_name(metadata)
         .unwrap_or_else(|| docker::docker_name(own, metadata.annotations.as_ref()))
-}
-
-/// The names of the services, containers and other pods that use a claim.
-pub(crate) fn user_names(cache: &Cache, claim: &PersistentVolumeClaim) -> BTreeSet<String> {
-    let [namespace, name] = [&claim.metadata.namespace, &claim.metadata.name]
-        .map(|text| text.as_deref().unwrap_or_default());
-    let pods = pods_using_claim(cache, namespace, name);
-    let pods = pods.iter().filter(|pod| !pod.is_finished()).map(|pod| user_name(pod));
-
-    let volume = volume_name(claim).and_then(|name| cache.get::<PersistentVolume>(None, name));
-    pods.chain(volume.into_iter().flat_map(|volume| VolumeUse::of(volume).containers)).collect()
 }
 
 /// The name of a pod's container or service in Docker, or else its own.

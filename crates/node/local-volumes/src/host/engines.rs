@@ -246,8 +246,9 @@ impl Engines {
         .map(drop)
     }
 
+    /// The manager has already decided about stopped services, so the removal is forced.
     pub(super) async fn remove_volume(&self, name: &str) -> io::Result<()> {
-        let path = format!("/volumes/{}", encode(name));
+        let path = format!("/volumes/{}?force=true", encode(name));
         self.send(ContainerEngine::Pontoon, Method::DELETE, &path, None).await.map(drop)
     }
 
