@@ -9,6 +9,7 @@ pub(crate) mod handle;
 mod handover;
 mod hosts;
 pub(crate) mod preview_claims;
+mod recorded_volumes;
 mod rollout;
 mod site;
 mod snapshots;

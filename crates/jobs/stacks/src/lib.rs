@@ -14,6 +14,7 @@ pub use apply::account::account_of;
 pub use plan::changes::obstacles;
 pub use plan::host_needs::pins_in_place;
 pub use plan::planner::{Forecast, Planner};
+pub use plan::recorded_volumes::forget_missing_volumes;
 pub use plan::updates::check_updates;
 pub use read::apps::{completed_app, deployed_app};
 pub use read::checkout::{Checkout, build_checkout};

@@ -13,6 +13,7 @@ pub(crate) mod hosts;
 pub(crate) mod images;
 mod network_owners;
 pub(crate) mod planner;
+pub(crate) mod recorded_volumes;
 pub(crate) mod runs;
 pub(crate) mod snapshots;
 pub(crate) mod takeover;

@@ -15,6 +15,7 @@ pub(crate) mod preview_volumes;
 pub(crate) mod project_paths;
 pub(crate) mod promotion;
 pub(crate) mod reader;
+pub(crate) mod recorded_volumes;
 pub(crate) mod retention;
 pub(crate) mod snapshots;
 pub(crate) mod source;

@@ -8,7 +8,7 @@ use pontoon_stack_types::plan::{
     ANNOTATION_ACCEPT, ANNOTATION_EXACT, ANNOTATION_PLAN, DeploymentPlan, refusal,
 };
 use pontoon_stack_types::{Stack, StackDeployment};
-use pontoon_stacks::{Forecast, Planner, check_rollback_builds, complete_rollback, obstacles};
+use pontoon_stacks::{Forecast, Planner, check_rollback_builds, complete_rollback, forget_missing_volumes, obstacles};
 use serde_json::json;
 
 use super::StackGuard;
@@ -101,6 +101,7 @@ impl StackGuard {
             (Err(why), true) => return Err(Status::unprocessable(why)),
             (Ok(Forecast { plan, .. }), false) => {
                 check_destructive_changes(new, &plan, &accepted)?;
+                forget_missing_volumes(new, &plan, &self.reader.view.read());
                 let digests = self.plans.digests(&PlanKey::new(old, new));
                 new.spec.images.get_or_insert_default().digests = digests;
             }

@@ -33,7 +33,7 @@ use crate::apply::rollout::Rollout;
 use crate::apply::rollout::stops::StopWatch;
 use crate::apply::site::{self, RunningService, SiteCheck, baseline};
 use crate::apply::uploads::verify;
-use crate::apply::{cleanup, hosts, snapshots};
+use crate::apply::{cleanup, hosts, recorded_volumes, snapshots};
 use crate::plan::changes::obstacles;
 use crate::plan::deleted_volumes::undelete_warnings;
 use crate::plan::hosts::Survey;
@@ -346,6 +346,7 @@ impl Run<'_> {
 
         let survey = Survey::take(host, &desired, self.takeover()).await?;
         self.check_plan(&desired, &survey).await?;
+        recorded_volumes::require(self.handle, &desired, self.deployment.is_database_change()).await?;
         self.record_baseline(&desired).await?;
         let account = &self.account();
         hosts::prepare(&survey, account, report).await?;
@@ -518,6 +519,7 @@ impl Run<'_> {
             report(StackEvent::Notice(text.to_owned()));
         }
         hosts::settle_pins(host, &desired).await?;
+        recorded_volumes::settle(self.handle, &desired, self.deployment.spec.version.stopped).await?;
         cleanup::remove_others(&account, &desired, report).await;
         for warning in site::silent_ports(&desired, &host.view.read()) {
             report(StackEvent::Notice(warning));
@@ -560,6 +562,7 @@ impl Run<'_> {
         let restore = async {
             let desired = self.load(good, good, report).await?;
             let account = self.account_for(&desired);
+            recorded_volumes::require(self.handle, &desired, false).await?;
             hosts::restore_pins(account.host, &desired).await?;
             let databases = self.databases(&account, &desired, report);
             Box::pin(databases.prepare()).await?;
@@ -572,6 +575,7 @@ impl Run<'_> {
             {
                 report(StackEvent::Notice(why));
             }
+            recorded_volumes::settle(self.handle, &desired, good.spec.version.stopped).await?;
             cleanup::remove_others(&account, &desired, report).await;
             self.record(&desired);
             Box::pin(databases.finish()).await;

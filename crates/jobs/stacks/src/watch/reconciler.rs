@@ -208,7 +208,7 @@ impl Reconciler {
         }
 
         let own = read_history(self.handle.objects(), &stack).await?;
-        match databases::retained::save(self.handle.objects(), &stack, &own).await {
+        match databases::retained::save(&self.handle.host, &stack, &own).await {
             // A namespace that is being deleted accepts no new objects, and loses its volumes too.
             Err(status) if status.code == 403 => {
                 let (stack, error) = (self.handle.name.label(), status.message);

@@ -294,6 +294,8 @@ impl Cluster {
         wait_until(&format!("nothing of {stack} is left"), || {
             let objects =
                 self.kubectl("get stackdeployments,deployments,jobs,secrets,networks -o name");
+            // The record of its volumes stays with them.
+            let objects = objects.replace(&format!("/{stack}-databases"), "");
             (!objects.contains(stack) && !self.root("image ls").contains("stack.local"))
                 .then_some(())
         });

@@ -1,31 +1,47 @@
-//! Saves the database records of a removed stack, and deletes them once their volumes are gone.
+//! Saves the database and volume records of a removed stack, and deletes them once their volumes
+//! are gone.
 
 use jiff::{SignedDuration, Timestamp};
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects};
+use pontoon_controllers::volumes::recorded_volumes;
+use pontoon_model::names::ANNOTATION_RECORDED_VOLUMES;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::selector::ParsedLabelSelector;
 use pontoon_model::stack::StackName;
 use pontoon_model::status::Status;
 use pontoon_stack_types::{Stack, StackDeployment};
+use pontoon_volumes::needs::LABEL_RETAINED;
+use serde_json::json;
 
 use crate::read::databases::retained::{deployment_name, drop_deleted, records_to_save};
 use crate::read::host::StackHost;
+use crate::read::recorded_volumes::{mounts, observe, of_stack};
+use crate::shared::workloads::specs_of;
 
-const LABEL_RETAINED: &str = "pontoon.io/retained-databases";
 /// How long the records outlive their volumes, which can be undeleted for a week.
 const GRACE_PERIOD: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 /// Stores the records of a stack that is being removed.
 pub(crate) async fn save(
-    objects: &Objects,
+    host: &StackHost,
     stack: &Stack,
     history: &[StackDeployment],
 ) -> Result<(), Status> {
     let Some(records) = records_to_save(stack, history) else { return Ok(()) };
     let name = stack.full_name();
+    host.view.wait_until_synced().await;
+    let volumes = {
+        let cache = host.view.read();
+        let mut volumes = of_stack(stack, &cache);
+        let mut specs = specs_of(&name, &cache);
+        specs.retain(|spec| !spec.is_step());
+        observe(&mut volumes, &mounts(&specs), &name.namespace, &cache);
+        volumes
+    };
+
     // A deployment is immutable. After a crash, the stack's finalizer repeats both writes.
-    delete(objects, &name).await?;
-    if records.is_empty() {
+    delete(&host.objects, &name).await?;
+    if records.is_empty() && volumes.is_empty() {
         return Ok(());
     }
 
@@ -33,9 +49,11 @@ pub(crate) async fn save(
     retained.metadata.name = Some(deployment_name(&name));
     retained.metadata.namespace = Some(name.namespace);
     retained.metadata.labels = Some([(LABEL_RETAINED.to_owned(), "true".to_owned())].into());
+    retained.metadata.annotations =
+        Some([(ANNOTATION_RECORDED_VOLUMES.to_owned(), json!(volumes).to_string())].into());
     retained.spec.stack = name.name;
     retained.spec.version.controls.databases = records;
-    objects.create_as(&retained).await.map(drop)
+    host.objects.create_as(&retained).await.map(drop)
 }
 
 async fn delete(objects: &Objects, stack: &StackName) -> Result<(), Status> {
@@ -63,8 +81,13 @@ pub(crate) async fn sweep(host: &StackHost) -> Result<(), Status> {
         let mut records = retained.spec.version.controls.databases.clone();
         drop_deleted(&mut records, &stack, &host.view.read());
 
+        let volumes = retained.metadata.annotations.as_ref().and_then(recorded_volumes);
+        let mut volumes = volumes.unwrap_or_default();
+        volumes.retain(|volume| volume.find(namespace, &host.view.read()).is_some());
+
         let now = Timestamp::now();
-        let since = records.is_empty().then(|| retained.status.finished_at.unwrap_or(now));
+        let is_gone = records.is_empty() && volumes.is_empty();
+        let since = is_gone.then(|| retained.status.finished_at.unwrap_or(now));
         if since.is_some_and(|since| now.duration_since(since) > GRACE_PERIOD) {
             delete(&host.objects, &stack).await?;
         } else if since != retained.status.finished_at {

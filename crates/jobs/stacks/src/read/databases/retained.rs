@@ -63,6 +63,9 @@ pub async fn read(
         Err(status) if status.is_not_found() => return Ok(None),
         retained => retained?,
     };
+    if retained.spec.version.controls.databases.is_empty() {
+        return Ok(None);
+    }
     if !view.is_synced() {
         return Err(Status::service_unavailable("this manager is starting; try again"));
     }
@@ -132,8 +135,8 @@ fn describe_conflict(name: &str, old: &StackDatabase, stack: &StackName) -> Stri
         None => "deploy the stack again".to_owned(),
     };
     format!(
-        "the removed stack {} still has data for its database {name}. To use that data, {remedy}. \
-         To start empty, first delete the volume {}",
+        "the removed stack {} still has data for its database {name}, in the volume {}. To use that \
+         data, {remedy}. To start empty, choose another --name and --variable",
         stack.name,
         volume_name(&stack.name, &data.volume)
     )

@@ -11,6 +11,7 @@ use super::approval;
 use crate::apply::handle::StackHandle;
 use crate::plan::changes::obstacles;
 use crate::plan::planner::{Forecast, Planner};
+use crate::plan::recorded_volumes::forget_missing_volumes;
 use crate::read::controls::inherit_controls;
 use crate::read::databases::retained::read as read_retained;
 use crate::read::needs::advice;
@@ -71,7 +72,10 @@ impl Publication<'_> {
         }
         stack.spec.images.get_or_insert_default().digests = digests;
         match self.check_destructive_changes(&plan, &accepted) {
-            Ok(()) => save(handle, &stack).await,
+            Ok(()) => {
+                forget_missing_volumes(&mut stack, &plan, &host.view.read());
+                save(handle, &stack).await
+            }
             Err(why) => Ok(Err(why)),
         }
     }

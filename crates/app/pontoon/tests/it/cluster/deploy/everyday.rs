@@ -113,7 +113,15 @@ fn only_an_unused_volume_is_removed(cluster: &Cluster) {
     wait_until("the replica is gone", || remove().expect_error().contains("--force").then_some(()));
 
     cluster.root("stack rm shop");
+    wait_until("the removed stack needs the volume", || {
+        cluster.root("volume ls").contains("removed stack shop").then_some(())
+    });
     remove().expect_ok();
     assert!(!cluster.root("volume ls").contains("shop_data"));
+
+    let directory = write_shop(cluster, "again");
+    let refused = cluster.dev(&directory, "deploy");
+    assert_refused(refused, &["would start without its data", "volume undelete shop_data"]);
     cluster.root("volume undelete shop_data");
+    cluster.dev(&directory, "deploy").expect_ok();
 }

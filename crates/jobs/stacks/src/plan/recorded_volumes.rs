@@ -1,0 +1,163 @@
+//! Keeps a deployment from giving a service an empty or different volume in place of one that the
+//! stack has recorded, as in a rollback, a `db undo` or the deploy of a removed stack. Pure.
+//!
+//! The plan asks about a missing volume, and accepting that makes the stack forget it. So the
+//! deployment can insist on every volume that is still recorded, however late it disappears.
+
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+
+use pontoon_cache::Cache;
+use pontoon_compose::DesiredStack;
+use pontoon_compose::databases::service_name;
+use pontoon_controllers::volumes::{MountState, RecordedVolume};
+use pontoon_docker_types::app::AppService;
+use pontoon_model::names::ANNOTATION_RECORDED_VOLUMES;
+use pontoon_stack_types::Stack;
+use pontoon_stack_types::plan::{DeploymentPlan, DestructiveChange};
+use serde_json::json;
+
+use crate::read::recorded_volumes::{have_same_name, mounts, observe, of_stack};
+use crate::shared::workloads::present_specs;
+
+/// A volume that a deployment can't do without. The text says how to get it back.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct MissingVolume(String);
+
+fn change_id(volume: &RecordedVolume) -> String {
+    format!("missing-volume={}", volume.name)
+}
+
+/// The mounts of a stack before and after a deployment.
+struct Remounting {
+    present: Vec<AppService>,
+    before: Vec<RecordedVolume>,
+    after: Vec<RecordedVolume>,
+}
+
+impl Remounting {
+    fn new(desired: &DesiredStack, cache: &Cache) -> Self {
+        let present = present_specs(desired, cache);
+        let after = mounts(desired.services.iter().map(|service| &service.spec));
+        Self { before: mounts(&present), after, present }
+    }
+
+    fn is_new(&self, mount: &RecordedVolume) -> bool {
+        !self.before.iter().any(|it| it.service == mount.service && have_same_name(it, mount))
+    }
+
+    /// The mount by which a service gets a recorded volume that it doesn't run with yet.
+    fn mount_of(&self, volume: &RecordedVolume) -> Option<&RecordedVolume> {
+        let is_required = volume.state == MountState::Required;
+        let all = self.after.iter().filter(|mount| have_same_name(mount, volume));
+        let new = all.filter(|mount| is_required || self.is_new(mount));
+        new.min_by_key(|mount| mount.service != volume.service)
+    }
+
+    /// Whether a service comes back without a mount that shows its volume. A plan doesn't always
+    /// know an image's volumes, and a database falls back to the volume in its Compose file.
+    fn brings_back_user(&self, volume: &RecordedVolume, desired: &DesiredStack) -> bool {
+        let is_user = |spec: &AppService| spec.name == volume.service;
+        if !desired.services.iter().any(|service| is_user(&service.spec)) {
+            return false;
+        }
+        let is_replaced = || {
+            self.after.iter().any(|it| it.service == volume.service && it.path == volume.path)
+        };
+        let is_detached = volume.state == MountState::Required || self.is_new(volume);
+        let was_removed = volume.state != MountState::Former && !self.present.iter().any(is_user);
+        was_removed || (volume.is_unnamed && is_detached && !is_replaced())
+    }
+
+    /// The data mounts by which a `db` command starts a server that already exists. They never
+    /// start empty, even if an earlier release has left their volumes without an identity.
+    fn database_mounts(&self, desired: &DesiredStack) -> Vec<&RecordedVolume> {
+        let now = |name: &str| {
+            self.present.iter().find(|spec| spec.name == name)?.mode.tasks_at_once()
+        };
+        let then = |name: &str| {
+            desired.services.iter().find(|it| it.spec.name == name)?.spec.mode.tasks_at_once()
+        };
+
+        let mut found = Vec::new();
+        for database in &desired.databases {
+            let name = &database.full_name;
+            found.extend(self.after.iter().filter(|mount| {
+                mount.service == *name
+                    && Path::new(&mount.path) == Path::new(&database.data.path)
+                    && now(name).is_some()
+                    && self.is_new(mount)
+            }));
+            // A restore creates its copy without a replica, and adds one when the volume is filled.
+            let copy = database.copy.as_ref().map(|copy| service_name(&desired.name.name, copy));
+            if let Some(copy) = copy.filter(|copy| now(copy) == Some(0) && then(copy) == Some(1)) {
+                found.extend(self.after.iter().filter(|mount| mount.service == copy));
+            }
+        }
+        found
+    }
+}
+
+/// The recorded volumes that the stack's next deployment would start without.
+pub(crate) fn destructive_changes(
+    stack: &Stack,
+    desired: &DesiredStack,
+    cache: &Cache,
+) -> Vec<DestructiveChange> {
+    let namespace = &desired.name.namespace;
+    let remounting = Remounting::new(desired, cache);
+    let mut recorded = of_stack(stack, cache);
+    observe(&mut recorded, &remounting.before, namespace, cache);
+
+    let is_wanted = |volume: &&RecordedVolume| {
+        remounting.mount_of(volume).is_some() || remounting.brings_back_user(volume, desired)
+    };
+    let change = |volume: &RecordedVolume| {
+        Some(DestructiveChange::new(change_id(volume), volume.why_missing(namespace, cache)?))
+    };
+    recorded.iter().filter(is_wanted).filter_map(change).collect()
+}
+
+/// Makes a stack forget the missing volumes of a plan that the user has accepted.
+pub fn forget_missing_volumes(stack: &mut Stack, plan: &DeploymentPlan, cache: &Cache) {
+    let mut recorded = of_stack(stack, cache);
+    let count = recorded.len();
+    recorded.retain(|volume| plan.destructive_changes.iter().all(|it| it.id != change_id(volume)));
+    if recorded.len() < count {
+        let annotations = stack.metadata.annotations.get_or_insert_default();
+        annotations.insert(ANNOTATION_RECORDED_VOLUMES.to_owned(), json!(recorded).to_string());
+    }
+}
+
+/// Records the volumes of the present services, and requires those that a deployment gives back.
+pub(crate) fn require(
+    recorded: &mut Vec<RecordedVolume>,
+    desired: &DesiredStack,
+    is_database_change: bool,
+    cache: &Cache,
+) -> Result<(), MissingVolume> {
+    let namespace = &desired.name.namespace;
+    let remounting = Remounting::new(desired, cache);
+    observe(recorded, &remounting.before, namespace, cache);
+
+    let of_databases = is_database_change.then(|| remounting.database_mounts(desired));
+    for mount in of_databases.unwrap_or_default() {
+        match recorded.iter_mut().find(|volume| have_same_name(volume, mount)) {
+            Some(volume) => volume.state = MountState::Required,
+            None => recorded.push(RecordedVolume { state: MountState::Required, ..mount.clone() }),
+        }
+    }
+    for volume in recorded.iter_mut() {
+        let Some(mount) = remounting.mount_of(volume) else { continue };
+        let id = volume.id.take();
+        *volume = RecordedVolume { id, state: MountState::Required, ..mount.clone() };
+        if let Some(why) = volume.why_missing(namespace, cache) {
+            return Err(MissingVolume(why));
+        }
+        volume.id = volume.find(namespace, cache).and_then(|it| it.metadata.name.clone());
+    }
+    Ok(())
+}
