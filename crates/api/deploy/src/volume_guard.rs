@@ -30,7 +30,8 @@ fn claim_of<'c>(
     }
     let volume = cache.get::<PersistentVolume>(None, request.name)?;
     let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
-    let claim = cache.get::<PersistentVolumeClaim>(owner.namespace.as_deref(), owner.name.as_ref()?);
+    let claim =
+        cache.get::<PersistentVolumeClaim>(owner.namespace.as_deref(), owner.name.as_ref()?);
     claim.filter(|claim| volume_name(claim) == Some(request.name))
 }
 

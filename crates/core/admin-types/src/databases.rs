@@ -133,6 +133,8 @@ pub enum DatabaseAction {
     },
     Switch,
     Undo,
+    /// Gives up the undo, so that its volume can be deleted.
+    DiscardUndo,
 }
 
 /// A line of the response to a [`DatabaseRequest`]. Only the last one is not `Progress`.

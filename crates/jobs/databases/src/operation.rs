@@ -64,6 +64,9 @@ pub(crate) enum Change {
     Pitr {
         is_enabled: bool,
     },
+    DiscardUndo {
+        switched_at: Timestamp,
+    },
     Data(DataChange),
 }
 
@@ -146,6 +149,7 @@ impl DatabaseOperation {
             Change::ResetPassword => return format!("reset-password {service}"),
             Change::Pitr { is_enabled: true } => return format!("pitr on {service}"),
             Change::Pitr { is_enabled: false } => return format!("pitr off {service}"),
+            Change::DiscardUndo { .. } => return format!("undo --discard {service}"),
             Change::Data(change) => change,
         };
         match change {

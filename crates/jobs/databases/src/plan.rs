@@ -188,6 +188,7 @@ impl Planner<'_> {
             DatabaseAction::FinishImport { operation } => self.finish_import(operation),
             DatabaseAction::Switch => self.switch(),
             DatabaseAction::Undo => self.undo(),
+            DatabaseAction::DiscardUndo => self.discard_undo(),
         }
     }
 

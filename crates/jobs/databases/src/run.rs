@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use jiff::Timestamp;
 use pontoon_admin_types::databases::DatabaseOutcome;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{data_for, new_volume};
@@ -169,6 +170,7 @@ impl Attempt<'_> {
                 Ok(format!("{} now accepts the stack's passwords.", database.service))
             }
             Change::Pitr { is_enabled } => Box::pin(self.set_pitr(*is_enabled)).await,
+            Change::DiscardUndo { switched_at } => Box::pin(self.discard_undo(*switched_at)).await,
             Change::Data(change) => Box::pin(self.replace(change)).await,
         }
     }
@@ -237,6 +239,17 @@ impl Attempt<'_> {
             }
         }
         Ok(format!("Removed {service}. To recover its data, see `pontoon volume undelete`."))
+    }
+
+    async fn discard_undo(&self, switched_at: Timestamp) -> Result<String, RpcError> {
+        let service = self.service();
+        self.deploy(&|controls| {
+            let Some(record) = controls.databases.get_mut(service) else { return Ok(()) };
+            record.previous.take_if(|previous| previous.switched_at == switched_at);
+            if record.previous.is_some() { Err(Outdated.into()) } else { Ok(()) }
+        })
+        .await?;
+        Ok(format!("Gave up the undo of {service}. Its volume stays; see `pontoon volume ls`."))
     }
 
     async fn set_pitr(&self, is_enabled: bool) -> Result<String, RpcError> {

@@ -149,7 +149,8 @@ impl<'c> VolumeNeeds<'c> {
         let locked = LockedVolume::of_claim(claim);
         let lock = self.locks.iter().find(|lock| lock.covers(&locked));
         // A manager of the previous release holds a volume without locking it.
-        let is_held = || volume.is_some_and(|it| hold(it).is_some() && !deletion::is_lost(it, self.cache));
+        let is_held =
+            || volume.is_some_and(|it| hold(it).is_some() && !deletion::is_lost(it, self.cache));
         let title = lock.map(|lock| lock.title.clone());
         title.or_else(|| is_held().then(|| "move or restore".to_owned())).map(Need::Operation)
     }
@@ -173,7 +174,8 @@ fn templates(cache: &Cache) -> impl Iterator<Item = (&ObjectMeta, &PodTemplateSp
     let sets = cache.list::<StatefulSet>(None).map(|it| (&it.metadata, &it.spec.template));
     let daemons = cache.list::<DaemonSet>(None).map(|it| (&it.metadata, &it.spec.template));
     let jobs = cache.list::<CronJob>(None);
-    let jobs = jobs.filter_map(|it| Some((&it.metadata, &it.spec.job_template.spec.as_ref()?.template)));
+    let jobs =
+        jobs.filter_map(|it| Some((&it.metadata, &it.spec.job_template.spec.as_ref()?.template)));
     servers.chain(sets).chain(daemons).chain(jobs)
 }
 

@@ -8,7 +8,9 @@ use pontoon_stack_types::plan::{
     ANNOTATION_ACCEPT, ANNOTATION_EXACT, ANNOTATION_PLAN, DeploymentPlan, refusal,
 };
 use pontoon_stack_types::{Stack, StackDeployment};
-use pontoon_stacks::{Forecast, Planner, check_rollback_builds, complete_rollback, forget_missing_volumes, obstacles};
+use pontoon_stacks::{
+    Forecast, Planner, check_rollback_builds, complete_rollback, forget_missing_volumes, obstacles,
+};
 use serde_json::json;
 
 use super::StackGuard;

@@ -137,9 +137,15 @@ pub enum DbCommand {
     Switch(DataSwitch),
     /// Go back to the data from before the last switch, upgrade, import or clone
     #[command(
-        after_help = "Examples:\n  pontoon db undo\n\nThe command first tells you which writes you would lose."
+        after_help = "Examples:\n  pontoon db undo\n  pontoon db undo --discard     keeps the current data\n\nThe command first tells you which writes you would lose."
     )]
-    Undo(DataSwitch),
+    Undo {
+        /// Give up the undo instead, so that you can delete the volume with the earlier data
+        #[arg(long, conflicts_with = "node_is_off")]
+        discard: bool,
+        #[command(flatten)]
+        options: DataSwitch,
+    },
 }
 
 #[derive(Args, Default)]

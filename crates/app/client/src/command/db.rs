@@ -46,7 +46,7 @@ pub(super) async fn run(
 
     let node_is_off = matches!(
         &command,
-        DbCommand::Switch(options) | DbCommand::Undo(options) if options.node_is_off
+        DbCommand::Switch(options) | DbCommand::Undo { options, .. } if options.node_is_off
     );
     let stack = StackName { namespace, name };
     let client = DatabaseClient { cluster, stack, output: global.output, node_is_off };
@@ -112,7 +112,8 @@ async fn dispatch(client: &DatabaseClient, command: DbCommand) -> anyhow::Result
             of(change, DatabaseAction::Restore { time })
         }
         DbCommand::Switch(options) => of(options.change, DatabaseAction::Switch),
-        DbCommand::Undo(options) => of(options.change, DatabaseAction::Undo),
+        DbCommand::Undo { discard: false, options } => of(options.change, DatabaseAction::Undo),
+        DbCommand::Undo { options, .. } => of(options.change, DatabaseAction::DiscardUndo),
     };
 
     let outcome = client.change(database, action, consent).await?;

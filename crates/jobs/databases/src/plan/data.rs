@@ -205,6 +205,26 @@ impl<'p> Planner<'p> {
         Ok(self.change_own(database, Change::Data(DataChange::Undo { switched_at })).losing(loss))
     }
 
+    /// Chooses among the records, because a service that has left the stack's files keeps its undo.
+    pub(super) fn discard_undo(&self) -> Result<Plan, RpcError> {
+        let stack = &self.state.name.name;
+        let records = self.state.version.controls.databases.iter();
+        let chosen = records.filter(|(name, _)| self.name.is_none_or(|wanted| wanted == *name));
+        let undos = chosen.filter_map(|(name, record)| Some((name, record.previous.as_ref()?)));
+        let (name, switched_at) = match Vec::from_iter(undos)[..] {
+            [(name, previous)] => (name, previous.switched_at),
+            [] => return refuse(format!("{} has no undo to discard", self.name.unwrap_or(stack))),
+            _ => return refuse(format!("several databases of {stack} have an undo; name one")),
+        };
+
+        let loss = format!(
+            "{name} keeps its current data, but can no longer return to its data from before \
+             {switched_at:.0}."
+        );
+        let change = Change::DiscardUndo { switched_at };
+        Ok(self.change(DatabaseName::new(stack, name), change).losing(loss))
+    }
+
     /// A failed import removes `NAME-copy@OPERATION`, because a newer command may have the name now.
     pub(super) fn remove_copy_of(&self, name: &str, operation: &str) -> Result<Plan, RpcError> {
         let owner = self.state.owner_of_copy(Some(name)).filter(|database| {

@@ -99,6 +99,18 @@ fn an_undo_says_which_writes_it_loses() {
 }
 
 #[test]
+fn an_undo_can_be_discarded_after_its_service_has_left_the_files() {
+    let record = StackDatabase { previous: Some(PreviousData::default()), ..Default::default() };
+    let state = StackState { databases: Vec::new(), ..with_record(record) };
+
+    let discarded = plan(&state, None, &DatabaseAction::DiscardUndo).unwrap();
+
+    assert_eq!(discarded.operation.command(), "undo --discard db");
+    assert!(discarded.loss.is_some() && discarded.operation.discards.is_empty());
+    assert!(plan(&state, Some("other"), &DatabaseAction::DiscardUndo).is_err());
+}
+
+#[test]
 fn a_clone_pairs_databases_of_one_engine() {
     let clone = |database: Option<&str>| DatabaseAction::Clone {
         stack: "production".to_owned(),

@@ -346,7 +346,8 @@ impl Run<'_> {
 
         let survey = Survey::take(host, &desired, self.takeover()).await?;
         self.check_plan(&desired, &survey).await?;
-        recorded_volumes::require(self.handle, &desired, self.deployment.is_database_change()).await?;
+        recorded_volumes::require(self.handle, &desired, self.deployment.is_database_change())
+            .await?;
         self.record_baseline(&desired).await?;
         let account = &self.account();
         hosts::prepare(&survey, account, report).await?;
@@ -519,7 +520,8 @@ impl Run<'_> {
             report(StackEvent::Notice(text.to_owned()));
         }
         hosts::settle_pins(host, &desired).await?;
-        recorded_volumes::settle(self.handle, &desired, self.deployment.spec.version.stopped).await?;
+        recorded_volumes::settle(self.handle, &desired, self.deployment.spec.version.stopped)
+            .await?;
         cleanup::remove_others(&account, &desired, report).await;
         for warning in site::silent_ports(&desired, &host.view.read()) {
             report(StackEvent::Notice(warning));

@@ -98,7 +98,8 @@ impl Planner<'_> {
         let mut plan =
             self.reader.plan(history, version, origin.is_some(), Arc::clone(&desired)).await?;
         plan.destructive_changes.extend(self.outdated_snapshots().await?);
-        let missing = recorded_volumes::destructive_changes(stack, &desired, &self.reader.view.read());
+        let missing =
+            recorded_volumes::destructive_changes(stack, &desired, &self.reader.view.read());
         plan.destructive_changes.extend(missing);
         if let Some(host) = host {
             let scope = SnapshotScope::new(&desired, version, history, &host.view.read());

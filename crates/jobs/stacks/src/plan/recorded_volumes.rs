@@ -64,9 +64,8 @@ impl Remounting {
         if !desired.services.iter().any(|service| is_user(&service.spec)) {
             return false;
         }
-        let is_replaced = || {
-            self.after.iter().any(|it| it.service == volume.service && it.path == volume.path)
-        };
+        let is_replaced =
+            || self.after.iter().any(|it| it.service == volume.service && it.path == volume.path);
         let is_detached = volume.state == MountState::Required || self.is_new(volume);
         let was_removed = volume.state != MountState::Former && !self.present.iter().any(is_user);
         was_removed || (volume.is_unnamed && is_detached && !is_replaced())
@@ -75,9 +74,8 @@ impl Remounting {
     /// The data mounts by which a `db` command starts a server that already exists. They never
     /// start empty, even if an earlier release has left their volumes without an identity.
     fn database_mounts(&self, desired: &DesiredStack) -> Vec<&RecordedVolume> {
-        let now = |name: &str| {
-            self.present.iter().find(|spec| spec.name == name)?.mode.tasks_at_once()
-        };
+        let now =
+            |name: &str| self.present.iter().find(|spec| spec.name == name)?.mode.tasks_at_once();
         let then = |name: &str| {
             desired.services.iter().find(|it| it.spec.name == name)?.spec.mode.tasks_at_once()
         };

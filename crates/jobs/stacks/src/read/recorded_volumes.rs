@@ -96,7 +96,8 @@ fn in_use(
         return namesakes.pop();
     }
     let slot = format!("{}.1", object_name(&mount.service));
-    let used = namesakes.into_iter().filter_map(|it| Some((VolumeUse::of(&it).slots.remove(&slot)?, it)));
+    let used =
+        namesakes.into_iter().filter_map(|it| Some((VolumeUse::of(&it).slots.remove(&slot)?, it)));
     used.max_by_key(|(time, _)| *time).map(|(_, volume)| volume)
 }
 

@@ -66,7 +66,8 @@ impl Claims<'_> {
 /// A stack or a workload is only named while no pod stands for it.
 fn users(mut needs: BTreeSet<Need>) -> Vec<String> {
     if needs.iter().any(|need| matches!(need, Need::Replica(_) | Need::Pod(_))) {
-        needs.retain(|need| !matches!(need, Need::Stack(_) | Need::Workload(_) | Need::Rollback(_)));
+        needs
+            .retain(|need| !matches!(need, Need::Stack(_) | Need::Workload(_) | Need::Rollback(_)));
     }
     let mut users = Vec::from_iter(needs.iter().map(Need::to_string));
     users.dedup();

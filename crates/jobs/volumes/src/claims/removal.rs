@@ -68,7 +68,12 @@ impl Claims<'_> {
     }
 }
 
-fn plan(cache: &Cache, locks: &[VolumeLock], name: &ClaimName, is_forced: bool) -> Result<Removal, RpcError> {
+fn plan(
+    cache: &Cache,
+    locks: &[VolumeLock],
+    name: &ClaimName,
+    is_forced: bool,
+) -> Result<Removal, RpcError> {
     let claim =
         cache.get::<PersistentVolumeClaim>(Some(&name.namespace), &name.name).ok_or_else(|| {
             RpcError::not_found(format!(

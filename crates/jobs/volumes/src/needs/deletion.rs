@@ -150,6 +150,7 @@ pub async fn refusals_on_node(
         Some((name.to_owned(), request.deletion.refusal(name, &needs.of(claim))?))
     };
     let on_node = Relation::On(node.to_owned());
-    let refusals = cache.related::<PersistentVolume>(&on_node).filter_map(|it| refusal(it)).collect();
+    let refusals =
+        cache.related::<PersistentVolume>(&on_node).filter_map(|it| refusal(it)).collect();
     Ok(refusals)
 }

@@ -124,7 +124,9 @@ pub(super) fn needs(
     // A stack that an earlier release removed, or that never ran, has left no record. Only the
     // volumes of Pontoon's own stacks have this label.
     let unknown = creator.filter(|creator| !stacks.contains_key(creator));
-    needs.extend(unknown.filter(|_| labels.contains_key(LABEL_EXACT_DEVICE)).map(Need::RemovedStack));
+    needs.extend(
+        unknown.filter(|_| labels.contains_key(LABEL_EXACT_DEVICE)).map(Need::RemovedStack),
+    );
     needs
 }
 
@@ -181,8 +183,9 @@ impl StackVolumes {
         let stack = subject.stack;
         let state = self.recorded.iter().find(|it| subject.is(it)).map(|it| it.state);
         let mut data = self.databases.iter().filter_map(|(_, record)| record.data.as_ref());
-        let is_own =
-            state.is_some() || subject.is_created_by_stack || data.any(|it| subject.is_named_by(it));
+        let is_own = state.is_some()
+            || subject.is_created_by_stack
+            || data.any(|it| subject.is_named_by(it));
         if self.is_removed {
             return Vec::from_iter(is_own.then(|| Need::RemovedStack(stack.clone())));
         }

@@ -51,7 +51,8 @@ fn cluster(labels: &Value) -> Cache {
 }
 
 fn recorded(id: &str, state: &str) -> Value {
-    let volume = json!({"name": NAME, "id": id, "service": "shop_db", "path": "/db", "state": state});
+    let volume =
+        json!({"name": NAME, "id": id, "service": "shop_db", "path": "/db", "state": state});
     json!({ANNOTATION_RECORDED_VOLUMES: json!([volume]).to_string()})
 }
 
@@ -59,8 +60,7 @@ fn recorded(id: &str, state: &str) -> Value {
 /// that their order isn't that of their names.
 fn add_stack(cache: &mut Cache, annotations: &Value, deployments: &[(DeploymentPhase, Value)]) {
     insert(cache, STACKS, json!({"metadata": {"name": "shop", "annotations": annotations}}));
-    let owner =
-        json!({"apiVersion": "pontoon.io/v1", "kind": "Stack", "name": "shop", "uid": "stacks/shop"});
+    let owner = json!({"apiVersion": "pontoon.io/v1", "kind": "Stack", "name": "shop", "uid": "stacks/shop"});
     for (number, (phase, version)) in (9..).zip(deployments) {
         let deployment = json!({
             "metadata": {"name": format!("shop-{number}"), "ownerReferences": [owner]},
@@ -160,7 +160,11 @@ fn a_service_without_replicas_needs_its_volume_and_its_copy() {
     assert_eq!(needs(&cache), "web");
 
     let databases = json!({"db": {"copy": {"data": {"volume": "old"}}}});
-    add_stack(&mut cache, &json!({}), &[(Succeeded, json!({"controls": {"databases": databases}}))]);
+    add_stack(
+        &mut cache,
+        &json!({}),
+        &[(Succeeded, json!({"controls": {"databases": databases}}))],
+    );
     assert_eq!(needs(&cache), "copy of shop/db, stack shop");
 }
 

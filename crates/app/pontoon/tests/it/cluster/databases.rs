@@ -232,6 +232,18 @@ fn an_upgrade_loses_no_write(shop: &Shop) {
     shop.assert_no_write_is_lost(since);
     assert_eq!(shop.sql(STATE), "18|9MB|large");
 
+    let listed = shop.world.json_or_null("a", &["volume", "ls"]);
+    let mut volumes = listed["volumes"].as_array().unwrap().iter();
+    let old = volumes.find(|volume| volume["users"][0] == "undo of shop/postgres").unwrap();
+    let [name, claim] = ["name", "claim"].map(|field| old[field].as_str().unwrap());
+    for refused in [
+        shop.pontoon(&format!("volume rm --force {name}")),
+        shop.world.kubectl("a", &["delete", "pvc", claim]),
+    ] {
+        let error = refused.expect_error();
+        assert!(error.contains("db undo postgres --discard"), "{error}");
+    }
+
     // The old volume has never seen this login.
     shop.pontoon("db rotate --stack shop").expect_ok();
     shop.pontoon("db undo --stack shop --yes").expect_ok();

@@ -10,7 +10,8 @@ use crate::read::needs::tests::{cache_with, desired, insert};
 use crate::read::recorded_volumes::settle;
 
 fn with_volume(volume: &str) -> DesiredStack {
-    let service = format!("{{image: 'postgres:17', volumes: ['{volume}:/var/lib/postgresql/data']}}");
+    let service =
+        format!("{{image: 'postgres:17', volumes: ['{volume}:/var/lib/postgresql/data']}}");
     desired("default", "shop", &format!("services: {{db: {service}}}\nvolumes: {{{volume}: {{}}}}"))
 }
 
