@@ -82,8 +82,8 @@ impl<'a> Placement<'a> {
             )
         } else if record_on(&cache, target, name).is_some() {
             format!(
-                "{target} already has a volume with this name; remove it with `pontoon volume rm \
-                 {name}@{target}`"
+                "{target} already has a volume with this name, which may hold other data; save that \
+                 with `pontoon volume export {name}@{target}` before you remove it"
             )
         } else if !records_volumes(&cache, target) {
             format!("{target} has not reported its volumes yet")

@@ -21,7 +21,7 @@ pub struct VolumeOptions {
 /// Commands on the data of volumes.
 #[derive(Subcommand)]
 pub enum VolumeCommand {
-    /// List volumes, including what uses each volume and which snapshots it has
+    /// List volumes, including what needs each volume and which snapshots it has
     #[command(
         visible_alias = "list",
         after_help = "Examples:\n  pontoon volume ls -A\n  pontoon volume ls --copies       lists snapshots with their node and age\n  pontoon volume ls --deleted      lists volumes you can undelete"
@@ -36,7 +36,7 @@ pub enum VolumeCommand {
         #[arg(long, conflicts_with = "copies")]
         deleted: bool,
     },
-    /// Delete a volume that no service uses; you can undelete it for 7 days
+    /// Delete a volume that nothing needs; you can undelete it for 7 days
     #[command(visible_alias = "remove", after_help = "Examples:\n  pontoon volume rm shop_cache")]
     Rm {
         /// Volume name. Use NAME@NODE if the name exists on several nodes
