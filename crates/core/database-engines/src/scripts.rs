@@ -1,8 +1,16 @@
-//! Builds the commands that run the scripts. A command has an engine's `common.sh` and one other
-//! file, and calls one function.
+//! Builds the commands that run the scripts. A command joins a few files, and calls one function.
+//! Every command that loads a dump has its engine's loader.
 
 use crate::{DatabaseEngine, DumpPreset};
 
+macro_rules! script {
+    ($($name:literal),+) => {
+        concat!($(include_str!(concat!("scripts/", $name, ".sh"))),+)
+    };
+}
+
+/// Calls the function that the arguments name.
+const CALL: &str = "\"$@\"";
 /// A manager starts standard input with the login to try first. Both lines may be empty.
 const READ_ADMIN: &str = "IFS= read -r admin_user\nIFS= read -r admin_password";
 
@@ -17,7 +25,7 @@ pub enum Tool {
     Import,
 }
 
-/// The file that has a function.
+/// The group of files that has a function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Script {
     Admin,
@@ -27,6 +35,8 @@ pub enum Script {
     Copy,
     /// Only PostgreSQL has this.
     Upgrade,
+    /// Loads the dump of a backup.
+    Restore,
 }
 
 /// The command for `exec`. It reads the password from the container's environment.
@@ -46,32 +56,51 @@ pub fn manager_command(engine: DatabaseEngine, script: Script, function: &str) -
     command(engine, script, READ_ADMIN, function)
 }
 
-/// The command with which a backup makes a dump, or loads it. `action` is `dump` or `load`.
+/// The command with which a backup dumps the database in the volume at this path.
 #[must_use]
-pub fn preset_command(preset: &DumpPreset, action: &str, volume: &str) -> Vec<String> {
+pub fn dump_command(preset: &DumpPreset, volume: &str) -> Vec<String> {
     let functions = match preset.scripts {
-        DatabaseEngine::Postgres => include_str!("scripts/postgres/preset.sh"),
-        _ => include_str!("scripts/mariadb/preset.sh"),
+        DatabaseEngine::Postgres => script!("postgres/preset"),
+        _ => script!("mariadb/preset"),
     };
-    let script = [functions, include_str!("scripts/setting.sh"), include_str!("scripts/preset.sh")];
-    bash(&script.concat(), &[preset.name, action, volume.trim_end_matches('/')])
+    let script = join(&[functions, script!("preset"), CALL]);
+    bash(&script, &[preset.name, "save", volume.trim_end_matches('/')])
+}
+
+/// The command that loads the output of [`dump_command`]. A backup stores it with the dump, so its
+/// arguments must stay as they are.
+#[must_use]
+pub fn load_command(preset: &DumpPreset, volume: &str) -> Vec<String> {
+    let script = join(&[&functions(preset.scripts, Script::Restore), CALL]);
+    bash(&script, &[preset.name, "load", volume.trim_end_matches('/')])
+}
+
+/// The command to run for one that a backup has stored. A preset gets this release's loader, so that
+/// its fixes also apply to older dumps. A user's own command stays.
+#[must_use]
+pub fn current_load_command(stored: &[String]) -> Vec<String> {
+    if let [shell, _, script, name, action, volume] = stored
+        && shell == "bash"
+        && action == "load"
+        && script.contains("\nload_files() {")
+        && let Some(preset) = DumpPreset::named(name)
+    {
+        return load_command(&preset, volume);
+    }
+    stored.to_vec()
 }
 
 /// The command with which a node archives PostgreSQL. `archive.sh` lists the actions.
 #[must_use]
 pub fn archive_command(action: &str, volume: &str) -> Vec<String> {
-    let script = concat!(
-        include_str!("scripts/postgres/preset.sh"),
-        include_str!("scripts/setting.sh"),
-        include_str!("scripts/postgres/archive.sh")
-    );
-    bash(script, &["pontoon-archive", action, volume.trim_end_matches('/')])
+    let script = join(&[script!("postgres/preset"), script!("postgres/archive")]);
+    bash(&script, &["pontoon-archive", action, volume.trim_end_matches('/')])
 }
 
 /// The command for a step of `replay.sh`.
 #[must_use]
 pub fn replay_command(arguments: &[&str]) -> Vec<String> {
-    bash(include_str!("scripts/postgres/replay.sh"), &[&["replay"][..], arguments].concat())
+    bash(script!("postgres/replay"), &[&["replay"][..], arguments].concat())
 }
 
 fn bash(script: &str, arguments: &[&str]) -> Vec<String> {
@@ -79,90 +108,58 @@ fn bash(script: &str, arguments: &[&str]) -> Vec<String> {
 }
 
 fn command(engine: DatabaseEngine, script: Script, setup: &str, function: &str) -> Vec<String> {
-    let (shell, files) = match engine {
-        DatabaseEngine::Postgres => ("bash", postgres(script)),
-        DatabaseEngine::Mariadb => ("bash", mariadb(script)),
+    let shell = match engine {
+        DatabaseEngine::Postgres | DatabaseEngine::Mariadb => "bash",
         // The Alpine variants of these have no bash.
-        DatabaseEngine::Redis | DatabaseEngine::Valkey => ("sh", redis(script)),
+        DatabaseEngine::Redis | DatabaseEngine::Valkey => "sh",
     };
-    let sniffing = if script == Script::Import { include_str!("scripts/sniff.sh") } else { "" };
-    let loads = matches!(script, Script::Import | Script::Copy);
-    let space = if loads { include_str!("scripts/space.sh") } else { "" };
-    let shared = include_str!("scripts/shared.sh");
-    let parts = [shared, sniffing, space, files[0], files[1], setup, "\"$@\""];
-
-    // The command travels in a URL, so it leaves out comments and indentation.
-    let lines = parts.into_iter().flat_map(str::lines).map(str::trim_start);
-    let lines: Vec<&str> =
-        lines.filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
-    [shell, "-c", &lines.join("\n"), engine.name(), function].map(str::to_owned).to_vec()
+    let text = join(&[&functions(engine, script), setup, CALL]);
+    [shell, "-c", &text, engine.name(), function].map(str::to_owned).to_vec()
 }
 
-fn postgres(script: Script) -> [&'static str; 2] {
-    let functions = match script {
-        Script::Admin => include_str!("scripts/postgres/admin.sh"),
-        Script::Client => include_str!("scripts/postgres/client.sh"),
-        Script::Import => include_str!("scripts/postgres/import.sh"),
-        Script::Copy => include_str!("scripts/postgres/copy.sh"),
-        Script::Upgrade => include_str!("scripts/postgres/upgrade.sh"),
-    };
-    [include_str!("scripts/postgres/common.sh"), functions]
+/// Adds `shared.sh`. A command may travel in a URL, so this leaves out comments and indentation.
+fn join(parts: &[&str]) -> String {
+    let parts = [script!("shared")].into_iter().chain(parts.iter().copied());
+    let lines = parts.flat_map(str::lines).map(str::trim_start);
+    Vec::from_iter(lines.filter(|line| !line.is_empty() && !line.starts_with('#'))).join("\n")
 }
 
-fn mariadb(script: Script) -> [&'static str; 2] {
-    let functions = match script {
-        Script::Admin | Script::Copy | Script::Upgrade => include_str!("scripts/mariadb/admin.sh"),
-        Script::Client => include_str!("scripts/mariadb/client.sh"),
-        Script::Import => include_str!("scripts/mariadb/import.sh"),
+fn functions(engine: DatabaseEngine, script: Script) -> String {
+    let files = match engine {
+        DatabaseEngine::Postgres => [script!("postgres/common"), postgres(script)],
+        DatabaseEngine::Mariadb => [script!("mariadb/common"), mariadb(script)],
+        DatabaseEngine::Redis | DatabaseEngine::Valkey => [script!("redis/common"), redis(script)],
     };
-    [include_str!("scripts/mariadb/common.sh"), functions]
+    files.concat()
 }
 
-fn redis(script: Script) -> [&'static str; 2] {
-    let functions = match script {
-        Script::Admin | Script::Copy | Script::Upgrade => include_str!("scripts/redis/admin.sh"),
-        Script::Client => include_str!("scripts/redis/client.sh"),
-        Script::Import => include_str!("scripts/redis/import.sh"),
-    };
-    [include_str!("scripts/redis/common.sh"), functions]
+fn postgres(script: Script) -> &'static str {
+    match script {
+        Script::Admin => script!("postgres/admin"),
+        Script::Client => script!("postgres/client"),
+        Script::Import => script!("sniff", "space", "postgres/load", "postgres/import"),
+        Script::Copy => script!("space", "postgres/load", "postgres/server", "postgres/copy"),
+        Script::Upgrade => script!("postgres/upgrade"),
+        Script::Restore => script!("postgres/load", "postgres/server", "restore"),
+    }
+}
+
+fn mariadb(script: Script) -> &'static str {
+    match script {
+        Script::Admin | Script::Copy | Script::Upgrade => script!("mariadb/admin"),
+        Script::Client => script!("mariadb/client"),
+        Script::Import => script!("sniff", "space", "mariadb/load", "mariadb/import"),
+        Script::Restore => script!("mariadb/load", "mariadb/server", "restore"),
+    }
+}
+
+fn redis(script: Script) -> &'static str {
+    match script {
+        Script::Admin | Script::Copy | Script::Upgrade | Script::Restore => script!("redis/admin"),
+        Script::Client => script!("redis/client"),
+        Script::Import => script!("sniff", "space", "redis/import"),
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::process::Command;
-
-    use super::*;
-
-    /// Proxies and CDNs in front of the dashboard's port reject longer URLs.
-    const URL_BYTES_MAX: usize = 15 << 10;
-
-    #[test]
-    fn a_load_is_stopped_when_the_disk_is_almost_full() {
-        // The load is a process that only ends when it is told to.
-        let load = r#"
-            available_bytes() { if [ -n "${reserved:-}" ]; then echo 499; else echo 1000; fi; }
-            sleep 20 &
-            load=$!
-            watch_space . kill "$load"
-            wait "$load"
-        "#;
-        let script = [include_str!("scripts/shared.sh"), include_str!("scripts/space.sh"), load];
-        let output = Command::new("sh").args(["-c", &script.concat()]).output().unwrap();
-
-        assert_eq!(output.status.code(), Some(78));
-        assert!(String::from_utf8_lossy(&output.stderr).contains("the disk is almost full"));
-    }
-
-    #[test]
-    fn each_tool_has_its_function_and_fits_in_a_url() {
-        for engine in DatabaseEngine::ALL {
-            for tool in [Tool::Connect, Tool::Export, Tool::Import] {
-                let command = tool_command(engine, tool);
-                assert!(command[2].contains(&format!("\n{}() {{", command[4])), "{engine}");
-                let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-                let encoded = command[2].bytes().map(|byte| if is_plain(byte) { 1 } else { 3 });
-                assert!(encoded.sum::<usize>() < URL_BYTES_MAX, "{engine} {tool:?}");
-            }
-        }
-    }
-}
+mod tests;

@@ -1,20 +1,12 @@
 # shellcheck shell=bash
-# PRESET dump|load VOLUME: what all presets share. It runs in the database's container, after the
-# functions of one preset: connect, data_directory, find_obstacles, other_files, dump and load.
+# Makes the dump of a backup. It runs after the functions of one preset: connect, data_directory,
+# find_obstacles, other_files and dump. After `refuse`, the volume is backed up as files.
 #
 # A dump is plain SQL. It begins with comments that hold the volume's other files, such as settings
 # and certificates.
-set -euo pipefail
-action=$1
-volume=$2
+set -o pipefail
 files_bytes_max=$((4 << 20))
 wait_seconds=60
-
-# After this exit code, the volume is saved as files.
-refuse() {
-    echo "$*" >&2
-    exit 78
-}
 
 # While an entrypoint creates the database, a temporary server answers, but only on its socket.
 wait_for_server() {
@@ -63,33 +55,13 @@ save_files() {
     echo '-- end of files'
 }
 
-# The server reads these files at its next start, so they do not disturb the load.
-load_files() {
-    local kind mode owner path line
-    while read -r _ kind mode owner path; do
-        case $kind in
-            end) return ;;
-            directory) mkdir -p "$path" ;;
-            file)
-                rm -f "$path"
-                while read -r _ line && [ -n "$line" ]; do echo "$line"; done | base64 -d > "$path"
-                ;;
-            *) break ;;
-        esac
-        chmod "$mode" "$path"
-        [ "$EUID" != 0 ] || chown "$owner" "$path"
-    done
-    refuse "the input is no dump of the preset $0"
-}
-
-wait_for_server
-if [ "$action" = dump ]; then
+# save VOLUME
+save() {
+    volume=$1
+    wait_for_server
     data=$(data_directory)
     data=${data%/}
     check
     save_files
     dump
-else
-    load_files
-    load
-fi
+}

@@ -17,7 +17,7 @@ use pontoon_data_wire::backup::staging::Staging;
 use pontoon_data_wire::backup_layout::{IMAGES_PATH, dump_path, recipe_path};
 use pontoon_data_wire::volume_files::{DumpSource, VolumeFiles};
 use pontoon_data_wire::{ClaimName, ReportStep};
-use pontoon_database_engines::scripts::preset_command;
+use pontoon_database_engines::scripts::{dump_command, load_command};
 use pontoon_image::{Image, ImageLayout, Origin};
 use pontoon_local_databases::hook_command::{Ending, Failed, argv, finish_within};
 use pontoon_restic::{Backup, Client, Source};
@@ -200,7 +200,7 @@ fn commands(options: &DumpOptions) -> [Vec<String>; 2] {
     match &options.method {
         DumpMethod::Commands { dump, load } => [argv(dump), argv(load)],
         DumpMethod::Preset(preset) => {
-            ["dump", "load"].map(|action| preset_command(preset, action, &options.mount_path))
+            [dump_command(preset, &options.mount_path), load_command(preset, &options.mount_path)]
         }
     }
 }

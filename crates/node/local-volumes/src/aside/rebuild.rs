@@ -13,6 +13,7 @@ use pontoon_agent::aside::{AsideDirectory, Recipe, VerificationContainer, Verifi
 use pontoon_data_wire::backup_layout::{IMAGES_PATH, dump_path, recipe_path};
 use pontoon_data_wire::requests::ClaimName;
 use pontoon_data_wire::volume_files::VolumeFiles;
+use pontoon_database_engines::scripts::current_load_command;
 use pontoon_database_engines::verification::TableQuery;
 use pontoon_image::{Image, UnnamedImage};
 use pontoon_local_databases::{Contents, hook_command};
@@ -289,8 +290,10 @@ async fn load(
     recipe: &DumpRecipe,
     job: &Rebuild<'_>,
 ) -> Result<(), String> {
-    let session =
-        container.exec(recipe.load.clone(), true).await.map_err(|error| error.to_string())?;
+    let session = container
+        .exec(current_load_command(&recipe.load), true)
+        .await
+        .map_err(|error| error.to_string())?;
     let path = dump_path(job.saved);
     let loading = hook_command::load(session, job.client, job.snapshot, &path);
     timeout(LOAD_TIMEOUT, loading).await.map_err(|_| "timed out after two days")?

@@ -35,13 +35,23 @@ const INTERRUPTED: u8 = 130;
 /// A message to the command, or why standard input cannot be read.
 type Input = io::Result<Vec<u8>>;
 
+/// Leaves out the escapes that a query doesn't need, because a word can be a long script.
+fn encode_word(word: &str) -> String {
+    let encode_byte = |byte: u8| match byte {
+        b' ' => "+".to_owned(),
+        _ if b"!$'()*,/:=?@".contains(&byte) => char::from(byte).to_string(),
+        _ => encode(&[byte]),
+    };
+    word.bytes().map(encode_byte).collect()
+}
+
 /// Starts the command in the pod that the options name. A new task has its command already.
 pub(super) async fn open(client: &DaemonClient, options: &Exec) -> anyhow::Result<Socket> {
     let Exec { namespace, pod, stdin, tty, .. } = options;
     let mut query = vec![format!("stdout=true&stderr={}&stdin={stdin}&tty={tty}", !tty)];
     query.extend(options.container.iter().map(|name| format!("container={}", encode(name))));
     let words = options.command.iter().filter(|_| !options.new);
-    query.extend(words.map(|word| format!("command={}", encode(word))));
+    query.extend(words.map(|word| format!("command={}", encode_word(word))));
 
     let action = if options.new { "attach" } else { "exec" };
     let path = format!("{}/{action}?{}", entry::pod_path(namespace, pod), query.join("&"));
@@ -202,5 +212,32 @@ async fn watch_size(to_pod: &mpsc::Sender<Input>) -> Infallible {
         }
         sent = size;
         tokio::time::sleep(SIZE_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_database_engines::DatabaseEngine;
+    use pontoon_database_engines::scripts::{Tool, tool_command};
+    use pontoon_http::UrlQuery;
+
+    use super::*;
+
+    /// Proxies and CDNs in front of the dashboard's port reject longer URLs.
+    const URL_BYTES_MAX: usize = 15 << 10;
+
+    #[test]
+    fn each_database_tool_fits_in_a_url() {
+        for engine in DatabaseEngine::ALL {
+            for tool in [Tool::Connect, Tool::Export, Tool::Import] {
+                let script = &tool_command(engine, tool)[2];
+                let uri = format!("/exec?command={}", encode_word(script));
+                assert!(uri.len() < URL_BYTES_MAX, "{engine} {tool:?}");
+
+                let uri: http::Uri = uri.parse().unwrap();
+                let query = UrlQuery::<String>::parse(uri.query().unwrap()).unwrap();
+                assert_eq!(query.first("command"), Some(script));
+            }
+        }
     }
 }

@@ -1,7 +1,8 @@
 # shellcheck shell=bash disable=SC2034,SC2154
 # Connects to the server in the official MariaDB image.
 set -o pipefail
-shopt -s inherit_errexit
+# The image of MySQL 5.7 has a bash without this option.
+shopt -s inherit_errexit 2> /dev/null || true
 
 client=$(command -v mariadb || echo mysql)
 dumper=$(command -v mariadb-dump || echo mysqldump)

@@ -45,13 +45,11 @@ import_dump() {
             WHERE user = $(literal "$owner") AND host = '%'")" = 1 ]; then
             definer="$(identifier "$owner")@$(identifier %)"
         fi
-        sql --execute 'SET GLOBAL max_allowed_packet = 1073741824'
     fi
     # An interrupted load must not write to the new database.
     stop_load
     sql --execute "DROP DATABASE IF EXISTS $name; CREATE DATABASE $name"
 
     watch_space "$(sql --execute 'SELECT @@datadir')" stop_load
-    decompress | DEFINER=$definer LC_ALL=C awk "$adapt" |
-        run_client --binary-mode --comments --database="$database" > /dev/null
+    decompress | DEFINER=$definer LC_ALL=C awk "$adapt" | load_sql --database="$database"
 }

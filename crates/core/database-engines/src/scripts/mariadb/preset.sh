@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The presets for the official images of MariaDB and MySQL. main.sh calls these functions.
+# The presets for the official images of MariaDB and MySQL. ../preset.sh calls these functions.
 
 client=$(command -v mariadb || echo mysql)
 dumper=$(command -v mariadb-dump || echo mysqldump)
@@ -60,18 +60,4 @@ dump() {
     # To read its position in the log, MySQL would lock all tables.
     [[ $("$dumper" --version) == *MariaDB* ]] || options+=(--set-gtid-purged=OFF)
     exec "$dumper" "${login[@]}" "${options[@]}" --flush-privileges
-}
-
-load() {
-    # No event may change the data meanwhile.
-    if [ "$(sql --execute 'SELECT @@event_scheduler')" = ON ]; then
-        sql --execute 'SET GLOBAL event_scheduler = OFF'
-    fi
-    sql --execute 'SET GLOBAL max_allowed_packet = 1073741824'
-    # The database that the entrypoint has made may have another character set than the original.
-    sql --execute "SELECT CONCAT('DROP DATABASE \`', schema_name, '\`;')
-        FROM information_schema.schemata
-        WHERE schema_name NOT IN ($system) AND schema_name NOT LIKE '#%'" | sql
-
-    sql --binary-mode --comments --init-command='SET sql_log_bin = 0' > /dev/null
 }

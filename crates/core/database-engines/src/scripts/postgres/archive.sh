@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # The commands for point-in-time recovery. They run in the database's container, after the functions
-# of postgres.sh and setting.sh.
+# of shared.sh and preset.sh.
 #
 #   observe VOLUME   prints the server's WAL position as JSON, or null for a standby
 #   keep VOLUME      the same, after it has updated the slot for FREE_BYTES and ARCHIVED_POSITION

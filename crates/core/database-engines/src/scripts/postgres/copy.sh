@@ -70,42 +70,6 @@ load_settings() {
     [ -z "$why" ] || refuse "pg_hba.conf isn't valid here: $why"
 }
 
-# Deletes what init scripts or an interrupted load have created.
-empty_server() {
-    take_over pontoon-load
-    if [ "$PGDATABASE" = postgres ]; then drop_other_databases template1; fi
-    PGDATABASE=template1 drop_other_databases postgres
-    PGDATABASE=postgres drop_other_databases template1
-    PGDATABASE=postgres
-    sql <<< "SELECT format('DROP OWNED BY %I', rolname), format('DROP ROLE %I', rolname)
-        FROM pg_roles WHERE oid >= 16384 AND rolname <> session_user \\gexec"
-}
-
-# drop_other_databases NAME: leaves the current database, and an empty one with this name.
-drop_other_databases() {
-    sql --set name="$1" > /dev/null <<< "
-        SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname <> current_database();
-        SELECT format('ALTER DATABASE %I IS_TEMPLATE false', datname) FROM pg_database
-            WHERE datistemplate AND datname NOT IN ('template0', current_database()) \\gexec
-        SELECT format('DROP DATABASE %I', datname) FROM pg_database
-            WHERE datname NOT IN ('template0', current_database()) \\gexec
-        SELECT (:'name' = 'template1')::text AS is_template \\gset
-        CREATE DATABASE :\"name\" TEMPLATE template0 IS_TEMPLATE :is_template"
-}
-
-# Runs the output of pg_dumpall. Two statements about the current role always fail. Without them,
-# every error is real.
-load_script() {
-    local role line
-    role=$(sql --command 'SELECT quote_ident(current_user)')
-    {
-        while IFS= read -r line && [ "$line" != "CREATE ROLE $role;" ]; do
-            [ "$line" = "DROP ROLE IF EXISTS $role;" ] || printf '%s\n' "$line"
-        done
-        cat
-    } | PGOPTIONS="$PGOPTIONS -c synchronous_commit=off" run_psql --set VERBOSITY=terse > /dev/null
-}
-
 dump_accounts() {
     connect
     pg_dumpall --no-password --roles-only
@@ -117,10 +81,8 @@ dump_accounts() {
 
 load_accounts() {
     connect
-    empty_server
     rm -f "$PGDATA/pontoon-import"
-    load_script
-    sql --command CHECKPOINT
+    replace_server
 }
 
 # With --clean, the databases postgres and template1 also keep their encoding and locale. A
@@ -135,7 +97,6 @@ load_server() {
     connect
     empty_server
     watch_space "$PGDATA" stop_load
-    load_script
+    load_dumpall
     each_database run_psql --command ANALYZE
-    sql --command CHECKPOINT
 }

@@ -3,12 +3,17 @@
 
 # Adapts the output of pg_dump to this server, and fails if it is incomplete. The comment before
 # each object says what it is, so table data passes unchanged. Owners and grants only apply if the
-# role exists here. Other SQL passes as it is.
+# role exists here, and the database's owner gets the other TimescaleDB jobs. Other SQL passes as it
+# is.
 adapt='
+BEGIN { FS = OFS = "\t" }
 function fail(message) { print message > "/dev/stderr"; failed = 1; exit 78 }
 function attempt(condition) {
     print "DO $pontoon$BEGIN IF " condition " THEN " line \
         " END IF; EXCEPTION WHEN OTHERS THEN NULL; END$pontoon$;"
+}
+copying && job_owner && $0 !~ /^\\\./ && !index("\n" ENVIRON["ROLES"] "\n", "\n" $job_owner "\n") {
+    $job_owner = ENVIRON["OWNER"]
 }
 copying { print; if ($0 == "\\." || $0 == "\\.\r") copying = 0; next }
 { line = $0; sub(/\r$/, "", line) }
@@ -27,7 +32,9 @@ is_dump && previous ~ /^--( TOC entry .*| Dependencies: .*)?$/ &&
 { previous = line }
 line ~ /^COPY .* FROM stdin;$/ && (!is_dump || type == "TABLE DATA") {
     if (skips) next
-    copying = 1
+    copying = 1; job_owner = 0
+    if (line ~ /^COPY _timescaledb_[a-z]*\.bgw_job .* owner,/)
+        job_owner = split(substr(line, 1, index(line, " owner,")), columns, ",")
 }
 type == "TABLE DATA" && line !~ /^SET SESSION AUTHORIZATION / { if (!skips) print; next }
 line ~ /^\\(un)?restrict / { if (can_restrict) print; next }
@@ -97,9 +104,11 @@ import_dump() {
     role=${owner//\\/\\\\}
 
     watch_space "$PGDATA" stop_load
+    ROLES=$(sql --command 'SELECT oid::regrole FROM pg_roles WHERE NOT rolsuper')
+    OWNER=$(sql --set owner="$owner" <<< "SELECT quote_ident(:'owner')")
+    export ROLES OWNER
     decompress | to_sql | LC_ALL=C awk -v can_restrict="$can_restrict" "$adapt" |
-        PGDATABASE=$database PGOPTIONS="$PGOPTIONS -c synchronous_commit=off -c role=${role// /\\ }" \
-        run_psql > /dev/null
+        PGDATABASE=$database load_sql "-c role=${role// /\\ }"
 
     # Only a superuser may own these. Otherwise, later dumps wouldn't load.
     PGDATABASE=$database sql <<< "

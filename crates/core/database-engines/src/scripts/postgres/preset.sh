@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The preset for the official image of PostgreSQL. main.sh calls these functions.
+# The preset for the official image of PostgreSQL. ../preset.sh calls these functions.
 
 sql() { psql --no-psqlrc --no-password -qAt --set ON_ERROR_STOP=1 --dbname template1 "$@"; }
 
@@ -44,21 +44,3 @@ other_files() {
 }
 
 dump() { exec pg_dumpall --no-password --clean --if-exists; }
-
-load() {
-    local role line
-    role=$(sql --command 'SELECT quote_ident(current_user)')
-    # The entrypoint has made a database that the original may no longer have.
-    printf '%s\n' "SELECT format('DROP DATABASE %I', datname) FROM pg_database
-        WHERE NOT datistemplate AND datname <> 'postgres' \gexec" | sql
-
-    # Two statements about the present role always fail. Without them, every error is real.
-    {
-        while IFS= read -r line && [ "$line" != "CREATE ROLE $role;" ]; do
-            [ "$line" = "DROP ROLE IF EXISTS $role;" ] || printf '%s\n' "$line"
-        done
-        cat
-    } | sql --dbname postgres > /dev/null
-    # Leaves little for the shutdown to write.
-    sql --command CHECKPOINT
-}

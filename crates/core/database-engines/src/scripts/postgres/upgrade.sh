@@ -58,9 +58,11 @@ find_obstacles() {
         FROM pg_class WHERE relpersistence = 'u' AND relkind IN ('r', 'S') ORDER BY relkind DESC LIMIT 10"
 }
 
+# Other extensions are created in the new image's version, but TimescaleDB keeps its own.
 used_modules() {
     connect
-    each_database sql --command "SELECT 'extension ' || extname FROM pg_extension"
+    each_database sql --command "SELECT 'extension ' || extname
+        || CASE extname WHEN 'timescaledb' THEN ' ' || extversion ELSE '' END FROM pg_extension"
     sql --command "SELECT 'library ' || library FROM pg_settings,
             regexp_split_to_table(setting, ',') AS entry,
             regexp_replace(btrim(entry, ' \"'), '^.*/|\\.so\$', '', 'g') AS library
@@ -70,6 +72,8 @@ used_modules() {
 available_modules() {
     connect
     sql --command "SELECT 'extension ' || name FROM pg_available_extensions
+        UNION ALL SELECT 'extension timescaledb ' || version FROM pg_available_extension_versions
+            WHERE name = 'timescaledb'
         UNION ALL SELECT 'library ' || left(file, -3) FROM pg_config, pg_ls_dir(setting) AS file
             WHERE name = 'PKGLIBDIR' AND file LIKE '%.so'"
 }

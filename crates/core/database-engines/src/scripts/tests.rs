@@ -1,0 +1,136 @@
+//! Runs parts of the scripts, with shell functions in place of a server.
+
+use std::process::{Command, Output};
+
+use super::*;
+
+const HEADER: &str = "-- Name: timescaledb; Type: EXTENSION; Schema: -; Owner: -\n";
+const CREATE: &str = "CREATE EXTENSION IF NOT EXISTS timescaledb WITH SCHEMA public";
+const END: &str = "-- PostgreSQL database dump complete\n";
+
+/// Prints what the loader sends, and how it ends the restore mode. `fail` in a dump is an error.
+const MOCK_SERVER: &str = r#"
+    exec 4>&1
+    PGDATA=${TMPDIR:-/tmp} PGOPTIONS=
+    run_psql() {
+        case $* in
+            *pg_available_extension_versions*) echo 2.18.0 2.19.3 ;;
+            *--single-transaction*) grep -o timescaledb_post_restore >&4 ;;
+            *VERBOSITY*) grep -o 'RESET timescaledb.restoring' >&4 ;;
+            *) awk '/^fail$/ { exit 3 } { print }' >&4 ;;
+        esac
+    }
+    each_database() { "$@"; }
+    printf %s "$1" | load_sql ''
+"#;
+const AFTER_SUCCESS: &str = "timescaledb_post_restore\nRESET timescaledb.restoring\n";
+
+fn run(parts: &[&str], argument: &str) -> Output {
+    let command = bash(&join(parts), &["postgres", argument]);
+    Command::new(&command[0]).args(&command[1..]).output().unwrap()
+}
+
+/// The exit code, the output and the errors.
+fn load(dump: &str) -> (i32, String, String) {
+    let output = run(&[&functions(DatabaseEngine::Postgres, Script::Restore), MOCK_SERVER], dump);
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
+}
+
+/// What follows the extension in a dump from this version.
+fn tables(version: &str) -> String {
+    format!(
+        "CREATE TABLE readings ();\n\
+         -- Data for Name: metadata; Type: TABLE DATA; Schema: _timescaledb_catalog; Owner: a\n\
+         COPY _timescaledb_catalog.metadata (key, value, include_in_telemetry) FROM stdin;\n\
+         timescaledb_version\t{version}\tf\n\\.\n"
+    )
+}
+
+fn start(version: &str) -> String {
+    format!(
+        "BEGIN;SET LOCAL ROLE NONE;{CREATE}{version};SELECT public.timescaledb_pre_restore();COMMIT;"
+    )
+}
+
+#[test]
+fn each_database_gets_its_version_of_timescaledb_in_restore_mode() {
+    let mut dump = String::new();
+    let mut expected = String::new();
+    for (rest, version) in [
+        (tables("2.18.0"), " VERSION '2.18.0'"),
+        (tables("2.19.3"), " VERSION '2.19.3'"),
+        ("CREATE TABLE without_data ();\n".to_owned(), ""),
+    ] {
+        dump += &format!("{HEADER}{CREATE};\n{rest}{END}");
+        expected += &format!("{HEADER}{}\n{rest}{END}", start(version));
+    }
+    assert_eq!(load(&dump), (0, expected + AFTER_SUCCESS, String::new()));
+}
+
+#[test]
+fn rows_and_handwritten_sql_start_no_restore_mode() {
+    let rows = format!("COPY notes (line) FROM stdin;\n{HEADER}{CREATE};\n\\.\n");
+    for dump in [rows, format!("{CREATE};\nSELECT create_hypertable('readings', 'time');\n")] {
+        assert_eq!(load(&dump).1, dump + AFTER_SUCCESS);
+    }
+}
+
+#[test]
+fn a_failed_load_ends_the_restore_mode_and_starts_no_job() {
+    for (rest, expected_code, expected_error) in [
+        (format!("{}{END}fail\n", tables("2.19.3")), 3, ""),
+        (tables("2.19"), 78, "needs TimescaleDB 2.19, but this image has 2.18.0 2.19.3"),
+        ("CREATE TABLE readings (\n".to_owned(), 78, "incomplete"),
+    ] {
+        let (code, output, errors) = load(&format!("{HEADER}{CREATE};\n{rest}"));
+        assert_eq!(code, expected_code, "{errors}");
+        assert!(errors.contains(expected_error), "{errors}");
+        assert!(output.ends_with("RESET timescaledb.restoring\n"), "{output}");
+        assert!(!output.contains("post_restore"), "{output}");
+    }
+}
+
+#[test]
+fn a_stored_preset_gets_the_current_loader_but_a_users_command_stays() {
+    for name in ["postgres", "mariadb", "mysql"] {
+        let current = load_command(&DumpPreset::named(name).unwrap(), "/data/");
+        let older = bash("set -e\nload_files() {\n:\n}", &[name, "load", "/data"]);
+        assert_eq!(current_load_command(&older), current);
+
+        // A later release must recognize this one's command.
+        let mut changed = current.clone();
+        changed[2].push_str("\ntrue");
+        assert_eq!(current_load_command(&changed), current);
+
+        let own = bash("cat > \"$2/dump\"", &[name, "load", "/data"]);
+        assert_eq!(current_load_command(&own), own);
+    }
+}
+
+#[test]
+fn a_load_is_stopped_when_the_disk_is_almost_full() {
+    // The load is a process that only ends when it is told to.
+    let load = r#"
+        available_bytes() { if [ -n "${reserved:-}" ]; then echo 499; else echo 1000; fi; }
+        sleep 20 &
+        load=$!
+        watch_space . kill "$load"
+        wait "$load"
+    "#;
+    let script = join(&[include_str!("space.sh"), load]);
+    let output = Command::new("sh").args(["-c", &script]).output().unwrap();
+
+    assert_eq!(output.status.code(), Some(78));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("the disk is almost full"));
+}
+
+#[test]
+fn each_tool_has_its_function() {
+    for engine in DatabaseEngine::ALL {
+        for tool in [Tool::Connect, Tool::Export, Tool::Import] {
+            let command = tool_command(engine, tool);
+            assert!(command[2].contains(&format!("\n{}() {{", command[4])), "{engine}");
+        }
+    }
+}
