@@ -12,10 +12,9 @@ use pontoon_data_wire::ClaimName;
 use pontoon_http::{Body, UrlQuery};
 use pontoon_volumes::restore::choice::Moment;
 use pontoon_volumes::{
-    Archives, BackupReader, BindRestore, BindRestorer, Claims, Cutover, DeletedChoice,
-    DeletedVolumes, MigrationSnapshots, ReplicatedVolumes, ReportStep, RestoreSource, Restores,
-    Snapshots, UndeleteTarget, VolumeCoordinator, VolumeMove, VolumeRestore, parse_pause,
-    parse_rate,
+    Archives, BackupReader, Claims, DataReplacement, DataSource, DeletedChoice, DeletedVolumes,
+    Destination, LostNodes, MigrationSnapshots, ReplicatedVolumes, ReportStep, Snapshots,
+    UndeleteTarget, VolumeCoordinator, VolumeMove, parse_pause, parse_rate,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -62,18 +61,16 @@ pub(crate) async fn serve(
         let wanted = BackupRestore::parse(claim, &moment, query)?;
         return Ok(stream_progress(|report| async move { wanted.run(&volumes, report).await }));
     }
+    if let Some(copy) = copy.clone().filter(|_| request == "restore" && name.starts_with('/')) {
+        return Ok(replace(volumes, DataReplacement::of_former_files(claim, name, copy)));
+    }
+    let only = is_set("only");
     if is_set("nodeIsOff") {
-        if request == "restore"
-            && copy.is_none()
-            && let Some(result) = Restores::new(&volumes).restored_with_set(&claim).await
-        {
-            return Ok(stream_progress(|_| async { Ok(result) }));
-        }
         if request == "restore" && option("archive").is_none() {
             // A restore that cannot begin must change nothing.
-            Snapshots::new(&volumes).choose_copy(&claim, copy.as_deref(), is_set("only")).await?;
+            Snapshots::new(&volumes).choose_copy(&claim, copy.as_deref(), only).await?;
         }
-        Cutover::new(&volumes).declare_node_off(&claim).await?;
+        LostNodes::new(&volumes).declare_off(&volumes.node_of(&claim).await?).await?;
     }
     let archives = Archives::new(&volumes);
     match request {
@@ -85,13 +82,18 @@ pub(crate) async fn serve(
         "remove-copy" => remove_copy(&volumes, &claim, required("node")?, required("copy")?).await,
         "upload" => archives.upload(&claim, node.as_deref(), body).await.map(|v| rpc::json(&v)),
         "restore" => {
-            let from = match option("archive") {
-                Some(node) => RestoreSource::Archive { node, operation: required("operation")? },
-                None => RestoreSource::Copy { name: copy, only: is_set("only") },
+            let restore = match option("archive") {
+                Some(node) => {
+                    let operation = required("operation")?;
+                    DataReplacement::new(claim, DataSource::Archive { node, operation })
+                }
+                None => {
+                    let snapshots = Snapshots::new(&volumes);
+                    let (_, copy) = snapshots.choose_copy(&claim, copy.as_deref(), only).await?;
+                    DataReplacement::of_copy(claim, &copy, only)
+                }
             };
-            Ok(stream_progress(|report| async move {
-                VolumeRestore::perform(&volumes, claim, from, node, report).await
-            }))
+            Ok(replace(volumes, DataReplacement { node, ..restore }))
         }
         "move" => {
             let node = required("node")?;
@@ -102,6 +104,10 @@ pub(crate) async fn serve(
         "check-copy" => Ok(check_copy(volumes, claim, required("copy")?)),
         _ => serve_replication(volumes, claim, request, node),
     }
+}
+
+fn replace(volumes: VolumeCoordinator, replacement: DataReplacement) -> Response<Body> {
+    stream_progress(|report| async move { replacement.perform(&volumes, report).await })
 }
 
 fn parse_option<T>(
@@ -175,7 +181,7 @@ async fn serve_deleted(
                 None => UndeleteTarget::OwnName,
             };
             Ok(stream_progress(|report| async move {
-                DeletedVolumes::new(&volumes).undelete(&choice, &target, &*report).await
+                DeletedVolumes::new(&volumes).undelete(&choice, &target, report).await
             }))
         }
         (&Method::POST, [_, "erase" | "undelete"]) => {
@@ -192,12 +198,10 @@ fn serve_replication(
     node: Option<String>,
 ) -> Result<Response<Body>, RpcError> {
     Ok(match (request, node) {
-        ("replicate", _) => stream_progress(|report| async move {
-            ReplicatedVolumes::new(&volumes).replicate(&claim, &*report).await
-        }),
-        ("unreplicate", _) => stream_progress(|report| async move {
-            ReplicatedVolumes::new(&volumes).unreplicate(&claim, &*report).await
-        }),
+        ("replicate" | "unreplicate", _) => {
+            let source = DataSource::Replication { is_on: request == "replicate" };
+            replace(volumes, DataReplacement::new(claim, source))
+        }
         ("verify" | "repair", _) => {
             let repairs = request == "repair";
             stream_progress(|report| async move {
@@ -257,33 +261,28 @@ impl BackupRestore {
             backup.skip_damaged()?;
         }
 
-        let (name, node) = (self.name.as_deref(), self.node.as_deref());
-        match backup.bind_path() {
+        let destination = match backup.bind_path() {
             Some(_) if self.is_off => {
                 return Err(RpcError::bad_request(
                     "--node-is-off doesn't apply to a bind mount; use --node to choose the node \
                      to restore to",
                 ));
             }
-            Some(_) => {
-                let wanted = BindRestore { path: name, node, overwrites: self.overwrites };
-                return BindRestorer::new(volumes).restore_bind(&backup, wanted, &*report).await;
-            }
+            Some(_) => Destination::Bind { path: self.name, overwrites: self.overwrites },
             None if self.overwrites => {
                 return Err(RpcError::bad_request("--overwrite is only for binds"));
             }
-            None => {}
-        }
+            None if self.name.is_some() || !volumes.has_volume(&self.claim).await? => {
+                Destination::New { name: self.name }
+            }
+            None => Destination::Existing,
+        };
 
-        if name.is_some() || !volumes.has_volume(&self.claim).await? {
-            return Restores::new(volumes).restore_as_new(&backup, name, node, &*report).await;
+        if self.is_off && destination == Destination::Existing {
+            LostNodes::new(volumes).declare_off(&volumes.node_of(&self.claim).await?).await?;
         }
-
-        if self.is_off {
-            Cutover::new(volumes).declare_node_off(&self.claim).await?;
-        }
-        let from = RestoreSource::Backup { backup: Box::new(backup), only: self.only };
-        VolumeRestore::perform(volumes, self.claim, from, self.node, report).await
+        let restore = DataReplacement::of_backup(self.claim, &backup, self.only);
+        DataReplacement { node: self.node, destination, ..restore }.perform(volumes, report).await
     }
 }
 

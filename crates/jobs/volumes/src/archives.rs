@@ -17,6 +17,8 @@ use pontoon_tree::CopyTotals;
 
 use crate::coordinator::{ReportStep, VolumeCoordinator, new_operation};
 use crate::cutover::Cutover;
+use crate::locks::VolumeLocks;
+use crate::lost_nodes::LostNodes;
 use crate::placement::Placement;
 use crate::sets;
 use crate::snapshots::{CopyOptions, Snapshots, describe_copy, describe_totals};
@@ -46,6 +48,7 @@ impl<'a> Archives<'a> {
         report: &ReportStep,
     ) -> Result<VolumeSnapshot, RpcError> {
         let volume = self.coordinator.find(claim).await?;
+        LostNodes::new(self.coordinator).check_alive(&volume.node, &claim.to_string())?;
         let (purpose, pause) = (CopyPurpose::Backup, pause.unwrap_or(BACKUP_PAUSE));
         let options = CopyOptions { purpose, pause, rate };
         let copied = Snapshots::new(self.coordinator)
@@ -95,7 +98,7 @@ impl<'a> Archives<'a> {
     }
 
     /// Unpacks an archive on the node that has the volume, or on another one. Returns what
-    /// [`crate::VolumeRestore`] needs to make it the volume's data.
+    /// [`crate::DataReplacement`] needs to make it the volume's data.
     pub async fn upload(
         self,
         claim: &ClaimName,
@@ -104,6 +107,10 @@ impl<'a> Archives<'a> {
     ) -> Result<UploadedArchive, RpcError> {
         let volume = self.coordinator.find(claim).await?;
         Cutover::new(self.coordinator).check_application(&volume).await?;
+        // The upload would overwrite the directory that another operation is filling.
+        for locked in self.coordinator.lockable(from_ref(claim)).await? {
+            VolumeLocks::new(&self.coordinator.objects).check_free(&locked).await?;
+        }
         let own =
             Some(volume.node.clone()).filter(|node| self.coordinator.live_nodes().contains(node));
         let beside = || Placement::new(self.coordinator).node_of_other_claims(from_ref(&volume));

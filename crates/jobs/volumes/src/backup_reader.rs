@@ -6,15 +6,13 @@ pub(crate) mod listing;
 
 use std::collections::BTreeSet;
 
-use pontoon_admin_types::data::restores::{RestoredVolume, SkippedFile};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::backup_layout::{SavedVolume, TaggedSnapshot, volume_path};
 use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
 use pontoon_restic::Repository;
 
-use self::download::describe_left_out;
-use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
+use crate::coordinator::VolumeCoordinator;
 use crate::restore::choice::{Moment, short_id};
 
 /// How long a person waits for a target that does not answer.
@@ -97,19 +95,6 @@ impl VolumeBackup {
         self.skips_damaged = true;
         Ok(())
     }
-
-    /// Says in the result of a restore where the data has come from, and what it lacks.
-    pub(crate) fn describe_in(&self, result: &mut RestoredVolume, left_out: Vec<SkippedFile>) {
-        let snapshot = &self.snapshot.snapshot;
-        result.backup = Some(short_id(&snapshot.id).to_owned());
-        result.copied = Some(snapshot.time).into();
-        result.left_out = Some(left_out);
-
-        if let Some(warning) = &self.warning {
-            let others = result.warning.get().map(|others| format!("; {others}"));
-            result.warning = Some(format!("{warning}{}", others.unwrap_or_default())).into();
-        }
-    }
 }
 
 /// Finds a volume's backup, and has a node download it.
@@ -155,28 +140,6 @@ impl<'a> BackupReader<'a> {
         let (snapshot, volume) = named_backup(&backups, claim, &shown, moment, only_dumps)?;
         let warning = note_on_newer(newest, snapshot);
         Ok(VolumeBackup { warning, ..listing.open(snapshot, volume) })
-    }
-
-    /// Brings the files of volumes from their backup to `target`. Returns the id of the operation,
-    /// and the files that were left out.
-    pub(crate) async fn fetch_backup(
-        self,
-        volumes: &[ClaimedVolume],
-        backup: &VolumeBackup,
-        target: &str,
-        report: &ReportStep,
-    ) -> Result<(String, Vec<SkippedFile>), RpcError> {
-        let (operation, mut left_out) = (new_operation(), Vec::new());
-        for (index, ClaimedVolume { claim, .. }) in volumes.iter().enumerate() {
-            let saved = if index == 0 { &backup.volume.claim } else { claim };
-            let request = backup.request(saved, claim, &operation);
-            let downloaded = self.download_for_user(target, &request, report).await;
-            if downloaded.is_err() {
-                self.discard_downloads(target, &volumes[..index]).await;
-            }
-            left_out.extend(describe_left_out(&self.coordinator.shown(claim), &downloaded?));
-        }
-        Ok((operation, left_out))
     }
 }
 

@@ -25,6 +25,8 @@ pub use pontoon_operations::ReportStep;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use crate::locks::LockedVolume;
+
 /// Finds volumes and sends requests to their nodes, on any manager.
 #[derive(Clone)]
 pub struct VolumeCoordinator {
@@ -91,6 +93,14 @@ impl VolumeCoordinator {
         })
     }
 
+    /// The node that has a claim's volume.
+    ///
+    /// # Errors
+    /// When the claim has no volume on a node.
+    pub async fn node_of(&self, claim: &ClaimName) -> Result<String, RpcError> {
+        Ok(self.find(claim).await?.node)
+    }
+
     /// The pods that use a claim and are bound to a node, except those that have ended.
     pub(crate) async fn pods_of(&self, claim: &ClaimName) -> Result<Vec<Pod>, RpcError> {
         let (namespace, options) = (Some(claim.namespace.as_str()), ListOptions::default());
@@ -138,6 +148,32 @@ impl VolumeCoordinator {
 
     pub(crate) fn replication_of(&self, volume: &ClaimedVolume) -> Option<Replication> {
         Replication::of(self.view.read().get::<PersistentVolume>(None, &volume.data.volume)?)
+    }
+
+    /// Whether no current copy of a replicated volume responds. Only the leader's view knows which
+    /// nodes are lost.
+    pub(crate) fn is_unusable(&self, volume: &ClaimedVolume, with_recovery: bool) -> bool {
+        let Some(mut replication) = self.replication_of(volume) else { return false };
+        replication.recovery = replication.recovery.take().filter(|_| with_recovery);
+
+        let live = self.live_nodes();
+        let trouble = replication.trouble("", |node| !live.iter().any(|live| live == node));
+        trouble.is_some_and(|trouble| trouble.is_unusable)
+    }
+
+    /// What a lock calls the volumes of these claims.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn lockable(&self, claims: &[ClaimName]) -> Result<Vec<LockedVolume>, RpcError> {
+        let mut volumes = Vec::new();
+        for claim in claims {
+            volumes.push(match self.claim(claim).await? {
+                Some(found) => LockedVolume::of_claim(&found),
+                None => LockedVolume::named(&claim.namespace, &claim.name),
+            });
+        }
+        Ok(volumes)
     }
 }
 

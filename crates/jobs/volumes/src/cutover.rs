@@ -1,51 +1,44 @@
 //! Stops the application of a volume while its data is replaced or moved. Its controller creates
 //! the pods again, and they wait for a node until the volume is not held any more.
 
+mod switch;
+
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Taint};
+use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_apiserver::{DeleteOptions, EvictOptions};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_controllers::fencing::is_out_of_service;
-use pontoon_data_wire::ClaimName;
-use pontoon_data_wire::requests::PlaceRequest;
 use pontoon_model::docker_volumes::is_container;
 use pontoon_model::names::TAINT_OUT_OF_SERVICE;
-use pontoon_model::status::Status;
 use tokio::time::Instant;
 
+pub(crate) use self::switch::{FormerData, NewData};
 use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator};
 use crate::hold::{VolumeHold, VolumeLocation};
+use crate::lost_nodes::LostNodes;
 
 /// How long an application may take to stop, and how often that is checked.
-const STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(300);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+pub(crate) const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(300);
 /// When the scheduler certainly knows of a new hold.
-const HOLD_KNOWN_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const HOLD_KNOWN_AFTER: Duration = Duration::from_secs(1);
 
 /// Stops a volume's pods, switches the volume to new data, and lets the pods start again.
 #[derive(Clone, Copy)]
-pub struct Cutover<'a> {
+pub(crate) struct Cutover<'a> {
     coordinator: &'a VolumeCoordinator,
 }
 
 impl<'a> Cutover<'a> {
-    #[must_use]
-    pub fn new(coordinator: &'a VolumeCoordinator) -> Self {
+    pub(crate) fn new(coordinator: &'a VolumeCoordinator) -> Self {
         Self { coordinator }
     }
 
     /// Fails if the application could not be stopped, or would not start again.
     pub(crate) async fn check_application(self, volume: &ClaimedVolume) -> Result<(), RpcError> {
         let ClaimedVolume { claim, node, .. } = volume;
-        let is_off = is_out_of_service(&self.coordinator.view.read(), node);
         // Its pods may be deleted by now, and still run there.
-        if !is_off && !self.coordinator.live_nodes().contains(node) {
-            return Err(RpcError::conflict(format!(
-                "node {node} is not responding, and its pods may still be writing to {claim}; if \
-                 {node} is switched off, restore the volume with --node-is-off"
-            )));
-        }
+        LostNodes::new(self.coordinator).check_stopped(node, &claim.to_string())?;
         let pods = self.coordinator.pods_of(claim).await?;
         // A node stops and starts its containers of `docker run` itself, when it sees the hold.
         let alone = pods.iter().filter(|pod| !is_container(pod)).find(|pod| {
@@ -61,46 +54,7 @@ impl<'a> Cutover<'a> {
         }
     }
 
-    /// Declares that nothing runs any more on the node that has the claim's volume, as an
-    /// administrator can with `kubectl taint`.
-    pub async fn declare_node_off(self, claim: &ClaimName) -> Result<(), RpcError> {
-        let ClaimedVolume { node, .. } = self.coordinator.find(claim).await?;
-        if self.coordinator.live_nodes().contains(&node) {
-            return Err(RpcError::conflict(format!(
-                "node {node} still responds, so you can't use --node-is-off"
-            )));
-        }
-        // Until the cache knows it, too.
-        while !is_out_of_service(&self.coordinator.view.read(), &node) {
-            self.add_off_taint(&node).await?;
-            tokio::time::sleep(STOP_CHECK_INTERVAL).await;
-        }
-        Ok(())
-    }
-
-    async fn add_off_taint(self, name: &str) -> Result<(), Status> {
-        let mut node = match self.coordinator.objects.get_as::<Node>(None, name).await {
-            Err(status) if status.is_not_found() => return Ok(()),
-            node => node?,
-        };
-        let taints = node.spec.get_or_insert_default().taints.get_or_insert_default();
-        if taints.iter().any(|taint| taint.key == TAINT_OUT_OF_SERVICE) {
-            return Ok(());
-        }
-        taints.push(Taint {
-            key: TAINT_OUT_OF_SERVICE.to_owned(),
-            value: Some("nodeshutdown".to_owned()),
-            effect: "NoExecute".to_owned(),
-            time_added: None,
-        });
-        match self.coordinator.objects.update_as(&node).await {
-            // Another manager has changed the node meanwhile. The caller tries again.
-            Err(status) if status.is_conflict() => Ok(()),
-            result => result.map(drop),
-        }
-    }
-
-    /// Whether a node has the taint of [`Self::declare_node_off`].
+    /// Whether a node has the taint of [`LostNodes::declare_off`].
     pub(crate) fn has_off_taint(self, node: &str) -> bool {
         let cache = self.coordinator.view.read();
         let node = cache.get::<Node>(None, node).and_then(|node| node.spec.as_ref());
@@ -122,18 +76,17 @@ impl<'a> Cutover<'a> {
             }
             report("stopping the application".to_owned());
             for volume in volumes {
-                holds.push(match &self.coordinator.operation {
-                    Some(id) => {
-                        VolumeHold::take_for(&self.coordinator.objects, &volume.data, id).await?
-                    }
-                    None => VolumeHold::take(&self.coordinator.objects, &volume.data).await?,
-                });
+                holds.push(VolumeHold::take(self.coordinator, &volume.data).await?);
             }
             let held = Instant::now();
             for volume in volumes {
                 self.evict_pods(volume).await?;
             }
             tokio::time::sleep_until(held + HOLD_KNOWN_AFTER).await;
+            // The scheduler may have placed a pod before it knew of the hold.
+            for volume in volumes {
+                self.evict_pods(volume).await?;
+            }
             Ok(())
         };
         if let Err(error) = stop.await {
@@ -151,7 +104,7 @@ impl<'a> Cutover<'a> {
         loop {
             let mut pods = self.coordinator.pods_of(&volume.claim).await?;
             // Only its node removes the mirror of a container.
-            let is_off = is_out_of_service(&self.coordinator.view.read(), &volume.node);
+            let is_off = LostNodes::new(self.coordinator).is_off(&volume.node);
             pods.retain(|pod| !(is_off && is_container(pod)));
             let Some(first) = pods.first() else { return Ok(had_pods) };
             had_pods = true;
@@ -160,25 +113,28 @@ impl<'a> Cutover<'a> {
                 let message = format!("the pod {pod} has not stopped within 10 minutes");
                 return Err(RpcError::unavailable(message));
             }
-            for pod in &pods {
-                if pod.metadata.deletion_timestamp.is_some() || is_container(pod) {
-                    continue;
-                }
-                let name = pod.metadata.name.as_deref().unwrap_or_default();
-                let delete =
-                    DeleteOptions { uid: pod.metadata.uid.clone(), ..DeleteOptions::default() };
+            for pod in pods.iter().filter(|pod| !is_container(pod)) {
                 // On a node that is off, the pod does not run anyway.
-                let overrides_budget = is_off;
-                let options = EvictOptions { delete, overrides_budget, ..EvictOptions::default() };
-                match self.coordinator.objects.evict(&volume.claim.namespace, name, &options).await
-                {
-                    Err(status) if !status.is_not_found() && !status.is_conflict() => {
-                        return Err(RpcError::from(status));
-                    }
-                    _ => {}
-                }
+                self.evict(pod, is_off).await?;
             }
             tokio::time::sleep(STOP_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Asks a pod to stop, unless it is stopping already.
+    pub(crate) async fn evict(self, pod: &Pod, overrides_budget: bool) -> Result<(), RpcError> {
+        let metadata = &pod.metadata;
+        if metadata.deletion_timestamp.is_some() {
+            return Ok(());
+        }
+
+        let [namespace, name] =
+            [&metadata.namespace, &metadata.name].map(|text| text.as_deref().unwrap_or_default());
+        let delete = DeleteOptions { uid: metadata.uid.clone(), ..DeleteOptions::default() };
+        let options = EvictOptions { delete, overrides_budget, ..EvictOptions::default() };
+        match self.coordinator.objects.evict(namespace, name, &options).await {
+            Err(status) if !status.is_not_found() && !status.is_conflict() => Err(status.into()),
+            _ => Ok(()),
         }
     }
 
@@ -190,35 +146,5 @@ impl<'a> Cutover<'a> {
     ) -> Result<(), RpcError> {
         let released = VolumeHold::release(holds, placed.as_deref().unwrap_or_default()).await;
         placed.and(released.map_err(RpcError::from))
-    }
-
-    /// Replaces the data of volumes whose application is stopped.
-    pub(crate) async fn replace(
-        self,
-        volumes: &[ClaimedVolume],
-        node: &str,
-        operation: &str,
-    ) -> Result<Vec<VolumeLocation>, RpcError> {
-        let mut locations = Vec::new();
-        for volume in volumes {
-            // The scheduler may have placed a pod before it knew of the hold.
-            self.evict_pods(volume).await?;
-            locations.push(self.place(volume, node, operation.to_owned()).await?);
-        }
-        Ok(locations)
-    }
-
-    /// Moves the incoming tree on a node to its final path. The tree becomes the volume's data when
-    /// the hold ends with this location.
-    pub(crate) async fn place(
-        self,
-        volume: &ClaimedVolume,
-        node: &str,
-        operation: String,
-    ) -> Result<VolumeLocation, RpcError> {
-        let (claim, volume) = (volume.claim.clone(), volume.data.volume.clone());
-        let request = PlaceRequest { claim, operation, volume, replicated: false };
-        let path = self.coordinator.call(node, "place", &request).await?;
-        Ok(VolumeLocation { node: node.to_owned(), path })
     }
 }

@@ -1,6 +1,5 @@
 //! Lists and erases deleted volumes. Only their nodes know them: see [`pontoon_mounts::deleted`].
 
-mod claim;
 mod undelete;
 
 use std::cmp::Reverse;
@@ -61,13 +60,13 @@ impl DeletedChoice {
 
 /// A deleted volume, and the node that has its data.
 #[derive(Clone, Debug)]
-struct Found {
-    node: String,
-    volume: DeletedVolume,
+pub(crate) struct Found {
+    pub node: String,
+    pub volume: DeletedVolume,
 }
 
 impl Found {
-    fn id(&self) -> String {
+    pub(crate) fn id(&self) -> String {
         self.volume.id.clone()
     }
 
@@ -153,7 +152,7 @@ impl<'a> DeletedVolumes<'a> {
         Ok(ErasedVolumes { erased, copies: copies.len(), warning: joined(&warnings) })
     }
 
-    async fn ask<A: DeserializeOwned>(
+    pub(crate) async fn ask<A: DeserializeOwned>(
         self,
         found: &Found,
         request: DeletedRequest,
@@ -208,7 +207,11 @@ impl<'a> DeletedVolumes<'a> {
     }
 
     /// `None` if the node does not answer.
-    async fn deleted_on(self, node: &str, request: &DeletedRequest) -> Option<Vec<DeletedVolume>> {
+    pub(crate) async fn deleted_on(
+        self,
+        node: &str,
+        request: &DeletedRequest,
+    ) -> Option<Vec<DeletedVolume>> {
         timeout(LIST_TIMEOUT, self.coordinator.call(node, "deleted", request)).await.ok()?.ok()
     }
 
@@ -272,7 +275,7 @@ impl<'a> DeletedVolumes<'a> {
     }
 
     /// Waits until the view meets a condition, and returns whether it does.
-    async fn wait_briefly(self, condition: impl Fn(&Cache) -> bool) -> bool {
+    pub(crate) async fn wait_briefly(self, condition: impl Fn(&Cache) -> bool) -> bool {
         let deadline = Instant::now() + DELETION_TIMEOUT;
         loop {
             let is_met = condition(&self.coordinator.view.read());

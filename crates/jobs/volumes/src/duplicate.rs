@@ -18,8 +18,8 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
-use crate::cutover::Cutover;
-use crate::hold::VolumeHold;
+use crate::cutover::{Cutover, FormerData, NewData};
+use crate::locks::{LockOwner, VolumeLocks};
 use crate::snapshots::{CopyOptions, Snapshots};
 use crate::transfer::TreeTransfer;
 
@@ -72,6 +72,26 @@ impl<'a> Duplicates<'a> {
     pub async fn duplicate(
         self,
         pairs: &[(Original, ClaimName)],
+        owner: &LockOwner,
+        pause: Duration,
+        report: &ReportStep,
+    ) -> Result<(), RpcError> {
+        let claims = Vec::from_iter(pairs.iter().map(|(_, claim)| claim.clone()));
+        let locked = self.coordinator.lockable(&claims).await?;
+        let locks = VolumeLocks::new(&self.coordinator.objects);
+        locks.acquire(owner, "copy of a preview's volumes", &locked).await?;
+        Box::pin(self.copy(pairs, pause, report)).await?;
+
+        // The rest of the deployment doesn't need them.
+        for volume in &locked {
+            locks.release(owner, volume).await?;
+        }
+        Ok(())
+    }
+
+    async fn copy(
+        self,
+        pairs: &[(Original, ClaimName)],
         pause: Duration,
         report: &ReportStep,
     ) -> Result<(), RpcError> {
@@ -100,8 +120,10 @@ impl<'a> Duplicates<'a> {
         Snapshots::new(self.coordinator).copy_paused(&originals, &transfers, options).await?;
         self.coordinator.check_unmoved(&originals).await?;
 
-        let holds = Cutover::new(self.coordinator).stop_application(&targets, &drop).await?;
-        self.replace_and_erase(&targets, &holds, node, &operation).await?;
+        let data = NewData::Filled(operation.clone());
+        Cutover::new(self.coordinator)
+            .switch(&targets, node, &data, FormerData::Erased, &drop)
+            .await?;
         for (original, target) in originals.iter().zip(&targets) {
             self.mark_copied_slot(original, target).await?;
         }
@@ -126,24 +148,6 @@ impl<'a> Duplicates<'a> {
         let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
         let (name, options) = (&target.data.volume, WriteOptions::default());
         objects.patch(PERSISTENT_VOLUMES, None, name, &patch, WrittenPart::None, &options).await?;
-        Ok(())
-    }
-
-    /// Makes the trees of an operation the data of held volumes, and erases their former data.
-    pub(crate) async fn replace_and_erase(
-        self,
-        targets: &[ClaimedVolume],
-        holds: &[VolumeHold],
-        node: &str,
-        operation: &str,
-    ) -> Result<(), RpcError> {
-        let placed = Cutover::new(self.coordinator).replace(targets, node, operation).await;
-        Cutover::new(self.coordinator).end_holds(holds, placed).await?;
-        for former in Snapshots::new(self.coordinator).retire_now(targets).await {
-            Snapshots::new(self.coordinator)
-                .remove_copy(&ClaimName::of(&former), node, &former.name)
-                .await?;
-        }
         Ok(())
     }
 

@@ -18,7 +18,8 @@ use pontoon_apiserver::Objects;
 use pontoon_data_wire::requests::VolumeData;
 use pontoon_manager::view::View;
 use pontoon_model::names::{
-    ANNOTATION_AWAITS_RESTORE, ANNOTATION_VOLUME_HOLD as ANNOTATION, LABEL_HOSTNAME,
+    ANNOTATION_AWAITS_RESTORE, ANNOTATION_RESTORED_AT, ANNOTATION_VOLUME_HOLD as ANNOTATION,
+    LABEL_HOSTNAME,
 };
 use pontoon_model::replicated::{Replication, is_data_path};
 use pontoon_model::resource::PERSISTENT_VOLUMES;
@@ -28,6 +29,8 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
+
+use crate::coordinator::VolumeCoordinator;
 
 /// How often a hold is renewed, how often the leader checks that, and when an unrenewed hold
 /// expires.
@@ -39,7 +42,7 @@ const RELEASE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The hold of a volume that awaits its data, while no command has taken it over.
 const AWAITING: &str = "awaits-restore";
-/// The start of a hold with which the leader gives such a volume its data.
+/// The start of the hold of a job that the leader runs.
 const LEADER: &str = "leader-";
 
 /// The location of a volume's data.
@@ -48,6 +51,8 @@ pub(crate) struct VolumeLocation {
     pub node: String,
     /// The directory on that node.
     pub path: String,
+    /// Whether a user has chosen this data in place of what the volume had.
+    pub is_restored: bool,
 }
 
 /// A held volume.
@@ -59,29 +64,21 @@ pub(crate) struct VolumeHold {
 }
 
 impl VolumeHold {
-    /// Holds a volume that has this data.
+    /// Holds a volume that has this data. A stored operation can replace the data only once. Without
+    /// an operation, this is for a job of the leader: it ends the hold of an earlier leader, which
+    /// then cannot finish.
     ///
     /// # Errors
     /// When it is held already, or has other data by now.
-    pub(crate) async fn take(objects: &Objects, data: &VolumeData) -> Result<Self, Status> {
-        Self::take_as(objects, data, Uuid::new_v4().simple().to_string()).await
-    }
-
-    /// Like [`Self::take`], but ends the hold of an earlier leader, which then cannot finish.
-    pub(crate) async fn take_over(objects: &Objects, data: &VolumeData) -> Result<Self, Status> {
-        Self::take_as(objects, data, format!("{LEADER}{}", Uuid::new_v4().simple())).await
-    }
-
-    /// Like [`Self::take`], for a stored operation. That can replace the data only once.
-    pub(crate) async fn take_for(
-        objects: &Objects,
+    pub(crate) async fn take(
+        coordinator: &VolumeCoordinator,
         data: &VolumeData,
-        operation: &str,
     ) -> Result<Self, Status> {
-        Self::take_as(objects, data, operations::new_holder(operation)).await
-    }
-
-    async fn take_as(objects: &Objects, data: &VolumeData, id: String) -> Result<Self, Status> {
+        let objects = &coordinator.objects;
+        let id = match &coordinator.operation {
+            Some(operation) => operations::new_holder(operation),
+            None => format!("{LEADER}{}", Uuid::new_v4().simple()),
+        };
         let (holder, expected) = (id.clone(), data.clone());
         let hold = move |volume: &mut Value| {
             check_free(volume, &holder, &expected)?;
@@ -139,12 +136,15 @@ fn end_hold(
         return Ok(());
     }
     check_holder(volume, name, holder)?;
-    if let Some(VolumeLocation { node, path }) = location {
+    if let Some(VolumeLocation { node, path, is_restored }) = location {
         follow_with_copies(volume, name, node, path)?;
         operations::note_done(volume, holder);
         remove_annotation(volume, ANNOTATION_AWAITS_RESTORE);
         volume["spec"]["nodeAffinity"] = affinity(node);
         volume["spec"]["local"]["path"] = json!(path);
+        if *is_restored {
+            volume["metadata"]["annotations"][ANNOTATION_RESTORED_AT] = json!(Timestamp::now());
+        }
     }
     remove_hold(volume);
     Ok(())
@@ -335,12 +335,15 @@ fn expressions(term: &mut Value) -> Option<&mut Vec<Value>> {
 mod tests {
     use super::*;
 
+    fn to(path: &str) -> VolumeLocation {
+        VolumeLocation { node: "b".to_owned(), path: path.to_owned(), is_restored: false }
+    }
+
     #[test]
     fn a_hold_that_has_ended_can_be_ended_again() {
         let spec = json!({"local": {"path": "/data/volumes/v/x"}});
         let mut volume = json!({"metadata": {"name": "v"}, "spec": spec});
         set_hold(&mut volume, "me");
-        let to = |path: &str| VolumeLocation { node: "b".to_owned(), path: path.to_owned() };
         let new = to("/data/volumes/v/y");
         end_hold(&mut volume, "v", "me", Some(&new)).unwrap();
         let moved = volume.clone();
@@ -375,7 +378,7 @@ mod tests {
         assert_eq!((&as_it_is["spec"], hold_text(&as_it_is)), (&spec, None));
 
         set_hold(&mut volume, "me");
-        let new = VolumeLocation { node: "b".to_owned(), path: "/data/volumes/v/y".to_owned() };
+        let new = to("/data/volumes/v/y");
         end_hold(&mut volume, "v", "me", Some(&new)).unwrap();
         assert_eq!(volume["metadata"]["annotations"], json!({}));
         assert_eq!(volume["spec"]["nodeAffinity"], affinity("b"));

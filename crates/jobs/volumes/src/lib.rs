@@ -25,6 +25,7 @@ mod moves;
 pub mod needs;
 mod placement;
 mod recoveries;
+mod replace;
 mod replication;
 pub mod restore;
 mod sets;
@@ -40,7 +41,6 @@ pub use bind_records::BindClaims;
 pub use claims::Claims;
 pub use coordinator::named::shown_name;
 pub use coordinator::{ReportStep, VolumeCoordinator};
-pub use cutover::Cutover;
 pub use deleted::{DeletedChoice, DeletedVolumes, UndeleteTarget};
 pub use disks::measure_disks;
 pub use duplicate::{Duplicates, Original};
@@ -52,13 +52,12 @@ pub use migration::{
     DisplacedSnapshot, DisplacementReason, MIGRATION_SNAPSHOTS_MAX, MigrationForecast,
     MigrationSet, MigrationSnapshots, SnapshotRanking,
 };
-pub use moves::operation::VolumeMove;
+pub use moves::command::VolumeMove;
 pub use recoveries::{Recoveries, RecoveryTarget};
+pub use replace::bind::{AwaitedBind, BindRestorer};
+pub use replace::{DataReplacement, DataSource, Destination};
 pub use replication::ReplicatedVolumes;
 pub use restore::awaited::AwaitedRestores;
-pub use restore::bind::{AwaitedBind, BindRestore, BindRestorer};
-pub use restore::operation::VolumeRestore;
-pub use restore::{RestoreSource, Restores};
 pub use snapshots::Snapshots;
 pub use snapshots::rules::{CopySchedule, parse_pause, parse_rate};
 pub use snapshots::schedules::run as run_schedules;

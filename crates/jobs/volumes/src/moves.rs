@@ -1,44 +1,43 @@
 //! Moves a volume's data. The application only stops for the last changes.
 
-pub(crate) mod operation;
+pub(crate) mod command;
 
 use std::slice::from_ref;
 
 use pontoon_cluster::rpc::RpcError;
-use pontoon_data_wire::requests::{IncomingTree, PlaceRequest, StoredTree};
-use pontoon_tree::SourceUser;
-use tokio::time::Instant;
+use pontoon_data_wire::requests::{IncomingTree, StoredTree};
 
 use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
-use crate::cutover::Cutover;
-use crate::hold::VolumeLocation;
+use crate::cutover::{Cutover, FormerData, NewData};
 use crate::transfer::TreeTransfer;
 
-/// Moves a volume's data to another node or directory.
-#[derive(Clone, Copy)]
-pub(crate) struct Moves<'a> {
-    coordinator: &'a VolumeCoordinator,
+/// A volume that gets another place with the same data.
+pub(crate) struct Move<'a> {
+    pub coordinator: &'a VolumeCoordinator,
+    pub volume: &'a ClaimedVolume,
+    pub target: &'a str,
+    pub incoming: IncomingTree,
+    pub rate: Option<u64>,
+    pub former: FormerData,
 }
 
-impl<'a> Moves<'a> {
-    #[must_use]
-    pub(crate) fn new(coordinator: &'a VolumeCoordinator) -> Self {
-        Self { coordinator }
+impl<'a> Move<'a> {
+    /// A move into a local directory on `target`, which keeps the old directory.
+    pub(crate) fn new(
+        coordinator: &'a VolumeCoordinator,
+        volume: &'a ClaimedVolume,
+        target: &'a str,
+    ) -> Self {
+        let incoming = IncomingTree::Volume;
+        Self { coordinator, volume, target, incoming, rate: None, former: FormerData::Kept }
     }
 
-    /// Gives a volume a new place with the same data. Returns for how many seconds its application
-    /// was stopped.
-    pub(crate) async fn move_data(
-        self,
-        volume: &ClaimedVolume,
-        target: &str,
-        incoming: IncomingTree,
-        rate: Option<u64>,
-        report: &ReportStep,
-    ) -> Result<u64, RpcError> {
+    /// Returns for how many seconds the application was stopped.
+    pub(crate) async fn run(self, report: &ReportStep) -> Result<u64, RpcError> {
+        let Self { coordinator, volume, target, incoming, rate, former } = self;
         let operation = new_operation();
         let transfer = TreeTransfer {
-            coordinator: self.coordinator,
+            coordinator,
             claim: &volume.claim,
             tree: StoredTree::Volume(volume.data.clone()),
             source: &volume.node,
@@ -50,41 +49,8 @@ impl<'a> Moves<'a> {
         };
         transfer.run_live().await?;
 
-        let stopped = Instant::now();
-        let holds =
-            Cutover::new(self.coordinator).stop_application(from_ref(volume), report).await?;
-        let placed = self.move_quiesced(volume, &transfer).await;
-        Cutover::new(self.coordinator)
-            .end_holds(&holds, placed.map(|location| vec![location]))
-            .await?;
-        Ok(stopped.elapsed().as_secs())
-    }
-
-    /// Copies the last changes of a volume whose application is stopped, and makes the copied tree
-    /// the volume's data.
-    async fn move_quiesced(
-        self,
-        volume: &ClaimedVolume,
-        transfer: &TreeTransfer<'_>,
-    ) -> Result<VolumeLocation, RpcError> {
-        if self.coordinator.find(&volume.claim).await? != *volume {
-            return Err(RpcError::conflict(
-                "the volume has failed over to another node while this command was running; try \
-                 again",
-            ));
-        }
-
-        transfer.run(SourceUser::Stopped).await?;
-        // The scheduler may have placed a pod before it knew of the hold. The pod's writes are
-        // still missing.
-        while Cutover::new(self.coordinator).evict_pods(volume).await? {
-            transfer.run(SourceUser::Stopped).await?;
-        }
-        let (claim, volume) = (volume.claim.clone(), volume.data.volume.clone());
-        let replicated = transfer.incoming == IncomingTree::Replicated;
-        let request =
-            PlaceRequest { claim, operation: transfer.operation.to_owned(), volume, replicated };
-        let path = self.coordinator.call(transfer.target, "place", &request).await?;
-        Ok(VolumeLocation { node: transfer.target.to_owned(), path })
+        let data = NewData::Moving(&transfer);
+        let cutover = Cutover::new(coordinator);
+        Ok(cutover.switch(from_ref(volume), target, &data, former, report).await?.stopped_seconds)
     }
 }

@@ -1,21 +1,23 @@
 //! Recovers a PostgreSQL database from its WAL archive, into a volume that no pod has used yet.
 
+use std::slice::from_ref;
+
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::records_named;
 use pontoon_data_wire::ClaimName;
-use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
 use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName, RecoveryPoint, WalArchive};
 use pontoon_distribution::records::ImageRecords;
-use pontoon_model::docker_volumes::VolumeLabels;
+use pontoon_model::docker_volumes::{VOLUME_PREFIX, VolumeLabels};
 use pontoon_restic::Client;
 
 use crate::backup_access::{read_damage, read_repository};
-use crate::backup_reader::{BackupReader, RETRY_TIMEOUT};
+use crate::backup_reader::RETRY_TIMEOUT;
 use crate::coordinator::{ReportStep, VolumeCoordinator, new_operation};
+use crate::cutover::{Cutover, FormerData};
 use crate::duplicate::Duplicates;
-use crate::hold::VolumeHold;
-use crate::restore::Restores;
+use crate::replace::fill::{Fill, OpenedSource};
+use crate::replace::new_volume::NewVolume;
 
 /// The volume that gets the recovered data, in the namespace of the database.
 #[derive(Clone, Debug)]
@@ -82,36 +84,41 @@ impl<'a> Recoveries<'a> {
         preferred: Option<&str>,
         report: &ReportStep,
     ) -> Result<String, RpcError> {
-        let namespace = point.claim.namespace.clone();
-        let name = match target {
-            RecoveryTarget::Claim(name) => name.clone(),
+        let volumes = self.coordinator;
+        let source = OpenedSource::Recovery(Box::new(point.clone()));
+        let named = |name: &str| ClaimName { name: name.to_owned(), ..point.claim.clone() };
+        let claim = match target {
+            RecoveryTarget::Claim(name) => named(name),
             RecoveryTarget::Docker { name, labels } => match self.claim_of_docker_volume(name) {
-                Some(claim) => claim,
+                Some(claim) => named(&claim),
                 None => {
                     let node = self.choose_node(preferred).await?;
-                    let restores = Restores::new(self.coordinator);
+                    let record = format!("{VOLUME_PREFIX}{}", new_operation());
                     let new =
-                        restores.docker_volume_on(node.clone(), namespace, name, labels.clone())?;
-                    let operation = self.download(point, &new.claim, &node, report).await?;
-                    Box::pin(restores.create(new, operation)).await?;
-                    return Ok(node);
+                        NewVolume::of_docker(volumes, record, node, &named(name), labels.clone())?;
+                    let (data, _) = Box::pin(new.fill(volumes, report).run(&source)).await?;
+                    new.create(volumes, &data).await?;
+                    Box::pin(new.bind(volumes)).await?;
+                    return Ok(new.node);
                 }
             },
         };
 
-        let claim = ClaimName { namespace, name };
-        let duplicates = Duplicates::new(self.coordinator);
-        let volume = match self.coordinator.has_volume(&claim).await? {
-            true => self.coordinator.find(&claim).await?,
-            false => duplicates.provision_on(&claim, &self.choose_node(preferred).await?).await?,
+        let volume = match volumes.has_volume(&claim).await? {
+            true => volumes.find(&claim).await?,
+            false => {
+                let node = self.choose_node(preferred).await?;
+                Duplicates::new(volumes).provision_on(&claim, &node).await?
+            }
         };
-        let node = volume.node.clone();
-        let operation = self.download(point, &claim, &node, report).await?;
-
-        // An earlier leader may have died with a hold.
-        let holds = [VolumeHold::take_over(&self.coordinator.objects, &volume.data).await?];
-        Box::pin(duplicates.replace_and_erase(&[volume], &holds, &node, &operation)).await?;
-        Ok(node)
+        let node = &volume.node;
+        let claims = from_ref(&claim);
+        let fill = Fill { volumes, claims, volume: &volume.data.volume, node, report };
+        let (data, _) = Box::pin(fill.run(&source)).await?;
+        Cutover::new(volumes)
+            .switch(from_ref(&volume), node, &data, FormerData::Erased, &drop)
+            .await?;
+        Ok(node.clone())
     }
 
     fn claim_of_docker_volume(self, name: &str) -> Option<String> {
@@ -127,27 +134,5 @@ impl<'a> Recoveries<'a> {
         let (node, _) =
             best.ok_or_else(|| RpcError::unavailable("no node responds; see `pontoon node ls`"))?;
         Ok(node)
-    }
-
-    /// Has a node recover the data into an incoming tree. Returns the ID of that operation.
-    async fn download(
-        self,
-        point: &RecoveryPoint,
-        claim: &ClaimName,
-        node: &str,
-        report: &ReportStep,
-    ) -> Result<String, RpcError> {
-        let repository = Box::new(read_repository(&self.coordinator.objects).await?);
-        let request = DownloadRequest {
-            claim: claim.clone(),
-            operation: new_operation(),
-            files: BackupFiles::Recovered { repository, point: Box::new(point.clone()) },
-            host: None,
-        };
-        let step = format!("recovering to {:.0} on node {node}", point.time);
-        report(step.clone());
-        let report = |size: String| report(format!("{step}, {size}"));
-        Box::pin(BackupReader::new(self.coordinator).download(node, &request, &report)).await?;
-        Ok(request.operation)
     }
 }

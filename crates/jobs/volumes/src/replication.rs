@@ -1,8 +1,6 @@
 //! What administrators do with replicated volumes: turn a local one into one and back, move the
 //! writer, compare the copies, and choose a copy by hand.
 
-mod restore;
-
 use std::slice::from_ref;
 use std::time::Duration;
 
@@ -24,20 +22,13 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
-use crate::cutover::Cutover;
-use crate::moves::Moves;
-use crate::snapshots::Snapshots;
+use crate::cutover::{Cutover, FormerData};
+use crate::lost_nodes::LostNodes;
+use crate::moves::Move;
 
 /// How long the nodes may take for a step that copies no data, and how often that is checked.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-
-/// What becomes of the local volume's directory after a conversion.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FormerData {
-    Kept,
-    Deleted,
-}
 
 /// Converts, verifies and promotes replicated volumes.
 #[derive(Clone, Copy)]
@@ -51,30 +42,56 @@ impl<'a> ReplicatedVolumes<'a> {
         Self { coordinator }
     }
 
-    /// Turns a local volume into a replicated one. Its data is copied on its own node.
-    pub async fn replicate(
+    /// Turns a local volume into a replicated one. Its data is copied on its own node. Returns for
+    /// how many seconds its application was stopped.
+    pub(crate) async fn replicate(
         self,
-        claim: &ClaimName,
+        volume: &ClaimedVolume,
         report: &ReportStep,
-    ) -> Result<VolumePlacement, RpcError> {
-        let was_wanted = self
-            .coordinator
-            .replication_of(&self.coordinator.find(claim).await?)
-            .is_some_and(|it| !it.is_unwanted);
-        self.convert(claim, was_wanted, FormerData::Kept, report).await
+    ) -> Result<u64, RpcError> {
+        let was_wanted = self.coordinator.replication_of(volume).is_some_and(|it| !it.is_unwanted);
+        self.convert(volume, was_wanted, FormerData::Kept, report).await
+    }
+
+    /// Replicates volumes whose restored data is in a local directory at first. Returns a warning
+    /// if that fails.
+    pub(crate) async fn replicate_again(
+        self,
+        claims: &[ClaimName],
+        report: &ReportStep,
+    ) -> Option<String> {
+        let mut warning = None;
+        // This moves the data a second time, which the restore's own ID doesn't allow.
+        let operation = self.coordinator.operation.as_ref().map(|id| format!("{id}/replicate"));
+        let volumes = VolumeCoordinator { operation, ..self.coordinator.clone() };
+        for claim in claims {
+            let converted = async {
+                let volume = volumes.find(claim).await?;
+                // The local directory would pass for the data that was replaced.
+                let former = FormerData::Erased;
+                ReplicatedVolumes::new(&volumes).convert(&volume, true, former, report).await
+            };
+            if let Err(RpcError { message, .. }) = Box::pin(converted).await {
+                let name = volumes.shown(claim);
+                warning = Some(format!(
+                    "{name} has only one copy, because replication failed: {message}. To try \
+                     again, run `pontoon volume replicate {name}`"
+                ));
+            }
+        }
+        warning
     }
 
     /// `is_wanted` says whether the volume has a problem if that fails.
-    pub(crate) async fn convert(
+    async fn convert(
         self,
-        claim: &ClaimName,
+        volume: &ClaimedVolume,
         is_wanted: bool,
         former: FormerData,
         report: &ReportStep,
-    ) -> Result<VolumePlacement, RpcError> {
-        let volume = self.coordinator.find(claim).await?;
-        Cutover::new(self.coordinator).check_application(&volume).await?;
-        let mirror = self.begin_copies(&volume).await?;
+    ) -> Result<u64, RpcError> {
+        self.check_movable(volume).await?;
+        let mirror = self.begin_copies(volume).await?;
 
         report(format!("creating copies on the nodes {} and {mirror}", volume.node));
         let is_ready = |it: &Replication, _: &PersistentVolume| {
@@ -82,33 +99,21 @@ impl<'a> ReplicatedVolumes<'a> {
             (it.current_mirror().is_some() && is_mounted).then_some(())
         };
         let moved = async {
-            self.wait_for(&volume, "the copies are created", is_ready).await?;
-            Moves::new(self.coordinator)
-                .move_data(&volume, &volume.node, IncomingTree::Replicated, None, report)
-                .await
+            self.wait_for(volume, "the copies are created", is_ready).await?;
+            let local = Move::new(self.coordinator, volume, &volume.node);
+            Move { incoming: IncomingTree::Replicated, former, ..local }.run(report).await
         };
 
-        let seconds = match moved.await {
-            Ok(seconds) => seconds,
-            Err(error) => {
-                self.give_up_copies(&volume, is_wanted).await?;
-                return Err(error);
-            }
-        };
-
-        let copy = Snapshots::new(self.coordinator).retire_now(from_ref(&volume)).await.pop();
-        if let Some(copy) = copy.filter(|_| former == FormerData::Deleted)
-            && let Err(error) =
-                Snapshots::new(self.coordinator).remove_copy(claim, &volume.node, &copy.name).await
-        {
-            tracing::warn!(error = error.message, "cannot delete the former data of a volume");
+        let seconds = moved.await;
+        if seconds.is_err() {
+            self.give_up_copies(volume, is_wanted).await?;
         }
-        Ok(VolumePlacement {
-            node: volume.node,
-            from: None,
-            mirror: Some(mirror),
-            stopped_seconds: Some(seconds),
-        })
+        seconds
+    }
+
+    async fn check_movable(self, volume: &ClaimedVolume) -> Result<(), RpcError> {
+        LostNodes::new(self.coordinator).check_alive(&volume.node, &volume.claim.to_string())?;
+        Cutover::new(self.coordinator).check_application(volume).await
     }
 
     /// Orders two empty copies, unless an interrupted command has. Returns the mirror's node.
@@ -201,42 +206,35 @@ impl<'a> ReplicatedVolumes<'a> {
         Ok(())
     }
 
-    /// Turns a replicated volume into a local one on its writer's node.
-    pub async fn unreplicate(
+    /// Turns a replicated volume into a local one on its writer's node. Returns for how many seconds
+    /// its application was stopped, unless an earlier attempt `has_moved` the data.
+    pub(crate) async fn unreplicate(
         self,
-        claim: &ClaimName,
+        volume: &ClaimedVolume,
+        has_moved: bool,
         report: &ReportStep,
-    ) -> Result<VolumePlacement, RpcError> {
-        let volume = self.coordinator.find(claim).await?;
-        let mut seconds = 0;
+    ) -> Result<Option<u64>, RpcError> {
+        let mut seconds = (!has_moved).then_some(0);
         if volume.data.is_replicated() {
-            Cutover::new(self.coordinator).check_application(&volume).await?;
-            seconds = Moves::new(self.coordinator)
-                .move_data(&volume, &volume.node, IncomingTree::Volume, None, report)
-                .await?;
-        } else if self.coordinator.replication_of(&volume).is_none() {
-            return Err(RpcError::conflict(format!(
-                "{} is not replicated",
-                self.coordinator.shown(claim)
-            )));
+            self.check_movable(volume).await?;
+            seconds = Some(Move::new(self.coordinator, volume, &volume.node).run(report).await?);
+        } else if !has_moved && self.coordinator.replication_of(volume).is_none() {
+            let name = self.coordinator.shown(&volume.claim);
+            return Err(RpcError::conflict(format!("{name} is not replicated")));
         }
 
-        self.give_up_copies(&volume, false).await?;
-        Ok(VolumePlacement {
-            node: volume.node,
-            from: None,
-            mirror: None,
-            stopped_seconds: Some(seconds),
-        })
+        self.give_up_copies(volume, false).await?;
+        Ok(seconds)
     }
 
-    /// Makes the mirror the writer. No data is copied.
+    /// Makes the mirror the writer. No data is copied. Returns for how many seconds the application
+    /// was stopped.
     pub(crate) async fn hand_over(
         self,
         volume: &ClaimedVolume,
         target: &str,
         report: &ReportStep,
-    ) -> Result<VolumePlacement, RpcError> {
+    ) -> Result<u64, RpcError> {
         let ask = |value: &mut Value| {
             let replication = Replication::of_value(value);
             match replication.as_ref().and_then(Replication::current_mirror) {
@@ -276,12 +274,7 @@ impl<'a> ReplicatedVolumes<'a> {
         };
         let moved = moved.await;
         Cutover::new(self.coordinator).end_holds(&holds, moved.map(|()| Vec::new())).await?;
-        Ok(VolumePlacement {
-            node: target.to_owned(),
-            from: Some(volume.node.clone()),
-            mirror: None,
-            stopped_seconds: Some(stopped.elapsed().as_secs()),
-        })
+        Ok(stopped.elapsed().as_secs())
     }
 
     /// Gives the mirror the writer's data where a comparison has found them to differ.
@@ -364,9 +357,11 @@ impl<'a> ReplicatedVolumes<'a> {
         let answer = |it: &Replication, _: &PersistentVolume| it.recalled(node).cloned();
         let recalled = self.wait_for(&volume, &format!("node {node} answers"), answer).await;
         let note = recalled.and_then(|recalled| match recalled.note {
-            _ if !was_recovering && !self.is_unusable(&volume, false) => Err(RpcError::conflict(
-                "an up-to-date copy is available again, so no writes were discarded",
-            )),
+            _ if !was_recovering && !self.coordinator.is_unusable(&volume, false) => {
+                Err(RpcError::conflict(
+                    "an up-to-date copy is available again, so no writes were discarded",
+                ))
+            }
             Some(note) if !recalled.is_partial && note.synced > 0 => Ok(note),
             Some(_) => Err(RpcError::conflict(format!(
                 "the copy on node {node} is in the middle of a resync, so its data is unusable; \
@@ -405,23 +400,13 @@ impl<'a> ReplicatedVolumes<'a> {
             )));
         }
 
-        if !self.is_unusable(volume, true) {
+        if !self.coordinator.is_unusable(volume, true) {
             return Err(RpcError::conflict(format!(
                 "{name} has an up-to-date copy on a reachable node, so there is no need to accept \
                  data loss"
             )));
         }
         Ok(replication.recovery.is_some())
-    }
-
-    /// Whether no current copy responds. Only the leader's view knows which nodes are lost.
-    fn is_unusable(self, volume: &ClaimedVolume, with_recovery: bool) -> bool {
-        let Some(mut replication) = self.coordinator.replication_of(volume) else { return false };
-        replication.recovery = replication.recovery.take().filter(|_| with_recovery);
-
-        let live = self.coordinator.live_nodes();
-        let trouble = replication.trouble("", |node| !live.iter().any(|live| live == node));
-        trouble.is_some_and(|trouble| trouble.is_unusable)
     }
 
     async fn edit(

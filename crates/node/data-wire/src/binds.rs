@@ -1,10 +1,19 @@
 //! The requests that back up and restore a bind mount.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::host_directory::HostDirectory;
+
+/// How the name of a directory's former files begins. They are in `DIRECTORY.NAME`.
+pub const FORMER_PREFIX: &str = "before-restore-";
+
+/// The name of the former files at this path, such as `before-restore-20270108T100000Z`.
+#[must_use]
+pub fn former_name(path: &Path) -> Option<&str> {
+    path.extension()?.to_str().filter(|name| name.starts_with(FORMER_PREFIX))
+}
 
 /// `POST bind`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -26,6 +35,10 @@ pub enum BindStep {
     Discard {
         operation: String,
     },
+    /// Puts the former files with this name back in place.
+    Revert {
+        name: String,
+    },
 }
 
 /// The directory as it was before the step.
@@ -37,4 +50,6 @@ pub struct BindAnswer {
     pub users: Vec<(String, String)>,
     /// Where these files are now.
     pub former: Option<PathBuf>,
+    /// The names of the files that earlier restores have moved aside.
+    pub formers: Vec<String>,
 }

@@ -50,17 +50,20 @@ impl LocalVolumes {
         let replacement = self.replacement(&request.directory)?;
         let users =
             self.users_of_bind([Path::new(&request.directory.path), &replacement.directory])?;
-        let mut answer = BindAnswer { has_files: replacement.has_files()?, users, former: None };
+        let has_files = replacement.has_files()?;
+        let mut answer =
+            BindAnswer { has_files, users, former: None, formers: replacement.formers() };
 
         match (&request.step, answer.users.first()) {
             (BindStep::Inspect, _) => {}
             (BindStep::Discard { operation }, _) => replacement.discard(operation)?,
-            (BindStep::Finish { .. }, Some((_, name))) => {
+            (BindStep::Finish { .. } | BindStep::Revert { .. }, Some((_, name))) => {
                 return Err(io::Error::other(format!("{name} has started meanwhile")));
             }
             (BindStep::Finish { operation, overwrites }, None) => {
                 answer.former = replacement.finish(operation, *overwrites)?;
             }
+            (BindStep::Revert { name }, None) => answer.former = replacement.revert(name)?,
         }
         Ok(answer)
     }

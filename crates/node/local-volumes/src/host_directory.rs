@@ -14,6 +14,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
+use pontoon_data_wire::binds::{FORMER_PREFIX, former_name};
 use pontoon_data_wire::host_directory::resolve;
 use pontoon_files::{is_safe_file_name, remove_tree, sync_dir};
 use rustix::fs::{AtFlags, CWD, RenameFlags, StatxAttributes, StatxFlags, renameat_with, statx};
@@ -21,7 +22,6 @@ use rustix::fs::{AtFlags, CWD, RenameFlags, StatxAttributes, StatxFlags, renamea
 /// Exists in the staging directory while the files change places in several steps.
 const UNFINISHED: &str = "unfinished";
 const STAGING_SUFFIX: &str = ".pontoon-restore";
-const FORMER_INFIX: &str = ".before-restore-";
 
 /// The replacement of a directory's files.
 pub(crate) struct Replacement {
@@ -82,14 +82,17 @@ impl Replacement {
 
     /// Makes an empty directory for the new files, and removes those of an earlier attempt.
     pub(crate) fn prepare(&self, operation: &str) -> io::Result<PathBuf> {
+        self.prepare_staging()?;
+        let tree = self.tree(operation)?;
+        fs::create_dir(&tree).map(|()| tree)
+    }
+
+    fn prepare_staging(&self) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o755).create(&self.beside)?;
         if self.staging().symlink_metadata().is_ok() {
             remove_tree(&self.staging())?;
         }
-        DirBuilder::new().mode(0o700).create(self.staging())?;
-
-        let tree = self.tree(operation)?;
-        fs::create_dir(&tree).map(|()| tree)
+        DirBuilder::new().mode(0o700).create(self.staging())
     }
 
     /// Removes the new files of this operation.
@@ -110,23 +113,63 @@ impl Replacement {
             return Err(io::Error::other(format!("{directory} has got files meanwhile")));
         }
 
-        let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
-        let former = self.beside.join(format!("{}{FORMER_INFIX}{time}", self.name));
+        let root = fs::metadata(&tree)?;
+        let former = self.swap(&tree)?;
         if self.beside == self.directory {
-            self.move_entries(&tree, &former)?;
-        } else if has_files {
-            self.exchange(&tree, &former)?;
+            chown(&self.directory, Some(root.uid()), Some(root.gid()))?;
+            fs::set_permissions(&self.directory, root.permissions())?;
+        }
+        Ok(former)
+    }
+
+    fn former(&self, name: &str) -> PathBuf {
+        self.beside.join(format!("{}.{name}", self.name))
+    }
+
+    /// The names of the files that earlier restores have moved aside, the oldest first.
+    pub(crate) fn formers(&self) -> Vec<String> {
+        let entries = fs::read_dir(&self.beside).into_iter().flatten().flatten();
+        let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        let own_name = |path: PathBuf| {
+            former_name(&path).filter(|name| self.former(name) == path).map(str::to_owned)
+        };
+        let mut names = Vec::from_iter(directories.map(|entry| entry.path()).filter_map(own_name));
+        names.sort();
+        names
+    }
+
+    /// Like [`Self::finish`], with former files instead of downloaded ones.
+    pub(crate) fn revert(&self, name: &str) -> io::Result<Option<PathBuf>> {
+        let tree = self.former(name);
+        if !self.formers().iter().any(|former| former == name) {
+            return Err(io::Error::other(format!("{} is not a directory", tree.display())));
+        }
+        self.prepare_staging()?;
+        self.swap(&tree)
+    }
+
+    fn swap(&self, tree: &Path) -> io::Result<Option<PathBuf>> {
+        let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
+        let former = self.former(&format!("{FORMER_PREFIX}{time}"));
+        if former.symlink_metadata().is_ok() {
+            return Err(io::Error::other(format!("{} exists; try again", former.display())));
+        }
+        if self.beside == self.directory {
+            self.move_entries(tree, &former)?;
+        } else if self.has_files()? {
+            self.exchange(tree, &former)?;
         } else {
-            fs::rename(&tree, &self.directory)?;
+            fs::rename(tree, &self.directory)?;
         }
 
         remove_tree(&self.staging())?;
         sync_dir(&self.beside)?;
-        Ok(has_files.then_some(former))
+        Ok(former.exists().then_some(former))
     }
 
     fn move_entries(&self, tree: &Path, former: &Path) -> io::Result<()> {
-        let (present, root) = (self.entries(&self.directory)?, fs::metadata(tree)?);
+        let mut present = self.entries(&self.directory)?;
+        present.retain(|path| path != tree);
         if !present.is_empty() {
             DirBuilder::new().mode(0o700).create(former)?;
         }
@@ -139,9 +182,9 @@ impl Replacement {
         let new = self.entries(tree)?.into_iter().map(|path| into(&self.directory, path));
         let moved = self.rename_all(&Vec::from_iter(aside.chain(new)));
         moved.inspect_err(|_| drop(fs::remove_dir(former)))?;
-
-        chown(&self.directory, Some(root.uid()), Some(root.gid()))?;
-        fs::set_permissions(&self.directory, root.permissions())
+        // Fails if it has a `lost+found`, which stays where it is.
+        fs::remove_dir(tree).ok();
+        Ok(())
     }
 
     /// The former files are never in the staging directory, which the next attempt removes.
@@ -209,6 +252,15 @@ mod tests {
             let former = replacement.finish("second", true).unwrap().unwrap();
             assert_eq!([content(&photos), content(&former)], ["second", "first"]);
             assert!(!replacement.staging().exists());
+
+            // A name has the time to the second.
+            let name = "before-restore-1";
+            fs::rename(former, replacement.former(name)).unwrap();
+            assert_eq!(replacement.formers(), [name]);
+            replacement.revert("before-restore-2").unwrap_err();
+            let undone = replacement.revert(name).unwrap().unwrap();
+            assert_eq!([content(&photos), content(&undone)], ["first", "second"]);
+            assert_eq!(replacement.formers(), [former_name(&undone).unwrap()]);
         }
     }
 

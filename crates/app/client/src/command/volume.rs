@@ -9,7 +9,7 @@ use std::path::Path;
 
 use anyhow::bail;
 use http::Method;
-use pontoon_admin_types::data::restores::{RestoredVolume, SkippedFile, UploadedArchive};
+use pontoon_admin_types::data::restores::{RestoredVolume, SkippedFile, Undo, UploadedArchive};
 use pontoon_admin_types::data::volumes::{Volume, VolumeList, VolumePlacement, VolumeSnapshot};
 use pontoon_http::full;
 use pontoon_http::percent::encode;
@@ -389,7 +389,13 @@ async fn restore(
             "restored the volumes of {claim} and {others} from {from}; their data is on node {node}"
         )
     };
-    output::print_result(output, response.document(), &(message + &left_out(restored)))
+    let lines = [message, left_out(restored), undo_lines(&restored.undo)].concat();
+    output::print_result(output, response.document(), &lines)
+}
+
+/// A line for each command that gets replaced data back.
+fn undo_lines(undo: &[Undo]) -> String {
+    undo.iter().map(|undo| format!("\nto undo this, run: {}", undo.command)).collect()
 }
 
 /// A line for each damaged file that a restore has left out.

@@ -15,7 +15,7 @@ use pontoon_operations::StoredOperation;
 use pontoon_stacks::StackHost;
 use pontoon_store::while_leading;
 use pontoon_supervisor::supervise;
-use pontoon_volumes::{VolumeCoordinator, VolumeMove, VolumeRestore, run_schedules};
+use pontoon_volumes::{DataReplacement, VolumeCoordinator, VolumeMove, run_schedules};
 use tokio::task::JoinSet;
 
 use super::{ClusterMember, tunnel};
@@ -39,7 +39,7 @@ const JOBS: &[(&str, Job)] = &[
     ("backup-clones", |parts| parts.once_synced(sweep_clones(&parts.volumes).boxed())),
     ("cluster-restore", |parts| parts.once_synced(finish_restores(&parts.backups.volumes).boxed())),
     ("volume-moves", |parts| parts.operations::<VolumeMove>(&parts.volumes)),
-    ("volume-restores", |parts| parts.operations::<VolumeRestore>(&parts.volumes)),
+    ("volume-restores", |parts| parts.operations::<DataReplacement>(&parts.volumes)),
     ("manual-backups", |parts| parts.operations::<ManualBackup>(&parts.backups)),
     ("database-operations", |parts| parts.operations::<DatabaseOperation>(&parts.databases)),
     ("tunnel-sightings", |parts| {

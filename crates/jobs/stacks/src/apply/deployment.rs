@@ -21,6 +21,7 @@ use pontoon_stack_types::{
     Adjustment, DeploymentStatus, ImageRequest, Stack, StackDeployment, TIMEOUT_SECONDS_DEFAULT,
     TakeoverOutcome,
 };
+use pontoon_volumes::LockOwner;
 use serde_json::json;
 use tokio::sync::{OnceCell, watch};
 
@@ -458,7 +459,8 @@ impl Run<'_> {
     ) -> Result<(), String> {
         let stack = &self.handle.retry(|| self.handle.newest()).await;
         let is_resumed = self.deployment.status != DeploymentStatus::default();
-        Provision { account: &self.account(), stack, desired, report }.run(is_resumed).await
+        let owner = LockOwner::deployment(self.deployment);
+        Provision { account: &self.account(), stack, desired, owner, report }.run(is_resumed).await
     }
 
     /// The copies are recorded before a step begins, so a new leader copies no half-migrated data.

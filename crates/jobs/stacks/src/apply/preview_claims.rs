@@ -87,6 +87,8 @@ pub(crate) struct Provision<'p> {
     pub account: &'p Account<'p>,
     pub stack: &'p Stack,
     pub desired: &'p DesiredStack,
+    /// The deployment.
+    pub owner: LockOwner,
     pub report: &'p StackReporter<'p>,
 }
 
@@ -260,8 +262,8 @@ impl Provision<'_> {
         let sets = Vec::from_iter(pairs.chunk_by(|a, b| a.0.node() == b.0.node()));
         for set in sets {
             let pause = Duration::from_secs(seconds);
-            let copied =
-                Duplicates::new(&self.account.host.volumes).duplicate(set, pause, &drop).await;
+            let duplicates = Duplicates::new(&self.account.host.volumes);
+            let copied = duplicates.duplicate(set, &self.owner, pause, &drop).await;
             copied.map_err(|error| format!("copy {names}: {}", error.message))?;
         }
         (self.report)(StackEvent::Done(format!("copied {names}, {size}")));

@@ -3,6 +3,7 @@
 use pontoon_admin_types::data::restores::SkippedFile;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::lines::JsonLines;
+use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
 use pontoon_data_wire::requests::TransferReport;
 use pontoon_http::full;
@@ -10,7 +11,7 @@ use pontoon_restic::LEFT_OUT_MAX;
 use pontoon_units::format_progress;
 
 use super::BackupReader;
-use crate::coordinator::{ClaimedVolume, ReportStep, new_operation};
+use crate::coordinator::new_operation;
 use crate::temporary_access::AccessIssuer;
 
 /// Describes the files that a download has left out of a volume, for the result of a restore.
@@ -80,8 +81,8 @@ impl BackupReader<'_> {
     }
 
     /// Frees the room of complete downloads, after another one of their set has failed.
-    pub(crate) async fn discard_downloads(self, node: &str, volumes: &[ClaimedVolume]) {
-        for ClaimedVolume { claim, .. } in volumes {
+    pub(crate) async fn discard_downloads(self, node: &str, claims: &[ClaimName]) {
+        for claim in claims {
             let files = BackupFiles::Empty { mode: 0o700 };
             let request = DownloadRequest {
                 claim: claim.clone(),
@@ -94,17 +95,5 @@ impl BackupReader<'_> {
                 return;
             }
         }
-    }
-
-    /// Like [`Self::download`], for a command that shows one step at a time.
-    pub(crate) async fn download_for_user(
-        self,
-        node: &str,
-        request: &DownloadRequest,
-        report: &ReportStep,
-    ) -> Result<Vec<String>, RpcError> {
-        let name = self.coordinator.shown(&request.claim);
-        let report = |size: String| report(format!("restoring {name} on node {node}, {size}"));
-        self.download(node, request, &report).await
     }
 }

@@ -1,30 +1,21 @@
-//! Brings a deleted volume back. On its own node, its files are only renamed. They are copied if
-//! they go to another node, or are in the image of a replicated volume.
+//! `pontoon volume undelete`, and a deleted volume as the source of a [`DataReplacement`]. On its
+//! own node, its files are only renamed. They are copied if they go to another node, or are in the
+//! image of a replicated volume.
 
 use std::collections::BTreeSet;
-use std::slice::from_ref;
+use std::sync::Arc;
 
-use jiff::Timestamp;
-use pontoon_admin_types::data::volumes::UndeletedVolume;
-use pontoon_cache::Cache;
+use pontoon_admin_types::data::Omittable;
+use pontoon_admin_types::data::volumes::{DeletedEntry, UndeletedVolume};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_controllers::volumes::{record_on, records_named};
+use pontoon_controllers::volumes::records_named;
 use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::deleted::DeletedRequest;
-use pontoon_data_wire::requests::{IncomingTree, PlaceRequest, StoredTree};
-use pontoon_model::docker_volumes::is_record_name;
-use pontoon_mounts::deleted::{DeletedKind, TakenData};
-use pontoon_tree::SourceUser;
-use serde_json::Value;
+use pontoon_mounts::deleted::{DeletedKind, DeletedVolume};
 
 use super::{DeletedChoice, DeletedVolumes, Found, joined};
-use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
-use crate::cutover::Cutover;
-use crate::hold::VolumeLocation;
-use crate::placement::Placement;
-use crate::replication::ReplicatedVolumes;
-use crate::snapshots::Snapshots;
-use crate::transfer::TreeTransfer;
+use crate::coordinator::ReportStep;
+use crate::replace::{DataReplacement, DataSource, Destination};
 
 /// What a deleted volume becomes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,18 +27,19 @@ pub enum UndeleteTarget {
     NewName(String),
 }
 
-/// One command that brings a volume back.
-pub(super) struct Undelete<'u> {
-    pub coordinator: &'u VolumeCoordinator,
-    pub found: Found,
-    pub report: &'u ReportStep,
-    pub warnings: Vec<String>,
-    pub result: UndeletedVolume,
-    operation: String,
-    /// Whether the files were copied to an incoming tree.
-    is_copied: bool,
-    /// Where the node was asked to rename them to.
-    taken: Option<TakenData>,
+impl UndeleteTarget {
+    /// Fails unless the user has agreed to replace the data of the volume that has this name.
+    fn check_replaces(&self, name: &str) -> Result<(), RpcError> {
+        Err(RpcError::conflict(match self {
+            Self::Replace => return Ok(()),
+            Self::OwnName => format!(
+                "a new volume named {name} already exists; recover the deleted volume under \
+                 another name with --as NAME, or overwrite the new volume with --replace. \
+                 Overwritten data is kept for 7 days"
+            ),
+            Self::NewName(_) => format!("a volume {name} exists; choose another name"),
+        }))
+    }
 }
 
 impl DeletedVolumes<'_> {
@@ -59,7 +51,7 @@ impl DeletedVolumes<'_> {
         self,
         choice: &DeletedChoice,
         target: &UndeleteTarget,
-        report: &ReportStep,
+        report: Arc<ReportStep>,
     ) -> Result<UndeletedVolume, RpcError> {
         report("asking the nodes for deleted volumes".to_owned());
         let (all, mut warnings) = self.find_settled(choice).await?;
@@ -69,207 +61,133 @@ impl DeletedVolumes<'_> {
             warnings.push(format!("older deleted volumes have this name, too; {advice}"));
         }
 
-        let mut found = newest.clone();
-        found.volume = self.ask(newest, DeletedRequest::Get(newest.id())).await?;
-        // A node does not decide whose data is replaced.
-        if choice.namespace.as_ref() != Some(&found.volume.namespace)
-            || !choice.name_and_node().0.is_some_and(|name| found.volume.is_called(name))
-        {
-            return Err(choice.not_found(&warnings));
-        }
-
-        let mut undelete = Undelete {
-            coordinator: self.coordinator,
-            result: UndeletedVolume { volume: found.describe(), ..UndeletedVolume::default() },
-            found,
-            report,
-            warnings,
-            operation: new_operation(),
-            is_copied: false,
-            taken: None,
+        let typed = choice.name_and_node().0.unwrap_or_default();
+        let name = match target {
+            UndeleteTarget::NewName(name) => name.as_str(),
+            _ => typed,
         };
-        let outcome = undelete.run(choice.name_and_node().0.unwrap_or_default(), target).await;
-        let cleared = undelete.clear_up(&all, outcome.is_ok()).await;
-        outcome?;
-
-        let Undelete { mut result, mut warnings, .. } = undelete;
-        let leftover =
-            |error: RpcError| format!("it is still listed as deleted: {}", error.message);
-        warnings.extend(cleared.err().map(leftover));
-        result.warning = joined(&warnings);
-        Ok(result)
-    }
-}
-
-impl Undelete<'_> {
-    /// `typed` is the name that the user has given.
-    async fn run(&mut self, typed: &str, target: &UndeleteTarget) -> Result<(), RpcError> {
-        let new_name = match target {
-            UndeleteTarget::NewName(name) => Some(name.as_str()),
-            _ => None,
+        let namespace = choice.namespace.clone().unwrap_or_default();
+        let source = DataSource::Deleted {
+            name: typed.to_owned(),
+            id: newest.id(),
+            node: newest.node.clone(),
+            is_replicated: newest.volume.kind.is_image(),
         };
-        let name = new_name.unwrap_or(typed);
-        self.result.volume.name = name.to_owned();
+        let namesake = self.namesake(newest, &namespace, name).await?;
+        let replaced = namesake.is_some();
+        let replacement = match namesake {
+            Some(claim) => {
+                target.check_replaces(name).map(|()| DataReplacement::new(claim, source))?
+            }
+            None => {
+                let is_renamed = matches!(target, UndeleteTarget::NewName(_));
+                let destination = Destination::New { name: is_renamed.then(|| name.to_owned()) };
+                let claim = ClaimName { namespace, name: typed.to_owned() };
+                DataReplacement { destination, ..DataReplacement::new(claim, source) }
+            }
+        };
+        let restored = replacement.perform(self.coordinator, report).await?;
 
-        match (self.namesake(name).await?, target) {
-            (Some(claim), UndeleteTarget::Replace) => {
-                self.replace(&self.coordinator.find(&claim).await?).await
-            }
-            (Some(_), UndeleteTarget::OwnName) => Err(RpcError::conflict(format!(
-                "a new volume named {name} already exists; recover the deleted volume under \
-                 another name with --as NAME, or overwrite the new volume with --replace. \
-                 Overwritten data is kept for 7 days"
-            ))),
-            (Some(_), _) => {
-                Err(RpcError::conflict(format!("a volume {name} exists; choose another name")))
-            }
-            (None, _) => match self.found.volume.claim.clone() {
-                Some(former) => self.create_claim(former, typed, new_name).await,
-                None => self.revive(name).await,
+        warnings.extend(restored.warning.get().cloned());
+        let former_copy = restored.undo.first().map(|undo| undo.copy.clone());
+        Ok(UndeletedVolume {
+            volume: DeletedEntry {
+                name: name.to_owned(),
+                node: restored.node,
+                ..newest.describe()
             },
-        }
+            replaced,
+            former_copy: if replaced { former_copy.into() } else { Omittable::default() },
+            undo: restored.undo,
+            warning: joined(&warnings),
+        })
     }
 
     /// The claim of the volume that has this name now. If several nodes have such a volume of
     /// Docker, only that on the deleted volume's node counts.
-    async fn namesake(&self, name: &str) -> Result<Option<ClaimName>, RpcError> {
-        let (coordinator, Found { node, volume }) = (self.coordinator, &self.found);
+    async fn namesake(
+        self,
+        Found { node, volume }: &Found,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<ClaimName>, RpcError> {
         let is_per_node = volume.kind == DeletedKind::Docker && {
-            let records = records_named(&coordinator.view.read(), name);
+            let records = records_named(&self.coordinator.view.read(), name);
             let mut times = records.iter().flat_map(|record| &record.metadata.creation_timestamp);
             // A volume that is older than the deletion has not taken the place of the deleted one.
             records.len() > 1 || times.any(|time| time.0.as_second() < volume.deleted.as_second())
         };
 
         let typed = if is_per_node { format!("{name}@{node}") } else { name.to_owned() };
-        let claim = coordinator.resolve(&volume.namespace, &typed).await?;
-        let exists = !claim.name.contains('@') && coordinator.has_volume(&claim).await?;
+        let claim = self.coordinator.resolve(namespace, &typed).await?;
+        let exists = !claim.name.contains('@') && self.coordinator.has_volume(&claim).await?;
         Ok(exists.then_some(claim))
     }
 
-    /// The node makes one of Docker's volumes, and then reports its record.
-    async fn revive(&mut self, name: &str) -> Result<(), RpcError> {
-        let (coordinator, found) = (self.coordinator, &self.found);
-        DeletedVolumes::new(coordinator)
-            .ask::<()>(found, DeletedRequest::Revive(found.id(), name.to_owned()))
-            .await?;
-
-        // Until then, the scheduler would not send a service to the volume.
-        let is_recorded = |cache: &Cache| record_on(cache, &found.node, name).is_some();
-        if !DeletedVolumes::new(coordinator).wait_briefly(is_recorded).await {
-            let advice = "deploy its services once `pontoon volume ls` shows it";
-            self.warnings.push(format!("the volume has no claim yet; {advice}"));
+    /// A deleted volume with its claim.
+    pub(crate) async fn get(
+        self,
+        namespace: &str,
+        name: &str,
+        id: &str,
+        node: String,
+    ) -> Result<Found, RpcError> {
+        let request = DeletedRequest::Get(id.to_owned());
+        let volume: DeletedVolume = self.coordinator.call(&node, "deleted", &request).await?;
+        // A node does not decide whose data is replaced.
+        if volume.namespace != namespace || !volume.is_called(name) {
+            return Err(exactly(namespace, name, id).not_found(&[]));
         }
-        Ok(())
+        Ok(Found { node, volume })
     }
 
-    /// Swaps the data of a volume as a restore does.
-    async fn replace(&mut self, volume: &ClaimedVolume) -> Result<(), RpcError> {
-        let (coordinator, report, volumes) = (self.coordinator, self.report, from_ref(volume));
-        Cutover::new(coordinator).check_application(volume).await?;
-        Placement::new(coordinator).check_target(volume, &volume.node)?;
-        self.fetch(&volume.claim, &volume.data.volume, &volume.node).await?;
-
-        let holds = Cutover::new(coordinator).stop_application(volumes, report).await?;
-        self.warnings
-            .extend(ReplicatedVolumes::new(coordinator).copy_replicated(volumes, report).await);
-        let placed = async {
-            // The scheduler may have placed a pod before it knew of the hold.
-            Cutover::new(coordinator).evict_pods(volume).await?;
-            let path = self.place(&volume.claim, &volume.data.volume, &volume.node).await?;
-            Ok(vec![VolumeLocation { node: volume.node.clone(), path }])
-        };
-        Cutover::new(coordinator).end_holds(&holds, placed.await).await?;
-
-        let former = Snapshots::new(coordinator).retire_now(volumes).await.pop();
-        self.warnings
-            .extend(ReplicatedVolumes::new(coordinator).replicate_again(volumes, report).await);
-        self.result.volume.node = volume.node.clone();
-        self.result.replaced = true;
-        self.result.former_copy = former.map(|copy| copy.name).into();
-        Ok(())
+    /// Takes back the files that an interrupted attempt has renamed for this PersistentVolume.
+    pub(crate) async fn put_back(self, found: &Found, volume: &str) -> Result<(), RpcError> {
+        match found.volume.taken.as_ref().filter(|taken| taken.volume == volume) {
+            Some(taken) => self.settle(found, taken).await,
+            None => Ok(()),
+        }
     }
 
-    /// Copies the files to an incoming tree on `target`, unless a rename can take them there.
-    pub(super) async fn fetch(
-        &mut self,
-        claim: &ClaimName,
-        volume: &str,
-        target: &str,
+    /// Keeps the node from erasing a deleted volume while it is copied.
+    pub(crate) async fn while_open(
+        self,
+        found: &Found,
+        copy: impl Future<Output = Result<(), RpcError>>,
     ) -> Result<(), RpcError> {
-        let (coordinator, found, kind) = (self.coordinator, &self.found, self.found.volume.kind);
-        let own_kind =
-            if is_record_name(volume) { DeletedKind::Docker } else { DeletedKind::Local };
-        if kind == own_kind && found.node == target {
-            return Ok(());
-        }
-
-        self.is_copied = true;
-        DeletedVolumes::new(coordinator).ask::<()>(found, DeletedRequest::Open(found.id())).await?;
-        let transfer = TreeTransfer {
-            coordinator,
-            claim,
-            tree: StoredTree::Deleted(found.id()),
-            source: &found.node,
-            target,
-            incoming: IncomingTree::Volume,
-            operation: &self.operation,
-            rate: None,
-            report: self.report,
-        };
-        // The first pass checks the free space, and the second one that nothing is missing.
-        transfer.run(SourceUser::Running).await?;
-        transfer.run(SourceUser::Stopped).await?;
-
+        self.ask::<()>(found, DeletedRequest::Open(found.id())).await?;
+        copy.await?;
         // If a user has begun to erase the volume meanwhile, the copy lacks files.
-        DeletedVolumes::new(coordinator)
-            .ask::<Value>(found, DeletedRequest::Get(found.id()))
-            .await
-            .map(drop)
+        self.ask::<DeletedVolume>(found, DeletedRequest::Get(found.id())).await.map(drop)
     }
 
-    /// Puts the files into a new directory of a PersistentVolume, and returns its path.
-    pub(super) async fn place(
-        &mut self,
-        claim: &ClaimName,
+    /// Removes what is left of a deleted volume whose files the PersistentVolume `volume` has got.
+    /// After a failure, it leaves the deleted volume as it was.
+    pub(crate) async fn release(
+        self,
+        namespace: &str,
+        name: &str,
+        id: &str,
         volume: &str,
-        node: &str,
-    ) -> Result<String, RpcError> {
-        let (volume, operation) = (volume.to_owned(), self.operation.clone());
-        if self.is_copied {
-            let request =
-                PlaceRequest { claim: claim.clone(), operation, volume, replicated: false };
-            return self.coordinator.call(node, "place", &request).await;
+        has_succeeded: bool,
+    ) -> Result<(), RpcError> {
+        let mut result = Ok(());
+        // A replicated volume has an image on two nodes.
+        for found in self.find_deleted(&exactly(namespace, name, id)).await.0 {
+            let released = match (found.volume.taken.is_some(), has_succeeded) {
+                (true, _) => self.put_back(&found, volume).await,
+                (false, true) => self.ask(&found, DeletedRequest::Erase(found.id())).await,
+                (false, false) => self.ask(&found, DeletedRequest::Close(found.id())).await,
+            };
+            result = result.and(released);
         }
-
-        let taken = TakenData { volume, directory: operation, since: Timestamp::now() };
-        self.taken = Some(taken.clone());
-        DeletedVolumes::new(self.coordinator)
-            .ask(&self.found, DeletedRequest::Take(self.found.id(), taken))
-            .await
+        result
     }
+}
 
-    /// Removes what is left of the deleted volume or, after a failure, leaves it as it was.
-    async fn clear_up(&self, all: &[Found], has_succeeded: bool) -> Result<(), RpcError> {
-        let Self { coordinator, found, .. } = self;
-        match (&self.taken, self.is_copied) {
-            (Some(taken), _) => DeletedVolumes::new(coordinator).settle(found, taken).await,
-            (None, true) if has_succeeded => {
-                for source in all {
-                    if source.volume.id == found.volume.id {
-                        DeletedVolumes::new(coordinator)
-                            .ask::<()>(source, DeletedRequest::Erase(source.id()))
-                            .await?;
-                    }
-                }
-                Ok(())
-            }
-            (None, true) => {
-                DeletedVolumes::new(coordinator).ask(found, DeletedRequest::Close(found.id())).await
-            }
-            (None, false) => Ok(()),
-        }
-    }
+fn exactly(namespace: &str, name: &str, id: &str) -> DeletedChoice {
+    let [namespace, name, id] = [namespace, name, id].map(|text| Some(text.to_owned()));
+    DeletedChoice { namespace, name, id }
 }
 
 /// The newest of these deleted volumes, unless the user has to choose among nodes.
@@ -300,7 +218,6 @@ fn choose<'f>(all: &'f [Found], choice: &DeletedChoice) -> Result<Option<&'f Fou
 #[cfg(test)]
 mod tests {
     use pontoon_mounts::deleted::DeletedKind::{Docker, Local, Mirror, Replicated};
-    use pontoon_mounts::deleted::DeletedVolume;
 
     use super::*;
 

@@ -24,10 +24,9 @@ use pontoon_restic::Repository;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::Restores;
 use crate::backup_reader::BackupReader;
 use crate::coordinator::{ClaimedVolume, VolumeCoordinator, location, new_operation};
-use crate::cutover::Cutover;
+use crate::cutover::{Cutover, NewData};
 use crate::hold::{self, VolumeHold};
 use crate::sets;
 
@@ -298,7 +297,9 @@ impl<'a> AwaitedRestores<'a> {
             if let Err(error) =
                 BackupReader::new(self.coordinator).download(node, &request, &report).await
             {
-                BackupReader::new(self.coordinator).discard_downloads(node, &volumes).await;
+                let complete = volumes.into_iter().map(|volume: ClaimedVolume| volume.claim);
+                let complete = Vec::from_iter(complete);
+                BackupReader::new(self.coordinator).discard_downloads(node, &complete).await;
                 return Err(error);
             }
             volumes.push(ClaimedVolume { claim, data, node: volume.former_node.clone() });
@@ -308,17 +309,10 @@ impl<'a> AwaitedRestores<'a> {
         let place = async {
             // This fails if a user has given the volume other data meanwhile.
             for volume in &volumes {
-                holds.push(VolumeHold::take_over(&self.coordinator.objects, &volume.data).await?);
+                holds.push(VolumeHold::take(self.coordinator, &volume.data).await?);
             }
-
-            let mut locations = Vec::new();
-            for volume in &volumes {
-                locations.push(
-                    Cutover::new(self.coordinator).place(volume, node, operation.clone()).await?,
-                );
-            }
-            Restores::new(self.coordinator).mark_restored(&volumes).await;
-            Ok(locations)
+            let data = NewData::Filled(operation);
+            Cutover::new(self.coordinator).place(&volumes, node, &data, true).await
         };
         let placed = place.await;
         Cutover::new(self.coordinator).end_holds(&holds, placed).await?;

@@ -12,7 +12,7 @@ use pontoon_data_wire::ClaimName;
 use pontoon_model::names::{DOCKER_VOLUMES_DIRECTORY, PROVISIONER_LOCAL};
 use pontoon_model::stack::DeploymentPhase;
 use pontoon_stack_types::{DataRestore, StackDeployment, StackSpec};
-use pontoon_volumes::{RestoreSource, VolumeMove, VolumeRestore};
+use pontoon_volumes::{DataReplacement, DataSource, VolumeMove};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -192,8 +192,8 @@ async fn roll_back(user: &User, driver: &str) {
 async fn restore_snapshot(user: &User, migration: &StackDeployment) -> Result<(), RpcError> {
     let claim = claim(user);
     let copy = migration.status.copies.iter().flatten().find(|copy| copy.claim == claim.name);
-    let from = RestoreSource::Copy { name: Some(copy.unwrap().name.clone()), only: false };
-    VolumeRestore::perform(user.volumes(), claim, from, None, Arc::new(drop)).await.map(drop)
+    let from = DataSource::Copy { name: copy.unwrap().name.clone(), only: false };
+    DataReplacement::new(claim, from).perform(user.volumes(), Arc::new(drop)).await.map(drop)
 }
 
 async fn restore(user: &User, driver: &str) {

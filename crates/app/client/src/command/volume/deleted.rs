@@ -6,11 +6,11 @@ use pontoon_admin_types::data::volumes::{
 use pontoon_units::format_size;
 
 use super::cells::age;
-use super::{VolumeClaim, expiry, get_list, table_of};
+use super::{VolumeClaim, expiry, get_list, table_of, undo_lines};
 use crate::cli::{EraseOptions, NamespaceOptions, OutputFormat, UndeleteOptions};
 use crate::client::{DaemonClient, Whole};
 use crate::command::namespaces::Listing;
-use crate::command::transfer::{run_operation, with_options};
+use crate::command::transfer::{run_operation, watch_stored, with_options};
 use crate::output;
 
 const PATH: &str = "/pontoon/v1/volumes/deleted";
@@ -74,7 +74,8 @@ pub(super) async fn undelete(
         ("replace", options.replace.then(|| "true".to_owned())),
     ];
     let path = with_options(format!("{PATH}/undelete"), &options);
-    let result = run_operation::<UndeletedVolume>(client, &path, String::new()).await?;
+    let result =
+        watch_stored(run_operation::<UndeletedVolume>(client, &path, String::new())).await?;
 
     let DeletedEntry { namespace, name, node, deleted, bytes, .. } = &result.known.volume;
     let deleted = age(*deleted);
@@ -83,7 +84,8 @@ pub(super) async fn undelete(
         format_size(*bytes)
     );
     if result.known.replaced {
-        message += "; the replaced data stays for 7 days, see `pontoon volume ls --copies`";
+        message += "; the replaced data stays for 7 days";
+        message += &undo_lines(&result.known.undo);
     }
     output::print_result(output, result.document(), &message)
 }

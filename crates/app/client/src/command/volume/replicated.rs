@@ -7,6 +7,7 @@ use pontoon_units::format_size;
 use super::VolumeClaim;
 use super::cells::cell;
 use crate::cli::OutputFormat;
+use crate::command::transfer::watch_stored;
 use crate::output;
 
 pub(super) async fn replicate(
@@ -14,16 +15,16 @@ pub(super) async fn replicate(
     claim: &VolumeClaim<'_>,
     is_off: bool,
 ) -> anyhow::Result<()> {
-    let result = claim.work(if is_off { "unreplicate" } else { "replicate" }, &[]).await?;
+    let result =
+        watch_stored(claim.work(if is_off { "unreplicate" } else { "replicate" }, &[])).await?;
 
     let VolumePlacement { node, mirror, stopped_seconds, .. } = &result.known;
-    let seconds = cell(*stopped_seconds);
     let place = match is_off {
         true => format!("on node {node} alone"),
         false => format!("on the nodes {node} and {}", cell(mirror.as_ref())),
     };
-    let message =
-        format!("the volume of {claim} is {place}; its pods were stopped for {seconds} s");
+    let stop = stopped_seconds.map(|seconds| format!("; its pods were stopped for {seconds} s"));
+    let message = format!("the volume of {claim} is {place}{}", stop.unwrap_or_default());
     output::print_result(output, result.document(), &message)
 }
 

@@ -1,25 +1,21 @@
-//! `pontoon volume move`, as an operation that the leader runs.
+//! `pontoon volume move`. It runs a [`DataReplacement`], but is stored in a form that leaders of
+//! the previous release can run too.
 
-use std::slice::from_ref;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use pontoon_admin_types::data::restores::RestoredVolume;
 use pontoon_admin_types::data::volumes::VolumePlacement;
 use pontoon_cluster::records::no_such_node;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::ClaimName;
-use pontoon_data_wire::requests::IncomingTree;
 use pontoon_operations::{OperationRun, ReportStep, StoredOperation, perform};
 use pontoon_store::Read;
 use serde::{Deserialize, Serialize};
 
-use super::Moves;
 use crate::coordinator::VolumeCoordinator;
-use crate::cutover::Cutover;
-use crate::hold::operations::recover;
-use crate::placement::Placement;
-use crate::replication::ReplicatedVolumes;
-use crate::snapshots::Snapshots;
+use crate::locks::LockOwner;
+use crate::replace::{DataReplacement, DataSource};
 
 /// Moves a volume to another node.
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,9 +47,10 @@ impl VolumeMove {
         perform(volumes.objects.store(), volumes, Self { claim, from, to, rate }, report).await
     }
 
-    fn result(&self, stopped_seconds: Option<u64>) -> VolumePlacement {
-        let from = Some(self.from.clone());
-        VolumePlacement { node: self.to.clone(), from, mirror: None, stopped_seconds }
+    fn replacement(&self) -> DataReplacement {
+        let source = DataSource::Present { rate: self.rate };
+        let node = Some(self.to.clone());
+        DataReplacement { node, ..DataReplacement::new(self.claim.clone(), source) }
     }
 }
 
@@ -63,7 +60,7 @@ impl StoredOperation for VolumeMove {
     type Output = VolumePlacement;
 
     fn title(&self, volumes: &VolumeCoordinator) -> String {
-        format!("move {}/{} to node {}", self.claim.namespace, volumes.shown(&self.claim), self.to)
+        self.replacement().title(volumes)
     }
 
     fn run<'a>(
@@ -72,24 +69,12 @@ impl StoredOperation for VolumeMove {
         run: &'a OperationRun,
     ) -> BoxFuture<'a, Result<VolumePlacement, RpcError>> {
         Box::pin(async move {
-            let volumes = VolumeCoordinator { operation: Some(run.id.clone()), ..volumes.clone() };
-            let is_done = run.is_resumed && !recover(&volumes.objects, &run.id).await?.is_empty();
-            let volume = volumes.find(&self.claim).await?;
-            if is_done || volume.node == self.to {
-                return Ok(self.result(None));
-            }
-
-            Placement::new(&volumes).check_target(&volume, &self.to)?;
-            Cutover::new(&volumes).check_application(&volume).await?;
-            let report = &*run.report;
-            if volume.data.is_replicated() {
-                return ReplicatedVolumes::new(&volumes).hand_over(&volume, &self.to, report).await;
-            }
-            let seconds = Moves::new(&volumes)
-                .move_data(&volume, &self.to, IncomingTree::Volume, self.rate, report)
-                .await?;
-            Snapshots::new(&volumes).retire_now(from_ref(&volume)).await;
-            Ok(self.result(Some(seconds)))
+            let replacement = self.replacement();
+            let owner = LockOwner::operation::<Self>(&run.id);
+            let RestoredVolume { node, stopped_seconds, .. } =
+                replacement.run_for(volumes, owner, run).await?;
+            let from = Some(self.from.clone());
+            Ok(VolumePlacement { node, from, mirror: None, stopped_seconds })
         })
     }
 }
