@@ -68,8 +68,29 @@ impl Attempt<'_> {
         })
     }
 
+    async fn observe_locked<'r>(&'r self, change: &'r DataChange) -> Result<Replacement<'r>, RpcError> {
+        loop {
+            let replacement = self.observe(change).await?;
+            // Removing a copy leaves the database's own data alone.
+            if matches!(change, DataChange::RemoveCopy { .. }) {
+                return Ok(replacement);
+            }
+            match self.lock_volumes(&replacement.database, &replacement.record).await {
+                // Nothing is locked during an import's upload, and failing now would discard it.
+                Err(error)
+                    if error.status == StatusCode::CONFLICT
+                        && matches!(change, DataChange::FinishImport { .. }) =>
+                {
+                    self.report(format!("waiting for another operation on {}'s volume", self.service()));
+                }
+                result => return result.map(|()| replacement),
+            }
+            sleep(TURN_INTERVAL).await;
+        }
+    }
+
     async fn finish(&self, change: &DataChange) -> Result<String, RpcError> {
-        let mut replacement = self.observe(change).await?;
+        let mut replacement = self.observe_locked(change).await?;
         for step in replacement.progress().remaining()? {
             tracing::info!(id = self.run.id, ?step, "running a step of a database operation");
             tokio::select! {

@@ -227,6 +227,9 @@ impl Attempt<'_> {
         let service = self.service();
         let state = self.settled().await?;
         if let Some(record) = state.version.controls.databases.get(service) {
+            if let Ok(database) = state.database(service) {
+                self.lock_volumes(database, record).await?;
+            }
             self.report(format!("removing {service}"));
             self.deploy(&|controls| {
                 controls.databases.remove(service);

@@ -1,6 +1,6 @@
-//! Which volumes an operation deletes. Pure.
+//! Which volumes an operation locks and deletes. Pure.
 
-use pontoon_compose::databases::DatabaseService;
+use pontoon_compose::databases::{DatabaseService, volume_name};
 use pontoon_stack_types::StackDatabase;
 
 use crate::operation::{Change, DataChange};
@@ -11,6 +11,17 @@ pub(crate) fn recorded(record: &StackDatabase) -> Vec<String> {
     let copy = record.copy.iter().map(|copy| &copy.data);
     let previous = record.previous.iter().flat_map(|previous| &previous.data);
     record.data.iter().chain(copy).chain(previous).map(|data| data.volume.clone()).collect()
+}
+
+/// The full names of the volumes that a database runs on or can switch to. An unfinished copy isn't
+/// among them, because `stack rm` deletes it.
+pub(crate) fn locked(stack: &str, database: &DatabaseService, record: &StackDatabase) -> Vec<String> {
+    let copy = record.copy.iter().filter(|copy| copy.is_complete).map(|copy| &copy.data);
+    let previous = record.previous.as_ref();
+    let previous = previous.and_then(|previous| previous.data.as_ref().or(database.declared.as_ref()));
+    let others = copy.chain(previous).filter(|data| !data.volume.is_empty());
+    let others = others.map(|data| volume_name(stack, &data.volume));
+    database.volume.iter().cloned().chain(others).collect()
 }
 
 /// The volumes that a change may take out of the record, and then deletes.
@@ -73,6 +84,22 @@ mod tests {
         steps::switch(&mut record, data("db-data-now"), Timestamp::UNIX_EPOCH);
 
         assert_eq!(released(&discards, &record), ["db-data-old"]);
+    }
+
+    #[test]
+    fn every_volume_that_a_switch_or_an_undo_can_use_is_locked() {
+        let database = DatabaseService {
+            volume: Some("shop_db-data-now".to_owned()),
+            declared: Some(data("own")),
+            ..DatabaseService::default()
+        };
+        let mut record = record();
+        assert_eq!(locked("shop", &database, &record), ["shop_db-data-now", "shop_db-data-old"]);
+
+        record.copy.as_mut().unwrap().is_complete = true;
+        record.previous = Some(PreviousData::default());
+        let expected = ["shop_db-data-now", "shop_db-data-copy", "shop_own"];
+        assert_eq!(locked("shop", &database, &record), expected);
     }
 
     #[test]

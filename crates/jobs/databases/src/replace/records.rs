@@ -5,6 +5,7 @@ use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{DatabaseService, copy_name, new_volume, volume_name};
 use pontoon_data_wire::database::ExistingPassword;
+use pontoon_operations::StoredOperation;
 use pontoon_stack_types::{CopyOrigin, DatabaseCopy, StackDatabase};
 use pontoon_stacks::databases::delete_volume;
 use pontoon_volumes::{LockOwner, LockedVolume, VolumeLocks};
@@ -15,6 +16,7 @@ use crate::run::Attempt;
 use crate::servers::tool_error;
 use crate::state::new_record;
 use crate::steps::{self, Outdated};
+use crate::volumes;
 
 /// The volume that nothing can return to after the next switch. The one in the stack's files stays.
 pub(crate) fn superseded_volume<'r>(
@@ -27,6 +29,20 @@ pub(crate) fn superseded_volume<'r>(
 }
 
 impl Attempt<'_> {
+    /// Keeps restores, moves and deletions away from the database's volumes until this has ended.
+    pub(crate) async fn lock_volumes(
+        &self,
+        database: &DatabaseService,
+        record: &StackDatabase,
+    ) -> Result<(), RpcError> {
+        let names = volumes::locked(&self.stack.name, database, record);
+        let named = |name: &String| LockedVolume::named(&self.stack.namespace, name);
+        let locked = Vec::from_iter(names.iter().map(named));
+        let owner = LockOwner::operation::<DatabaseOperation>(&self.run.id);
+        let title = self.operation.title(self.host);
+        VolumeLocks::new(&self.host.stacks.objects).acquire(&owner, &title, &locked).await
+    }
+
     /// A volume that can't be deleted only costs disk space, so that is no failure.
     pub(crate) async fn delete_volume(&self, volume: &str) {
         let name = volume_name(&self.stack.name, volume);
