@@ -13,9 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::object::ObjectWithStatus;
 use crate::previews::{Preview, PreviewSettings, PreviewsStatus};
 use crate::{
-    Adjustment, DataRestore, DeploymentSpec, DeploymentStatus, GitSource, GitStatus, HostKey,
-    ImageRequest, LoginStatus, ServerStatus, StackVersion, UpdateSchedule, UpdateStatus,
-    is_default,
+    DataRestore, DeploymentSpec, DeploymentStatus, GitSource, GitStatus, HostKey, ImageRequest,
+    LoginStatus, ServerStatus, StackVersion, UpdateSchedule, UpdateStatus, is_default,
 };
 
 /// The build argument and the variable that have the ID of a build's commit.
@@ -66,7 +65,7 @@ impl StackDeployment {
     /// Whether a `db` command has asked for it.
     #[must_use]
     pub fn is_database_change(&self) -> bool {
-        matches!(self.spec.version.controls.adjustment, Some(Adjustment::Database(_)))
+        self.spec.version.is_database_change()
     }
 
     /// Whether it only scales, restarts, switches maintenance mode or changes databases.

@@ -119,15 +119,22 @@ impl StackVersion {
             || self.app.as_ref().is_some_and(|app| !app.image.is_empty())
     }
 
+    /// Whether a `db` command has asked for it.
+    #[must_use]
+    pub fn is_database_change(&self) -> bool {
+        matches!(self.controls.adjustment, Some(super::Adjustment::Database(_)))
+    }
+
     /// Whether it has no app, but `db` commands have changed it. That happens before the first
     /// deploy. A preview's databases wait for its app.
     #[must_use]
     pub fn has_only_databases(&self) -> bool {
         let controls = &self.controls;
-        let is_changed = matches!(controls.adjustment, Some(super::Adjustment::Database(_)));
         !self.has_source()
             && self.preview.is_none()
-            && (is_changed || !controls.databases.is_empty() || !controls.attached.is_empty())
+            && (self.is_database_change()
+                || !controls.databases.is_empty()
+                || !controls.attached.is_empty())
     }
 
     /// Whether it gets a deployment.

@@ -15,10 +15,15 @@ pub(crate) fn recorded(record: &StackDatabase) -> Vec<String> {
 
 /// The full names of the volumes that a database runs on or can switch to. An unfinished copy isn't
 /// among them, because `stack rm` deletes it.
-pub(crate) fn locked(stack: &str, database: &DatabaseService, record: &StackDatabase) -> Vec<String> {
+pub(crate) fn locked(
+    stack: &str,
+    database: &DatabaseService,
+    record: &StackDatabase,
+) -> Vec<String> {
     let copy = record.copy.iter().filter(|copy| copy.is_complete).map(|copy| &copy.data);
     let previous = record.previous.as_ref();
-    let previous = previous.and_then(|previous| previous.data.as_ref().or(database.declared.as_ref()));
+    let previous =
+        previous.and_then(|previous| previous.data.as_ref().or(database.declared.as_ref()));
     let others = copy.chain(previous).filter(|data| !data.volume.is_empty());
     let others = others.map(|data| volume_name(stack, &data.volume));
     database.volume.iter().cloned().chain(others).collect()

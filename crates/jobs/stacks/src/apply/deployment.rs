@@ -18,7 +18,7 @@ use pontoon_model::stack::DeploymentPhase;
 use pontoon_model::status::Status;
 use pontoon_stack_types::plan::{ACCEPT_ALL, refusal};
 use pontoon_stack_types::{
-    Adjustment, DeploymentStatus, ImageRequest, Stack, StackDeployment, TIMEOUT_SECONDS_DEFAULT,
+    DeploymentStatus, ImageRequest, Stack, StackDeployment, TIMEOUT_SECONDS_DEFAULT,
     TakeoverOutcome,
 };
 use pontoon_volumes::LockOwner;
@@ -184,13 +184,18 @@ impl Run<'_> {
         patch_status(objects, STACK_DEPLOYMENTS, namespace, name, status).await
     }
 
+    /// Whether it must succeed or be undone, even as the stack's first deployment and even if a newer
+    /// one is waiting. A takeover must end with either the stack or the originals running, and later
+    /// deployments depend on the outcome of a database change.
+    fn is_all_or_nothing(&self) -> bool {
+        self.takeover().is_some() || self.deployment.is_database_change()
+    }
+
     /// `None` if the stack asks for another deployment before the work is done.
     async fn unless_replaced<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let is_replaced = |stack: &Stack| {
-            // A takeover must end with either the stack or the originals running. A restore needs
-            // its stop to finish. Later deployments depend on the outcome of a database change.
-            self.takeover().is_none()
-                && !self.deployment.is_database_change()
+            // A restore needs its stop to finish.
+            !self.is_all_or_nothing()
                 && data_rollback::stops_for(&self.deployment.spec).is_none()
                 && stack.metadata.generation > self.generation
                 && !history::is_wanted(stack, &self.deployment.spec)
@@ -219,8 +224,7 @@ impl Run<'_> {
         self.status.send_modify(|status| status.cause = cause);
         match history::current_app(self.earlier) {
             Some(_) => DeploymentPhase::RollingBack,
-            None if self.deployment.is_database_change() => DeploymentPhase::RollingBack,
-            None if self.takeover().is_some() => DeploymentPhase::RollingBack,
+            None if self.is_all_or_nothing() => DeploymentPhase::RollingBack,
             None => DeploymentPhase::Failed,
         }
     }
@@ -499,14 +503,7 @@ impl Run<'_> {
         let has_plain_revisions = history::current(self.earlier).is_none()
             || cleanup::moves_variables(&desired, &host.view.read());
         Box::pin(self.prove_takeover(&desired, report)).await?;
-        let rollout = self.rollout(&account, &desired, report);
-        match &controls.adjustment {
-            Some(Adjustment::Database(_)) => {
-                Box::pin(self.databases(&account, &desired, report).apply_change()).await?;
-            }
-            Some(adjustment) => rollout.adjust(adjustment).await?,
-            None => rollout.replace_services().await?,
-        }
+        Box::pin(self.databases(&account, &desired, report).update_services()).await?;
         let old = history::current(self.earlier).map(|good| &good.spec.version);
         match verify(host, &desired, old).await {
             // The files that a service has changed since then are its data.
@@ -570,10 +567,7 @@ impl Run<'_> {
             hosts::restore_pins(account.host, &desired).await?;
             let databases = self.databases(&account, &desired, report);
             Box::pin(databases.prepare()).await?;
-            match databases.is_database_change() {
-                true => Box::pin(databases.apply_change()).await?,
-                false => databases.rollout.replace_services().await?,
-            }
+            Box::pin(databases.update_services()).await?;
             if let Err(why) =
                 verify(account.host, &desired, Some(&self.deployment.spec.version)).await
             {

@@ -87,7 +87,7 @@ impl Transition<'_> {
         destructive_changes.extend(source::takeover(self, &domains));
         destructive_changes.extend(controls::second_writers(self, &before));
         // A `db` command has asked for its own confirmation.
-        if !upgrades::is_database_change(self.new) {
+        if !self.new.is_database_change() {
             let upgrades = upgrades::in_place(desired, &before);
             let on_hosts = host_needs::left_behind(desired, cache);
             destructive_changes.extend([upgrades, left_behind, on_hosts, declined].concat());

@@ -22,8 +22,6 @@ pub enum NotAdjustable {
     NeverDeployed,
     #[error("the stack is stopped; start it with `pontoon stack start {0}`")]
     Stopped(String),
-    #[error("an annotation can't change databases; use `pontoon db`")]
-    Database,
     #[error("{0}")]
     Invalid(String),
 }
@@ -78,9 +76,6 @@ pub async fn adjust(
     history: &[StackDeployment],
     adjustment: Adjustment,
 ) -> Result<(), NotAdjustable> {
-    if matches!(adjustment, Adjustment::Database(_)) {
-        return Err(NotAdjustable::Database);
-    }
     let name = old.full_name();
     // Replacing a deploy would roll it back. A scale that can't finish may be corrected, though.
     let is_idle = history.last().is_none_or(|last| last.status.phase.is_final())

@@ -68,8 +68,13 @@ impl DatabaseRollout<'_> {
         asked.controls.adjustment.as_ref()
     }
 
-    pub(crate) fn is_database_change(&self) -> bool {
-        matches!(self.adjustment(), Some(Adjustment::Database(_)))
+    /// Updates the services, as the deployment or its rollback requires.
+    pub(crate) async fn update_services(&self) -> Result<(), String> {
+        match self.adjustment() {
+            Some(Adjustment::Database(_)) => self.apply_change().await,
+            Some(adjustment) if !self.is_rollback => self.rollout.adjust(adjustment).await,
+            _ => self.rollout.replace_services().await,
+        }
     }
 
     fn replaced_controls(&self) -> StackControls {
@@ -163,7 +168,7 @@ impl DatabaseRollout<'_> {
         let has_change = services
             .flat_map(|service| Login::own(&self.name().name, self.version, service))
             .any(|login| logins.state(&login).is_none() || logins.is_new(&login, self.occasion()));
-        if !(has_change || self.is_database_change() || self.version.stopped) {
+        if !(has_change || self.version.is_database_change() || self.version.stopped) {
             return Ok(());
         }
 

@@ -7,17 +7,13 @@ use pontoon_compose::databases::{DatabaseService, volume_name};
 use pontoon_database_engines::images::{engine_of_image, major_version};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::spec::TaskMount;
+use pontoon_stack_types::DatabaseEngine;
 use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
-use pontoon_stack_types::{Adjustment, DatabaseEngine, StackVersion};
 
 use super::{Specs, Transition};
 
 /// Files often mount scripts and settings there without `:ro`.
 const SETUP_DIRECTORIES: [&str; 2] = ["/docker-entrypoint-initdb.d", "/etc"];
-
-pub(super) fn is_database_change(version: &StackVersion) -> bool {
-    matches!(version.controls.adjustment, Some(Adjustment::Database(_)))
-}
 
 /// The PostgreSQL services that get a newer major version only by a change of their image. The new
 /// server would refuse the old files, or start an empty database beside them.

@@ -1,23 +1,21 @@
 //! What a deployment takes from earlier ones, so that only `db` commands change databases. Pure.
 
-use pontoon_stack_types::{Adjustment, Stack, StackDeployment, StackVersion};
+use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
 
 use crate::read::history;
 
 /// Gives a version the databases and attachments of an earlier one. A preview also keeps the
 /// databases that it has just been given, because they come from its parent.
 pub(crate) fn databases(version: &mut StackVersion, earlier: Option<&StackVersion>) {
-    let controls = &mut version.controls;
-    let mut own = std::mem::take(&mut controls.databases);
-    let is_of_command = matches!(controls.adjustment, Some(Adjustment::Database(_)));
-    if version.preview.is_none() || (is_of_command && earlier.is_some()) {
+    let mut own = std::mem::take(&mut version.controls.databases);
+    if version.preview.is_none() || (version.is_database_change() && earlier.is_some()) {
         own.clear();
     }
 
     let earlier = earlier.map(|earlier| earlier.controls.clone()).unwrap_or_default();
     own.extend(earlier.databases);
-    controls.databases = own;
-    controls.attached = earlier.attached;
+    version.controls.databases = own;
+    version.controls.attached = earlier.attached;
 }
 
 /// The stack with the databases that really run, if its next deployment would have others. A deploy
@@ -27,7 +25,7 @@ pub(crate) fn corrected(
     history: &[StackDeployment],
     retained: Option<&StackVersion>,
 ) -> Option<Stack> {
-    if matches!(stack.spec.version.controls.adjustment, Some(Adjustment::Database(_))) {
+    if stack.spec.version.is_database_change() {
         return None;
     }
     let mut corrected = stack.clone();

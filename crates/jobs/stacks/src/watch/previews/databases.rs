@@ -2,7 +2,7 @@
 //! its parent, and never the parent's passwords, attachments or copies.
 
 use pontoon_compose::databases::new_volume;
-use pontoon_stack_types::{Adjustment, DatabaseData, Stack, StackDatabase, StackDeployment};
+use pontoon_stack_types::{DatabaseData, Stack, StackDatabase, StackDeployment};
 
 use crate::apply::databases::commands::new_added;
 use crate::read::history;
@@ -10,7 +10,7 @@ use crate::shared::passwords::new_password;
 
 /// Whether the stack's specification is that of a `db` command, which may fail or have failed.
 pub(super) fn has_command(stack: &Stack) -> bool {
-    matches!(stack.spec.version.controls.adjustment, Some(Adjustment::Database(_)))
+    stack.spec.version.is_database_change()
 }
 
 /// The parent with the databases that it runs. A preview keeps each database that it gets, so it

@@ -46,7 +46,7 @@ fn is_rotation(old: &StackControls, new: &StackControls) -> bool {
 impl DatabaseRollout<'_> {
     /// Rolls out what a `db` command has changed. The app may be broken, and that may be the reason
     /// for the command. So only a rotation fails if the app doesn't run.
-    pub(crate) async fn apply_change(&self) -> Result<(), String> {
+    pub(super) async fn apply_change(&self) -> Result<(), String> {
         let (old, new) = (&self.replaced_controls(), &self.version.controls);
         let databases = &self.rollout.desired.databases;
         let copy = |database: &DatabaseService| {
