@@ -101,13 +101,10 @@ fn a_volume_of_compose_is_saved_and_restored(world: &World) {
 
     let saved = archive(world, "chat_Db");
     compose("exec -T db sh -c 'echo mistake >> /data/log'").expect_ok();
-    pontoon(world, &format!("volume restore chat_Db {saved}")).expect_ok();
+    let restored = pontoon(world, &format!("volume restore chat_Db {saved}")).expect_ok().out;
     wait_for_log(world, "b", "chat_Db", "start\nstart\n");
-    let copies = listed(world, "chat_Db")[0]["copies"].take();
-    let former =
-        copies.as_array().unwrap().iter().find(|copy| copy["purpose"] == "former").unwrap();
-    let undo = format!("volume restore chat_Db --copy {}", text(&former["name"]));
-    pontoon(world, &undo).expect_ok();
+    let (_, undo) = restored.split_once("to undo this, run: pontoon ").expect(&restored);
+    pontoon(world, undo.trim()).expect_ok();
     wait_for_log(world, "b", "chat_Db", "start\nmistake\nstart\n");
 
     let error = pontoon(world, "volume move chat_Db a").expect_error();
@@ -143,7 +140,8 @@ fn a_volume_of_compose_is_saved_and_restored(world: &World) {
     wait_for_log(world, "b", "chat_Db", "start\n");
     wait_for_entry(world, "chat_Db", "users", &json!(["chat-db-1"]));
     assert!(pontoon(world, "volume undelete chat_Db").expect_error().contains("--replace"));
-    pontoon(world, "volume undelete chat_Db --replace").expect_ok();
+    let undeleted = pontoon(world, "volume undelete chat_Db --replace").expect_ok().out;
+    assert!(undeleted.contains("run: pontoon volume restore chat_Db --copy 2"), "{undeleted}");
     wait_for_log(world, "b", "chat_Db", "start\nmistake\nstart\nstart\n");
 
     compose("down --volumes").expect_ok();

@@ -305,6 +305,11 @@ fn a_bind_is_replaced_only_with_consent(story: &Story) {
     let restored = world.json("x", &split_words(&format!("{restore} --overwrite")));
     assert_eq!([content(&photos), content(&text(&restored["former"]))], ["saved", "changed"]);
     assert_eq!(story.page("x", 8081), "the wiki");
+
+    let undo = text(&restored["undo"][0]["command"]);
+    let undone = world.json("x", &split_words(&undo)[1..]);
+    assert_eq!([content(&photos), content(&text(&undone["former"]))], ["changed", "saved"]);
+    assert_eq!(story.page("x", 8081), "the wiki");
 }
 
 fn one_volume_is_restored(story: &Story) {
