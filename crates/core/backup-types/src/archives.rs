@@ -25,6 +25,12 @@ pub struct ArchiveRecord {
     pub position: Option<u64>,
     /// The start of the last round that uploaded WAL, or that was requested.
     pub checked: Option<Timestamp>,
+    /// The store's revision at the start of the last round that was requested.
+    pub requested_revision: Option<u64>,
+    /// Since when no recovery window has the data of this volume.
+    pub no_window_since: Option<Timestamp>,
+    /// Whether the last round found a standby, which isn't archived.
+    pub is_standby: bool,
     /// Commits after this time may be missing from the archive. `None` for an idle database.
     pub behind_since: Option<Timestamp>,
     /// Why the last round failed.

@@ -163,7 +163,12 @@ fn newest<'s>(lost: &LostData, until: Timestamp, sources: &Sources<'s>) -> Optio
     });
     let archive = sources.without_damage(WalArchive::of_volume(sources.archives, &lost.uid));
     let replay = archive.point_until(until).map(|point| Source::Archive(Box::new(point)));
-    [dump, files, replay].into_iter().flatten().max_by_key(age)
+    // After the clock has stepped back, the end of the WAL is newer than its time says.
+    let reached = archive.windows().last().map(|window| window.until);
+    [dump, files, replay].into_iter().flatten().max_by_key(|source| match source {
+        Source::Archive(point) if until == Timestamp::MAX => (true, reached.unwrap_or(point.time)),
+        other => age(other),
+    })
 }
 
 impl<'s> Sources<'s> {

@@ -21,11 +21,16 @@
 //! image=postgres:17, mount=PATH       base: the image, and where it mounts the volume
 //! from=0/3000000, to=0/5A01F8         wal: the positions that it covers
 //! until=2026-01-31T03:00:20Z          wal: all commits up to this time are before `to`
+//! generation=3                        wal: a later chain has a higher number
+//! base-end=TIME@LSN@UNTIL             wal: the base backup of that time had ended by this position
 //! ```
+//!
+//! Positions and generations decide what can be replayed, and what is the newest. Times are labels.
 //!
 //! Repositories outlive versions of Pontoon, so none of this may change. Tags can be added.
 
 mod chains;
+mod order;
 #[cfg(test)]
 mod tests;
 
@@ -37,6 +42,7 @@ use pontoon_restic::Snapshot;
 use serde::{Deserialize, Serialize};
 
 pub use self::chains::{OutsideWindows, RecoveryPoint, WalArchive, Window, wal_between};
+pub use self::order::{BaseEnd, ChainRank, base_end, chain_ranks, order_tags};
 use crate::backup_layout::SavedVolume;
 
 pub const BASE_PATH: &str = "/base/base.tar";
@@ -90,7 +96,7 @@ impl fmt::Display for DatabaseName {
     }
 }
 
-/// A base backup. It can be recovered to its snapshot's time, or later.
+/// A base backup. It can be recovered to [its end](BaseEnd), or later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BaseBackup {
     /// The WAL position before `pg_basebackup` was started.
@@ -242,7 +248,7 @@ impl ArchiveSnapshot {
     pub fn supersedes(&self, other: &Self) -> bool {
         self.wal().zip(other.wal()).is_some_and(|(new, old)| {
             new.from == old.from
-                && (new.to, new.until) > (old.to, old.until)
+                && self.extent() > other.extent()
                 && self.tags.chain == other.tags.chain
         })
     }

@@ -163,6 +163,7 @@ fn of_backups() -> impl Iterator<Item = BackupCause> {
         BackupCause::ClusterTestFailed(text()),
         BackupCause::ArchiveBehind { since: Timestamp::UNIX_EPOCH, why: Some(text()) },
         BackupCause::ArchiveHole(Timestamp::UNIX_EPOCH),
+        BackupCause::NoRecoveryWindow(text()),
         BackupCause::BaseBackupFailed(text()),
         BackupCause::InvalidSettings(text()),
         BackupCause::AwaitsRestore,

@@ -15,6 +15,8 @@ pub const JOB_ARCHIVES: &str = "archives";
 const LAG_SECONDS_MAX: i64 = 180;
 /// A hole can't be fixed, so its alert ends by itself. If the cause remains, so does the lag.
 const HOLE_SECONDS: i64 = 3_600;
+/// Enough for the first base backup of most databases.
+const NO_WINDOW_SECONDS: i64 = 600;
 
 /// The most urgent finding comes first.
 pub fn findings(record: &ArchiveRecord, clock: &Clock) -> Vec<Finding> {
@@ -23,6 +25,19 @@ pub fn findings(record: &ArchiveRecord, clock: &Clock) -> Vec<Finding> {
         return found;
     }
 
+    if let Some(since) = record.no_window_since
+        && clock.has_passed(Some(since.as_second()), NO_WINDOW_SECONDS)
+    {
+        let why = match record.failure.as_ref().or(record.base_failure.as_ref()) {
+            Some(failure) => failure.message.as_str(),
+            None if record.is_standby => {
+                "the server is a standby; archive its primary instead, and run `pontoon db pitr off`"
+            }
+            None => "its first base backup hasn't finished yet",
+        };
+        let missing = finding(State::Failing, BackupCause::NoRecoveryWindow(why.to_owned()));
+        found.push(missing.since(Some(since.as_second() + NO_WINDOW_SECONDS)));
+    }
     if let Some(since) = record.behind_since
         && clock.has_passed(Some(since.as_second()), LAG_SECONDS_MAX)
     {
@@ -68,6 +83,26 @@ mod tests {
 
         let found = unsupported(failure, &Clock::new(200)).unwrap();
         assert!(found.is_problem && found.cause.sentence().contains("it has two replicas"));
+    }
+
+    #[test]
+    fn ten_minutes_without_a_window_are_a_problem_with_its_cause() {
+        let since = Timestamp::UNIX_EPOCH;
+        let waiting = ArchiveRecord { no_window_since: Some(since), ..ArchiveRecord::default() };
+        assert!(findings(&waiting, &Clock::new(599)).is_empty());
+
+        let message = "the bucket is full".to_owned();
+        let failure = Failure { since, at: since, attempts: 1, kind: FailureKind::Other, message };
+        for (record, expected) in [
+            (waiting.clone(), "first base backup"),
+            (ArchiveRecord { is_standby: true, ..waiting.clone() }, "is a standby"),
+            (ArchiveRecord { base_failure: Some(failure), ..waiting }, "the bucket is full"),
+        ] {
+            let found = &findings(&record, &Clock::new(600))[0];
+            let text = found.cause.sentence();
+            assert!(found.is_problem && text.contains("no recovery window"), "{text}");
+            assert!(text.contains(expected), "{text}");
+        }
     }
 
     #[test]

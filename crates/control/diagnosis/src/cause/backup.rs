@@ -42,6 +42,8 @@ pub enum BackupCause {
     },
     /// At this time, WAL was found to be lost before it was archived.
     ArchiveHole(Timestamp),
+    /// A database's current data can't be recovered from its archive, for this reason.
+    NoRecoveryWindow(String),
     BaseBackupFailed(String),
     InvalidSettings(String),
     /// Nothing is saved while a restore of the cluster is unfinished.
@@ -99,6 +101,10 @@ impl BackupCause {
             Self::ArchiveHole(found) => format!(
                 "Point-in-time recovery has a hole before {}, because WAL was discarded to protect the database's disk or the replication slot was dropped; a new recovery window starts with the next base backup",
                 found.strftime("%F %R UTC")
+            ),
+            Self::NoRecoveryWindow(why) => format!(
+                "Point-in-time recovery is on, but the database has no recovery window: {}",
+                clause(why)
             ),
             Self::BaseBackupFailed(why) => {
                 format!("The base backup for point-in-time recovery failed: {}", clause(why))

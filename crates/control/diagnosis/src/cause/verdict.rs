@@ -224,6 +224,7 @@ fn of_backup(cause: &BackupCause) -> &'static str {
         BackupCause::Failed { .. } | BackupCause::BaseBackupFailed(_) => "Backup failed",
         BackupCause::ArchiveBehind { .. } => "Archive behind",
         BackupCause::ArchiveHole(_) => "Archive hole",
+        BackupCause::NoRecoveryWindow(_) => "No recovery window",
         BackupCause::Overdue { .. } => "Backup overdue",
         BackupCause::CheckFailed(_) => "Check failed",
         BackupCause::RestoreFailed(_) | BackupCause::ClusterTestFailed(_) => "Restore failed",

@@ -31,6 +31,8 @@ use super::schedule::with_settings;
 const ROUND_INTERVAL: Duration = Duration::from_secs(20);
 /// Any manager writes a database's name to this key, to have it archived now.
 const REQUEST_KEY: &str = "/pontoon/archive-request";
+/// From this protocol version on, every leader numbers chains and records the requests it answers.
+const POSITIONS_PROTOCOL: u32 = 11;
 /// A task merges the rounds that have queued up during a long upload.
 const ROUNDS_QUEUED: usize = 4;
 
@@ -141,7 +143,10 @@ impl Archives<'_> {
             let settled = match placements.get(&database_of(record)) {
                 // A stopped database has no commits to fall behind on.
                 Some(Placement::Stopped) => {
-                    Some(ArchiveRecord { behind_since: None, failure: None, ..record.clone() })
+                    let no_window_since =
+                        record.no_window_since.filter(|_| record.windows.is_empty());
+                    let record = ArchiveRecord { no_window_since, ..record.clone() };
+                    Some(ArchiveRecord { behind_since: None, failure: None, ..record })
                 }
                 _ if self.release(volume).await => None,
                 _ => Some(ArchiveRecord { is_off: true, ..record.clone() }),

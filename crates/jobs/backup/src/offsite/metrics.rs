@@ -25,6 +25,7 @@ fn label(cause: &BackupCause) -> &'static str {
         BackupCause::PruneFailed(_) => "prune",
         BackupCause::ArchiveBehind { .. }
         | BackupCause::ArchiveHole(_)
+        | BackupCause::NoRecoveryWindow(_)
         | BackupCause::BaseBackupFailed(_) => "archive",
         BackupCause::CopiesStopped(_) => "copies",
         BackupCause::InvalidSettings(_)

@@ -341,7 +341,9 @@ impl Replacement<'_> {
     pub(super) async fn recover(&self) -> Result<(), RpcError> {
         let copy = self.progress().own_copy().ok_or(Outdated)?;
         let CopyOrigin::Restore(time) = copy.origin else { return Err(Outdated.into()) };
-        let point = self.recovery_point(Some(time)).await?;
+        // If the clock has stepped back, the time of the latest data also names older data.
+        let is_latest = matches!(self.source(), Some(DataSource::Restore { time: None }));
+        let point = self.recovery_point((!is_latest).then_some(time)).await?;
         if self.database.data_for(&point.image, &copy.data.volume) != copy.data {
             return Err(Outdated.into());
         }

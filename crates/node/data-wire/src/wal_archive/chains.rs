@@ -1,4 +1,8 @@
 //! Finds the times to which an archive can be recovered, and the snapshots for one of them. Pure.
+//!
+//! A recovery to a time stops before the first commit that the database stamped with a later time.
+//! If its clock stepped back, that depends on where the replay starts. The newest base backup that
+//! reaches the time is used, so a time that has occurred twice means the second occurrence.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -8,7 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 use pontoon_restic::split_snapshot_id;
 use serde::{Deserialize, Serialize};
 
-use super::{ArchiveSnapshot, DatabaseName, Lsn, WalRange};
+use super::{ArchiveSnapshot, ChainRank, DatabaseName, Lsn, WalRange, base_end, chain_ranks};
 use crate::requests::ClaimName;
 
 /// A commit gets its timestamp before it is flushed, so a recovery takes this much more WAL if
@@ -41,7 +45,7 @@ impl fmt::Display for Window {
 #[serde(rename_all = "camelCase")]
 pub struct RecoveryPoint {
     pub time: Timestamp,
-    /// Whether `time` is the end of the chain, so that all WAL up to `to` is replayed.
+    /// Whether all WAL up to `to` is replayed. `time` is then only a label.
     pub is_latest: bool,
     /// The snapshot ID of the base backup, and its size.
     pub base: String,
@@ -134,31 +138,70 @@ impl WalArchive {
     /// # Errors
     /// When no window has the time.
     pub fn point_at(&self, time: Option<Timestamp>) -> Result<RecoveryPoint, OutsideWindows> {
-        let found = self.point_until(time.unwrap_or(Timestamp::MAX));
-        let exact = found.filter(|point| time.is_none_or(|time| time == point.time));
-        exact.ok_or_else(|| OutsideWindows { time, windows: self.windows() })
+        let found = match time {
+            None => self.point_until(Timestamp::MAX),
+            Some(time) => self.best(|span| {
+                let Window { from, until } = span.window;
+                // A fraction of a second lies between `until` and `to`, and may have commits.
+                if time == span.last.until {
+                    return Some(Target::End);
+                }
+                (from..=until).contains(&time).then_some(Target::Time(time))
+            }),
+        };
+        found.ok_or_else(|| OutsideWindows { time, windows: self.windows() })
     }
 
-    /// Plans a recovery to the latest time that is not after `limit`. The newest base backup that
-    /// reaches it has the least WAL to replay.
+    /// Plans a recovery to the latest state that is not after `limit`.
     #[must_use]
     pub fn point_until(&self, limit: Timestamp) -> Option<RecoveryPoint> {
-        let spans = self.spans().into_iter().filter(|span| span.window.from <= limit);
-        let best = spans.max_by_key(|span| {
-            let is_intact = !self.damaged.contains(split_snapshot_id(&span.base.snapshot.id).0);
-            (span.window.until.min(limit), is_intact, span.window.from)
-        })?;
-        let time = best.window.until.min(limit);
+        self.best(|span| match span.window {
+            Window { from, .. } if limit < from => None,
+            Window { until, .. } if limit < until => Some(Target::Time(limit)),
+            _ => Some(Target::End),
+        })
+    }
 
-        let enough = time.checked_add(FLUSH_MARGIN).unwrap_or(time);
-        let last = best.wal.iter().find(|range| range.until >= enough).or(best.wal.last())?;
+    /// Whether a recovery can reach this position of a chain.
+    #[must_use]
+    pub fn reaches(&self, chain: &str, position: Lsn) -> bool {
+        self.spans().iter().any(|span| span.base.tags.chain == chain && span.last.to >= position)
+    }
+
+    /// Whether the WAL after this base backup has no hole up to a position, and its clock never
+    /// steps back. Otherwise some times or commits are out of its reach.
+    #[must_use]
+    pub fn is_sufficient(&self, base: &ArchiveSnapshot, position: Lsn) -> bool {
+        self.spans().iter().any(|span| {
+            span.base.snapshot.id == base.snapshot.id
+                && span.last.to >= position
+                && span.is_steady()
+        })
+    }
+
+    /// Uses the span that ends the latest by position, among those that have a target. Of its base
+    /// backups, the newest has the least WAL to replay.
+    fn best(&self, target_in: impl Fn(&Span<'_>) -> Option<Target>) -> Option<RecoveryPoint> {
+        let spans = self.spans().into_iter().filter_map(|span| Some((target_in(&span)?, span)));
+        let (target, best) = spans.max_by_key(|(target, span)| {
+            let is_exact = *target == Target::End || span.is_steady();
+            let is_intact = !self.damaged.contains(split_snapshot_id(&span.base.snapshot.id).0);
+            (span.rank, span.last.to, is_exact, is_intact, span.start, span.window.from)
+        })?;
+
+        let (time, last) = match target {
+            Target::End => (best.last.until, best.last),
+            Target::Time(time) => {
+                let enough = time.checked_add(FLUSH_MARGIN).unwrap_or(time);
+                let last = best.wal.iter().find(|range| range.until >= enough);
+                (time, last.copied().unwrap_or(best.last))
+            }
+        };
         let ArchiveSnapshot { snapshot, tags } = best.base;
         let base = best.base.base()?;
         Some(RecoveryPoint {
             time,
-            // Also for an explicit time: a restore of the latest data plans again with its `time`,
-            // and must not lose the commits in the fraction of a second between `until` and `to`.
-            is_latest: time == best.window.until,
+            is_latest: target == Target::End,
             base: snapshot.id.clone(),
             bytes: snapshot.bytes,
             claim: tags.volume.claim.clone(),
@@ -171,25 +214,51 @@ impl WalArchive {
     }
 
     fn spans(&self) -> Vec<Span<'_>> {
-        let span = |base| Span::after(base, &self.snapshots);
-        self.snapshots.iter().filter_map(span).collect()
+        let ranks = chain_ranks(&self.snapshots);
+        let spans = self.snapshots.iter().filter_map(|base| {
+            Span::after(base, *ranks.get(base.tags.chain.as_str())?, &self.snapshots)
+        });
+        spans.collect()
     }
+}
+
+/// Where a replay stops.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Target {
+    Time(Timestamp),
+    End,
 }
 
 /// A base backup, and the WAL that follows it without a hole.
 struct Span<'a> {
     base: &'a ArchiveSnapshot,
+    start: Lsn,
+    rank: ChainRank,
+    /// From the range in which the base backup ends.
     wal: Vec<WalRange>,
+    last: WalRange,
+    /// Up to the latest time that the clock has shown, even if it has stepped back since.
     window: Window,
 }
 
 impl<'a> Span<'a> {
     /// `None` until the WAL reaches the end of the backup, before which its files are inconsistent.
-    fn after(base: &'a ArchiveSnapshot, all: &[ArchiveSnapshot]) -> Option<Self> {
-        let following = contiguous(all, &base.tags.chain, base.base()?.lsn);
-        let wal = Vec::from_iter(following.into_iter().map(|(_, range)| range));
-        let window = Window { from: base.snapshot.time, until: wal.last()?.until };
-        (window.from <= window.until).then_some(Self { base, wal, window })
+    fn after(base: &'a ArchiveSnapshot, rank: ChainRank, all: &[ArchiveSnapshot]) -> Option<Self> {
+        let start = base.base()?.lsn;
+        let end = base_end(all, base)?;
+        let ranges = contiguous(all, &base.tags.chain, start).into_iter().map(|(_, range)| range);
+        let wal = Vec::from_iter(ranges.filter(|range| range.to >= end.lsn));
+
+        let last = *wal.last()?;
+        let until = wal.iter().map(|range| range.until).fold(end.time, Timestamp::max);
+        Some(Self { base, start, rank, wal, last, window: Window { from: end.time, until } })
+    }
+
+    /// Whether the clock has never stepped back, except by a few seconds.
+    fn is_steady(&self) -> bool {
+        let steps_back = |before: Timestamp, after| before.duration_since(after) > FLUSH_MARGIN;
+        !steps_back(self.window.from, self.last.until)
+            && !self.wal.windows(2).any(|pair| steps_back(pair[0].until, pair[1].until))
     }
 }
 

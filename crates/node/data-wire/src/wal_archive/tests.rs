@@ -148,3 +148,112 @@ fn what_another_writer_archives_later_is_not_history() {
     assert_eq!(ids("new"), ["old100", "new200"]);
     assert_eq!(ids("old"), ["old100", "old300"]);
 }
+
+/// Archives as the leader does, with a clock that can step.
+struct Recorder {
+    all: Vec<ArchiveSnapshot>,
+    chain: u32,
+    clock: i64,
+    position: u64,
+}
+
+impl Recorder {
+    fn new() -> Self {
+        let mut recorder = Self { all: Vec::new(), chain: 0, clock: 10_000_000, position: 0 };
+        recorder.new_chain();
+        recorder
+    }
+
+    fn upload(&mut self) {
+        let from = self.position;
+        self.position += 10;
+        self.clock += 20;
+        let chain = self.chain.to_string();
+        let mut new = wal(&chain, self.clock, from, self.position);
+        let end = BaseEnd { lsn: Lsn(self.position), time: at(self.clock) };
+        new.snapshot.tags.extend(order_tags(&self.all, &chain, (Lsn(from), end), true));
+        self.all.push(new);
+    }
+
+    /// The base backup ends in the WAL of the next upload.
+    fn base_backup(&mut self) {
+        let mut new = base(&self.chain.to_string(), self.clock + 1, self.position);
+        new.snapshot.id = format!("base{}", self.all.len());
+        self.all.push(new);
+    }
+
+    fn new_chain(&mut self) {
+        self.chain += 1;
+        self.position = 0;
+        self.upload();
+        self.base_backup();
+        self.upload();
+    }
+}
+
+#[test]
+fn the_latest_point_has_all_wal_however_the_clock_steps() {
+    const ACTIONS: u32 = 5;
+    for history in 0..ACTIONS.pow(4) {
+        let mut recorder = Recorder::new();
+        for place in 0..4 {
+            let before = archive(&recorder.all).windows();
+            match history / ACTIONS.pow(place) % ACTIONS {
+                0 => recorder.clock -= 3_607,
+                1 => recorder.clock += 1_000_003,
+                2 => recorder.upload(),
+                3 => recorder.base_backup(),
+                _ => recorder.new_chain(),
+            }
+
+            // The target lists by time.
+            let mut listed = recorder.all.clone();
+            listed.sort_by_key(|saved| saved.snapshot.time);
+            let archive = archive(&listed);
+            let point = archive.point_at(None).unwrap();
+            let expected = (recorder.chain.to_string(), Lsn(recorder.position), true);
+            assert_eq!((point.chain, point.to, point.is_latest), expected, "{history}");
+            assert!(point.from < point.to, "{history}: the base backup hasn't ended");
+            for time in before.iter().flat_map(|window| [window.from, window.until]) {
+                assert!(archive.point_at(Some(time)).is_ok(), "{history}: {time} was lost");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_time_that_occurs_twice_means_the_second_once_a_base_backup_has_it() {
+    let mut recorder = Recorder::new();
+    (0..10).for_each(|_| recorder.upload());
+    let twice = Some(at(recorder.clock - 50));
+    recorder.clock -= 200;
+    recorder.upload();
+    let first = archive(&recorder.all);
+    assert!(!first.is_sufficient(&recorder.all[1], Lsn(recorder.position)));
+
+    recorder.base_backup();
+    let second_base = recorder.all.last().unwrap().clone();
+    (0..10).for_each(|_| recorder.upload());
+
+    assert_eq!(first.point_at(twice).unwrap().base, recorder.all[1].snapshot.id);
+    let second = archive(&recorder.all).avoiding([second_base.snapshot.id.clone()].into());
+    assert!(second.is_sufficient(&second_base, Lsn(recorder.position)));
+    assert_eq!(second.point_at(twice).unwrap().base, second_base.snapshot.id);
+}
+
+#[test]
+fn a_snapshot_keeps_the_ends_of_base_backups_that_it_replaces() {
+    let mut all = vec![base("x", 100, 5), wal("x", 200, 0, 20)];
+    for (second, to) in [(220, 30), (240, 40)] {
+        let end = BaseEnd { lsn: Lsn(to), time: at(second) };
+        let mut longer = wal("x", second, 0, to);
+        longer.snapshot.tags.extend(order_tags(&all, "x", (Lsn(0), end), true));
+        all[1] = longer;
+
+        assert_eq!(windows(&archive(&all)), [(100, second)]);
+    }
+    assert_eq!(
+        all[1].snapshot.tags.last_chunk::<2>().unwrap().join(" "),
+        "generation=0 base-end=1970-01-01T00:01:40Z@0/14@1970-01-01T00:01:40Z"
+    );
+}

@@ -17,7 +17,8 @@ use pontoon_cluster::records::new_id;
 use pontoon_data_wire::backup::archive::{ServerState, WalSpan};
 use pontoon_data_wire::backup::requests::{JobError, NodeRequest};
 use pontoon_data_wire::wal_archive::{
-    ArchiveContent, ArchiveSnapshot, ArchiveTags, DatabaseName, WalArchive, WalRange,
+    ArchiveContent, ArchiveSnapshot, ArchiveTags, BaseEnd, DatabaseName, WalArchive, WalRange,
+    order_tags,
 };
 use pontoon_diagnosis::backup::jobs;
 use tokio::sync::mpsc;
@@ -25,9 +26,10 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::bases::{RunningBase, until_finished};
+use super::POSITIONS_PROTOCOL;
 use super::databases::{Server, database_of};
 use super::jobs::Destination;
-use super::rules::{DIGEST_TAG, Head, Step, newest_base, next_step};
+use super::rules::{DIGEST_TAG, Head, Step, awaits_wal, next_step};
 use crate::offsite::coordinator::BackupCoordinator;
 use crate::offsite::records::next_failure;
 
@@ -55,7 +57,6 @@ enum Archived {
 /// What the target has.
 struct Listing {
     destination: Destination,
-    /// Oldest first.
     snapshots: Vec<ArchiveSnapshot>,
     /// The records of the last prune and check, either of which can change the list.
     maintenance: [Option<JobRecord>; 2],
@@ -76,6 +77,11 @@ pub(super) struct Archiver {
     suspects: BTreeSet<String>,
     /// The recent WAL snapshots that are in the inventory.
     recorded: BTreeSet<String>,
+}
+
+/// A time in the future would delay an alert, and is left from before the clock stepped back.
+fn earliest(since: Option<Timestamp>, now: Timestamp) -> Timestamp {
+    since.map_or(now, |since| since.min(now))
 }
 
 impl Archiver {
@@ -137,6 +143,7 @@ impl Archiver {
 
     async fn round(&mut self, server: &Server, is_forced: bool) {
         let started = Timestamp::now();
+        let revision = self.coordinator.volumes.objects.store().revision();
         let stored = self.stored_record(server);
         // A new server may still be creating its database.
         if stored.is_none() && !server.is_ready && !is_forced {
@@ -144,8 +151,14 @@ impl Archiver {
         }
         let mut record = stored.unwrap_or_else(|| {
             let DatabaseName { namespace, stack, service } = self.name.clone();
-            let behind_since = Some(started);
-            ArchiveRecord { namespace, stack, service, behind_since, ..ArchiveRecord::default() }
+            ArchiveRecord {
+                namespace,
+                stack,
+                service,
+                behind_since: Some(started),
+                no_window_since: Some(started),
+                ..ArchiveRecord::default()
+            }
         });
         // Without a record, nothing would ever drop the slot.
         if !self.store(server, &record).await {
@@ -156,6 +169,7 @@ impl Archiver {
             Ok(archived) => {
                 let has_uploaded = archived == Archived::Uploaded;
                 record.failure = None;
+                record.is_standby = archived == Archived::Standby;
                 record.behind_since = has_uploaded.then_some(started);
                 record.checked = if has_uploaded { Some(started) } else { record.checked };
                 self.save_state_if_missed(server);
@@ -165,7 +179,7 @@ impl Archiver {
                 }
             }
             Err(error) => {
-                record.behind_since.get_or_insert(started);
+                record.behind_since = Some(earliest(record.behind_since, started));
                 let failure = next_failure(record.failure.as_ref(), &error, Timestamp::now());
                 // An outage must not cost a write in every round.
                 if record.failure.as_ref().is_none_or(|last| last.message != failure.message) {
@@ -176,8 +190,11 @@ impl Archiver {
         }
         if is_forced {
             record.checked = Some(started);
+            record.requested_revision = Some(revision);
         }
         self.describe_windows(server, &mut record);
+        record.no_window_since =
+            record.position.is_none().then(|| earliest(record.no_window_since, started));
         self.store(server, &record).await;
     }
 
@@ -195,11 +212,7 @@ impl Archiver {
         let Some(state) = state else { return Ok(Archived::Standby) };
         let destination = opened?;
 
-        // A base backup is only usable once the WAL is known to reach its end.
-        let awaits_wal = head.as_ref().is_some_and(|head| {
-            let base = newest_base(self.snapshots(), head);
-            base.is_some_and(|base| base.snapshot.time > head.range.until)
-        });
+        let awaits_wal = head.as_ref().is_some_and(|head| awaits_wal(self.snapshots(), head));
         let now = Timestamp::now();
         let step = next_step(head.as_ref(), &state, is_forced || awaits_wal, now);
         match step {
@@ -256,11 +269,17 @@ impl Archiver {
             _ => (archived, None),
         };
 
+        // A leader of 0.6.0 doesn't number its chains, so they would count as the oldest.
+        let counts_up = self.coordinator.volumes.objects.store().protocol() >= POSITIONS_PROTOCOL;
+        let end = BaseEnd { lsn: to, time: until };
+        let order = order_tags(self.snapshots(), &chain, (from, end), counts_up);
+
         let content = ArchiveContent::Wal(WalRange { from, to, until });
         let tags = self.tags(destination, server, chain, content);
         let missing =
             || JobError::new(FailureKind::Node, "the volume lacks the newest WAL segment");
         let mut strings = tags.to_strings();
+        strings.extend(order);
         strings.push(format!("{DIGEST_TAG}{}", digest.ok_or_else(missing)?));
 
         let span = WalSpan { segments, from: archived, to };
@@ -316,12 +335,12 @@ impl Archiver {
 
     fn describe_windows(&self, server: &Server, record: &mut ArchiveRecord) {
         let Some(listing) = &self.listing else { return };
-        let windows = WalArchive::of(&listing.snapshots, &self.name).windows();
+        let archive = WalArchive::of(&listing.snapshots, &self.name);
+        let windows = archive.windows();
         let newest = &windows[windows.len().saturating_sub(WINDOWS_MAX)..];
         record.windows = newest.iter().map(|window| (window.from, window.until)).collect();
 
-        let end = windows.last().map(|window| window.until);
-        let growing = self.head(server).filter(|head| Some(head.range.until) == end);
+        let growing = self.head(server).filter(|head| archive.reaches(&head.chain, head.range.to));
         record.position = growing.map(|head| head.range.to.0);
     }
 }

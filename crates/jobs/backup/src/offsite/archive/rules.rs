@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use pontoon_backup_types::Failure;
 use pontoon_data_wire::backup::archive::ServerState;
-use pontoon_data_wire::wal_archive::{ArchiveSnapshot, WalArchive, WalRange};
+use pontoon_data_wire::wal_archive::{
+    ArchiveSnapshot, WalArchive, WalRange, base_end, chain_ranks,
+};
 
 /// The tag with [`ServerState::digest`].
 pub(super) const DIGEST_TAG: &str = "digest=";
@@ -38,12 +40,18 @@ pub(super) struct Head {
     pub digest: Option<String>,
 }
 
+/// The ID of this cluster's newest chain.
+pub(super) fn newest_chain<'a>(all: &'a [ArchiveSnapshot], writer: &str) -> Option<&'a str> {
+    let ranks = chain_ranks(all.iter().filter(|saved| saved.tags.writer == writer));
+    ranks.into_iter().max_by_key(|(_, rank)| *rank).map(|(chain, _)| chain)
+}
+
 impl Head {
     /// `None` unless this cluster wrote the newest chain, from the claim with this UID.
     pub(super) fn of(all: &[ArchiveSnapshot], writer: &str, volume: &str) -> Option<Self> {
         let own = || all.iter().filter(|saved| saved.tags.writer == writer);
-        let newest = own().rfind(|saved| saved.wal().is_some())?;
-        let chain = own().filter(|saved| saved.tags.chain == newest.tags.chain);
+        let newest = newest_chain(all, writer)?;
+        let chain = own().filter(|saved| saved.tags.chain == newest);
         let ranges = chain.filter_map(|saved| Some((saved, saved.wal()?)));
         let (saved, range) = ranges.max_by_key(|(_, range)| (range.to, range.until))?;
 
@@ -92,21 +100,32 @@ pub(super) fn next_step<'h>(
     if state.flushed == head.range.to && !is_forced {
         return Step::Idle;
     }
-    let is_open = head.time.as_second() / RUN_SECONDS == now.as_second() / RUN_SECONDS
+    // If the clock has stepped back, the head stays, because it has the end of the earlier times.
+    let is_open = state.until >= head.range.until
+        && head.time.as_second() / RUN_SECONDS == now.as_second() / RUN_SECONDS
         && head.range.to.0.saturating_sub(head.range.from.0) < RUN_BYTES;
     if is_open { Step::Extend(head) } else { Step::NewRun(head) }
+}
+
+fn bases<'a>(all: &'a [ArchiveSnapshot], head: &Head) -> impl Iterator<Item = &'a ArchiveSnapshot> {
+    all.iter().filter(|saved| saved.tags.chain == head.chain && saved.base().is_some())
 }
 
 pub(super) fn newest_base<'a>(
     all: &'a [ArchiveSnapshot],
     head: &Head,
 ) -> Option<&'a ArchiveSnapshot> {
-    all.iter().rfind(|saved| saved.tags.chain == head.chain && saved.base().is_some())
+    bases(all, head).max_by_key(|saved| saved.base().map(|base| base.lsn))
+}
+
+/// A base backup is only usable once the WAL is known to reach its end.
+pub(super) fn awaits_wal(all: &[ArchiveSnapshot], head: &Head) -> bool {
+    bases(all, head).any(|base| base_end(all, base).is_none())
 }
 
 /// Whether the chain has a base backup, and the state was last saved before the first one.
 pub(super) fn is_state_due(all: &[ArchiveSnapshot], head: &Head, saved: Option<Timestamp>) -> bool {
-    let first = all.iter().find(|it| it.tags.chain == head.chain && it.base().is_some());
+    let first = bases(all, head).min_by_key(|saved| saved.base().map(|base| base.lsn));
     first.is_some_and(|first| saved.is_none_or(|saved| saved < first.snapshot.time))
 }
 
@@ -125,17 +144,19 @@ pub(super) fn is_base_due(
     }
 
     let newest = newest_base(all, head).and_then(|saved| Some((saved, saved.base()?)));
-    let Some((ArchiveSnapshot { snapshot, tags }, base)) = newest else { return true };
+    let Some((saved, base)) = newest else { return true };
+    let ArchiveSnapshot { snapshot, tags } = saved;
     // If the target has lost a WAL snapshot, the later ones are useless without a new base backup.
-    let windows = WalArchive::of(all, &tags.database).windows();
-    let reaches_head = windows.last().is_some_and(|window| window.until >= head.range.until);
-    if snapshot.time <= head.range.until && !reaches_head {
+    // After the clock has stepped back, a replay from the old one stops before the repeated times.
+    if base_end(all, saved).is_some()
+        && !WalArchive::of(all, &tags.database).is_sufficient(saved, head.range.to)
+    {
         return true;
     }
 
     let wal_bytes = head.range.to.0.saturating_sub(base.lsn.0);
-    let is_old = now.duration_since(snapshot.time) >= BASE_INTERVAL;
-    (is_old && head.time.duration_since(snapshot.time) > BASE_AFTERMATH)
+    let is_old = now.duration_since(snapshot.time).abs() >= BASE_INTERVAL;
+    (is_old && head.time.duration_since(snapshot.time).abs() > BASE_AFTERMATH)
         || wal_bytes > BASE_WAL_BYTES.max(snapshot.bytes.saturating_mul(2))
 }
 
@@ -159,7 +180,7 @@ fn runs<'a>(all: &'a [ArchiveSnapshot], writer: &str) -> Vec<Vec<&'a ArchiveSnap
     }
     let mut runs = Vec::from_iter(runs.into_values());
     for run in &mut runs {
-        run.sort_by_key(|saved| saved.wal().map(|range| (range.to, range.until)));
+        run.sort_by_key(|saved| saved.extent());
     }
     runs
 }
@@ -167,7 +188,7 @@ fn runs<'a>(all: &'a [ArchiveSnapshot], writer: &str) -> Vec<Vec<&'a ArchiveSnap
 pub(super) fn untidy_runs(all: &[ArchiveSnapshot], writer: &str, now: Timestamp) -> Vec<Run> {
     let mut untidy = Vec::new();
     for run in runs(all, writer) {
-        let ages = run.iter().map(|saved| now.duration_since(saved.snapshot.time));
+        let ages = run.iter().map(|saved| now.duration_since(saved.snapshot.time).abs());
         let settled = ages.take_while(|age| *age >= REPLACED_AGE_MIN).count();
         if settled >= 2 {
             let snapshots = run.iter().map(|saved| saved.snapshot.id.clone()).collect();

@@ -14,9 +14,9 @@ use pontoon_diagnosis::Clock;
 use pontoon_diagnosis::backup::{archives, is_restoring, settings};
 use pontoon_metrics::series::Output;
 
-use super::REQUEST_KEY;
 use super::archiver::FLUSH_DELAY;
 use super::databases::{Placement, database_of, placements};
+use super::{POSITIONS_PROTOCOL, REQUEST_KEY};
 use crate::offsite::coordinator::BackupCoordinator;
 
 /// How long a status waits for an idle database to confirm that it's still idle.
@@ -42,7 +42,7 @@ impl Archived {
             return Vec::new();
         }
         let describe = |(name, placement): (DatabaseName, Placement)| Self {
-            record: record_of(cache, &name),
+            record: record_of(cache, &name, &placement),
             name,
             placement,
         };
@@ -82,11 +82,15 @@ fn lasting_failure(record: &ArchiveRecord, now: Timestamp) -> Option<String> {
     lasting.map(|failure| failure.message.clone())
 }
 
-/// Right after a switch, two volumes have a record.
-fn record_of(cache: &Cache, name: &DatabaseName) -> ArchiveRecord {
-    let all = cache.list::<PersistentVolume>(None).filter_map(|volume| ArchiveRecord::of(volume));
-    let own = all.filter(|record| !record.is_off && database_of(record) == *name);
-    own.max_by_key(|record| record.checked).unwrap_or_default()
+/// Right after a switch, two volumes have a record. That of the running server counts.
+fn record_of(cache: &Cache, name: &DatabaseName, placement: &Placement) -> ArchiveRecord {
+    let current = placement.server().map(|server| &server.volume.volume);
+    let all = cache.list::<PersistentVolume>(None).filter_map(|volume| {
+        Some((volume.metadata.name.as_ref() == current, ArchiveRecord::of(volume)?))
+    });
+    let own = all.filter(|(_, record)| !record.is_off && database_of(record) == *name);
+    let best = own.max_by_key(|(is_current, record)| (*is_current, record.checked));
+    best.map(|(_, record)| record).unwrap_or_default()
 }
 
 /// The windows as they were at the last upload.
@@ -175,8 +179,8 @@ impl BackupCoordinator {
         let failed =
             |why: &str| RpcError::unavailable(format!("archive the WAL of {service}: {why}"));
         let found = Archived::named(&self.volumes.view.read(), namespace, stack, service);
-        let Some(Archived { name, placement, .. }) = found else { return Ok(()) };
-        match placement {
+        let Some(Archived { name, placement, record: before }) = found else { return Ok(()) };
+        match &placement {
             _ if is_restoring(&self.volumes.view.read()) => {
                 return Err(failed("the cluster is being restored"));
             }
@@ -188,13 +192,22 @@ impl BackupCoordinator {
         tokio::time::sleep(FLUSH_DELAY).await;
         let asked = Some(Timestamp::now());
         let request = serde_json::to_vec(&name).expect("plain data becomes JSON");
+        let store = self.volumes.objects.store();
+        let mut first_revision = None;
         for _ in 0..REQUESTS_MAX {
-            let written = self.volumes.objects.store().put(REQUEST_KEY, request.clone()).await;
-            written.map_err(|error| RpcError::internal(&error))?;
+            let written = store.put(REQUEST_KEY, request.clone()).await;
+            let revision = written.map_err(|error| RpcError::internal(&error))?;
+            let first_revision = *first_revision.get_or_insert(revision);
             for _ in 0..POLLS_PER_REQUEST {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                let record = record_of(&self.volumes.view.read(), &name);
-                if record.checked >= asked {
+                let record = record_of(&self.volumes.view.read(), &name, &placement);
+                // A restored cluster may have a record with a revision of the original.
+                let is_answered = match record.requested_revision {
+                    None => store.protocol() < POSITIONS_PROTOCOL && record.checked >= asked,
+                    same if same == before.requested_revision => false,
+                    Some(revision) => revision >= first_revision,
+                };
+                if is_answered {
                     return record.failure.map_or(Ok(()), |failure| Err(failed(&failure.message)));
                 }
             }

@@ -1,13 +1,15 @@
 //! Which snapshots of WAL archives a cluster forgets. Pure.
 //!
 //! A database can be restored to any time in as many days as daily backups are kept. A chain is only
-//! ever cut just before a base backup, so all that remains of it can be replayed.
+//! ever cut just before a base backup, so all that remains of it can be replayed. Times only say
+//! when something may go. Positions and generations say what is the newest, and that always stays.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use pontoon_data_wire::backup_layout::{BackupKind, TaggedSnapshot};
-use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName};
+use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName, base_end, chain_ranks};
 
 use super::{DAY, Owner, SILENCE_MIN, own_snapshots};
 
@@ -38,8 +40,10 @@ pub(in crate::offsite) fn own_archives<'a>(
 /// The retention of WAL archives at one time.
 pub(in crate::offsite) struct ArchiveRetention<'a> {
     owner: &'a Owner,
-    /// Time counts only while backups go on, so this is the newest round of the cluster's state.
+    /// Time counts only while backups go on, so this is the newest round of the cluster's state,
+    /// less any recent time without backups. A clock that jumps forward looks like such a time.
     latest: Timestamp,
+    now: Timestamp,
     is_damaged: &'a dyn Fn(&str) -> bool,
 }
 
@@ -53,19 +57,34 @@ impl<'a> ArchiveRetention<'a> {
         let own = own_snapshots(others, owner, now).into_iter();
         let states = own.filter(|saved| saved.tags.kind == BackupKind::Cluster);
         let rounds = states.map(|saved| saved.tags.round).filter(|round| *round <= now);
-        Self { owner, latest: rounds.max().unwrap_or(Timestamp::MIN), is_damaged }
+        let mut rounds = Vec::from_iter(rounds);
+        rounds.sort_by_key(|round| Reverse(*round));
+        rounds.dedup_by_key(|round| round.as_second().div_euclid(DAY));
+        rounds.truncate(owner.keep.daily.max(1) as usize);
+
+        let usual = owner.every + SignedDuration::from_secs(2 * DAY);
+        let gaps = rounds.windows(2).map(|pair| pair[0].duration_since(pair[1]));
+        let skipped: SignedDuration = gaps.filter(|gap| *gap > usual).sum();
+        let latest = rounds.first().and_then(|round| round.checked_sub(skipped).ok());
+        Self { owner, latest: latest.unwrap_or(Timestamp::MIN), now, is_damaged }
     }
 
     /// The IDs of the snapshots that are no longer needed.
     pub(in crate::offsite) fn expired(&self, own: &[&ArchiveSnapshot]) -> Vec<String> {
         let mut chains: BTreeMap<&str, Vec<&ArchiveSnapshot>> = BTreeMap::new();
-        let mut last_bases: BTreeMap<&DatabaseName, &str> = BTreeMap::new();
         let mut sorted = own.to_vec();
         sorted.sort_by_key(|saved| saved.snapshot.time);
         for saved in sorted {
             chains.entry(&saved.tags.chain).or_default().push(saved);
-            if saved.base().is_some() {
-                last_bases.insert(&saved.tags.database, &saved.tags.chain);
+        }
+
+        let mut ranked = Vec::from_iter(chain_ranks(own.iter().copied()));
+        ranked.sort_by_key(|(_, rank)| *rank);
+        let mut last_bases: BTreeMap<&DatabaseName, &str> = BTreeMap::new();
+        for (id, _) in ranked {
+            let chain = &chains[id];
+            if chain.iter().any(|saved| base_end(chain.iter().copied(), saved).is_some()) {
+                last_bases.insert(&chain[0].tags.database, id);
             }
         }
 
@@ -92,14 +111,19 @@ impl<'a> ArchiveRetention<'a> {
             return BTreeSet::new();
         }
 
-        let reached = chain.iter().filter_map(|saved| Some(saved.wal()?.until)).max();
         let mut bases = Vec::from_iter(chain.iter().copied().filter(|it| it.base().is_some()));
+        bases.sort_by_key(|saved| saved.base().map(|base| base.lsn));
+        // A base backup that only looks old must not displace the younger ones before it.
+        let is_young =
+            |base: &&ArchiveSnapshot| self.age(base) < period && base.snapshot.time <= self.now;
+        let old = &bases[..bases.iter().position(is_young).unwrap_or(bases.len())];
         let starts_period = |base: &&ArchiveSnapshot| {
             self.age(base) >= period
-                && reached >= Some(base.snapshot.time)
+                && base_end(chain.iter().copied(), base).is_some()
                 && !(self.is_damaged)(&base.snapshot.id)
         };
-        bases.drain(..bases.iter().rposition(starts_period).unwrap_or(0));
+        let first = old.iter().rposition(starts_period).unwrap_or(0);
+        bases.drain(..first);
         let start = bases.iter().filter_map(|saved| Some(saved.base()?.lsn)).min();
 
         let wal = chain.iter().copied().filter(|saved| {
@@ -168,6 +192,28 @@ mod tests {
         let left = remaining(&all, 490, "");
         assert_eq!((windows(&left), left.len()), (vec![[360, 480]], 11));
         assert_eq!(windows(&remaining(&all, 490, "x-base360")), [[336, 480]]);
+    }
+
+    #[test]
+    fn a_clock_that_jumps_forward_expires_nothing() {
+        let all = [days("y", 0..2), days("x", 3..5)].concat();
+        let owner = owner(Retention { daily: 5, ..Retention::default() });
+        let is_damaged = |_: &str| false;
+        let count = |hours: &[i64]| {
+            let states = Vec::from_iter(hours.iter().copied().map(state));
+            let retention = ArchiveRetention::new(&states, &owner, at(9_100), &is_damaged);
+            retention.expired(&Vec::from_iter(&all)).len()
+        };
+
+        assert_eq!(count(&[72, 96, 120, 9_000]), 0);
+        assert!(count(&[120, 9_000, 9_024, 9_048, 9_072, 9_096]) > 0);
+    }
+
+    #[test]
+    fn a_base_backup_from_a_clock_that_was_behind_cuts_nothing() {
+        let mut all = days("x", 0..4);
+        all[4].snapshot.time = at(-9_000);
+        assert_eq!(remaining(&all, 100, ""), all);
     }
 
     #[test]

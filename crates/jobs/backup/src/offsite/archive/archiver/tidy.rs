@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::Archiver;
 use crate::offsite::archive::jobs::Destination;
-use crate::offsite::archive::rules::{Run, closed_runs, untidy_runs};
+use crate::offsite::archive::rules::{Run, closed_runs, newest_chain, untidy_runs};
 
 const TIDY_INTERVAL: Duration = Duration::from_mins(5);
 /// The most snapshots of a run that are compared at once, because the next round has to wait.
@@ -60,8 +60,8 @@ impl Archiver {
             && !self.suspects.insert(snapshot.clone())
         {
             tracing::warn!(database = %self.name, snapshot, "a WAL snapshot lacks earlier data");
-            let newest = self.snapshots().iter().rfind(|saved| saved.wal().is_some());
-            let is_current = newest.is_some_and(|saved| saved.tags.chain == run.chain);
+            let newest = newest_chain(self.snapshots(), &destination.writer);
+            let is_current = newest == Some(run.chain.as_str());
             self.is_chain_broken |= is_current;
             // Otherwise restores and the retention would prefer them to the last intact one.
             if intact > 0 {

@@ -80,8 +80,27 @@ fn only_the_same_history_continues_a_chain() {
 }
 
 #[test]
+fn a_clock_that_steps_back_starts_a_run_and_a_base_backup_in_the_same_chain() {
+    let before = [base("a", 1_000), wal("a", 2_000, 1, 100)];
+    let peak = head(&before);
+    assert_eq!(next_step(Some(&peak), &state(99, 200, "d"), false, at(30)), Step::NewRun(&peak));
+    assert!(!is_base_due(&before, &peak, None, at(30)));
+
+    let after = [&[wal("a", 30, 100, 200)][..], &before[..]].concat();
+    assert_eq!(head(&after).range.to, Lsn(200));
+    assert!(is_base_due(&after, &head(&after), None, at(30)));
+}
+
+#[test]
+fn the_newest_chain_has_the_highest_generation_whatever_its_time() {
+    let new =
+        saved(5, "pontoon=wal chain=b from=0/1 to=0/2 until=1970-01-01T00:00:05Z generation=1");
+    assert_eq!(head(&[new, wal("a", HOUR, 1, 100)]).chain, "b");
+}
+
+#[test]
 fn a_run_ends_with_the_hour_or_when_it_is_large() {
-    let busy = state(1, 4 << 30, "d");
+    let busy = ServerState { until: at(HOUR), ..state(1, 4 << 30, "d") };
     let small = head(&[wal("a", HOUR - 1, 1, 100)]);
     assert_eq!(next_step(Some(&small), &busy, false, at(HOUR)), Step::NewRun(&small));
     let large = head(&[wal("a", 10, 1, 2 << 30)]);
