@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use http::Response;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_admin_types::cluster::nodes::{
@@ -18,14 +19,16 @@ use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_cluster::{roles, tags};
 use pontoon_controllers::replication::placement::only_copy_on;
 use pontoon_diagnosis::cause::ConditionKind;
-use pontoon_http::Body;
+use pontoon_http::{Body, UrlQuery};
 use pontoon_manager::node_removal::redundancy_warning_without;
 use pontoon_model::names;
 use pontoon_model::node_state::NodeExt;
 use pontoon_store::{Read, StoreRole};
+use pontoon_volumes::{LostNodes, RecoverNode};
 
 use crate::daemon::Daemon;
 use crate::member::Member;
+use crate::volumes::{is_set, stream_progress};
 
 /// Lists all nodes.
 pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<NodeList, RpcError> {
@@ -57,6 +60,23 @@ pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<NodeList, RpcError>
         }
     };
     Ok(NodeList { nodes: nodes.collect(), warning })
+}
+
+/// Recovers the data of a lost node, or only plans that.
+pub(crate) async fn recover(
+    daemon: &Arc<dyn Daemon>,
+    name: &str,
+    query: &UrlQuery,
+) -> Result<Response<Body>, RpcError> {
+    let volumes = daemon.member().await?.manager()?.with_quorum()?.volumes.clone();
+    let node = name.to_owned();
+    if is_set(query, "dryRun") {
+        return Ok(stream_progress(|_| async move { LostNodes::new(&volumes).plan(&node).await }));
+    }
+    let is_off = is_set(query, "nodeIsOff");
+    Ok(stream_progress(|report| async move {
+        RecoverNode::perform(&volumes, node, is_off, report).await
+    }))
 }
 
 /// Ends the hold on deletions.

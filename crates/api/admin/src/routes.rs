@@ -193,6 +193,7 @@ async fn route_images(
         (&Method::POST, ["resume-deletions"]) => {
             nodes::resume_deletions(daemon).await.map(|v| json(&v))
         }
+        (&Method::POST, ["nodes", name, "recover"]) => nodes::recover(daemon, name, query).await,
         (&Method::GET, ["disks"]) => {
             let volumes = daemon.member().await?.manager()?.volumes.clone();
             let node = query.first("node").map(String::as_str);

@@ -157,6 +157,7 @@ async fn serve_nodes(
         (&Method::POST, ["nodes", name, "role"]) => {
             Ok(json(&nodes::change_role(daemon, name, body).await?))
         }
+        (&Method::POST, ["nodes", name, "recover"]) => nodes::recover(daemon, name, query).await,
         (&Method::DELETE, ["nodes", name]) => {
             let force = query.first("force").is_some_and(|force| force == "true");
             Ok(json(&nodes::remove_node(&daemon.member().await?, name, force).await?))

@@ -5,16 +5,15 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use http::{Method, Response, request};
-use pontoon_admin_types::data::restores::RestoredVolume;
 use pontoon_admin_types::data::volumes::RemovedVolume;
 use pontoon_cluster::rpc::{self, RpcError};
 use pontoon_data_wire::ClaimName;
 use pontoon_http::{Body, UrlQuery};
 use pontoon_volumes::restore::choice::Moment;
 use pontoon_volumes::{
-    Archives, BackupReader, Claims, DataReplacement, DataSource, DeletedChoice, DeletedVolumes,
-    Destination, LostNodes, MigrationSnapshots, ReplicatedVolumes, ReportStep, Snapshots,
-    UndeleteTarget, VolumeCoordinator, VolumeMove, parse_pause, parse_rate,
+    Archives, Claims, DataReplacement, DataSource, DeletedChoice, DeletedVolumes, LostNodes,
+    MigrationSnapshots, ReplicatedVolumes, ReportStep, RestoreOptions, Snapshots, UndeleteTarget,
+    VolumeCoordinator, VolumeMove, parse_pause, parse_rate,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -56,20 +55,17 @@ pub(crate) async fn serve(
     };
     let claim = volumes.resolve(namespace, name).await?;
     let (node, copy) = (option("node"), option("copy"));
-    let is_set = |name: &str| option(name).is_some_and(|value| value == "true");
-    if let Some(moment) = option("backup").filter(|_| request == "restore") {
-        let wanted = BackupRestore::parse(claim, &moment, query)?;
-        return Ok(stream_progress(|report| async move { wanted.run(&volumes, report).await }));
-    }
-    if let Some(copy) = copy.clone().filter(|_| request == "restore" && name.starts_with('/')) {
+    let is_restore = request == "restore";
+    if let Some(copy) = copy.filter(|_| is_restore && name.starts_with('/')) {
         return Ok(replace(volumes, DataReplacement::of_former_files(claim, name, copy)));
     }
-    let only = is_set("only");
-    if is_set("nodeIsOff") {
-        if request == "restore" && option("archive").is_none() {
-            // A restore that cannot begin must change nothing.
-            Snapshots::new(&volumes).choose_copy(&claim, copy.as_deref(), only).await?;
-        }
+    if is_restore && option("archive").is_none() {
+        let options = restore_options(query)?;
+        return Ok(stream_progress(|report| async move {
+            options.restore(&volumes, &claim, report).await
+        }));
+    }
+    if request == "upload" && is_set(query, "nodeIsOff") {
         LostNodes::new(&volumes).declare_off(&volumes.node_of(&claim).await?).await?;
     }
     let archives = Archives::new(&volumes);
@@ -82,18 +78,11 @@ pub(crate) async fn serve(
         "remove-copy" => remove_copy(&volumes, &claim, required("node")?, required("copy")?).await,
         "upload" => archives.upload(&claim, node.as_deref(), body).await.map(|v| rpc::json(&v)),
         "restore" => {
-            let restore = match option("archive") {
-                Some(node) => {
-                    let operation = required("operation")?;
-                    DataReplacement::new(claim, DataSource::Archive { node, operation })
-                }
-                None => {
-                    let snapshots = Snapshots::new(&volumes);
-                    let (_, copy) = snapshots.choose_copy(&claim, copy.as_deref(), only).await?;
-                    DataReplacement::of_copy(claim, &copy, only)
-                }
+            let source = DataSource::Archive {
+                node: required("archive")?,
+                operation: required("operation")?,
             };
-            Ok(replace(volumes, DataReplacement { node, ..restore }))
+            Ok(replace(volumes, DataReplacement { node, ..DataReplacement::new(claim, source) }))
         }
         "move" => {
             let node = required("node")?;
@@ -162,14 +151,13 @@ async fn serve_deleted(
 ) -> Result<Response<Body>, RpcError> {
     let [namespace, name, id] = ["namespace", "name", "id"].map(|key| query.first(key).cloned());
     let choice = DeletedChoice { namespace, name, id };
-    let is_set = |key: &str| query.first(key).is_some_and(|value| value == "true");
     let is_named = choice.namespace.is_some() && choice.name.is_some();
 
     match (&parts.method, path) {
         (&Method::GET, [_]) => {
             Ok(rpc::json(&DeletedVolumes::new(&volumes).list_deleted(&choice).await))
         }
-        (&Method::POST, [_, "erase"]) if is_named || is_set("all") => {
+        (&Method::POST, [_, "erase"]) if is_named || is_set(query, "all") => {
             Ok(stream_progress(|report| async move {
                 DeletedVolumes::new(&volumes).erase_deleted(&choice, &*report).await
             }))
@@ -177,7 +165,7 @@ async fn serve_deleted(
         (&Method::POST, [_, "undelete"]) if is_named => {
             let target = match query.first("as") {
                 Some(name) => UndeleteTarget::NewName(name.clone()),
-                None if is_set("replace") => UndeleteTarget::Replace,
+                None if is_set(query, "replace") => UndeleteTarget::Replace,
                 None => UndeleteTarget::OwnName,
             };
             Ok(stream_progress(|report| async move {
@@ -216,74 +204,22 @@ fn serve_replication(
     })
 }
 
-/// The restore of one volume from a backup off the cluster.
-struct BackupRestore {
-    claim: ClaimName,
-    moment: Moment,
-    /// Whether only a dump will do.
-    is_dump: bool,
-    skips_damaged: bool,
-    /// The name of a new volume that gets the data.
-    name: Option<String>,
-    node: Option<String>,
-    only: bool,
-    is_off: bool,
-    /// Whether the directory of a bind may have files.
-    overwrites: bool,
+pub(crate) fn is_set(query: &UrlQuery, name: &str) -> bool {
+    query.first(name).is_some_and(|value| value == "true")
 }
 
-impl BackupRestore {
-    fn parse(claim: ClaimName, moment: &str, query: &UrlQuery) -> Result<Self, RpcError> {
-        let is_set = |name: &str| query.first(name).is_some_and(|value| value == "true");
-        Ok(Self {
-            claim,
-            moment: moment.parse().map_err(RpcError::bad_request)?,
-            is_dump: is_set("dump"),
-            skips_damaged: is_set("skipDamaged"),
-            name: query.first("as").cloned(),
-            node: query.first("node").cloned(),
-            only: is_set("only"),
-            is_off: is_set("nodeIsOff"),
-            overwrites: is_set("overwrite"),
-        })
-    }
-
-    async fn run(
-        self,
-        volumes: &VolumeCoordinator,
-        report: Arc<ReportStep>,
-    ) -> Result<RestoredVolume, RpcError> {
-        report("reading the list of backups".to_owned());
-        let mut backup = BackupReader::new(volumes)
-            .find_backup_among(&self.claim, &self.moment, self.is_dump)
-            .await?;
-        if self.skips_damaged {
-            backup.skip_damaged()?;
-        }
-
-        let destination = match backup.bind_path() {
-            Some(_) if self.is_off => {
-                return Err(RpcError::bad_request(
-                    "--node-is-off doesn't apply to a bind mount; use --node to choose the node \
-                     to restore to",
-                ));
-            }
-            Some(_) => Destination::Bind { path: self.name, overwrites: self.overwrites },
-            None if self.overwrites => {
-                return Err(RpcError::bad_request("--overwrite is only for binds"));
-            }
-            None if self.name.is_some() || !volumes.has_volume(&self.claim).await? => {
-                Destination::New { name: self.name }
-            }
-            None => Destination::Existing,
-        };
-
-        if self.is_off && destination == Destination::Existing {
-            LostNodes::new(volumes).declare_off(&volumes.node_of(&self.claim).await?).await?;
-        }
-        let restore = DataReplacement::of_backup(self.claim, &backup, self.only);
-        DataReplacement { node: self.node, destination, ..restore }.perform(volumes, report).await
-    }
+fn restore_options(query: &UrlQuery) -> Result<RestoreOptions, RpcError> {
+    Ok(RestoreOptions {
+        copy: query.first("copy").cloned(),
+        backup: parse_option(query, "backup", str::parse::<Moment>)?,
+        only_dumps: is_set(query, "dump"),
+        skips_damaged: is_set(query, "skipDamaged"),
+        only: is_set(query, "only"),
+        new_name: query.first("as").cloned(),
+        node: query.first("node").cloned(),
+        node_is_off: is_set(query, "nodeIsOff"),
+        overwrites: is_set(query, "overwrite"),
+    })
 }
 
 /// Runs `work` to its end, even if the client disconnects. The response streams what it reports as

@@ -5,6 +5,7 @@
 pub mod backup_status;
 pub mod backups;
 pub mod disks;
+pub mod lost_nodes;
 pub mod restores;
 #[cfg(test)]
 mod tests;

@@ -27,8 +27,6 @@ pub struct VolumeBackup {
     /// The backup of the volume's node from that time, which has Docker's labels.
     pub(crate) node_snapshot: Option<String>,
     pub(crate) skips_damaged: bool,
-    /// Names the newer backup of files that was passed over for this dump.
-    pub(crate) warning: Option<String>,
 }
 
 impl VolumeBackup {
@@ -80,21 +78,6 @@ impl VolumeBackup {
             )
         })
     }
-
-    /// Lets a restore leave out the files whose data is lost.
-    ///
-    /// # Errors
-    /// When the backup is a dump.
-    pub fn skip_damaged(&mut self) -> Result<(), RpcError> {
-        if self.snapshot.tags.is_dump {
-            return Err(RpcError::conflict(
-                "this backup is a database dump, which can't be partially restored; remove \
-                 --skip-damaged, or choose an earlier backup with --backup TIME",
-            ));
-        }
-        self.skips_damaged = true;
-        Ok(())
-    }
 }
 
 /// Finds a volume's backup, and has a node download it.
@@ -120,37 +103,11 @@ impl<'a> BackupReader<'a> {
         claim: &ClaimName,
         moment: &Moment,
     ) -> Result<VolumeBackup, RpcError> {
-        self.find_backup_among(claim, moment, false).await
-    }
-
-    /// Like [`Self::find_backup`], among all backups or only among dumps.
-    ///
-    /// # Errors
-    /// When the repository cannot be read, or has no such backup.
-    pub async fn find_backup_among(
-        self,
-        claim: &ClaimName,
-        moment: &Moment,
-        only_dumps: bool,
-    ) -> Result<VolumeBackup, RpcError> {
         let listing = self.list().await?;
-        let backups = listing.backups(moment);
         let shown = self.coordinator.shown(claim);
-        let (newest, _) = choose(&backups, claim, &shown, moment)?;
-        let (snapshot, volume) = named_backup(&backups, claim, &shown, moment, only_dumps)?;
-        let warning = note_on_newer(newest, snapshot);
-        Ok(VolumeBackup { warning, ..listing.open(snapshot, volume) })
+        let (snapshot, volume) = choose(&listing.backups(moment), claim, &shown, moment)?;
+        Ok(listing.open(snapshot, volume))
     }
-}
-
-fn note_on_newer(newest: &TaggedSnapshot, chosen: &TaggedSnapshot) -> Option<String> {
-    let (id, time) = (short_id(&newest.snapshot.id), newest.snapshot.time);
-    (time > chosen.snapshot.time).then(|| {
-        format!(
-            "a newer backup from {time:.0} contains files instead of a dump; to use that backup, \
-             run `pontoon volume restore` with --backup {id}"
-        )
-    })
 }
 
 /// The best backup of the volume with this name, among all backups or only among dumps.
@@ -235,15 +192,6 @@ mod tests {
             added: 0,
         };
         TaggedSnapshot::among(vec![snapshot]).remove(0)
-    }
-
-    #[test]
-    fn a_newer_backup_that_is_passed_over_is_named() {
-        let [dump, mut files] = ["11111111", "22222222"].map(|id| saved(id, "a", "shop/data/u"));
-        files.snapshot.time = Timestamp::from_second(60).unwrap();
-
-        assert!(note_on_newer(&files, &dump).unwrap().ends_with("--backup 22222222"));
-        assert_eq!(note_on_newer(&dump, &dump), None);
     }
 
     #[test]

@@ -47,6 +47,7 @@ pub use duplicate::{Duplicates, Original};
 pub use hosts::Hosts;
 pub use locks::{LockOwner, LockedVolume, VolumeLock, VolumeLocks};
 pub use lost_nodes::LostNodes;
+pub use lost_nodes::recover::RecoverNode;
 pub use metrics::write_metrics;
 pub use migration::{
     DisplacedSnapshot, DisplacementReason, MIGRATION_SNAPSHOTS_MAX, MigrationForecast,
@@ -61,5 +62,6 @@ pub use restore::awaited::AwaitedRestores;
 pub use snapshots::Snapshots;
 pub use snapshots::rules::{CopySchedule, parse_pause, parse_rate};
 pub use snapshots::schedules::run as run_schedules;
+pub use source::request::RestoreOptions;
 pub use temporary_access::AccessIssuer;
 pub use uploads::Uploads;

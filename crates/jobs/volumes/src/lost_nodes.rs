@@ -3,6 +3,10 @@
 //! Pontoon can't tell a dead server from a network partition. So a volume only gets another home
 //! once the user has declared its node off, which gives the node the taint `out-of-service`.
 
+mod held;
+mod plan;
+pub(crate) mod recover;
+
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Taint};

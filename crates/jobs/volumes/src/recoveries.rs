@@ -6,18 +6,16 @@ use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::records_named;
 use pontoon_data_wire::ClaimName;
-use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName, RecoveryPoint, WalArchive};
-use pontoon_distribution::records::ImageRecords;
+use pontoon_data_wire::wal_archive::{DatabaseName, RecoveryPoint};
 use pontoon_model::docker_volumes::{VOLUME_PREFIX, VolumeLabels};
-use pontoon_restic::Client;
 
-use crate::backup_access::{read_damage, read_repository};
-use crate::backup_reader::RETRY_TIMEOUT;
+use crate::backup_reader::BackupReader;
 use crate::coordinator::{ReportStep, VolumeCoordinator, new_operation};
 use crate::cutover::{Cutover, FormerData};
 use crate::duplicate::Duplicates;
 use crate::replace::fill::{Fill, OpenedSource};
 use crate::replace::new_volume::NewVolume;
+use crate::source::{Source, Wanted, choose};
 
 /// The volume that gets the recovered data, in the namespace of the database.
 #[derive(Clone, Debug)]
@@ -40,22 +38,6 @@ impl<'a> Recoveries<'a> {
         Self { coordinator }
     }
 
-    /// Lists a database's archive on the backup target.
-    ///
-    /// # Errors
-    /// When backups are not set up, or the target cannot be read.
-    pub async fn archive(self, database: &DatabaseName) -> Result<WalArchive, RpcError> {
-        let repository = read_repository(&self.coordinator.objects).await?;
-        let listed = Client::new(repository).retry_timeout(RETRY_TIMEOUT).snapshots().await;
-        let listed = listed.map_err(|error| RpcError::unavailable(error.message))?;
-
-        let host = self.coordinator.records.cluster().await?.id;
-        let writer = ImageRecords(self.coordinator.objects.store().clone()).restored().await?;
-        let damaged = read_damage(&self.coordinator.objects).await?;
-        let history = ArchiveSnapshot::history(&listed, &host, &writer);
-        Ok(WalArchive::of(&history, database).avoiding(damaged))
-    }
-
     /// Plans a recovery to exactly this time, or else to the latest one. Changes nothing.
     ///
     /// # Errors
@@ -65,9 +47,11 @@ impl<'a> Recoveries<'a> {
         database: &DatabaseName,
         time: Option<Timestamp>,
     ) -> Result<RecoveryPoint, RpcError> {
-        self.archive(database).await?.point_at(time).map_err(|outside| {
-            RpcError::conflict(format!("can't restore {}: {outside}", database.service))
-        })
+        let listing = BackupReader::new(self.coordinator).list().await?;
+        match choose(Wanted::Archive { database, time }, &listing.sources(&[]))? {
+            Source::Archive(point) => Ok(*point),
+            other => unreachable!("a database's archive can't be {other:?}"),
+        }
     }
 
     /// Gives a volume the recovered data, and erases what it had. A volume that doesn't exist yet is

@@ -15,13 +15,11 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use pontoon_admin_types::data::restores::RestoredVolume;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::wal_archive::RecoveryPoint;
-use pontoon_data_wire::{ClaimName, VolumeCopy};
 use pontoon_operations::{OperationRun, ReportStep, StoredOperation, perform};
-use pontoon_restic::split_snapshot_id;
 use serde::{Deserialize, Serialize};
 
-use crate::backup_reader::VolumeBackup;
 use crate::coordinator::{ClaimedVolume, VolumeCoordinator, new_operation};
 use crate::cutover::Cutover;
 use crate::hold::operations::recover;
@@ -33,7 +31,7 @@ use crate::replication::ReplicatedVolumes;
 use crate::restore::choice::short_id;
 
 /// The first protocol in which every leader knows all sources and destinations.
-const ALL_SOURCES_PROTOCOL: u32 = 11;
+pub(crate) const ALL_SOURCES_PROTOCOL: u32 = 11;
 
 /// Replaces the data of a volume and of the others in its set, or creates a volume with data.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -102,27 +100,6 @@ impl DataReplacement {
             lost_node: None,
             warning: None,
         }
-    }
-
-    #[must_use]
-    pub fn of_copy(claim: ClaimName, copy: &VolumeCopy, only: bool) -> Self {
-        let source = DataSource::Copy { name: copy.name.clone(), only };
-        Self { taken: Some(copy.created), ..Self::new(claim, source) }
-    }
-
-    #[must_use]
-    pub fn of_backup(claim: ClaimName, backup: &VolumeBackup, only: bool) -> Self {
-        let snapshot = &backup.snapshot.snapshot;
-        let id = split_snapshot_id(&snapshot.id).0.to_owned();
-        let source = DataSource::Backup { id, only, skips_damaged: backup.skips_damaged };
-        let warning = backup.warning.clone();
-        Self { taken: Some(snapshot.time), warning, ..Self::new(claim, source) }
-    }
-
-    #[must_use]
-    pub fn of_recovery(claim: ClaimName, point: RecoveryPoint) -> Self {
-        let taken = Some(point.time);
-        Self { taken, ..Self::new(claim, DataSource::Recovery(Box::new(point))) }
     }
 
     /// Submits the operation and waits for it.

@@ -3,12 +3,17 @@
 //! A user whose data is still there wants to go back, and gets the kind of source that they asked
 //! for. A user whose data is lost gets the newest state of any kind. A name or a time always wins.
 
+pub(crate) mod candidates;
+pub(crate) mod request;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use pontoon_admin_types::data::lost_nodes::RecoverySource;
+use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::backup_layout::{SavedVolume, TaggedSnapshot};
 use pontoon_data_wire::requests::StoredVolumes;
@@ -16,7 +21,7 @@ use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName, RecoveryPoin
 use pontoon_data_wire::{ClaimName, CopyPurpose, VolumeCopy};
 
 use crate::backup_reader::named_backup;
-use crate::restore::choice::Moment;
+use crate::restore::choice::{Moment, short_id};
 use crate::sets;
 use crate::snapshots::choice::named_copy;
 
@@ -43,6 +48,25 @@ pub struct LostData {
     pub volume: String,
     /// The other claims of its pods.
     pub linked: BTreeSet<String>,
+}
+
+impl LostData {
+    /// `None` for a volume that has never had a claim. It has no links.
+    #[must_use]
+    pub fn of(volume: &PersistentVolume) -> Option<Self> {
+        let owner = volume.spec.as_ref()?.claim_ref.clone()?;
+        Some(Self {
+            claim: ClaimName { namespace: owner.namespace?, name: owner.name? },
+            uid: owner.uid?,
+            volume: volume.metadata.name.clone()?,
+            linked: BTreeSet::new(),
+        })
+    }
+
+    pub(crate) fn with_links(cache: &Cache, volume: &PersistentVolume) -> Option<Self> {
+        let lost = Self::of(volume)?;
+        Some(Self { linked: sets::other_claims(cache, &lost.claim), ..lost })
+    }
 }
 
 /// What the user has asked for.
@@ -93,6 +117,18 @@ impl Source<'_> {
             Self::Backup { backup, .. } => backup.snapshot.time,
             Self::Archive(point) => point.time,
         }
+    }
+
+    pub(crate) fn describe(&self) -> RecoverySource {
+        let (kind, id) = match self {
+            Self::Snapshot { copy, .. } => ("snapshot", Some(copy.name.as_str())),
+            Self::Backup { backup, .. } => {
+                let kind = if backup.tags.is_dump { "dump" } else { "backup" };
+                (kind, Some(short_id(&backup.snapshot.id)))
+            }
+            Self::Archive(_) => ("WAL archive", None),
+        };
+        RecoverySource { kind: kind.to_owned(), id: id.map(str::to_owned), time: self.time() }
     }
 
     /// The other claims whose files it has from the same moment. Bind mounts don't count.

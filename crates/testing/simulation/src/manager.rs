@@ -31,7 +31,7 @@ use pontoon_services::tasks::Task;
 use pontoon_stacks::{
     FailedBuild, HostServices, ImageNames, ServedRequest, StackHost, StackReader, StackWrite,
 };
-use pontoon_volumes::{DataReplacement, VolumeCoordinator, VolumeMove, run_schedules};
+use pontoon_volumes::{DataReplacement, RecoverNode, VolumeCoordinator, VolumeMove, run_schedules};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -95,6 +95,7 @@ impl SimulatedManager {
                 pontoon_stacks::run(self.stack_host()).boxed(),
                 run_schedules(volumes, &self.reports.recorder).boxed(),
                 lead::<VolumeMove>(volumes.objects.store(), volumes).boxed(),
+                lead::<RecoverNode>(volumes.objects.store(), volumes).boxed(),
                 lead::<DataReplacement>(volumes.objects.store(), volumes).boxed(),
                 run_schedule(&self.backups).boxed(),
                 run_archives(&self.backups).boxed(),

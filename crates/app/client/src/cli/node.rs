@@ -37,6 +37,20 @@ pub enum NodeCommand {
         /// Node name
         name: String,
     },
+    /// Recover the volumes, databases and bind mounts of a dead node on the other nodes
+    #[command(
+        after_help = "Examples:\n  pontoon node recover b --dry-run\n  pontoon node recover b --node-is-off\n\nEach volume gets its newest data from a snapshot, a backup, a dump or the WAL archive. The recovery continues if you disconnect, and you can run it again."
+    )]
+    Recover {
+        /// Node name
+        name: String,
+        /// Confirm that the node is powered off and no longer runs anything
+        #[arg(long)]
+        node_is_off: bool,
+        /// Show what would be recovered and how old it is, without changing anything
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Promote a worker to manager
     #[command(after_help = "Examples:\n  pontoon node promote b")]
     Promote {

@@ -1,6 +1,7 @@
 //! `pontoon node`.
 
 mod drain;
+mod recover;
 
 use http::Method;
 use pontoon_admin_types::cluster::nodes::{
@@ -66,6 +67,9 @@ async fn run_with(
                 &json!({ "node": name, "active": true }),
                 &format!("{name} takes pods again"),
             )
+        }
+        NodeCommand::Recover { name, node_is_off, dry_run } => {
+            recover::run(client, output, &name, node_is_off, dry_run).await
         }
         NodeCommand::Promote { name } => change_role(client, output, &name, Role::Manager).await,
         NodeCommand::Demote { name } => change_role(client, output, &name, Role::Worker).await,

@@ -360,13 +360,14 @@ async fn restore(
         None => watch_stored(claim.work("restore", options)).await?,
     };
     let restored: &RestoredVolume = &response.known;
-    let from = match (file, &restored.backup) {
-        (Some(file), _) => file.display().to_string(),
-        (None, Some(backup)) => {
-            let time = restored.copied.get().copied().unwrap_or_default();
-            format!("backup {backup} of {time:.0}, which is {} old", age(time))
-        }
-        (None, None) => format!("copy {}", cell(restored.copy.get())),
+    let time = restored.copied.get().copied().unwrap_or_default();
+    let as_of = format!("{time:.0}, which is {} old", age(time));
+    let from = match (file, &restored.backup, restored.copy.get()) {
+        (Some(file), ..) => file.display().to_string(),
+        (None, Some(backup), _) => format!("backup {backup} of {as_of}"),
+        (None, None, Some(copy)) if restored.copied.get().is_none() => format!("copy {copy}"),
+        (None, None, Some(copy)) => format!("copy {copy} of {as_of}"),
+        (None, None, None) => format!("its WAL archive as of {as_of}"),
     };
     let node = &restored.node;
     let names = restored.names.as_ref().or(restored.claims.as_ref());

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::wal_archive::{RecoveryPoint, WalArchive};
 use pontoon_model::volumes::is_kept_by_node;
 use pontoon_volumes::restore::awaited::Awaited;
@@ -22,20 +21,10 @@ pub(super) fn with_recovery(
     damaged: &BTreeSet<String>,
 ) -> Fate {
     let Fate::Awaits { awaited, becomes_local } = fate else { return fate };
-    let lost = lost_data(volume).filter(|_| is_kept_by_node(volume) || becomes_local.is_some());
+    let lost = LostData::of(volume).filter(|_| is_kept_by_node(volume) || becomes_local.is_some());
     let point = lost.and_then(|lost| better_point(&awaited, &lost, source, damaged));
     let awaited = point.map_or(awaited, |point| Awaited::Recovery(Box::new(point)));
     Fate::Awaits { awaited, becomes_local }
-}
-
-fn lost_data(volume: &PersistentVolume) -> Option<LostData> {
-    let owner = volume.spec.as_ref()?.claim_ref.clone()?;
-    Some(LostData {
-        claim: ClaimName { namespace: owner.namespace?, name: owner.name? },
-        uid: owner.uid?,
-        volume: volume.metadata.name.clone()?,
-        linked: BTreeSet::new(),
-    })
 }
 
 fn better_point(
@@ -98,6 +87,7 @@ pub(super) fn notes_on_later_archives(
 
 #[cfg(test)]
 mod tests {
+    use pontoon_data_wire::ClaimName;
     use pontoon_data_wire::backup_layout::TaggedSnapshot;
     use pontoon_data_wire::wal_archive::ArchiveSnapshot;
     use pontoon_restic::Snapshot;

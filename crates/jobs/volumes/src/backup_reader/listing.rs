@@ -59,7 +59,6 @@ impl Listing {
             volume: volume.clone(),
             node_snapshot: of_node.map(|saved| saved.snapshot.id.clone()),
             skips_damaged: false,
-            warning: None,
         }
     }
 }

@@ -219,15 +219,29 @@ fn the_claims_of_a_pod_are_restored_together(kubectl: &Kubectl) {
     kubectl.world.kill(&lost);
     kubectl.world.wait_for_nodes("a", 2);
     pontoon(kubectl, "volume restore data-two-0 --node-is-off --copy none").expect_error();
+    let recover = format!("node recover {lost}");
+    let plan = pontoon(kubectl, &format!("{recover} --dry-run"));
+    assert!(plan.out.contains("wal-two-0") && plan.out.contains("snapshot 2"), "{plan:?}");
+    let refusal = pontoon(kubectl, &recover).expect_error();
+    assert!(refusal.contains(&format!("pontoon {recover} --node-is-off")), "{refusal}");
     let taints = kubectl.field(&format!("node {lost}"), ".spec.taints[*].key");
     assert!(!taints.contains("out-of-service"), "{taints}");
-    let restored = pontoon(kubectl, "volume restore data-two-0 --node-is-off").expect_ok();
-    assert!(restored.out.contains("data-two-0 and wal-two-0"), "{restored:?}");
+    // The node may also have volumes of earlier steps, which have no snapshot.
+    let recovered = pontoon(kubectl, &format!("{recover} --node-is-off"));
+    for claim in ["data-two-0", "wal-two-0"] {
+        assert!(recovered.out.contains(&format!("recovered {claim} on node")), "{recovered:?}");
+    }
+    let again = pontoon(kubectl, &recover);
+    assert!(again.out.contains("out of service") && !again.out.contains("two-0"), "{again:?}");
     let length = |file: &str| in_pod(kubectl, "two", &format!("cat {file}")).len();
     let (data, wal) = (length("/data/n"), length("/wal/n"));
     assert!(data > 0 && [data, data + 1].contains(&wal), "{data} and {wal}");
     kubectl.world.start(&lost);
-    kubectl.run(&format!("taint node {lost} node.kubernetes.io/out-of-service-"));
+    let activate = format!("node activate {lost}");
+    wait_until("the problems say how to use the node again", || {
+        pontoon(kubectl, "problems").out.contains(&activate).then_some(())
+    });
+    pontoon(kubectl, &activate).expect_ok();
     assert_all_data_is_there(kubectl);
     assert_ne!(text(&kubectl.object("pod two-0")["spec"]["nodeName"]), lost);
 }
