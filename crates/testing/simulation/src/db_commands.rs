@@ -51,10 +51,22 @@ pub(crate) fn file_with_databases(names: &[&str]) -> String {
 impl User {
     /// Runs a confirmed `db` command on [`DATABASE`].
     pub(crate) async fn db(&self, action: DatabaseAction) -> Result<DatabaseOutcome, RpcError> {
-        let request = json!({"database": DATABASE, "action": action, "isConfirmed": true});
-        let request: DatabaseRequest = serde_json::from_value(request).unwrap();
+        self.db_with(action, false).await
+    }
+
+    /// Like [`Self::db`], with or without `--node-is-off`.
+    pub(crate) async fn db_with(
+        &self,
+        action: DatabaseAction,
+        node_is_off: bool,
+    ) -> Result<DatabaseOutcome, RpcError> {
+        let database = Some(DATABASE.to_owned());
+        let request = DatabaseRequest { database, action, is_confirmed: true, node_is_off };
         let host = &self.cluster.follower().databases;
         let plan = host.plan(&StackName::new(NAMESPACE, STACK), "user", &request).await?;
+        if let Some(node) = &plan.off_node {
+            host.declare_off(node).await?;
+        }
         let outcome = host.perform(plan.operation, Arc::new(log_progress)).await?;
         tracing::info!(outcome.message);
         Ok(outcome)

@@ -9,6 +9,7 @@ use hyper::body::Incoming;
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_data_wire::backup::requests::PREFIX as BACKUPS_PREFIX;
 use pontoon_data_wire::host::HostRequest;
+use pontoon_data_wire::migration::Measurement;
 use pontoon_data_wire::requests::{
     FinishRequest, PauseRequest, PlaceRequest, RemoveRequest, RetireRequest, StoredTree,
     StoredVolumes, TicketRequest, TransferReport, TransferRequest, VolumeData,
@@ -153,6 +154,9 @@ impl NodeDisk {
     fn answer(&mut self, name: &str, body: Value) -> Result<Value, RpcError> {
         match name {
             "list" => return Ok(json!(self.list())),
+            "measure" => {
+                return Ok(json!(Measurement { free_bytes: 1 << 40, ..Default::default() }));
+            }
             "host" => return self.serve_host(parse(body)),
             "ticket" => {
                 let TicketRequest { tree, user, .. } = parse(body);

@@ -2,6 +2,7 @@
 
 mod backups;
 mod databases;
+mod lost_nodes;
 mod takeovers;
 mod volumes;
 
@@ -20,9 +21,15 @@ pub(crate) struct Story {
 }
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Story> {
-    [volumes::STORIES, takeovers::STORIES, databases::STORIES, backups::STORIES]
-        .into_iter()
-        .flatten()
+    [
+        volumes::STORIES,
+        takeovers::STORIES,
+        databases::STORIES,
+        backups::STORIES,
+        lost_nodes::STORIES,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 impl Story {

@@ -1,0 +1,137 @@
+//! Stories of a database whose node is lost. The user recovers it with `node recover`, or with
+//! `db restore` and `db switch`. Then the old node returns with its outdated data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use pontoon_admin_types::databases::DatabaseAction;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_model::names::TAINT_OUT_OF_SERVICE;
+use pontoon_volumes::RecoverNode;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Story;
+use crate::db_commands::{DATABASE, log_progress};
+use crate::faults::FaultKind;
+use crate::system::random;
+use crate::user::User;
+
+pub(super) const STORIES: &[Story] = &[
+    Story {
+        name: "lost-node",
+        steps: 60,
+        seeds_in_ci: &[],
+        run: |user| recover(user).boxed_local(),
+    },
+    Story {
+        name: "lost-node-switch",
+        steps: 60,
+        seeds_in_ci: &[],
+        run: |user| switch(user).boxed_local(),
+    },
+];
+
+/// How far the archive may be behind.
+const LOSS_MAX: Duration = Duration::from_secs(60);
+/// How long a command may take to refuse what needs the lost node.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than a node's outage or a drain.
+const RETRY_DELAY: Duration = Duration::from_secs(21);
+const REACTION_MILLISECONDS_MAX: u64 = 5000;
+
+/// Returns the node, which had rows that are in the WAL archive but not in the dump.
+async fn lose_database_node(user: &User) -> &'static str {
+    let other_services = user.cluster.seen.lock().writes.clone();
+    user.set_up_backups().await;
+    let has_dump = async || user.cluster.repository.lock().has_dump().then_some(());
+    user.wait_for("the database is dumped", has_dump).await;
+    user.wait_for_recovery_window().await;
+    sleep(Duration::from_secs(1)).await;
+
+    let server = user.server(DATABASE);
+    let time = Timestamp::now();
+    let began = Instant::now();
+    let is_archived = async || user.recovery_windows().await.pop().filter(|last| last.until > time);
+    user.wait_for("the rows are archived", is_archived).await;
+    assert!(began.elapsed() <= LOSS_MAX, "the archive is too far behind");
+
+    user.agree_to_keep_only(server.rows);
+    for (service, write) in other_services {
+        if write.node == server.node {
+            user.cluster.seen.lock().ledger.agree_to_loss(&service, write.content.rows);
+        }
+    }
+    tracing::warn!(node = server.node, "the node is lost");
+    user.cluster.power_off(server.node);
+    sleep(Duration::from_millis(random() % REACTION_MILLISECONDS_MAX)).await;
+    server.node
+}
+
+/// The app is down until the command has succeeded, so the user tries again if the other node or
+/// another command has got in the way.
+async fn insist<T>(
+    user: &User,
+    command: impl AsyncFn() -> Result<T, RpcError>,
+) -> Result<T, RpcError> {
+    match command().await {
+        Err(error) if matches!(user.fault.kind, FaultKind::KillNode | FaultKind::Run(_)) => {
+            tracing::info!(error.message, "the user will try again");
+            sleep(RETRY_DELAY).await;
+            if user.stack().await.is_none() {
+                drop(user.deploy_again().await);
+            }
+            command().await
+        }
+        result => result,
+    }
+}
+
+/// The node must start no second server, even once it is active and the stack is deployed again.
+async fn bring_back(user: &User, node: &'static str) {
+    tracing::warn!(node, "the lost node returns");
+    user.cluster.power_on(node);
+    user.settle().await;
+
+    let activate = async || {
+        let mut object: Node = user.objects().get_as(None, node).await.unwrap();
+        let taints = object.spec.get_or_insert_default().taints.get_or_insert_default();
+        taints.retain(|taint| taint.key != TAINT_OUT_OF_SERVICE);
+        user.objects().update_as(&object).await.ok()
+    };
+    user.wait_for("the node is active", activate).await;
+    user.prepare(user.deploy_again()).await;
+    assert_ne!(user.server(DATABASE).node, node);
+}
+
+async fn recover(user: &User) {
+    user.create_database().await;
+    let node = lose_database_node(user).await;
+
+    let command = async || {
+        let report = Arc::new(log_progress);
+        let recovery = RecoverNode::perform(user.volumes(), node.to_owned(), true, report).await?;
+        let problem = recovery.volumes.into_iter().find_map(|volume| volume.problem);
+        problem.map_or(Ok(()), |problem| Err(RpcError::conflict(problem)))
+    };
+    user.run("node recover", async || insist(user, &command).await).await;
+
+    bring_back(user, node).await;
+}
+
+async fn switch(user: &User) {
+    user.declare_database().await;
+    let node = lose_database_node(user).await;
+    user.db(DatabaseAction::Restore { time: None }).await.unwrap();
+
+    let refusal = timeout(REFUSAL_TIMEOUT, user.db(DatabaseAction::Switch)).await;
+    let refusal = refusal.expect("db switch waits for the lost node");
+    assert!(refusal.unwrap_err().message.contains("--node-is-off"));
+
+    let command = async || user.db_with(DatabaseAction::Switch, true).await;
+    user.run("db switch", async || insist(user, &command).await).await;
+
+    bring_back(user, node).await;
+}
