@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep};
 use crate::backups::node::NodeBackups;
 use crate::cluster::SimulatedCluster;
 use crate::directories::Directories;
+use crate::host;
 use crate::ledger::Rows;
 use crate::postgres::{DataDirectory, Server, tools};
 use crate::system::random;
@@ -111,6 +112,7 @@ pub(crate) async fn serve(
         let result = match name {
             _ if backup_request.is_some() => backups.answer(name, body).await,
             "download" => Ok(backups.download(parse(body))),
+            "host" => host::serve(&cluster, node, parse(body)).await,
             "transfer" => transfer(&mut cluster.disks.lock(), node, parse(body)),
             _ => cluster.disks.lock().get_mut(node).unwrap().answer(name, body),
         };
@@ -157,7 +159,6 @@ impl NodeDisk {
             "measure" => {
                 return Ok(json!(Measurement { free_bytes: 1 << 40, ..Default::default() }));
             }
-            "host" => return self.serve_host(parse(body)),
             "ticket" => {
                 let TicketRequest { tree, user, .. } = parse(body);
                 if let (StoredTree::Volume(data), SourceUser::Stopped) = (&tree, user) {

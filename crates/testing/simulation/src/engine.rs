@@ -20,14 +20,18 @@ use pontoon_model::docker_volumes::required_volumes;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::only_node;
 use pontoon_mounts::{Cause, NamedVolumes};
+use pontoon_volumes::needs::{Deletion, NodeDeletion, refusals_on_node};
 use tokio::time::sleep;
 
 use crate::cluster::SimulatedCluster;
 use crate::disk::NodeDisk;
 use crate::system::random;
 
+/// Why volumes must not be removed, by their names.
+pub(crate) type Refusals = BTreeMap<String, String>;
+
 /// What managers send to a node about its pods and volumes.
-pub(crate) fn assignments(cache: &Cache, node: &str) -> Assignments {
+fn assignments(cache: &Cache, node: &str) -> Assignments {
     let key = |meta: &ObjectMeta| -> ObjectKey {
         (meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap())
     };
@@ -132,20 +136,38 @@ impl NodeDisk {
         Ok(self.volumes.node_path(&volume.path))
     }
 
-    /// `docker volume rm`
-    pub(crate) fn remove_named_volume(&self, name: &str) -> Result<(), RpcError> {
+    /// `docker volume rm`. The refusals are those of a manager.
+    pub(crate) fn remove_named_volume(
+        &self,
+        name: &str,
+        refusals: &Refusals,
+    ) -> Result<(), RpcError> {
         if self.is_named_volume_used(name) {
             return Err(RpcError::conflict(format!("remove {name}: volume is in use")));
+        }
+        if let Some(why) = refusals.get(name) {
+            return Err(RpcError::conflict(why));
         }
         self.volumes.named().remove(name).unwrap();
         Ok(())
     }
+}
+
+impl SimulatedCluster {
+    /// Asks a manager which of a node's named volumes must stay.
+    pub(crate) async fn refusals(&self, node: &str, deletion: Deletion) -> Refusals {
+        let manager = &self.follower().volumes;
+        let request = NodeDeletion { name: None, deletion };
+        refusals_on_node(&manager.objects, &manager.view, node, &request).await.unwrap()
+    }
 
     /// `docker volume prune --all`
-    pub(crate) fn prune(&self) {
-        for volume in self.volumes.named().list().unwrap() {
-            let result = self.remove_named_volume(&volume.name);
-            tracing::info!(volume = volume.name, error = ?result.err(), "prune");
+    pub(crate) async fn prune(&self, node: &str) {
+        let refusals = self.refusals(node, Deletion::Prune).await;
+        let disk = &self.disks.lock()[node];
+        for volume in disk.volumes.named().list().unwrap() {
+            let result = disk.remove_named_volume(&volume.name, &refusals);
+            tracing::info!(node, volume = volume.name, error = ?result.err(), "prune");
         }
     }
 }

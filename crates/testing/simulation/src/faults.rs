@@ -16,8 +16,8 @@ use crate::system::random;
 
 pub(crate) const INJECTING: &str = "injecting a fault";
 /// Parts of the keys that jobs write.
-const JOB_KEYS: [&str; 5] =
-    ["/stack", "/operations/", "/persistentvolumes/", "/deployments/", "/jobs/"];
+const JOB_KEYS: [&str; 6] =
+    ["/stack", "/operations/", "/persistentvolumes/", "/deployments/", "/jobs/", "/volume-locks"];
 const OUTAGE_MILLISECONDS_MAX: u64 = 8000;
 /// 2^64 divided by the golden ratio. Its multiples spread evenly, however few of them there are.
 const GOLDEN_FRACTION: u64 = 0x9e37_79b9_7f4a_7c15;

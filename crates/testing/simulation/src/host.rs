@@ -9,19 +9,36 @@ use pontoon_data_wire::host::{
 };
 use pontoon_model::stack::{OriginalContainer, OriginalMount};
 use pontoon_mounts::NamedVolumes;
+use pontoon_volumes::needs::Deletion;
 use serde_json::{Value, json};
 
+use crate::cluster::SimulatedCluster;
 use crate::disk::NodeDisk;
 use crate::ledger::Ledger;
 
+pub(crate) async fn serve(
+    cluster: &SimulatedCluster,
+    node: &str,
+    request: HostRequest,
+) -> Result<Value, RpcError> {
+    match request {
+        HostRequest::Inspect(query) => {
+            return Ok(json!(cluster.disks.lock()[node].inspect(&query)));
+        }
+        HostRequest::Change(HostChange::RemoveVolume(name)) => {
+            let refusals = cluster.refusals(node, Deletion::Docker { is_forced: true }).await;
+            cluster.disks.lock()[node].remove_named_volume(&name, &refusals)?;
+        }
+        HostRequest::Change(change) => {
+            cluster.disks.lock().get_mut(node).unwrap().change(change)?
+        }
+    }
+    Ok(Value::Null)
+}
+
 impl NodeDisk {
-    pub(crate) fn serve_host(&mut self, request: HostRequest) -> Result<Value, RpcError> {
-        let change = match request {
-            HostRequest::Inspect(query) => return Ok(json!(self.inspect(&query))),
-            HostRequest::Change(change) => change,
-        };
+    fn change(&mut self, change: HostChange) -> Result<(), RpcError> {
         match change {
-            HostChange::RemoveVolume(name) => self.remove_named_volume(&name)?,
             HostChange::Stop(original) => {
                 let container = self.container(&original);
                 container.restart_policy = "no".to_owned();
@@ -43,7 +60,7 @@ impl NodeDisk {
             }
             other => panic!("{other:?} is not simulated"),
         }
-        Ok(Value::Null)
+        Ok(())
     }
 
     fn container(&mut self, original: &OriginalContainer) -> &mut OriginalContainer {

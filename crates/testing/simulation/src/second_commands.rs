@@ -42,8 +42,9 @@ impl User {
             }
             SecondCommand::RemoveVolumes => self.remove_volumes().await,
             SecondCommand::Prune => {
-                for node in self.cluster.power.lock().keys() {
-                    self.cluster.disks.lock()[node].prune();
+                let nodes = Vec::from_iter(self.cluster.power.lock().keys().copied());
+                for node in nodes {
+                    self.cluster.prune(node).await;
                 }
             }
             SecondCommand::Deploy => {
