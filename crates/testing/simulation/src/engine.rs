@@ -17,6 +17,7 @@ use pontoon_docker_swarm::ClusterAccess;
 use pontoon_engine::volumes::{Findings, Survey, VolumeAnswer, VolumeReport};
 use pontoon_model::docker::VolumeSettings;
 use pontoon_model::docker_volumes::required_volumes;
+use pontoon_model::names::ANNOTATION_RECORDS_VOLUMES;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::only_node;
 use pontoon_mounts::{Cause, NamedVolumes};
@@ -59,7 +60,8 @@ pub(crate) async fn run(cluster: Arc<SimulatedCluster>, node: &'static str) {
     loop {
         sleep(Duration::from_millis(100 + random() % 400)).await;
         let newest = assignments(&manager.view.read(), node);
-        let is_same = same_objects(&known.volumes, &newest.volumes)
+        let is_same = known.node.is_some()
+            && same_objects(&known.volumes, &newest.volumes)
             && same_objects(&known.pods, &newest.pods);
         if is_same && !is_busy && !changes.has_changed().unwrap() {
             continue;
@@ -86,6 +88,13 @@ pub(crate) async fn run(cluster: Arc<SimulatedCluster>, node: &'static str) {
 
 impl NodeDisk {
     fn survey(&self, node: &str, assignments: Arc<Assignments>, removed: Vec<String>) -> Findings {
+        let is_unannounced = assignments.node.as_ref().is_some_and(|node| {
+            !node
+                .metadata
+                .annotations
+                .iter()
+                .any(|all| all.contains_key(ANNOTATION_RECORDS_VOLUMES))
+        });
         let survey = Survey {
             named: self.volumes.named(),
             node: node.to_owned(),
@@ -101,6 +110,7 @@ impl NodeDisk {
                 *path = self.volumes.node_path(Path::new(path));
             }
         }
+        findings.reports.extend(is_unannounced.then_some(VolumeReport::Complete));
         findings
     }
 

@@ -141,6 +141,9 @@ impl User {
         };
         let (ending, ()) = futures::join!(first, second);
         self.wait_until_idle().await;
+        for StackDeployment { spec, status, .. } in self.history().await {
+            tracing::info!(deployment = spec.number, phase = ?status.phase, cause = status.cause);
+        }
         ending
     }
 
