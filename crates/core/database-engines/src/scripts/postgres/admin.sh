@@ -102,6 +102,12 @@ ensure_login() {
         sql <<< "SELECT 'CREATE ROLE app CREATEDB' WHERE to_regrole('app') IS NULL \\gexec
             ALTER DATABASE app OWNER TO app"
     fi
+    # TimescaleDB only runs the jobs of a role with LOGIN. This one still has no password.
+    if [ "$database/$owner" = app/app ] && [[ $1 == app_[ab] ]]; then
+        sql <<< "SELECT 'ALTER ROLE app LOGIN' FROM pg_authid, pg_available_extensions
+            WHERE rolname = 'app' AND NOT rolcanlogin AND rolpassword IS NULL
+                AND name = 'timescaledb' \\gexec"
+    fi
 
     with_password "$password" --set user="$1" --set mode="$2" --set owner="$owner" \
         --set mark="$mark" <<< "
