@@ -1,7 +1,7 @@
 //! The list of database engines. A feature applies to the engines that have its fields.
 
 use crate::DumpPreset;
-use crate::verification::TableQuery;
+use crate::verification::{POSTGRES_MARK, TableQuery};
 
 /// Bitnami's images all have this variable.
 const ALLOW_EMPTY: &str = "ALLOW_EMPTY_PASSWORD";
@@ -90,7 +90,7 @@ pub(crate) const POSTGRES: Engine = Engine {
     other_images: &["postgresql", "timescaledb-ha"],
     ports: &[5432],
     programs: &["postgres"],
-    marks: &["pg_control"],
+    marks: &[POSTGRES_MARK],
     preset: Some(DumpPreset::POSTGRES),
     table_query: Some(&TableQuery::POSTGRES),
     authentication: Authentication {

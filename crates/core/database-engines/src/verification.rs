@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 
 use crate::{ENGINES, Engine};
 
+/// The file that shows that a volume has a PostgreSQL database.
+pub const POSTGRES_MARK: &str = "pg_control";
+
 /// The scripts for one kind of server.
 pub struct TableQuery {
     /// Succeeds when the server has recovered, or nothing can tell that.
@@ -63,7 +66,7 @@ pub fn as_mark(name: &[u8]) -> Option<&'static str> {
 /// Whether [`companion`] applies to a volume with these marks. MySQL has no `.frm` files.
 #[must_use]
 pub fn has_companions(marks: &BTreeSet<&str>) -> bool {
-    marks.contains("pg_control") || marks.contains("global_priv.frm")
+    marks.contains(POSTGRES_MARK) || marks.contains("global_priv.frm")
 }
 
 /// Whether a server's refusal of a login names one of its files, in whatever language.

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use pontoon_database_engines::verification::{as_mark, companion, has_companions};
+use pontoon_database_engines::verification::{POSTGRES_MARK, as_mark, companion, has_companions};
 use pontoon_tree::{EntryKind, walk_files};
 
 /// What is in a volume.
@@ -38,6 +38,11 @@ impl Contents {
 
         contents.missing.take_if(|_| !has_companions(&contents.marks));
         Ok(contents)
+    }
+
+    #[must_use]
+    pub fn has_postgres(&self) -> bool {
+        self.marks.contains(POSTGRES_MARK)
     }
 }
 

@@ -63,7 +63,7 @@ impl LocalVolumes {
             if end != "target" {
                 segments.check_end(end.parse().map_err(io::Error::other)?)?;
             }
-            if !Contents::of(&tree)?.marks.contains("pg_control") {
+            if !Contents::of(&tree)?.has_postgres() {
                 return Err(io::Error::other("PGDATA is not in the database's volume"));
             }
             recipe.restore_record(&tree, &options.files)?;

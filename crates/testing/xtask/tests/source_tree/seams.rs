@@ -13,7 +13,12 @@ struct Seam {
 
 const ADD_A_JOB: &str = "add a job to the daemon's list, or implement Dialect::leader_tasks";
 
-const SEAMS: [Seam; 11] = [
+const SEAMS: [Seam; 12] = [
+    Seam {
+        marks: &[r#""mariadbd""#, r#""redis-server""#, r#""pg_control""#, "ON_ERROR_STOP"],
+        homes: &["core/database-engines"],
+        advice: "use the list of engines and the scripts in pontoon-database-engines",
+    },
     Seam {
         marks: &[r"'\u{feff}'", "from_utf16", "decode_utf16"],
         homes: &["common/text"],
