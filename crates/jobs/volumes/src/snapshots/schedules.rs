@@ -3,6 +3,7 @@
 //! leader asks the nodes for them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ use super::rules::{
 use super::{CopyOptions, Snapshots};
 use crate::coordinator::{ClaimedVolume, VolumeCoordinator, location};
 use crate::hold::{end_expired, held_volumes};
+use crate::locks::VolumeLocks;
 use crate::sets;
 
 /// The annotation of a claim with its [`CopySchedule`].
@@ -398,6 +400,12 @@ impl Schedules {
             namespace: owner.namespace.clone().unwrap_or_default(),
             name: owner.name.clone().unwrap_or_default(),
         };
+        // A running operation may still need the directory, or names its snapshot to the user.
+        let locks = VolumeLocks::new(&self.coordinator.objects).held().await?;
+        let own = self.coordinator.lockable(from_ref(&claim)).await?;
+        if locks.iter().any(|lock| lock.covers(&own[0])) {
+            return Ok(());
+        }
         let former = ClaimedVolume { claim, data: data.clone(), node: node.to_owned() };
         Snapshots::new(&self.coordinator).retire(&[former]).await.map(drop)
     }
