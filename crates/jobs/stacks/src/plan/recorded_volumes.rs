@@ -10,8 +10,8 @@ mod tests;
 use std::path::Path;
 
 use pontoon_cache::Cache;
-use pontoon_compose::DesiredStack;
 use pontoon_compose::databases::service_name;
+use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_controllers::volumes::{MountState, RecordedVolume};
 use pontoon_docker_types::app::AppService;
 use pontoon_model::names::ANNOTATION_RECORDED_VOLUMES;
@@ -71,6 +71,35 @@ impl Remounting {
         was_removed || (volume.is_unnamed && is_detached && !is_replaced())
     }
 
+    /// The new mounts that must have had a volume before, although the stack has recorded none.
+    /// Earlier releases recorded nothing, but a server in a rollback has run, and so has a database
+    /// whose record names its volume.
+    fn unrecorded(
+        &self,
+        recorded: &[RecordedVolume],
+        desired: &DesiredStack,
+    ) -> Vec<RecordedVolume> {
+        let has_run = |service: &DesiredService| {
+            let is_server = !service.runs_once() && !service.spec.is_scheduled();
+            desired.is_rollback && is_server && service.spec.mode.tasks_at_once() != Some(0)
+        };
+        let is_in_record = |mount: &RecordedVolume| {
+            desired.databases.iter().any(|database| {
+                database.volume.as_ref() == Some(&mount.name)
+                    && database.declared.as_ref().is_none_or(|it| it.volume != database.data.volume)
+            })
+        };
+        let mut mounts = self.after.clone();
+        mounts.retain(|mount| {
+            let mut users = desired.services.iter().filter(|it| it.spec.name == mount.service);
+            self.is_new(mount)
+                && !recorded.iter().any(|volume| have_same_name(volume, mount))
+                && (users.any(has_run) || is_in_record(mount))
+        });
+        mounts.dedup_by(|a, b| have_same_name(a, b));
+        mounts
+    }
+
     /// The data mounts by which a `db` command starts a server that already exists. They never
     /// start empty, even if an earlier release has left their volumes without an identity.
     fn database_mounts(&self, desired: &DesiredStack) -> Vec<&RecordedVolume> {
@@ -109,6 +138,9 @@ pub(crate) fn destructive_changes(
     let remounting = Remounting::new(desired, cache);
     let mut recorded = of_stack(stack, cache);
     observe(&mut recorded, &remounting.before, namespace, cache);
+    if desired.is_rollback {
+        recorded.extend(remounting.unrecorded(&recorded, desired));
+    }
 
     let is_wanted = |volume: &&RecordedVolume| {
         remounting.mount_of(volume).is_some() || remounting.brings_back_user(volume, desired)
@@ -140,6 +172,9 @@ pub(crate) fn require(
     let namespace = &desired.name.namespace;
     let remounting = Remounting::new(desired, cache);
     observe(recorded, &remounting.before, namespace, cache);
+    // The plan has asked about those that are missing.
+    let unrecorded = remounting.unrecorded(recorded, desired);
+    observe(recorded, &unrecorded, namespace, cache);
 
     let of_databases = is_database_change.then(|| remounting.database_mounts(desired));
     for mount in of_databases.unwrap_or_default() {

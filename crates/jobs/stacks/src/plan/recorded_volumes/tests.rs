@@ -140,3 +140,21 @@ fn a_db_command_needs_its_volume_even_without_an_identity() {
     require(&mut recorded, &old, true, &cache).unwrap();
     assert_eq!(recorded[0].id.as_deref(), Some("first"));
 }
+
+#[test]
+fn a_rollback_to_a_version_of_an_earlier_release_asks_about_its_volume() {
+    let mut old = with_volume("old");
+    let mut cache = cache_with(&[&with_volume("new")]);
+    assert_eq!(destructive_changes(&stack(None), &old, &cache), []);
+    old.is_rollback = true;
+    assert_eq!(destructive_changes(&stack(None), &old, &cache).len(), 1);
+
+    add_volume(&mut cache, "shop_old", "first", false);
+    assert_eq!(destructive_changes(&stack(None), &old, &cache), []);
+    let mut recorded = Vec::new();
+    require(&mut recorded, &old, false, &cache).unwrap();
+    assert_eq!(
+        (recorded[0].id.as_deref(), recorded[0].state),
+        (Some("first"), MountState::Required)
+    );
+}
