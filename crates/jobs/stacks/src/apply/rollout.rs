@@ -21,16 +21,21 @@ use pontoon_docker_types::names::shown_labels;
 use pontoon_model::names::LABEL_DOCKER_STACK;
 use pontoon_services::{FoundService, ServiceChange, WrittenService, already_exists, named};
 use pontoon_stack_types::Adjustment;
+use tokio::time::{Instant, sleep};
 
 use self::failure::LINES_OF_STEP;
 use self::watch::Watch;
 use crate::apply::account::Account;
 use crate::apply::handover;
-use crate::plan::runs::needs_restart;
+use crate::plan::runs::{has_unreported_volume, needs_restart};
 use crate::shared::workloads::spec_with_ports;
 
 /// How long a service may crash while it waits for another, as many do until their database is up.
 const CRASH_GRACE: Duration = Duration::from_secs(60);
+/// How long a node may take to report a new volume, and how often that is checked. A node with too
+/// many volumes never does.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
 type ServiceFilter<'f> = dyn Fn(&DesiredService) -> bool + Sync + 'f;
 
@@ -65,8 +70,20 @@ impl Rollout<'_> {
                 let lines = failure::last_lines(self.account.host, &task, LINES_OF_STEP).await;
                 lines.into_iter().for_each(|line| (self.report)(StackEvent::Done(line)));
             }
+            self.wait_for_volume_reports(step).await;
         }
         Ok(())
+    }
+
+    /// A quick command can end before its node has reported the volume that it created. Its service
+    /// could then start on another node, with an empty volume.
+    async fn wait_for_volume_reports(&self, step: &DesiredService) {
+        let namespace = &self.account.stack.namespace;
+        let is_due = || has_unreported_volume(step, namespace, &self.account.access.view.read());
+        let deadline = Instant::now() + REPORT_TIMEOUT;
+        while is_due() && Instant::now() < deadline {
+            sleep(REPORT_INTERVAL).await;
+        }
     }
 
     /// Creates or updates all services, and waits until they run. The error says why one does not,

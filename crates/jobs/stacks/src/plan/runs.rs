@@ -7,6 +7,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack, Lifetime};
+use pontoon_controllers::volumes::record_on;
+use pontoon_model::docker_volumes::mounted_by;
 use pontoon_model::names::ANNOTATION_JOB_ITERATION;
 use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_services::tasks::{Task, TaskService, TaskSource, TaskState, of_service};
@@ -43,6 +45,21 @@ pub(crate) fn needs_restart(service: &DesiredService, namespace: &str, cache: &C
     let tasks = tasks.iter().filter(|task| !task.service.is_job);
     let mut pods = tasks.filter_map(|task| present_pod(task, cache));
     pods.any(|pod| pod.has_ended_for_good() && pod.phase() == PodPhase::Failed)
+}
+
+/// Whether a task of a service has a named volume that its node hasn't reported yet.
+pub(crate) fn has_unreported_volume(
+    service: &DesiredService,
+    namespace: &str,
+    cache: &Cache,
+) -> bool {
+    let tasks = tasks_named(service, namespace, cache);
+    tasks.iter().filter_map(|task| present_pod(task, cache)).any(|pod| {
+        let Some(node) = pod.node_name() else { return false };
+        let uid = cache.node(node).and_then(|node| node.metadata.uid.as_deref());
+        let volumes = mounted_by(pod, node, uid);
+        volumes.iter().any(|volume| record_on(cache, node, &volume.name).is_none())
+    })
 }
 
 /// Whether a pod with an earlier specification may still run.
