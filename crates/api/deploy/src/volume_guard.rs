@@ -11,7 +11,7 @@ use pontoon_manager::view::View;
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, Resource};
 use pontoon_model::status::Status;
 use pontoon_model::volumes::volume_name;
-use pontoon_volumes::needs::{object_refusal, running_operations};
+use pontoon_volumes::needs::{object_refusal, release, running_operations};
 use serde_json::Value;
 
 /// A plugin for the deletions of the Kubernetes API. It also applies to administrators.
@@ -49,11 +49,18 @@ impl AdmissionPlugin for VolumeGuard {
         Box::pin(async move {
             let locks = running_operations(&self.objects, &self.view).await;
             let locks = locks.map_err(|error| Status::service_unavailable(error.message))?;
-            let cache = self.view.read();
-            match claim_of(request, &cache).and_then(|it| object_refusal(it, &locks, &cache)) {
-                Some(why) => Err(Status::forbidden(request.resource, request.name, &why)),
-                None => Ok(()),
+            let volume = {
+                let cache = self.view.read();
+                let Some(claim) = claim_of(request, &cache) else { return Ok(()) };
+                if let Some(why) = object_refusal(claim, &locks, &cache) {
+                    return Err(Status::forbidden(request.resource, request.name, &why));
+                }
+                volume_name(claim).and_then(|it| cache.get::<PersistentVolume>(None, it)).cloned()
+            };
+            if let Some(volume) = volume.filter(|_| !request.dry_run) {
+                release(&self.objects, &self.view, &volume).await;
             }
+            Ok(())
         })
     }
 }

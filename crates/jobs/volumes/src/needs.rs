@@ -2,6 +2,7 @@
 //! comes from. The rule is pure: it reads the view, and the locks of the running operations.
 
 mod deletion;
+mod release;
 mod stacks;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ use pontoon_model::volumes::{claim_names, hold, volume_name};
 pub use self::deletion::{
     Deletion, NodeDeletion, object_refusal, refusals_on_node, running_operations,
 };
+pub use self::release::release;
 use self::stacks::StackVolumes;
 use crate::coordinator::named::user_name;
 use crate::locks::{LockedVolume, VolumeLock};

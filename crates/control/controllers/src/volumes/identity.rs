@@ -45,6 +45,9 @@ pub struct RecordedVolume {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unnamed: bool,
     pub state: MountState,
+    /// Whether a user has deleted it after the stack was removed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_released: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -26,7 +26,13 @@ pub(crate) fn of_stack(stack: &Stack, cache: &Cache) -> Vec<RecordedVolume> {
         let name = stack.full_name();
         let object = retained::deployment_name(&name);
         let entry = cache.entry(&Key::new(STACK_DEPLOYMENTS, Some(&name.namespace), &object))?;
-        recorded_volumes(&entry.meta().annotations)
+        let mut volumes = recorded_volumes(&entry.meta().annotations)?;
+        // A released volume may have been undeleted since.
+        volumes.retain_mut(|volume| {
+            !std::mem::take(&mut volume.is_released)
+                || volume.find(&name.namespace, cache).is_some()
+        });
+        Some(volumes)
     };
     let own = stack.metadata.annotations.as_ref().and_then(recorded_volumes);
     own.or_else(inherited).filter(|_| stack.preview().is_none()).unwrap_or_default()
@@ -56,6 +62,7 @@ pub(crate) fn mounts<'s>(specs: impl IntoIterator<Item = &'s AppService>) -> Vec
                 path: volume.path(),
                 is_unnamed: volume.is_unnamed(),
                 state: MountState::Mounted,
+                is_released: false,
             });
         }
     }

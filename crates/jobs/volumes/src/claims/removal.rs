@@ -17,7 +17,7 @@ use super::Claims;
 use crate::coordinator::named::shown_name;
 use crate::hosts::Hosts;
 use crate::locks::VolumeLock;
-use crate::needs::{Deletion, VolumeNeeds, running_operations};
+use crate::needs::{Deletion, VolumeNeeds, release, running_operations};
 
 /// How long to wait for the claim to go away, and how often to check.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,6 +25,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 struct Removal {
     uid: Option<String>,
+    volume: Option<PersistentVolume>,
     /// The node and name of a named volume. Its claim is only a record, which follows the volume.
     named: Option<(String, String)>,
 }
@@ -36,7 +37,11 @@ impl Claims<'_> {
     /// If the volume is missing or needed, or its node can't be reached.
     pub async fn remove(self, claim: &ClaimName, is_forced: bool) -> Result<(), RpcError> {
         let locks = running_operations(&self.coordinator.objects, &self.coordinator.view).await?;
-        let Removal { uid, named } = plan(&self.coordinator.view.read(), &locks, claim, is_forced)?;
+        let Removal { uid, volume, named } =
+            plan(&self.coordinator.view.read(), &locks, claim, is_forced)?;
+        if let Some(volume) = &volume {
+            Box::pin(release(&self.coordinator.objects, &self.coordinator.view, volume)).await;
+        }
         let namespace = Some(claim.namespace.as_str());
         let exists = || {
             let cache = self.coordinator.view.read();
@@ -104,5 +109,5 @@ fn plan(
     // The record of a removed node has no volume left to follow.
     let named = named.filter(|(node, _)| cache.node(node).is_some());
     let named = named.map(|(node, name)| (node.to_owned(), name.to_owned()));
-    Ok(Removal { uid: claim.metadata.uid.clone(), named })
+    Ok(Removal { uid: claim.metadata.uid.clone(), volume: volume.cloned(), named })
 }

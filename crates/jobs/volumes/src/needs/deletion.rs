@@ -7,6 +7,7 @@ use pontoon_apiserver::Objects;
 use pontoon_cache::Cache;
 use pontoon_cache::relations::Relation;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_controllers::volumes::record_on;
 use pontoon_manager::view::View;
 use pontoon_model::docker_volumes::{is_record, recorded_name};
 use pontoon_model::names::{ANNOTATION_AWAITS_RESTORE, NAMESPACE_DEFAULT};
@@ -15,7 +16,7 @@ use pontoon_model::volumes::only_node;
 use pontoon_stack_types::COPY_SUFFIX;
 use serde::{Deserialize, Serialize};
 
-use super::{Need, VolumeNeeds, volume_of};
+use super::{Need, VolumeNeeds, release, volume_of};
 use crate::coordinator::named::shown_name;
 use crate::locks::{VolumeLock, VolumeLocks};
 
@@ -129,7 +130,8 @@ pub struct NodeDeletion {
     pub deletion: Deletion,
 }
 
-/// The Docker volumes that a node must keep, each with the reason.
+/// The Docker volumes that a node must keep, each with the reason. A volume that the request names
+/// and that may go is [released](release).
 ///
 /// # Errors
 /// When this manager has no quorum, or is still starting.
@@ -140,8 +142,22 @@ pub async fn refusals_on_node(
     request: &NodeDeletion,
 ) -> Result<BTreeMap<String, String>, RpcError> {
     let locks = running_operations(objects, view).await?;
-    let cache = view.read();
-    let needs = VolumeNeeds::new(&cache, &locks);
+    let refusals = node_refusals(node, request, &locks, &view.read());
+    let allowed = request.name.as_ref().filter(|_| refusals.is_empty());
+    let record = allowed.and_then(|name| record_on(&view.read(), node, name));
+    if let Some(record) = record {
+        Box::pin(release(objects, view, &record)).await;
+    }
+    Ok(refusals)
+}
+
+fn node_refusals(
+    node: &str,
+    request: &NodeDeletion,
+    locks: &[VolumeLock],
+    cache: &Cache,
+) -> BTreeMap<String, String> {
+    let needs = VolumeNeeds::new(cache, locks);
     let refusal = |record: &PersistentVolume| {
         let is_asked = |name: &&str| request.name.as_deref().is_none_or(|asked| asked == *name);
         let name = recorded_name(record).filter(is_asked)?;
@@ -150,7 +166,5 @@ pub async fn refusals_on_node(
         Some((name.to_owned(), request.deletion.refusal(name, &needs.of(claim))?))
     };
     let on_node = Relation::On(node.to_owned());
-    let refusals =
-        cache.related::<PersistentVolume>(&on_node).filter_map(|it| refusal(it)).collect();
-    Ok(refusals)
+    cache.related::<PersistentVolume>(&on_node).filter_map(|it| refusal(it)).collect()
 }

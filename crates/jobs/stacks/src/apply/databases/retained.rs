@@ -3,7 +3,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects};
-use pontoon_controllers::volumes::recorded_volumes;
+use pontoon_controllers::volumes::{MountState, recorded_volumes};
 use pontoon_model::names::ANNOTATION_RECORDED_VOLUMES;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::selector::ParsedLabelSelector;
@@ -36,6 +36,10 @@ pub(crate) async fn save(
         let mut specs = specs_of(&name, &cache);
         specs.retain(|spec| !spec.is_step());
         observe(&mut volumes, &mounts(&specs), &name.namespace, &cache);
+        // While a stack exists, only a user can delete its volumes.
+        volumes.retain(|volume| {
+            volume.state == MountState::Required || volume.find(&name.namespace, &cache).is_some()
+        });
         volumes
     };
 

@@ -102,6 +102,21 @@ fn a_removed_stack_starts_empty_only_once_that_is_accepted() {
 }
 
 #[test]
+fn a_removed_stack_starts_over_without_a_volume_that_a_user_has_deleted() {
+    let mut cache = cache_with(&[]);
+    let mut recorded = after_switch();
+    recorded[1].is_released = true;
+    let annotations = stack(Some(&recorded)).metadata.annotations;
+    let metadata =
+        json!({"namespace": "default", "name": "shop-databases", "annotations": annotations});
+    insert(&mut cache, STACK_DEPLOYMENTS, json!({"metadata": metadata}));
+    assert_eq!(destructive_changes(&stack(None), &with_volume("new"), &cache), []);
+
+    add_volume(&mut cache, "shop_new", "second", false);
+    assert_eq!(of_stack(&stack(None), &cache), after_switch());
+}
+
+#[test]
 fn a_volume_that_vanishes_during_a_rollout_stays_required() {
     let old = with_volume("old");
     let mut cache = cache_with(&[&with_volume("new")]);

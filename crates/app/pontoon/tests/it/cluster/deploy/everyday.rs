@@ -120,8 +120,8 @@ fn only_an_unused_volume_is_removed(cluster: &Cluster) {
     assert!(!cluster.root("volume ls").contains("shop_data"));
 
     let directory = write_shop(cluster, "again");
-    let refused = cluster.dev(&directory, "deploy");
-    assert_refused(refused, &["would start without its data", "volume undelete shop_data"]);
+    let plan = cluster.dev(&directory, "deploy --dry-run").expect_ok();
+    assert!(format!("{}{}", plan.out, plan.err).contains("shop_data starts empty"), "{}", plan.err);
     cluster.root("volume undelete shop_data");
     cluster.dev(&directory, "deploy").expect_ok();
 }
