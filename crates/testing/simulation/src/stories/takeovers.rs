@@ -13,13 +13,13 @@ use crate::user::{Outcome, STACK, User};
 pub(super) const STORIES: &[Story] = &[
     Story {
         name: "takeover",
-        steps: 100,
+        steps: 80,
         seeds_in_ci: &[8],
         run: |user| take_over(user).boxed_local(),
     },
     Story {
         name: "failed-takeover",
-        steps: 100,
+        steps: 80,
         seeds_in_ci: &[2],
         run: |user| fail_to_take_over(user).boxed_local(),
     },

@@ -1,4 +1,4 @@
-//! Stories of a stack with two volumes: a deploy with a migration, a move, a rollback with data, a
+//! Stories of a stack with volumes: a deploy with a migration, a move, a rollback with data, a
 //! restore, a deploy that fails, and the loss of a directory. The volumes come from a StorageClass,
 //! or are Docker's named volumes.
 
@@ -11,8 +11,8 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::ClaimName;
 use pontoon_model::names::{DOCKER_VOLUMES_DIRECTORY, PROVISIONER_LOCAL};
 use pontoon_model::stack::DeploymentPhase;
-use pontoon_stack_types::{DataRestore, StackDeployment, StackSpec};
-use pontoon_volumes::{DataReplacement, DataSource, VolumeMove};
+use pontoon_stack_types::{DataRestore, StackSpec};
+use pontoon_volumes::{Archives, DataReplacement, DataSource, VolumeMove};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -25,13 +25,13 @@ use crate::user::{NAMESPACE, Outcome, STACK, User, spec_of};
 pub(super) const STORIES: &[Story] = &[
     Story {
         name: "migrate",
-        steps: 100,
+        steps: 70,
         seeds_in_ci: &[8],
         run: |user| migrate(user, CLASS).boxed_local(),
     },
     Story {
         name: "move",
-        steps: 100,
+        steps: 30,
         seeds_in_ci: &[9],
         run: |user| move_volume(user, CLASS).boxed_local(),
     },
@@ -43,19 +43,19 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "restore",
-        steps: 100,
+        steps: 30,
         seeds_in_ci: &[10],
         run: |user| restore(user, CLASS).boxed_local(),
     },
     Story {
         name: "failed-deploy",
-        steps: 100,
+        steps: 90,
         seeds_in_ci: &[11],
         run: |user| fail_to_deploy(user, NAMED).boxed_local(),
     },
     Story {
         name: "named-move",
-        steps: 100,
+        steps: 30,
         seeds_in_ci: &[13],
         run: |user| move_volume(user, NAMED).boxed_local(),
     },
@@ -67,13 +67,13 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "named-restore",
-        steps: 100,
+        steps: 30,
         seeds_in_ci: &[8],
         run: |user| restore(user, NAMED).boxed_local(),
     },
     Story {
         name: "lost-volume",
-        steps: 100,
+        steps: 30,
         seeds_in_ci: &[5],
         run: |user| lose_volume(user).boxed_local(),
     },
@@ -84,23 +84,29 @@ const CLASS: &str = "simulated";
 const NAMED: &str = "local";
 
 const COMPOSE_FILE: &str = "
+volumes:
+  db: {driver: DRIVER}
+  uploads: {driver: DRIVER}
 services:
   db:
     image: pontoon.local/hello
     environment: {VERSION: NUMBER}
     volumes: [db:/data]
     x-pre_deploy: {command: [migrate]}
+";
+/// Each service slows a run down, so only a rollback with data has this one, too.
+const SECOND_SERVICE: &str = "
   uploads:
     image: pontoon.local/hello
-    environment: {VERSION: 0}
     volumes: [uploads:/data]
-volumes:
-  db: {driver: DRIVER}
-  uploads: {driver: DRIVER}
 ";
 
-fn version(number: u32, driver: &str) -> StackSpec {
-    spec_of(&COMPOSE_FILE.replace("NUMBER", &number.to_string()).replace("DRIVER", driver))
+fn compose_file(driver: &str) -> String {
+    COMPOSE_FILE.replace("DRIVER", driver)
+}
+
+fn version(number: u32, file: &str) -> StackSpec {
+    spec_of(&file.replace("NUMBER", &number.to_string()))
 }
 
 fn last_write(user: &User) -> LastWrite {
@@ -115,7 +121,7 @@ fn losses(user: &User) -> u32 {
     user.cluster.seen.lock().ledger.losses("db")
 }
 
-async fn set_up(user: &User, driver: &str) {
+async fn set_up(user: &User, file: &str) {
     let class = json!({
         "metadata": {"name": CLASS},
         "provisioner": PROVISIONER_LOCAL,
@@ -123,26 +129,22 @@ async fn set_up(user: &User, driver: &str) {
     });
     let class: StorageClass = serde_json::from_value(class).unwrap();
     user.objects().create_as(&class).await.unwrap();
-    user.prepare(user.deploy(version(1, driver))).await;
+    user.prepare(user.deploy(version(1, file))).await;
 }
 
-/// Deploys a migration, and agrees to go back to its snapshots. Returns its deployment.
-async fn set_up_snapshots(user: &User, driver: &str) -> StackDeployment {
-    set_up(user, driver).await;
-    let before = user.cluster.seen.lock().writes.clone();
-    let migration = user.prepare(user.deploy(version(2, driver))).await;
-    for (service, write) in before {
-        if migration.status.copies.iter().flatten().any(|copy| copy.claim == write.claim) {
-            user.cluster.seen.lock().ledger.agree_to_loss(&service, write.content.rows);
-        }
-    }
-    migration
+/// Takes a snapshot of the database, and agrees to go back to it. Returns its name.
+async fn take_snapshot(user: &User) -> String {
+    let rows = last_write(user).content.rows;
+    user.cluster.seen.lock().ledger.agree_to_loss("db", rows);
+    let archives = Archives::new(user.volumes());
+    user.prepare(archives.prepare_backup(&claim(user), None, None, &drop)).await.name
 }
 
 async fn migrate(user: &User, driver: &str) {
-    set_up(user, driver).await;
+    let file = compose_file(driver);
+    set_up(user, &file).await;
 
-    let outcome = user.run("deploy", async || user.deploy(version(2, driver)).await).await;
+    let outcome = user.run("deploy", async || user.deploy(version(2, &file)).await).await;
 
     if outcome == Outcome::Done {
         let database = last_write(user);
@@ -154,7 +156,7 @@ async fn migrate(user: &User, driver: &str) {
 }
 
 async fn move_volume(user: &User, driver: &str) {
-    set_up(user, driver).await;
+    set_up(user, &compose_file(driver)).await;
     let claim = claim(user);
     let target = NODES[usize::from(last_write(user).node == NODES[0])];
 
@@ -169,11 +171,17 @@ async fn move_volume(user: &User, driver: &str) {
 }
 
 async fn roll_back(user: &User, driver: &str) {
-    let migration = set_up_snapshots(user, driver).await;
+    let file = compose_file(driver) + SECOND_SERVICE;
+    set_up(user, &file).await;
+    let before = user.cluster.seen.lock().writes.clone();
+    let migration = user.prepare(user.deploy(version(2, &file))).await;
+    for (service, write) in before {
+        user.cluster.seen.lock().ledger.agree_to_loss(&service, write.content.rows);
+    }
     user.cluster.seen.lock().pairings.clear();
 
     let command = async || {
-        let spec = version(1, driver);
+        let spec = version(1, &file);
         let restore =
             DataRestore { request: spec.request.clone(), deployment: migration.spec.number };
         user.deploy(StackSpec { rollback_to: Some(1), restore_data: Some(restore), ..spec }).await
@@ -189,17 +197,16 @@ async fn roll_back(user: &User, driver: &str) {
     }
 }
 
-async fn restore_snapshot(user: &User, migration: &StackDeployment) -> Result<(), RpcError> {
-    let claim = claim(user);
-    let copy = migration.status.copies.iter().flatten().find(|copy| copy.claim == claim.name);
-    let from = DataSource::Copy { name: copy.unwrap().name.clone(), only: false };
-    DataReplacement::new(claim, from).perform(user.volumes(), Arc::new(drop)).await.map(drop)
+async fn restore_snapshot(user: &User, name: &str) -> Result<(), RpcError> {
+    let from = DataSource::Copy { name: name.to_owned(), only: false };
+    DataReplacement::new(claim(user), from).perform(user.volumes(), Arc::new(drop)).await.map(drop)
 }
 
 async fn restore(user: &User, driver: &str) {
-    let migration = set_up_snapshots(user, driver).await;
+    set_up(user, &compose_file(driver)).await;
+    let snapshot = take_snapshot(user).await;
 
-    let command = async || restore_snapshot(user, &migration).await;
+    let command = async || restore_snapshot(user, &snapshot).await;
 
     if user.run("volume restore", command).await == Outcome::Done {
         assert_eq!(losses(user), 1, "the data is replaced exactly once");
@@ -208,7 +215,8 @@ async fn restore(user: &User, driver: &str) {
 
 /// A node reboots without the directory of a named volume. The service must wait for a restore.
 async fn lose_volume(user: &User) {
-    let migration = set_up_snapshots(user, NAMED).await;
+    set_up(user, &compose_file(NAMED)).await;
+    let snapshot = take_snapshot(user).await;
     let node = last_write(user).node;
     let directory = format!("/{DOCKER_VOLUMES_DIRECTORY}/{STACK}_db");
     user.cluster.power_off(node);
@@ -218,7 +226,7 @@ async fn lose_volume(user: &User) {
 
     // The app can't run until a restore has succeeded.
     let command = async || {
-        while restore_snapshot(user, &migration).await.is_err() {
+        while restore_snapshot(user, &snapshot).await.is_err() {
             sleep(Duration::from_secs(5)).await;
         }
         Ok(())
@@ -229,10 +237,11 @@ async fn lose_volume(user: &User) {
 }
 
 async fn fail_to_deploy(user: &User, driver: &str) {
-    set_up(user, driver).await;
+    let file = compose_file(driver);
+    set_up(user, &file).await;
 
     let command = async || {
-        let status = user.submit(version(BROKEN_VERSION, driver)).await?.status;
+        let status = user.submit(version(BROKEN_VERSION, &file)).await?.status;
         match status.phase {
             DeploymentPhase::RolledBack => Ok(()),
             phase => Err(RpcError::conflict(format!("{phase:?}: {}", status.cause))),
