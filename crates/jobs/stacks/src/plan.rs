@@ -11,6 +11,7 @@ mod file_copies;
 pub(crate) mod host_needs;
 pub(crate) mod hosts;
 pub(crate) mod images;
+pub(crate) mod lost_nodes;
 mod network_owners;
 pub(crate) mod planner;
 pub(crate) mod recorded_volumes;

@@ -74,6 +74,18 @@ impl<'a> LostNodes<'a> {
         )))
     }
 
+    /// # Errors
+    /// If a node that was declared off is back.
+    pub(crate) fn check_still_off(self, node: &str) -> Result<(), RpcError> {
+        if self.is_off(node) && !self.is_alive(node) {
+            return Ok(());
+        }
+        Err(RpcError::conflict(format!(
+            "node {node} is back with its own data, which is newer; to use that data, run `pontoon \
+             node activate {node}`"
+        )))
+    }
+
     /// Declares that nothing runs on the node any more, as `kubectl taint` can.
     ///
     /// # Errors

@@ -45,7 +45,8 @@ pub struct DataReplacement {
     pub taken: Option<Timestamp>,
     #[serde(default)]
     pub destination: Destination,
-    /// Fails unless the volume is still on this node, so that it is only recovered once.
+    /// Fails unless the volume is still on this node, so that it is only recovered once, and unless
+    /// the node stays lost.
     #[serde(default)]
     pub lost_node: Option<String>,
     /// A remark on the choice of the source, which [`Self::perform`] adds to the result.
@@ -244,6 +245,12 @@ struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
+    /// A node that has returned has newer data than any source.
+    fn check_still_lost(&self) -> Result<(), RpcError> {
+        let lost = LostNodes::new(self.volumes);
+        self.request.lost_node.as_deref().map_or(Ok(()), |node| lost.check_still_off(node))
+    }
+
     async fn lock(&self, locked: &[LockedVolume]) -> Result<(), RpcError> {
         let title = self.request.title(self.volumes);
         VolumeLocks::new(&self.volumes.objects).acquire(&self.owner, &title, locked).await

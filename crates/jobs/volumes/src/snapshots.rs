@@ -127,9 +127,11 @@ impl<'a> Snapshots<'a> {
     pub(crate) async fn retire(
         self,
         formers: &[ClaimedVolume],
+        is_moved: bool,
     ) -> Result<Vec<VolumeCopy>, RpcError> {
         let formers = Vec::from_iter(formers.iter().filter(|it| !it.data.is_replicated()).cloned());
-        let copies = new_copies(&formers, CopyPurpose::Former);
+        let copies = new_copies(&formers, CopyPurpose::Former).into_iter();
+        let copies = Vec::from_iter(copies.map(|copy| VolumeCopy { is_moved, ..copy }));
         for (former, copy) in formers.iter().zip(&copies) {
             let request = RetireRequest { data: former.data.clone(), copy: copy.clone() };
             self.coordinator.call::<_, ()>(&former.node, "retire", &request).await?;
@@ -139,11 +141,15 @@ impl<'a> Snapshots<'a> {
 
     /// Makes the data that volumes had until now copies, and returns those. If their node is off,
     /// the leader does that later.
-    pub(crate) async fn retire_now(self, formers: &[ClaimedVolume]) -> Vec<VolumeCopy> {
+    pub(crate) async fn retire_now(
+        self,
+        formers: &[ClaimedVolume],
+        is_moved: bool,
+    ) -> Vec<VolumeCopy> {
         if !formers.iter().all(|former| self.coordinator.live_nodes().contains(&former.node)) {
             return Vec::new();
         }
-        self.retire(formers).await.unwrap_or_else(|error| {
+        self.retire(formers, is_moved).await.unwrap_or_else(|error| {
             tracing::info!(error = error.message, "the former data of a volume is not a copy yet");
             Vec::new()
         })
@@ -209,6 +215,7 @@ fn new_copies(volumes: &[ClaimedVolume], purpose: CopyPurpose) -> Vec<VolumeCopy
             volume: Some(volume.data.volume.clone()),
             set: others.map(|other| other.claim.name.clone()).collect(),
             purpose,
+            is_moved: false,
             source: volume.node.clone(),
             created,
             expires: purpose.expiry(created),

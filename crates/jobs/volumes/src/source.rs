@@ -17,8 +17,11 @@ use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::backup_layout::{SavedVolume, TaggedSnapshot};
 use pontoon_data_wire::requests::StoredVolumes;
-use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName, RecoveryPoint, WalArchive};
+use pontoon_data_wire::wal_archive::{
+    ArchiveSnapshot, DatabaseName, OTHER_FILES_TAG, RecoveryPoint, WalArchive,
+};
 use pontoon_data_wire::{ClaimName, CopyPurpose, VolumeCopy};
+use pontoon_restic::split_snapshot_id;
 
 use crate::backup_reader::named_backup;
 use crate::restore::choice::{Moment, short_id};
@@ -182,10 +185,11 @@ fn newest<'s>(lost: &LostData, until: Timestamp, sources: &Sources<'s>) -> Optio
         Source::Snapshot { copy, .. } => copy.recency(sources.now),
         other => (true, other.time()),
     };
-    let backup = sources.backups.iter().find_map(|&backup| {
+    let backups = sources.backups.iter().filter_map(|&backup| {
         let volume = backup.tags.volumes.iter().find(|volume| volume.uid == lost.uid)?;
         Some(Source::Backup { backup, volume })
     });
+    let backup = backups.min_by_key(|backup| sources.is_damaged(backup));
     let (dump, backup) = match backup {
         Some(Source::Backup { backup: saved, .. }) if saved.tags.is_dump => (backup, None),
         _ => (None, backup),
@@ -195,19 +199,70 @@ fn newest<'s>(lost: &LostData, until: Timestamp, sources: &Sources<'s>) -> Optio
     // log doesn't start. A dump or a replay needs no other volume.
     let files = sources.snapshots_of(lost).into_iter().chain(backup).max_by_key(|source| {
         let others = source.other_claims();
-        (lost.linked.iter().filter(|claim| others.contains(claim.as_str())).count(), age(source))
+        let together = lost.linked.iter().filter(|claim| others.contains(claim.as_str())).count();
+        (!sources.is_damaged(source), together, age(source))
     });
     let archive = sources.without_damage(WalArchive::of_volume(sources.archives, &lost.uid));
-    let replay = archive.point_until(until).map(|point| Source::Archive(Box::new(point)));
+    // A replay only brings back the data directory, and the volume would lose its other files.
+    let is_enough = !sources.has_other_files(lost) || (dump.is_none() && files.is_none());
+    let replay = archive.point_until(until).filter(|_| is_enough);
+    let replay = replay.map(|point| Source::Archive(Box::new(point)));
     // After the clock has stepped back, the end of the WAL is newer than its time says.
     let reached = archive.windows().last().map(|window| window.until);
-    [dump, files, replay].into_iter().flatten().max_by_key(|source| match source {
-        Source::Archive(point) if until == Timestamp::MAX => (true, reached.unwrap_or(point.time)),
-        other => age(other),
+    [dump, files, replay].into_iter().flatten().max_by_key(|source| {
+        let age = match source {
+            Source::Archive(point) if until == Timestamp::MAX => {
+                (true, reached.unwrap_or(point.time))
+            }
+            other => age(other),
+        };
+        (!sources.is_damaged(source), age)
     })
 }
 
 impl<'s> Sources<'s> {
+    /// Says what the newest source lacks, if the volume has more than a database's data directory.
+    #[must_use]
+    pub fn note_on_other_files(&self, lost: &LostData, chosen: &Source<'_>) -> Option<String> {
+        if !self.has_other_files(lost) {
+            return None;
+        }
+        if let Source::Archive(_) = chosen {
+            let note = "the files outside the database's data directory have no backup";
+            return Some(note.to_owned());
+        }
+        let point = WalArchive::of_volume(self.archives, &lost.uid).point_until(Timestamp::MAX)?;
+        let DatabaseName { namespace, stack, service } = &self.last_wal(lost)?.tags.database;
+        (point.time > chosen.time()).then(|| {
+            format!(
+                "the WAL archive has newer rows, but not the volume's other files; to get those \
+                 rows in a copy, run `pontoon db restore {service} --stack {stack} -n {namespace} \
+                 --time {}`",
+                point.time
+            )
+        })
+    }
+
+    fn last_wal(&self, lost: &LostData) -> Option<&'s ArchiveSnapshot> {
+        let own = self.archives.iter().filter(|saved| saved.tags.volume.uid == lost.uid);
+        own.filter(|saved| saved.wal().is_some()).max_by_key(|saved| saved.snapshot.time)
+    }
+
+    fn has_other_files(&self, lost: &LostData) -> bool {
+        self.last_wal(lost)
+            .is_some_and(|saved| saved.snapshot.tags.iter().any(|tag| tag == OTHER_FILES_TAG))
+    }
+
+    /// Such a source is the last resort, because its restore would fail again and again.
+    fn is_damaged(&self, source: &Source<'_>) -> bool {
+        let id = match source {
+            Source::Snapshot { .. } => return false,
+            Source::Backup { backup, .. } => &backup.snapshot.id,
+            Source::Archive(point) => &point.base,
+        };
+        self.damaged.is_some_and(|damaged| damaged.contains(split_snapshot_id(id).0))
+    }
+
     fn without_damage(&self, archive: WalArchive) -> WalArchive {
         archive.avoiding(self.damaged.cloned().unwrap_or_default())
     }
@@ -219,7 +274,7 @@ impl<'s> Sources<'s> {
             let own = stored.copies.iter().filter(|copy| {
                 ClaimName::of(copy) == lost.claim
                     && copy.volume.as_ref().is_none_or(|volume| *volume == lost.volume)
-                    && copy.purpose != CopyPurpose::Former
+                    && (copy.purpose != CopyPurpose::Former || copy.is_moved)
                     && sets::is_whole(copy, &stored.copies)
             });
             found.extend(own.map(|copy| Source::Snapshot { node, copy }));

@@ -52,6 +52,10 @@ pub struct VolumeCopy {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub set: Vec<String>,
     pub purpose: CopyPurpose,
+    /// Whether a move has left this former data, which was the volume's at `created`. Other former
+    /// data was replaced on purpose, or is older than that time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_moved: bool,
     /// The node that had the volume.
     pub source: String,
     /// The time of the application's data.

@@ -23,6 +23,7 @@
 //! until=2026-01-31T03:00:20Z          wal: all commits up to this time are before `to`
 //! generation=3                        wal: a later chain has a higher number
 //! base-end=TIME@LSN@UNTIL             wal: the base backup of that time had ended by this position
+//! other-files                         wal: the volume also has files outside the data directory
 //! ```
 //!
 //! Positions and generations decide what can be replayed, and what is the newest. Times are labels.
@@ -47,6 +48,7 @@ use crate::backup_layout::SavedVolume;
 
 pub const BASE_PATH: &str = "/base/base.tar";
 pub const WAL_PATH: &str = "/wal";
+pub const OTHER_FILES_TAG: &str = "other-files";
 
 /// A position in the WAL (log sequence number), written as PostgreSQL does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

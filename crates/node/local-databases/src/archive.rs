@@ -24,6 +24,7 @@ use sha2::{Digest, Sha256};
 use tokio::io::AsyncReadExt;
 
 use crate::hook_command::finish;
+use crate::other_files::has_other_files;
 
 /// Less than a manager waits for the response.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(12);
@@ -98,7 +99,10 @@ pub async fn inspect(
             Some(end) => digest_at(end)?,
             None => None,
         };
-        Ok(ServerState { until, flushed, segments, slot, digest, archived_digest })
+        let data = Path::new(&segments.directory).parent().unwrap_or(Path::new(""));
+        // A directory that vanishes during the search shows that something else uses the volume.
+        let has_other_files = has_other_files(&volume, data).unwrap_or(true);
+        Ok(ServerState { until, flushed, segments, slot, digest, archived_digest, has_other_files })
     };
     block("read the WAL", complete).await.map(Some)
 }

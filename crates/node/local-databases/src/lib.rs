@@ -5,6 +5,7 @@
 pub mod archive;
 mod contents;
 pub mod hook_command;
+mod other_files;
 mod replay;
 mod segments;
 

@@ -554,6 +554,7 @@ mod tests {
             claim: "data".to_owned(),
             volume: None,
             purpose: CopyPurpose::Schedule,
+            is_moved: false,
             source: "a".to_owned(),
             created: "2026-11-23T10:00:00Z".parse().unwrap(),
             expires: None,

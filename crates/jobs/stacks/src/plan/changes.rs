@@ -7,7 +7,6 @@ pub(crate) mod conflicts;
 mod controls;
 mod databases;
 mod env_files;
-mod lost_nodes;
 mod services;
 mod shared_paths;
 mod source;
@@ -83,7 +82,6 @@ impl Transition<'_> {
         let (unshared, splits) = shared_paths::plan(self, &present, cache);
         let mut destructive_changes = conflicts::find(self, &before, &after, cache);
         destructive_changes.extend(splits);
-        destructive_changes.extend(lost_nodes::find(self, &before, cache));
         destructive_changes.extend(source::takeover(self, &domains));
         destructive_changes.extend(controls::second_writers(self, &before));
         // A `db` command has asked for its own confirmation.

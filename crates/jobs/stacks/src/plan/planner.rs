@@ -17,7 +17,7 @@ use crate::plan::images::choice::KnownImages;
 use crate::plan::images::{self, PLAN_TIMEOUT, Pinning, Purpose};
 use crate::plan::snapshots::Copies;
 use crate::plan::snapshots::scope::SnapshotScope;
-use crate::plan::{database_rollback, deferred, dependents, recorded_volumes, runs};
+use crate::plan::{database_rollback, deferred, dependents, lost_nodes, recorded_volumes, runs};
 use crate::read::host::StackHost;
 use crate::read::reader::StackReader;
 use crate::read::{history, takeover};
@@ -98,6 +98,8 @@ impl Planner<'_> {
         let mut plan =
             self.reader.plan(history, version, origin.is_some(), Arc::clone(&desired)).await?;
         plan.destructive_changes.extend(self.outdated_snapshots().await?);
+        let awaited = lost_nodes::conflicts(&desired, version, &self.reader.view.read());
+        plan.destructive_changes.extend(awaited);
         let missing =
             recorded_volumes::destructive_changes(stack, &desired, &self.reader.view.read());
         plan.destructive_changes.extend(missing);

@@ -109,7 +109,7 @@ impl<'c> Cutover<'c> {
             switched.stopped_seconds = stopped.elapsed().as_secs();
 
             let snapshots = Snapshots::new(self.coordinator);
-            for copy in snapshots.retire_now(volumes).await {
+            for copy in snapshots.retire_now(volumes, matches!(data, NewData::Moving(_))).await {
                 if former == FormerData::Kept {
                     switched.formers.push(copy);
                 } else if let Err(error) =

@@ -14,9 +14,16 @@ use crate::source::{Source, Sources, Wanted, choose};
 pub(super) struct Restore<'p> {
     pub source: Source<'p>,
     pub members: Vec<&'p HeldData>,
+    /// What the source lacks.
+    warning: Option<String>,
 }
 
 impl Restore<'_> {
+    pub(super) fn describe(&self, member: &HeldData) -> LostVolume {
+        let source = Some(self.source.describe());
+        LostVolume { source, warning: self.warning.clone(), ..member.describe() }
+    }
+
     /// Whether the source also has volumes that this restore must leave alone.
     pub(super) fn is_only(&self) -> bool {
         self.members.len() == 1
@@ -31,11 +38,10 @@ pub(super) struct RecoveryPlan<'p> {
 }
 
 impl HeldData {
-    pub(super) fn describe(&self, source: Option<&Source<'_>>) -> LostVolume {
+    fn describe(&self) -> LostVolume {
         LostVolume {
             namespace: self.lost.claim.namespace.clone(),
             name: self.name.clone(),
-            source: source.map(Source::describe),
             ..LostVolume::default()
         }
     }
@@ -59,7 +65,7 @@ pub(super) fn plan<'p>(
             (_, Some(obstacle)) => obstacle.clone(),
             (Err(error), None) => format!("{}; {}", error.message, way_out(data, node)),
         };
-        plan.unrecoverable.push(LostVolume { problem: Some(problem), ..data.describe(None) });
+        plan.unrecoverable.push(LostVolume { problem: Some(problem), ..data.describe() });
     }
 
     let by_index = BTreeMap::from_iter(chosen.iter().enumerate());
@@ -69,7 +75,7 @@ pub(super) fn plan<'p>(
         });
         linked.map(|(index, _)| index).collect()
     });
-    plan.groups = groups.iter().map(|group| restores_of(group)).collect();
+    plan.groups = groups.iter().map(|group| restores_of(group, sources)).collect();
     plan.groups.sort_by_key(|group| group.iter().all(|restore| restore.members[0].pods.is_empty()));
     plan
 }
@@ -99,7 +105,10 @@ fn is_same(one: &Source<'_>, other: &Source<'_>) -> bool {
 
 /// Restores a whole set at once if all of it comes from the same source. Bind mounts are last,
 /// because a volume's restore checks where its pods can run.
-fn restores_of<'p>(group: &[&(&'p HeldData, Source<'p>)]) -> Vec<Restore<'p>> {
+fn restores_of<'p>(
+    group: &[&(&'p HeldData, Source<'p>)],
+    sources: &Sources<'p>,
+) -> Vec<Restore<'p>> {
     let mut restores: Vec<Restore<'p>> = Vec::new();
     for (data, source) in group {
         let data = *data;
@@ -122,7 +131,9 @@ fn restores_of<'p>(group: &[&(&'p HeldData, Source<'p>)]) -> Vec<Restore<'p>> {
         if !data.is_bind && names == source.other_claims() {
             members.extend(mates);
         }
-        restores.push(Restore { source: source.clone(), members });
+        let warning =
+            members.iter().find_map(|data| sources.note_on_other_files(&data.lost, source));
+        restores.push(Restore { source: source.clone(), members, warning });
     }
     restores.sort_by_key(|restore| restore.members[0].is_bind);
     restores

@@ -18,13 +18,14 @@ use super::LostNodes;
 use super::held::{HeldData, held_by, unsaved_paths};
 use super::plan::{Restore, plan};
 use crate::coordinator::{VolumeCoordinator, new_operation};
-use crate::replace::{ALL_SOURCES_PROTOCOL, DataReplacement, Destination};
+use crate::locks::VolumeLocks;
+use crate::replace::{ALL_SOURCES_PROTOCOL, DataReplacement, Destination, joined};
 use crate::restore::choice::Moment;
 use crate::source::candidates::Candidates;
 
 /// How many groups of volumes are restored at once. Each replay or load runs a database server.
 const GROUPS_AT_ONCE: usize = 3;
-/// How often the restores of an earlier run are checked.
+/// How often other operations are checked while a recovery waits for them.
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Restores all data of a lost node on the other nodes.
@@ -77,6 +78,29 @@ impl RecoverNode {
         }
     }
 
+    /// An operation that the node's death has interrupted keeps its locks until it has cleaned up.
+    async fn wait_for_locks(
+        &self,
+        volumes: &VolumeCoordinator,
+        restore: &Restore<'_>,
+        report: &ReportStep,
+    ) -> Result<(), RpcError> {
+        let claims = Vec::from_iter(restore.members.iter().map(|data| data.lost.claim.clone()));
+        let wanted = volumes.lockable(&claims).await?;
+        let mut reported = String::new();
+        loop {
+            LostNodes::new(volumes).check_still_off(&self.node)?;
+            let mut locks = VolumeLocks::new(&volumes.objects).held().await?;
+            locks.retain(|lock| wanted.iter().any(|volume| lock.covers(volume)));
+            let Some(lock) = locks.pop() else { return Ok(()) };
+            if lock.title != reported {
+                report(format!("waiting for another operation to end ({})", lock.title));
+                reported = lock.title;
+            }
+            tokio::time::sleep(WAIT_INTERVAL).await;
+        }
+    }
+
     /// A restore that fails doesn't stop the others.
     async fn restore_group(
         &self,
@@ -89,7 +113,7 @@ impl RecoverNode {
         for restore in group {
             let restored = self.restore(volumes, restore, target.clone(), report).await;
             for member in &restore.members {
-                let mut result = member.describe(Some(&restore.source));
+                let mut result = restore.describe(member);
                 match &restored {
                     Ok(node) => result.recovered_on = Some(node.clone()),
                     Err(error) => result.problem = Some(error.message.clone()),
@@ -101,7 +125,8 @@ impl RecoverNode {
 
         // Only now do the pods have all that they can get.
         for (result, data) in results.iter_mut().zip(group.iter().flat_map(|it| &it.members)) {
-            result.warning = data.obstacle_on(&volumes.view.read(), result.recovered_on.as_deref());
+            let obstacle = data.obstacle_on(&volumes.view.read(), result.recovered_on.as_deref());
+            result.warning = joined([result.warning.take(), obstacle]);
         }
         results
     }
@@ -114,6 +139,7 @@ impl RecoverNode {
         target: Option<String>,
         report: &Arc<ReportStep>,
     ) -> Result<String, RpcError> {
+        Box::pin(self.wait_for_locks(volumes, restore, &**report)).await?;
         let data = restore.members[0];
         let mut replacement =
             restore.source.replacement(data.lost.claim.clone(), restore.is_only());
@@ -194,8 +220,8 @@ impl LostNodes<'_> {
         let plan = plan(&held, node, &candidates.sources(&backups));
 
         let mut volumes = Vec::new();
-        for Restore { source, members } in plan.groups.iter().flatten() {
-            volumes.extend(members.iter().map(|data| data.describe(Some(source))));
+        for restore in plan.groups.iter().flatten() {
+            volumes.extend(restore.members.iter().map(|data| restore.describe(data)));
         }
         volumes.extend(plan.unrecoverable);
         volumes.extend(unsaved_paths(&self.coordinator.view.read(), node));

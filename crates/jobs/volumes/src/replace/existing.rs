@@ -9,6 +9,7 @@ use pontoon_model::names::NAMESPACE_DEFAULT;
 
 use super::fill::{Fill, OpenedSource};
 use super::{Attempt, DataSource, add_warnings, joined};
+use crate::backup_reader::BackupReader;
 use crate::coordinator::ClaimedVolume;
 use crate::cutover::{Cutover, FormerData};
 use crate::deleted::DeletedVolumes;
@@ -122,6 +123,10 @@ impl Attempt<'_> {
         let volume = &volumes[0].data.volume;
         let fill = Fill { volumes: self.volumes, claims: &claims, volume, node, report };
         let (data, left_out) = Box::pin(fill.run(source)).await?;
+        if let Err(error) = self.check_still_lost() {
+            Box::pin(BackupReader::new(self.volumes).discard_downloads(node, &claims)).await;
+            return Err(error);
+        }
         let cutover = Cutover::new(self.volumes);
         let switched = cutover.switch(volumes, node, &data, FormerData::Kept, report).await?;
 

@@ -140,6 +140,7 @@ mod tests {
                 claim: "data".to_owned(),
                 volume: Some("first".to_owned()),
                 purpose,
+                is_moved: false,
                 source: "a".to_owned(),
                 created,
                 expires: purpose.expiry(created),

@@ -407,7 +407,7 @@ impl Schedules {
             return Ok(());
         }
         let former = ClaimedVolume { claim, data: data.clone(), node: node.to_owned() };
-        Snapshots::new(&self.coordinator).retire(&[former]).await.map(drop)
+        Snapshots::new(&self.coordinator).retire(&[former], false).await.map(drop)
     }
 }
 

@@ -91,12 +91,12 @@ impl RestoreOptions {
         let source = choose(wanted, &sources).or_else(|_| choose(asked, &sources))?;
 
         let lost_node = lost.as_ref().filter(|_| matches!(wanted, Wanted::Newest { .. }));
-        let lost_node = lost_node.map(|(_, node)| node.clone());
         // A volume of the set that is elsewhere by now may have newer data.
-        let is_split = lost_node.as_deref().is_some_and(|node| {
+        let is_split = lost_node.is_some_and(|(_, node)| {
             let cache = volumes.view.read();
             let mut others = source.other_claims().into_iter();
-            others.any(|other| node_of_claim(&cache, &claim.namespace, other) != Some(node))
+            others
+                .any(|other| node_of_claim(&cache, &claim.namespace, other) != Some(node.as_str()))
         });
         let mut replacement = source.replacement(claim.clone(), only || is_split);
         if let DataSource::Backup { skips_damaged, .. } = &mut replacement.source {
@@ -106,7 +106,6 @@ impl RestoreOptions {
             node: self.node.clone(),
             destination: self.destination(&source, has_volume)?,
             warning: note_on_newer(wanted, &source, &sources),
-            lost_node,
             ..replacement
         })
     }
@@ -155,6 +154,7 @@ async fn lost_data(volumes: &VolumeCoordinator, claim: &ClaimName) -> Option<(Lo
 /// Names newer data that the user may have meant, but that the request passes over.
 fn note_on_newer(wanted: Wanted<'_>, chosen: &Source<'_>, sources: &Sources<'_>) -> Option<String> {
     match (wanted, chosen) {
+        (Wanted::Newest { lost, .. }, _) => sources.note_on_other_files(lost, chosen),
         (Wanted::Snapshot { claim, name: None, .. }, Source::Snapshot { copy, .. }) => {
             let former = newest_former(sources.nodes?, claim)?;
             (former.created > copy.created).then(|| {

@@ -13,6 +13,7 @@ fn at(second: i64) -> Timestamp {
 struct Stored {
     saved: Vec<Snapshot>,
     copies: Vec<VolumeCopy>,
+    damaged: BTreeSet<String>,
 }
 
 impl Stored {
@@ -61,7 +62,7 @@ impl Stored {
             nodes: Some(&nodes),
             backups: &crate::restore::choice::history(&all, "c", "w"),
             archives: &ArchiveSnapshot::among(&self.saved),
-            damaged: None,
+            damaged: Some(&self.damaged),
             now: at(1_000),
         };
         let source = match choose(wanted, &sources) {
@@ -145,4 +146,29 @@ fn the_volumes_of_a_pod_come_from_one_moment() {
     assert_eq!(stored.newest(&[]), "snapshot 300");
     assert_eq!(stored.newest(&["log"]), "backup 200");
     assert_eq!(stored.archive(400).newest(&["log"]), "archive 400");
+}
+
+#[test]
+fn the_data_that_a_move_has_left_behind_is_a_source() {
+    let mut stored = Stored::default().dump(200).snapshot(300, "former", "pv");
+    stored.copies[0].is_moved = true;
+    assert_eq!(stored.newest(&[]), "snapshot 300");
+}
+
+#[test]
+fn a_replay_does_not_replace_a_volume_that_has_other_files() {
+    let mut stored = Stored::default().archive(400);
+    stored.saved[1].tags.push(OTHER_FILES_TAG.to_owned());
+    assert_eq!(stored.newest(&[]), "archive 400");
+    assert_eq!(stored.dump(200).newest(&[]), "backup 200");
+}
+
+#[test]
+fn a_damaged_source_is_the_last_resort() {
+    let mut stored = Stored::default().dump(500);
+    stored.damaged = ["00000100", "00000500"].map(String::from).into();
+    assert_eq!(stored.newest(&[]), "backup 500");
+    let stored = stored.archive(400).dump(150);
+    assert_eq!(stored.newest(&[]), "backup 150");
+    assert_eq!(stored.snapshot(300, "schedule", "pv").newest(&[]), "snapshot 300");
 }

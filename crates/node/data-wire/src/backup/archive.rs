@@ -61,6 +61,9 @@ pub struct ServerState {
     pub digest: Option<String>,
     /// The same up to [`Inspection::archived`], if the server has that segment.
     pub archived_digest: Option<String>,
+    /// Whether the volume has files outside the data directory, which the archive lacks.
+    #[serde(default)]
+    pub has_other_files: bool,
 }
 
 /// Where a server keeps its WAL, and how the files are named.

@@ -119,6 +119,7 @@ impl NodeBackups {
                 slot: directory.slot,
                 digest: digest_at(flushed),
                 archived_digest: request.archived.and_then(digest_at),
+                has_other_files: false,
             })
         })
     }

@@ -17,8 +17,8 @@ use pontoon_cluster::records::new_id;
 use pontoon_data_wire::backup::archive::{ServerState, WalSpan};
 use pontoon_data_wire::backup::requests::{JobError, NodeRequest};
 use pontoon_data_wire::wal_archive::{
-    ArchiveContent, ArchiveSnapshot, ArchiveTags, BaseEnd, DatabaseName, WalArchive, WalRange,
-    order_tags,
+    ArchiveContent, ArchiveSnapshot, ArchiveTags, BaseEnd, DatabaseName, OTHER_FILES_TAG,
+    WalArchive, WalRange, order_tags,
 };
 use pontoon_diagnosis::backup::jobs;
 use tokio::sync::mpsc;
@@ -259,7 +259,7 @@ impl Archiver {
         state: ServerState,
         step: Step<'_>,
     ) -> Result<(), JobError> {
-        let ServerState { until, flushed: to, segments, digest, .. } = state;
+        let ServerState { until, flushed: to, segments, digest, has_other_files, .. } = state;
         let (chain, archived) = match step {
             Step::Extend(head) | Step::NewRun(head) => (head.chain.clone(), head.range.to),
             Step::NewChain | Step::Idle => (format!("{:013x}", new_id()), to),
@@ -280,6 +280,7 @@ impl Archiver {
             || JobError::new(FailureKind::Node, "the volume lacks the newest WAL segment");
         let mut strings = tags.to_strings();
         strings.extend(order);
+        strings.extend(has_other_files.then(|| OTHER_FILES_TAG.to_owned()));
         strings.push(format!("{DIGEST_TAG}{}", digest.ok_or_else(missing)?));
 
         let span = WalSpan { segments, from: archived, to };

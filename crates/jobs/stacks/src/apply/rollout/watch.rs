@@ -20,6 +20,7 @@ use super::probation::{Probation, health_limit};
 use super::progress::{Progress, has_failed};
 use super::{Rollout, failure};
 use crate::apply::account::Account;
+use crate::plan::lost_nodes::why_hopeless;
 use crate::plan::runs::{present_pod, tasks};
 use crate::shared::workloads::{present_specs, spec_of};
 
@@ -247,6 +248,11 @@ impl<'w> Watch<'w> {
                 return Err(format!("{}: the service {name} is not running: {why}", service.place));
             }
             if !progress.meets(condition) {
+                let account = self.rollout.account;
+                let namespace = &account.stack.namespace;
+                if let Some(why) = why_hopeless(service, namespace, &account.access.view.read()) {
+                    return Err(why);
+                }
                 late.push((*service, format!("{name} {}", progress.describe())));
             }
         }

@@ -103,7 +103,10 @@ fn a_deployment_that_would_wait_for_a_lost_node_is_refused() {
             "spec": {"local": {"path": "/v"}, "nodeAffinity": affinity},
         });
         insert(&mut cache, PERSISTENT_VOLUMES, record);
-        destructive_changes(&plan_in(&cache, Some(&old), &version(new))).contains("node=a!")
+        let new = version(new);
+        // A deployment that has begun checks its own plan again, and must not fail for a reboot.
+        assert!(!destructive_changes(&plan_in(&cache, Some(&old), &new)).contains("node="));
+        !crate::plan::lost_nodes::conflicts(&objects(&new), &new, &cache).is_empty()
     };
     let new_web = running.replace("web: {image: a", "web: {image: b");
     let new_db = running.replace("db: {image: a", "db: {image: b");

@@ -49,6 +49,7 @@ fn state(slot: u64, flushed: u64, archived_digest: &str) -> ServerState {
         slot: Some(Lsn(slot)),
         digest: None,
         archived_digest: Some(archived_digest.to_owned()),
+        has_other_files: false,
     }
 }
 
