@@ -19,7 +19,7 @@ use super::change::DatabaseChange;
 use super::fences::running_operations;
 use crate::read::databases::DatabaseError;
 use crate::read::databases::fence::{keeps, unfilled_copy, unfinished_volumes};
-use crate::read::history;
+use crate::read::databases::retained::records_in_effect;
 use crate::read::host::StackHost;
 
 /// How long a removed server may take to stop, and its node to release the volume.
@@ -115,8 +115,10 @@ pub(crate) async fn delete_unfinished(
 ) {
     let name = stack.full_name();
     let asked = &stack.spec.version;
-    let current = history::current(history).map_or(asked, |current| &current.spec.version);
-    for volume in unfinished_volumes(current, asked) {
+    let mut current = StackVersion::default();
+    current.controls.databases =
+        records_in_effect(history).unwrap_or_else(|| asked.controls.databases.clone());
+    for volume in unfinished_volumes(&current, asked) {
         if let Err(error) = Box::pin(delete_volume(host, &name, &volume)).await {
             let error = error.message;
             tracing::warn!(stack = name.label(), volume, error, "cannot delete a database's copy");

@@ -14,10 +14,10 @@ use pontoon_controllers::volumes::records_named;
 use pontoon_docker_types::names::object_name;
 use pontoon_manager::view::View;
 use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_model::stack::StackName;
+use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_model::status::Status;
 use pontoon_stack_types::{
-    DatabaseData, Stack, StackControls, StackDatabase, StackDeployment, StackVersion,
+    CopyOrigin, DatabaseData, Stack, StackControls, StackDatabase, StackDeployment, StackVersion,
 };
 
 use crate::read::history;
@@ -29,16 +29,35 @@ pub(crate) fn deployment_name(stack: &StackName) -> String {
     format!("{}-databases", stack.name)
 }
 
+/// The records that a removal leaves. A switch that it interrupts counts as done, because the app
+/// may have written to the new data, and the user has agreed to lose the writes to the old data.
+/// An upgrade doesn't count, because its new server is read-only until the switch has succeeded.
+pub(crate) fn records_in_effect(history: &[StackDeployment]) -> Option<Records> {
+    let mut records = history::current(history)?.spec.version.controls.databases.clone();
+    let interrupted = history.last().filter(|last| {
+        matches!(last.status.phase, DeploymentPhase::Preparing | DeploymentPhase::RollingOut)
+    });
+    for (name, new) in interrupted.iter().flat_map(|last| &last.spec.version.controls.databases) {
+        let is_upgrade = new.previous.iter().any(|old| old.replaced_by == CopyOrigin::Upgrade);
+        if let Some(record) = records.get_mut(name)
+            && record.data != new.data
+            && !is_upgrade
+        {
+            record.clone_from(new);
+        }
+    }
+    Some(records)
+}
+
 /// `None` if the records of an earlier stack still apply, because this one never ran.
 pub(crate) fn records_to_save(stack: &Stack, history: &[StackDeployment]) -> Option<Records> {
-    let version = match history::current(history) {
+    let mut records = match records_in_effect(history) {
         _ if stack.preview().is_some() => return None,
-        Some(current) => &current.spec.version,
+        Some(records) => records,
         // A foreground or orphan deletion takes the history away first.
-        None if stack.status.current > 0 => &stack.spec.version,
+        None if stack.status.current > 0 => stack.spec.version.controls.databases.clone(),
         None => return None,
     };
-    let mut records = version.controls.databases.clone();
     records.retain(|_, record| record.data.as_ref().is_some_and(|data| !data.volume.is_empty()));
     Some(records)
 }
@@ -146,9 +165,8 @@ fn describe_conflict(name: &str, old: &StackDatabase, stack: &StackName) -> Stri
 mod tests {
     use pontoon_compose::databases::data_for;
     use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
-    use pontoon_model::stack::DeploymentPhase;
     use pontoon_stack_types::previews::Preview;
-    use pontoon_stack_types::{DatabaseCopy, DatabaseEngine};
+    use pontoon_stack_types::{DatabaseCopy, DatabaseEngine, PreviousData};
     use serde_json::json;
 
     use super::*;
@@ -180,6 +198,34 @@ mod tests {
 
         stack.spec.version.preview = Some(Preview::default());
         assert_eq!(records_to_save(&stack, &[deployment]), None);
+    }
+
+    #[test]
+    fn an_interrupted_switch_counts_if_its_server_accepts_writes() {
+        let deployment = |records: &Records, phase| {
+            let mut deployment = StackDeployment::default();
+            deployment.spec.version.controls.databases = records.clone();
+            deployment.status.phase = phase;
+            deployment
+        };
+        let old = added("db", "postgres:17", "old");
+
+        for (replaced_by, phase, counts) in [
+            (CopyOrigin::Import, DeploymentPhase::Preparing, true),
+            (CopyOrigin::Import, DeploymentPhase::RollingOut, true),
+            (CopyOrigin::Import, DeploymentPhase::RollingBack, false),
+            (CopyOrigin::Upgrade, DeploymentPhase::Preparing, false),
+        ] {
+            let mut new = added("db", "postgres:17", "new");
+            let data = old["db"].data.clone();
+            new.get_mut("db").unwrap().previous =
+                Some(PreviousData { data, switched_at: jiff::Timestamp::UNIX_EPOCH, replaced_by });
+            let history = [deployment(&old, DeploymentPhase::Succeeded), deployment(&new, phase)];
+
+            let saved = records_to_save(&Stack::default(), &history);
+
+            assert_eq!(saved.as_ref(), Some(if counts { &new } else { &old }), "{phase:?}");
+        }
     }
 
     #[test]
