@@ -1,6 +1,7 @@
 //! Runs the commands of a story, and checks that each of them ends and leaves the app running.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -88,7 +89,12 @@ impl User {
         command: impl AsyncFn() -> Result<T, RpcError>,
     ) -> Outcome {
         tracing::info!(name, fault = %self.fault, "the user runs a command");
+        let earlier = self.submissions().await;
         let (result, has_struck) = self.run_with_fault(command()).await;
+        // The steps of background jobs can come before the client has submitted anything.
+        if result.is_err() && self.submissions().await.is_subset(&earlier) {
+            self.prepare(command()).await;
+        }
         if self.stack().await.is_none() {
             self.wait_for_restarts().await;
             // Lets the pods end.
@@ -108,6 +114,13 @@ impl User {
             (_, Ok(Err(error))) => panic!("{name} failed: {}", error.message),
         }
         Outcome::Done
+    }
+
+    /// The IDs of the stored operations, and of the stack's request.
+    async fn submissions(&self) -> BTreeSet<String> {
+        let list = pontoon_operations::list(&self.cluster.store).await.unwrap();
+        let operations = list.operations.into_iter().map(|operation| operation.id);
+        operations.chain(self.stack().await.map(|stack| stack.spec.request)).collect()
     }
 
     /// Also returns whether the command has reached the step of the fault.

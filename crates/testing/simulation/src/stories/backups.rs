@@ -10,28 +10,30 @@ use tokio::time::sleep;
 
 use super::Story;
 use crate::db_commands::DATABASE;
+use crate::ledger::Rows;
 use crate::system::{random, step_wall_clock};
 use crate::user::{Outcome, User};
 
 pub(super) const STORIES: &[Story] = &[
     Story {
         name: "db-restore",
-        steps: 80,
+        steps: 75,
         seeds_in_ci: &[],
         run: |user| restore(user).boxed_local(),
     },
     Story {
         name: "db-switch",
-        steps: 50,
+        steps: 75,
         seeds_in_ci: &[],
         run: |user| switch(user).boxed_local(),
     },
     Story {
         name: "clock-step",
-        steps: 80,
+        steps: 85,
         seeds_in_ci: &[],
         run: |user| step_clock(user).boxed_local(),
     },
+    Story { name: "clock-switch", steps: 75, seeds_in_ci: &[], run: |user| switch_after_step(user).boxed_local() },
 ];
 
 const CLOCK_STEP: SignedDuration = SignedDuration::from_hours(-1);
@@ -44,6 +46,12 @@ async fn set_up_archive(user: &User) {
     user.create_database().await;
     user.set_up_backups().await;
     user.wait_for_recovery_window().await;
+}
+
+async fn set_up_restored_copy(user: &User) {
+    set_up_archive(user).await;
+    user.agree_to_keep_only(user.server(DATABASE).rows);
+    user.prepare(user.db(DatabaseAction::Restore { time: None })).await;
 }
 
 async fn restore(user: &User) {
@@ -65,9 +73,7 @@ async fn restore(user: &User) {
 }
 
 async fn switch(user: &User) {
-    set_up_archive(user).await;
-    user.agree_to_keep_only(user.server(DATABASE).rows);
-    user.prepare(user.db(DatabaseAction::Restore { time: None })).await;
+    set_up_restored_copy(user).await;
 
     let outcome = user.run("db switch", async || user.db(DatabaseAction::Switch).await).await;
 
@@ -89,11 +95,32 @@ async fn step_clock(user: &User) {
     let command = async || user.db(DatabaseAction::Restore { time: None }).await;
 
     if user.run("db restore", command).await == Outcome::Done {
-        let restored = user.server(&copy_name(DATABASE)).rows;
-        assert!(
-            restored.0.starts_with(&wanted.0),
-            "the copy has {restored:?} instead of {wanted:?}"
-        );
+        assert_copy_has(user, &wanted);
     }
     user.wait_for_recovery_window().await;
+}
+
+/// The switch starts a chain of WAL whose times are before those of the old chain. The latest data
+/// is still in the new chain.
+async fn switch_after_step(user: &User) {
+    set_up_restored_copy(user).await;
+    step_wall_clock(CLOCK_STEP);
+
+    let outcome = user.run("db switch", async || user.db(DatabaseAction::Switch).await).await;
+
+    if outcome == Outcome::Done {
+        let has_new_window = async || {
+            let mut windows = user.recovery_windows().await.into_iter();
+            windows.find(|window| window.until <= Timestamp::now())
+        };
+        user.wait_for("the new data has a recovery window", has_new_window).await;
+        let wanted = user.server(DATABASE).rows;
+        user.prepare(user.db(DatabaseAction::Restore { time: None })).await;
+        assert_copy_has(user, &wanted);
+    }
+}
+
+fn assert_copy_has(user: &User, wanted: &Rows) {
+    let restored = user.server(&copy_name(DATABASE)).rows;
+    assert!(restored.0.starts_with(&wanted.0), "the copy has {restored:?} instead of {wanted:?}");
 }

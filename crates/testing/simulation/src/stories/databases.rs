@@ -2,7 +2,7 @@
 //! a clone and an import.
 
 use futures::FutureExt;
-use pontoon_admin_types::databases::DatabaseAction;
+use pontoon_admin_types::databases::{DatabaseAction, DatabaseOutcome};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::copy_name;
 
@@ -11,17 +11,18 @@ use crate::db_commands::{DATABASE, FIRST_VERSION, file_with_databases};
 use crate::faults::FaultKind;
 use crate::ledger::Rows;
 use crate::second_commands::SecondCommand;
+use crate::system::random;
 use crate::user::{Outcome, STACK, User, spec_of};
 
 pub(super) const STORIES: &[Story] = &[
     Story {
         name: "db-upgrade",
-        steps: 150,
+        steps: 115,
         seeds_in_ci: &[],
         run: |user| upgrade(user).boxed_local(),
     },
     Story { name: "db-undo", steps: 50, seeds_in_ci: &[], run: |user| undo(user).boxed_local() },
-    Story { name: "db-clone", steps: 100, seeds_in_ci: &[], run: |user| clone(user).boxed_local() },
+    Story { name: "db-clone", steps: 85, seeds_in_ci: &[], run: |user| clone(user).boxed_local() },
     Story {
         name: "db-import",
         steps: 100,
@@ -48,11 +49,18 @@ async fn upgrade(user: &User) {
     }
 }
 
-/// The user first tries to free disk space, by deleting every volume that isn't in use.
+/// The old data is read-only after an upgrade, but not after an import. The user first tries to
+/// free disk space, by deleting every volume that isn't in use.
 async fn undo(user: &User) {
     user.create_database().await;
     let before = user.server(DATABASE).rows;
-    user.prepare(user.db(upgrade_action())).await;
+    if random().is_multiple_of(2) {
+        user.prepare(user.db(upgrade_action())).await;
+    } else {
+        user.agree_to_keep_only(Rows(vec![DUMPED_ROW]));
+        user.prepare(import_dump(user)).await;
+    }
+    let losses = user.database_losses();
     user.run_second_command(SecondCommand::RemoveVolumes).await;
     user.run_second_command(SecondCommand::Prune).await;
     user.settle().await;
@@ -60,7 +68,7 @@ async fn undo(user: &User) {
 
     if user.run("db undo", async || user.db(DatabaseAction::Undo).await).await == Outcome::Done {
         assert_eq!(user.server(DATABASE).major, FIRST_VERSION);
-        assert_eq!(user.database_losses(), 1);
+        assert_eq!(user.database_losses(), losses + 1);
     }
 }
 
@@ -79,17 +87,17 @@ async fn import(user: &User) {
     user.create_database().await;
     user.agree_to_keep_only(Rows(vec![DUMPED_ROW]));
 
-    let command = async || {
-        let operation = user.db(DatabaseAction::BeginImport).await?.operation;
-        load_dump(user)?;
-        user.db(DatabaseAction::FinishImport { operation }).await
-    };
-
     // The client loads the dump, so the leader can't finish the import for it.
-    let outcome = user.run("db import", command).await;
+    let outcome = user.run("db import", async || import_dump(user).await).await;
     if outcome == Outcome::Done && user.fault.kind != FaultKind::KillClient {
         assert_eq!(user.database_losses(), 1);
     }
+}
+
+async fn import_dump(user: &User) -> Result<DatabaseOutcome, RpcError> {
+    let operation = user.db(DatabaseAction::BeginImport).await?.operation;
+    load_dump(user)?;
+    user.db(DatabaseAction::FinishImport { operation }).await
 }
 
 fn load_dump(user: &User) -> Result<(), RpcError> {

@@ -22,13 +22,13 @@ use crate::user::User;
 pub(super) const STORIES: &[Story] = &[
     Story {
         name: "lost-node",
-        steps: 60,
+        steps: 50,
         seeds_in_ci: &[],
         run: |user| recover(user).boxed_local(),
     },
     Story {
         name: "lost-node-switch",
-        steps: 60,
+        steps: 50,
         seeds_in_ci: &[],
         run: |user| switch(user).boxed_local(),
     },
