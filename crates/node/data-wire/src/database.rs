@@ -12,7 +12,6 @@ mod transfer;
 mod upgrade;
 
 pub use error::EngineError;
-pub use exec::simulate_exec;
 pub use logins::ExistingPassword;
 pub use server::DatabaseServer;
 pub use transfer::{copy_accounts, copy_main_database};

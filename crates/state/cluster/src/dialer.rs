@@ -51,7 +51,7 @@ pub struct NodeDialer {
 
 /// Takes the place of TCP and TLS for requests and probes, as in a simulation.
 pub trait NodeNetwork: Send + Sync {
-    /// Opens a stream on which the node serves HTTP/2.
+    /// Opens a stream on which the node serves HTTP/1.1 and HTTP/2.
     ///
     /// # Errors
     /// When the node is unreachable.
@@ -100,6 +100,9 @@ impl NodeDialer {
     /// When the node does not answer, or has another node's certificate. The kind is
     /// [`io::ErrorKind::NotFound`] if the node is unknown.
     pub async fn connect(&self, node: &str) -> io::Result<BoxedStream> {
+        if let Some(network) = &self.network {
+            return network.connect(node);
+        }
         let stream = self.open_http1(node).await?;
         allow_stalled_reader(stream.get_ref().0);
         Ok(Box::new(stream))

@@ -12,7 +12,6 @@ use pontoon_cluster::ports::Ports;
 use pontoon_cluster::records::{ClusterRecords, NodeRecord, encode, node_key};
 use pontoon_cluster::tls::Tls;
 use pontoon_cluster::{listen, tags, testing};
-use pontoon_data_wire::database::simulate_exec;
 use pontoon_gossip::{GossipMember, GossipStatus, MemberMeta};
 use pontoon_http::BoxedStream;
 use pontoon_store::{PROTOCOL, Store, StoreConfig};
@@ -89,8 +88,6 @@ impl SimulatedCluster {
             outages: Mutex::default(),
         });
         backups::serve_managers(&cluster);
-        let process = CancellationToken::new();
-        simulate_exec(Arc::new(ManagerNetwork { cluster: Arc::clone(&cluster), process }));
         let follower = cluster.follower.get_or_init(|| SimulatedManager::start(&cluster));
         pontoon_manager::leader::create_default_objects(&follower.volumes.objects).await.unwrap();
         follower.volumes.view.wait_until_synced().await;

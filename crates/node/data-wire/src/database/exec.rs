@@ -2,15 +2,13 @@
 
 use std::convert::Infallible;
 use std::fmt::Display;
-use std::io;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, Sink, SinkExt, Stream, StreamExt};
 use http::HeaderValue;
 use http::header::SEC_WEBSOCKET_PROTOCOL;
-use pontoon_cluster::dialer::{NodeDialer, NodeNetwork};
+use pontoon_cluster::dialer::NodeDialer;
 use pontoon_http::BoxedStream;
 use pontoon_http::percent::encode;
 use serde_json::Value;
@@ -37,20 +35,6 @@ const FAILED_CHECKS_MAX: u32 = 3;
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// How much is kept from the end of standard error.
 const STDERR_BYTES_MAX: usize = 2048;
-
-static SIMULATED: OnceLock<Arc<dyn NodeNetwork>> = OnceLock::new();
-
-/// Runs all commands of this process over a simulated network. Only the first call has an effect.
-pub fn simulate_exec(network: Arc<dyn NodeNetwork>) {
-    SIMULATED.get_or_init(|| network);
-}
-
-async fn connect(dialer: &NodeDialer, node: &str) -> io::Result<BoxedStream> {
-    match SIMULATED.get() {
-        Some(network) => network.connect(node),
-        None => dialer.connect(node).await,
-    }
-}
 
 /// The container in which commands run.
 #[derive(Clone, Debug)]
@@ -95,7 +79,7 @@ pub(super) async fn exec(
     let (sink, stream) = socket.map_err(|_| disconnected("the node doesn't respond"))??.split();
 
     let responds = || {
-        let connection = Box::pin(timeout(CONNECT_TIMEOUT, connect(dialer, &target.node)));
+        let connection = Box::pin(timeout(CONNECT_TIMEOUT, dialer.connect(&target.node)));
         connection.map(|result| matches!(result, Ok(Ok(_))))
     };
     tokio::select! {
@@ -129,7 +113,7 @@ async fn open(
     let protocol = HeaderValue::from_static("v5.channel.k8s.io");
     request.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, protocol);
 
-    let stream = connect(dialer, &target.node).await.map_err(disconnected)?;
+    let stream = dialer.connect(&target.node).await.map_err(disconnected)?;
     let config = WebSocketConfig::default()
         .max_message_size(Some(MESSAGE_BYTES_MAX))
         .max_frame_size(Some(MESSAGE_BYTES_MAX));

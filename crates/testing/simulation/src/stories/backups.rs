@@ -33,7 +33,12 @@ pub(super) const STORIES: &[Story] = &[
         seeds_in_ci: &[],
         run: |user| step_clock(user).boxed_local(),
     },
-    Story { name: "clock-switch", steps: 75, seeds_in_ci: &[], run: |user| switch_after_step(user).boxed_local() },
+    Story {
+        name: "clock-switch",
+        steps: 75,
+        seeds_in_ci: &[],
+        run: |user| switch_after_step(user).boxed_local(),
+    },
 ];
 
 const CLOCK_STEP: SignedDuration = SignedDuration::from_hours(-1);
