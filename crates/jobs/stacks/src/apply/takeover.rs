@@ -10,13 +10,15 @@ mod swarm;
 
 use std::time::Duration;
 
+use http::StatusCode;
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_controllers::volumes::records_named;
 use pontoon_data_wire::host::HostChange;
 use pontoon_model::docker::ComposeSettings;
 use pontoon_model::pod_state::PodExt;
-use pontoon_stack_types::Takeover;
+use pontoon_stack_types::{StackDeployment, Takeover};
 use pontoon_volumes::Hosts;
+use tokio::time::{Instant, sleep};
 
 use crate::apply::account::Account;
 use crate::apply::cleanup;
@@ -25,7 +27,8 @@ use crate::read::host::StackHost;
 use crate::shared::workloads;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a node may take to report a new or a deleted volume.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a node may take to report a new or a deleted volume, or to restart.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// One deployment's takeover. Both directions can be repeated.
@@ -34,6 +37,7 @@ pub(crate) struct Handoff<'h> {
     pub takeover: &'h Takeover,
     /// The uid of the deployment.
     pub id: &'h str,
+    pub earlier: &'h [StackDeployment],
     pub report: &'h StackReporter<'h>,
 }
 
@@ -43,10 +47,28 @@ impl Handoff<'_> {
     }
 
     async fn change(&self, what: String, change: HostChange) -> Result<(), String> {
+        self.change_by(Instant::now() + REPORT_TIMEOUT, what, change).await
+    }
+
+    /// Repeats the request until the deadline while the node is unreachable.
+    async fn change_by(
+        &self,
+        deadline: Instant,
+        what: String,
+        change: HostChange,
+    ) -> Result<(), String> {
         (self.report)(StackEvent::Done(what.clone()));
-        let changed =
-            Hosts::new(&self.host().volumes).change_host(&self.takeover.node, change).await;
-        changed.map_err(|error| format!("{what}: {}", error.message))
+        let node = &self.takeover.node;
+        loop {
+            match Hosts::new(&self.host().volumes).change_host(node, change.clone()).await {
+                Err(error)
+                    if error.status == StatusCode::SERVICE_UNAVAILABLE
+                        && Instant::now() < deadline => {}
+                result => return result.map_err(|error| format!("{what}: {}", error.message)),
+            }
+            (self.report)(StackEvent::Waiting(format!("node {node} to respond")));
+            sleep(RETRY_INTERVAL).await;
+        }
     }
 
     async fn stop_containers(&self, desired: &DesiredStack) -> Result<(), String> {
@@ -66,13 +88,18 @@ impl Handoff<'_> {
     }
 
     pub(crate) async fn begin(&self, desired: &DesiredStack) -> Result<(), String> {
+        for id in takeover::abandoned_imports(self.earlier) {
+            self.delete_copies(id, Instant::now() + REPORT_TIMEOUT).await?;
+        }
         match self.takeover.services.is_empty() {
             true => self.stop_containers(desired).await?,
             false => self.stop_services(desired).await?,
         }
 
         let mut imports = takeover::imports(desired, self.takeover, self.id);
-        imports.retain(|import| !takeover::exists_already(import, &self.host().view.read()));
+        imports.retain(|import| {
+            !takeover::exists_already(import, self.earlier, &self.host().view.read())
+        });
         for import in imports {
             let volume = import.volume.clone();
             self.change(
@@ -85,12 +112,11 @@ impl Handoff<'_> {
         Ok(())
     }
 
-    /// Removes the stack's services, and starts the originals again. If one doesn't start, the
-    /// copies stay.
+    /// Removes the stack's services, starts the originals again, and deletes the copies.
     pub(crate) async fn undo(&self, timeout: Duration) -> Result<(), String> {
         if !self.takeover.services.is_empty() {
             self.restore_services(timeout).await?;
-            return self.delete_copies().await;
+            return self.delete_copies(self.id, Instant::now() + timeout.max(REPORT_TIMEOUT)).await;
         }
         let stack = self.account.stack;
         let removed = cleanup::remove_all(self.account).await;
@@ -108,34 +134,31 @@ impl Handoff<'_> {
             return removed.and(Err("the stack's replicas have not stopped".to_owned()));
         }
 
+        let deadline = Instant::now() + timeout.max(REPORT_TIMEOUT);
         let mut result = Ok(());
         for container in &self.takeover.containers {
-            let revived = self
-                .change(
-                    format!("restoring the container {}", container.name),
-                    HostChange::Revive(container.clone()),
-                )
-                .await;
-            result = result.and(revived);
+            let what = format!("restoring the container {}", container.name);
+            let revived = self.change_by(deadline, what, HostChange::Revive(container.clone()));
+            result = result.and(revived.await);
         }
-        result?;
-        self.delete_copies().await
+        result.and(self.delete_copies(self.id, deadline).await)
     }
 
-    /// The originals make the copies outdated, so the next attempt must not find them.
-    async fn delete_copies(&self) -> Result<(), String> {
-        self.change(
-            "deleting the copied data".to_owned(),
-            HostChange::UndoImports(self.id.to_owned()),
-        )
-        .await?;
-        let has_none = || !takeover::has_imports(self.id, &self.host().view.read());
+    /// The copies have no acknowledged write, and are outdated as soon as anyone starts the
+    /// originals. So the next attempt must not find them.
+    async fn delete_copies(&self, id: &str, deadline: Instant) -> Result<(), String> {
+        let what = "deleting the copied data".to_owned();
+        self.change_by(deadline, what, HostChange::UndoImports(id.to_owned())).await?;
+        let has_none = || !takeover::has_imports(id, &self.host().view.read());
         wait_until(REPORT_TIMEOUT, has_none).await;
         Ok(())
     }
 
     async fn await_record(&self, volume: &str) -> Result<(), String> {
-        let is_known = || !records_named(&self.host().view.read(), volume).is_empty();
+        let is_known = || {
+            let records = records_named(&self.host().view.read(), volume);
+            records.iter().any(|record| takeover::is_imported_by(self.id, record))
+        };
         let why = || format!("node {} has not reported the volume {volume}", self.takeover.node);
         wait_until(REPORT_TIMEOUT, is_known).await.then_some(()).ok_or_else(why)
     }
@@ -144,7 +167,7 @@ impl Handoff<'_> {
 async fn wait_until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
     let waiting = async {
         while !condition() {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     tokio::time::timeout(timeout, waiting).await.is_ok()

@@ -18,8 +18,8 @@ use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::stack::{ContainerEngine, OriginalContainer, OriginalMount};
 use pontoon_model::stack_volumes::is_system_path;
 use pontoon_services::mounted::{Mounted, Storage, constraints};
-use pontoon_stack_types::Takeover;
 use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::{StackDeployment, Takeover, TakeoverOutcome};
 
 use crate::plan::host_needs::Facts;
 use crate::read::takeover::{mounts, new_data, original, still_writes};
@@ -56,13 +56,35 @@ pub(crate) fn imports(desired: &DesiredStack, takeover: &Takeover, id: &str) -> 
     BTreeMap::from_iter(mounts(desired).filter_map(import)).into_values().collect()
 }
 
-fn is_imported_by(id: &str, record: &PersistentVolume) -> bool {
+pub(crate) fn is_imported_by(id: &str, record: &PersistentVolume) -> bool {
     VolumeUse::of(record).labels.get(LABEL_IMPORT).is_some_and(|own| own == id)
 }
 
-/// Whether the volume is from before this deployment, as when a removed stack is deployed again.
-pub(crate) fn exists_already(import: &VolumeImport, cache: &Cache) -> bool {
-    records_named(cache, &import.volume).iter().any(|record| !is_imported_by(&import.id, record))
+/// The IDs of the last attempts whose undo may have left outdated copies.
+pub(crate) fn abandoned_imports(earlier: &[StackDeployment]) -> impl Iterator<Item = &str> {
+    use TakeoverOutcome::{UndoFailed, Undone};
+    let attempts = earlier.iter().rev();
+    attempts
+        .take_while(|it| matches!(it.status.takeover, Some(Undone | UndoFailed)))
+        .filter(|it| it.status.takeover == Some(UndoFailed))
+        .filter_map(|it| it.metadata.uid.as_deref())
+}
+
+/// Whether the volume has data from before this deployment, as when a removed stack is deployed
+/// again. A copy that was abandoned or interrupted doesn't count, and is made again.
+pub(crate) fn exists_already(
+    import: &VolumeImport,
+    earlier: &[StackDeployment],
+    cache: &Cache,
+) -> bool {
+    let is_replaced = |used: VolumeUse| {
+        used.labels.get(LABEL_IMPORT).is_some_and(|id| {
+            *id == import.id
+                || used.bytes == Some(0)
+                || abandoned_imports(earlier).any(|abandoned| abandoned == id)
+        })
+    };
+    records_named(cache, &import.volume).iter().any(|record| !is_replaced(VolumeUse::of(record)))
 }
 
 pub(crate) fn has_imports(id: &str, cache: &Cache) -> bool {
@@ -73,6 +95,7 @@ pub(crate) fn has_imports(id: &str, cache: &Cache) -> bool {
 pub(crate) fn describe(
     desired: &DesiredStack,
     takeover: &Takeover,
+    earlier: &[StackDeployment],
     cache: &Cache,
 ) -> (Vec<PlannedChange>, Vec<DestructiveChange>) {
     let node = &takeover.node;
@@ -93,7 +116,7 @@ pub(crate) fn describe(
     let mut conflicts = mismatches(desired, takeover, cache);
     for import in imports(desired, takeover, "") {
         let VolumeImport { volume, path, .. } = &import;
-        if !exists_already(&import, cache) {
+        if !exists_already(&import, earlier, cache) {
             lines.push(PlannedChange::new(
                 PlannedAction::Add,
                 PlannedKind::Volume,
@@ -235,4 +258,30 @@ pub(crate) fn check_writers(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_copies_of_the_last_failed_undos_are_abandoned() {
+        use TakeoverOutcome::{Committed, UndoFailed, Undone};
+        for (outcomes, expected) in [
+            ([Some(UndoFailed), Some(Undone), Some(UndoFailed)], "2 0"),
+            ([Some(UndoFailed), Some(Committed), Some(Undone)], ""),
+            // A deployment without a takeover may have written to them.
+            ([Some(UndoFailed), None, Some(UndoFailed)], "2"),
+        ] {
+            let deployment = |(number, outcome): (usize, Option<TakeoverOutcome>)| {
+                let mut deployment = StackDeployment::default();
+                deployment.metadata.uid = Some(number.to_string());
+                deployment.status.takeover = outcome;
+                deployment
+            };
+            let history = Vec::from_iter(outcomes.into_iter().enumerate().map(deployment));
+
+            assert_eq!(Vec::from_iter(abandoned_imports(&history)).join(" "), expected);
+        }
+    }
 }

@@ -12,7 +12,9 @@ use pontoon_docker_types::spec::TaskMount;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::stack::{OriginalContainer, OriginalMount};
 use pontoon_model::stack_volumes::is_system_path;
-use pontoon_stack_types::{Stack, StackDeployment, StackVersion, Takeover, TakeoverOutcome};
+use pontoon_stack_types::{
+    COMPOSE_ONLY_PROTOCOL, Stack, StackDeployment, StackVersion, Takeover, TakeoverOutcome,
+};
 use pontoon_volumes::Hosts;
 
 use crate::read::history;
@@ -41,6 +43,23 @@ pub(crate) async fn find(
     desired: &DesiredStack,
     paths: &[ProjectPath],
 ) -> Result<Option<Takeover>, String> {
+    let found = search(options, desired, paths).await?;
+    // A leader of 0.6.0 would undo a committed takeover, and remove Swarm services after a failure.
+    if found.is_some() && options.host.objects.store().protocol() < COMPOSE_ONLY_PROTOCOL {
+        return Err(format!(
+            "the data of {} can't be taken over while the cluster's upgrade can still be rolled \
+             back; deploy again one hour after the upgrade",
+            desired.name.name
+        ));
+    }
+    Ok(found)
+}
+
+async fn search(
+    options: &DataOptions,
+    desired: &DesiredStack,
+    paths: &[ProjectPath],
+) -> Result<Option<Takeover>, String> {
     let name = &desired.name;
     if !options.may_take_over || desired.is_preview {
         return Ok(None);
@@ -51,8 +70,7 @@ pub(crate) async fn find(
         _ => {}
     }
     if workloads::workloads_of(name, &options.host.view.read()).next().is_some() {
-        let protocol = options.host.objects.store().protocol();
-        return swarm::find(desired, paths, protocol, &options.host.view.read());
+        return swarm::find(desired, paths, &options.host.view.read());
     }
     let mut query = writers_query(desired, &[]);
     query.paths = paths.iter().map(|path| path.source.display().to_string()).collect();

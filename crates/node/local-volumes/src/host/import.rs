@@ -23,7 +23,14 @@ pub(super) fn run(import: &VolumeImport, node: &LocalVolumes) -> io::Result<()> 
     let named = NamedVolumes::new(&node.agent.config().data_dir);
     let mut labels = import.labels.clone();
     labels.insert(LABEL_IMPORT.to_owned(), import.id.clone());
-    let volume = named.ensure(&import.volume, &BTreeMap::new(), &labels)?;
+    let mut volume = named.ensure(&import.volume, &BTreeMap::new(), &labels)?;
+    // An earlier takeover was interrupted before it had filled the volume.
+    if volume.labels.get(LABEL_IMPORT).is_some_and(|id| *id != import.id)
+        && fs::read_dir(&volume.path)?.next().is_none()
+    {
+        named.remove(&import.volume)?;
+        volume = named.ensure(&import.volume, &BTreeMap::new(), &labels)?;
+    }
     if volume.labels.get(LABEL_IMPORT) != Some(&import.id) {
         return Err(io::Error::other(format!("the volume {} exists already", import.volume)));
     }

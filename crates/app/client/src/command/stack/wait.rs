@@ -445,9 +445,11 @@ fn failure_advice(takeover: Option<TakeoverOutcome>, stack: &str) -> String {
             routes opened, so the original project has all of its data. Fix the cause and deploy \
             again."
             .to_owned(),
-        Some(TakeoverOutcome::UndoFailed) => "The original data is unchanged, and the copies were \
-            kept. Start the original project yourself, or fix the cause and deploy again."
-            .to_owned(),
+        Some(TakeoverOutcome::UndoFailed) => {
+            "The original project has all of its data, but may not \
+            be running. Start it yourself, or fix the cause and deploy again."
+                .to_owned()
+        }
         Some(TakeoverOutcome::Committed) => "Users may already have written to the stack, so it \
             keeps the data, and the original project stays stopped. Fix the cause and deploy again."
             .to_owned(),

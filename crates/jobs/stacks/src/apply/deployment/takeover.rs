@@ -32,6 +32,7 @@ impl Run<'_> {
             account,
             takeover: self.takeover()?,
             id: self.deployment.metadata.uid.as_deref()?,
+            earlier: self.earlier,
             report,
         })
     }

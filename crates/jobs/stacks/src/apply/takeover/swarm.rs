@@ -10,7 +10,7 @@ use pontoon_compose::{DesiredStack, StackEvent};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
-use pontoon_model::pod_state::{PodExt, PodPhase};
+use pontoon_model::pod_state::PodExt;
 use pontoon_services::mounted::Mounted;
 use pontoon_services::{ServiceChange, named};
 
@@ -107,20 +107,7 @@ impl Handoff<'_> {
         Ok(())
     }
 
-    /// Waits for a service that was stopped to run on its host paths again.
-    async fn await_start(&self, name: &str, timeout: Duration) -> Result<(), String> {
-        let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), object_name(name))]);
-        let has_started = || {
-            let cache = self.host().view.read();
-            let mut pods = cache.pods_labelled(&self.account.stack.namespace, &labels);
-            pods.any(|pod| pod.is_active() && pod.phase() == PodPhase::Running)
-        };
-        let why = || format!("{name} has not started again");
-        wait_until(timeout.max(REPORT_TIMEOUT), has_started).await.then_some(()).ok_or_else(why)
-    }
-
-    /// Removes the added services, and gives the others their original settings. Returns once the
-    /// stopped services run.
+    /// Removes the added services, and gives the others their original settings.
     pub(super) async fn restore_services(&self, timeout: Duration) -> Result<(), String> {
         let present = self.present_services();
         for service in &present {
@@ -143,15 +130,6 @@ impl Handoff<'_> {
                 result = result.and(restored);
             }
         }
-        result?;
-
-        for original in self.original_services()? {
-            let was_stopped = self.takeover.containers.iter().any(|it| it.name == original.name);
-            let keeps_running = original.restart_condition() == "any" && !original.is_job();
-            if was_stopped && keeps_running && original.mode.tasks_at_once() != Some(0) {
-                self.await_start(&original.name, timeout).await?;
-            }
-        }
-        Ok(())
+        result
     }
 }

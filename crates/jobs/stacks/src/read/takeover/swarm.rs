@@ -11,7 +11,7 @@ use pontoon_model::names::LABEL_PROJECT_PATH;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::{OriginalContainer, OriginalMount};
 use pontoon_services::mounted::tasks;
-use pontoon_stack_types::{COMPOSE_ONLY_PROTOCOL, Takeover};
+use pontoon_stack_types::Takeover;
 use serde_json::json;
 
 use crate::shared::workloads::present_specs;
@@ -56,7 +56,6 @@ fn originals(
 pub(crate) fn find(
     desired: &DesiredStack,
     paths: &[ProjectPath],
-    protocol: u32,
     cache: &Cache,
 ) -> Result<Option<Takeover>, String> {
     let present = present_specs(desired, cache);
@@ -74,13 +73,6 @@ pub(crate) fn find(
         return Err(format!(
             "the services of {stack} write to the project's paths on the nodes {node} and {other}; \
              to keep using both, mount those paths by their absolute names"
-        ));
-    }
-    // A manager of 0.6.0 would remove the services if the takeover fails.
-    if protocol < COMPOSE_ONLY_PROTOCOL {
-        return Err(format!(
-            "the data of {stack} can't be taken over while the cluster's upgrade can still be \
-             rolled back; deploy again one hour after the upgrade"
         ));
     }
     let services = present.iter().map(|old| (old.name.clone(), json!(old).to_string())).collect();
