@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use http::{Method, Response, StatusCode};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::{ContainerAccess, DockerRoot};
+use pontoon_data_wire::host::CHECKED_BY_MANAGER;
 use pontoon_docker_types::call::{ApiVersion, DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
 use pontoon_docker_types::filters::{Filters, is_true};
@@ -67,7 +68,7 @@ pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Route
         (&Method::GET, ["volumes", name]) => {
             get(server, name).await.and_then(|volume| respond::json(&view(&root(server), &volume)))
         }
-        (&Method::DELETE, ["volumes", name]) => remove(server, name, call.flag("force")).await,
+        (&Method::DELETE, ["volumes", name]) => remove(server, name, call).await,
         (&Method::PUT, ["volumes", _]) => Err(DockerError::unsupported(
             "volumes cannot be changed; create another one, and mount that",
         )),
@@ -294,7 +295,12 @@ fn check(request: &VolumeRequest, name: &str) -> DockerResult<()> {
     }
 }
 
-async fn remove(server: &DockerServer, name: &str, force: bool) -> DockerResult<Response<Body>> {
+async fn remove(
+    server: &DockerServer,
+    name: &str,
+    call: &DockerCall,
+) -> DockerResult<Response<Body>> {
+    let force = call.flag("force");
     let volume = match get(server, name).await {
         Err(error) if force && error.status == StatusCode::NOT_FOUND => {
             return Ok(respond::empty(StatusCode::NO_CONTENT));
@@ -302,9 +308,11 @@ async fn remove(server: &DockerServer, name: &str, force: bool) -> DockerResult<
         volume => volume?,
     };
     let mut users = VolumeUsers::for_removal(server).await?;
-    let deletion = Deletion::Docker { is_forced: force };
-    let request = NodeDeletion { name: Some(name.to_owned()), deletion };
-    let needs = ClusterNeeds::ask(server, request).await?;
+    let request = NodeDeletion { name: Some(name.to_owned()), deletion: Deletion::Docker };
+    let needs = match call.flag(CHECKED_BY_MANAGER) {
+        true => ClusterNeeds::Known(BTreeMap::new()),
+        false => ClusterNeeds::ask(server, request).await?,
+    };
     let remaining = users.wait_for_release(&volume).await?;
     if !remaining.is_empty() {
         let pods = users.agent.iter().flat_map(|agent| agent.pods()).collect();

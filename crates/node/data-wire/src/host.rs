@@ -35,6 +35,10 @@ pub struct HostFacts {
     pub engine_error: Option<String>,
 }
 
+/// The query parameter by which a node tells its own Docker API that a manager has already checked
+/// a [`HostChange::RemoveVolume`]. Asking again would lose the user's `--force`.
+pub const CHECKED_BY_MANAGER: &str = "checkedByManager";
+
 /// Each can be repeated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

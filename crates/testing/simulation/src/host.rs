@@ -9,11 +9,11 @@ use pontoon_data_wire::host::{
 };
 use pontoon_model::stack::{OriginalContainer, OriginalMount};
 use pontoon_mounts::NamedVolumes;
-use pontoon_volumes::needs::Deletion;
 use serde_json::{Value, json};
 
 use crate::cluster::SimulatedCluster;
 use crate::disk::NodeDisk;
+use crate::engine::Refusals;
 use crate::ledger::Ledger;
 
 pub(crate) async fn serve(
@@ -26,8 +26,7 @@ pub(crate) async fn serve(
             return Ok(json!(cluster.disks.lock()[node].inspect(&query)));
         }
         HostRequest::Change(HostChange::RemoveVolume(name)) => {
-            let refusals = cluster.refusals(node, Deletion::Docker { is_forced: true }).await;
-            cluster.disks.lock()[node].remove_named_volume(&name, &refusals)?;
+            cluster.disks.lock()[node].remove_named_volume(&name, &Refusals::new())?;
         }
         HostRequest::Change(change) => {
             cluster.disks.lock().get_mut(node).unwrap().change(change)?

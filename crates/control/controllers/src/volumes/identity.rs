@@ -45,7 +45,7 @@ pub struct RecordedVolume {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unnamed: bool,
     pub state: MountState,
-    /// Whether a user has deleted it after the stack was removed.
+    /// Whether a user has deleted it to start over.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_released: bool,
 }

@@ -41,12 +41,19 @@ struct Remounting {
 impl Remounting {
     fn new(desired: &DesiredStack, cache: &Cache) -> Self {
         let present = present_specs(desired, cache);
-        let after = mounts(desired.services.iter().map(|service| &service.spec));
+        let mut after = mounts(desired.services.iter().map(|service| &service.spec));
+        // A service without replicas is checked when it gets one.
+        after.retain(|mount| mount.state == MountState::Mounted);
         Self { before: mounts(&present), after, present }
     }
 
+    fn present_mount(&self, mount: &RecordedVolume) -> Option<&RecordedVolume> {
+        self.before.iter().find(|it| it.service == mount.service && have_same_name(it, mount))
+    }
+
+    /// Whether no replica of its service has this mount yet.
     fn is_new(&self, mount: &RecordedVolume) -> bool {
-        !self.before.iter().any(|it| it.service == mount.service && have_same_name(it, mount))
+        self.present_mount(mount).is_none_or(|present| present.state == MountState::Former)
     }
 
     /// The mount by which a service gets a recorded volume that it doesn't run with yet.
@@ -61,7 +68,8 @@ impl Remounting {
     /// know an image's volumes, and a database falls back to the volume in its Compose file.
     fn brings_back_user(&self, volume: &RecordedVolume, desired: &DesiredStack) -> bool {
         let is_user = |spec: &AppService| spec.name == volume.service;
-        if !desired.services.iter().any(|service| is_user(&service.spec)) {
+        let mut specs = desired.services.iter().map(|service| &service.spec);
+        if !specs.any(|spec| is_user(spec) && spec.mode.tasks_at_once() != Some(0)) {
             return false;
         }
         let is_replaced =
@@ -80,8 +88,7 @@ impl Remounting {
         desired: &DesiredStack,
     ) -> Vec<RecordedVolume> {
         let has_run = |service: &DesiredService| {
-            let is_server = !service.runs_once() && !service.spec.is_scheduled();
-            desired.is_rollback && is_server && service.spec.mode.tasks_at_once() != Some(0)
+            desired.is_rollback && !service.runs_once() && !service.spec.is_scheduled()
         };
         let is_in_record = |mount: &RecordedVolume| {
             desired.databases.iter().any(|database| {
@@ -92,7 +99,7 @@ impl Remounting {
         let mut mounts = self.after.clone();
         mounts.retain(|mount| {
             let mut users = desired.services.iter().filter(|it| it.spec.name == mount.service);
-            self.is_new(mount)
+            self.present_mount(mount).is_none()
                 && !recorded.iter().any(|volume| have_same_name(volume, mount))
                 && (users.any(has_run) || is_in_record(mount))
         });
@@ -105,9 +112,6 @@ impl Remounting {
     fn database_mounts(&self, desired: &DesiredStack) -> Vec<&RecordedVolume> {
         let now =
             |name: &str| self.present.iter().find(|spec| spec.name == name)?.mode.tasks_at_once();
-        let then = |name: &str| {
-            desired.services.iter().find(|it| it.spec.name == name)?.spec.mode.tasks_at_once()
-        };
 
         let mut found = Vec::new();
         for database in &desired.databases {
@@ -120,7 +124,7 @@ impl Remounting {
             }));
             // A restore creates its copy without a replica, and adds one when the volume is filled.
             let copy = database.copy.as_ref().map(|copy| service_name(&desired.name.name, copy));
-            if let Some(copy) = copy.filter(|copy| now(copy) == Some(0) && then(copy) == Some(1)) {
+            if let Some(copy) = copy.filter(|copy| now(copy) == Some(0)) {
                 found.extend(self.after.iter().filter(|mount| mount.service == copy));
             }
         }

@@ -26,16 +26,17 @@ pub(crate) fn of_stack(stack: &Stack, cache: &Cache) -> Vec<RecordedVolume> {
         let name = stack.full_name();
         let object = retained::deployment_name(&name);
         let entry = cache.entry(&Key::new(STACK_DEPLOYMENTS, Some(&name.namespace), &object))?;
-        let mut volumes = recorded_volumes(&entry.meta().annotations)?;
-        // A released volume may have been undeleted since.
-        volumes.retain_mut(|volume| {
-            !std::mem::take(&mut volume.is_released)
-                || volume.find(&name.namespace, cache).is_some()
-        });
-        Some(volumes)
+        recorded_volumes(&entry.meta().annotations)
     };
     let own = stack.metadata.annotations.as_ref().and_then(recorded_volumes);
-    own.or_else(inherited).filter(|_| stack.preview().is_none()).unwrap_or_default()
+    let mut volumes =
+        own.or_else(inherited).filter(|_| stack.preview().is_none()).unwrap_or_default();
+    let namespace = stack.metadata.namespace.as_deref().unwrap_or_default();
+    // A released volume may have been undeleted since.
+    volumes.retain_mut(|volume| {
+        !std::mem::take(&mut volume.is_released) || volume.find(namespace, cache).is_some()
+    });
+    volumes
 }
 
 /// Whether two records are for the same name and the same kind of storage.
@@ -44,10 +45,12 @@ pub(crate) fn have_same_name(a: &RecordedVolume, b: &RecordedVolume) -> bool {
 }
 
 /// The mounts of these services, without identities. Of a volume per replica, the first counts. A
-/// global service is meant to have a different Docker volume on each node.
+/// global service is meant to have a different Docker volume on each node. The mounts of a service
+/// without replicas are [former](MountState::Former), and come after the others of their volume.
 pub(crate) fn mounts<'s>(specs: impl IntoIterator<Item = &'s AppService>) -> Vec<RecordedVolume> {
     let mut mounts = Vec::new();
     for spec in specs {
+        let is_idle = spec.mode.tasks_at_once() == Some(0);
         for volume in Mounted::all(spec) {
             let claim = match volume.storage() {
                 Storage::Claim => Some(object_name(&volume.mount.source)),
@@ -61,17 +64,19 @@ pub(crate) fn mounts<'s>(specs: impl IntoIterator<Item = &'s AppService>) -> Vec
                 service: spec.name.clone(),
                 path: volume.path(),
                 is_unnamed: volume.is_unnamed(),
-                state: MountState::Mounted,
+                state: if is_idle { MountState::Former } else { MountState::Mounted },
                 is_released: false,
             });
         }
     }
-    mounts.sort_by(|a, b| (&a.name, &a.claim, &a.service).cmp(&(&b.name, &b.claim, &b.service)));
+    mounts.sort_by_cached_key(|it| {
+        (it.name.clone(), it.claim.clone(), it.state == MountState::Former, it.service.clone())
+    });
     mounts
 }
 
-/// Records the volumes that these mounts have now. A volume that a deployment has required stays
-/// as it is, because its service may never have run with it.
+/// Records the volumes that these mounts have now. A record stays as it is if no replica shows
+/// that the present volume is the right one: the service has none, or is still waiting for it.
 pub(crate) fn observe(
     recorded: &mut Vec<RecordedVolume>,
     mounts: &[RecordedVolume],
@@ -80,7 +85,8 @@ pub(crate) fn observe(
 ) {
     for mount in mounts.chunk_by(have_same_name).filter_map(<[_]>::first) {
         let known = recorded.iter().position(|it| have_same_name(it, mount));
-        if known.is_some_and(|index| recorded[index].state == MountState::Required) {
+        let is_idle = mount.state == MountState::Former;
+        if known.is_some_and(|index| is_idle || recorded[index].state == MountState::Required) {
             continue;
         }
         let known = known.map(|index| recorded.remove(index));
@@ -89,7 +95,7 @@ pub(crate) fn observe(
             None => known.and_then(|known| known.id),
         };
         if id.is_some() {
-            recorded.push(RecordedVolume { id, ..mount.clone() });
+            recorded.push(RecordedVolume { id, state: MountState::Mounted, ..mount.clone() });
         }
     }
 }

@@ -7,11 +7,11 @@ use pontoon_apiserver::Objects;
 use pontoon_cache::Cache;
 use pontoon_cache::relations::Relation;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_controllers::fencing::is_out_of_service;
 use pontoon_controllers::volumes::record_on;
 use pontoon_manager::view::View;
 use pontoon_model::docker_volumes::{is_record, recorded_name};
 use pontoon_model::names::{ANNOTATION_AWAITS_RESTORE, NAMESPACE_DEFAULT};
-use pontoon_model::node_state::NodeExt;
 use pontoon_model::volumes::only_node;
 use pontoon_stack_types::COPY_SUFFIX;
 use serde::{Deserialize, Serialize};
@@ -26,8 +26,9 @@ use crate::locks::{VolumeLock, VolumeLocks};
 pub enum Deletion {
     /// `pontoon volume rm`, and what Pontoon deletes by itself.
     Remove { is_forced: bool },
-    /// `docker volume rm`. The node knows best which of its containers use the volume.
-    Docker { is_forced: bool },
+    /// `docker volume rm`, whose `--force` only ignores a missing volume. The node knows best which
+    /// of its containers use the volume.
+    Docker,
     /// `docker volume prune`. Nobody has named the volume, so it's the most careful kind.
     Prune,
     /// Deleting a claim or a PersistentVolume, which waits for the pods by itself. That loses no
@@ -42,9 +43,8 @@ impl Deletion {
             (Need::Replica(_) | Need::Stack(_), Self::Object { has_data }) => has_data,
             (Need::Replica(_), _) => true,
             (Need::Pod(_), _) => matches!(self, Self::Remove { .. }),
-            (_, Self::Prune) => true,
-            (Need::Stack(_), Self::Remove { is_forced } | Self::Docker { is_forced })
-            | (Need::Workload(_), Self::Remove { is_forced }) => !is_forced,
+            (_, Self::Prune) | (Need::Stack(_), Self::Docker) => true,
+            (Need::Stack(_) | Need::Workload(_), Self::Remove { is_forced }) => !is_forced,
             _ => false,
         }
     }
@@ -104,9 +104,8 @@ pub async fn running_operations(
 /// start over.
 pub(super) fn is_lost(volume: &PersistentVolume, cache: &Cache) -> bool {
     let mut annotations = volume.metadata.annotations.iter();
-    let is_gone = |node: &str| cache.node(node).is_none_or(|node| node.is_recorded_lost());
     annotations.any(|all| all.contains_key(ANNOTATION_AWAITS_RESTORE))
-        || only_node(volume).is_some_and(is_gone)
+        || only_node(volume).is_some_and(|node| is_out_of_service(cache, node))
 }
 
 /// Why neither a claim nor its PersistentVolume may be deleted through the Kubernetes API. Pure.

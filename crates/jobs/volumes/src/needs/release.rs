@@ -1,70 +1,72 @@
-//! Deleting a removed stack's volume by name is how users start over. The stack's record notes
-//! that, so the next deploy can tell it from a volume that has vanished.
+//! Deleting the volume of a removed or stopped stack by name is how users start over. The stack's
+//! record notes that, so the next deploy can tell it from a volume that has vanished.
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use pontoon_apiserver::Objects;
-use pontoon_cache::Cache;
-use pontoon_controllers::volumes::{RecordedVolume, recorded_volumes};
+use pontoon_apiserver::{Objects, Patch, WriteOptions, WrittenPart};
+use pontoon_cache::{Cache, Key};
+use pontoon_controllers::volumes::{MountState, RecordedVolume, recorded_volumes};
 use pontoon_manager::view::View;
 use pontoon_model::names::ANNOTATION_RECORDED_VOLUMES;
-use pontoon_model::resource::STACK_DEPLOYMENTS;
+use pontoon_model::resource::{STACK_DEPLOYMENTS, STACKS};
 use pontoon_model::status::Status;
-use pontoon_stack_types::StackDeployment;
 use serde_json::json;
-
-use super::LABEL_RETAINED;
 
 /// Notes that a user is about to delete this volume. If that fails, the next deploy only asks for
 /// confirmation, so the deletion goes on.
 pub async fn release(objects: &Objects, view: &View, volume: &PersistentVolume) {
-    let owner = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
-    let Some(namespace) = owner.and_then(|owner| owner.namespace.as_deref()) else { return };
-    let records = records_of(volume, namespace, &view.read());
-    for (deployment, record) in records {
-        if let Err(status) = mark(objects, namespace, &deployment, &record).await {
+    let records = records_of(volume, &view.read());
+    for (key, record) in records {
+        if let Err(status) = mark(objects, view, &key, &record).await {
             let error = status.message;
-            tracing::warn!(volume = record.name, error, "cannot release a removed stack's volume");
+            tracing::warn!(volume = record.name, error, "cannot release a stack's volume");
         }
     }
 }
 
-/// The records that removed stacks have of a volume, each with the deployment that stores it.
-fn records_of(
-    volume: &PersistentVolume,
-    namespace: &str,
-    cache: &Cache,
-) -> Vec<(String, RecordedVolume)> {
+/// The records that a deletion releases, each with the object that stores it. Deleting what only an
+/// earlier version of a live stack had doesn't mean that a rollback may start empty.
+fn records_of(volume: &PersistentVolume, cache: &Cache) -> Vec<(Key, RecordedVolume)> {
+    let owner = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
+    let Some(namespace) = owner.and_then(|it| it.namespace.as_deref()) else { return Vec::new() };
+    let stacks = cache.entries(STACKS, Some(namespace));
+
     let mut found = Vec::new();
-    for (key, entry) in cache.entries(STACK_DEPLOYMENTS, Some(namespace)) {
-        if !entry.meta().labels.contains_key(LABEL_RETAINED) {
-            continue;
-        }
+    for (key, entry) in stacks.chain(cache.entries(STACK_DEPLOYMENTS, Some(namespace))) {
         let mut records = recorded_volumes(&entry.meta().annotations).unwrap_or_default();
         records.retain(|record| {
             let own = record.find(namespace, cache);
-            !record.is_released && own.is_some_and(|it| it.metadata.name == volume.metadata.name)
+            !record.is_released
+                && (record.state == MountState::Mounted || !key.is(STACKS))
+                && own.is_some_and(|own| own.metadata.name == volume.metadata.name)
         });
-        found.extend(records.into_iter().map(|record| (key.name.clone(), record)));
+        found.extend(records.into_iter().map(|record| (key.clone(), record)));
     }
     found
 }
 
 async fn mark(
     objects: &Objects,
-    namespace: &str,
-    deployment: &str,
+    view: &View,
+    key: &Key,
     record: &RecordedVolume,
 ) -> Result<(), Status> {
+    let namespace = key.namespace.as_deref();
     loop {
-        let mut retained: StackDeployment = objects.get_as(Some(namespace), deployment).await?;
-        let annotations = retained.metadata.annotations.get_or_insert_default();
-        let mut records = recorded_volumes(annotations).unwrap_or_default();
+        let object = objects.get(key.resource, namespace, &key.name).await?;
+        let mut records = recorded_volumes(&object.meta.annotations).unwrap_or_default();
         let Some(stored) = records.iter_mut().find(|it| *it == record) else { return Ok(()) };
         stored.is_released = true;
-        annotations.insert(ANNOTATION_RECORDED_VOLUMES.to_owned(), json!(records).to_string());
-        match objects.update_as(&retained).await {
+
+        let patch = Patch::Merge(json!({"metadata": {
+            "resourceVersion": object.meta.resource_version.to_string(),
+            "annotations": {ANNOTATION_RECORDED_VOLUMES: json!(records).to_string()},
+        }}));
+        let options = WriteOptions::default();
+        let written =
+            objects.patch(key.resource, namespace, &key.name, &patch, WrittenPart::None, &options);
+        match written.await {
             Err(status) if status.is_conflict() => {}
-            result => return result.map(drop),
+            written => return written.map(|object| view.apply_written(object)),
         }
     }
 }

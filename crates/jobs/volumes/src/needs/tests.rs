@@ -194,12 +194,21 @@ fn an_operation_needs_the_volumes_that_it_has_locked() {
 }
 
 #[test]
+fn a_volume_is_only_lost_once_its_node_is_known_to_be_off() {
+    let mut cache = cluster(&json!({}));
+    let volume = cache.get::<PersistentVolume>(None, "id").unwrap().clone();
+    assert!(!deletion::is_lost(&volume, &cache));
+
+    cache.apply(NODES, None, "a", None).unwrap();
+    assert!(deletion::is_lost(&volume, &cache));
+}
+
+#[test]
 fn each_deletion_yields_to_its_needs() {
     let deletions = [
         ('r', Deletion::Remove { is_forced: false }),
         ('R', Deletion::Remove { is_forced: true }),
-        ('d', Deletion::Docker { is_forced: false }),
-        ('D', Deletion::Docker { is_forced: true }),
+        ('d', Deletion::Docker),
         ('p', Deletion::Prune),
         ('o', Deletion::Object { has_data: true }),
         ('O', Deletion::Object { has_data: false }),
@@ -207,10 +216,10 @@ fn each_deletion_yields_to_its_needs() {
     let stack = || StackName::new("default", "shop");
     let name = || "db".to_owned();
     for (need, refused, advice) in [
-        (Need::Operation(name()), "rRdDpoO", "try again"),
-        (Need::Undo { stack: stack(), database: name() }, "rRdDpoO", "db undo db --discard"),
-        (Need::Copy { stack: stack(), database: name() }, "rRdDpoO", "db rm db-copy"),
-        (Need::Replica(name()), "rRdDpo", "in use by db"),
+        (Need::Operation(name()), "rRdpoO", "try again"),
+        (Need::Undo { stack: stack(), database: name() }, "rRdpoO", "db undo db --discard"),
+        (Need::Copy { stack: stack(), database: name() }, "rRdpoO", "db rm db-copy"),
+        (Need::Replica(name()), "rRdpo", "in use by db"),
         (Need::Pod(name()), "rR", "in use by db"),
         (Need::Stack(stack()), "rdpo", "--force"),
         (Need::Workload(name()), "rp", "--force"),

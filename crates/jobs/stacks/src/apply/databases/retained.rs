@@ -36,9 +36,9 @@ pub(crate) async fn save(
         let mut specs = specs_of(&name, &cache);
         specs.retain(|spec| !spec.is_step());
         observe(&mut volumes, &mounts(&specs), &name.namespace, &cache);
-        // While a stack exists, only a user can delete its volumes.
+        // The next stack can't roll back, so it has no use for a former volume that is gone.
         volumes.retain(|volume| {
-            volume.state == MountState::Required || volume.find(&name.namespace, &cache).is_some()
+            volume.state != MountState::Former || volume.find(&name.namespace, &cache).is_some()
         });
         volumes
     };

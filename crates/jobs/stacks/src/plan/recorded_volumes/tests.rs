@@ -173,3 +173,21 @@ fn a_rollback_to_a_version_of_an_earlier_release_asks_about_its_volume() {
         (Some("first"), MountState::Required)
     );
 }
+
+#[test]
+fn a_stopped_service_starts_only_with_its_volume_or_after_a_forced_deletion() {
+    let running = with_volume("new");
+    let mut stopped = with_volume("new");
+    crate::read::version::stop(&mut stopped);
+    let mut cache = cache_with(&[&stopped]);
+    add_volume(&mut cache, "shop_new", "namesake", false);
+    let mut recorded = after_switch();
+
+    require(&mut recorded, &stopped, false, &cache).unwrap();
+    settle(&mut recorded, &mounts([&stopped.services[0].spec]), true, "default", &cache);
+    assert_eq!(destructive_changes(&stack(Some(&recorded)), &running, &cache).len(), 1);
+    assert!(require(&mut recorded.clone(), &running, false, &cache).is_err());
+
+    recorded[1].is_released = true;
+    assert_eq!(destructive_changes(&stack(Some(&recorded)), &running, &cache), []);
+}
