@@ -36,8 +36,9 @@ impl Attempt<'_> {
     /// Returns the message for the user.
     pub(crate) async fn replace(&self, change: &DataChange) -> Result<String, RpcError> {
         let mut backoff = BACKOFF.start();
+        let mut has_tried_switch = false;
         let error = loop {
-            match self.finish(change).await {
+            match self.finish(change, &mut has_tried_switch).await {
                 Ok(message) => return Ok(message),
                 Err(error)
                     if error.status == StatusCode::SERVICE_UNAVAILABLE
@@ -50,7 +51,7 @@ impl Attempt<'_> {
             sleep(backoff.next_delay()).await;
         };
 
-        let note = self.clean_up(change).await.unwrap_or_else(|failure| {
+        let note = self.clean_up(change, has_tried_switch).await.unwrap_or_else(|failure| {
             format!("\nThe cleanup failed too, and will be retried: {}", failure.message)
         });
         Err(RpcError { message: format!("{}{note}", error.message), ..error })
@@ -68,7 +69,10 @@ impl Attempt<'_> {
         })
     }
 
-    async fn observe_locked<'r>(&'r self, change: &'r DataChange) -> Result<Replacement<'r>, RpcError> {
+    async fn observe_locked<'r>(
+        &'r self,
+        change: &'r DataChange,
+    ) -> Result<Replacement<'r>, RpcError> {
         loop {
             let replacement = self.observe(change).await?;
             // Removing a copy leaves the database's own data alone.
@@ -81,7 +85,10 @@ impl Attempt<'_> {
                     if error.status == StatusCode::CONFLICT
                         && matches!(change, DataChange::FinishImport { .. }) =>
                 {
-                    self.report(format!("waiting for another operation on {}'s volume", self.service()));
+                    self.report(format!(
+                        "waiting for another operation on {}'s volume",
+                        self.service()
+                    ));
                 }
                 result => return result.map(|()| replacement),
             }
@@ -89,10 +96,15 @@ impl Attempt<'_> {
         }
     }
 
-    async fn finish(&self, change: &DataChange) -> Result<String, RpcError> {
+    async fn finish(
+        &self,
+        change: &DataChange,
+        has_tried_switch: &mut bool,
+    ) -> Result<String, RpcError> {
         let mut replacement = self.observe_locked(change).await?;
         for step in replacement.progress().remaining()? {
             tracing::info!(id = self.run.id, ?step, "running a step of a database operation");
+            *has_tried_switch |= step == Step::Switch;
             tokio::select! {
                 result = Box::pin(replacement.run(step)) => result?,
                 user = self.cancellation(), if step.can_be_cancelled() => {
@@ -116,7 +128,11 @@ impl Attempt<'_> {
     }
 
     /// Returns what the error message should say about the database.
-    async fn clean_up(&self, change: &DataChange) -> Result<String, RpcError> {
+    async fn clean_up(
+        &self,
+        change: &DataChange,
+        has_tried_switch: bool,
+    ) -> Result<String, RpcError> {
         let service = self.service();
         let found = pontoon_stacks::databases::read(&self.host.stacks, &self.stack).await?;
         if found.is_none_or(|found| found.stack.metadata.deletion_timestamp.is_some()) {
@@ -125,6 +141,16 @@ impl Attempt<'_> {
         let replacement = self.observe(change).await?;
         if replacement.progress().has_switched() {
             return Ok(format!("\n{service} already has the new data; see `pontoon db ls`."));
+        }
+        if has_tried_switch && replacement.progress().keeps_copy_after_switch() {
+            Box::pin(replacement.run(Step::Complete)).await?;
+            let copy = copy_name(service);
+            return Ok(format!(
+                "\n{service} has its earlier data. {copy} has the new data, and any writes from \
+                 during the switch. To try again, run {}, or else run {}.",
+                text::command("switch", service, &self.stack),
+                text::command("rm", &copy, &self.stack)
+            ));
         }
         let steps = replacement.progress().cleanup();
         if steps.is_empty() {

@@ -118,7 +118,11 @@ impl<'p> Progress<'p> {
         }
 
         let mut steps = match (self.own_copy(), &self.record.copy) {
-            (Some(copy), _) if copy.is_complete => return Ok(Vec::new()),
+            (Some(copy), _) if copy.is_complete => {
+                return Ok(Vec::from_iter(
+                    matches!(source, DataSource::Clone(_)).then_some(Switch),
+                ));
+            }
             (Some(_), _) => Vec::new(),
             (None, Some(other)) if Some(other.operation.as_str()) == replaces => {
                 [removal(other), vec![CreateCopy]].concat()
@@ -136,6 +140,16 @@ impl<'p> Progress<'p> {
             DataSource::Import => steps.push(CopyAccounts),
         }
         Ok(steps)
+    }
+
+    /// Whether the copy stays after a failed switch. Only an upgrade's new server starts read-only,
+    /// so any other may have acknowledged writes before its deployment was rolled back.
+    pub(crate) fn keeps_copy_after_switch(self) -> bool {
+        let is_loaded = matches!(
+            self.change,
+            DataChange::Fill { source: DataSource::Clone(_), .. } | DataChange::FinishImport { .. }
+        );
+        is_loaded && self.own_copy().is_some()
     }
 
     /// The steps that leave a writable database after the operation has failed.

@@ -232,6 +232,20 @@ fn a_clone_and_an_import_switch_once() {
 }
 
 #[test]
+fn a_copy_that_may_have_taken_writes_is_kept_and_not_filled_again() {
+    let clone = fill(DataSource::Clone(DatabaseName::new("production", "db")));
+    let finish = DataChange::FinishImport { copy: ID.to_owned() };
+    let mut model = Model::after(ID, &clone, 4);
+    assert!(model.progress(ID, &clone).keeps_copy_after_switch());
+    assert!(model.progress("finish", &finish).keeps_copy_after_switch());
+    assert!(!model.progress(ID, &upgrade()).keeps_copy_after_switch());
+
+    model.apply(ID, &clone, Step::Complete);
+
+    assert_eq!(model.progress(ID, &clone).remaining(), Ok(vec![Step::Switch]));
+}
+
+#[test]
 fn a_copy_is_replaced_only_by_consent() {
     let mut model = Model::after("older", &restore(), ALL);
     assert_eq!(model.progress(ID, &restore()).remaining(), Err(Outdated));
