@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use pontoon_admin_types::services::history::{ChangeList, ListedProblem, ProblemList};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_http::UrlQuery;
-use pontoon_index::problem::{Problem, Subject};
+use pontoon_index::problem::{Origin, Problem, Subject};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::{INGRESSES, SECRETS, SERVICES, STACK_DEPLOYMENTS};
 use pontoon_model::settings::HISTORY_RETENTION;
@@ -127,11 +127,19 @@ pub(crate) fn merge(
     let mut listed = Vec::new();
     for incident in stored.values() {
         let Problem { subject, topic, is_sampled, .. } = &incident.problem;
-        let is_absent = incident.is_open() && new.remove(&(subject, *topic)).is_none();
+        let current = if incident.is_open() { new.remove(&(subject, *topic)) } else { None };
+        let is_absent = incident.is_open() && current.is_none();
         // The leader may know more of these than another manager.
         let is_known = present.is_some() && !is_sampled && !subject.is_cluster();
+        let mut incident = Incident::clone(incident);
+        // The leader stores a new cause a moment later, but its command must name the right node.
+        if let Some(current) = current.filter(|current| {
+            matches!(current.origin, Origin::Node(_)) && current.needs == incident.problem.needs
+        }) {
+            incident.problem.cause.clone_from(&current.cause);
+        }
         listed.push(Listed {
-            incident: Incident::clone(incident),
+            incident,
             is_recovering: is_absent && is_known,
             silenced_until: None,
         });

@@ -280,7 +280,8 @@ impl Tracker {
         let Some(incident) = self.incidents.get(&open.id).cloned() else { return };
         let (second, known) = (now.as_second(), &incident.problem);
         let age = second - incident.opened.as_second();
-        open.has_returned |= open.gone_since.take().is_some();
+        let is_back = open.gone_since.take().is_some();
+        open.has_returned |= is_back;
 
         let is_worse = problem.severity > known.severity;
         let is_other = is_other_failure(&incident, problem, open.has_returned);
@@ -301,11 +302,16 @@ impl Tracker {
         if problem.is_of_paths() && problem.cause == known.cause {
             open.refreshed = second;
         }
+        // The cause of a lost node has a command, which must not name the previous loss.
+        let is_new_loss = match problem.origin {
+            Origin::Node(_) => problem.origin != known.origin,
+            _ => is_back && problem.subject.is_node(),
+        };
         let refresh = if problem.is_of_paths() { REFRESH_OF_PATHS } else { REFRESH };
         if problem.cause != known.cause
             && !is_other
             && problem.severity >= known.severity
-            && (second - open.refreshed).abs() >= refresh
+            && (is_new_loss || (second - open.refreshed).abs() >= refresh)
         {
             open.refreshed = second;
             let Problem { severity, since, changes, .. } = known.clone();

@@ -133,6 +133,22 @@ fn a_dead_node_is_one_message() {
 }
 
 #[test]
+fn the_loss_of_another_node_replaces_the_cause_at_once() {
+    let lost_with = |node: &str, cause: &str| {
+        [Problem { cause: cause.to_owned(), ..caused("shop/db", Origin::Node(node.to_owned())) }]
+    };
+    let mut world = World::new(None);
+    world.run(HOLD + 1, &lost_with("b", "recover b"));
+    let mut cause_after = |problems: &[Problem]| {
+        world.run(1, problems);
+        world.tracker.incidents.values().next().unwrap().problem.cause.clone()
+    };
+
+    assert_eq!(cause_after(&lost_with("b", "other words")), "recover b");
+    assert_eq!(cause_after(&lost_with("c", "recover c")), "recover c");
+}
+
+#[test]
 fn a_namespace_hears_only_of_itself() {
     let mut world = World::new(Some("shop"));
     assert_eq!(world.run(600, &dead_node()), ["+db"]);
