@@ -114,6 +114,8 @@ fn locked_dependencies() -> BTreeMap<String, BTreeSet<String>> {
         let names = dependencies.map(|line| line.split([' ', '"']).next().unwrap().to_owned());
         graph.entry(name.to_owned()).or_default().extend(names);
     }
+    // It only exists on WebAssembly, where it can use tokio.
+    graph.entry("js-sys".to_owned()).or_default().clear();
     graph
 }
 
