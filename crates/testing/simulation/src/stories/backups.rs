@@ -18,25 +18,25 @@ pub(super) const STORIES: &[Story] = &[
     Story {
         name: "db-restore",
         steps: 75,
-        seeds_in_ci: &[],
+        seeds_in_ci: &[32],
         run: |user| restore(user).boxed_local(),
     },
     Story {
         name: "db-switch",
         steps: 75,
-        seeds_in_ci: &[],
+        seeds_in_ci: &[35],
         run: |user| switch(user).boxed_local(),
     },
     Story {
         name: "clock-step",
         steps: 85,
-        seeds_in_ci: &[],
+        seeds_in_ci: &[16],
         run: |user| step_clock(user).boxed_local(),
     },
     Story {
         name: "clock-switch",
         steps: 75,
-        seeds_in_ci: &[],
+        seeds_in_ci: &[16],
         run: |user| switch_after_step(user).boxed_local(),
     },
 ];
@@ -87,11 +87,13 @@ async fn switch(user: &User) {
     }
 }
 
-/// A restore of the latest data must still have every row from before the command.
+/// No window may vanish, and a restore of the latest data must still have every row from
+/// before the command.
 async fn step_clock(user: &User) {
     user.create_database().await;
     user.set_up_backups().await;
     sleep(Duration::from_millis(random() % STEP_DELAY_MILLISECONDS_MAX)).await;
+    let earlier = user.recovery_windows().await;
     step_wall_clock(CLOCK_STEP);
     user.wait_for_recovery_window().await;
     sleep(WRITING_TIME).await;
@@ -103,6 +105,11 @@ async fn step_clock(user: &User) {
         assert_copy_has(user, &wanted);
     }
     user.wait_for_recovery_window().await;
+    let windows = user.recovery_windows().await;
+    for old in earlier {
+        let is_kept = windows.iter().any(|new| new.from <= old.from && old.until <= new.until);
+        assert!(is_kept, "the recovery window {old:?} has vanished");
+    }
 }
 
 /// The switch starts a chain of WAL whose times are before those of the old chain. The latest data

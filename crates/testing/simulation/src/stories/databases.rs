@@ -18,15 +18,20 @@ pub(super) const STORIES: &[Story] = &[
     Story {
         name: "db-upgrade",
         steps: 115,
-        seeds_in_ci: &[],
+        seeds_in_ci: &[35],
         run: |user| upgrade(user).boxed_local(),
     },
-    Story { name: "db-undo", steps: 50, seeds_in_ci: &[], run: |user| undo(user).boxed_local() },
-    Story { name: "db-clone", steps: 85, seeds_in_ci: &[], run: |user| clone(user).boxed_local() },
+    Story { name: "db-undo", steps: 50, seeds_in_ci: &[12], run: |user| undo(user).boxed_local() },
+    Story {
+        name: "db-clone",
+        steps: 85,
+        seeds_in_ci: &[33],
+        run: |user| clone(user).boxed_local(),
+    },
     Story {
         name: "db-import",
         steps: 100,
-        seeds_in_ci: &[],
+        seeds_in_ci: &[11],
         run: |user| import(user).boxed_local(),
     },
 ];

@@ -23,13 +23,13 @@ pub(super) const STORIES: &[Story] = &[
     Story {
         name: "lost-node",
         steps: 50,
-        seeds_in_ci: &[],
+        seeds_in_ci: &[16],
         run: |user| recover(user).boxed_local(),
     },
     Story {
         name: "lost-node-switch",
         steps: 50,
-        seeds_in_ci: &[],
+        seeds_in_ci: &[9],
         run: |user| switch(user).boxed_local(),
     },
 ];
@@ -70,20 +70,29 @@ async fn lose_database_node(user: &User) -> &'static str {
     server.node
 }
 
+async fn recover_node(user: &User, node: &str) -> Result<(), RpcError> {
+    let report = Arc::new(log_progress);
+    let recovery = RecoverNode::perform(user.volumes(), node.to_owned(), true, report).await?;
+    let problem = recovery.volumes.into_iter().find_map(|volume| volume.problem);
+    problem.map_or(Ok(()), |problem| Err(RpcError::conflict(problem)))
+}
+
 /// The app is down until the command has succeeded, so the user tries again if the other node or
 /// another command has got in the way.
-async fn insist<T>(
+async fn insist(
     user: &User,
-    command: impl AsyncFn() -> Result<T, RpcError>,
-) -> Result<T, RpcError> {
+    node: &str,
+    command: impl AsyncFn() -> Result<(), RpcError>,
+) -> Result<(), RpcError> {
     match command().await {
         Err(error) if matches!(user.fault.kind, FaultKind::KillNode | FaultKind::Run(_)) => {
             tracing::info!(error.message, "the user will try again");
             sleep(RETRY_DELAY).await;
-            if user.stack().await.is_none() {
-                drop(user.deploy_again().await);
+            match user.stack().await {
+                Some(_) => command().await,
+                // A removed stack has no `db` commands, and its deploy would ask for this.
+                None => recover_node(user, node).await,
             }
-            command().await
         }
         result => result,
     }
@@ -110,13 +119,8 @@ async fn recover(user: &User) {
     user.create_database().await;
     let node = lose_database_node(user).await;
 
-    let command = async || {
-        let report = Arc::new(log_progress);
-        let recovery = RecoverNode::perform(user.volumes(), node.to_owned(), true, report).await?;
-        let problem = recovery.volumes.into_iter().find_map(|volume| volume.problem);
-        problem.map_or(Ok(()), |problem| Err(RpcError::conflict(problem)))
-    };
-    user.run("node recover", async || insist(user, &command).await).await;
+    let command = async || recover_node(user, node).await;
+    user.run("node recover", async || insist(user, node, &command).await).await;
 
     bring_back(user, node).await;
 }
@@ -130,8 +134,8 @@ async fn switch(user: &User) {
     let refusal = refusal.expect("db switch waits for the lost node");
     assert!(refusal.unwrap_err().message.contains("--node-is-off"));
 
-    let command = async || user.db_with(DatabaseAction::Switch, true).await;
-    user.run("db switch", async || insist(user, &command).await).await;
+    let command = async || user.db_with(DatabaseAction::Switch, true).await.map(drop);
+    user.run("db switch", async || insist(user, node, &command).await).await;
 
     bring_back(user, node).await;
 }
