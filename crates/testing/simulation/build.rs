@@ -2,7 +2,7 @@
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    for function in ["clock_gettime", "getrandom", "dlsym"] {
+    for function in ["clock_gettime", "getrandom", "getpid", "dlsym"] {
         println!("cargo::rustc-link-arg=-Wl,--wrap={function}");
     }
 }

@@ -117,7 +117,9 @@ fn seeds() {
 
 #[test]
 fn a_seed_repeats_its_run() {
-    let run = Run { story: stories::all().next().unwrap(), seed: 0 };
+    // This story uses every model but that of dockerd.
+    let story = stories::all().find(|story| story.name == "lost-node").unwrap();
+    let run = Run { story, seed: 0 };
 
     let first = run.execute().trace;
     let second = run.execute().trace;

@@ -26,6 +26,7 @@ static RANDOM: AtomicU64 = AtomicU64::new(0);
 
 unsafe extern "C" {
     fn __real_clock_gettime(clock: libc::clockid_t, time: &mut libc::timespec) -> c_int;
+    fn __real_getpid() -> libc::pid_t;
     fn __real_getrandom(buffer: *mut u8, length: usize, flags: c_uint) -> isize;
 }
 
@@ -53,6 +54,17 @@ unsafe extern "C" fn __wrap_getrandom(buffer: *mut u8, length: usize, flags: c_u
         unsafe { buffer.add(offset).write(random().to_le_bytes()[0]) };
     }
     length.cast_signed()
+}
+
+/// Docker's IDs include the process ID, and they decide the order of a node's volume records.
+#[unsafe(no_mangle)]
+extern "C" fn __wrap_getpid() -> libc::pid_t {
+    if NOW.load(Relaxed) == 0 {
+        // SAFETY: the function has no preconditions.
+        return unsafe { __real_getpid() };
+    }
+    // No process has this ID.
+    libc::pid_t::MAX
 }
 
 /// The `getrandom` crate looks its function up by name. A static binary finds no other symbol.
