@@ -17,6 +17,8 @@ use pontoon_model::one_off::is_one_off;
 use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_model::stack::StackName;
 use pontoon_services::mounted::Mounted;
+use pontoon_stack_types::Stack;
+use pontoon_stacks::databases::DatabaseError;
 use pontoon_volumes::LostNodes;
 use tokio::time::{Instant, sleep};
 
@@ -127,8 +129,18 @@ impl ServerLookup<'_> {
         Ok(if admin.password.0.is_empty() { server } else { server.with_admin(admin.clone()) })
     }
 
-    /// A server may come back after a reboot, but not from a node that was declared off.
-    fn check_not_off(self) -> Result<(), RpcError> {
+    fn is_stack_removed(self) -> bool {
+        let cache = self.host.stacks.view.read();
+        let stack = cache.get::<Stack>(Some(&self.stack.namespace), &self.stack.name);
+        stack.is_none_or(|stack| stack.metadata.deletion_timestamp.is_some())
+    }
+
+    /// A server may come back after a reboot, but not after `stack rm`, or from a node that was
+    /// declared off.
+    pub(crate) fn check_may_start(self) -> Result<(), RpcError> {
+        if self.is_stack_removed() {
+            return Err(DatabaseError::Deleted(self.stack.name.clone()).into());
+        }
         let lost = LostNodes::new(&self.host.stacks.volumes);
         let service = self.service();
         match self.host.lost_node_of(self.stack, &service, None) {
@@ -152,7 +164,7 @@ impl ServerLookup<'_> {
                 Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => error.message,
                 result => return result,
             };
-            self.check_not_off()?;
+            self.check_may_start()?;
             if began.elapsed() > START_TIMEOUT {
                 return Err(RpcError::conflict(why));
             }
@@ -172,7 +184,7 @@ impl ServerLookup<'_> {
                 },
                 Err(error) => error.message,
             };
-            self.check_not_off()?;
+            self.check_may_start()?;
             if began.elapsed() > START_TIMEOUT {
                 return Err(RpcError::conflict(why));
             }

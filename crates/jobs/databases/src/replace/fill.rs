@@ -166,9 +166,10 @@ impl Replacement<'_> {
         let began = Instant::now();
         loop {
             match self.check_still_read_only().await {
-                Err(_) if began.elapsed() < RESTART_TIMEOUT => sleep(POLL_INTERVAL).await,
+                Err(_) if began.elapsed() < RESTART_TIMEOUT => self.original().check_may_start()?,
                 result => return result,
             }
+            sleep(POLL_INTERVAL).await;
         }
     }
 
