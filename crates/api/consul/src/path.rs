@@ -5,7 +5,10 @@
 //! with an empty segment, `.` or `..`, also if escaped, is redirected to its canonical form:
 //! `/v1/kv/a/../b` to `/v1/kv/b`. Only transactions can access such keys.
 
+use std::sync::LazyLock;
+
 use pontoon_http::percent;
+use regex::Regex;
 
 use crate::error::ApiError;
 
@@ -24,13 +27,11 @@ pub(crate) fn decode(raw: &str) -> Result<Vec<u8>, ApiError> {
 }
 
 fn is_printable(path: &[u8]) -> bool {
-    let printable = |c: char| match c.is_ascii() {
-        true => matches!(c, ' '..='~'),
-        // The standard library's escapes show what is printable; the prefix avoids the special
-        // treatment of leading combining characters.
-        false => format!("x{c}").escape_debug().count() == 2,
-    };
-    path.utf8_chunks().all(|chunk| chunk.valid().chars().all(printable))
+    // The categories of Go's `unicode.IsPrint`.
+    static UNPRINTABLE: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"[^\pL\pM\pN\pP\pS ]").expect("the pattern is valid"));
+    path.iter().all(|byte| matches!(byte, b' '..=b'~'))
+        || path.utf8_chunks().all(|chunk| !UNPRINTABLE.is_match(chunk.valid()))
 }
 
 /// The canonical form of a path; `None` if it is canonical.

@@ -217,7 +217,7 @@ impl ApiResponse {
     }
 
     fn insert(&mut self, name: HeaderName, value: &str) {
-        if let Ok(value) = HeaderValue::from_str(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             self.inner.headers_mut().insert(name, value);
         }
     }

@@ -27,7 +27,7 @@ pub use endpoint::{Action, DashboardUser, Endpoint, Permissions};
 fn headers(pairs: &[(&'static str, &str)]) -> http::HeaderMap {
     let mut headers = http::HeaderMap::new();
     for (name, value) in pairs {
-        headers.append(*name, value.parse().unwrap());
+        headers.append(*name, http::HeaderValue::from_bytes(value.as_bytes()).unwrap());
     }
     headers
 }

@@ -110,7 +110,7 @@ pub(crate) fn with_warnings(mut response: Response<Body>, warnings: &[String]) -
     for warning in warnings.iter().take(MAX_WARNINGS) {
         let warning = &warning[..warning.floor_char_boundary(MAX_BYTES)];
         let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
-        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
+        if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{quoted}\"").as_bytes()) {
             response.headers_mut().append(WARNING, value);
         }
     }

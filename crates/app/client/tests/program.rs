@@ -6,7 +6,9 @@ use std::process::Command;
 fn run(arguments: &[&str]) -> (Option<i32>, String) {
     let home = tempfile::tempdir().expect("a temporary directory");
     let test = std::env::current_exe().expect("the path of this test");
-    let mut command = Command::new(test.with_file_name("../pontoon-client"));
+    let mut candidates = test.ancestors().map(|dir| dir.join("pontoon-client"));
+    let client = candidates.find(|path| path.is_file()).expect("cargo has built the client");
+    let mut command = Command::new(client);
     command.env_clear().env("HOME", home.path()).env("PONTOON_RUN_DIR", home.path().join("run"));
 
     let output = command.current_dir(&home).args(arguments).output().expect("the client starts");

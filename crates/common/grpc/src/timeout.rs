@@ -31,7 +31,7 @@ mod tests {
     fn timeouts_are_parsed() {
         let parse = |text: &str| {
             let mut headers = HeaderMap::new();
-            headers.insert("grpc-timeout", text.parse().unwrap());
+            headers.insert("grpc-timeout", text.as_bytes().try_into().unwrap());
             call_timeout(&headers)
         };
         assert_eq!(parse("5S"), Some(Duration::from_secs(5)));

@@ -19,7 +19,9 @@ const BACKDATING: Duration = Duration::from_hours(1);
 /// # Errors
 /// When the machine has no randomness.
 pub fn new_account_key() -> Result<String, Failure> {
-    Ok(BASE64_STANDARD.encode(KeyPair::generate().map_err(failed)?.serialize_der()))
+    Ok(BASE64_STANDARD.encode(
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?.serialize_der(),
+    ))
 }
 
 /// A key for a certificate: ECDSA P-256 in PEM.
@@ -27,7 +29,7 @@ pub fn new_account_key() -> Result<String, Failure> {
 /// # Errors
 /// When the machine has no randomness.
 pub fn new_certificate_key() -> Result<String, Failure> {
-    Ok(KeyPair::generate().map_err(failed)?.serialize_pem())
+    Ok(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?.serialize_pem())
 }
 
 /// A self-signed certificate and its key, both in PEM. It cannot sign others, so a client that
@@ -44,7 +46,7 @@ pub fn self_signed(hosts: &[String], now: Timestamp) -> Result<(String, String),
     let since_epoch = Duration::from_secs(now.as_second().unsigned_abs());
     params.not_before = rcgen::date_time_ymd(1970, 1, 1) + since_epoch - BACKDATING;
     params.not_after = params.not_before + SELF_SIGNED_LIFETIME;
-    let key = KeyPair::generate().map_err(failed)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
     Ok((params.self_signed(&key).map_err(failed)?.pem(), key.serialize_pem()))
 }
 

@@ -37,10 +37,11 @@ pub fn collect_free_memory() {
     unsafe { mi_collect(false) };
 }
 
-/// Runs before `main`, because Rust's runtime allocates before it calls that.
+/// Runs before `main`, because Rust's runtime allocates before it calls that. The priority puts it
+/// before the allocator's own constructor, which would turn huge pages off for all children too.
 #[used]
 // SAFETY: the section has pointers to functions of C, which may ignore their arguments.
-#[unsafe(link_section = ".init_array")]
+#[unsafe(link_section = ".init_array.00100")]
 static AT_START: extern "C" fn() = avoid_huge_pages;
 
 /// Keeps transparent huge pages out of the allocator's first arena, which has a GiB. Kernels such

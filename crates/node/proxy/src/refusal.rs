@@ -30,7 +30,7 @@ impl Refusal {
     }
 
     pub(crate) fn redirect(status: u16, location: String) -> Self {
-        match (StatusCode::from_u16(status), HeaderValue::try_from(location)) {
+        match (StatusCode::from_u16(status), HeaderValue::from_bytes(location.as_bytes())) {
             (Ok(status), Ok(location)) => Self::new(status, "").with_header(LOCATION, location),
             _ => Self::bad_request("the redirect's location is invalid"),
         }

@@ -296,7 +296,8 @@ async fn pass_on(
     let value = &response.body().lease.endpoint.cookie;
     if let Some(StickyCookie { name, attributes }) =
         sticky.filter(|_| cookie.as_ref() != Some(value))
-        && let Ok(cookie) = HeaderValue::try_from(format!("{name}={value}{attributes}"))
+        && let Ok(cookie) =
+            HeaderValue::try_from(format!("{name}={value}{attributes}").into_bytes())
     {
         response.headers_mut().append(SET_COOKIE, cookie);
     }

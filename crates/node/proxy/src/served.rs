@@ -237,7 +237,7 @@ fn default_key() -> io::Result<Arc<CertifiedKey>> {
     let generate = || {
         let (mut parameters, key) = (
             rcgen::CertificateParams::new(["pontoon.invalid".to_owned()])?,
-            rcgen::KeyPair::generate()?,
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
         );
         parameters
             .distinguished_name

@@ -48,7 +48,7 @@ pub fn find_program(name: &str) -> Option<PathBuf> {
 #[must_use]
 pub fn client_program() -> PathBuf {
     let test = std::env::current_exe().expect("this binary has a path");
-    let mut candidates = test.ancestors().take(3).map(|dir| dir.join("pontoon-client"));
+    let mut candidates = test.ancestors().map(|dir| dir.join("pontoon-client"));
     candidates.find(|path| path.is_file()).expect("`cargo xtask test` builds pontoon-client")
 }
 

@@ -182,7 +182,8 @@ pub(crate) fn set_user(headers: &mut HeaderMap, identity: &Identity) -> Result<(
     let mut add = |name: &str, value: &str| {
         // The server would trim the value, and so take the user for another.
         let is_trimmed = value.trim_matches([' ', '\t']) == value;
-        let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+        let header =
+            HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
         let header = header.filter(|_| is_trimmed);
         let added = header.and_then(|(name, value)| headers.try_append(name, value).ok());
         added.map(drop).ok_or_else(|| {

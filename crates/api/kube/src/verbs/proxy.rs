@@ -94,7 +94,7 @@ async fn connect(call: &ResourceCall, destination: &Destination) -> io::Result<B
 
 fn redirect(path: &str, query: Option<&str>) -> Result<Response<Body>, Status> {
     let query = query.map_or_else(String::new, |query| format!("?{query}"));
-    let location = HeaderValue::try_from(format!("{path}/{query}"))
+    let location = HeaderValue::try_from(format!("{path}/{query}").into_bytes())
         .map_err(|error| Status::bad_request(format!("invalid path: {error}")))?;
     let mut response = Response::new(full(Bytes::new()));
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
@@ -128,7 +128,7 @@ fn request(
     headers.remove(ACCEPT_ENCODING);
     let host = HeaderValue::try_from(host(call)).map_err(|error| bad_request(&error))?;
     headers.insert(HOST, host);
-    let original_uri = HeaderValue::try_from(format!("{proxy_root}{path}"))
+    let original_uri = HeaderValue::try_from(format!("{proxy_root}{path}").into_bytes())
         .map_err(|error| bad_request(&error))?;
     headers.insert(FORWARDED_URI, original_uri);
     if let Some(client) = call.client {

@@ -123,7 +123,9 @@ impl<'i> Annotations<'i> {
         self.parse(name, |text| {
             // YAML's folded scalars leave line breaks in long lists.
             let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-            HeaderValue::from_str(&text).map(|_| text).map_err(|error| error.to_string())
+            HeaderValue::from_bytes(text.as_bytes())
+                .map(|_| text)
+                .map_err(|error| error.to_string())
         })
     }
 

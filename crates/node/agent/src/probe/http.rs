@@ -103,7 +103,7 @@ fn request(target: &HttpGet) -> Result<Request<Bytes>, http::Error> {
     let mut request = Request::get(&target.path).body(Bytes::new())?;
     let headers = request.headers_mut();
     for (name, value) in &target.headers {
-        headers.append(HeaderName::try_from(name)?, HeaderValue::try_from(value)?);
+        headers.append(HeaderName::try_from(name)?, HeaderValue::from_bytes(value.as_bytes())?);
     }
     if !headers.contains_key(header::HOST) {
         let host = SocketAddr::new(target.address, target.port).to_string();

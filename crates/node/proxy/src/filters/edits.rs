@@ -14,7 +14,9 @@ pub(super) fn value_of(
 ) -> Option<HeaderValue> {
     let value = match &edit.value {
         HeaderSource::Text(text) => HeaderValue::from_bytes(text.as_bytes()).ok(),
-        HeaderSource::Template(template) => HeaderValue::try_from(request.expand(template)).ok(),
+        HeaderSource::Template(template) => {
+            HeaderValue::try_from(request.expand(template).into_bytes()).ok()
+        }
         HeaderSource::Header(name) => headers.get(name).cloned(),
     };
     value.filter(|value| !value.is_empty())

@@ -145,8 +145,10 @@ fn resolve(base: &str, location: &HeaderValue) -> Option<HeaderValue> {
         _ if first_segment.is_empty() => base.path(),
         _ => base.path().trim_end_matches(|c| c != '/'),
     };
-    HeaderValue::try_from(format!("{}://{}{path}{location}", base.scheme()?, base.authority()?))
-        .ok()
+    HeaderValue::try_from(
+        format!("{}://{}{path}{location}", base.scheme()?, base.authority()?).into_bytes(),
+    )
+    .ok()
 }
 
 /// Sends the request's headers to the server, and says what the request is for.

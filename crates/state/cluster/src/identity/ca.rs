@@ -90,7 +90,7 @@ impl CertificateAuthority {
     /// # Errors
     /// When the key cannot be created.
     pub fn create(cluster: &str) -> Result<Self, CaError> {
-        let key = KeyPair::generate().map_err(CaError::Create)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(CaError::Create)?;
         let params = ca_params(&format!("pontoon-ca-{cluster}"), cluster);
         let certificate = params.self_signed(&key).map_err(CaError::Create)?;
         let (certificate_pem, key_pem) = (certificate.pem(), key.serialize_pem());
@@ -105,7 +105,7 @@ impl CertificateAuthority {
     /// When the key cannot be created, or this CA cannot be read.
     pub(crate) fn successor(&self, cluster: &str) -> Result<(Self, String), CaError> {
         let id = format!("{:016x}", rand::random::<u64>());
-        let key = KeyPair::generate().map_err(CaError::Create)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(CaError::Create)?;
         let params = ca_params(&format!("pontoon-ca-{cluster}-{id}"), cluster);
         let certificate = params.self_signed(&key).map_err(CaError::Create)?;
         let cross_signed = params.signed_by(&key, &self.issuer()?).map_err(CaError::Create)?;

@@ -63,7 +63,10 @@ impl CertificateRequest {
     /// # Errors
     /// When the key cannot be created.
     pub fn create() -> Result<Self, CredentialsError> {
-        Self::from_key(&KeyPair::generate().map_err(CredentialsError::Make)?)
+        Self::from_key(
+            &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                .map_err(CredentialsError::Make)?,
+        )
     }
 
     /// A certificate request for an existing key (PEM).

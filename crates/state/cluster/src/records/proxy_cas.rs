@@ -48,7 +48,8 @@ impl ProxyCas {
         let oldest = self.0.last().ok_or_else(|| {
             RpcError::unavailable("the leader has not created the CA for aggregated APIs yet")
         })?;
-        let key = KeyPair::generate().map_err(|e| RpcError::internal(&e))?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(|e| RpcError::internal(&e))?;
         let request = CertificateParams::default().serialize_request(&key);
         let request = request.and_then(|request| request.pem());
         let request = request.map_err(|e| RpcError::internal(&e))?;

@@ -44,8 +44,9 @@ impl HttpProbe<'_> {
 
     /// The request to send on a connection to the URL's host.
     fn request(&self, uri: &Uri) -> Result<Request<Bytes>, String> {
-        let header_value =
-            |text: &str| HeaderValue::from_str(text).map_err(|error| self.failed(&error));
+        let header_value = |text: &str| {
+            HeaderValue::from_bytes(text.as_bytes()).map_err(|error| self.failed(&error))
+        };
         let path = uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
         let mut request = Request::new(Bytes::from(self.body.to_owned()));
         *request.method_mut() =

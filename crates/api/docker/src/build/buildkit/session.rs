@@ -145,7 +145,7 @@ impl Session {
         let mut metadata = HeaderMap::new();
         let mut add = |name: &str, value: &str| -> Result<(), Box<dyn std::error::Error>> {
             Ok(metadata
-                .try_append(HeaderName::try_from(name)?, HeaderValue::try_from(value)?)
+                .try_append(HeaderName::try_from(name)?, HeaderValue::from_bytes(value.as_bytes())?)
                 .map(drop)?)
         };
         for (name, values) in lists {
