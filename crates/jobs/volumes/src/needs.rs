@@ -15,7 +15,7 @@ use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_cache::{Cache, Key};
-use pontoon_controllers::volumes::{pods_using_claim, records_named};
+use pontoon_controllers::volumes::{duplicate_in_use, pods_using_claim, records_named};
 use pontoon_data_wire::ClaimName;
 use pontoon_model::docker::docker_name;
 use pontoon_model::docker_volumes::{VolumeUse, mounted_by, slot_of};
@@ -108,7 +108,10 @@ impl<'c> VolumeNeeds<'c> {
         };
         let volume = volume_of(claim, self.cache);
 
-        let mut needs = self.of_templates.get(&name).cloned().unwrap_or_default();
+        // A template only has the name, but its service may use another node's volume.
+        let is_left_behind = volume.is_some_and(|it| duplicate_in_use(self.cache, it).is_some());
+        let of_templates = self.of_templates.get(&name).filter(|_| !is_left_behind);
+        let mut needs = of_templates.cloned().unwrap_or_default();
         needs.extend(self.of_stateful_sets(&name));
         let is_of_stack = needs.iter().any(|need| matches!(need, Need::Stack(_)));
         needs.extend(self.of_pods(&name, is_of_stack));
