@@ -128,8 +128,7 @@ pub(crate) fn why_it_waits(cache: &Cache, pod: &Pod) -> Option<String> {
 pub(crate) fn waiting_message(node: &str, volume: &str) -> String {
     format!(
         "waiting for node {node}, which has the volume {volume}; if the node is powered off for \
-         good, run `{}`; to start elsewhere with an empty volume, give the service the label \
-         pontoon.wait-for-node=false",
+         good, run `{}`",
         fencing::recover_command(node)
     )
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use pontoon_admin_types::data::lost_nodes::LostVolume;
+use pontoon_model::names::NAMESPACE_DEFAULT;
 
 use super::held::HeldData;
 use crate::sets;
@@ -85,10 +86,15 @@ fn way_out(data: &HeldData, node: &str) -> String {
         return format!("its pods wait for node {node}");
     }
     let claim = &data.lost.claim;
-    let volume = format!("{} -n {}", claim.name, claim.namespace);
+    let namespace = match claim.namespace.as_str() {
+        NAMESPACE_DEFAULT => String::new(),
+        other => format!(" -n {other}"),
+    };
     format!(
-        "restore an archive with `pontoon volume restore {volume} FILE`, or give up its data with \
-         `kubectl delete pvc {volume}`"
+        "its files return if node {node} does. Otherwise, restore an archive with `pontoon volume \
+         restore {}{namespace} FILE`, or start with an empty volume by running `kubectl delete pvc \
+         {}{namespace}`",
+        data.name, claim.name
     )
 }
 
