@@ -66,6 +66,9 @@ fn command_that_approves(cluster: &Cluster) -> String {
     wait_until("the commit is a problem", || {
         let problems = cluster.world.pontoon("a", &["problems"]).out;
         let (_, rest) = problems.split_once(&format!("{ADVICE} inn "))?;
-        Some(format!("stack grant inn {}", rest.split_once('`')?.0))
+        let grants = rest.split_once('`')?.0;
+        // For a moment, the problem can still be that of the previous commit.
+        let is_current = !grants.contains("image=stack.local/inn_safe/db");
+        is_current.then(|| format!("stack grant inn {grants}"))
     })
 }
