@@ -33,7 +33,7 @@ async fn create(docker: &Docker, name: &str, body: ContainerCreateBody) -> Resul
 /// Starts a container that sleeps.
 pub async fn run(docker: &Docker, name: &str) -> Result<(), Error> {
     create(docker, name, ContainerCreateBody::default()).await?;
-    docker.start_container(name, None).await.map(drop)
+    docker.start_container(name, None).await
 }
 
 pub async fn remove(docker: &Docker, name: &str) -> Result<(), Error> {

@@ -75,7 +75,7 @@ pub async fn tasks(docker: &Docker) -> Result<(), Error> {
         ..TaskSpecRestartPolicy::default()
     });
     let test = ["CMD", "true"].map(str::to_owned).to_vec();
-    task.container_spec.as_mut().unwrap().healthcheck =
+    task.container_spec.as_mut().unwrap().health_check =
         Some(HealthConfig { test: Some(test.clone()), ..HealthConfig::default() });
     docker.create_service(spec, None).await?;
 
