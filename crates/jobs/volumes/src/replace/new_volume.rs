@@ -87,6 +87,9 @@ impl Attempt<'_> {
         }
 
         let mut result = self.finish_new(&new).await?;
+        for file in &mut left_out {
+            file.volume.clone_from(&new.shown);
+        }
         result.left_out = matches!(source, OpenedSource::Backup(_)).then_some(left_out);
         add_warnings(&mut result, [warning]);
         Ok(result)
