@@ -45,6 +45,7 @@ pub const ANNOTATIONS: &[&str] = &[
     stack::ANNOTATION_VARIABLES_SET_BY,
     names::ANNOTATION_PINS,
     names::ANNOTATION_RECORDED_VOLUMES,
+    names::ANNOTATION_SNAPSHOT_OPT_OUTS,
 ];
 
 /// Removes the bookkeeping from an object, and returns the names that it had. `annotations` is

@@ -436,6 +436,12 @@ pub const ANNOTATION_SERVES_COMPOSE: &str = "pontoon.io/serves-compose";
 pub const ANNOTATION_PINS: &str = "pontoon.io/pins";
 /// The identities of a stack's volumes. The leader sets it on the stack.
 pub const ANNOTATION_RECORDED_VOLUMES: &str = "pontoon.io/recorded-volumes";
+/// On a stack: the names of the volumes that could never have a snapshot when the cluster was
+/// upgraded, as a JSON array. They count as having [`ANNOTATION_PRE_DEPLOY_COPY`] set to `false`.
+pub const ANNOTATION_SNAPSHOT_OPT_OUTS: &str = "pontoon.io/snapshot-opt-outs";
+/// On a node, followed by the ID of a failed takeover: its copies may still be there. The value is
+/// the name of the stack.
+pub const ANNOTATION_ABANDONED_IMPORT_PREFIX: &str = "abandoned-import.pontoon.io/";
 /// On a task: the PersistentVolume that each of these named volumes must be, as a JSON object. Its
 /// node never creates them.
 pub const ANNOTATION_REQUIRED_VOLUMES: &str = "pontoon.io/required-volumes";
