@@ -10,6 +10,7 @@ pub mod environment;
 mod everyday;
 mod exec;
 pub mod help;
+mod namespace;
 mod node;
 mod notify;
 mod previews;
@@ -46,6 +47,7 @@ pub use everyday::{
     ScaleOptions, StackAction, StackChoice,
 };
 pub use exec::{Exec, PortForward};
+pub use namespace::{NamespaceChoice, NamespaceOptions};
 pub use node::NodeCommand;
 pub use notify::{
     ChannelName, HistoryOptions, NewChannel, NotifyCommand, NotifyOptions, SilenceSubject,
@@ -58,7 +60,7 @@ pub use ui::UiOptions;
 pub use updates::{ApplyUpdates, ScheduleUpdates, UpdatesCommand};
 pub use user::{NewUserOptions, UserCommand};
 pub use volume::{ClaimOptions, EraseOptions, UndeleteOptions, VolumeCommand, VolumeOptions};
-pub use workload::{Logs, NamespaceOptions, Ps};
+pub use workload::{Logs, Ps};
 
 /// The default data directory.
 pub const DATA_DIR: &str = "/var/lib/pontoon";

@@ -31,6 +31,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_admin_types::services::progress::ProgressLine;
 use pontoon_http::{Body, BoxedStream, client, full};
+use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -108,7 +109,7 @@ pub fn suggest_namespace(namespace: &str, mut error: anyhow::Error) -> anyhow::E
     const ADVICE: &str = "; name your namespace with --namespace";
     if let Some(response) = error.downcast_mut::<ErrorResponse>()
         && response.status == StatusCode::FORBIDDEN
-        && namespace == pontoon_model::names::NAMESPACE_DEFAULT
+        && namespace == NAMESPACE_DEFAULT
         && !response.message.ends_with(ADVICE)
     {
         response.message += ADVICE;
@@ -240,6 +241,12 @@ impl DaemonClient {
         if let Some(remote) = &self.remote {
             remote.announce();
         }
+    }
+
+    /// The namespace that the context selects, unless that is `default`.
+    pub(crate) fn context_namespace(&self) -> Option<&str> {
+        let namespace = self.remote.as_ref()?.context.namespace.as_deref();
+        namespace.filter(|namespace| *namespace != NAMESPACE_DEFAULT)
     }
 
     pub fn is_remote(&self) -> bool {

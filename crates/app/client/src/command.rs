@@ -17,6 +17,7 @@ pub mod kubeconfig_file;
 pub mod licenses;
 mod login;
 mod logs;
+mod namespace_choice;
 mod namespaces;
 pub mod new_file;
 mod node;

@@ -8,9 +8,9 @@ use pontoon_backup_types::EVERY_SECONDS;
 use pontoon_backup_types::moment::Moment;
 use pontoon_model::copy_schedule;
 
-use super::ClusterChoice;
 use super::restore::{BackupRestore, RehearsalCommand};
 use super::values;
+use super::{ClusterChoice, NamespaceChoice};
 
 /// Options of `backup`.
 #[derive(Args)]
@@ -36,9 +36,8 @@ pub enum BackupCommand {
         /// always backed up together [default: everything]
         #[arg(value_name = "VOLUME")]
         volumes: Vec<String>,
-        /// Namespace of the volumes
-        #[arg(long, short, default_value = "default")]
-        namespace: String,
+        #[command(flatten)]
+        namespace: NamespaceChoice,
     },
     /// Restore a whole cluster on this server, including images, volumes and containers
     #[command(
@@ -64,9 +63,8 @@ pub enum BackupCommand {
     Ls {
         /// Only list backups of this Docker volume or PersistentVolumeClaim
         volume: Option<String>,
-        /// Namespace of the volume
-        #[arg(long, short, default_value = "default")]
-        namespace: String,
+        #[command(flatten)]
+        namespace: NamespaceChoice,
     },
     /// Show what is and isn't backed up, and when. Exits with 1 if there is a problem
     #[command(
@@ -122,9 +120,8 @@ pub enum BackupCommand {
         /// tested too [default: all]
         #[arg(value_name = "VOLUME")]
         volumes: Vec<String>,
-        /// Namespace of the volumes
-        #[arg(long, short, default_value = "default")]
-        namespace: String,
+        #[command(flatten)]
+        namespace: NamespaceChoice,
     },
     /// Delete expired backups to free up space
     #[command(
@@ -160,9 +157,8 @@ pub struct BackupLoad {
     /// Load into a new volume with this name, without changing the database
     #[arg(long = "as", value_name = "NAME")]
     pub new_name: Option<String>,
-    /// Namespace of the volume
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
 }
 
 /// Chooses one backup of a volume.
@@ -175,9 +171,8 @@ pub struct SavedVolumeOptions {
     /// that point
     #[arg(long, value_name = "TIME", default_value = "latest")]
     pub time: Moment,
-    /// Namespace of the volume
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
 }
 
 /// Options of `backup setup`.

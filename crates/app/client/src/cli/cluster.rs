@@ -56,7 +56,8 @@ pub struct LoginOptions {
     /// otherwise no role is added]
     #[arg(long, value_parser = plain_name, help_heading = "With SSH")]
     pub role: Option<String>,
-    /// Limit the role to this namespace [default: the whole cluster]
+    /// Limit the role to this namespace, and make it the context's namespace [default: the whole
+    /// cluster]
     #[arg(long, short, requires = "role", value_parser = plain_name, help_heading = "With SSH")]
     pub namespace: Option<String>,
 }

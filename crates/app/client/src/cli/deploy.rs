@@ -5,23 +5,10 @@ use std::path::PathBuf;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use pontoon_model::grant::Grant;
-use pontoon_model::validate::name::dns_label;
 
 use super::cluster::ClusterChoice;
+use super::namespace::NamespaceChoice;
 use super::values::{host_name, idle_time, number, replicas, time_to_live, variable};
-
-/// Which namespace a command is for.
-#[derive(Args)]
-pub struct NamespaceChoice {
-    /// Namespace to use. Each namespace has separate stacks, volumes, networks, secrets and
-    /// registry credentials
-    #[arg(long, short, global = true, default_value = "default", value_parser = namespace)]
-    pub namespace: String,
-}
-
-fn namespace(text: &str) -> Result<String, String> {
-    dns_label(text).into_iter().next().map_or_else(|| Ok(text.to_owned()), Err)
-}
 
 /// What a command does with the plan of its deployment.
 #[derive(Args, Clone, Copy)]

@@ -8,7 +8,8 @@ use pontoon_model::ingress_label::port_number;
 use pontoon_stack_types::DomainTarget;
 
 use super::cluster::ClusterChoice;
-use super::deploy::{NamespaceChoice, PlanOptions};
+use super::deploy::PlanOptions;
+use super::namespace::NamespaceChoice;
 use super::previews::PreviewChanges;
 use super::values::{host_name, replicas, variable};
 

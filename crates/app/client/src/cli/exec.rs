@@ -4,18 +4,17 @@ use std::net::IpAddr;
 
 use clap::Args;
 
-use super::ClusterChoice;
+use super::{ClusterChoice, NamespaceChoice};
 
 /// Options of `exec`.
-#[derive(Args, Default)]
+#[derive(Args)]
 pub struct Exec {
     /// Pod, service, app or single-service stack. If there are several replicas, a running one is
     /// picked for you
     #[arg(value_name = "NAME")]
     pub pod: String,
-    /// Namespace
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
     /// Run in a one-off container with the service's image, environment variables, networks and
     /// volumes
     #[arg(long, conflicts_with = "container")]
@@ -44,9 +43,8 @@ pub struct PortForward {
     /// TCP port to forward. Use LOCAL:PORT for a different local port, or 0:PORT for any free port
     #[arg(value_name = "[LOCAL:]PORT", value_parser = ports)]
     pub ports: (u16, u16),
-    /// Namespace
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
     /// Local address to listen on. Anyone who can reach it can connect without logging in
     #[arg(long, default_value = "127.0.0.1")]
     pub address: IpAddr,

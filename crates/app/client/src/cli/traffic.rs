@@ -3,17 +3,16 @@
 use clap::Args;
 use jiff::Timestamp;
 
-use super::ClusterChoice;
 use super::values::{past, time_to_live};
+use super::{ClusterChoice, NamespaceChoice};
 
 /// Options of `traffic`.
 #[derive(Args)]
 pub struct TrafficOptions {
-    /// Show this stack's routes. Without a stack, lists all the apps that you can see
+    /// Show this stack's routes. Without a stack, lists the apps in all namespaces that you can see
     pub stack: Option<String>,
-    /// Namespace. The default is `default`, or all namespaces for the list of apps
-    #[arg(long, short)]
-    pub namespace: Option<String>,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
     /// How far to look back, from 1m to 7d
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = period)]
     pub since: u32,
@@ -32,9 +31,8 @@ pub struct TrafficOptions {
 pub struct RequestsOptions {
     /// Only search this stack, instead of the whole namespace
     pub stack: Option<String>,
-    /// Namespace
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
     /// Status code or class, such as 502 or 5xx
     #[arg(long)]
     pub status: Option<String>,

@@ -6,8 +6,7 @@ use clap::{Args, Subcommand};
 use pontoon_backup_types::moment::Moment;
 use pontoon_model::copy_schedule;
 
-use super::ClusterChoice;
-use super::workload::NamespaceOptions;
+use super::{ClusterChoice, NamespaceChoice, NamespaceOptions};
 
 /// Options of `volume`.
 #[derive(Args)]
@@ -44,13 +43,12 @@ pub enum VolumeCommand {
         /// Delete the volume even if it can't be undeleted, or a stopped service still mounts it
         #[arg(long, short)]
         force: bool,
-        /// Namespace
-        #[arg(long, short, default_value = "default")]
-        namespace: String,
+        #[command(flatten)]
+        namespace: NamespaceChoice,
     },
     /// Recover a volume that was deleted in the last 7 days
     #[command(
-        after_help = "Examples:\n  pontoon volume undelete db-data\n  pontoon volume undelete db-data --replace     if a new volume has the same name\n  pontoon volume undelete db-data --as db-old\n\nA node that runs low on disk space erases deleted volumes early, oldest first. To recover an erased volume from a backup, run `pontoon volume restore --backup`."
+        after_help = "Examples:\n  pontoon volume undelete db-data\n  pontoon volume undelete db-data --replace     if a new volume has the same name\n  pontoon volume undelete db-data --as db-old\n\nIf the namespace was deleted too, it's created again. A node that runs low on disk space erases deleted volumes early, oldest first. To recover an erased volume from a backup, run `pontoon volume restore --backup`."
     )]
     Undelete(UndeleteOptions),
     /// Permanently erase a deleted volume and its snapshots on all nodes
@@ -66,9 +64,8 @@ pub enum VolumeCommand {
         /// PersistentVolumeClaim or Docker volume. Use NAME@NODE if the name exists on several
         /// nodes
         claim: String,
-        /// Namespace
-        #[arg(long, short, default_value = "default")]
-        namespace: String,
+        #[command(flatten)]
+        namespace: NamespaceChoice,
         /// Archive to create. The file must not already exist [default: standard output]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
@@ -118,9 +115,8 @@ pub enum VolumeCommand {
         /// not deleted
         #[arg(long, conflicts_with_all = ["file", "copy"])]
         overwrite: bool,
-        /// Namespace
-        #[arg(long, short, default_value = "default")]
-        namespace: String,
+        #[command(flatten)]
+        namespace: NamespaceChoice,
     },
     /// Move a volume to another node. Your app only stops for the final sync
     #[command(
@@ -132,9 +128,8 @@ pub enum VolumeCommand {
         claim: String,
         /// Node to move the volume to
         node: String,
-        /// Namespace
-        #[arg(long, short, default_value = "default")]
-        namespace: String,
+        #[command(flatten)]
+        namespace: NamespaceChoice,
         /// Bandwidth limit in bytes per second while the application runs, such as 500K or 20M
         #[arg(long, value_name = "BYTES", value_parser = rate)]
         rate: Option<String>,
@@ -191,9 +186,8 @@ pub struct UndeleteOptions {
     /// Recover the volume under this name
     #[arg(long = "as", value_name = "NAME", conflicts_with = "replace")]
     pub new_name: Option<String>,
-    /// The volume's namespace. If the namespace was deleted too, it's created again
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
 }
 
 #[derive(Args)]
@@ -215,9 +209,8 @@ pub struct EraseOptions {
 pub struct ClaimOptions {
     /// A PersistentVolumeClaim, or a service's volume with the driver `replicated`
     pub claim: String,
-    /// Namespace
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
 }
 
 fn pause(text: &str) -> Result<String, String> {

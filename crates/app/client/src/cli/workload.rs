@@ -3,19 +3,8 @@
 use clap::Args;
 use jiff::Timestamp;
 
-use super::ClusterChoice;
 use super::values::{number, past};
-
-/// The namespaces to list.
-#[derive(Args)]
-pub struct NamespaceOptions {
-    /// Namespace
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
-    /// All namespaces
-    #[arg(long, short = 'A')]
-    pub all_namespaces: bool,
-}
+use super::{ClusterChoice, NamespaceChoice, NamespaceOptions};
 
 /// Options of `ps`.
 #[derive(Args)]
@@ -37,9 +26,8 @@ pub struct Logs {
     /// NAMESPACE/NAME
     #[arg(value_name = "NAME")]
     pub pod: String,
-    /// Namespace
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
     /// Container name, if the pod has more than one
     #[arg(long, short)]
     pub container: Option<String>,

@@ -109,6 +109,7 @@ impl Contexts {
             json!({"name": name, "context": {
                 "cluster": name,
                 "user": name,
+                "namespace": context.namespace,
                 "extensions": [{"name": EXTENSION, "extension": context.login}],
             }}),
         ];

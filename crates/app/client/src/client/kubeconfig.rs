@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use pontoon_model::validate::name::dns_label;
 use serde_json::Value;
 
 use super::login::Login;
@@ -24,6 +25,7 @@ pub(crate) struct ClusterContext {
     pub certificate: Option<Vec<u8>>,
     pub key: Option<Vec<u8>>,
     pub token: Option<String>,
+    pub namespace: Option<String>,
     /// Only from Pontoon's own file, so that a kubeconfig from elsewhere cannot start ssh.
     pub login: Option<Login>,
 }
@@ -68,6 +70,13 @@ impl Kubeconfig {
         let server = cluster.0["server"].as_str().unwrap_or_default();
         ensure!(server.starts_with("https://"), "`server` must begin with https://");
 
+        let namespace = context["namespace"].as_str().filter(|name| !name.is_empty());
+        if let Some(namespace) = namespace
+            && let Some(why) = dns_label(namespace).first()
+        {
+            bail!("the namespace {namespace:?} of the context {name} is invalid: {why}");
+        }
+
         let token_of_file =
             content(user, "tokenFile")?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         Ok(ClusterContext {
@@ -78,6 +87,7 @@ impl Kubeconfig {
             certificate: content(user, "client-certificate")?,
             key: content(user, "client-key")?,
             token: user.0["token"].as_str().map(str::to_owned).or(token_of_file),
+            namespace: namespace.map(str::to_owned),
             login: None,
         })
     }

@@ -21,8 +21,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub(super) use self::status::summary;
+use super::namespace_choice::{Subject, choose};
 use super::transfer::{run_operation, watch_stored, with_options};
-use crate::cli::{BackupCommand, BackupOptions, Global, OutputFormat};
+use crate::cli::{BackupCommand, BackupOptions, Global, NamespaceChoice, OutputFormat};
 use crate::client::{DaemonClient, Whole, has_reason, ssh_advice};
 use crate::command::volume::cells::{age, size};
 use crate::output::{self, TextTable};
@@ -46,7 +47,7 @@ pub(super) async fn run(global: &Global, options: BackupOptions) -> anyhow::Resu
     match command {
         BackupCommand::Setup(options) => setup::run(client, output, &options).await?,
         BackupCommand::Now { volumes, namespace } => {
-            now(client, output, &VolumeSelection { namespace, volumes }).await?;
+            now(client, output, &select(client, &namespace, volumes).await?).await?;
         }
         BackupCommand::Restore(_) => unreachable!("a restore was refused above"),
         BackupCommand::Rehearsal(command) => rehearsal::run(client, output, command).await?,
@@ -69,7 +70,7 @@ pub(super) async fn run(global: &Global, options: BackupOptions) -> anyhow::Resu
             output::print_result(output, checked.document(), &check_message(&checked.known))?;
         }
         BackupCommand::Verify { volumes, namespace } => {
-            let request = VolumeSelection { namespace, volumes };
+            let request = select(client, &namespace, volumes).await?;
             verify::print(output, &work(client, "verify", &request).await?)?;
         }
         BackupCommand::Prune => {
@@ -89,6 +90,15 @@ pub(super) async fn run(global: &Global, options: BackupOptions) -> anyhow::Resu
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn select(
+    client: &DaemonClient,
+    choice: &NamespaceChoice,
+    volumes: Vec<String>,
+) -> anyhow::Result<VolumeSelection> {
+    let namespace = choose(client, choice, Subject::Volumes(&volumes)).await?;
+    Ok(VolumeSelection { namespace, volumes })
 }
 
 /// Starts long work, shows its progress and returns its result.
@@ -190,9 +200,10 @@ async fn now(
 async fn list(
     client: &DaemonClient,
     output: OutputFormat,
-    namespace: &str,
+    choice: &NamespaceChoice,
     volume: Option<String>,
 ) -> anyhow::Result<()> {
+    let namespace = &choose(client, choice, Subject::Volumes(volume.as_slice())).await?;
     let may_be_target = volume.as_deref().is_some_and(is_target);
     let volume = volume.map(|volume| format!("&volume={}", encode(&volume))).unwrap_or_default();
     let spinner = output::spinner("reading the list of backups");

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde_json::{Value, json};
 
 use crate::cli::{ContextCommand, OutputFormat};
@@ -63,6 +64,7 @@ pub(super) fn describe(context: &ClusterContext, is_current: bool) -> Value {
         "name": context.name,
         "current": is_current,
         "user": login.map(|login| &login.user),
+        "namespace": context.namespace.as_deref().unwrap_or(NAMESPACE_DEFAULT),
         "route": Route::turns(context).iter().flatten().next().map(Route::to_string),
         "expires": login.and_then(|login| login.expires),
     })
@@ -83,12 +85,12 @@ fn list(output: OutputFormat, contexts: &Contexts) -> anyhow::Result<()> {
 }
 
 fn table(list: &Value) -> TextTable {
-    let mut table = TextTable::new(&["NAME", "CURRENT", "USER", "ROUTE", "EXPIRES"]);
+    let mut table = TextTable::new(&["NAME", "CURRENT", "USER", "ROUTE", "EXPIRES", "NAMESPACE"]);
     for context in list["contexts"].as_array().into_iter().flatten() {
-        let [name, user, route, expires] =
-            ["name", "user", "route", "expires"].map(|field| text(&context[field]));
+        let [name, user, route, expires, namespace] =
+            ["name", "user", "route", "expires", "namespace"].map(|field| text(&context[field]));
         let current = if context["current"] == true { "*" } else { "" };
-        table.row(vec![name, current.to_owned(), user, route, expires]);
+        table.row(vec![name, current.to_owned(), user, route, expires, namespace]);
     }
     table
 }

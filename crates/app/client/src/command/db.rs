@@ -7,7 +7,6 @@ mod tools;
 
 use std::process::ExitCode;
 
-use anyhow::Context;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use pontoon_admin_types::databases::DatabaseAction;
@@ -15,9 +14,10 @@ use pontoon_model::stack::StackName;
 use pontoon_units::format_span;
 
 use self::client::{DatabaseClient, Interrupted};
+use super::deploy;
+use super::namespace_choice::{STACK_OPTION_ADVICE, Subject, choose, choose_stack};
 use super::stack::client::StackClient;
 use super::stack::sleep::{KeptAwake, keep_awake};
-use super::{deploy, project};
 use crate::cli::{
     Consent, DatabaseChange, DbCommand, DbListing, Global, NewDatabase, PitrState, RestoreTime,
     StackAction,
@@ -35,20 +35,18 @@ pub(super) async fn run(
     let StackAction { command, choice } = options;
     let command = command.unwrap_or_else(|| DbCommand::Ls(DbListing::default()));
     let cluster = DaemonClient::choose(global, &choice.cluster).await?;
-    let namespace = choice.namespace.namespace;
-    let name = match (choice.stack, &command) {
-        (Some(name), _) => name,
-        (None, DbCommand::Ls(listing)) if listing.all || listing.all_namespaces => String::new(),
-        (None, _) => project::current_stack(&cluster, &namespace)
-            .await
-            .context("run this in your project's directory, or add --stack NAME")?,
+    let stack = match (choice.stack, &command) {
+        (None, DbCommand::Ls(listing)) if listing.all_namespaces => StackName::new("", ""),
+        (None, DbCommand::Ls(listing)) if listing.all => {
+            StackName::new(&choose(&cluster, &choice.namespace, Subject::Listing).await?, "")
+        }
+        (name, _) => choose_stack(&cluster, &choice.namespace, name, STACK_OPTION_ADVICE).await?,
     };
 
     let node_is_off = matches!(
         &command,
         DbCommand::Switch(options) | DbCommand::Undo { options, .. } if options.node_is_off
     );
-    let stack = StackName { namespace, name };
     let client = DatabaseClient { cluster, stack, output: global.output, node_is_off };
     let _awake = match command {
         DbCommand::Ls(_) => KeptAwake::default(),

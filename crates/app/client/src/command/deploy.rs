@@ -21,6 +21,7 @@ use serde_json::json;
 
 use self::commits::{Candidate, CommitReview};
 use self::files::{confine_root, project_of, scan, share};
+use super::namespace_choice::{Subject, choose, read_stack_name};
 use super::project::SharedFiles;
 use super::stack::client::{StackClient, new_request};
 use super::stack::plan::Deployer;
@@ -54,12 +55,13 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     let files = &mut SharedFiles::none(cluster);
     // The name is read without `--env` and the stored options, which can select other files.
     files.check_context(false);
-    let mut name = name(files, &options).await?;
+    let mut name = name(cluster, files, &options).await?;
     files.check_context(true);
     if let Some(why) = (STACKS.validate_name)(&name).first() {
         return Err(anyhow!("the name {name:?} {why}; choose another with --name"));
     }
-    let id = StackName::new(&options.namespace.namespace, &name);
+    let namespace = choose(cluster, &options.namespace, Subject::Stack(&name)).await?;
+    let id = StackName::new(&namespace, &name);
     let lacks_namespace = lacks_namespace(cluster, &id.namespace).await;
     if lacks_namespace || options.preview.is_some() {
         check_context(files, &id, &options).await?;
@@ -67,7 +69,7 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     if let Some(preview) = &options.preview {
         name = previews::open(cluster, &id, preview, options.plan.dry_run).await?;
     }
-    let client = StackClient { cluster, namespace: &options.namespace.namespace, name: &name };
+    let client = StackClient { cluster, namespace: &namespace, name: &name };
     if lacks_namespace {
         create_namespace(client, options.plan.dry_run).await?;
     }
@@ -144,14 +146,19 @@ pub(super) fn apply_options(spec: &mut StackSpec, options: &DeployOptions) {
     grants::add(spec, &options.grant);
 }
 
-async fn name(files: &mut SharedFiles<'_>, options: &DeployOptions) -> anyhow::Result<String> {
+async fn name(
+    cluster: &DaemonClient,
+    files: &mut SharedFiles<'_>,
+    options: &DeployOptions,
+) -> anyhow::Result<String> {
     let remote = options.repository.git.as_deref().or(options.app.image.as_deref().map(repository));
     Ok(match (options.name.as_ref().or(options.template.as_ref()), remote) {
         (Some(name), _) => name.clone(),
         (None, None) => {
             let project = project_of(options)?;
             share(files, options, true)?;
-            files.stack_name(&options.namespace.namespace, project).await?
+            let read = async |namespace: &str| files.stack_name(namespace, project.clone()).await;
+            read_stack_name(cluster, &options.namespace, read).await?
         }
         (None, Some(url)) => {
             let last = url.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or_default();

@@ -11,6 +11,7 @@ use pontoon_recipe::ProjectDirectory;
 use pontoon_stack_types::requests::{DockerfileOrder, GeneratedDockerfile};
 use serde_json::json;
 
+use super::namespace_choice::{Subject, choose, read_stack_name};
 use super::project::{self, SharedFiles};
 use super::stack::client::StackClient;
 use crate::cli::{DockerfileOptions, Global, OutputFormat};
@@ -55,13 +56,17 @@ async fn generate(
     cluster: &DaemonClient,
     options: &DockerfileOptions,
 ) -> anyhow::Result<GeneratedDockerfile> {
-    let (directory, namespace) = (&options.directory, &options.namespace.namespace);
+    let (directory, choice) = (&options.directory, &options.namespace);
     let project = project::in_directory(directory)?;
     let mut files = SharedFiles::of(cluster, directory)?;
     let name = &match &options.name {
         Some(name) => name.clone(),
-        None => files.stack_name(namespace, project.clone()).await?,
+        None => {
+            let read = async |namespace: &str| files.stack_name(namespace, project.clone()).await;
+            read_stack_name(cluster, choice, read).await?
+        }
     };
+    let namespace = &choose(cluster, choice, Subject::Stack(name)).await?;
 
     let client = StackClient { cluster, namespace, name };
     let placeholder = placeholder_for(name).filter(|_| options.name.is_none());

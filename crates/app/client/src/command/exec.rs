@@ -8,7 +8,9 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 
+use self::session::PodCommand;
 use super::entry::{Target, no_running_pod};
+use super::namespace_choice::{Subject, choose};
 use crate::cli::{Exec, Global};
 use crate::client::DaemonClient;
 
@@ -16,12 +18,15 @@ use crate::client::DaemonClient;
 ///
 /// # Errors
 /// When there is no such pod or application, or its node does not answer.
-pub(super) async fn run(global: &Global, mut options: Exec) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(global: &Global, options: Exec) -> anyhow::Result<ExitCode> {
     if options.tty && options.stdin && !std::io::stdin().is_terminal() {
         bail!("-it requires a terminal as standard input; use -i alone for a pipe or file");
     }
 
     let client = DaemonClient::choose(global, &options.cluster).await?;
+    let Exec { pod, namespace, new, container, stdin, tty, command, .. } = options;
+    let namespace = choose(&client, &namespace, Subject::Application(&pod)).await?;
+    let mut options = PodCommand { namespace, pod, container, command, new, stdin, tty };
     let target = Target::find(&client, &options.namespace, &options.pod).await?;
     client.announce();
     let _awake = target.wake(&client).await?;
@@ -75,7 +80,7 @@ pub async fn capture(
     command: &[String],
 ) -> anyhow::Result<String> {
     let (pod, namespace) = (pod.to_owned(), namespace.to_owned());
-    let options = Exec { pod, namespace, command: command.to_vec(), ..Exec::default() };
+    let options = PodCommand { pod, namespace, command: command.to_vec(), ..PodCommand::default() };
     let mut socket = session::open(client, &options).await?;
 
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());

@@ -36,6 +36,9 @@ pub(super) async fn run(output: OutputFormat, options: &LoginOptions) -> anyhow:
     };
     Contexts::change(path, |contexts| {
         context.name = options.name.clone().unwrap_or_else(|| free_name(contexts, &context));
+        if context.namespace.is_none() && options.role.is_none() {
+            context.namespace = former_namespace(contexts, &context);
+        }
         contexts.insert(&context);
         Ok(())
     })?;
@@ -119,6 +122,13 @@ async fn find_route(context: &mut ClusterContext) -> anyhow::Result<()> {
         Route::Dashboard(_) => {}
     }
     Ok(())
+}
+
+/// The namespace of the login that this one renews.
+fn former_namespace(contexts: &Contexts, new: &ClusterContext) -> Option<String> {
+    let former = contexts.get(&new.name).ok()?;
+    let is_same_user = former.login?.user == new.login.as_ref()?.user;
+    former.namespace.filter(|_| is_same_user)
 }
 
 /// The name of a new context: its host, unless that would replace the login of another user.

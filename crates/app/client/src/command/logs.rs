@@ -18,6 +18,7 @@ use pontoon_backoff::{Backoff, Schedule};
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::namespace_choice::{Subject, choose};
 use super::pod_problem;
 use super::resolver::Application;
 use crate::cli::{Global, Logs, OutputFormat};
@@ -36,21 +37,27 @@ const BACKOFF: Schedule = Schedule::new(LIST_INTERVAL, Duration::from_secs(16));
 /// `pontoon logs`.
 pub(super) async fn run(global: &Global, options: &Logs) -> anyhow::Result<()> {
     let client = DaemonClient::choose(global, &options.cluster).await?;
-    let result = match options.since.is_some() || options.until.is_some() || options.grep.is_some()
-    {
-        true => search::print(&client, global.output, options).await,
-        false => print(&client, global.output, options).await,
-    };
-    result.map_err(|error| suggest_namespace(&options.namespace, error))
+    if options.since.is_some() || options.until.is_some() || options.grep.is_some() {
+        return search::run(&client, global.output, options).await;
+    }
+    let namespace =
+        &choose(&client, &options.namespace, Subject::Application(&options.pod)).await?;
+    let result = print(&client, global.output, namespace, options).await;
+    result.map_err(|error| suggest_namespace(namespace, error))
 }
 
 /// Prints the log of the pod with this name, or else the logs of the application.
 ///
 /// # Errors
 /// When there is neither; without `--follow` also when a log cannot be read.
-async fn print(client: &DaemonClient, output: OutputFormat, options: &Logs) -> anyhow::Result<()> {
-    let (namespace, name) = (&options.namespace, &options.pod);
-    let missing = match pod::open(client, options).await {
+async fn print(
+    client: &DaemonClient,
+    output: OutputFormat,
+    namespace: &str,
+    options: &Logs,
+) -> anyhow::Result<()> {
+    let name = &options.pod;
+    let missing = match pod::open(client, namespace, options).await {
         Ok(log) => return pod::print(log).await,
         Err(error) if is_not_found(&error) => error,
         Err(error) => return Err(pod_problem::explain(client, namespace, name, error).await),

@@ -6,7 +6,6 @@ use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde_json::Value;
 
 use super::resolver::items;
-use crate::cli::NamespaceOptions;
 use crate::client::{DaemonClient, is_refusal};
 use crate::output::{self, text};
 
@@ -24,19 +23,18 @@ pub(super) fn segment(namespace: Option<&str>) -> String {
     namespace.map(|name| format!("/namespaces/{}", encode(name))).unwrap_or_default()
 }
 
-/// Fetches a document with a list in `field`. A user who is refused all namespaces, or `default`,
-/// gets the entries of their own namespaces instead.
+/// Fetches a document with a list in `field`, from one namespace or from all. A user who is refused
+/// all namespaces, or `default`, gets the entries of their own namespaces instead.
 pub(super) async fn list(
     client: &DaemonClient,
-    scope: &NamespaceOptions,
+    wanted: Option<&str>,
     field: &str,
     fetch: impl AsyncFn(Option<&str>) -> anyhow::Result<Value>,
 ) -> anyhow::Result<Listing> {
-    let wanted = (!scope.all_namespaces).then_some(scope.namespace.as_str());
     let is_general = wanted.is_none_or(|namespace| namespace == NAMESPACE_DEFAULT);
     let refusal = match fetch(wanted).await {
         Err(error) if is_general && is_refusal(&error) => error,
-        result => return Ok(Listing { document: result?, has_namespaces: scope.all_namespaces }),
+        result => return Ok(Listing { document: result?, has_namespaces: wanted.is_none() }),
     };
 
     let own = client.get("/pontoon/v1/namespaces").await.unwrap_or_default();

@@ -13,6 +13,7 @@ use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::entry::{self, Socket, Target, no_running_pod};
+use super::namespace_choice::{Subject, choose};
 use crate::cli::{Global, PortForward};
 use crate::client::DaemonClient;
 use crate::{output, terminal};
@@ -25,6 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 struct Forwarder {
     client: DaemonClient,
+    namespace: String,
     target: Target,
     options: PortForward,
 }
@@ -42,12 +44,13 @@ pub(super) async fn run(global: &Global, options: PortForward) -> anyhow::Result
     })?;
 
     let client = DaemonClient::choose(global, &options.cluster).await?;
-    let target = Target::find(&client, &options.namespace, &name).await?;
+    let namespace = choose(&client, &options.namespace, Subject::Application(&name)).await?;
+    let target = Target::find(&client, &namespace, &name).await?;
     client.announce();
     let _awake = target.wake(&client).await?;
 
     // A refusal or a wrong port must not wait for the first connection.
-    let forwarder = Forwarder { client, target, options };
+    let forwarder = Forwarder { client, namespace, target, options };
     relay::probe(forwarder.connect(Duration::ZERO).await?).await?;
 
     let address = listener.local_addr()?;
@@ -89,7 +92,8 @@ impl Forwarder {
 
     /// Waits this long for a ready task, and then takes any that runs.
     async fn connect(&self, timeout: Duration) -> anyhow::Result<Socket> {
-        let PortForward { name, namespace, ports: (_, port), .. } = &self.options;
+        let PortForward { name, ports: (_, port), .. } = &self.options;
+        let namespace = &self.namespace;
         let begun = Instant::now();
         let pod = loop {
             let pod = self.target.pod(&self.client).await?;

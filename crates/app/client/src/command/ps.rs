@@ -7,6 +7,7 @@ use pontoon_http::full;
 use pontoon_http::percent::encode;
 use serde_json::Value;
 
+use super::namespace_choice::{Subject, choose_scope};
 use super::namespaces::{self, Listing};
 use super::resolver::display_name::display_name;
 use super::{pod_problem, resolver};
@@ -20,11 +21,11 @@ const AS_TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application
 pub(super) async fn run(global: &Global, options: &Ps) -> anyhow::Result<()> {
     let Ps { name, scope, cluster } = options;
     let client = DaemonClient::choose(global, cluster).await?;
-    let selector = resolver::selector(&client, &scope.namespace, name.as_deref()).await?;
-    print_list(&client, global.output, scope, "pods", selector.as_deref()).await
+    print_list(&client, global.output, scope, "pods", name.as_deref()).await
 }
 
-/// Prints a list of objects: as the table that the server renders, or as JSON or YAML.
+/// Prints a list of objects: as the table that the server renders, or as JSON or YAML. With the name
+/// of an application, it only has the objects with the labels of that application's pods.
 ///
 /// # Errors
 /// When the server rejects the request.
@@ -33,9 +34,12 @@ pub async fn print_list(
     output: OutputFormat,
     scope: &NamespaceOptions,
     resource: &str,
-    selector: Option<&str>,
+    name: Option<&str>,
 ) -> anyhow::Result<()> {
-    let query = selector.map(|labels| format!("?labelSelector={}", encode(labels)));
+    let scope = choose_scope(client, scope, Subject::application_or_listing(name)).await?;
+    let scope = scope.as_deref();
+    let selector = resolver::selector(client, scope, name).await?;
+    let query = selector.map(|labels| format!("?labelSelector={}", encode(&labels)));
     let query = query.unwrap_or_default();
     let path = |namespace: Option<&str>| {
         format!("/api/v1{}/{resource}{query}", namespaces::segment(namespace))
@@ -51,10 +55,11 @@ pub async fn print_list(
     let Listing { document: table, has_namespaces } =
         namespaces::list(client, scope, "rows", fetch).await?;
     if table["rows"].as_array().is_none_or(Vec::is_empty) {
-        let namespace = format!("/api/v1/namespaces/{}", encode(&scope.namespace));
-        let is_missing = !has_namespaces
-            && client.get(&namespace).await.is_err_and(|error| is_not_found(&error));
-        let cause = is_missing.then(|| format!(": namespace {:?} does not exist", scope.namespace));
+        let namespace = scope.unwrap_or_default();
+        let path = format!("/api/v1/namespaces/{}", encode(namespace));
+        let is_missing =
+            !has_namespaces && client.get(&path).await.is_err_and(|error| is_not_found(&error));
+        let cause = is_missing.then(|| format!(": namespace {namespace:?} does not exist"));
         output::note(&format!("none found{}", cause.unwrap_or_default()));
         return Ok(());
     }

@@ -13,6 +13,7 @@ use pontoon_image_name::{DefaultRegistry, ImageReference, RegistryCredentials};
 use pontoon_model::registry_logins::LOGINS_PATH;
 use serde_json::json;
 
+use super::namespace_choice::{Subject, choose};
 use crate::cli::{Global, RegistryCommand, RegistryOptions};
 use crate::client::{DaemonClient, Whole};
 use crate::output::{self, TextTable, age};
@@ -23,7 +24,13 @@ fn path(namespace: &str, registry: &str) -> String {
 
 pub(super) async fn run(global: &Global, options: RegistryOptions) -> anyhow::Result<()> {
     let cluster = DaemonClient::choose(global, &options.cluster).await?;
-    let namespace = &options.namespace.namespace;
+    let subject = match &options.command {
+        RegistryCommand::Ls => Subject::Listing,
+        RegistryCommand::Login { registry, .. } | RegistryCommand::Logout { registry } => {
+            Subject::Registry(registry)
+        }
+    };
+    let namespace = &choose(&cluster, &options.namespace, subject).await?;
     match options.command {
         RegistryCommand::Ls => {
             let list =

@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use pontoon_admin_types::services::traffic::{LoggedRequest, RequestList};
 use serde_json::json;
 
+use super::namespace_choice::{Subject, choose};
 use super::traffic::{is_table, latency, require_all_nodes, warn_about};
 use super::transfer::with_options;
 use crate::cli::{Global, OutputFormat, RequestsOptions};
@@ -22,8 +23,10 @@ pub(super) async fn run(global: &Global, options: &RequestsOptions) -> anyhow::R
     let is_reversed = options.since.zip(options.until).is_some_and(|(since, until)| since > until);
     ensure!(!is_reversed, "--since must be earlier than --until");
     let client = DaemonClient::choose(global, &options.cluster).await?;
-    let list = search(&client, options, options.since, options.tail).await;
-    let list = list.map_err(|error| suggest_namespace(&options.namespace, error))?;
+    let subject = Subject::stack_or_listing(options.stack.as_deref());
+    let namespace = &choose(&client, &options.namespace, subject).await?;
+    let list = search(&client, namespace, options, options.since, options.tail).await;
+    let list = list.map_err(|error| suggest_namespace(namespace, error))?;
 
     print(global.output, &list.requests)?;
     if list.is_log_off {
@@ -33,10 +36,10 @@ pub(super) async fn run(global: &Global, options: &RequestsOptions) -> anyhow::R
         );
     }
     if options.follow {
-        return follow(&client, global.output, options, list).await;
+        return follow(&client, global.output, namespace, options, list).await;
     }
     if list.requests.is_empty() {
-        output::note(&format!("no matching requests in the namespace {}", options.namespace));
+        output::note(&format!("no matching requests in the namespace {namespace}"));
     }
     if list.is_truncated && is_table(global.output) {
         let count = options.tail;
@@ -49,12 +52,13 @@ pub(super) async fn run(global: &Global, options: &RequestsOptions) -> anyhow::R
 
 async fn search(
     client: &DaemonClient,
+    namespace: &str,
     options: &RequestsOptions,
     since: Option<Timestamp>,
     limit: u16,
 ) -> anyhow::Result<RequestList> {
     let parameters = [
-        ("namespace", Some(options.namespace.clone())),
+        ("namespace", Some(namespace.to_owned())),
         ("stack", options.stack.clone()),
         ("host", options.host.clone()),
         ("route", options.route.clone()),
@@ -76,6 +80,7 @@ async fn search(
 async fn follow(
     client: &DaemonClient,
     format: OutputFormat,
+    namespace: &str,
     options: &RequestsOptions,
     mut previous: RequestList,
 ) -> anyhow::Result<()> {
@@ -89,7 +94,7 @@ async fn follow(
         let until = previous.until.context("the manager didn't say where its search ended")?;
         since = since.max(Some(until.checked_add(SignedDuration::from_secs(1))?));
         tokio::time::sleep(FOLLOW_INTERVAL).await;
-        previous = search(client, options, since, FOLLOW_LIMIT).await?;
+        previous = search(client, namespace, options, since, FOLLOW_LIMIT).await?;
         if previous.is_truncated {
             output::note("warning: skipped some requests to keep up; add filters to see them all");
         }

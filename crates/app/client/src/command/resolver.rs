@@ -33,7 +33,7 @@ pub struct Application {
     pub workloads: Vec<Workload>,
     /// The container, if the name was that of a sidecar.
     pub sidecar: Option<String>,
-    namespace: String,
+    pub namespace: String,
 }
 
 impl Application {
@@ -114,6 +114,43 @@ impl Application {
         namespace: &str,
         wanted: &str,
     ) -> anyhow::Result<Option<Self>> {
+        let mut found = Self::find_all(client, namespace, wanted).await?;
+        if let [first, second, ..] = &found[..] {
+            let name = wanted.split_once('/').map_or(wanted, |(_, name)| name);
+            bail!("{name} could mean {} or {}; specify which one", first.name, second.name);
+        }
+        Ok(found.pop())
+    }
+
+    /// The full names of everything that [`Self::resolve`] could choose. Prints nothing.
+    pub(super) async fn candidates(
+        client: &DaemonClient,
+        namespace: &str,
+        name: &str,
+    ) -> anyhow::Result<Vec<String>> {
+        let found = Self::find_all(client, namespace, name).await?;
+        let mut workloads = Vec::from_iter(found.into_iter().flat_map(|found| found.workloads));
+        if workloads.is_empty() {
+            workloads = namesakes(Workload::all_services(client, namespace).await?, name);
+            if !workloads.is_empty()
+                && let Some(current) = directory_stack(client, namespace).await?
+            {
+                workloads.retain(|service| {
+                    service.stack_service().is_some_and(|(stack, _)| {
+                        stack.name == current || name.starts_with(&format!("{}_", stack.name))
+                    })
+                });
+            }
+        }
+        Ok(workloads.iter().map(Workload::title).collect())
+    }
+
+    /// The workloads of all kinds that have this name, or else the stack.
+    async fn find_all(
+        client: &DaemonClient,
+        namespace: &str,
+        wanted: &str,
+    ) -> anyhow::Result<Vec<Self>> {
         let (kind, name) = wanted.split_once('/').unwrap_or(("", wanted));
         let is_meant = |resource: &&Resource| {
             ["", resource.singular, resource.plural].contains(&kind)
@@ -124,17 +161,14 @@ impl Application {
         let lookups =
             Vec::from_iter(kinds.map(|kind| Workload::find(client, kind, namespace, name)));
         let workloads = try_join_all(lookups).await?.into_iter().flatten();
-        let mut found =
+        let found =
             Vec::from_iter(workloads.filter_map(|workload| Self::of_workload(namespace, workload)));
-        if let [first, second, ..] = &found[..] {
-            bail!("{name} could mean {} or {}; specify which one", first.name, second.name);
-        }
         if !found.is_empty() || !["", "stack"].contains(&kind) {
-            return Ok(found.pop());
+            return Ok(found);
         }
 
         let services = Workload::all_services(client, namespace).await?;
-        Ok(Self::of_stack(&StackName::new(namespace, name), services))
+        Ok(Vec::from_iter(Self::of_stack(&StackName::new(namespace, name), services)))
     }
 
     fn of_workload(namespace: &str, workload: Workload) -> Option<Self> {
@@ -221,16 +255,16 @@ impl Application {
     }
 }
 
-/// The label selector of an application's pods; `None` without a name.
+/// The label selector of an application's pods; `None` without a name, or for all namespaces.
 ///
 /// # Errors
 /// When there is no such application.
 pub async fn selector(
     client: &DaemonClient,
-    namespace: &str,
+    namespace: Option<&str>,
     name: Option<&str>,
 ) -> anyhow::Result<Option<String>> {
-    let Some(name) = name else { return Ok(None) };
+    let Some((namespace, name)) = namespace.zip(name) else { return Ok(None) };
     let found = Application::resolve(client, namespace, name).await;
     let found = found.map_err(|error| suggest_namespace(namespace, error))?;
     let missing = || format!("application {name:?} not found; see `pontoon stack ls -A`");

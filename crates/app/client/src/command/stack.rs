@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use http::Method;
-use pontoon_model::stack::DeploymentPhase;
+use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_stack_types::plan::ANNOTATION_EXACT;
 use pontoon_stack_types::rollback::{has_only_lasting_changes, rollback_target};
 use pontoon_stack_types::{ImageRequest, Stack, StackDeployment, StackSpec, StackVersion};
@@ -29,59 +29,59 @@ use serde_json::json;
 use self::client::{StackClient, new_request};
 use self::plan::{Deployer, accept};
 use super::deploy::git::NextCommit;
-use super::project;
-use crate::cli::{Global, OutputFormat, PlanOptions, RollbackOptions, StackCommand, StackOptions};
+use super::namespace_choice::{Subject, choose_scope, choose_stack};
+use crate::cli::{
+    Global, NamespaceOptions, OutputFormat, PlanOptions, RollbackOptions, StackCommand,
+    StackOptions,
+};
 use crate::client::{DaemonClient, explain_not_found};
 use crate::output;
 
+const NAME_ADVICE: &str = "specify the stack name, or run this in your project's directory";
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 const REMOVAL_PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Result<()> {
     let (cluster, output) = (&DaemonClient::choose(global, &options.cluster).await?, global.output);
-    let namespace = &options.namespace.namespace;
-    let chosen = match &options.command {
+    let name = match &options.command {
+        StackCommand::Ls { all_namespaces } => {
+            let (namespace, all_namespaces) = (options.namespace, *all_namespaces);
+            let scope = NamespaceOptions { namespace, all_namespaces };
+            let namespace = choose_scope(cluster, &scope, Subject::Listing).await?;
+            return show::list(cluster, namespace.as_ref(), output).await;
+        }
         StackCommand::Show { stack }
         | StackCommand::History { stack }
         | StackCommand::Logs { stack, .. }
         | StackCommand::Stop { stack, .. }
-        | StackCommand::Start { stack, .. } => {
-            name_or_current(cluster, namespace, stack.clone()).await?
-        }
-        _ => String::new(),
+        | StackCommand::Start { stack, .. } => stack.clone(),
+        StackCommand::Redeploy { stack, .. }
+        | StackCommand::Restore { stack, .. }
+        | StackCommand::Sleep { stack, .. }
+        | StackCommand::Wake { stack }
+        | StackCommand::Grant { stack, .. }
+        | StackCommand::Revoke { stack, .. }
+        | StackCommand::Unfollow { stack }
+        | StackCommand::Rm { stack } => Some(stack.clone()),
     };
-    let of = |name| StackClient { cluster, namespace, name };
-    let deployer = |name, plan: &PlanOptions| Deployer::new(of(name), *plan, output);
+    let chosen = choose_stack(cluster, &options.namespace, name, NAME_ADVICE).await?;
+    let client = StackClient { cluster, namespace: &chosen.namespace, name: &chosen.name };
+    let deployer = |plan: &PlanOptions| Deployer::new(client, *plan, output);
     match &options.command {
-        StackCommand::Ls { all_namespaces } => {
-            show::list(cluster, (!all_namespaces).then_some(namespace), output).await
-        }
-        StackCommand::Show { .. } => show::stack(of(&chosen), output).await,
-        StackCommand::History { .. } => show::history(of(&chosen), output).await,
-        StackCommand::Logs { number, .. } => show::logs(of(&chosen), *number, output).await,
-        StackCommand::Redeploy { stack, plan } => redeploy(deployer(stack, plan)).await,
-        StackCommand::Restore { stack, plan } => restore(deployer(stack, plan)).await,
-        StackCommand::Stop { plan, .. } => set_stopped(deployer(&chosen, plan), true).await,
-        StackCommand::Start { plan, .. } => set_stopped(deployer(&chosen, plan), false).await,
-        StackCommand::Sleep { stack, after, .. } => sleep::set(of(stack), *after, output).await,
-        StackCommand::Wake { stack } => sleep::wake(of(stack), output).await,
-        StackCommand::Grant { stack, grants } => grants::give(of(stack), grants, output).await,
-        StackCommand::Revoke { stack, grants } => grants::revoke(of(stack), grants, output).await,
-        StackCommand::Unfollow { stack } => unfollow(of(stack), output).await,
-        StackCommand::Rm { stack } => remove(of(stack), output).await,
-    }
-}
-
-async fn name_or_current(
-    cluster: &DaemonClient,
-    namespace: &str,
-    name: Option<String>,
-) -> anyhow::Result<String> {
-    match name {
-        Some(name) => Ok(name),
-        None => project::current_stack(cluster, namespace)
-            .await
-            .context("specify the stack name, or run this in your project's directory"),
+        StackCommand::Ls { .. } => unreachable!("the list was printed above"),
+        StackCommand::Show { .. } => show::stack(client, output).await,
+        StackCommand::History { .. } => show::history(client, output).await,
+        StackCommand::Logs { number, .. } => show::logs(client, *number, output).await,
+        StackCommand::Redeploy { plan, .. } => redeploy(deployer(plan)).await,
+        StackCommand::Restore { plan, .. } => restore(deployer(plan)).await,
+        StackCommand::Stop { plan, .. } => set_stopped(deployer(plan), true).await,
+        StackCommand::Start { plan, .. } => set_stopped(deployer(plan), false).await,
+        StackCommand::Sleep { after, .. } => sleep::set(client, *after, output).await,
+        StackCommand::Wake { .. } => sleep::wake(client, output).await,
+        StackCommand::Grant { grants, .. } => grants::give(client, grants, output).await,
+        StackCommand::Revoke { grants, .. } => grants::revoke(client, grants, output).await,
+        StackCommand::Unfollow { .. } => unfollow(client, output).await,
+        StackCommand::Rm { .. } => remove(client, output).await,
     }
 }
 
@@ -254,9 +254,9 @@ async fn redeploy(deployer: Deployer<'_>) -> anyhow::Result<()> {
 
 pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyhow::Result<()> {
     let cluster = &DaemonClient::choose(global, &options.cluster).await?;
-    let namespace = &options.namespace.namespace;
-    let name = name_or_current(cluster, namespace, options.stack).await?;
-    let client = StackClient { cluster, namespace, name: &name };
+    let StackName { namespace, name } =
+        choose_stack(cluster, &options.namespace, options.stack, NAME_ADVICE).await?;
+    let client = StackClient { cluster, namespace: &namespace, name: &name };
     let is_misplaced_number = options.restore_data == Some(None) && name.parse::<u32>().is_ok();
     let stack = client.get().await.map_err(|error| match is_misplaced_number {
         true => error.context(format!("to choose a deployment, write --restore-data={name}")),

@@ -8,9 +8,10 @@ use pontoon_model::quantity;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::namespace_choice::{Subject, choose_scope};
 use super::namespaces::{self, Listing};
 use super::resolver;
-use crate::cli::{Global, NamespaceOptions, OutputFormat, Top, TopOrder, TopSubject};
+use crate::cli::{Global, OutputFormat, Top, TopOrder, TopSubject};
 use crate::client::{DaemonClient, is_refusal};
 use crate::output::{self, TextTable};
 
@@ -47,18 +48,19 @@ struct Row {
 pub(super) async fn run(global: &Global, top: Top) -> anyhow::Result<()> {
     let (client, output) = (DaemonClient::choose(global, &top.cluster).await?, global.output);
     let mut selectors = Vec::from_iter(top.selector.filter(|labels| !labels.is_empty()));
+    let mut namespace = None;
     if let Some(TopSubject::Pods { name, scope, .. }) = &top.subject {
-        selectors.extend(resolver::selector(&client, &scope.namespace, name.as_deref()).await?);
+        let name = name.as_deref();
+        namespace = choose_scope(&client, scope, Subject::application_or_listing(name)).await?;
+        selectors.extend(resolver::selector(&client, namespace.as_deref(), name).await?);
     }
     let query = format!("?labelSelector={}", encode(&selectors.join(",")));
 
-    let (scope, containers) = match top.subject {
-        Some(TopSubject::Pods { scope, containers, .. }) => (scope, containers),
+    let containers = match top.subject {
+        Some(TopSubject::Pods { containers, .. }) => containers,
         subject => match print_nodes(&client, output, &query, top.sort_by).await {
             // A user who may not see the nodes gets their pods.
-            Err(error) if subject.is_none() && is_refusal(&error) => {
-                (NamespaceOptions { namespace: String::new(), all_namespaces: true }, false)
-            }
+            Err(error) if subject.is_none() && is_refusal(&error) => false,
             result => return result,
         },
     };
@@ -67,7 +69,7 @@ pub(super) async fn run(global: &Global, top: Top) -> anyhow::Result<()> {
         client.get(&format!("{METRICS}{}/pods{query}", namespaces::segment(namespace))).await
     };
     let Listing { document: metrics, has_namespaces } =
-        namespaces::list(&client, &scope, "items", fetch).await?;
+        namespaces::list(&client, namespace.as_deref(), "items", fetch).await?;
     let rows = sorted(each(&metrics["items"]).map(pod_row).collect(), top.sort_by);
     if rows.is_empty() && matches!(output, OutputFormat::Table | OutputFormat::Wide) {
         output::note("no metrics found; they appear a few seconds after a pod starts");

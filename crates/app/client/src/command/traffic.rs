@@ -5,9 +5,9 @@ use pontoon_admin_types::services::traffic::{
     AppTraffic, MissingNode, OTHER_PATHS, RouteTraffic, TrafficReport, TrafficSeries,
     TrafficSummary, TrafficTotals,
 };
-use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_units::format_span;
 
+use super::namespace_choice::{Subject, choose};
 use super::transfer::with_options;
 use crate::cli::{Global, OutputFormat, TrafficOptions};
 use crate::client::{DaemonClient, suggest_namespace};
@@ -21,7 +21,8 @@ pub(super) async fn run(global: &Global, options: &TrafficOptions) -> anyhow::Re
     if options.stack.is_none() && options.host.is_none() && options.route.is_none() {
         return list_apps(&client, global.output, options).await;
     }
-    let namespace = options.namespace.as_deref().unwrap_or(NAMESPACE_DEFAULT);
+    let subject = Subject::stack_or_listing(options.stack.as_deref());
+    let namespace = &choose(&client, &options.namespace, subject).await?;
     let shown = show_routes(&client, global.output, namespace, options).await;
     shown.map_err(|error| suggest_namespace(namespace, error))
 }
@@ -62,8 +63,10 @@ async fn list_apps(
     format: OutputFormat,
     options: &TrafficOptions,
 ) -> anyhow::Result<()> {
-    let parameters =
-        [("namespace", options.namespace.clone()), ("period", Some(options.since.to_string()))];
+    let parameters = [
+        ("namespace", options.namespace.given.clone()),
+        ("period", Some(options.since.to_string())),
+    ];
     let path = with_options("/pontoon/v1/traffic/summary".to_owned(), &parameters);
     let summary = client.get_as::<TrafficSummary>(&path).await?;
     if summary.known.apps.is_empty() && is_table(format) {

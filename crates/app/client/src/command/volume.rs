@@ -19,11 +19,13 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use self::cells::{age, cell};
+use super::namespace_choice::{self, Subject, choose_scope};
 use super::namespaces::{self, Listing};
 use super::new_file::NewFile;
 use super::transfer::{TO_FILE, copy_archive, run_operation, upload, watch_stored, with_options};
 use crate::cli::{
-    BackupLoad, Global, NamespaceOptions, OutputFormat, VolumeCommand, VolumeOptions,
+    BackupLoad, Global, NamespaceChoice, NamespaceOptions, OutputFormat, VolumeCommand,
+    VolumeOptions,
 };
 use crate::client::{DaemonClient, Whole, error_for_status, request};
 use crate::output::{self, Stdout, TextTable};
@@ -34,18 +36,19 @@ use crate::output::{self, Stdout, TextTable};
 /// The daemon's error, or that a file cannot be read or written.
 pub(super) async fn run(global: &Global, options: VolumeOptions) -> anyhow::Result<()> {
     let (client, output) = (&DaemonClient::choose(global, &options.cluster).await?, global.output);
+    let find = |namespace, name| VolumeClaim::choose(client, namespace, name);
     match options.command {
         VolumeCommand::Ls { scope, deleted: true, .. } => {
             deleted::list(client, output, &scope).await
         }
         VolumeCommand::Ls { scope, copies, .. } => list(client, output, &scope, copies).await,
         VolumeCommand::Rm { volume, force, namespace } => {
-            deleted::remove(&VolumeClaim { client, namespace, name: volume }, force, output).await
+            deleted::remove(&find(namespace, volume).await?, force, output).await
         }
         VolumeCommand::Undelete(options) => deleted::undelete(client, output, options).await,
         VolumeCommand::Erase(options) => deleted::erase(client, output, options).await,
         VolumeCommand::Export { claim, namespace, file, pause, rate } => {
-            let claim = VolumeClaim { client, namespace, name: claim };
+            let claim = find(namespace, claim).await?;
             export(output, &claim, file.as_deref(), pause, rate).await
         }
         VolumeCommand::Restore {
@@ -61,7 +64,7 @@ pub(super) async fn run(global: &Global, options: VolumeOptions) -> anyhow::Resu
             skip_damaged,
             namespace,
         } => {
-            let claim = VolumeClaim { client, namespace, name: claim };
+            let claim = find(namespace, claim).await?;
             let is_off = ("nodeIsOff", node_is_off.then(|| "true".to_owned()));
             let is_bind = overwrite || (claim.name.starts_with('/') && copy.is_none());
             let backup = backup.or((is_bind || new_name.is_some()).then(Default::default));
@@ -78,19 +81,19 @@ pub(super) async fn run(global: &Global, options: VolumeOptions) -> anyhow::Resu
             restore(output, &claim, file.as_deref(), &options).await
         }
         VolumeCommand::Move { claim, node, namespace, rate } => {
-            let claim = VolumeClaim { client, namespace, name: claim };
+            let claim = find(namespace, claim).await?;
             move_to(output, &claim, node, rate).await
         }
         VolumeCommand::Replicate { claim, off } => {
-            let claim = VolumeClaim { client, namespace: claim.namespace, name: claim.claim };
+            let claim = find(claim.namespace, claim.claim).await?;
             replicated::replicate(output, &claim, off).await
         }
         VolumeCommand::Verify { claim, repair } => {
-            let claim = VolumeClaim { client, namespace: claim.namespace, name: claim.claim };
+            let claim = find(claim.namespace, claim.claim).await?;
             replicated::verify(output, &claim, repair).await
         }
         VolumeCommand::Promote { claim, node, accept_loss: _ } => {
-            let claim = VolumeClaim { client, namespace: claim.namespace, name: claim.claim };
+            let claim = find(claim.namespace, claim.claim).await?;
             replicated::promote(output, &claim, node).await
         }
     }
@@ -125,7 +128,18 @@ impl std::fmt::Display for VolumeClaim<'_> {
     }
 }
 
-impl VolumeClaim<'_> {
+impl<'a> VolumeClaim<'a> {
+    /// The volume that a command names.
+    pub(super) async fn choose(
+        client: &'a DaemonClient,
+        choice: NamespaceChoice,
+        name: String,
+    ) -> anyhow::Result<Self> {
+        let subject = Subject::Volumes(std::slice::from_ref(&name));
+        let namespace = namespace_choice::choose(client, &choice, subject).await?;
+        Ok(Self { client, namespace, name })
+    }
+
     /// The path of a request about the claim, with the options that are given.
     fn path(&self, action: &str, options: &[(&str, Option<String>)]) -> String {
         let (namespace, name) = (encode(&self.namespace), encode(&self.name));
@@ -153,7 +167,8 @@ async fn get_list(
         let options = [("namespace", namespace.map(str::to_owned))];
         client.get(&with_options(path.to_owned(), &options)).await
     };
-    namespaces::list(client, scope, field, fetch).await
+    let namespace = choose_scope(client, scope, Subject::Listing).await?;
+    namespaces::list(client, namespace.as_deref(), field, fetch).await
 }
 
 /// `pontoon volume ls`.
@@ -414,7 +429,7 @@ pub(super) async fn load_dump(
     output: OutputFormat,
     load: BackupLoad,
 ) -> anyhow::Result<()> {
-    let claim = VolumeClaim { client, namespace: load.namespace, name: load.volume };
+    let claim = VolumeClaim::choose(client, load.namespace, load.volume).await?;
     let options = [
         ("backup", Some(String::from(load.backup))),
         ("dump", Some("true".to_owned())),

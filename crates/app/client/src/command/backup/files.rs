@@ -8,6 +8,7 @@ use http::Method;
 use http_body_util::BodyExt;
 use jiff::Timestamp;
 use pontoon_admin_types::data::backups::{FileEntry, FileList};
+use pontoon_backup_types::moment::Moment;
 use pontoon_http::full;
 use pontoon_http::percent::encode;
 use pontoon_units::{format_progress, format_size};
@@ -17,6 +18,7 @@ use crate::cli::{OutputFormat, SavedVolumeOptions};
 use crate::client::{DaemonClient, Whole, error_for_status, request};
 use crate::command::new_file::NewFile;
 use crate::command::transfer::TO_FILE;
+use crate::command::volume::VolumeClaim;
 use crate::command::volume::cells::{cell, size};
 use crate::output::{self, Stdout, TextTable};
 
@@ -24,10 +26,11 @@ use crate::output::{self, Stdout, TextTable};
 pub(super) async fn list(
     client: &DaemonClient,
     output: OutputFormat,
-    volume: &SavedVolumeOptions,
+    saved: &SavedVolumeOptions,
     path: &str,
 ) -> anyhow::Result<()> {
-    let response = look_up(client, volume, path).await?;
+    let volume = VolumeClaim::choose(client, saved.namespace.clone(), saved.volume.clone()).await?;
+    let response = look_up(&volume, &saved.time, path).await?;
     let listed = &response.known;
     output::print(output, response.document(), |_| {
         output::note(&format!("in {}:", origin(listed)));
@@ -49,7 +52,7 @@ pub(super) async fn list(
 pub(super) async fn get(
     client: &DaemonClient,
     output: OutputFormat,
-    volume: &SavedVolumeOptions,
+    saved: &SavedVolumeOptions,
     path: &str,
     file: Option<&Path>,
     tar: bool,
@@ -58,8 +61,10 @@ pub(super) async fn get(
         file.is_some() || !io::stdout().is_terminal(),
         "refusing to write a file to the terminal; add {TO_FILE}"
     );
+    let volume =
+        &VolumeClaim::choose(client, saved.namespace.clone(), saved.volume.clone()).await?;
     let new_file = file.map(NewFile::create).transpose()?;
-    let listed = look_up(client, volume, path).await?.known;
+    let listed = look_up(volume, &saved.time, path).await?.known;
     let kind = &listed.kind;
     ensure!(tar || kind == "file", "{path} is a {kind}; add --tar to get it as an archive");
 
@@ -81,8 +86,8 @@ pub(super) async fn get(
     output::print_result(output, &result, &message)
 }
 
-fn url(action: &str, volume: &SavedVolumeOptions, moment: &str, path: &str) -> String {
-    let (namespace, name) = (encode(&volume.namespace), encode(&volume.volume));
+fn url(action: &str, volume: &VolumeClaim<'_>, moment: &str, path: &str) -> String {
+    let (namespace, name) = (encode(&volume.namespace), encode(&volume.name));
     let (moment, path) = (encode(moment), encode(path));
     format!(
         "/pontoon/v1/backups/{action}?namespace={namespace}&volume={name}&time={moment}&path={path}"
@@ -90,12 +95,12 @@ fn url(action: &str, volume: &SavedVolumeOptions, moment: &str, path: &str) -> S
 }
 
 async fn look_up(
-    client: &DaemonClient,
-    volume: &SavedVolumeOptions,
+    volume: &VolumeClaim<'_>,
+    time: &Moment,
     path: &str,
 ) -> anyhow::Result<Whole<FileList>> {
     let _spinner = output::spinner("reading the backup");
-    client.get_as(&url("files", volume, &volume.time.to_string(), path)).await
+    volume.client.get_as(&url("files", volume, &time.to_string(), path)).await
 }
 
 /// Returns the number of bytes.

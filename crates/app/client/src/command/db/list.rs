@@ -8,7 +8,7 @@ use pontoon_units::format_size;
 use serde::Deserialize;
 
 use super::client::DatabaseClient;
-use crate::cli::{DbListing, NamespaceOptions, OutputFormat};
+use crate::cli::{DbListing, OutputFormat};
 use crate::command::namespaces;
 use crate::output::{self, TextTable, or_dash};
 
@@ -21,12 +21,9 @@ pub(super) async fn run(client: &DatabaseClient, listing: &DbListing) -> anyhow:
         !is_one_stack || !(listing.all || listing.all_namespaces),
         "--stack can't be combined with --all or --all-namespaces"
     );
-    let scope = NamespaceOptions {
-        namespace: client.stack.namespace.clone(),
-        all_namespaces: listing.all_namespaces,
-    };
+    let scope = (!listing.all_namespaces).then_some(client.stack.namespace.as_str());
     let fetch = async |namespace: Option<&str>| client.list(namespace).await;
-    let found = namespaces::list(&client.cluster, &scope, "databases", fetch).await?;
+    let found = namespaces::list(&client.cluster, scope, "databases", fetch).await?;
     if matches!(client.output, OutputFormat::Json | OutputFormat::Yaml) {
         return output::print_document(client.output, &found.document);
     }

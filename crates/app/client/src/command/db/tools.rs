@@ -19,8 +19,8 @@ use tokio_util::io::InspectWriter;
 
 use super::client::{DatabaseClient, interruptible};
 use super::dump_end::CheckedDump;
-use crate::cli::{DatabaseChange, Exec};
-use crate::command::exec::session;
+use crate::cli::DatabaseChange;
+use crate::command::exec::session::{self, PodCommand};
 use crate::command::new_file::NewFile;
 use crate::command::transfer::TO_FILE;
 use crate::output::{self, Spinner};
@@ -33,10 +33,10 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 
 type Input = Box<dyn Read + Send>;
 
-fn exec_options(command: DatabaseCommand) -> Exec {
+fn exec_options(command: DatabaseCommand) -> PodCommand {
     let DatabaseCommand { namespace, pod, container, command, .. } = command;
     let container = Some(container).filter(|name| !name.is_empty());
-    Exec { pod, namespace, container, command, ..Exec::default() }
+    PodCommand { pod, namespace, container, command, ..PodCommand::default() }
 }
 
 /// Returns the exit code of the engine's client.
@@ -188,7 +188,7 @@ impl Transfer {
         input: Option<Input>,
         mut stdout: impl AsyncWrite + Unpin,
     ) -> anyhow::Result<()> {
-        let options = Exec { stdin: input.is_some(), ..exec_options(command) };
+        let options = PodCommand { stdin: input.is_some(), ..exec_options(command) };
         let spinner = output::spinner(self.title.clone());
         let mut messages: Vec<u8> = Vec::new();
         let mut stderr = InspectWriter::new(tokio::io::sink(), |bytes: &[u8]| {

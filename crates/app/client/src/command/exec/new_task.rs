@@ -14,8 +14,7 @@ use pontoon_model::pod_state::{PodConditionType, PodExt};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use super::session;
-use crate::cli::Exec;
+use super::session::{self, PodCommand};
 use crate::client::{DaemonClient, is_not_found, is_refusal};
 use crate::command::entry::{Target, read_pod};
 use crate::output;
@@ -30,7 +29,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn run(
     client: &DaemonClient,
     target: &Target,
-    mut options: Exec,
+    mut options: PodCommand,
 ) -> anyhow::Result<ExitCode> {
     let service = match target {
         Target::Service(service) if target.stack().is_some() => &service.workloads[0],
@@ -64,7 +63,11 @@ fn task_path(namespace: &str, name: &str) -> String {
 }
 
 /// Returns the name of the pod.
-async fn create(client: &DaemonClient, service: &str, options: &Exec) -> anyhow::Result<String> {
+async fn create(
+    client: &DaemonClient,
+    service: &str,
+    options: &PodCommand,
+) -> anyhow::Result<String> {
     let (command, stdin, tty) = (options.command.clone(), options.stdin, options.tty);
     let body = json!(OneOffCommand { command, stdin, tty });
     let created = client.post(&task_path(&options.namespace, service), &body).await?;
@@ -87,7 +90,7 @@ async fn renew(client: &DaemonClient, path: &str) -> anyhow::Result<()> {
     }
 }
 
-async fn wait_until_prepared(client: &DaemonClient, options: &Exec) -> anyhow::Result<()> {
+async fn wait_until_prepared(client: &DaemonClient, options: &PodCommand) -> anyhow::Result<()> {
     let name = &options.pod;
     let spinner = output::spinner(format!("starting {name} …"));
     let (begun, mut unhindered_at, mut polls) = (Instant::now(), Instant::now(), 0);

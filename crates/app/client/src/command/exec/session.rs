@@ -14,7 +14,6 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::cli::Exec;
 use crate::client::DaemonClient;
 use crate::command::entry::{self, BLOCK_BYTES, CLOSE, Socket};
 use crate::{output, terminal};
@@ -32,6 +31,19 @@ const SIZE_INTERVAL: Duration = Duration::from_millis(100);
 /// What a shell returns after Ctrl-C.
 const INTERRUPTED: u8 = 130;
 
+/// A command to run in a pod.
+#[derive(Default)]
+pub(in crate::command) struct PodCommand {
+    pub namespace: String,
+    pub pod: String,
+    pub container: Option<String>,
+    pub command: Vec<String>,
+    /// Whether the pod was created for this command.
+    pub new: bool,
+    pub stdin: bool,
+    pub tty: bool,
+}
+
 /// A message to the command, or why standard input cannot be read.
 type Input = io::Result<Vec<u8>>;
 
@@ -46,8 +58,8 @@ fn encode_word(word: &str) -> String {
 }
 
 /// Starts the command in the pod that the options name. A new task has its command already.
-pub(super) async fn open(client: &DaemonClient, options: &Exec) -> anyhow::Result<Socket> {
-    let Exec { namespace, pod, stdin, tty, .. } = options;
+pub(super) async fn open(client: &DaemonClient, options: &PodCommand) -> anyhow::Result<Socket> {
+    let PodCommand { namespace, pod, stdin, tty, .. } = options;
     let mut query = vec![format!("stdout=true&stderr={}&stdin={stdin}&tty={tty}", !tty)];
     query.extend(options.container.iter().map(|name| format!("container={}", encode(name))));
     let words = options.command.iter().filter(|_| !options.new);
@@ -61,7 +73,7 @@ pub(super) async fn open(client: &DaemonClient, options: &Exec) -> anyhow::Resul
 /// Runs the command, and returns its exit code.
 pub(in crate::command) async fn run(
     client: &DaemonClient,
-    options: &Exec,
+    options: &PodCommand,
 ) -> anyhow::Result<ExitCode> {
     let (sink, mut stream) = open(client, options).await?.split();
     // Without standard input, keep the terminal's normal mode, so that Ctrl-C works.
@@ -87,7 +99,7 @@ pub(in crate::command) async fn run(
 /// Like [`run`], with other streams than this process's, and without a terminal.
 pub(in crate::command) async fn pipe(
     client: &DaemonClient,
-    options: &Exec,
+    options: &PodCommand,
     input: Option<Box<dyn Read + Send>>,
     stdout: &mut (impl AsyncWrite + Unpin),
     stderr: &mut (impl AsyncWrite + Unpin),

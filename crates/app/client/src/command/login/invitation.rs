@@ -62,6 +62,7 @@ pub(super) async fn redeem(link: &str) -> anyhow::Result<ClusterContext> {
         certificate: given.certificate.map(String::into_bytes),
         key: given.certificate_key.map(String::into_bytes),
         token: None,
+        namespace: None,
         login: Some(login),
     })
 }

@@ -13,10 +13,14 @@ use crate::cli::Logs;
 use crate::client::{DaemonClient, error_for_status, request};
 use crate::output::Stdout;
 
-pub(super) async fn open(client: &DaemonClient, options: &Logs) -> anyhow::Result<Incoming> {
+pub(super) async fn open(
+    client: &DaemonClient,
+    namespace: &str,
+    options: &Logs,
+) -> anyhow::Result<Incoming> {
     let mut path = format!(
         "/api/v1/namespaces/{}/pods/{}/log?follow={}&previous={}",
-        encode(&options.namespace),
+        encode(namespace),
         encode(&options.pod),
         options.follow,
         options.previous

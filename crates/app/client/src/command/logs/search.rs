@@ -10,7 +10,8 @@ use pontoon_model::resource::PODS;
 use serde::Deserialize;
 
 use crate::cli::{Logs, OutputFormat};
-use crate::client::{DaemonClient, error_for_status, request};
+use crate::client::{DaemonClient, error_for_status, request, suggest_namespace};
+use crate::command::namespace_choice::{Subject, choose};
 use crate::command::resolver::{Application, KINDS};
 use crate::command::transfer::with_options;
 use crate::output::{self, Stdout};
@@ -36,8 +37,8 @@ struct FoundLine {
     line: String,
 }
 
-/// The namespace and the name in `NAME`, `KIND/NAME` or `NAMESPACE/NAME`.
-fn place<'o>(namespace: &'o str, typed: &'o str) -> (&'o str, &'o str) {
+/// The namespace, if any, and the name in `NAME`, `KIND/NAME` or `NAMESPACE/NAME`.
+fn place(typed: &str) -> (Option<&str>, &str) {
     let is_kind = |word: &str| {
         let mut kinds = KINDS.into_iter().chain([PODS]);
         word == "stack"
@@ -46,20 +47,36 @@ fn place<'o>(namespace: &'o str, typed: &'o str) -> (&'o str, &'o str) {
             })
     };
     match typed.split_once('/') {
-        Some((kind, name)) if is_kind(kind) => (namespace, name),
-        other => other.unwrap_or((namespace, typed)),
+        Some((kind, name)) if is_kind(kind) => (None, name),
+        Some((namespace, name)) => (Some(namespace), name),
+        None => (None, typed),
     }
 }
 
-pub(super) async fn print(
+pub(super) async fn run(
     client: &DaemonClient,
     output: OutputFormat,
     options: &Logs,
 ) -> anyhow::Result<()> {
-    let (namespace, name) = place(&options.namespace, &options.pod);
     let is_reversed = options.since.zip(options.until).is_some_and(|(since, until)| since > until);
     ensure!(!is_reversed, "--since must be earlier than --until");
 
+    let (named, name) = place(&options.pod);
+    let namespace = match named {
+        Some(namespace) => namespace.to_owned(),
+        None => choose(client, &options.namespace, Subject::Application(name)).await?,
+    };
+    let result = print(client, output, &namespace, name, options).await;
+    result.map_err(|error| suggest_namespace(&namespace, error))
+}
+
+async fn print(
+    client: &DaemonClient,
+    output: OutputFormat,
+    namespace: &str,
+    name: &str,
+    options: &Logs,
+) -> anyhow::Result<()> {
     // The name as typed comes first: its application may be deleted, or the cluster lack a quorum.
     let mut has_lines = search(client, output, &path(namespace, name, options)).await?;
     if !has_lines && let Some(service) = full_name(client, namespace, name).await? {
@@ -153,11 +170,7 @@ fn write_line(
 mod tests {
     #[test]
     fn a_name_may_follow_its_kind_or_its_namespace() {
-        let found = ["web", "deploy/web", "stack/web", "shop/web"]
-            .map(|name| super::place("default", name));
-        assert_eq!(
-            found,
-            [("default", "web"), ("default", "web"), ("default", "web"), ("shop", "web")]
-        );
+        let found = ["web", "deploy/web", "stack/web", "shop/web"].map(super::place);
+        assert_eq!(found, [(None, "web"), (None, "web"), (None, "web"), (Some("shop"), "web")]);
     }
 }

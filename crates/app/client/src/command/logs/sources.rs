@@ -34,7 +34,7 @@ pub(super) async fn list(
     client: &DaemonClient,
     options: &Logs,
 ) -> anyhow::Result<Vec<LogSource>> {
-    let path = format!("/api/v1/namespaces/{}/pods", encode(&options.namespace));
+    let path = format!("/api/v1/namespaces/{}/pods", encode(&application.namespace));
     let pods = application.pods(client).await?;
     let has_container = |pod: &Value, name: &str| {
         let all = items(&pod["spec"]["initContainers"]).chain(items(&pod["spec"]["containers"]));

@@ -1,6 +1,7 @@
 //! Finds the stack that an everyday command is for.
 
 use anyhow::Context;
+use pontoon_model::stack::StackName;
 use pontoon_stack_types::requests::{OutlineOrder, ServiceOutline};
 use pontoon_stack_types::rollback::current;
 use pontoon_stack_types::{Stack, StackVersion};
@@ -9,7 +10,8 @@ use super::client::StackClient;
 use super::plan::Deployer;
 use crate::cli::{Global, OutputFormat, PlanOptions, StackChoice};
 use crate::client::DaemonClient;
-use crate::command::project::{self, SharedFiles};
+use crate::command::namespace_choice::{STACK_OPTION_ADVICE, choose_stack};
+use crate::command::project::SharedFiles;
 
 /// A stack that exists, and the connection to its cluster.
 pub(super) struct ChosenStack {
@@ -22,13 +24,10 @@ pub(super) struct ChosenStack {
 
 impl ChosenStack {
     pub(super) async fn find(global: &Global, choice: StackChoice) -> anyhow::Result<Self> {
-        const ADVICE: &str = "run this in your project's directory, or add --stack NAME";
         let cluster = DaemonClient::choose(global, &choice.cluster).await?;
-        let namespace = choice.namespace.namespace;
-        let name = match &choice.stack {
-            Some(name) => name.clone(),
-            None => project::current_stack(&cluster, &namespace).await.context(ADVICE)?,
-        };
+        let named = choice.stack.clone();
+        let StackName { namespace, name } =
+            choose_stack(&cluster, &choice.namespace, named, STACK_OPTION_ADVICE).await?;
 
         let client = StackClient { cluster: &cluster, namespace: &namespace, name: &name };
         let stack = client.find().await?.with_context(|| match choice.stack {

@@ -16,8 +16,12 @@ use super::chosen::ChosenStack;
 use super::client::{API, StackClient, new_request};
 use super::plan::Deployer;
 use super::{change, deploy_change, wait};
-use crate::cli::{ApplyUpdates, Global, OutputFormat, StackAction, StackChoice, UpdatesCommand};
+use crate::cli::{
+    ApplyUpdates, Global, NamespaceOptions, OutputFormat, StackAction, StackChoice, UpdatesCommand,
+};
 use crate::client::{DaemonClient, suggest_namespace};
+use crate::command::namespace_choice::{self, Subject, choose_scope};
+use crate::command::namespaces::segment;
 use crate::command::project;
 use crate::output::{self, TextTable};
 
@@ -49,16 +53,15 @@ async fn check(cluster: &DaemonClient, stack: &StackName) -> anyhow::Result<Upda
 /// Checks the stack that is named, or else all of them.
 async fn check_chosen(
     cluster: &DaemonClient,
-    choice: &StackChoice,
-    all_namespaces: bool,
+    namespace: Option<&str>,
+    name: Option<&str>,
 ) -> anyhow::Result<Vec<UpdateReport>> {
-    let namespace = choice.namespace.namespace.as_str();
-    let stacks = match &choice.stack {
-        Some(name) => vec![StackClient { cluster, namespace, name }.get().await?],
+    let stacks = match namespace.zip(name) {
+        Some((namespace, name)) => vec![StackClient { cluster, namespace, name }.get().await?],
         None => {
-            let scope = if all_namespaces { "" } else { &format!("/namespaces/{namespace}") };
-            let list = cluster.get(&format!("{API}{scope}/stacks")).await;
-            let mut list = list.map_err(|error| suggest_namespace(namespace, error))?;
+            let list = cluster.get(&format!("{API}{}/stacks", segment(namespace))).await;
+            let suggest = |error| suggest_namespace(namespace.unwrap_or_default(), error);
+            let mut list = list.map_err(suggest)?;
             serde_json::from_value(list["items"].take())?
         }
     };
@@ -71,7 +74,10 @@ async fn check_chosen(
 async fn list(global: &Global, choice: &StackChoice, all_namespaces: bool) -> anyhow::Result<()> {
     ensure!(!all_namespaces || choice.stack.is_none(), "use either --stack or --all-namespaces");
     let cluster = DaemonClient::choose(global, &choice.cluster).await?;
-    let reports = check_chosen(&cluster, choice, all_namespaces).await?;
+    let scope = NamespaceOptions { namespace: choice.namespace.clone(), all_namespaces };
+    let name = choice.stack.as_deref();
+    let namespace = choose_scope(&cluster, &scope, Subject::stack_or_listing(name)).await?;
+    let reports = check_chosen(&cluster, namespace.as_deref(), name).await?;
     let result = json!({ "stacks": reports });
 
     let hidden = usize::from(!all_namespaces);
@@ -137,9 +143,11 @@ async fn apply_all(
     ensure!(choice.stack.is_none(), "use either --stack or --all");
     let cluster = &DaemonClient::choose(global, &choice.cluster).await?;
     cluster.announce();
+    let namespace =
+        namespace_choice::choose(cluster, &choice.namespace, Subject::AllStacks).await?;
 
     let mut failed = Vec::new();
-    for report in check_chosen(cluster, choice, false).await? {
+    for report in check_chosen(cluster, Some(&namespace), None).await? {
         let client = StackClient { cluster, namespace: &report.namespace, name: &report.stack };
         let deployer = Deployer::new(client, options.plan, global.output);
         if let Err(error) = apply(deployer, &report, &[]).await {

@@ -9,15 +9,12 @@ use super::cells::age;
 use super::{VolumeClaim, expiry, get_list, table_of, undo_lines};
 use crate::cli::{EraseOptions, NamespaceOptions, OutputFormat, UndeleteOptions};
 use crate::client::{DaemonClient, Whole};
+use crate::command::namespace_choice::{Subject, choose_scope};
 use crate::command::namespaces::Listing;
 use crate::command::transfer::{run_operation, watch_stored, with_options};
 use crate::output;
 
 const PATH: &str = "/pontoon/v1/volumes/deleted";
-
-fn namespace(scope: &NamespaceOptions) -> (&'static str, Option<String>) {
-    ("namespace", (!scope.all_namespaces).then(|| scope.namespace.clone()))
-}
 
 pub(super) async fn list(
     client: &DaemonClient,
@@ -66,9 +63,10 @@ pub(super) async fn undelete(
     output: OutputFormat,
     options: UndeleteOptions,
 ) -> anyhow::Result<()> {
+    let volume = VolumeClaim::choose(client, options.namespace, options.volume).await?;
     let options = [
-        ("namespace", Some(options.namespace)),
-        ("name", Some(options.volume)),
+        ("namespace", Some(volume.namespace)),
+        ("name", Some(volume.name)),
         ("id", options.id),
         ("as", options.new_name),
         ("replace", options.replace.then(|| "true".to_owned())),
@@ -96,7 +94,9 @@ pub(super) async fn erase(
     options: EraseOptions,
 ) -> anyhow::Result<()> {
     let all = ("all", options.all.then(|| "true".to_owned()));
-    let options = [namespace(&options.scope), ("name", options.volume), ("id", options.id), all];
+    let subject = Subject::Erasure(options.volume.as_deref());
+    let namespace = choose_scope(client, &options.scope, subject).await?;
+    let options = [("namespace", namespace), ("name", options.volume), ("id", options.id), all];
     let path = with_options(format!("{PATH}/erase"), &options);
     let result = run_operation::<ErasedVolumes>(client, &path, String::new()).await?;
 

@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use serde_json::json;
+
 use super::{Cluster, QUICK, SITE, assert_refused, build_box, guides, procfile};
 use crate::cluster::kubectl::clients::{DEADLINE, with_deadline};
 use crate::harness::{require, scenario};
@@ -13,6 +15,7 @@ scenario!(one_server: set_up => [
     procfile::its_workers_run_and_get_sigterm,
     adjustments_run_no_migration_and_last,
     a_terminal_shows_only_the_log_that_matters (after adjustments_run_no_migration_and_last),
+    the_contexts_namespace_counts (after adjustments_run_no_migration_and_last),
     only_an_unused_volume_is_removed (after adjustments_run_no_migration_and_last),
 ]);
 
@@ -103,6 +106,50 @@ fn a_terminal_shows_only_the_log_that_matters(cluster: &Cluster) {
     let shown = on_terminal(cluster, &directory, "deploy");
     assert!(shown.contains("broken-3") && !shown.contains("fine-2"), "{shown}");
     assert!(on_terminal(cluster, &directory, "deploy --verbose --no-cache").contains("fine-2"));
+}
+
+/// Sam's kubeconfig selects `staging`, and he also has a role in `default`, where `shop` runs.
+fn the_contexts_namespace_counts(cluster: &Cluster) {
+    cluster.world.api_create("a", "/api/v1/namespaces", &json!({"metadata": {"name": "staging"}}));
+    for (namespace, file) in [("default", "sam-default.yaml"), ("staging", "sam.yaml")] {
+        let file = cluster.path(file);
+        let file = file.display();
+        cluster.root(&format!("user add sam --role edit --namespace {namespace} --file {file}"));
+    }
+    let file = format!("services:\n  web: {{image: box:1, command: sleep 999, {QUICK}}}");
+    let blog = cluster.write("blog", &[("compose.yaml", &file)]);
+    let sam = |line: &str| cluster.pontoon_as("sam", &blog, line);
+
+    for line in ["env list --stack shop", "ps shop_db", "logs shop_worker"] {
+        let notes = sam(line).expect_ok().err;
+        assert!(notes.contains("namespace: default (staging doesn't have"), "{line}: {notes}");
+    }
+
+    assert!(sam("deploy").expect_ok().err.contains("namespace: staging"));
+    assert!(cluster.stack("blog").is_null());
+    for line in ["stack ls", "ps", "ps web"] {
+        let list = sam(line).expect_ok().out;
+        assert!(list.contains("blog") && !list.contains("shop"), "{line}: {list}");
+    }
+    sam("stack rm blog").expect_ok();
+
+    sam("deploy --name shop -n staging").expect_ok();
+    for line in [
+        "deploy --name shop",
+        "env set A=b --stack shop",
+        "db ls --stack shop",
+        "rollback shop",
+        "stack rm shop",
+        "updates apply --all",
+        // Only production has these, but they belong to a stack that staging has too.
+        "exec shop_db -- true",
+        "volume rm shop_data",
+        "backup now shop_data",
+    ] {
+        assert_refused(sam(line), &["could be in", "add `-n staging` or `-n default`"]);
+    }
+    sam("stack rm shop -n staging").expect_ok();
+    assert_eq!(cluster.stack("shop")["metadata"]["name"], "shop");
 }
 
 fn only_an_unused_volume_is_removed(cluster: &Cluster) {

@@ -40,7 +40,9 @@ pub(super) fn commands_show_what_the_roles_allow(laptop: &Laptop) {
     assert!(status.contains("namespace crew") && !status.contains("Leader"), "{status}");
     mate("top").expect_ok();
     mate("traffic").expect_ok();
-    mate("requests -n crew").expect_ok();
+    // The login has selected the namespace, and renewing it keeps that.
+    mate("login root@my-server").expect_ok();
+    assert!(mate("requests").expect_ok().err.contains("namespace: crew"));
     assert!(mate("backup status").expect_ok().out.contains("an administrator can"));
 
     // The stack is not named after its directory.
