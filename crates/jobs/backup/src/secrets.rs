@@ -1,4 +1,4 @@
-//! Finds the keys of the encrypted Secrets in a backup, which does not contain them.
+//! Finds the keys of the encrypted Secrets in a store snapshot, which does not contain them.
 
 use std::collections::BTreeSet;
 
@@ -54,7 +54,7 @@ pub(crate) fn find_keys(
     if !options.delete_secrets {
         let ids: Vec<String> = missing_ids.into_iter().collect();
         return Err(RpcError::conflict(format!(
-            "restore: the key {} is missing, so {} Secrets in this backup can't be decrypted. \
+            "restore: the key {} is missing, so {} Secrets in this snapshot can't be decrypted. \
              Pass a manager's secrets.keys file with --secrets-keys FILE. If you have no copy of \
              that file, add --delete-secrets to delete these Secrets and restore everything else",
             ids.join(" and the key "),

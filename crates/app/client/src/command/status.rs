@@ -35,7 +35,7 @@ fn lines(status: &Status) -> Vec<(&'static str, Option<String>)> {
     let dashboard = status.dialects.dashboard.get();
     let encryption = status.secrets_encrypted.get().map(|is_encrypted| match is_encrypted {
         true => "encrypted on disk",
-        false => "plain text on disk; run `pontoon secrets-key rotate` to encrypt them",
+        false => "plain text on disk",
     });
     vec![
         ("Node", status.node.clone()),

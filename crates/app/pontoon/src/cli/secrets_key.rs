@@ -10,7 +10,7 @@ pub(crate) enum SecretsKeyCommand {
     Status,
     /// Encrypt all Secrets with a new key. This turns encryption on if it is off
     #[command(
-        after_help = "Examples:\n  pontoon secrets-key rotate\n  cp /var/lib/pontoon/secrets.keys /safe/place/        a backup cannot be restored completely without this file"
+        after_help = "Examples:\n  pontoon secrets-key rotate\n\nBackups from `pontoon backup` include the key. Store snapshots don't."
     )]
     Rotate,
     /// Decrypt all Secrets and store them as plain text

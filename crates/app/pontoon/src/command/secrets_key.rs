@@ -37,8 +37,8 @@ pub(super) async fn run(
             let key = encode(&key);
             let path = format!("/pontoon/v1/encryption/keys/{key}?deleteSecrets={delete_secrets}");
             let status = client.call(Method::DELETE, &path, None).await?;
-            let message = "The key is being deleted from all managers. Keep your own copy, because you \
-                 need the key to restore backups made while it was in use.";
+            let message = "The key is being deleted from all managers. Older backups from `pontoon \
+                 backup` contain it, but older store snapshots need your own copy.";
             output::print_result(output, &status, message)
         }
     }
@@ -50,13 +50,13 @@ fn rotated(status: &EncryptionStatus) -> String {
     let file = status.file.display();
     let mut message = format!(
         "The key {key} encrypts Secrets from now on; existing Secrets are re-encrypted in the background.\n\
-         Copy {file} to a safe place separate from your backups. You need it to restore a backup."
+         Backups from `pontoon backup` include the key. To restore a store snapshot on another \
+         server, you need a copy of {file}."
     );
     if status.keys.len() > 1 {
         message.push_str(
             "\nWhen `pontoon secrets-key status` shows no Secrets for an old key, you can remove \
-             it with `pontoon secrets-key rm KEY`. Keep a copy of the old key to restore older \
-             backups.",
+             it with `pontoon secrets-key rm KEY`.",
         );
     }
     message
