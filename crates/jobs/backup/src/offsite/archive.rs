@@ -7,6 +7,7 @@ mod archiver;
 mod databases;
 mod jobs;
 mod rules;
+mod starts;
 pub(super) mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::archiver::{Archiver, Round};
 use self::databases::{Placement, container_on, database_of, describe_unsupported, placements};
+use self::starts::ServerStarts;
 use super::coordinator::BackupCoordinator;
 use super::schedule::with_settings;
 
@@ -60,6 +62,8 @@ impl Archives<'_> {
     async fn run(mut self) {
         let store = self.coordinator.volumes.objects.store();
         let Ok(mut requests) = store.watch(WatchRequest::key(REQUEST_KEY)) else { return };
+        let coordinator = self.coordinator;
+        let mut starts = ServerStarts::new(&coordinator.volumes.view, !self.settings.is_off);
         let mut job = PeriodicJob::register("wal-archive");
         let mut interval = tokio::time::interval(ROUND_INTERVAL);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -84,9 +88,11 @@ impl Archives<'_> {
                 }
                 requested = next_request(&mut requests) => {
                     let Some(names) = requested else { return };
-                    let mut placements = self.placements().unwrap_or_default();
-                    placements.retain(|name, _| names.contains(name));
-                    self.start_rounds(&placements, true, None);
+                    self.start_rounds_of(&names, true);
+                    continue;
+                }
+                names = starts.next() => {
+                    self.start_rounds_of(&names, false);
                     continue;
                 }
             }
@@ -104,6 +110,12 @@ impl Archives<'_> {
         let cache = self.coordinator.volumes.view.read();
         let wanted = || if self.settings.is_off { BTreeMap::new() } else { placements(&cache) };
         (!is_restoring(&cache)).then(wanted)
+    }
+
+    fn start_rounds_of(&mut self, names: &BTreeSet<DatabaseName>, is_forced: bool) {
+        let mut placements = self.placements().unwrap_or_default();
+        placements.retain(|name, _| names.contains(name));
+        self.start_rounds(&placements, is_forced, None);
     }
 
     fn start_rounds(

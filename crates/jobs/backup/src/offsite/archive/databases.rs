@@ -1,13 +1,14 @@
 //! Finds the databases with point-in-time recovery in the view, and where they run. Pure.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Container, PersistentVolume, PersistentVolumeClaim, Pod};
 use pontoon_backup_types::ArchiveRecord;
 use pontoon_backup_types::hooks::DumpOptions;
-use pontoon_cache::Cache;
+use pontoon_cache::{Cache, CacheChange, CachedObject};
 use pontoon_controllers::volumes::pods_using_claim;
 use pontoon_data_wire::backup::archive::{ArchivedServer, DatabaseContainer};
 use pontoon_data_wire::wal_archive::DatabaseName;
@@ -57,6 +58,25 @@ pub(super) fn database_of(record: &ArchiveRecord) -> DatabaseName {
     }
 }
 
+/// The workload's database, if point-in-time recovery is on for it.
+pub(super) fn archived_database(workload: &Deployment) -> Option<DatabaseName> {
+    let meta = &workload.metadata;
+    let (stack, service) = archived_service(meta.namespace.as_deref()?, meta.annotations.as_ref())?;
+    Some(DatabaseName { namespace: stack.namespace, stack: stack.name, service })
+}
+
+/// The namespace and the name of the service whose pod has become ready with this change.
+pub(super) fn started_service(change: &CacheChange) -> Option<(&str, &str)> {
+    let pod = ready_pod(change.new.as_ref())?;
+    let service = pod.metadata.labels.as_ref()?.get(LABEL_DOCKER_SERVICE)?;
+    let was_ready = ready_pod(change.old.as_ref()).is_some();
+    (!was_ready).then_some((pod.metadata.namespace.as_deref()?, service))
+}
+
+fn ready_pod(state: Option<&Arc<CachedObject>>) -> Option<&Arc<Pod>> {
+    state?.get::<Pod>().filter(|pod| pod.is_ready())
+}
+
 /// All databases for which point-in-time recovery is on.
 pub(super) fn placements(cache: &Cache) -> BTreeMap<DatabaseName, Placement> {
     let mut volumes = None;
@@ -64,9 +84,7 @@ pub(super) fn placements(cache: &Cache) -> BTreeMap<DatabaseName, Placement> {
     for workload in cache.list::<Deployment>(None) {
         let meta = &workload.metadata;
         let namespace = meta.namespace.as_deref().unwrap_or_default();
-        let Some((stack, service)) = archived_service(namespace, meta.annotations.as_ref()) else {
-            continue;
-        };
+        let Some(name) = archived_database(workload) else { continue };
 
         let workload_name = meta.name.clone().unwrap_or_default();
         let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), workload_name)]);
@@ -81,7 +99,6 @@ pub(super) fn placements(cache: &Cache) -> BTreeMap<DatabaseName, Placement> {
             }
             _ => Placement::Unsupported("it has more than one replica"),
         };
-        let name = DatabaseName { namespace: stack.namespace, stack: stack.name, service };
         found.insert(name, placement);
     }
     found
