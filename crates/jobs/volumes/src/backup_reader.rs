@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::ClaimName;
-use pontoon_data_wire::backup_layout::{SavedVolume, TaggedSnapshot, volume_path};
+use pontoon_data_wire::backup_layout::{SavedVolume, TaggedSnapshot};
 use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
 use pontoon_restic::Repository;
 
@@ -37,14 +37,11 @@ impl VolumeBackup {
         claim: &ClaimName,
         operation: &str,
     ) -> DownloadRequest {
-        let repository = Box::new(self.repository.clone());
-        let snapshot = self.snapshot.snapshot.id.clone();
-        let files = if self.snapshot.tags.is_dump {
-            BackupFiles::Dump { repository, snapshot, saved: saved.clone() }
-        } else {
-            let (path, skips_damaged) = (volume_path(saved), self.skips_damaged);
-            BackupFiles::Saved { repository, snapshot, path, skips_damaged }
-        };
+        let TaggedSnapshot { snapshot, tags } = &self.snapshot;
+        let mut files = BackupFiles::of_backup(&self.repository, &snapshot.id, saved, tags.is_dump);
+        if let BackupFiles::Saved { skips_damaged, .. } = &mut files {
+            *skips_damaged = self.skips_damaged;
+        }
         DownloadRequest { claim: claim.clone(), operation: operation.to_owned(), files, host: None }
     }
 

@@ -18,7 +18,7 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::backup_layout::{SavedVolume, TaggedSnapshot};
 use pontoon_data_wire::requests::StoredVolumes;
 use pontoon_data_wire::wal_archive::{
-    ArchiveSnapshot, DatabaseName, OTHER_FILES_TAG, RecoveryPoint, WalArchive,
+    ArchiveSnapshot, DatabaseName, OTHER_FILES_TAG, OtherFiles, RecoveryPoint, WalArchive,
 };
 use pontoon_data_wire::{ClaimName, CopyPurpose, VolumeCopy};
 use pontoon_restic::split_snapshot_id;
@@ -134,6 +134,29 @@ impl Source<'_> {
         RecoverySource { kind: kind.to_owned(), id: id.map(str::to_owned), time: self.time() }
     }
 
+    /// This as the source of the files that a replay doesn't bring back.
+    fn other_files(&self) -> OtherFiles {
+        let time = self.time();
+        match self {
+            Self::Snapshot { node, copy } => {
+                OtherFiles::Snapshot { node: (*node).to_owned(), name: copy.name.clone(), time }
+            }
+            Self::Backup { backup, volume } => OtherFiles::Backup {
+                id: backup.snapshot.id.clone(),
+                claim: volume.claim.clone(),
+                is_dump: backup.tags.is_dump,
+                time,
+            },
+            Self::Archive(_) => OtherFiles::Missing,
+        }
+    }
+
+    /// Says what is older than [`Self::time`], or missing.
+    pub(crate) fn note_on_other_files(&self) -> Option<String> {
+        let Self::Archive(point) = self else { return None };
+        point.other_files.as_ref().map(OtherFiles::to_string)
+    }
+
     /// The other claims whose files it has from the same moment. Bind mounts don't count.
     #[must_use]
     pub fn other_claims(&self) -> BTreeSet<&str> {
@@ -203,10 +226,14 @@ fn newest<'s>(lost: &LostData, until: Timestamp, sources: &Sources<'s>) -> Optio
         (!sources.is_damaged(source), together, age(source))
     });
     let archive = sources.without_damage(WalArchive::of_volume(sources.archives, &lost.uid));
-    // A replay only brings back the data directory, and the volume would lose its other files.
-    let is_enough = !sources.has_other_files(lost) || (dump.is_none() && files.is_none());
-    let replay = archive.point_until(until).filter(|_| is_enough);
-    let replay = replay.map(|point| Source::Archive(Box::new(point)));
+    // A replay only brings back the data directory.
+    let other_files = sources.has_other_files(lost).then(|| {
+        let intact = dump.iter().chain(&files).filter(|source| !sources.is_damaged(source));
+        intact.max_by_key(|source| age(source)).map_or(OtherFiles::Missing, Source::other_files)
+    });
+    let replay = archive.point_until(until);
+    let replay =
+        replay.map(|point| Source::Archive(Box::new(RecoveryPoint { other_files, ..point })));
     // After the clock has stepped back, the end of the WAL is newer than its time says.
     let reached = archive.windows().last().map(|window| window.until);
     [dump, files, replay].into_iter().flatten().max_by_key(|source| {
@@ -221,28 +248,6 @@ fn newest<'s>(lost: &LostData, until: Timestamp, sources: &Sources<'s>) -> Optio
 }
 
 impl<'s> Sources<'s> {
-    /// Says what the newest source lacks, if the volume has more than a database's data directory.
-    #[must_use]
-    pub fn note_on_other_files(&self, lost: &LostData, chosen: &Source<'_>) -> Option<String> {
-        if !self.has_other_files(lost) {
-            return None;
-        }
-        if let Source::Archive(_) = chosen {
-            let note = "the files outside the database's data directory have no backup";
-            return Some(note.to_owned());
-        }
-        let point = WalArchive::of_volume(self.archives, &lost.uid).point_until(Timestamp::MAX)?;
-        let DatabaseName { namespace, stack, service } = &self.last_wal(lost)?.tags.database;
-        (point.time > chosen.time()).then(|| {
-            format!(
-                "the WAL archive has newer rows, but not the volume's other files; to get those \
-                 rows in a copy, run `pontoon db restore {service} --stack {stack} -n {namespace} \
-                 --time {}`",
-                point.time
-            )
-        })
-    }
-
     fn last_wal(&self, lost: &LostData) -> Option<&'s ArchiveSnapshot> {
         let own = self.archives.iter().filter(|saved| saved.tags.volume.uid == lost.uid);
         own.filter(|saved| saved.wal().is_some()).max_by_key(|saved| saved.snapshot.time)

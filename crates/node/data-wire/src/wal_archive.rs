@@ -32,6 +32,7 @@
 
 mod chains;
 mod order;
+mod other_files;
 #[cfg(test)]
 mod tests;
 
@@ -44,6 +45,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::chains::{OutsideWindows, RecoveryPoint, WalArchive, Window, wal_between};
 pub use self::order::{BaseEnd, ChainRank, base_end, chain_ranks, order_tags};
+pub use self::other_files::OtherFiles;
 use crate::backup_layout::SavedVolume;
 
 pub const BASE_PATH: &str = "/base/base.tar";

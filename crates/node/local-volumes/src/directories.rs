@@ -272,6 +272,14 @@ impl TreeDirectories {
         Ok(partial)
     }
 
+    /// Opens the incoming volume that an operation has completed, so that it can change it again.
+    pub(crate) fn reopen(&self, claim: &ClaimName, operation: &str) -> io::Result<PartialTree> {
+        let partial = self.prepare(claim, IncomingTree::Volume)?;
+        partial.check_complete(operation)?;
+        partial.mark_incomplete()?;
+        Ok(partial)
+    }
+
     /// Removes an incoming tree that will not be continued.
     pub(crate) fn discard_partial(
         &self,
@@ -561,6 +569,23 @@ mod tests {
             consistent: true,
             totals: CopyTotals::default(),
         }
+    }
+
+    #[test]
+    fn only_the_operation_that_has_completed_a_volume_can_reopen_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let directories = TreeDirectories::new(dir.path());
+        let claim = ClaimName::of(&copy("1"));
+        let partial = directories.prepare_empty(&claim, IncomingTree::Volume).unwrap();
+        fs::write(partial.tree.join("file"), "1").unwrap();
+        directories.reopen(&claim, "first").unwrap_err();
+        partial.mark_complete("first").unwrap();
+        directories.reopen(&claim, "second").unwrap_err();
+
+        let reopened = directories.reopen(&claim, "first").unwrap();
+
+        assert!(reopened.tree.join("file").exists());
+        reopened.check_complete("first").unwrap_err();
     }
 
     #[test]

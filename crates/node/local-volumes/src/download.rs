@@ -85,8 +85,12 @@ impl LocalVolumes {
             return self.download_to_host(directory, operation, files, steps).await;
         }
 
-        let prepare =
-            move |this: &Self| this.directories.prepare_empty(&claim, IncomingTree::Volume);
+        let filled_by =
+            matches!(files, BackupFiles::RecoveredInPlace { .. }).then(|| operation.clone());
+        let prepare = move |this: &Self| match filled_by {
+            Some(operation) => this.directories.reopen(&claim, &operation),
+            None => this.directories.prepare_empty(&claim, IncomingTree::Volume),
+        };
         let partial = self.block(prepare).await?;
 
         let written = match files {
@@ -106,7 +110,8 @@ impl LocalVolumes {
                     Rebuild { client, snapshot, saved, tree, is_test: false, is_background: false };
                 self.while_room_lasts(self.rebuild(&job).boxed()).await.map(|()| Vec::new())
             }
-            BackupFiles::Recovered { repository, point } => {
+            BackupFiles::Recovered { repository, point }
+            | BackupFiles::RecoveredInPlace { repository, point } => {
                 let client = &self.backup_client(*repository).on_progress(move |step| {
                     steps.send_replace(step);
                 });

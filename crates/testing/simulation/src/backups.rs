@@ -141,7 +141,9 @@ impl Repository {
     fn restore(&self, files: &BackupFiles) -> Result<Content, Error> {
         match files {
             BackupFiles::Empty { .. } => Ok(Content::default()),
-            BackupFiles::Recovered { point, .. } => self.replay(point),
+            BackupFiles::Recovered { point, .. } | BackupFiles::RecoveredInPlace { point, .. } => {
+                self.replay(point)
+            }
             BackupFiles::Saved { snapshot, path, .. } => {
                 let SavedData::Files(all) = self.find(snapshot)? else { panic!("it has no files") };
                 let found = all.iter().find(|(claim, _)| volume_path(claim) == *path);

@@ -28,11 +28,26 @@ impl BackupReader<'_> {
         request: &DownloadRequest,
         report: &(dyn Fn(String) + Send + Sync + '_),
     ) -> Result<Vec<String>, RpcError> {
-        let mut request = request.clone();
+        if let Some(files) = request.files.prerequisite() {
+            let first = DownloadRequest { files, ..request.clone() };
+            Box::pin(self.send_download(node, first, report)).await?;
+        }
+        Box::pin(self.send_download(node, request.clone(), report)).await
+    }
+
+    async fn send_download(
+        self,
+        node: &str,
+        mut request: DownloadRequest,
+        report: &(dyn Fn(String) + Send + Sync + '_),
+    ) -> Result<Vec<String>, RpcError> {
         let source = match &mut request.files {
             BackupFiles::Saved { repository, snapshot, .. }
             | BackupFiles::Dump { repository, snapshot, .. } => Some((repository, &*snapshot)),
-            BackupFiles::Recovered { repository, point } => Some((repository, &point.base)),
+            BackupFiles::Recovered { repository, point }
+            | BackupFiles::RecoveredInPlace { repository, point } => {
+                Some((repository, &point.base))
+            }
             BackupFiles::Empty { .. } => None,
         };
         let _access = match source {
@@ -50,7 +65,7 @@ impl BackupReader<'_> {
         let body = serde_json::to_vec(&request).expect("plain data becomes JSON");
         let mut lines =
             JsonLines::new(self.coordinator.send(node, "download", full(body)).await?.into_body());
-        let is_recovery = matches!(request.files, BackupFiles::Recovered { .. });
+        let is_recovery = request.files.recovery_point().is_some();
         let mut reported = None;
         let mut left_out = Vec::new();
         while let Some(line) = lines.next::<TransferReport>().await? {
@@ -66,7 +81,7 @@ impl BackupReader<'_> {
                 TransferReport::LeftOut(path) => left_out.push(format!("{path:.4096}")),
                 TransferReport::Done(_) => return Ok(left_out),
                 TransferReport::Failed(mut error) => {
-                    if let BackupFiles::Recovered { point, .. } = &request.files
+                    if let Some(point) = request.files.recovery_point()
                         && let Some(advice) = Box::pin(self.advice_after_replay(&point.claim)).await
                     {
                         error.message = format!("{}\n{advice}", error.message);

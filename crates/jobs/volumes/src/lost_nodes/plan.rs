@@ -15,14 +15,12 @@ use crate::source::{Source, Sources, Wanted, choose};
 pub(super) struct Restore<'p> {
     pub source: Source<'p>,
     pub members: Vec<&'p HeldData>,
-    /// What the source lacks.
-    warning: Option<String>,
 }
 
 impl Restore<'_> {
     pub(super) fn describe(&self, member: &HeldData) -> LostVolume {
         let source = Some(self.source.describe());
-        LostVolume { source, warning: self.warning.clone(), ..member.describe() }
+        LostVolume { source, warning: self.source.note_on_other_files(), ..member.describe() }
     }
 
     /// Whether the source also has volumes that this restore must leave alone.
@@ -76,7 +74,7 @@ pub(super) fn plan<'p>(
         });
         linked.map(|(index, _)| index).collect()
     });
-    plan.groups = groups.iter().map(|group| restores_of(group, sources)).collect();
+    plan.groups = groups.iter().map(|group| restores_of(group)).collect();
     plan.groups.sort_by_key(|group| group.iter().all(|restore| restore.members[0].pods.is_empty()));
     plan
 }
@@ -111,10 +109,7 @@ fn is_same(one: &Source<'_>, other: &Source<'_>) -> bool {
 
 /// Restores a whole set at once if all of it comes from the same source. Bind mounts are last,
 /// because a volume's restore checks where its pods can run.
-fn restores_of<'p>(
-    group: &[&(&'p HeldData, Source<'p>)],
-    sources: &Sources<'p>,
-) -> Vec<Restore<'p>> {
+fn restores_of<'p>(group: &[&(&'p HeldData, Source<'p>)]) -> Vec<Restore<'p>> {
     let mut restores: Vec<Restore<'p>> = Vec::new();
     for (data, source) in group {
         let data = *data;
@@ -137,9 +132,7 @@ fn restores_of<'p>(
         if !data.is_bind && names == source.other_claims() {
             members.extend(mates);
         }
-        let warning =
-            members.iter().find_map(|data| sources.note_on_other_files(&data.lost, source));
-        restores.push(Restore { source: source.clone(), members, warning });
+        restores.push(Restore { source: source.clone(), members });
     }
     restores.sort_by_key(|restore| restore.members[0].is_bind);
     restores

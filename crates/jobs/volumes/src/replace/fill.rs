@@ -6,7 +6,7 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
 use pontoon_data_wire::migration::Measurement;
 use pontoon_data_wire::requests::{IncomingTree, StoredTree, VolumeData};
-use pontoon_data_wire::wal_archive::RecoveryPoint;
+use pontoon_data_wire::wal_archive::{OtherFiles, RecoveryPoint};
 use pontoon_data_wire::{ClaimName, VolumeCopy};
 use pontoon_model::docker_volumes::is_record_name;
 use pontoon_mounts::deleted::DeletedKind;
@@ -178,11 +178,16 @@ impl Fill<'_> {
 
     async fn replay(&self, point: &RecoveryPoint, operation: &str) -> Result<(), RpcError> {
         self.check_space(point.bytes).await?;
-        let repository = Box::new(read_repository(&self.volumes.objects).await?);
+        let claim = &self.claims[0];
+        if let Some(OtherFiles::Snapshot { node, name, .. }) = &point.other_files {
+            let tree = StoredTree::Copy(claim.clone(), name.clone());
+            Box::pin(self.copy(claim, tree, node, operation)).await?;
+        }
+        let repository = read_repository(&self.volumes.objects).await?;
         let request = DownloadRequest {
-            claim: self.claims[0].clone(),
+            claim: claim.clone(),
             operation: operation.to_owned(),
-            files: BackupFiles::Recovered { repository, point: Box::new(point.clone()) },
+            files: BackupFiles::of_recovery(&repository, point),
             host: None,
         };
 

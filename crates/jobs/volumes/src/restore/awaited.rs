@@ -8,7 +8,6 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::ClaimName;
-use pontoon_data_wire::backup_layout::volume_path;
 use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
 use pontoon_data_wire::requests::VolumeData;
 use pontoon_data_wire::wal_archive::RecoveryPoint;
@@ -175,7 +174,11 @@ impl AwaitedVolume {
     pub fn as_of(&self) -> String {
         match &self.awaited {
             Awaited::Backup { time: Some(time), .. } => format!(", as of {time:.0}"),
-            Awaited::Recovery(point) => format!(", as of {:.0}, from its WAL archive", point.time),
+            Awaited::Recovery(point) => {
+                let others = point.other_files.as_ref().map(|files| format!("; {files}"));
+                let others = others.unwrap_or_default();
+                format!(", as of {:.0}, from its WAL archive{others}", point.time)
+            }
             _ => String::new(),
         }
     }
@@ -194,21 +197,12 @@ impl AwaitedVolume {
 
     pub(crate) fn files(&self, repository: &Repository) -> BackupFiles {
         if let Awaited::Recovery(point) = &self.awaited {
-            let repository = Box::new(repository.clone());
-            return BackupFiles::Recovered { repository, point: point.clone() };
+            return BackupFiles::of_recovery(repository, point);
         }
         match self.backup() {
-            Some((snapshot, _)) if self.is_dump() => BackupFiles::Dump {
-                repository: Box::new(repository.clone()),
-                snapshot: snapshot.to_owned(),
-                saved: self.claim.clone(),
-            },
-            Some((snapshot, _)) => BackupFiles::Saved {
-                repository: Box::new(repository.clone()),
-                snapshot: snapshot.to_owned(),
-                path: volume_path(&self.claim),
-                skips_damaged: false,
-            },
+            Some((snapshot, _)) => {
+                BackupFiles::of_backup(repository, snapshot, &self.claim, self.is_dump())
+            }
             None => {
                 BackupFiles::Empty { mode: if self.docker_name.is_some() { 0o755 } else { 0o777 } }
             }

@@ -154,7 +154,7 @@ async fn lost_data(volumes: &VolumeCoordinator, claim: &ClaimName) -> Option<(Lo
 /// Names newer data that the user may have meant, but that the request passes over.
 fn note_on_newer(wanted: Wanted<'_>, chosen: &Source<'_>, sources: &Sources<'_>) -> Option<String> {
     match (wanted, chosen) {
-        (Wanted::Newest { lost, .. }, _) => sources.note_on_other_files(lost, chosen),
+        (Wanted::Newest { .. }, _) => chosen.note_on_other_files(),
         (Wanted::Snapshot { claim, name: None, .. }, Source::Snapshot { copy, .. }) => {
             let former = newest_former(sources.nodes?, claim)?;
             (former.created > copy.created).then(|| {

@@ -74,7 +74,17 @@ impl Stored {
             Source::Backup { .. } => "backup",
             Source::Archive(_) => "archive",
         };
-        format!("{kind} {}", source.time().as_second())
+        let others = match &source {
+            Source::Archive(point) => point.other_files.as_ref(),
+            _ => None,
+        };
+        let others = match others {
+            None => String::new(),
+            Some(OtherFiles::Snapshot { name, .. }) => format!(" in snapshot {name}"),
+            Some(OtherFiles::Backup { time, .. }) => format!(" in backup {}", time.as_second()),
+            Some(OtherFiles::Missing) => " alone".to_owned(),
+        };
+        format!("{kind} {}{others}", source.time().as_second())
     }
 
     fn newest(&self, linked: &[&str]) -> String {
@@ -156,11 +166,19 @@ fn the_data_that_a_move_has_left_behind_is_a_source() {
 }
 
 #[test]
-fn a_replay_does_not_replace_a_volume_that_has_other_files() {
+fn a_replay_gets_the_volumes_other_files_from_their_newest_intact_source() {
     let mut stored = Stored::default().archive(400);
     stored.saved[1].tags.push(OTHER_FILES_TAG.to_owned());
-    assert_eq!(stored.newest(&[]), "archive 400");
-    assert_eq!(stored.dump(200).newest(&[]), "backup 200");
+    assert_eq!(stored.newest(&[]), "archive 400 alone");
+
+    let mut stored = stored.dump(200);
+    assert_eq!(stored.newest(&[]), "archive 400 in backup 200");
+    stored.damaged = ["00000200".to_owned()].into();
+    assert_eq!(stored.newest(&[]), "archive 400 alone");
+
+    let stored = stored.dump(250).snapshot(300, "schedule", "pv");
+    assert_eq!(stored.newest(&[]), "archive 400 in snapshot 300");
+    assert_eq!(stored.dump(500).newest(&[]), "backup 500");
 }
 
 #[test]

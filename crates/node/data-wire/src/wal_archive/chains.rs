@@ -12,7 +12,9 @@ use jiff::{SignedDuration, Timestamp};
 use pontoon_restic::split_snapshot_id;
 use serde::{Deserialize, Serialize};
 
-use super::{ArchiveSnapshot, ChainRank, DatabaseName, Lsn, WalRange, base_end, chain_ranks};
+use super::{
+    ArchiveSnapshot, ChainRank, DatabaseName, Lsn, OtherFiles, WalRange, base_end, chain_ranks,
+};
 use crate::requests::ClaimName;
 
 /// A commit gets its timestamp before it is flushed, so a recovery takes this much more WAL if
@@ -58,6 +60,9 @@ pub struct RecoveryPoint {
     pub chain: String,
     pub from: Lsn,
     pub to: Lsn,
+    /// Set if the recovery replaces a volume that had more than the data directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_files: Option<OtherFiles>,
 }
 
 /// A time that can't be recovered.
@@ -210,6 +215,7 @@ impl WalArchive {
             chain: tags.chain.clone(),
             from: base.lsn,
             to: last.to,
+            other_files: None,
         })
     }
 

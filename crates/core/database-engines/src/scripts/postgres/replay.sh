@@ -12,6 +12,8 @@ unpack() {
     local owner
     umask 022
     mkdir -p "$PGDATA"
+    # The volume's other files may have come from a backup that also has an older data directory.
+    (shopt -s dotglob nullglob && rm -rf -- "$PGDATA"/*)
     tar --numeric-owner -xpf - -C "$PGDATA"
     cat > /dev/null
 
