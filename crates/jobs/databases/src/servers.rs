@@ -151,6 +151,14 @@ impl ServerLookup<'_> {
         }
     }
 
+    /// A pod counts as running for a while after its node has stopped responding.
+    pub(crate) fn check_node(self) -> Result<(), RpcError> {
+        let service = self.service();
+        let Some(node) = self.host.lost_node_of(self.stack, &service, None) else { return Ok(()) };
+        LostNodes::new(&self.host.stacks.volumes)
+            .check_alive(&node, &format!("the data of {service}"))
+    }
+
     /// Ends read-only mode. A server in that mode may not accept connections until then.
     pub(crate) async fn make_writable(self) -> Result<(), RpcError> {
         let began = Instant::now();
