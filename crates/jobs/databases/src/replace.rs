@@ -30,15 +30,15 @@ struct Replacement<'r> {
     database: DatabaseService,
     record: StackDatabase,
     is_stopped: bool,
+    switch_failure: Option<String>,
 }
 
 impl Attempt<'_> {
     /// Returns the message for the user.
     pub(crate) async fn replace(&self, change: &DataChange) -> Result<String, RpcError> {
         let mut backoff = BACKOFF.start();
-        let mut has_tried_switch = false;
         let error = loop {
-            match self.finish(change, &mut has_tried_switch).await {
+            match self.finish(change).await {
                 Ok(message) => return Ok(message),
                 Err(error)
                     if error.status == StatusCode::SERVICE_UNAVAILABLE
@@ -51,7 +51,7 @@ impl Attempt<'_> {
             sleep(backoff.next_delay()).await;
         };
 
-        let note = self.clean_up(change, has_tried_switch).await.unwrap_or_else(|failure| {
+        let note = self.clean_up(change).await.unwrap_or_else(|failure| {
             format!("\nThe cleanup failed too, and will be retried: {}", failure.message)
         });
         Err(RpcError { message: format!("{}{note}", error.message), ..error })
@@ -66,6 +66,7 @@ impl Attempt<'_> {
             database: database.clone(),
             record: state.record(database),
             is_stopped: state.version.stopped,
+            switch_failure: state.switch_failure.clone(),
         })
     }
 
@@ -96,15 +97,10 @@ impl Attempt<'_> {
         }
     }
 
-    async fn finish(
-        &self,
-        change: &DataChange,
-        has_tried_switch: &mut bool,
-    ) -> Result<String, RpcError> {
+    async fn finish(&self, change: &DataChange) -> Result<String, RpcError> {
         let mut replacement = self.observe_locked(change).await?;
         for step in replacement.progress().remaining()? {
             tracing::info!(id = self.run.id, ?step, "running a step of a database operation");
-            *has_tried_switch |= step == Step::Switch;
             tokio::select! {
                 result = Box::pin(replacement.run(step)) => result?,
                 user = self.cancellation(), if step.can_be_cancelled() => {
@@ -113,7 +109,15 @@ impl Attempt<'_> {
             }
             replacement = self.observe(change).await?;
         }
-        Ok(replacement.message())
+        let has_other_data =
+            replacement.progress().has_switched() || matches!(change, DataChange::Undo { .. });
+        match replacement.switch_failure.as_ref().filter(|_| has_other_data) {
+            Some(why) => Err(RpcError::conflict(format!(
+                "{} has switched, but it isn't healthy: {why}",
+                self.service()
+            ))),
+            None => Ok(replacement.message()),
+        }
     }
 
     /// Returns the name of a user who removes this operation's copy.
@@ -128,11 +132,7 @@ impl Attempt<'_> {
     }
 
     /// Returns what the error message should say about the database.
-    async fn clean_up(
-        &self,
-        change: &DataChange,
-        has_tried_switch: bool,
-    ) -> Result<String, RpcError> {
+    async fn clean_up(&self, change: &DataChange) -> Result<String, RpcError> {
         let service = self.service();
         let found = pontoon_stacks::databases::read(&self.host.stacks, &self.stack).await?;
         if found.is_none_or(|found| found.stack.metadata.deletion_timestamp.is_some()) {
@@ -140,10 +140,10 @@ impl Attempt<'_> {
         }
         let replacement = self.observe(change).await?;
         if replacement.progress().has_switched() {
-            return Ok(format!("\n{service} already has the new data; see `pontoon db ls`."));
+            let undo = text::command("undo", service, &self.stack);
+            return Ok(format!("\n{service} has the new data. To go back, run {undo}."));
         }
-        if has_tried_switch && replacement.progress().keeps_copy_after_switch() {
-            Box::pin(replacement.run(Step::Complete)).await?;
+        if replacement.progress().keeps_copy() {
             let copy = copy_name(service);
             return Ok(format!(
                 "\n{service} has its earlier data. {copy} has the new data, and any writes from \

@@ -14,6 +14,8 @@ pub(crate) struct StackState {
     /// Empty if no deployment has succeeded.
     pub version: StackVersion,
     pub databases: Vec<DatabaseService>,
+    /// See [`StackDatabases::switch_failure`].
+    pub switch_failure: Option<String>,
 }
 
 impl StackState {
@@ -24,7 +26,8 @@ impl StackState {
         let name = name.clone();
         let Some(found) = found else { return Ok(Self { name, ..Self::default() }) };
         let databases = found.services().await.map_err(RpcError::conflict)?;
-        Ok(Self { name, version: found.version.clone(), databases })
+        let switch_failure = found.switch_failure().map(str::to_owned);
+        Ok(Self { name, version: found.version.clone(), databases, switch_failure })
     }
 
     pub(crate) async fn read(host: &DatabaseHost, name: &StackName) -> Result<Self, RpcError> {

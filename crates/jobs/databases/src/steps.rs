@@ -31,7 +31,8 @@ pub(crate) enum Step {
     /// The deployment that switches can be rolled back. If the new server accepted writes before
     /// that is ruled out, they could be lost.
     FenceCopy,
-    /// Starts the server of a restored copy, and allows a switch to it.
+    /// Starts the server of a restored copy, and allows a switch to it. A complete copy is never
+    /// filled again or cleaned up, because it may have got writes during a switch that failed.
     Complete,
     Switch,
     Undo,
@@ -83,7 +84,7 @@ impl<'p> Progress<'p> {
     }
 
     pub(crate) fn remaining(self) -> Result<Vec<Step>, Outdated> {
-        use Step::{CheckLoaded, Switch, Undo, Unfence};
+        use Step::{CheckLoaded, Complete, Switch, Undo, Unfence};
         let copy = self.own_copy();
         match self.change {
             DataChange::Fill { source, replaces } => self.of_fill(source, replaces.as_deref()),
@@ -92,7 +93,10 @@ impl<'p> Progress<'p> {
             }
             DataChange::FinishImport { .. } => copy
                 .filter(|copy| copy.origin == CopyOrigin::Import)
-                .map(|_| vec![CheckLoaded, Switch])
+                .map(|copy| match copy.is_complete {
+                    true => vec![Switch],
+                    false => vec![CheckLoaded, Complete, Switch],
+                })
                 .ok_or(Outdated),
             DataChange::Switch { .. } => {
                 copy.filter(|copy| copy.is_complete).map(|_| vec![Switch]).ok_or(Outdated)
@@ -136,26 +140,28 @@ impl<'p> Progress<'p> {
                 steps.extend([Check, Fence, Transfer, Compare, FenceCopy, Switch, Unfence]);
             }
             DataSource::Restore { .. } => steps.extend([Recover, Complete]),
-            DataSource::Clone(_) => steps.extend([Check, CopyAccounts, Transfer, Switch]),
+            DataSource::Clone(_) => steps.extend([Check, CopyAccounts, Transfer, Complete, Switch]),
             DataSource::Import => steps.push(CopyAccounts),
         }
         Ok(steps)
     }
 
-    /// Whether the copy stays after a failed switch. Only an upgrade's new server starts read-only,
-    /// so any other may have acknowledged writes before its deployment was rolled back.
-    pub(crate) fn keeps_copy_after_switch(self) -> bool {
-        let is_loaded = matches!(
+    /// Whether the copy stays after a failure. Only an upgrade's new server starts read-only, so any
+    /// other may have acknowledged writes before its deployment was rolled back.
+    pub(crate) fn keeps_copy(self) -> bool {
+        let switches = matches!(
             self.change,
-            DataChange::Fill { source: DataSource::Clone(_), .. } | DataChange::FinishImport { .. }
+            DataChange::Fill { source: DataSource::Clone(_), .. }
+                | DataChange::FinishImport { .. }
+                | DataChange::Switch { .. }
         );
-        is_loaded && self.own_copy().is_some()
+        switches && self.own_copy().is_some_and(|copy| copy.is_complete)
     }
 
     /// The steps that leave a writable database after the operation has failed.
     pub(crate) fn cleanup(self) -> Vec<Step> {
         match self.change {
-            DataChange::Fill { .. } | DataChange::FinishImport { .. } => {
+            DataChange::Fill { .. } | DataChange::FinishImport { .. } if !self.keeps_copy() => {
                 self.own_copy().map(removal).unwrap_or_default()
             }
             _ => Vec::new(),

@@ -43,6 +43,8 @@ pub(crate) struct Observations {
     pub pairings: BTreeSet<(u32, u32)>,
     /// The last write of each service.
     pub writes: BTreeMap<String, LastWrite>,
+    /// A database with this row serves the app, but fails its health check.
+    pub unhealthy_row: Option<u64>,
     /// The pods whose pre-deploy command has run.
     migrated: BTreeSet<String>,
 }
@@ -113,6 +115,15 @@ fn pod_status(pod: &Pod, is_running: bool) -> Value {
         }],
     });
     status_report(pod, &status)
+}
+
+fn unhealthy(pod: &Pod) -> Value {
+    let mut report = pod_status(pod, true);
+    let status = &mut report["podStatus"]["status"];
+    status["conditions"][0]["status"] = json!("False");
+    status["conditions"][0]["reason"] = json!("ContainersNotReady");
+    status["containerStatuses"][0]["ready"] = json!(false);
+    report
 }
 
 fn rejection(pod: &Pod, message: &str) -> Value {
@@ -243,9 +254,12 @@ impl AgentRound<'_> {
             return Some(pod_status(pod, false));
         }
 
-        self.disk.memory.mounts.insert(uid, path.clone());
+        self.disk.memory.mounts.insert(uid.clone(), path.clone());
         if let Some(major) = postgres::version_in(pod) {
             let is_ready = self.disk.run_server(pod, major, &mut self.seen.ledger);
+            if self.seen.unhealthy_row.is_some_and(|row| self.disk.serves_row(&uid, row)) {
+                return (is_ready && !pod.is_running_unready()).then(|| unhealthy(pod));
+            }
             return running.filter(|_| is_ready);
         }
         let content = self.disk.volumes.get_mut(&path).unwrap();

@@ -192,6 +192,13 @@ impl NodeDisk {
         true
     }
 
+    /// Whether the pod is a database, rather than a copy, with this row.
+    pub(crate) fn serves_row(&mut self, uid: &str, row: u64) -> bool {
+        self.instance(uid).is_some_and(|Instance { server, rows, .. }| {
+            !server.service.ends_with(COPY_SUFFIX) && rows.0.contains(&row)
+        })
+    }
+
     fn start_server(&mut self, pod: &Pod, uid: &str, major: u32) {
         let path = &self.memory.mounts[uid];
         let rival = self.servers().find(|(other, _)| self.memory.mounts[*other] == *path);

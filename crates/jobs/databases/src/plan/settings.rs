@@ -36,7 +36,7 @@ impl<'p> Planner<'p> {
         engine: Option<&str>,
         variable: Option<&str>,
     ) -> Result<Plan, RpcError> {
-        let StackState { name: stack, version, databases } = self.state;
+        let StackState { name: stack, version, databases, .. } = self.state;
         let engine = engine.map(parse_engine).transpose()?;
         if engine.is_none() && (image == "mysql" || image.starts_with("mysql:")) {
             return refuse(

@@ -104,7 +104,9 @@ impl Replacement<'_> {
     }
 
     pub(super) async fn complete(&self) -> Result<(), RpcError> {
-        self.attempt.report(format!("starting {}", self.copy().service()));
+        if matches!(self.source(), Some(DataSource::Restore { .. })) {
+            self.attempt.report(format!("starting {}", self.copy().service()));
+        }
         let id = self.progress().copy_id();
         self.edit(&|record| {
             let copy = record.copy.as_mut().filter(|copy| copy.operation == id);

@@ -235,14 +235,20 @@ fn a_clone_and_an_import_switch_once() {
 fn a_copy_that_may_have_taken_writes_is_kept_and_not_filled_again() {
     let clone = fill(DataSource::Clone(DatabaseName::new("production", "db")));
     let finish = DataChange::FinishImport { copy: ID.to_owned() };
-    let mut model = Model::after(ID, &clone, 4);
-    assert!(model.progress(ID, &clone).keeps_copy_after_switch());
-    assert!(model.progress("finish", &finish).keeps_copy_after_switch());
-    assert!(!model.progress(ID, &upgrade()).keeps_copy_after_switch());
+    let imported = Model::after(ID, &fill(DataSource::Import), ALL);
 
-    model.apply(ID, &clone, Step::Complete);
+    for (mut model, id, change) in [(Model::new(), ID, &clone), (imported, "finish", &finish)] {
+        let steps = model.progress(id, change).remaining().unwrap();
+        model.run(id, change, steps.len() - 2);
+        assert_eq!(model.progress(id, change).cleanup(), [Step::RemoveCopy]);
 
-    assert_eq!(model.progress(ID, &clone).remaining(), Ok(vec![Step::Switch]));
+        // A switch that was rolled back leaves this record, too.
+        model.apply(id, change, steps[steps.len() - 2]);
+
+        let progress = model.progress(id, change);
+        assert_eq!(progress.cleanup(), []);
+        assert_eq!(progress.remaining(), Ok(vec![Step::Switch]));
+    }
 }
 
 #[test]

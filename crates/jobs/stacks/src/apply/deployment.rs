@@ -126,14 +126,13 @@ impl Run<'_> {
             tracing::info!(stack, number = self.deployment.spec.number, ?phase, "deployment");
             let next = match phase {
                 // A newer version waits for the steps: a migration must not be cut off.
-                DeploymentPhase::Preparing => self
-                    .prepare(&report)
-                    .await
-                    .map_or_else(|why| self.fail(why), |()| DeploymentPhase::RollingOut),
+                DeploymentPhase::Preparing => match self.prepare(&report).await {
+                    Ok(()) => DeploymentPhase::RollingOut,
+                    Err(why) => self.fail_unless_switched(why, &report).await,
+                },
                 DeploymentPhase::RollingOut => match self.roll_out_and_wait(&report).await {
-                    Some(result) => {
-                        result.map_or_else(|why| self.fail(why), |()| DeploymentPhase::Succeeded)
-                    }
+                    Some(Ok(())) => DeploymentPhase::Succeeded,
+                    Some(Err(why)) => self.fail_unless_switched(why, &report).await,
                     None => DeploymentPhase::Superseded,
                 },
                 DeploymentPhase::RollingBack => self
@@ -530,11 +529,16 @@ impl Run<'_> {
             cleanup::forget_revisions(&account, &desired, report).await;
         }
 
+        self.record_result(&desired, &services);
+        Ok(())
+    }
+
+    /// Notes what a deployment that stays in effect runs.
+    fn record_result(&self, desired: &DesiredStack, services: &[RunningService]) {
         let urls = services.iter().flat_map(|service| self.urls(service)).collect();
         let images = desired.services.iter().flat_map(|service| service.images()).collect();
         self.status.send_modify(|status| (status.urls, status.images) = (urls, images));
-        self.record(&desired);
-        Ok(())
+        self.record(desired);
     }
 
     async fn roll_back(&self, report: &StackReporter<'_>) -> DeploymentPhase {

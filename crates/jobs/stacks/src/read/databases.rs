@@ -6,6 +6,7 @@ pub(crate) mod retained;
 pub(crate) mod rules;
 pub(crate) mod server;
 pub(crate) mod state;
+pub(crate) mod switch;
 
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::database::EngineError;

@@ -24,15 +24,21 @@ pub(super) const STORIES: &[Story] = &[
     Story { name: "db-undo", steps: 50, seeds_in_ci: &[12], run: |user| undo(user).boxed_local() },
     Story {
         name: "db-clone",
-        steps: 85,
+        steps: 100,
         seeds_in_ci: &[33],
         run: |user| clone(user).boxed_local(),
     },
     Story {
         name: "db-import",
-        steps: 100,
+        steps: 115,
         seeds_in_ci: &[11],
         run: |user| import(user).boxed_local(),
+    },
+    Story {
+        name: "db-unhealthy",
+        steps: 115,
+        seeds_in_ci: &[0],
+        run: |user| import_unhealthy(user).boxed_local(),
     },
 ];
 
@@ -94,6 +100,28 @@ async fn import(user: &User) {
 
     // The client loads the dump, so the leader can't finish the import for it.
     let outcome = user.run("db import", async || import_dump(user).await).await;
+    if outcome == Outcome::Done && user.fault.kind != FaultKind::KillClient {
+        assert_eq!(user.database_losses(), 1);
+    }
+}
+
+/// The imported data fails the health check while the app writes to it, so the ledger notices if the
+/// switch is rolled back.
+async fn import_unhealthy(user: &User) {
+    user.create_database().await;
+    user.agree_to_keep_only(Rows(vec![DUMPED_ROW]));
+
+    let command = async || {
+        user.cluster.seen.lock().unhealthy_row = Some(DUMPED_ROW);
+        let result = import_dump(user).await;
+        user.cluster.seen.lock().unhealthy_row = None;
+        match result {
+            Ok(_) => Err(RpcError::conflict("the import has succeeded")),
+            Err(error) if error.message.contains("has switched, but it isn't healthy") => Ok(()),
+            Err(error) => Err(error),
+        }
+    };
+    let outcome = user.run("db import", command).await;
     if outcome == Outcome::Done && user.fault.kind != FaultKind::KillClient {
         assert_eq!(user.database_losses(), 1);
     }

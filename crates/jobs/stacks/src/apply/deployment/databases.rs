@@ -3,13 +3,17 @@
 use pontoon_compose::databases::service_name;
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_model::stack::DeploymentPhase;
+use pontoon_volumes::LostNodes;
 
 use super::Run;
 use crate::apply::account::Account;
-use crate::apply::cleanup;
 use crate::apply::databases::rollout::DatabaseRollout;
+use crate::apply::{cleanup, recorded_volumes};
 use crate::plan::images::choice::KnownImages;
+use crate::read::databases::server;
+use crate::read::databases::switch::SwitchedDatabase;
 use crate::read::history;
+use crate::shared::workloads::present_spec;
 
 impl Run<'_> {
     /// During a rollback, `desired` is that of the last good version.
@@ -38,6 +42,53 @@ impl Run<'_> {
     ) {
         let account = self.account();
         Box::pin(self.databases(&account, desired, report).finish()).await;
+    }
+
+    /// Records the cause of a failure, and returns the phase after it. If the app may be writing to a
+    /// database's new data, the deployment stays in effect, because later ones inherit its records.
+    pub(super) async fn fail_unless_switched(
+        &self,
+        cause: String,
+        report: &StackReporter<'_>,
+    ) -> DeploymentPhase {
+        let desired = self.desired.get().and_then(|desired| desired.as_ref().ok());
+        let Some(desired) = desired.filter(|_| self.has_committed_switch()) else {
+            return self.fail(cause);
+        };
+        report(StackEvent::Notice(format!(
+            "keeping the database's new data, which may have new writes, although {cause}"
+        )));
+        let is_stopped = self.deployment.spec.version.stopped;
+        if let Err(error) = recorded_volumes::settle(self.handle, desired, is_stopped).await {
+            report(StackEvent::Notice(error.to_string()));
+        }
+        self.record_result(desired, &self.running(desired));
+        self.status.send_modify(|status| status.cause = cause);
+        DeploymentPhase::Succeeded
+    }
+
+    fn has_committed_switch(&self) -> bool {
+        let current = history::current(self.earlier);
+        let Some(current) = current.filter(|_| self.deployment.is_database_change()) else {
+            return false;
+        };
+        let (host, stack) = (&self.handle.host, &self.handle.name);
+        let cache = host.view.read();
+        let mut records = self.deployment.spec.version.controls.databases.iter();
+        records.any(|(name, new)| {
+            let old = current.spec.version.controls.databases.get(name);
+            let spec = present_spec(&stack.namespace, &service_name(&stack.name, name), &cache);
+            let Some((old, spec)) = old.zip(spec) else { return false };
+            SwitchedDatabase {
+                stack: &stack.name,
+                old,
+                new,
+                mounts: &Vec::from_iter(spec.mounts().map(|mount| mount.source.clone())),
+                pods: &server::pods(stack, name, &cache),
+                is_alive: &|node| LostNodes::new(&host.volumes).is_alive(node),
+            }
+            .is_committed()
+        })
     }
 
     /// A rollback of the app must not restart a database with the image that it had then.

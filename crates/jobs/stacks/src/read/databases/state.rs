@@ -94,6 +94,12 @@ impl StackDatabases {
         }
     }
 
+    /// What has failed in the last deployment, if that was a switch that stays in effect anyway.
+    #[must_use]
+    pub fn switch_failure(&self) -> Option<&str> {
+        Some(self.current.as_ref()?.status.cause.as_str()).filter(|cause| !cause.is_empty())
+    }
+
     /// The databases that the last successful deployment runs.
     ///
     /// # Errors
