@@ -32,22 +32,26 @@ fn insert(cache: &mut Cache, resource: &'static Resource, mut value: Value) {
 /// A cluster with only the volume, which has these labels. Its identity is `id`.
 fn cluster(labels: &Value) -> Cache {
     let mut cache = Cache::default();
-    insert(&mut cache, NODES, json!({"metadata": {"name": "a"}}));
+    add_volume(&mut cache, ["a", "id", "claim"], &json!({"labels": labels}));
+    cache
+}
+
+fn add_volume(cache: &mut Cache, [node, id, claim]: [&str; 3], used: &Value) {
+    insert(cache, NODES, json!({"metadata": {"name": node}}));
     let annotations = json!({
         ANNOTATION_PROVISIONED_BY: PROVISIONER_DOCKER, ANNOTATION_DOCKER_VOLUME: NAME,
-        ANNOTATION_DOCKER_VOLUME_USE: json!({"labels": labels}).to_string(),
+        ANNOTATION_DOCKER_VOLUME_USE: used.to_string(),
     });
-    let host = json!({"key": LABEL_HOSTNAME, "operator": "In", "values": ["a"]});
+    let host = json!({"key": LABEL_HOSTNAME, "operator": "In", "values": [node]});
     let spec = json!({
-        "claimRef": {"namespace": "default", "name": "claim"}, "local": {"path": "/v"},
+        "claimRef": {"namespace": "default", "name": claim}, "local": {"path": "/v"},
         "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}},
     });
-    let metadata = json!({"name": "id", "annotations": annotations});
-    insert(&mut cache, PERSISTENT_VOLUMES, json!({"metadata": metadata, "spec": spec}));
-    let metadata = json!({"name": "claim", "annotations": {ANNOTATION_DOCKER_VOLUME: NAME}});
-    let claim = json!({"metadata": metadata, "spec": {"volumeName": "id"}});
-    insert(&mut cache, PERSISTENT_VOLUME_CLAIMS, claim);
-    cache
+    let metadata = json!({"name": id, "annotations": annotations});
+    insert(cache, PERSISTENT_VOLUMES, json!({"metadata": metadata, "spec": spec}));
+    let metadata = json!({"name": claim, "annotations": {ANNOTATION_DOCKER_VOLUME: NAME}});
+    let claim = json!({"metadata": metadata, "spec": {"volumeName": id}});
+    insert(cache, PERSISTENT_VOLUME_CLAIMS, claim);
 }
 
 fn recorded(id: &str, state: &str) -> Value {
@@ -75,10 +79,10 @@ fn with_undo(volume: &str) -> Value {
     json!({"controls": {"databases": {"db": {"previous": previous}}}})
 }
 
-fn add_service(cache: &mut Cache) {
+fn add_service(cache: &mut Cache, replicas: u32) {
     let settings = json!({"volumes": {"data": {"name": NAME}}}).to_string();
     let template = json!({"metadata": {"annotations": {ANNOTATION_CONTAINER: settings}}});
-    let spec = json!({"replicas": 0, "selector": {}, "template": template});
+    let spec = json!({"replicas": replicas, "selector": {}, "template": template});
     let metadata = json!({"name": "web", "labels": {LABEL_DOCKER_STACK: "shop"}});
     insert(cache, DEPLOYMENTS, json!({"metadata": metadata, "spec": spec}));
 }
@@ -156,7 +160,7 @@ fn a_removed_stack_needs_its_volumes_unless_docker_deployed_it() {
 #[test]
 fn a_service_without_replicas_needs_its_volume_and_its_copy() {
     let mut cache = cluster(&json!({}));
-    add_service(&mut cache);
+    add_service(&mut cache, 0);
     assert_eq!(needs(&cache), "web");
 
     let databases = json!({"db": {"copy": {"data": {"volume": "old"}}}});
@@ -166,6 +170,19 @@ fn a_service_without_replicas_needs_its_volume_and_its_copy() {
         &[(Succeeded, json!({"controls": {"databases": databases}}))],
     );
     assert_eq!(needs(&cache), "copy of shop/db, stack shop");
+}
+
+#[test]
+fn a_service_does_not_need_the_volume_that_it_has_left_behind() {
+    let mut cache = Cache::default();
+    let last_used_at = |second: i64| json!({"bytes": 1, "slots": {"web.1": second}});
+    add_volume(&mut cache, ["a", "id-a", "left"], &last_used_at(1));
+    add_service(&mut cache, 1);
+    assert_eq!(shown(&cache, "left", &[]), "web");
+
+    add_volume(&mut cache, ["b", "id-b", "present"], &last_used_at(2));
+    assert_eq!(shown(&cache, "left", &[]), "");
+    assert_eq!(shown(&cache, "present", &[]), "web");
 }
 
 #[test]
