@@ -124,8 +124,9 @@ impl CatalogApp {
     fn render_unchecked(&self, inputs: AppInputs, entropy: Entropy) -> ComposeResult<RenderedApp> {
         let mut config = AppConfig::parse(&self.config)?;
         let sites = Sites::take(&mut config)?;
+        let earlier = inputs.earlier.clone();
         let stored = stack_variables(&config, &sites, inputs);
-        let mut resolver = Resolver::new(&config, &sites, stored, entropy);
+        let mut resolver = Resolver::new(&config, &sites, stored, &earlier, entropy);
 
         let mut compose = self.compose.clone();
         let mut env_file = String::new();

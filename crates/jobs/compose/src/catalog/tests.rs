@@ -1,6 +1,6 @@
 //! Imports and renders catalogs, and loads the results as a deploy does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use jiff::Timestamp;
@@ -158,6 +158,39 @@ fn secrets_are_generated_once_and_default_subdomains_follow_the_main_domain() {
     let moved = render(&app, AppInputs { earlier, ..at("b.test") }).unwrap();
     let hosts = Vec::from_iter(moved.hosts.iter().map(|name| moved.variables[name].as_str()));
     assert_eq!(hosts, ["b.test", "own.test", "admin.b.test", "bank.b.test"]);
+}
+
+/// Its variables and files would all be stored as `A_B_SECRET_1`.
+const SIMILAR_NAMES: &str = r#"
+variables = {a-b-secret-1 = "${password}", a_b_secret_1 = "${password}"}
+config.mounts = [
+  {filePath = "one", content = "${a-b-secret-1}"},
+  {filePath = "two", content = "${a_b_secret_1}"},
+  {filePath = "a-b", content = "${password}"},
+  {filePath = "a_b", content = "${password}"},
+]
+"#;
+
+fn similar_secrets(earlier: BTreeMap<String, String>) -> ([String; 4], RenderedApp) {
+    let app = app("services: {web: {image: a}}", SIMILAR_NAMES);
+    let rendered = render(&app, AppInputs { earlier, ..AppInputs::default() }).unwrap();
+    let content = |name| rendered.files[&format!("files/{name}")].clone();
+    (["one", "two", "a-b", "a_b"].map(content), rendered)
+}
+
+#[test]
+fn secrets_with_similar_names_differ_and_survive_a_deploy() {
+    let (secrets, rendered) = similar_secrets(BTreeMap::new());
+    assert_eq!(BTreeSet::from_iter(&secrets).len(), 4, "{secrets:?}");
+    assert_eq!(similar_secrets(rendered.variables).0, secrets);
+}
+
+#[test]
+fn a_stack_keeps_the_value_that_its_secrets_have_shared() {
+    let (secrets, rendered) =
+        similar_secrets([("A_B_SECRET_1".to_owned(), "old".to_owned())].into());
+    assert_eq!(secrets, ["old"; 4]);
+    assert_eq!(rendered.generated, [""; 0]);
 }
 
 #[test]

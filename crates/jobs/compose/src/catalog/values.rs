@@ -3,6 +3,9 @@
 //! Domains and generated values are stored as the stack's variables, and everything else refers to
 //! them. A stack's variable takes precedence over the template's definition, which is how a secret
 //! survives later deploys. A value is never scanned for references again.
+//!
+//! Secrets with similar names get separate variables. If a stack already has the variable that they
+//! would have shared, each starts with that value, because its data may depend on any of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +41,11 @@ pub(super) struct Resolver<'c> {
     entropy: Entropy,
     /// The stack's variables.
     pub stored: BTreeMap<String, String>,
-    /// The names of those that the app uses, and of those that were generated now.
+    /// Its variables before this deploy.
+    earlier: &'c BTreeMap<String, String>,
+    /// The names that belong to a variable, an entry of `env`, or a text that was expanded.
+    taken: BTreeSet<String>,
+    /// The names of the variables that the app uses, and of those that were generated now.
     pub used: BTreeSet<String>,
     pub generated: Vec<String>,
     expanding: Vec<Owner<'c>>,
@@ -78,7 +85,12 @@ pub(super) fn stored_name(config: &AppConfig, variable: &str) -> String {
     if earlier > 0 && name != variable {
         return format!("TEMPLATE_{name}_{}", earlier + 1);
     }
+    sole_name(config, variable)
+}
 
+/// The [`stored_name`] of a variable if no other has a similar name.
+fn sole_name(config: &AppConfig, variable: &str) -> String {
+    let name = upper_case(variable);
     let is_other_env = config.env.get(&name).is_some_and(|it| sole_reference(it) != Some(variable));
     let is_other_variable = name != variable && config.variables.contains_key(&name);
     if is_other_env || is_other_variable || name.starts_with("COMPOSE_") {
@@ -92,13 +104,17 @@ impl<'c> Resolver<'c> {
         config: &'c AppConfig,
         sites: &'c Sites,
         stored: BTreeMap<String, String>,
+        earlier: &'c BTreeMap<String, String>,
         entropy: Entropy,
     ) -> Self {
+        let of_variables = config.variables.keys().map(|variable| stored_name(config, variable));
         Self {
             config,
             sites,
             entropy,
             stored,
+            earlier,
+            taken: of_variables.chain(config.env.keys().cloned()).collect(),
             used: BTreeSet::new(),
             generated: Vec::new(),
             expanding: Vec::new(),
@@ -121,13 +137,33 @@ impl<'c> Resolver<'c> {
             let Some(reference) = reference else { continue };
             if self.generator(reference).is_some_and(|it| !it.is_constant()) {
                 count += 1;
-                let name = upper_case(&format!("{place}_{count}"));
+                let wanted = upper_case(&format!("{place}_{count}"));
+                let name = self.take_name(&wanted);
+                self.inherit(&name, &wanted);
                 parts.push(self.store(name, &format!("${{{reference}}}"))?);
             } else {
                 parts.extend(self.reference(reference)?);
             }
         }
         self.join(parts)
+    }
+
+    /// The files `a-b` and `a_b` want the same names, but have different secrets.
+    fn take_name(&mut self, wanted: &str) -> String {
+        let mut name = wanted.to_owned();
+        let mut number = 1;
+        while !self.taken.insert(name.clone()) {
+            number += 1;
+            name = format!("{wanted}_{number}");
+        }
+        name
+    }
+
+    /// Keeps the value of a secret that was stored as `former`, and is now stored as `name`.
+    fn inherit(&mut self, name: &str, former: &str) {
+        if let Some(value) = self.earlier.get(former) {
+            self.stored.entry(name.to_owned()).or_insert_with(|| value.clone());
+        }
     }
 
     /// Whether a variable of the stack holds a domain that the proxy serves.
@@ -158,6 +194,9 @@ impl<'c> Resolver<'c> {
         self.expanding.push(owner);
         let mut references = pieces(text).into_iter().filter_map(|(_, reference)| reference);
         let is_random = references.any(|it| self.generator(it).is_some_and(|it| !it.is_constant()));
+        if let (Owner::Variable(variable), true) = (owner, is_random) {
+            self.inherit(&name, &sole_name(config, variable));
+        }
         let parts = match is_random {
             true => self.store(name, text).map(|part| vec![part]),
             false => self.expand(text),
