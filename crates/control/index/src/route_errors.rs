@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::{Cache, Key};
 use pontoon_controllers::ingress;
@@ -44,6 +45,19 @@ pub struct RouteErrors {
     pub sites: BTreeMap<SiteKey, Vec<FailingRoute>>,
     /// Until this is set, `sites` may lack some.
     pub is_complete: bool,
+}
+
+impl RouteErrors {
+    /// A site's failing routes. `None` if they began to fail in a deleted namespace with the same
+    /// name, whose paths the present one must not see.
+    pub(crate) fn of(&self, cache: &Cache, site: &SiteKey) -> Option<&[FailingRoute]> {
+        let routes = self.sites.get(site)?;
+        let namespace = cache.get::<Namespace>(None, site.0.namespace());
+        let created = namespace.and_then(|it| it.metadata.creation_timestamp.as_ref());
+        let is_inherited =
+            created.is_some_and(|time| routes.iter().any(|route| route.since < time.0.as_second()));
+        (!is_inherited).then_some(routes.as_slice())
+    }
 }
 
 /// The recent minutes in which each site with errors was seen without replicas, or in maintenance.
@@ -87,7 +101,9 @@ pub(crate) async fn follow(source: &dyn Source, errors: &watch::Sender<RouteErro
 
         downtime.note(&source.view().read(), &samples, Timestamp::now().as_second() / 60);
 
-        let known = errors.borrow().sites.clone();
+        let last = errors.borrow().clone();
+        let mut known = last.sites.clone();
+        known.retain(|site, _| last.of(&source.view().read(), site).is_some());
         // A slow node must not make a problem vanish.
         let mut sites = if is_reliable { BTreeMap::new() } else { known.clone() };
         for (site, routes) in samples.sites {
@@ -140,4 +156,34 @@ fn past_outages(history: &History) -> PastOutages {
         minutes.entry(minute(position)).or_default().add(Responses { successes, errors });
     }
     PastOutages::of(minutes, minute(series("requests").len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::object::Object;
+    use pontoon_model::resource::NAMESPACES;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_namespace_does_not_inherit_the_failing_routes_of_a_deleted_one() {
+        let mut cache = Cache::default();
+        let metadata = json!({"name": "shop", "creationTimestamp": "1970-01-01T00:01:30Z"});
+        let namespace = Object::from_value(NAMESPACES, json!({"metadata": metadata}), 1).unwrap();
+        cache.apply(NAMESPACES, None, "shop", Some(namespace)).unwrap();
+        let site = (Key::new(INGRESSES, Some("shop"), "web"), "shop.test".to_owned());
+
+        for (since, is_shown) in [(60, false), (120, true)] {
+            let route = FailingRoute {
+                path: "/orders".to_owned(),
+                since,
+                follows_clean_minute: false,
+                responses: Responses::default(),
+            };
+            let sites = [(site.clone(), vec![route])].into();
+            let errors = RouteErrors { sites, is_complete: true };
+            assert_eq!(errors.of(&cache, &site).is_some(), is_shown, "{since}");
+        }
+    }
 }

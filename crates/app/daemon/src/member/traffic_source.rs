@@ -1,5 +1,6 @@
 //! Reads the nodes' route statistics and access logs, for alerts and deployments.
 
+use std::cmp::Ordering;
 use std::net::SocketAddr;
 
 use jiff::Timestamp;
@@ -47,7 +48,7 @@ pub(super) async fn route_samples(dialer: &NodeDialer, view: &View) -> RouteSamp
             path: route.path,
             first_minute,
             minutes,
-            earlier_successes: route.earlier_successes,
+            earlier_successes: if created < first_minute { route.earlier_successes } else { 0 },
         });
     }
     samples
@@ -59,11 +60,13 @@ fn creation_minute(view: &View, namespace: &str) -> Option<i64> {
     Some(metadata.creation_timestamp.as_ref()?.0.as_second() / 60)
 }
 
-/// Requests before the minute `created` went to a deleted namespace with the same name.
+/// Requests before the minute `created` went to a deleted namespace with the same name. Errors in
+/// that minute may have too, and would put its paths into an alert.
 fn responses_since(created: i64, first_minute: i64, minutes: Vec<MinuteCounts>) -> Vec<Responses> {
-    let own = |(minute, counts)| match minute < created {
-        true => Responses { successes: 0, errors: 0 },
-        false => responses(counts),
+    let own = |(minute, counts): (i64, MinuteCounts)| match minute.cmp(&created) {
+        Ordering::Less => Responses::default(),
+        Ordering::Equal => Responses { errors: 0, ..responses(counts) },
+        Ordering::Greater => responses(counts),
     };
     (first_minute..).zip(minutes).map(own).collect()
 }
@@ -109,6 +112,6 @@ mod tests {
     fn a_namespace_does_not_inherit_the_errors_of_a_deleted_one() {
         let failing = || MinuteCounts { requests: 5, server_errors: 5, ..MinuteCounts::default() };
         let minutes = responses_since(101, 100, vec![failing(), failing(), failing()]);
-        assert_eq!(Vec::from_iter(minutes.iter().map(|minute| minute.errors)), [0, 5, 5]);
+        assert_eq!(Vec::from_iter(minutes.iter().map(|minute| minute.errors)), [0, 0, 5]);
     }
 }

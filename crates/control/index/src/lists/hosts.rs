@@ -134,7 +134,7 @@ fn of_routes(
     summary: &HostSummary,
 ) -> Option<Finding> {
     let Context { cache, paths, route_errors, .. } = context;
-    let failing = route_errors.sites.get(&(key.clone(), summary.host.clone()))?;
+    let failing = route_errors.of(cache, &(key.clone(), summary.host.clone()))?;
     let is_explained = ingress::closed_route_on(cache, key.namespace(), &summary.host).is_some()
         || paths.cutting_off(cache, summary).is_some();
     (!is_explained).then(|| routes::finding(cache, key, stack_of(cache, entry), failing))
