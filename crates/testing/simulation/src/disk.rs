@@ -8,6 +8,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_data_wire::backup::requests::PREFIX as BACKUPS_PREFIX;
+use pontoon_data_wire::binds::{BindAnswer, BindRequest, BindStep};
 use pontoon_data_wire::host::HostRequest;
 use pontoon_data_wire::migration::Measurement;
 use pontoon_data_wire::requests::{
@@ -47,6 +48,8 @@ pub(crate) struct NodeDisk {
     pub copies: Vec<(VolumeCopy, Content)>,
     /// By claim and operation.
     pub incoming: BTreeMap<(String, String), Content>,
+    /// The names of a bind mount's former files. Its files aren't modeled.
+    pub bind_formers: Vec<String>,
     pub memory: NodeMemory,
 }
 
@@ -168,6 +171,7 @@ impl NodeDisk {
                 self.memory.tickets.insert(ticket.clone(), tree);
                 return Ok(json!(ticket));
             }
+            "bind" => return Ok(json!(self.answer_bind(parse(body)))),
             "revoke-ticket" => drop(self.memory.tickets.remove(&parse::<String>(body))),
             "pause" => {
                 let PauseRequest { data, seconds, .. } = parse(body);
@@ -209,6 +213,14 @@ impl NodeDisk {
             _ => return Err(RpcError::not_found(format!("{name} is not simulated"))),
         }
         Ok(Value::Null)
+    }
+
+    fn answer_bind(&mut self, request: BindRequest) -> BindAnswer {
+        let formers = self.bind_formers.clone();
+        if let BindStep::Revert { name } = request.step {
+            self.bind_formers.retain(|former| *former != name);
+        }
+        BindAnswer { formers, ..BindAnswer::default() }
     }
 
     fn list(&self) -> StoredVolumes {

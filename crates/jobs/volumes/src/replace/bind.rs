@@ -29,6 +29,7 @@ use crate::bind_records::unmountable_path;
 use crate::coordinator::{VolumeCoordinator, new_operation};
 use crate::cutover::{Cutover, HOLD_KNOWN_AFTER, STOP_CHECK_INTERVAL, STOP_TIMEOUT};
 use crate::hold::{VolumeHold, VolumeLocation};
+use crate::lost_nodes::LostNodes;
 use crate::restore::awaited::AwaitedVolume;
 
 /// What became of a bind that awaited its files.
@@ -49,13 +50,15 @@ struct BindTarget {
     directory: HostDirectory,
     /// The record that names this node afterwards.
     record: Option<BindRecord>,
+    /// The node from which it is recovered. If that node returns, its files are newer.
+    lost_node: Option<String>,
 }
 
 impl BindTarget {
     fn new(node: &str, path: &str, record: Option<BindRecord>) -> Self {
         let resolved = record.as_ref().map_or(path, |record| &record.bind.resolved).to_owned();
         let directory = HostDirectory { path: path.to_owned(), resolved };
-        Self { node: node.to_owned(), directory, record }
+        Self { node: node.to_owned(), directory, record, lost_node: None }
     }
 }
 
@@ -160,7 +163,8 @@ impl Attempt<'_> {
 
         let there = records.iter().find(|record| record.node == *node && record.bind.path == path);
         let record = there.or(own.filter(|_| other_path.is_none())).cloned();
-        Ok(BindTarget::new(node, &path, record))
+        let lost_node = self.request.lost_node.clone();
+        Ok(BindTarget { lost_node, ..BindTarget::new(node, &path, record) })
     }
 
     async fn lock_bind(&self, target: &BindTarget) -> Result<(), RpcError> {
@@ -273,12 +277,18 @@ impl<'a> BindRestorer<'a> {
         step: BindStep,
         report: &(dyn Fn(String) + Send + Sync + '_),
     ) -> Result<Option<PathBuf>, RpcError> {
+        self.check_still_lost(target)?;
         report("stopping the application".to_owned());
         let holds = self.hold_bind(target).await?;
         let finished = self.stop_and_finish(target, step).await;
         let placed = if finished.is_ok() { location(&target.node) } else { Vec::new() };
         let released = Cutover::new(self.coordinator).end_holds(&holds, Ok(placed)).await;
         finished.and_then(|answer| released.map(|()| answer.former))
+    }
+
+    fn check_still_lost(self, target: &BindTarget) -> Result<(), RpcError> {
+        let lost = LostNodes::new(self.coordinator);
+        target.lost_node.as_deref().map_or(Ok(()), |node| lost.check_still_off(node))
     }
 
     async fn hold_bind(self, target: &BindTarget) -> Result<Vec<VolumeHold>, RpcError> {
@@ -312,6 +322,8 @@ impl<'a> BindRestorer<'a> {
             sleep(STOP_CHECK_INTERVAL).await;
         }
 
+        // The pods may have taken minutes to stop.
+        self.check_still_lost(target)?;
         self.ask_bind(target, step).await
     }
 
@@ -322,7 +334,7 @@ impl<'a> BindRestorer<'a> {
         target: &BindTarget,
         found: &BindAnswer,
     ) -> Result<Vec<Arc<Pod>>, RpcError> {
-        let BindTarget { node, directory, record } = target;
+        let BindTarget { node, directory, record, .. } = target;
         let (cache, mut pods) = (self.coordinator.view.read(), Vec::new());
         let returns = |pod: &Pod| {
             let mut owners = pod.metadata.owner_references.iter().flatten();

@@ -9,15 +9,17 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_admin_types::databases::DatabaseAction;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::ClaimName;
 use pontoon_model::names::TAINT_OUT_OF_SERVICE;
-use pontoon_volumes::RecoverNode;
+use pontoon_operations::{OperationRun, ReportStep, StoredOperation};
+use pontoon_volumes::{DataReplacement, LostNodes, RecoverNode};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Story;
 use crate::db_commands::{DATABASE, log_progress};
 use crate::faults::FaultKind;
 use crate::system::random;
-use crate::user::User;
+use crate::user::{NAMESPACE, User};
 
 pub(super) const STORIES: &[Story] = &[
     Story {
@@ -31,6 +33,12 @@ pub(super) const STORIES: &[Story] = &[
         steps: 50,
         seeds_in_ci: &[9],
         run: |user| switch(user).boxed_local(),
+    },
+    Story {
+        name: "lost-bind",
+        steps: 1,
+        seeds_in_ci: &[0],
+        run: |user| return_before_swap(user).boxed_local(),
     },
 ];
 
@@ -138,4 +146,38 @@ async fn switch(user: &User) {
     user.run("db switch", async || insist(user, node, &command).await).await;
 
     bring_back(user, node).await;
+}
+
+/// Instead of the seed's fault, the lost node returns while a bind mount's pods are stopping.
+async fn return_before_swap(user: &User) {
+    let [lost, target] = ["a", "b"];
+    let formers = || user.cluster.disks.lock()[target].bind_formers.clone();
+    // It runs in this task, so that each report arrives before the next step.
+    let restore = async |name: &str, report: Arc<ReportStep>| {
+        let claim = ClaimName { namespace: NAMESPACE.to_owned(), name: "files".to_owned() };
+        let path = format!("/srv/files@{target}");
+        let request = DataReplacement::of_former_files(claim, &path, name.to_owned());
+        let request = DataReplacement { lost_node: Some(lost.to_owned()), ..request };
+        let run = OperationRun { id: name.to_owned(), is_resumed: false, report };
+        request.run(user.volumes(), &run).await
+    };
+    user.cluster.disks.lock().get_mut(target).unwrap().bind_formers =
+        vec!["first".to_owned(), "second".to_owned()];
+
+    let has_joined = async || user.volumes().view.read().node(lost).map(drop);
+    user.wait_for("the node has joined", has_joined).await;
+    user.cluster.power_off(lost);
+    LostNodes::new(user.volumes()).declare_off(lost).await.unwrap();
+    restore("first", Arc::new(log_progress)).await.unwrap();
+    assert_eq!(formers(), ["second"]);
+
+    let cluster = Arc::clone(&user.cluster);
+    let return_late = move |step: String| {
+        if step.ends_with("stopping the application") {
+            cluster.power_on(lost);
+        }
+    };
+    let result = restore("second", Arc::new(return_late)).await;
+    assert!(result.unwrap_err().message.contains("is back with its own data"));
+    assert_eq!(formers(), ["second"]);
 }
