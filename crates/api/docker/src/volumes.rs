@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use http::{Method, Response, StatusCode};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::{ContainerAccess, DockerRoot};
-use pontoon_data_wire::host::CHECKED_BY_MANAGER;
 use pontoon_docker_types::call::{ApiVersion, DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
 use pontoon_docker_types::filters::{Filters, is_true};
@@ -307,12 +306,36 @@ async fn remove(
         }
         volume => volume?,
     };
-    let mut users = VolumeUsers::for_removal(server).await?;
+    let users = VolumeUsers::for_removal(server).await?;
     let request = NodeDeletion { name: Some(name.to_owned()), deletion: Deletion::Docker };
-    let needs = match call.flag(CHECKED_BY_MANAGER) {
-        true => ClusterNeeds::Known(BTreeMap::new()),
-        false => ClusterNeeds::ask(server, request).await?,
-    };
+    let needs = ClusterNeeds::ask(server, request).await?;
+    remove_unused(server, volume, users, &needs).await?;
+    Ok(respond::empty(StatusCode::NO_CONTENT))
+}
+
+impl DockerServer {
+    /// Removes a volume for `pontoon volume rm`. The manager has already checked what needs the
+    /// volume, and asking again would lose the user's `--force`. No route leads here.
+    ///
+    /// # Errors
+    /// If a container uses the volume, or its files can't be moved.
+    pub async fn remove_volume_for_manager(&self, name: &str) -> DockerResult<()> {
+        let volume = match get(self, name).await {
+            Err(error) if error.status == StatusCode::NOT_FOUND => return Ok(()),
+            volume => volume?,
+        };
+        let users = VolumeUsers::for_removal(self).await?;
+        remove_unused(self, volume, users, &ClusterNeeds::Known(BTreeMap::new())).await
+    }
+}
+
+async fn remove_unused(
+    server: &DockerServer,
+    volume: NamedVolume,
+    mut users: VolumeUsers,
+    needs: &ClusterNeeds,
+) -> DockerResult<()> {
+    let name = volume.name.clone();
     let remaining = users.wait_for_release(&volume).await?;
     if !remaining.is_empty() {
         let pods = users.agent.iter().flat_map(|agent| agent.pods()).collect();
@@ -325,8 +348,8 @@ async fn remove(
         return Err(error);
     }
     with_volumes(server, move |volumes| volumes.remove(&volume.name)).await?;
-    record_volume_event(&server.engine, "destroy", name);
-    Ok(respond::empty(StatusCode::NO_CONTENT))
+    record_volume_event(&server.engine, "destroy", &name);
+    Ok(())
 }
 
 /// Removes unused volumes: those without a name, and with `all` the others, too.

@@ -35,10 +35,6 @@ pub struct HostFacts {
     pub engine_error: Option<String>,
 }
 
-/// The query parameter by which a node tells its own Docker API that a manager has already checked
-/// a [`HostChange::RemoveVolume`]. Asking again would lose the user's `--force`.
-pub const CHECKED_BY_MANAGER: &str = "checkedByManager";
-
 /// Each can be repeated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -46,7 +42,8 @@ pub enum HostChange {
     CreateDirectory(String),
     /// Removes a bridge network of Pontoon's engine that has no containers.
     RemoveNetwork(String),
-    /// Removes a named volume of Pontoon's engine that no container uses.
+    /// Removes a named volume of Pontoon's engine that no container uses. The manager has already
+    /// checked what else needs it.
     RemoveVolume(String),
     /// Turns off a container's restart policy, and stops it.
     Stop(OriginalContainer),

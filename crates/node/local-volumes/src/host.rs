@@ -9,6 +9,7 @@ use std::io;
 use std::net::UdpSocket;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use http::Response;
 use pontoon_cluster::rpc::{RpcError, json};
 use pontoon_data_wire::host::{HostChange, HostFacts, HostQuery, HostRequest, INSPECT_TIMEOUT};
@@ -16,6 +17,11 @@ use pontoon_http::Body;
 
 use self::engines::Engines;
 use crate::local::LocalVolumes;
+
+/// Removes a named volume of this node's engine for a manager. This can't go through the Docker
+/// socket, where a manager's request would look like that of any client.
+pub type RemoveNamedVolume =
+    dyn Fn(String) -> BoxFuture<'static, Result<(), RpcError>> + Send + Sync;
 
 impl LocalVolumes {
     pub(crate) async fn serve_host(
@@ -31,7 +37,7 @@ impl LocalVolumes {
         match change {
             HostChange::CreateDirectory(path) => self.block(move |_| paths::create(&path)).await,
             HostChange::RemoveNetwork(id) => engines.remove_network(&id).await.map_err(explain),
-            HostChange::RemoveVolume(name) => engines.remove_volume(&name).await.map_err(explain),
+            HostChange::RemoveVolume(name) => (self.remove_named_volume)(name).await,
             HostChange::Stop(container) => engines.stop(&container).await.map_err(explain),
             HostChange::Revive(container) => engines.revive(&container).await.map_err(explain),
             HostChange::Import(wanted) => self.block(move |node| import::run(&wanted, node)).await,

@@ -22,5 +22,6 @@ mod stream;
 mod uploads;
 mod volume_files;
 
+pub use host::RemoveNamedVolume;
 pub use local::LocalVolumes;
 pub use remaining::RemainingData;

@@ -37,6 +37,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::directories::TreeDirectories;
+use crate::host::RemoveNamedVolume;
 use crate::remote::RemoteSource;
 use crate::stream::Throttle;
 use crate::uploads::Downloads;
@@ -62,6 +63,7 @@ pub struct LocalVolumes {
     pub(crate) directories: TreeDirectories,
     pub(crate) spool: UploadSpool,
     pub(crate) agent: Agent,
+    pub(crate) remove_named_volume: Box<RemoveNamedVolume>,
     peers: Option<Peers>,
     pub(crate) stop: CancellationToken,
     /// Wakes the task that deletes copies.
@@ -118,6 +120,7 @@ impl LocalVolumes {
         node: String,
         data_dir: &Path,
         agent: Agent,
+        remove_named_volume: Box<RemoveNamedVolume>,
         peers: Option<Peers>,
         stop: CancellationToken,
     ) -> Arc<Self> {
@@ -134,6 +137,7 @@ impl LocalVolumes {
             spool,
             directories: TreeDirectories::new(data_dir),
             agent,
+            remove_named_volume,
             peers,
             stop,
             has_removals: Notify::new(),

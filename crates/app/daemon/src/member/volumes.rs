@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_distribution::Images;
 use pontoon_local_volumes::LocalVolumes;
@@ -29,10 +30,12 @@ impl ClusterMember {
 
     /// Starts the background tasks, and returns what the node API serves.
     pub(super) fn start_volumes(&self, images: &Images) -> Arc<LocalVolumes> {
+        let member = self.clone();
         let volumes = LocalVolumes::new(
             self.membership().node,
             &self.inner.config.data_dir,
             self.inner.agent.clone(),
+            Box::new(move |name| member.clone().remove_named_volume(name).boxed()),
             images.peers.clone(),
             self.inner.stop.clone(),
         );
@@ -43,5 +46,13 @@ impl ClusterMember {
             LocalVolumes::trim_migration_copies,
         );
         volumes
+    }
+
+    async fn remove_named_volume(self, name: String) -> Result<(), RpcError> {
+        let server = self.inner.docker.get();
+        let server =
+            server.ok_or_else(|| RpcError::unavailable("this node is starting; try again"))?;
+        let removed = server.remove_volume_for_manager(&name).await;
+        removed.map_err(|error| RpcError::new(error.status, error.message))
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use http::{Method, Request, StatusCode, header};
-use pontoon_data_wire::host::{CHECKED_BY_MANAGER, HostFacts, HostNetwork, HostQuery};
+use pontoon_data_wire::host::{HostFacts, HostNetwork, HostQuery};
 use pontoon_http::percent::encode;
 use pontoon_http::{client, full};
 use pontoon_model::stack::{ContainerEngine, OriginalContainer, OriginalMount};
@@ -244,11 +244,6 @@ impl Engines {
         )
         .await
         .map(drop)
-    }
-
-    pub(super) async fn remove_volume(&self, name: &str) -> io::Result<()> {
-        let path = format!("/volumes/{}?{CHECKED_BY_MANAGER}=true", encode(name));
-        self.send(ContainerEngine::Pontoon, Method::DELETE, &path, None).await.map(drop)
     }
 
     /// A container that is gone may have a successor, so that is an error.

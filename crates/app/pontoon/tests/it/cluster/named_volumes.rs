@@ -3,10 +3,12 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::os::unix::net::UnixStream;
 
 use serde_json::{Value, json};
 
 use super::kubectl::{box_archive, split_words};
+use crate::api::send_request;
 use crate::harness::{require, scenario};
 use crate::world::{CommandOutput, World, machines, text, wait_until};
 
@@ -15,6 +17,7 @@ scenario!(two_nodes: set_up => [
     a_name_on_two_nodes_needs_a_choice,
     a_service_follows_its_volume,
     a_class_is_a_driver,
+    only_a_manager_removes_a_needed_volume,
     a_service_waits_for_lost_data,
 ]);
 
@@ -247,6 +250,30 @@ fn a_class_is_a_driver(world: &World) {
     });
     pontoon(world, "volume undelete bank_db").expect_ok();
     assert!(pontoon(world, "volume export bank_db").expect_ok().out.contains("start\n"));
+}
+
+fn only_a_manager_removes_a_needed_volume(world: &World) {
+    let mut service = appender("db");
+    service["deploy"] = json!({
+        "placement": {"constraints": ["node.hostname == b"]}, "update_config": {"monitor": "1ms"},
+    });
+    let directory = world.machine_dir("a").join("diary");
+    fs::create_dir_all(&directory).unwrap();
+    let file = json!({"services": {"db": service}, "volumes": {"db": {}}});
+    fs::write(directory.join("compose.yaml"), file.to_string()).unwrap();
+    pontoon(world, &format!("deploy {}", directory.display())).expect_ok();
+    pontoon(world, "stack stop diary").expect_ok();
+    wait_for_entry(world, "diary_db", "users", &json!(["stack diary"]));
+
+    // A client can't claim that a manager has checked its request.
+    let socket = UnixStream::connect(world.run_dir("b").join("docker.sock")).unwrap();
+    let path = "/volumes/diary_db?checkedByManager=true";
+    let (status, body) = send_request(socket, "docker", "DELETE", path, "").unwrap();
+    assert!(status == 409 && body.contains("belongs to the stack diary"), "{status} {body}");
+
+    pontoon(world, "volume rm --force diary_db").expect_ok();
+    docker(world, "b", "volume inspect diary_db").expect_error();
+    pontoon(world, "stack rm diary").expect_ok();
 }
 
 fn a_service_waits_for_lost_data(world: &World) {
