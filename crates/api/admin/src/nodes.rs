@@ -94,6 +94,8 @@ fn describe(member: &Member, record: &NodeRecord, object: Option<&Node>) -> Node
     let status = object.and_then(|node| node.status.as_ref());
     let (readiness, keeps_pods) = readiness(object);
     let is_cordoned = spec.and_then(|spec| spec.unschedulable).unwrap_or(false);
+    let mut taints = spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    let is_off = taints.any(|taint| taint.key == names::TAINT_OUT_OF_SERVICE);
     let (pods, evictable_pods) = count_pods(member, &record.name);
     let node_info = status.and_then(|status| status.node_info.as_ref());
     let (pontoon_version, protocol_version) = versions_in_gossip(member, &record.name).unzip();
@@ -102,7 +104,7 @@ fn describe(member: &Member, record: &NodeRecord, object: Option<&Node>) -> Node
         status: readiness.to_owned(),
         pressure: object.into_iter().flat_map(pressure).map(str::to_owned).collect(),
         keeps_pods,
-        availability: Some(availability(is_cordoned, evictable_pods).to_owned()),
+        availability: Some(availability(is_off, is_cordoned, evictable_pods).to_owned()),
         role: record.role.to_string(),
         manager_status: manager_status(member, record, object).map(str::to_owned),
         version: node_info.map(|info| info.kubelet_version.clone()),
@@ -159,8 +161,10 @@ fn versions_in_gossip(member: &Member, node: &str) -> Option<(String, u32)> {
 }
 
 /// `Active` takes pods, `Cordoned` takes no new ones, and `Drained` also has none left to evict.
-fn availability(is_cordoned: bool, evictable_pods: usize) -> &'static str {
+/// `OutOfService` was declared off, and runs no pods even if it is back.
+fn availability(is_off: bool, is_cordoned: bool, evictable_pods: usize) -> &'static str {
     match (is_cordoned, evictable_pods) {
+        _ if is_off => "OutOfService",
         (false, _) => "Active",
         (true, 0) => "Drained",
         (true, _) => "Cordoned",
@@ -323,7 +327,8 @@ mod tests {
         for (is_cordoned, evictable_pods, expected) in
             [(false, 3, "Active"), (true, 3, "Cordoned"), (true, 0, "Drained")]
         {
-            assert_eq!(availability(is_cordoned, evictable_pods), expected);
+            assert_eq!(availability(false, is_cordoned, evictable_pods), expected);
+            assert_eq!(availability(true, is_cordoned, evictable_pods), "OutOfService");
         }
     }
 }

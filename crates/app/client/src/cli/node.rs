@@ -8,7 +8,7 @@ pub enum NodeCommand {
     /// List the nodes
     #[command(
         visible_alias = "list",
-        after_help = "Examples:\n  pontoon node ls\n\nAVAILABILITY is Active (accepts pods), Cordoned (accepts no new pods) or Drained (cordoned, with no pods left to evict)."
+        after_help = "Examples:\n  pontoon node ls\n\nAVAILABILITY is Active (accepts pods), Cordoned (accepts no new pods), Drained (cordoned, with no pods left to evict) or OutOfService (declared off with --node-is-off)."
     )]
     Ls,
     /// Show a node in detail

@@ -61,7 +61,9 @@ async fn run_with(
             )
         }
         NodeCommand::Activate { name } => {
-            drain::activate(client, &name).await?;
+            if drain::activate(client, &name).await? {
+                note_former_data(client, &name).await;
+            }
             output::print_result(
                 output,
                 &json!({ "node": name, "active": true }),
@@ -108,6 +110,31 @@ async fn note_volumes(client: &DaemonClient, node: &str) {
              nodes. To move a volume, run `pontoon volume move VOLUME NODE`"
         ));
     }
+}
+
+/// Says where the data is that a node had before it was declared off.
+async fn note_former_data(client: &DaemonClient, node: &str) {
+    let list = client.get_as::<VolumeList>("/pontoon/v1/volumes").await;
+    let volumes = list.map(|list| list.known.volumes).unwrap_or_default();
+    output::note(&former_data_note(node, &volumes));
+}
+
+/// A node that has just returned may not have turned all of its old data into snapshots yet.
+fn former_data_note(node: &str, volumes: &[Volume]) -> String {
+    let is_kept = |volume: &&Volume| {
+        volume.node.get().is_some_and(|present| present != node)
+            && volume.copies.iter().any(|copy| copy.node == node && copy.purpose == "former")
+    };
+    let kept = volumes.iter().filter(is_kept).filter_map(|volume| volume.name.as_deref());
+    let names = Vec::from_iter(kept).join(", ");
+    let progress = match names.is_empty() {
+        true => "They appear within a few minutes of its return".to_owned(),
+        false => format!("So far, it has snapshots of {names}"),
+    };
+    format!(
+        "volumes that were recovered on other nodes stay there, and {node} keeps their old data as \
+         snapshots for 7 days. {progress}. To list them, run `pontoon volume ls -A --copies`"
+    )
 }
 
 /// Names the host paths that pin services to a drained node, if the user may list stacks.
@@ -231,4 +258,27 @@ async fn change_role(
     let path = format!("/pontoon/v1/nodes/{}/role", encode(name));
     let response = client.post(&path, &json!(RoleOptions { role })).await?;
     output::print_result(output, &response, &format!("{name} becomes a {role}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_old_data_of_volumes_that_left_the_node_is_named() {
+        let volume = |[name, node, copy_node, purpose]: [&str; 4]| -> Volume {
+            let copies = json!([{"node": copy_node, "purpose": purpose}]);
+            serde_json::from_value(json!({"name": name, "node": node, "copies": copies})).unwrap()
+        };
+        let volumes = [
+            ["recovered", "a", "b", "former"],
+            ["stayed", "b", "b", "former"],
+            ["scheduled", "a", "b", "schedule"],
+            ["unrelated", "a", "c", "former"],
+        ]
+        .map(volume);
+
+        assert!(former_data_note("b", &volumes).contains("it has snapshots of recovered. "));
+        assert!(former_data_note("b", &volumes[1..]).contains("within a few minutes"));
+    }
 }

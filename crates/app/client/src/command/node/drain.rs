@@ -35,11 +35,11 @@ pub(super) async fn cordon(client: &DaemonClient, node: &str) -> anyhow::Result<
     response.map(drop).map_err(explain_not_found("node", node, "node ls"))
 }
 
-/// Uncordons a node, and puts it back into service if it was declared off.
+/// Uncordons a node, and puts it back into service if it was declared off. Returns whether it was.
 ///
 /// # Errors
 /// When there is no such node.
-pub(super) async fn activate(client: &DaemonClient, node: &str) -> anyhow::Result<()> {
+pub(super) async fn activate(client: &DaemonClient, node: &str) -> anyhow::Result<bool> {
     let mut attempts = 1;
     loop {
         let found = client.get_as::<Node>(&path(node)).await;
@@ -47,7 +47,8 @@ pub(super) async fn activate(client: &DaemonClient, node: &str) -> anyhow::Resul
             found.map_err(explain_not_found("node", node, "node ls"))?.known;
         let mut taints = spec.and_then(|spec| spec.taints).unwrap_or_default();
         let mut patch = json!({ "spec": { "unschedulable": false } });
-        if taints.iter().any(|taint| taint.key == TAINT_OUT_OF_SERVICE) {
+        let was_off = taints.iter().any(|taint| taint.key == TAINT_OUT_OF_SERVICE);
+        if was_off {
             taints.retain(|taint| taint.key != TAINT_OUT_OF_SERVICE);
             // The patch replaces the whole list, in which a controller may change other taints.
             patch = json!({
@@ -57,7 +58,7 @@ pub(super) async fn activate(client: &DaemonClient, node: &str) -> anyhow::Resul
         }
         match client.merge(&path(node), &patch).await {
             Err(error) if is_conflict(&error) && attempts < ACTIVATE_ATTEMPTS => attempts += 1,
-            result => return result.map(drop),
+            result => return result.map(|_| was_off),
         }
     }
 }
