@@ -21,7 +21,7 @@ import { facts, labelTags, mono, section, table, tags } from './frame.js';
 import { paths } from './paths.js';
 import { shortPodName } from './pods.js';
 import { maskedParts, stackOfApp } from './settings.js';
-import { backups, copies } from './volume.js';
+import { backups, copies, neededBy } from './volume.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { KubeObject } from '../api/kube.js' */
@@ -94,6 +94,7 @@ const PARTS = {
       ['Copying', mono(object?.metadata.annotations?.['pontoon.io/copies'])],
       ['Volume', mono(volume.volume)],
       ['Used by', links(volume.apps)],
+      ['Needed by', neededBy(volume)],
     ],
   }),
   services: (service, object) => ({

@@ -12,7 +12,7 @@ import { mark } from '../parts/icons.js';
 import { awaited, command, nameOf, nodeLink } from '../parts/pieces.js';
 import { backUp, setUpBackups } from '../setup/backups.js';
 import { realCopies } from '../views/columns.js';
-import { note, rowButtons, section, table } from './frame.js';
+import { note, rowButtons, section, table, tags } from './frame.js';
 
 /** @import { Loaded } from '../core/frame.js' */
 /** @import { Lists } from '../api/types.js' */
@@ -22,6 +22,8 @@ import { note, rowButtons, section, table } from './frame.js';
 /** @typedef {{id: string, time: string, bytes?: number, volumes: {claim: {name: string}, dockerName?: string}[]}} Snapshot */
 
 const SNAPSHOTS_MAX = 100;
+/** Each read asks the nodes for their snapshots. */
+const NEEDS_REFRESH_MS = 30_000;
 
 /** Whoever may run a pod with a claim can read and replace its data anyway. @param {Volume} volume */
 const mayUse = (volume) => may('update', volume) && may('create', { kind: 'Pod', namespace: volume.namespace, name: '' });
@@ -31,6 +33,15 @@ const hasTarget = ({ backup }) => Boolean(link.cluster?.backups?.schedule || bac
 
 /** @param {number | undefined} at */
 const when = (at) => (at ? html`${date(at)} <span class="quiet unbroken">${age(at)} ago</span>` : 'not yet');
+
+/** What needs a volume, as in `pontoon volume ls`. Undefined until that is known. @param {Volume} volume */
+export function neededBy({ namespace, name }) {
+  if (!may('list', { kind: 'PersistentVolumeClaim', namespace, name: '' })) return undefined;
+  /** @type {Loaded<{volumes: {claim: string, users?: string[]}[]}>} */
+  const { value } = polled(adminPath('volumes', { namespace }), NEEDS_REFRESH_MS);
+  const users = value?.volumes.find(({ claim }) => claim === name)?.users;
+  return users && (tags(users) ?? 'Nothing');
+}
 
 /** @param {Volume} volume @param {string} [subject] */
 export function backUpButton(volume, subject) {

@@ -7,7 +7,7 @@ import { bytes } from '../core/format.js';
 import { html } from '../core/html.js';
 import { linkOpen } from '../core/route.js';
 import { note, rowButtons, section, table } from '../detail/frame.js';
-import { backUpButton } from '../detail/volume.js';
+import { backUpButton, neededBy } from '../detail/volume.js';
 import { backupOf } from '../parts/backups.js';
 import { mark } from '../parts/icons.js';
 import { ago, awaited, nameOf, nodeLink, none, refLink } from '../parts/pieces.js';
@@ -25,8 +25,9 @@ export function stackVolumes(row) {
   if (!may('list', { kind: 'PersistentVolumeClaim', namespace: row.namespace, name: '' })) return section('Volumes', note(UNSEEN));
   if (!rows.length) return asked && !error ? section('Volumes', note('No volumes. Files that your services write are lost when a replica is replaced.')) : awaited(error);
   const measure = rows.every((volume) => volume.docker) ? 'Used' : 'Size';
-  return section('Volumes', table(['Volume', 'Node', measure, 'Backup', ''], rows.map((volume) => [
-    refLink(volume), nodeLink(volume.node), volume.size === undefined ? none : bytes(volume.size), backupOf(volume.backup),
+  return section('Volumes', table(['Volume', 'Node', measure, 'Needed by', 'Backup', ''], rows.map((volume) => [
+    refLink(volume), nodeLink(volume.node), volume.size === undefined ? none : bytes(volume.size),
+    neededBy(volume) ?? none, backupOf(volume.backup),
     rowButtons(backUpButton(volume, nameOf(volume)),
       volume.backup?.at ? html`<a class="button" href=${linkOpen(volume)} aria-label="Backups of ${nameOf(volume)}">Backups</a>` : '')])));
 }

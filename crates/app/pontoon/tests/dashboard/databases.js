@@ -38,7 +38,7 @@ export async function aDatabaseIsAddedAndRemoved(page) {
 /** Times are in the browser's zone, which is five and a half hours ahead of UTC. @param {Page} page */
 async function restoreAMock(page) {
   const recovery = { windows: [{ from: '2027-01-02T10:00:00.5Z', until: '2027-01-03T10:00:00Z' }] };
-  const databases = [{ name: 'postgres', engine: 'postgres', image: 'postgres:17', isReady: true, bytes: 8 << 20, recovery, problems: [] }];
+  const databases = [{ name: 'postgres', engine: 'postgres', image: 'postgres:17', isReady: true, bytes: 8 << 20, recovery, undo: 'postgres:16', problems: [] }];
   await page.route(/\/databases\?/, (route) => route.fulfill({ json: { databases } }));
   await page.route(/\/databases\/change\?/, (route) => route.fulfill({ body: '{"progress":"a step"}\n\n{"failed":"outside the window"}\n' }));
   await page.reload();
@@ -50,4 +50,10 @@ async function restoreAMock(page) {
   const [request] = await Promise.all([page.waitForRequest(/\/databases\/change\?/), button(page.getByRole('dialog'), 'Restore').click()]);
   assert.deepEqual(request.postDataJSON(), { database: 'postgres', action: { restore: { time: '2027-01-01T08:32:00Z' } } });
   await sees(page.getByRole('alert'), 'outside the window');
+
+  await page.reload();
+  await button(page, 'Discard the undo postgres').click();
+  await sees(page.getByRole('dialog'), 'pontoon db undo --discard postgres --stack notes');
+  const [discard] = await Promise.all([page.waitForRequest(/\/databases\/change\?/), button(page.getByRole('dialog'), 'Continue').click()]);
+  assert.deepEqual(discard.postDataJSON(), { database: 'postgres', action: 'discardUndo' });
 }

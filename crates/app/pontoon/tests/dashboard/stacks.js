@@ -161,6 +161,10 @@ export async function aDestructiveChangeNeedsConsent(page) {
   await button(details(page), 'Start').click();
   await confirm(page, 'Start');
   await sees(details(page), '1/1 running');
+
+  await visit(page, 'apps/volumes');
+  await rows(page).getByRole('link', { name: 'ledger_rows' }).first().click();
+  await sees(details(page), /Needed by\s*earlier version of ledger/);
   await kubectl('delete stack ledger --wait=false');
 }
 
