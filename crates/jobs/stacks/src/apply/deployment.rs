@@ -348,7 +348,7 @@ impl Run<'_> {
             return Err(advice(&desired.name, &missing));
         }
 
-        let survey = Survey::take(host, &desired, self.takeover()).await?;
+        let survey = hosts::survey(host, &desired, self.takeover(), self.timeout, report).await?;
         self.check_plan(&desired, &survey).await?;
         recorded_volumes::require(self.handle, &desired, self.deployment.is_database_change())
             .await?;

@@ -1,5 +1,7 @@
 //! Prepares the hosts for a deployment, and records the nodes to which its services are pinned.
 
+use std::time::Duration;
+
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_controllers::volumes::pins_of;
@@ -9,13 +11,39 @@ use pontoon_model::names::ANNOTATION_PINS;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;
 use pontoon_model::stack_volumes::Pins;
+use pontoon_stack_types::Takeover;
 use pontoon_volumes::Hosts;
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 
 use crate::apply::account::Account;
 use crate::plan::hosts::Survey;
 use crate::plan::hosts::networks::SharedNetwork;
 use crate::read::host::StackHost;
+
+/// How often the nodes are asked again while one doesn't respond.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A survey that all relevant nodes have answered. A deployment waits for a node that restarts,
+/// such as the leader that began it.
+pub(crate) async fn survey(
+    host: &StackHost,
+    desired: &DesiredStack,
+    takeover: Option<&Takeover>,
+    timeout: Duration,
+    report: &StackReporter<'_>,
+) -> Result<Survey, String> {
+    let began = Instant::now();
+    loop {
+        let survey = Survey::take(host, desired, takeover).await?;
+        let Some(silent) = &survey.silent_node else { return Ok(survey) };
+        if began.elapsed() >= timeout {
+            return Err(silent.message.clone());
+        }
+        report(StackEvent::Waiting(silent.message.clone()));
+        sleep(SURVEY_INTERVAL).await;
+    }
+}
 
 /// Drops the pins of removed services, and those that only chose the node of a new volume.
 pub(crate) async fn settle_pins(host: &StackHost, desired: &DesiredStack) -> Result<(), String> {

@@ -4,6 +4,7 @@
 mod locate;
 mod missing;
 pub(crate) mod networks;
+mod silent;
 #[cfg(test)]
 mod tests;
 
@@ -11,7 +12,7 @@ use pontoon_compose::DesiredStack;
 use pontoon_controllers::volumes::pins_of;
 use pontoon_data_wire::host::HostQuery;
 use pontoon_stack_types::Takeover;
-use pontoon_stack_types::plan::DeploymentPlan;
+use pontoon_stack_types::plan::{DeploymentPlan, DestructiveChange};
 use pontoon_volumes::Hosts;
 
 use self::locate::{Locations, Locator};
@@ -26,6 +27,8 @@ use crate::shared::workloads::present_specs;
 pub(crate) struct Survey {
     pub locations: Locations,
     pub networks: Vec<SharedNetwork>,
+    /// Set if a node that didn't respond may already write to the stack's new data.
+    pub silent_node: Option<DestructiveChange>,
 }
 
 impl Survey {
@@ -66,12 +69,14 @@ impl Survey {
         let mut locations = locator.locate()?;
         locations.warnings.extend(missing::devices(desired, &facts, cache));
         locations.warnings.extend(missing::external_volumes(desired, takeover, cache));
-        Ok(Self { locations, networks })
+        let silent_node = silent::conflict(desired, &present, takeover, &facts, cache);
+        Ok(Self { locations, networks, silent_node })
     }
 
     /// Returns its warnings.
     pub(crate) fn add_to(&self, plan: &mut DeploymentPlan) -> Vec<String> {
         plan.changes.extend(lines::shorten(self.locations.lines()));
+        plan.destructive_changes.extend(self.silent_node.clone());
         let of_networks = self.networks.iter().map(SharedNetwork::notice);
         self.locations.warnings.iter().cloned().chain(of_networks).collect()
     }

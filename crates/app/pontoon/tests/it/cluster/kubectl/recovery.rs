@@ -198,6 +198,16 @@ fn an_archive_and_a_move_keep_the_data(kubectl: &Kubectl) {
     assert_all_data_is_there(kubectl);
 }
 
+/// A dry run of a new stack with a named volume.
+fn plan_new_volume(kubectl: &Kubectl) -> CommandOutput {
+    let directory = kubectl.world.machine_dir("a").join("fresh");
+    let file = "services: {web: {image: pontoon.local/hello, volumes: ['data:/data']}}\n\
+                volumes: {data: {}}";
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join("compose.yaml"), file).unwrap();
+    pontoon(kubectl, &format!("deploy --dry-run {}", directory.display()))
+}
+
 /// The pod counts in both of its volumes, and may not run on a.
 fn the_claims_of_a_pod_are_restored_together(kubectl: &Kubectl) {
     let count = "test -e /data/n && exec sleep 3600; \
@@ -226,11 +236,16 @@ fn the_claims_of_a_pod_are_restored_together(kubectl: &Kubectl) {
     assert!(refusal.contains(&format!("pontoon {recover} --node-is-off")), "{refusal}");
     let taints = kubectl.field(&format!("node {lost}"), ".spec.taints[*].key");
     assert!(!taints.contains("out-of-service"), "{taints}");
+    let second_writer = format!("node {lost} is not responding, and a container there may");
+    let plan = plan_new_volume(kubectl);
+    assert!(plan.out.contains(&second_writer) || plan.err.contains(&second_writer), "{plan:?}");
     // The node may also have volumes of earlier steps, which have no snapshot.
     let recovered = pontoon(kubectl, &format!("{recover} --node-is-off"));
     for claim in ["data-two-0", "wal-two-0"] {
         assert!(recovered.out.contains(&format!("recovered {claim} on node")), "{recovered:?}");
     }
+    let plan = plan_new_volume(kubectl).expect_ok();
+    assert!(!plan.out.contains(&second_writer), "{plan:?}");
     let again = pontoon(kubectl, &recover);
     assert!(again.out.contains("out of service") && !again.out.contains("two-0"), "{again:?}");
     let length = |file: &str| in_pod(kubectl, "two", &format!("cat {file}")).len();
@@ -241,7 +256,11 @@ fn the_claims_of_a_pod_are_restored_together(kubectl: &Kubectl) {
     wait_until("the problems say how to use the node again", || {
         pontoon(kubectl, "problems").out.contains(&activate).then_some(())
     });
-    pontoon(kubectl, &activate).expect_ok();
+    let is_listed_as_off = || pontoon(kubectl, "node ls").out.contains("OutOfService");
+    assert!(is_listed_as_off());
+    let note = pontoon(kubectl, &activate).expect_ok().err;
+    assert!(note.contains("keeps their old data as snapshots"), "{note}");
+    assert!(!is_listed_as_off());
     assert_all_data_is_there(kubectl);
     assert_ne!(text(&kubectl.object("pod two-0")["spec"]["nodeName"]), lost);
 }
