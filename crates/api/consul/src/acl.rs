@@ -31,6 +31,7 @@ pub use self::builtin::{
     BadName, GLOBAL_MANAGEMENT_DESCRIPTION, GLOBAL_MANAGEMENT_ID, GLOBAL_MANAGEMENT_NAME,
     GLOBAL_MANAGEMENT_RULES, node_identity, service_identity,
 };
+pub(crate) use self::record::ANONYMOUS_ACCESSOR;
 pub use self::record::DefaultPolicy;
 pub(crate) use self::resolver::AclResolver;
 pub use self::rules::{AccessLevel, AclResource, AclRule, RuleScope, Rules, RulesError};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method};
-use pontoon_store::Store;
+use pontoon_store::{Store, Txn, TxnResponse};
 use serde::Serialize;
 
 use crate::acl::Secret;
@@ -47,6 +47,16 @@ pub(crate) struct ConsulCall {
 impl ConsulCall {
     pub(crate) fn store(&self) -> &Store {
         &self.server.inner.store
+    }
+
+    /// Runs a transaction that may add data, within the client's quota.
+    pub(crate) async fn commit(&self, txn: Txn) -> Result<TxnResponse, ApiError> {
+        self.check_quota(&txn).await?;
+        Ok(self.store().txn(txn).await?)
+    }
+
+    pub(crate) async fn check_quota(&self, txn: &Txn) -> Result<(), ApiError> {
+        self.server.inner.anonymous_quota.check(self.store(), &self.authz, txn).await
     }
 
     /// Resolves the token again by the leader's current state.

@@ -15,6 +15,7 @@ pub(crate) mod op;
 pub(crate) mod reaper;
 pub(crate) mod record;
 mod register;
+mod reserved_names;
 pub(crate) mod respond;
 pub(crate) mod response_cache;
 pub(crate) mod sources;

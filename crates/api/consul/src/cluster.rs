@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::Method;
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 pub use pontoon_gossip::Coordinate;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -21,6 +21,8 @@ pub use crate::catalog::record::{
 
 /// The version of Consul's API, which some clients check.
 pub const VERSION: &str = "1.8.7";
+/// The name of the service that consists of the managers. Consul has its servers under this name.
+pub(crate) const SERVERS: &str = "consul";
 
 /// The cluster's own nodes and services.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +31,8 @@ pub struct ClusterCatalog {
     pub index: u64,
     /// By name in lower case. The map is persistent (`imbl`), so that copies share unchanged parts.
     pub(crate) nodes: OrdMap<String, Arc<ClusterNode>>,
+    /// The names of all Kubernetes Services in Consul, also of those without endpoints.
+    pub(crate) service_names: OrdSet<String>,
 }
 
 impl ClusterCatalog {
@@ -36,7 +40,13 @@ impl ClusterCatalog {
     pub fn new(index: u64, nodes: impl IntoIterator<Item = ClusterNode>) -> ClusterCatalog {
         let key = |node: &ClusterNode| node.node.name.to_ascii_lowercase();
         let nodes = nodes.into_iter().map(|node| (key(&node), Arc::new(node))).collect();
-        ClusterCatalog { index, nodes }
+        ClusterCatalog { index, nodes, service_names: OrdSet::new() }
+    }
+
+    /// Whether one of the cluster's own services has this name.
+    pub(crate) fn has_service(&self, name: &str) -> bool {
+        let name = name.to_ascii_lowercase();
+        name == SERVERS || self.service_names.contains(&name)
     }
 
     /// The nodes, sorted by name.

@@ -133,7 +133,7 @@ pub(crate) async fn update(call: ConsulCall) -> Result<ApiResponse, ApiError> {
     let (catalog, _) = call.server.catalog(pontoon_store::Read::Linearizable).await?;
     // As in Consul, unknown nodes are ignored.
     if catalog.node(&update.node).is_some() {
-        call.store().txn(Txn::new().then(put(&update.node, &coordinate)?)).await?;
+        call.commit(Txn::new().then(put(&update.node, &coordinate)?)).await?;
     }
     Ok(ApiResponse::ok())
 }

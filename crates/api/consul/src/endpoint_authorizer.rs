@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use crate::acl::ANONYMOUS_ACCESSOR;
 use crate::caller::CallerPolicy;
 use crate::permission::{Authorizer, Permission, RouteAcl};
 
@@ -86,5 +87,12 @@ impl Authorizer for EndpointAuthorizer {
 
     fn accessor(&self) -> Option<Uuid> {
         self.token_authz.accessor()
+    }
+
+    fn is_anonymous(&self) -> bool {
+        let caller = &self.caller_policy.caller;
+        self.accessor().is_none_or(|accessor| accessor == ANONYMOUS_ACCESSOR)
+            && caller.user_name().is_none()
+            && !caller.is_operator()
     }
 }

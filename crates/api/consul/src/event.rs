@@ -144,7 +144,7 @@ async fn write(call: &ConsulCall, event: &UserEvent) -> Result<bool, ApiError> {
         let end = Some(keyspace::event(oldest_kept));
         txn = txn.then(DeleteRange { end, ..DeleteRange::key(keyspace::EVENTS) });
     }
-    Ok(call.store().txn(txn).await?.succeeded)
+    Ok(call.commit(txn).await?.succeeded)
 }
 
 /// Lists events. Blocks if the client has seen the latest one.

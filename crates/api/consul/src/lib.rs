@@ -12,6 +12,7 @@
 pub mod acl;
 mod agent;
 mod allowed_fields;
+mod anonymous_quota;
 mod audit;
 mod background_tasks;
 mod blocking;

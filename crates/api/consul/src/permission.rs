@@ -87,6 +87,11 @@ pub(crate) trait Authorizer: Send + Sync {
     fn accessor(&self) -> Option<Uuid> {
         None
     }
+
+    /// Whether the client could be any local user: it has no token, and isn't an operator.
+    fn is_anonymous(&self) -> bool {
+        false
+    }
 }
 
 /// Why a token could not be resolved.

@@ -217,7 +217,7 @@ async fn store_query(call: &ConsulCall, query: &PreparedQuery) -> Result<(), Api
             .when(keyspace::unchanged_since(Bytes::from(QUERIES), response.revision))
             .when(condition)
             .then(Put::new(key.clone(), value.clone()));
-        if call.store().txn(txn).await?.succeeded {
+        if call.commit(txn).await?.succeeded {
             return Ok(());
         }
     }

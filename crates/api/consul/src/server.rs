@@ -6,6 +6,7 @@ use pontoon_store::{Leadership, Range, Read, Store};
 use tokio::sync::{Semaphore, watch};
 
 use crate::acl::{AclResolver, Secret};
+use crate::anonymous_quota::AnonymousQuota;
 use crate::caller::{Caller, CallerPolicy};
 use crate::catalog::blocking_queries::BlockingQueries;
 use crate::catalog::cache::CatalogCache;
@@ -48,6 +49,7 @@ pub(crate) struct ConsulServerInner {
     /// Limits snapshots to one at a time, since each is copied in memory.
     pub(crate) snapshot_permits: Arc<Semaphore>,
     pub(crate) memory_quotas: MemoryQuotas,
+    pub(crate) anonymous_quota: AnonymousQuota,
 }
 
 impl ConsulServer {
@@ -83,6 +85,7 @@ impl ConsulServer {
             health_history: HealthHistory::default(),
             snapshot_permits: Arc::new(Semaphore::new(1)),
             memory_quotas: MemoryQuotas::default(),
+            anonymous_quota: AnonymousQuota::default(),
         };
         ConsulServer { inner: Arc::new(inner) }
     }

@@ -3,6 +3,7 @@
 
 mod acl;
 mod agent;
+mod anonymous;
 mod audit;
 mod blocking;
 mod caller;

@@ -39,7 +39,7 @@ pub(crate) async fn transact(call: &ConsulCall, ops: &[TxnOp]) -> Result<TxnOutc
         let mut txn = begin(&call.server, ops, Read::Local).await?;
         txn.require_unchanged(ACL_VERSION, authz.acl_version);
         match run(&mut txn, ops, authz).await? {
-            TxnOutcome::Done(results) if txn.has_writes() => match txn.commit().await? {
+            TxnOutcome::Done(results) if txn.has_writes() => match txn.commit(call).await? {
                 CommitOutcome::Committed(revision) => {
                     return Ok(TxnOutcome::Done(with_indexes(revision, results)));
                 }

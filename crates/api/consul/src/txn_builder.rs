@@ -11,6 +11,7 @@ use bytes::Bytes;
 use pontoon_store::{Compare, DeleteRange, KeyValue, Op, Put, Range, Read, ReadError, Store, Txn};
 use uuid::Uuid;
 
+use crate::call::ConsulCall;
 use crate::catalog::state::Catalog;
 use crate::catalog::txn_builder::CatalogTxnBuilder;
 use crate::entry::{KvEntry, PENDING};
@@ -196,8 +197,8 @@ impl<'s> TxnBuilder<'s> {
     }
 
     /// Commits the transaction, if nothing that was read has changed.
-    pub(crate) async fn commit(self) -> Result<CommitOutcome, ApiError> {
-        let outcome = self.store.txn(self.transaction()).await?;
+    pub(crate) async fn commit(self, call: &ConsulCall) -> Result<CommitOutcome, ApiError> {
+        let outcome = call.commit(self.transaction()).await?;
         Ok(if outcome.succeeded {
             CommitOutcome::Committed(outcome.revision)
         } else {

@@ -20,7 +20,7 @@ use crate::error::ApiError;
 use crate::keyspace::{ACL_POLICIES, ACL_ROLES, ACL_TOKENS};
 
 /// The accessor ID and the secret of the anonymous token, which requests without a token have.
-pub(super) const ANONYMOUS_ACCESSOR: Uuid = Uuid::from_u128(2);
+pub(crate) const ANONYMOUS_ACCESSOR: Uuid = Uuid::from_u128(2);
 pub(super) const ANONYMOUS_SECRET: &str = "anonymous";
 /// The id of the policy `global-management`.
 pub(super) const MANAGEMENT_POLICY: Uuid = Uuid::from_u128(1);

@@ -26,31 +26,31 @@ pub(crate) async fn service(call: ConsulCall) -> Result<ApiResponse, ApiError> {
     let checks = definition.checks(&service)?;
     let replaces_checks = call.query.has("replace-existing-checks");
     let node = call.node();
-    call.server
-        .update_node(node, |catalog| {
-            call.require_for_agent(Permission::ServiceWrite(&service.name))?;
-            let mut batch = CatalogBatch::default();
-            let existing = catalog.node(node);
-            if let Some(existing) = existing.and_then(|entry| entry.service(&service.id)) {
-                call.require_for_agent(Permission::ServiceWrite(&existing.name))?;
-            }
-            for check in &checks {
-                authorize_check(&call, catalog, node, &check.id)?;
-                authorize_alias(&call, catalog, check, Some(&service))?;
-            }
-            if replaces_checks {
-                delete_missing_checks(&mut batch, catalog, node, &service, &checks);
-            }
-            batch.put(catalog, CatalogPut::Service(node.to_owned(), service.clone()))?;
-            for check in &checks {
-                batch.put(
-                    catalog,
-                    CatalogPut::Check(node.to_owned(), with_current_status(catalog, node, check)),
-                )?;
-            }
-            Ok((batch, ()))
-        })
-        .await?;
+    call.update_node(node, |catalog| {
+        call.require_for_agent(Permission::ServiceWrite(&service.name))?;
+        let mut batch = CatalogBatch::default();
+        let existing = catalog.node(node);
+        if let Some(existing) = existing.and_then(|entry| entry.service(&service.id)) {
+            call.require_for_agent(Permission::ServiceWrite(&existing.name))?;
+        }
+        catalog.check_service_name(&call.authz, existing, &service)?;
+        for check in &checks {
+            authorize_check(&call, catalog, node, &check.id)?;
+            authorize_alias(&call, catalog, check, Some(&service))?;
+        }
+        if replaces_checks {
+            delete_missing_checks(&mut batch, catalog, node, &service, &checks);
+        }
+        batch.put(catalog, CatalogPut::Service(node.to_owned(), service.clone()))?;
+        for check in &checks {
+            batch.put(
+                catalog,
+                CatalogPut::Check(node.to_owned(), with_current_status(catalog, node, check)),
+            )?;
+        }
+        Ok((batch, ()))
+    })
+    .await?;
     // If this fails, the leader starts the TTLs within a minute.
     let ids: Vec<_> = checks.iter().map(|check| check.id.clone()).collect();
     call.server.start_timeouts(node, &ids).await?;
@@ -101,16 +101,15 @@ pub(crate) async fn deregister_service(call: ConsulCall) -> Result<ApiResponse, 
     // For a missing id, Consul returns status 500 here, and not 400.
     let id = call.path_param("").map_err(|_| ApiError::failed("ServiceID missing"))?;
     let node = call.node();
-    call.server
-        .update_node(node, |catalog| {
-            let mut batch = CatalogBatch::default();
-            if let Some(existing) = catalog.node(node).and_then(|entry| entry.service(&id)) {
-                call.require_for_agent(Permission::ServiceWrite(&existing.name))?;
-                batch.delete_service(catalog, node, &id)?;
-            }
-            Ok((batch, ()))
-        })
-        .await?;
+    call.update_node(node, |catalog| {
+        let mut batch = CatalogBatch::default();
+        if let Some(existing) = catalog.node(node).and_then(|entry| entry.service(&id)) {
+            call.require_for_agent(Permission::ServiceWrite(&existing.name))?;
+            batch.delete_service(catalog, node, &id)?;
+        }
+        Ok((batch, ()))
+    })
+    .await?;
     Ok(ApiResponse::ok())
 }
 
@@ -125,32 +124,31 @@ pub(crate) async fn check(call: ConsulCall) -> Result<ApiResponse, ApiError> {
     }
     validate_name(&check.id, "Missing check name")?;
     let node = call.node();
-    call.server
-        .update_node(node, |catalog| {
-            let service = catalog.node(node).and_then(|entry| entry.service(&check.service_id));
-            match service {
-                Some(service) => call.require_for_agent(Permission::ServiceWrite(&service.name))?,
-                None if check.service_id.is_empty() => {
-                    call.require_for_agent(Permission::NodeWrite(node))?
-                }
-                None => {
-                    let message = format!("ServiceID {:?} does not exist", check.service_id);
-                    return Err(ApiError::Failed(message));
-                }
+    call.update_node(node, |catalog| {
+        let service = catalog.node(node).and_then(|entry| entry.service(&check.service_id));
+        match service {
+            Some(service) => call.require_for_agent(Permission::ServiceWrite(&service.name))?,
+            None if check.service_id.is_empty() => {
+                call.require_for_agent(Permission::NodeWrite(node))?
             }
-            authorize_check(&call, catalog, node, &check.id)?;
-            let new_service = None;
-            authorize_alias(&call, catalog, &check, new_service)?;
-            let mut batch = CatalogBatch::default();
-            let new = if definition.has_status() {
-                check.clone()
-            } else {
-                with_current_status(catalog, node, &check)
-            };
-            batch.put(catalog, CatalogPut::Check(node.to_owned(), new))?;
-            Ok((batch, ()))
-        })
-        .await?;
+            None => {
+                let message = format!("ServiceID {:?} does not exist", check.service_id);
+                return Err(ApiError::Failed(message));
+            }
+        }
+        authorize_check(&call, catalog, node, &check.id)?;
+        let new_service = None;
+        authorize_alias(&call, catalog, &check, new_service)?;
+        let mut batch = CatalogBatch::default();
+        let new = if definition.has_status() {
+            check.clone()
+        } else {
+            with_current_status(catalog, node, &check)
+        };
+        batch.put(catalog, CatalogPut::Check(node.to_owned(), new))?;
+        Ok((batch, ()))
+    })
+    .await?;
     call.server.start_timeouts(node, &[check.id.clone()]).await?;
     Ok(ApiResponse::ok())
 }
@@ -159,16 +157,15 @@ pub(crate) async fn deregister_check(call: ConsulCall) -> Result<ApiResponse, Ap
     // For a missing id, Consul returns status 500 here, and not 400.
     let id = call.path_param("").map_err(|_| ApiError::failed("CheckID missing"))?;
     let node = call.node();
-    call.server
-        .update_node(node, |catalog| {
-            let mut batch = CatalogBatch::default();
-            if catalog.node(node).is_some_and(|entry| entry.check(&id).is_some()) {
-                authorize_check(&call, catalog, node, &id)?;
-                batch.delete_check(node, &id);
-            }
-            Ok((batch, ()))
-        })
-        .await?;
+    call.update_node(node, |catalog| {
+        let mut batch = CatalogBatch::default();
+        if catalog.node(node).is_some_and(|entry| entry.check(&id).is_some()) {
+            authorize_check(&call, catalog, node, &id)?;
+            batch.delete_check(node, &id);
+        }
+        Ok((batch, ()))
+    })
+    .await?;
     Ok(ApiResponse::ok())
 }
 
@@ -282,16 +279,15 @@ fn parse_enable(call: &ConsulCall) -> Result<bool, ApiError> {
 async fn set_maintenance(call: &ConsulCall, check: Check) -> Result<ApiResponse, ApiError> {
     let enable = parse_enable(call)?;
     let node = call.node();
-    call.server
-        .update_node(node, |catalog| {
-            let mut batch = CatalogBatch::default();
-            if enable {
-                batch.put(catalog, CatalogPut::Check(node.to_owned(), check.clone()))?;
-            } else if catalog.node(node).is_some_and(|entry| entry.check(&check.id).is_some()) {
-                batch.delete_check(node, &check.id);
-            }
-            Ok((batch, ()))
-        })
-        .await?;
+    call.update_node(node, |catalog| {
+        let mut batch = CatalogBatch::default();
+        if enable {
+            batch.put(catalog, CatalogPut::Check(node.to_owned(), check.clone()))?;
+        } else if catalog.node(node).is_some_and(|entry| entry.check(&check.id).is_some()) {
+            batch.delete_check(node, &check.id);
+        }
+        Ok((batch, ()))
+    })
+    .await?;
     Ok(ApiResponse::ok())
 }

@@ -107,6 +107,7 @@ impl CatalogOp {
                 existing.map(|node| Some(OpResult::Node(node))).ok_or_else(|| missing(&target_name))
             }
             CatalogVerb::Set | CatalogVerb::Cas => {
+                txn.catalog().check_node_address(authz, txn.node(&name), node)?;
                 Ok(Some(OpResult::Node(txn.put_node(node.clone())?)))
             }
             CatalogVerb::Delete | CatalogVerb::DeleteCas if existing_index.is_none() => Ok(None),
@@ -150,6 +151,7 @@ impl CatalogOp {
                 .ok_or_else(|| missing(&target_name)),
             CatalogVerb::Set | CatalogVerb::Cas => {
                 txn.node(node).ok_or_else(no_node)?;
+                txn.catalog().check_service_name(authz, txn.node(node), &service)?;
                 Ok(Some(OpResult::Service(txn.put_service(node, service)?)))
             }
             CatalogVerb::Delete | CatalogVerb::DeleteCas if existing_index.is_none() => Ok(None),

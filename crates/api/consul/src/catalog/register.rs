@@ -51,43 +51,44 @@ pub(crate) async fn register(call: ConsulCall) -> Result<ApiResponse, ApiError> 
     let service = request.service.as_ref().map(ServiceDefinition::service).transpose()?;
     let checks = request.check.into_iter().chain(request.checks);
     let checks: Vec<Check> = checks.map(validate_check).collect::<Result<_, _>>()?;
-    call.server
-        .update_node(&request.node, |catalog| {
-            authorize(&call, catalog, &node.name, service.as_ref(), &checks)?;
-            let mut batch = CatalogBatch::default();
-            // Even with `SkipNodeUpdate`, a missing node is created.
-            let keeps_node = request.skip_node_update && catalog.node(&node.name).is_some();
-            if !keeps_node && write::changes_node(catalog, &node) {
-                // Changing a node needs its own permission, even together with a service.
-                call.require(Permission::NodeWrite(&node.name))?;
+    call.update_node(&request.node, |catalog| {
+        authorize(&call, catalog, &node.name, service.as_ref(), &checks)?;
+        let mut batch = CatalogBatch::default();
+        // Even with `SkipNodeUpdate`, a missing node is created.
+        let keeps_node = request.skip_node_update && catalog.node(&node.name).is_some();
+        if !keeps_node && write::changes_node(catalog, &node) {
+            // Changing a node needs its own permission, even together with a service.
+            call.require(Permission::NodeWrite(&node.name))?;
+        }
+        if !keeps_node {
+            catalog.check_node_address(&call.authz, catalog.node(&node.name), &node)?;
+            batch.put(catalog, CatalogPut::Node(node.clone()))?;
+        }
+        if let Some(service) = &service {
+            catalog.check_service_name(&call.authz, catalog.node(&node.name), service)?;
+            batch.put(catalog, CatalogPut::Service(node.name.clone(), service.clone()))?;
+        }
+        for check in &checks {
+            // The check's service is registered by the same request, or was before.
+            let has_new_service = service
+                .as_ref()
+                .is_some_and(|service| service.id.eq_ignore_ascii_case(&check.service_id));
+            let has_existing_service = || {
+                let entry = catalog.node(&node.name);
+                entry.is_some_and(|entry| entry.service(&check.service_id).is_some())
+            };
+            if !check.service_id.is_empty() && !has_new_service && !has_existing_service() {
+                let message = format!(
+                    "failed inserting check: Missing service registration on node {:?}",
+                    node.name
+                );
+                return Err(ApiError::Failed(message));
             }
-            if !keeps_node {
-                batch.put(catalog, CatalogPut::Node(node.clone()))?;
-            }
-            if let Some(service) = &service {
-                batch.put(catalog, CatalogPut::Service(node.name.clone(), service.clone()))?;
-            }
-            for check in &checks {
-                // The check's service is registered by the same request, or was before.
-                let has_new_service = service
-                    .as_ref()
-                    .is_some_and(|service| service.id.eq_ignore_ascii_case(&check.service_id));
-                let has_existing_service = || {
-                    let entry = catalog.node(&node.name);
-                    entry.is_some_and(|entry| entry.service(&check.service_id).is_some())
-                };
-                if !check.service_id.is_empty() && !has_new_service && !has_existing_service() {
-                    let message = format!(
-                        "failed inserting check: Missing service registration on node {:?}",
-                        node.name
-                    );
-                    return Err(ApiError::Failed(message));
-                }
-                batch.put(catalog, CatalogPut::Check(node.name.clone(), check.clone()))?;
-            }
-            Ok((batch, ()))
-        })
-        .await?;
+            batch.put(catalog, CatalogPut::Check(node.name.clone(), check.clone()))?;
+        }
+        Ok((batch, ()))
+    })
+    .await?;
     call.json(&true)
 }
 
@@ -155,35 +156,34 @@ pub(crate) async fn deregister(call: ConsulCall) -> Result<ApiResponse, ApiError
     let request: Deregistration = json::read_strict(&call.body, &allowed_fields::DEREGISTRATION)?;
     validate_name(&request.node, "Must provide node")?;
     call.check_datacenter(&request.datacenter)?;
-    call.server
-        .update_node(&request.node, |catalog| {
-            let mut batch = CatalogBatch::default();
-            // Without permission for the node, a client does not learn what is missing.
-            let Some(entry) = catalog.node(&request.node) else {
-                call.require(Permission::NodeWrite(&request.node))?;
-                return Ok((batch, ()));
-            };
-            let (service, check) = (&request.service_id, &request.check_id);
-            if !service.is_empty() {
-                if let Some(existing) = entry.service(service) {
-                    call.require(Permission::ServiceWrite(&existing.name))?;
-                    batch.delete_service(catalog, &request.node, service)?;
-                } else {
-                    call.require(Permission::NodeWrite(&request.node))?;
-                }
-            } else if !check.is_empty() {
-                if let Some(permission) = check_write_permission(catalog, &request.node, check) {
-                    call.require(permission)?;
-                    batch.delete_check(&request.node, check);
-                } else {
-                    call.require(Permission::NodeWrite(&request.node))?;
-                }
+    call.update_node(&request.node, |catalog| {
+        let mut batch = CatalogBatch::default();
+        // Without permission for the node, a client does not learn what is missing.
+        let Some(entry) = catalog.node(&request.node) else {
+            call.require(Permission::NodeWrite(&request.node))?;
+            return Ok((batch, ()));
+        };
+        let (service, check) = (&request.service_id, &request.check_id);
+        if !service.is_empty() {
+            if let Some(existing) = entry.service(service) {
+                call.require(Permission::ServiceWrite(&existing.name))?;
+                batch.delete_service(catalog, &request.node, service)?;
             } else {
                 call.require(Permission::NodeWrite(&request.node))?;
-                batch.delete_node(&request.node);
             }
-            Ok((batch, ()))
-        })
-        .await?;
+        } else if !check.is_empty() {
+            if let Some(permission) = check_write_permission(catalog, &request.node, check) {
+                call.require(permission)?;
+                batch.delete_check(&request.node, check);
+            } else {
+                call.require(Permission::NodeWrite(&request.node))?;
+            }
+        } else {
+            call.require(Permission::NodeWrite(&request.node))?;
+            batch.delete_node(&request.node);
+        }
+        Ok((batch, ()))
+    })
+    .await?;
     call.json(&true)
 }

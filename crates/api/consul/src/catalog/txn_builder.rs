@@ -43,6 +43,11 @@ impl CatalogTxnBuilder {
         }
     }
 
+    /// The state that was read, without the changes.
+    pub(crate) fn catalog(&self) -> Arc<Catalog> {
+        Arc::clone(&self.catalog)
+    }
+
     /// A node with the changes so far.
     pub(crate) fn node(&mut self, name: &str) -> Option<&CatalogNode> {
         let catalog = &self.catalog;

@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::node::CatalogNode;
 use super::record::{Check, ConsulNode, ServiceInstance};
 use super::state::Catalog;
+use crate::call::ConsulCall;
 use crate::cas_retry::CasRetry;
 use crate::error::ApiError;
 use crate::keyspace;
@@ -189,11 +190,31 @@ pub(super) fn encode(record: &impl Serialize) -> Result<Bytes, ApiError> {
     bytes.map(Bytes::from).map_err(|error| ApiError::Failed(format!("write the catalog: {error}")))
 }
 
+impl ConsulCall {
+    /// Like [`ConsulServer::update_node`], within the client's quota.
+    pub(crate) async fn update_node<T>(
+        &self,
+        node: &str,
+        decide: impl Fn(&Catalog) -> Result<(CatalogBatch, T), ApiError>,
+    ) -> Result<T, ApiError> {
+        self.server.update_node_for(Some(self), node, decide).await
+    }
+}
+
 impl ConsulServer {
     /// Updates the records of a node: commits the writes that `decide` returns, and starts over if
     /// the records have changed in between. `decide` also returns the result of this function.
     pub(crate) async fn update_node<T>(
         &self,
+        node: &str,
+        decide: impl Fn(&Catalog) -> Result<(CatalogBatch, T), ApiError>,
+    ) -> Result<T, ApiError> {
+        self.update_node_for(None, node, decide).await
+    }
+
+    async fn update_node_for<T>(
+        &self,
+        call: Option<&ConsulCall>,
         node: &str,
         decide: impl Fn(&Catalog) -> Result<(CatalogBatch, T), ApiError>,
     ) -> Result<T, ApiError> {
@@ -212,6 +233,9 @@ impl ConsulServer {
                 txn = txn.when(keyspace::unchanged_since(prefix, revision));
             }
             txn.success = batch.ops;
+            if let Some(call) = call {
+                call.check_quota(&txn).await?;
+            }
             if self.inner.store.txn(txn).await?.succeeded {
                 revoke_leases(&self.inner.store, unused_leases.into_iter().flatten()).await;
                 return Ok(outcome);

@@ -102,7 +102,10 @@ impl ClusterCatalogCache {
         let changed_nodes = state.take_changed_nodes();
         let mut catalog = ClusterCatalog::clone(&state.catalog);
         catalog.index = now;
-        let mut has_changed = false;
+        let names = &state.instances.service_names;
+        let mut has_changed =
+            !catalog.service_names.ptr_eq(names) && catalog.service_names != *names;
+        catalog.service_names = names.clone();
         for name in changed_nodes {
             has_changed |= catalog.set(&name, state.node(&self.cluster, &name));
         }
@@ -248,6 +251,14 @@ mod tests {
             after.modify_index, before.modify_index,
             "a Node object does not say when it failed"
         );
+        // A Service has its name before it has endpoints.
+        let (key, meta) =
+            (SERVICES.key(Some("shop"), "web"), json!({"namespace": "shop", "name": "web"}));
+        let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": meta});
+        store.put(key.clone(), service.to_string()).await.unwrap();
+        assert!(cache.catalog(store.revision()).await.unwrap().has_service("Web-Shop"));
+        store.delete(key).await.unwrap();
+        assert!(!cache.catalog(store.revision()).await.unwrap().has_service("web-shop"));
         // A removed node.
         store.delete(node_key("a")).await.unwrap();
         assert!(cache.catalog(store.revision()).await.unwrap().nodes().next().is_none());

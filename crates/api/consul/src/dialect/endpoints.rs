@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use imbl::OrdSet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use pontoon_model::names::LABEL_SERVICE_NAME;
@@ -96,6 +97,8 @@ pub(super) struct Instances {
     /// `default` and `a` in `b` compete for one name. The oldest Service gets the name, so that no
     /// Service takes over the clients of another.
     names: BTreeSet<(String, u64, Bytes)>,
+    /// Only the names.
+    pub(super) service_names: OrdSet<String>,
     /// The keys in the store of each Service and its slices.
     slices: BTreeSet<(Bytes, Bytes)>,
     /// The instances of each Service, by its key: their nodes and lower-case ids.
@@ -129,6 +132,11 @@ impl Instances {
             // Another Service may get the name, or lose it.
             for name in old.iter().chain(new).map(|service| &service.consul_name) {
                 affected.extend(self.services_with_name(name).cloned());
+                if self.services_with_name(name).next().is_none() {
+                    self.service_names.remove(name);
+                } else if !self.service_names.contains(name) {
+                    self.service_names.insert(name.clone());
+                }
             }
             affected.insert(key);
         }

@@ -2,10 +2,10 @@
 
 use sha2::{Digest, Sha256};
 
+pub(super) use crate::cluster::SERVERS;
+
 /// The name of the only datacenter: Consul's default.
 pub(super) const DATACENTER: &str = "dc1";
-/// The name of the service that consists of the managers. Consul has its servers under this name.
-pub(super) const SERVERS: &str = "consul";
 
 /// The id of a node in Consul's API: a UUID. All managers derive the same one, and no other node
 /// ever gets it.

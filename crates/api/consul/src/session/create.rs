@@ -34,11 +34,13 @@ pub(crate) async fn create(call: ConsulCall) -> Result<ApiResponse, ApiError> {
     check_health(&catalog, &record)?;
     let store = call.store();
     let ttl = lease_ttl(&record.ttl)?;
+    let key = keyspace::session(record.id);
+    // Before the lease, which a refused session would leave behind.
+    call.check_quota(&Txn::new().then(Put::new(key.clone(), record.encode()?))).await?;
     if let Some(seconds) = ttl {
         let any_id = None;
         record.lease = Some(store.lease_grant(seconds, any_id).await?.id);
     }
-    let key = keyspace::session(record.id);
     let mut txn =
         Txn::new().when(Compare::absent(key.clone())).then(Put::new(key, record.encode()?));
     if let Some(lease) = record.lease {
