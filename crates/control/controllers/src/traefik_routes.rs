@@ -21,6 +21,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, Key};
+use pontoon_model::names::ANNOTATION_CLOSED;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{INGRESSES, Resource, SERVICES};
 use pontoon_model::traefik::{GROUPS, INGRESS_ROUTES, LABEL_GENERATED, TLS_OPTIONS, TLS_STORES};
@@ -37,13 +38,34 @@ fn is_of_traefik(resource: &Resource) -> bool {
     GROUPS.contains(&resource.group)
 }
 
+fn is_default(key: &Key, plural: &str) -> bool {
+    is_of_traefik(key.resource) && key.resource.plural == plural && key.name == tls::DEFAULT
+}
+
+/// A closed copy of an Ingress, if the default TLSOption restricts it. Nodes serve an Ingress until
+/// its routers replace it, and nothing in the Ingress itself tells them of that option.
+#[must_use]
+pub fn closed_until_translated(cache: &Cache, ingress: &Ingress) -> Option<Ingress> {
+    if !reads_annotations(cache, ingress) {
+        return None;
+    }
+    let namespace = ingress.metadata.namespace.as_deref().unwrap_or_default();
+    let why = tls::check_router(None, &mut Lookup::new(cache, namespace)).err()?;
+    let mut closed = ingress.clone();
+    closed.metadata.annotations.get_or_insert_default().insert(ANNOTATION_CLOSED.to_owned(), why);
+    Some(closed)
+}
+
+/// Whether a change may alter [`closed_until_translated`] for any Ingress.
+#[must_use]
+pub fn changes_default_tls_option(change: &CacheChange) -> bool {
+    is_default(&change.key, TLS_OPTIONS)
+}
+
 /// The sources whose Ingresses a change may affect.
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     let key = &change.key;
-    let is_default = is_of_traefik(key.resource)
-        && [TLS_OPTIONS, TLS_STORES].contains(&key.resource.plural)
-        && key.name == tls::DEFAULT;
-    if is_default || changes_classes(change) {
+    if is_default(key, TLS_OPTIONS) || is_default(key, TLS_STORES) || changes_classes(change) {
         return all_sources(cache);
     }
     if key.is(INGRESSES) {

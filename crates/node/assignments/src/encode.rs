@@ -108,15 +108,19 @@ fn other_node_json(node: &Node) -> Option<Arc<RawValue>> {
 
 /// An Ingress without what nodes do not read, which would be most of it.
 fn ingress_json(entry: &CachedObject) -> Option<Arc<RawValue>> {
-    let mut ingress = Ingress { status: None, ..Ingress::clone(entry.get::<Ingress>()?) };
+    entry.get::<Ingress>().map(|ingress| trimmed_ingress_json(Ingress::clone(ingress)))
+}
+
+pub(crate) fn trimmed_ingress_json(mut ingress: Ingress) -> Arc<RawValue> {
+    ingress.status = None;
     let meta = &mut ingress.metadata;
     (meta.labels, meta.managed_fields) = (None, None);
     // The routes of a Traefik router replace those of its owner.
-    if !entry.meta().annotations.contains_key(ANNOTATION_ROUTER) {
+    if !meta.annotations.as_ref().is_some_and(|all| all.contains_key(ANNOTATION_ROUTER)) {
         meta.owner_references = None;
     }
     meta.annotations.as_mut().map(|all| all.remove(ANNOTATION_LAST_APPLIED));
-    Some(ingress.to_json_text().into())
+    ingress.to_json_text().into()
 }
 
 fn whole(entry: &CachedObject) -> Option<Arc<RawValue>> {

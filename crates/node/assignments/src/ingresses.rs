@@ -14,10 +14,11 @@ use pontoon_controllers::ingress::{
     changes_classes, changes_node_labels, has_same_routes, is_secret_used, is_served, may_serve,
     secrets_of,
 };
+use pontoon_controllers::traefik_routes::{changes_default_tls_option, closed_until_translated};
 use pontoon_model::resource;
 use pontoon_routes::gateway::Served;
 
-use crate::encode::put_event;
+use crate::encode::{put_event, trimmed_ingress_json};
 use crate::{AssignedKind, AssignmentEvent};
 
 /// The part of one stream.
@@ -46,6 +47,7 @@ impl IngressFeed {
         let may_change_serving =
             key.is(resource::NODES) && (key.name == self.node || changes_node_labels(change));
         if changes_classes(change)
+            || changes_default_tls_option(change)
             || (may_change_serving && may_serve(cache, &self.node) != self.is_serving)
         {
             return self.all(cache);
@@ -92,16 +94,25 @@ impl IngressFeed {
         let (removed, mut events): (Vec<_>, Vec<_>) =
             secrets.partition(|event| matches!(event, AssignmentEvent::Gone { .. }));
         for key in keys {
-            let is_ours = |entry: &&Arc<CachedObject>| {
-                entry.get().is_some_and(|one: &Arc<Ingress>| is_served(cache, one))
-            };
             events.extend(match key.is(resource::INGRESSES) {
-                true => self.event(AssignedKind::Ingress, key, cache.entry(key).filter(is_ours)),
+                true => self.ingress(cache, key),
                 false => gateway_event(cache, key),
             });
         }
         events.extend(removed);
         events
+    }
+
+    fn ingress(&self, cache: &Cache, key: &Key) -> Option<AssignmentEvent> {
+        let (kind, entry) = (AssignedKind::Ingress, cache.entry(key));
+        let served = entry.and_then(|entry| entry.get::<Ingress>());
+        let served = served.filter(|ingress| is_served(cache, ingress));
+        match served.and_then(|ingress| closed_until_translated(cache, ingress)) {
+            Some(closed) => {
+                Some(AssignmentEvent::Put { kind, object: trimmed_ingress_json(closed) })
+            }
+            None => self.event(kind, key, served.and(entry)),
+        }
     }
 
     fn secret(&self, cache: &Cache, key: &Key) -> Option<AssignmentEvent> {
@@ -145,12 +156,55 @@ fn gateway_event(cache: &Cache, key: &Key) -> Option<AssignmentEvent> {
 #[cfg(test)]
 mod tests {
     use pontoon_cache::ClusterSettings;
-    use pontoon_model::names::LABEL_INGRESS;
+    use pontoon_model::names::{ANNOTATION_CLOSED, ANNOTATION_UNSERVED_INGRESSES, LABEL_INGRESS};
     use pontoon_model::object::Object;
-    use pontoon_model::resource::{INGRESSES, NODES, Resource, SECRETS};
+    use pontoon_model::resource::{
+        CustomNames, CustomResources, INGRESS_CLASSES, INGRESSES, NODES, Resource,
+        ResourceRegistry, SECRETS,
+    };
+    use pontoon_model::traefik::{GROUP, TLS_OPTIONS};
     use serde_json::{Value, json};
 
     use super::*;
+
+    #[test]
+    fn an_ingress_is_sent_closed_while_the_default_tls_option_restricts_it() {
+        let names = CustomNames::new(GROUP, "TLSOption", TLS_OPTIONS, &["v1alpha1"]);
+        let options = CustomResources::default().intern(&names).unwrap();
+        let mut cache = Cache::new(ClusterSettings::default());
+        cache.set_registry(ResourceRegistry::with_custom([&options]));
+        let mut feed = IngressFeed::new("here");
+        let mut revision = 0;
+        // Whether each Ingress that is sent is closed.
+        let mut put = |resource: &'static Resource, name: &str, body: Option<Value>| {
+            let namespace = (resource != INGRESS_CLASSES).then_some("n");
+            revision += 1;
+            let object = body.map(|mut body| {
+                let meta = &mut body["metadata"];
+                (meta["name"], meta["uid"]) = (json!(name), json!(name));
+                meta["namespace"] = json!(namespace);
+                Object::from_value(resource, body, revision).unwrap()
+            });
+            let change = cache.apply(resource, namespace, name, object).unwrap().unwrap();
+            Vec::from_iter(feed.change(&change, &cache).iter().filter_map(|event| match event {
+                AssignmentEvent::Put { object, .. } => {
+                    Some(object.get().contains(ANNOTATION_CLOSED))
+                }
+                _ => None,
+            }))
+        };
+
+        let meta = json!({"annotations": {ANNOTATION_UNSERVED_INGRESSES: ""}});
+        let class = json!({"metadata": meta, "spec": {"controller": "pontoon.io/ingress"}});
+        put(INGRESS_CLASSES, "pontoon", Some(class));
+        let ingress = json!({"spec": {"ingressClassName": "traefik"}});
+        assert_eq!(put(INGRESSES, "site", Some(ingress)), [false]);
+        let spec = json!({"clientAuth": {"clientAuthType": "RequireAnyClientCert"}});
+        let option =
+            json!({"apiVersion": "traefik.io/v1alpha1", "kind": "TLSOption", "spec": spec});
+        assert_eq!(put(options.stored, "default", Some(option)), [true]);
+        assert_eq!(put(options.stored, "default", None), [false]);
+    }
 
     #[test]
     fn only_a_node_that_serves_has_the_secrets_of_served_ingresses() {

@@ -115,7 +115,10 @@ impl World {
     /// The routes of `a.test`, in the order in which they're tried.
     fn routes(&self) -> Vec<String> {
         let served = self.cache.list::<Ingress>(None).filter(|one| is_served(&self.cache, one));
-        let sites = Vec::from_iter(served.map(|one| Site::read(one, |_| None)));
+        let sent = served.map(|one| {
+            closed_until_translated(&self.cache, one).map_or_else(|| Arc::clone(one), Arc::new)
+        });
+        let sites = Vec::from_iter(sent.map(|one| Site::read(&one, |_| None)));
         let host = assemble("a.test", sites.iter().collect(), None);
         host.map(|all| all.host.routes.iter().map(describe).collect()).unwrap_or_default()
     }
@@ -246,6 +249,37 @@ fn the_default_tls_option_closes_routes_if_it_asks_for_client_certificates() {
     let spec = json!({"clientAuth": {"clientAuthType": "RequireAndVerifyClientCert"}});
     world.apply(TLS_OPTIONS, ("kube-system", "default"), spec);
     assert_eq!(world.routes(), ["closed"]);
+}
+
+#[test]
+fn the_default_tls_option_closes_an_ingress_before_it_is_translated() {
+    let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+    let paths = json!([{"path": "/", "pathType": "Prefix", "backend": backend}]);
+    let rules = json!([{"host": "a.test", "http": {"paths": paths}}]);
+    let key = Key::new(INGRESSES, Some("app"), "web");
+    let client_auth = json!({"clientAuth": {"clientAuthType": "RequireAndVerifyClientCert"}});
+
+    for (option, entry_points, untranslated, translated) in [
+        (&client_auth, None, "closed", "closed"),
+        (&client_auth, Some("web"), "closed", "if-plain app/web:80"),
+        (&json!({"minVersion": "VersionTLS12"}), None, "app/web:80", "app/web:80"),
+    ] {
+        let mut world = World::new("");
+        world.apply(TLS_OPTIONS, ("kube-system", "default"), option.clone());
+        let annotations = entry_points
+            .map(|names| json!({"traefik.ingress.kubernetes.io/router.entrypoints": names}));
+        let body = json!({
+            "metadata": {"annotations": annotations.unwrap_or(json!({}))},
+            "spec": {"ingressClassName": "traefik", "rules": rules},
+        });
+        world.store(&key, Some(body.clone()));
+        assert_eq!(world.routes(), [untranslated], "{body}");
+
+        let mut changed = body.clone();
+        changed["metadata"]["annotations"]["note"] = json!("lets the controller run");
+        world.put(key.clone(), Some(changed));
+        assert_eq!(world.routes()[0], translated, "{body}");
+    }
 }
 
 #[test]
