@@ -26,7 +26,7 @@ mod workload;
 
 use std::path::PathBuf;
 
-pub use acme::{AcmeCommand, AcmeOptions};
+pub use acme::{AcmeCommand, AcmeOptions, KeptAcmeOption};
 pub use backup::{
     BackupCommand, BackupLoad, BackupOptions, BackupSetup, SavedVolumeOptions, TargetAccess,
 };

@@ -2,6 +2,7 @@
 //! passes [`escape`]; only data, such as logs, values and archives, goes to [`Stdout`] as it is.
 
 mod escape;
+pub mod saved_options;
 pub mod summary;
 
 use std::borrow::Cow;

@@ -45,7 +45,7 @@ pub(crate) use etcd::EtcdPort;
 pub(crate) use firewall::{FirewallCommand, FirewallMode, FirewallNodes};
 pub(crate) use image::ImageCommand;
 pub(crate) use ingress::{IngressCommand, IngressLogs};
-pub(crate) use install::{Install, Uninstall, Upgrade};
+pub(crate) use install::{Install, Uninstall, Upgrade, daemon_arguments};
 pub(crate) use local::{Demo, Hello, HelloCommand, MachineCommand, MachineNames};
 pub(crate) use machine::{
     MachineCopy, MachineDriver, MachineEnvironment, MachineRemoval, NewMachine, ShellName,
@@ -145,7 +145,7 @@ pub(crate) enum CliCommand {
     Firewall(FirewallCommand),
     /// Install Pontoon as a system service and start or join a cluster
     #[command(
-        after_help = "Examples:\n  pontoon install                                        creates a cluster\n  pontoon install --join PNTN-1-…@192.0.2.1:2377         joins a cluster\n  pontoon install --label disk=ssd                       saves this option for the daemon\n\nRun this command again to update the installation. If you pass no options, the daemon keeps the options from the previous install."
+        after_help = "Examples:\n  pontoon install                                        creates a cluster\n  pontoon install --join PNTN-1-…@192.0.2.1:2377         joins a cluster\n  pontoon install --label disk=ssd                       saves this option for the daemon\n  pontoon install --reset label                          clears it again\n\nRun this command again to update the installation. Daemon options that you leave out keep their values."
     )]
     Install(Install),
     /// Leave the cluster and uninstall Pontoon

@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
-use pontoon_acme_state::config::LETS_ENCRYPT;
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::values;
 
@@ -13,8 +12,7 @@ const DNS_WAIT_MAX: u32 = 1800;
 /// Commands on the CA that certifies the hosts of Ingresses.
 #[derive(Subcommand)]
 pub enum AcmeCommand {
-    /// Turn on automatic HTTPS certificates. If you run this again, repeat the options you want to
-    /// keep
+    /// Turn on automatic HTTPS certificates. Options that you leave out keep their values
     #[command(
         after_help = "Examples:\n  pontoon acme enable                    links to the Let's Encrypt terms\n  pontoon acme enable --accept-terms\n  pontoon acme enable --accept-terms --dns-server ns1.example.com --dns-key-file tsig.key\n  pontoon acme enable --accept-terms --cloudflare-token-file token.txt\n  pontoon acme enable --accept-terms --server https://ca.internal/acme/directory --ca-file root.pem --private-names"
     )]
@@ -44,9 +42,10 @@ pub struct AcmeOptions {
     /// Contact email address for the CA
     #[arg(long, value_name = "ADDRESS")]
     pub email: Option<String>,
-    /// The CA's ACME directory
-    #[arg(long, value_name = "URL", default_value = LETS_ENCRYPT)]
-    pub server: String,
+    /// The CA's ACME directory. A new CA keeps only your email and DNS options [default: Let's
+    /// Encrypt]
+    #[arg(long, value_name = "URL")]
+    pub server: Option<String>,
     /// PEM file with the CA certificates to trust when connecting to the ACME server. By default,
     /// managers use their system's root certificates
     #[arg(long, value_name = "FILE")]
@@ -69,16 +68,11 @@ pub struct AcmeOptions {
     pub order_limit: Option<u32>,
     /// Your domain's primary DNS server, which must accept dynamic updates (RFC 2136). Use this to
     /// get wildcard certificates with DNS-01 challenges
-    #[arg(long, value_name = "HOST[:PORT]", requires = "dns_key_file", group = "dns")]
+    #[arg(long, value_name = "HOST[:PORT]", group = "dns")]
     pub dns_server: Option<String>,
     /// File with the TSIG key that authorizes DNS updates, or - for standard input. You can create
     /// a key with `tsig-keygen` or `keymgr -t`
-    #[arg(
-        long,
-        value_name = "FILE",
-        requires = "dns_server",
-        conflicts_with = "cloudflare_token_file"
-    )]
+    #[arg(long, value_name = "FILE", conflicts_with = "cloudflare_token_file")]
     pub dns_key_file: Option<PathBuf>,
     /// File with a Cloudflare API token for DNS-01 challenges, or - for standard input
     #[arg(long, value_name = "FILE", group = "dns")]
@@ -88,15 +82,37 @@ pub struct AcmeOptions {
         long,
         value_name = "URL",
         requires = "cloudflare_token_file",
-        conflicts_with = "dns_server"
+        conflicts_with_all = ["dns_server", "dns_key_file"]
     )]
     pub cloudflare_api: Option<String>,
-    /// How long to wait for a record to reach all of the zone's DNS servers
-    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = dns_wait, requires = "dns")]
-    pub dns_wait: u32,
+    /// How long to wait for a record to reach all of the zone's DNS servers [default: 30]
+    #[arg(long, value_name = "SECONDS", value_parser = dns_wait)]
+    pub dns_wait: Option<u32>,
     /// Use DNS-01 for all domains, so the CA doesn't need to reach port 80
-    #[arg(long, requires = "dns")]
+    #[arg(long)]
     pub dns_all_names: bool,
+    /// Clear a saved option (repeatable)
+    #[arg(long, value_name = "OPTION", value_delimiter = ',')]
+    pub reset: Vec<KeptAcmeOption>,
+}
+
+/// What `acme enable` takes from the saved configuration, unless it is given.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum KeptAcmeOption {
+    Email,
+    Server,
+    CaFile,
+    #[value(alias = "eab-key-file")]
+    EabKeyId,
+    Profile,
+    PrivateNames,
+    OrderLimit,
+    #[value(alias = "dns-key-file")]
+    DnsServer,
+    CloudflareTokenFile,
+    CloudflareApi,
+    DnsWait,
+    DnsAllNames,
 }
 
 fn dns_wait(text: &str) -> Result<u32, String> {

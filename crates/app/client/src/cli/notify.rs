@@ -33,7 +33,8 @@ pub struct NotifyOptions {
 
 #[derive(Subcommand)]
 pub enum NotifyCommand {
-    /// Add or replace an alert channel. The channel is only saved if a test message is delivered
+    /// Add an alert channel, or change the options that you pass. The channel is only saved if a
+    /// test message is delivered
     #[command(
         after_help = "Examples:\n  pontoon notify add slack https://hooks.slack.com/services/…\n  pontoon notify add email smtp://mail.example.com --to me@example.com --user me --token-file password.txt\n  pontoon notify add telegram --to 123456 --token-file bot.txt\n  pontoon notify add webhook https://example.com/hook -n shop --logs\n  pontoon notify add heartbeat https://example.com/ping --every 5m"
     )]
@@ -126,6 +127,9 @@ pub struct NewChannel {
     /// Heartbeat interval [default: 1m]
     #[arg(long, value_name = "TIME")]
     pub every: Option<String>,
+    /// Clear a saved option of an existing channel (repeatable)
+    #[arg(long, value_name = "OPTION", value_delimiter = ',', value_parser = ["to", "from", "user", "token-file", "ca", "logs", "deployments", "every"])]
+    pub reset: Vec<String>,
     /// Save the channel without sending a test message
     #[arg(long)]
     pub no_test: bool,

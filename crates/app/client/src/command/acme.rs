@@ -1,22 +1,17 @@
 //! `pontoon acme`. The commands write and read Secrets in `kube-system`; the leader asks the CA.
 
+mod options;
 mod status;
 mod terms;
 
-use std::io::Read;
-use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http::Method;
 use jiff::Timestamp;
-use pontoon_acme_state::config::{
-    CLOUDFLARE, CloudflareLogin, Config, DnsConfig, DnsLogin, ExternalAccount, LETS_ENCRYPT,
-    LETS_ENCRYPT_TERMS,
-};
+use pontoon_acme_state::config::{Config, LETS_ENCRYPT, LETS_ENCRYPT_TERMS};
 use pontoon_acme_state::state::{Account, Backoff, Record, STATE_KEY, Stored};
-use pontoon_acme_state::tsig::TsigKey;
 use pontoon_http::percent::encode;
 use pontoon_model::names::{ANNOTATION_REHEARSAL, NAMESPACE_SYSTEM};
 use pontoon_model::rehearsal::{Outlet, Rehearsal};
@@ -25,7 +20,6 @@ use tokio::time::Instant;
 
 use self::status::AcmeStatus;
 use self::terms::terms_of_service;
-use super::secret;
 use crate::cli::{AcmeCommand, AcmeOptions, ClusterCommand, Global, OutputFormat};
 use crate::client::{DaemonClient, is_not_found};
 use crate::output::{self, text};
@@ -33,7 +27,6 @@ use crate::output::{self, text};
 /// How long `enable` waits for the leader, and how often it looks.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const CA_FILE_BYTES_MAX: u64 = 64 << 10;
 const DISABLED: &str = "Automatic certificates are off. Run `pontoon acme enable` to turn them on.";
 
 /// Runs a `pontoon acme` command.
@@ -62,10 +55,10 @@ async fn enable(
     output: OutputFormat,
     options: AcmeOptions,
 ) -> anyhow::Result<()> {
-    let accepts_terms = options.accept_terms;
-    let config = config(options)?;
+    let saved = read::<Config>(client, Config::NAME).await?.and_then(Config::last_accepted);
+    let config = options::merge(&options, saved.as_ref())?;
     let server = config.server.clone();
-    if !accepts_terms {
+    if !options.accept_terms {
         let terms = match server == LETS_ENCRYPT {
             true => Some(LETS_ENCRYPT_TERMS.to_owned()),
             false => terms_of_service(&config).await?,
@@ -80,7 +73,7 @@ async fn enable(
     }
     check_rehearsal(client).await?;
 
-    let config = config.replacing(read(client, Config::NAME).await?);
+    let config = config.replacing(saved.clone());
     write(client, Config::NAME, &config).await?;
     let spinner = output::spinner(format!("registering at {server} …"));
     let registration = wait_for_account(client, &config).await;
@@ -88,6 +81,9 @@ async fn enable(
     if let Err(error) = registration {
         undo(client, &config).await.with_context(|| format!("{error}; undo the change"))?;
         bail!("{error}; nothing was changed");
+    }
+    if let Some(saved) = &saved {
+        options::of_config(&config).print_difference(&options::of_config(saved));
     }
     let message = format!(
         "{server} now issues certificates for your domains. Run `pontoon ingress ls` to see them."
@@ -103,59 +99,6 @@ async fn check_rehearsal(client: &DaemonClient) -> anyhow::Result<()> {
         bail!(Outlet::Acme.refusal());
     }
     Ok(())
-}
-
-fn config(options: AcmeOptions) -> anyhow::Result<Config> {
-    let server_roots = options.ca_file.as_deref().map(read_ca_file).transpose()?;
-    let dns = dns_config(&options, server_roots.as_ref())?;
-    let external_account = match options.eab_key_id.zip(options.eab_key_file) {
-        Some((id, file)) => Some(ExternalAccount { id, key: secret::read(&file)? }),
-        None => None,
-    };
-    let config = Config {
-        accepted_at: Timestamp::now(),
-        server: options.server,
-        email: options.email,
-        server_roots,
-        external_account,
-        profile: options.profile,
-        private_names: options.private_names,
-        dns,
-        order_limit: options.order_limit,
-        trial: None,
-    };
-    config.check().map_err(anyhow::Error::msg)?;
-    Ok(config)
-}
-
-fn dns_config(options: &AcmeOptions, roots: Option<&String>) -> anyhow::Result<Option<DnsConfig>> {
-    let (server, login) = if let Some(file) = &options.cloudflare_token_file {
-        let api = options.cloudflare_api.as_deref();
-        let login = CloudflareLogin { token: secret::read(file)?, roots: api.and(roots).cloned() };
-        (api.unwrap_or(CLOUDFLARE), DnsLogin::Cloudflare(login))
-    } else if let (Some(server), Some(file)) = (&options.dns_server, &options.dns_key_file) {
-        let key = TsigKey::parse(&secret::read(file)?);
-        let key = key.map_err(|why| anyhow!("read the key in {}: {why}", file.display()))?;
-        (server.as_str(), DnsLogin::Key(key))
-    } else {
-        return Ok(None);
-    };
-
-    let (wait_seconds, all_names) = (options.dns_wait, options.dns_all_names);
-    Ok(Some(DnsConfig { server: server.to_owned(), login, wait_seconds, all_names }))
-}
-
-fn read_ca_file(path: &Path) -> anyhow::Result<String> {
-    let mut content = Vec::new();
-    let file = std::fs::File::open(path);
-    let read = file.and_then(|file| file.take(CA_FILE_BYTES_MAX + 1).read_to_end(&mut content));
-    if read.with_context(|| format!("read {}", path.display()))? as u64 > CA_FILE_BYTES_MAX {
-        bail!(
-            "{} has more than {CA_FILE_BYTES_MAX} bytes; include only the CA's root certificate",
-            path.display()
-        );
-    }
-    Ok(pontoon_text::decode_lossy(&content).into_owned())
 }
 
 /// Waits until the leader has ended the trial of a configuration.

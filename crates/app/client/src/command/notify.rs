@@ -1,8 +1,7 @@
 //! `pontoon notify`.
 
-use std::path::Path;
+mod settings;
 
-use anyhow::{Context, ensure};
 use http::Method;
 use jiff::Timestamp;
 use pontoon_admin_types::services::alerts::{
@@ -11,9 +10,8 @@ use pontoon_admin_types::services::alerts::{
 use pontoon_http::percent::encode;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::secret;
 use crate::cli::{
     ChannelName, Global, NewChannel, NotifyCommand, NotifyOptions, OutputFormat, SilenceSubject,
 };
@@ -58,39 +56,24 @@ fn scope(namespace: Option<&str>) -> String {
 }
 
 async fn add(client: &DaemonClient, output: OutputFormat, new: NewChannel) -> anyhow::Result<()> {
-    let (stdin, is_piped) = (Path::new("-"), new.url.as_deref() == Some("-"));
-    ensure!(
-        !is_piped || new.token_file.as_deref() != Some(stdin),
-        "can't read both the URL and the token from standard input; pass the token in a file \
-         with --token-file"
-    );
-    let read = |path: &Path| -> anyhow::Result<String> {
-        let action = || format!("read {}", path.display());
-        let content = std::fs::read(path).with_context(action)?;
-        Ok(pontoon_text::decode(&content).with_context(action)?.into_owned())
-    };
-    let values = [
-        ("type", Some(new.kind.clone())),
-        ("url", if is_piped { Some(secret::read(stdin)?) } else { new.url }),
-        ("to", new.to),
-        ("from", new.from),
-        ("user", new.user),
-        ("token", new.token_file.as_deref().map(secret::read).transpose()?),
-        ("ca.crt", new.ca.as_deref().map(read).transpose()?),
-        ("deployments", new.deployments.then(|| "true".to_owned())),
-        ("logs", new.logs.then(|| "true".to_owned())),
-        ("every", new.every),
-    ];
-    let data = Map::from_iter(
-        values.into_iter().filter_map(|(key, value)| Some((key.to_owned(), json!(value?)))),
-    );
-
+    let given = settings::given(&new)?;
     let channel =
         ChannelName { name: new.name.unwrap_or(new.kind.clone()), namespace: new.namespace };
+    let namespace = channel.namespace.as_deref().unwrap_or(NAMESPACE_SYSTEM);
+    let saved = settings::saved(client, namespace, &channel.name).await?;
+    let data = settings::merge(&saved, given, &new.reset);
+
     let spinner = output::spinner("sending a test message");
     let path = format!("{}?test={}", path(&channel), !new.no_test);
-    let result = client.call(Method::PUT, &path, Some(&Value::Object(data))).await?;
+    let result = client.call(Method::PUT, &path, Some(&json!(data))).await?;
     drop(spinner);
+
+    if !saved.is_empty() {
+        if ["type", "url"].into_iter().any(|key| saved.get(key) != data.get(key)) {
+            output::note(&format!("changed the destination of the channel {}", channel.name));
+        }
+        settings::options(&data).print_difference(&settings::options(&saved));
+    }
 
     let tested = if new.no_test { "" } else { "; the test message was delivered" };
     let effect = match new.kind.as_str() {

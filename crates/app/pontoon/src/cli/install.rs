@@ -2,15 +2,20 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::builder::Resettable;
+use clap::{Arg, Args, Command, Id};
 
-use super::{FirewallMode, UpOptions};
+use super::{DaemonOptions, FirewallMode, UpOptions};
 
 /// Options of `install`.
 #[derive(Args, Clone)]
+#[command(mut_args(allow_alone))]
 pub(crate) struct Install {
     #[command(flatten)]
     pub up: UpOptions,
+    /// Clear a saved daemon option, such as `--reset listen-addr` (repeatable)
+    #[arg(long, value_name = "OPTION", value_delimiter = ',', value_parser = daemon_option)]
+    pub reset: Vec<String>,
     /// Where to install the binary, man page and shell completions [default: the existing
     /// installation's prefix, or /usr/local]
     #[arg(long, value_name = "DIR")]
@@ -29,6 +34,26 @@ pub(crate) struct Install {
     /// Implies --no-start
     #[arg(long, value_name = "DIR", conflicts_with = "join")]
     pub root: Option<PathBuf>,
+}
+
+/// The options of `daemon`, without the global ones.
+pub(crate) fn daemon_arguments() -> Vec<Arg> {
+    DaemonOptions::augment_args(Command::new("daemon")).get_arguments().cloned().collect()
+}
+
+fn daemon_option(name: &str) -> Result<String, &'static str> {
+    let is_known = daemon_arguments().iter().any(|argument| argument.get_long() == Some(name));
+    is_known.then(|| name.to_owned()).ok_or("expected a daemon option, such as listen-addr")
+}
+
+/// The option that one of these needs may already be saved, so `install` checks the merged options.
+fn allow_alone(argument: Arg) -> Arg {
+    match argument.get_id().as_str() {
+        "etcd_insecure" | "etcd_lease_reads" | "ui_cert" | "ui_key" => {
+            argument.requires(Resettable::<Id>::Reset)
+        }
+        _ => argument,
+    }
 }
 
 /// Options of `uninstall`.

@@ -66,13 +66,10 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
     let root = options.root.clone().unwrap_or_else(|| "/".into());
     let existing = Layout::installed(&root)?;
     let layout = choose_layout(existing.as_ref(), &options)?;
-    if options.root.is_none() {
-        upgrade_checks::run(&EnvironmentFile::read(&layout)?).await?;
-    }
-    let mut settings = settings::update(&layout, global, &Cli::command().get_matches())?;
-    if options.root.is_none() {
-        settings.finish_migration().await;
-    }
+    let earlier = EnvironmentFile::read(&layout)?;
+    let settings = new_settings(global, &options, &layout, &earlier).await?;
+    // On a first installation, every option is on the command line.
+    let earlier = Some(earlier.saved_options()).filter(|it| existing.is_some() || !it.is_empty());
     if starts_service {
         reject_custom_init_script(&layout)?;
     }
@@ -92,6 +89,9 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
         if let Some(existing) = existing.filter(|existing| *existing != layout) {
             existing.remove_except_for(&layout)?;
         }
+    }
+    if let Some(earlier) = &earlier {
+        settings.saved_options().print_difference(earlier);
     }
     let Some(service) = service else {
         let message = format!("{} is installed; nothing was started", layout.binary().display());
@@ -115,7 +115,32 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
             .finish(output::print_result(global.output, status.document(), message))
             .await;
     }
-    checks.finish(join_or_create_cluster(&client, global.output, join, options.up).await).await
+    let has_address = remove::config(&settings)?.advertise.is_some();
+    let joined = join_or_create_cluster(&client, global.output, join, options.up, has_address);
+    checks.finish(joined.await).await
+}
+
+/// The saved options with those of this command. Fails before anything is written if this server
+/// can't run with them.
+async fn new_settings(
+    global: &Global,
+    options: &cli::Install,
+    layout: &Layout,
+    earlier: &EnvironmentFile,
+) -> anyhow::Result<EnvironmentFile> {
+    let mut settings = settings::update(layout, global, &Cli::command().get_matches())?;
+    if options.root.is_some() {
+        return Ok(settings);
+    }
+
+    upgrade_checks::run(earlier).await?;
+    if settings.saved_options() != earlier.saved_options() {
+        remove::config(&settings).with_context(|| {
+            format!("nothing was changed; check your options and those in {}", units::SETTINGS)
+        })?;
+    }
+    settings.finish_migration().await;
+    Ok(settings)
 }
 
 /// A script that the user wrote would ignore the options of this command.
@@ -171,6 +196,7 @@ async fn join_or_create_cluster(
     output: OutputFormat,
     join: Option<cli::JoinOptions>,
     options: cli::UpOptions,
+    has_chosen_address: bool,
 ) -> anyhow::Result<()> {
     if let Some(join) = join {
         return cluster::join(client, output, &join).await;
@@ -193,7 +219,7 @@ async fn join_or_create_cluster(
     let body = InitParameters { advertise_addr: None, cluster_cidr, service_cidr };
     let cluster = client.post_as::<NewCluster>("/pontoon/v1/init", &body).await?;
     output::print_result(output, cluster.document(), &next_steps(&cluster.known))?;
-    if options.daemon.advertise_addr.is_none() && options.daemon.listen_addr.is_none() {
+    if !has_chosen_address {
         cluster::note_other_addresses(&cluster.known).await;
     }
     Ok(())

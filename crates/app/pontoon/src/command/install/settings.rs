@@ -1,17 +1,18 @@
 //! The daemon's options in the service's environment file, which upgrades keep.
 
+mod options;
 pub(super) mod removed_flags;
 
 use std::any::TypeId;
 use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use clap::parser::ValueSource;
 use clap::{ArgAction, ArgMatches, CommandFactory, FromArgMatches};
 
+use self::options::DaemonOption;
 use super::disk::{read, replace};
 use super::files::Layout;
 use super::units;
@@ -21,6 +22,8 @@ use crate::cli::{self, Cli, Global};
 /// The variables with the daemon's directories.
 const DATA_DIR: &str = "PONTOON_DATA_DIR";
 const RUN_DIR: &str = "PONTOON_RUN_DIR";
+/// Their options and variables.
+const DIRECTORIES: [(&str, &str); 2] = [("data-dir", DATA_DIR), ("run-dir", RUN_DIR)];
 
 /// The comment at the start of a new file.
 fn heading(layout: &Layout) -> String {
@@ -101,10 +104,9 @@ impl EnvironmentFile {
                 units::SETTINGS,
             );
         };
-        self.set(OPTIONS, &daemon_options(&matches)?.join(" "));
-        // Keep the directories separately, so that they survive a change of the options. With
-        // another data directory, the node would create a new cluster.
-        Ok(self.set_dirs(&Cli::from_arg_matches(&matches)?.global)?)
+        self.set_options(&daemon_options(&matches)?)?;
+        // With another data directory, the node would create a new cluster.
+        self.set_dirs(&Cli::from_arg_matches(&matches)?.global)
     }
 
     /// Expands a variable as systemd does. Only `$PONTOON_OPTIONS` may be missing. Other unknown
@@ -119,12 +121,13 @@ impl EnvironmentFile {
     }
 
     /// Sets the directories that differ from the defaults.
-    fn set_dirs(&mut self, global: &Global) -> io::Result<()> {
-        for (name, dir, default) in
-            [(DATA_DIR, &global.data_dir, cli::DATA_DIR), (RUN_DIR, &global.run_dir, cli::RUN_DIR)]
-        {
+    fn set_dirs(&mut self, global: &Global) -> anyhow::Result<()> {
+        let dirs = [(&global.data_dir, cli::DATA_DIR), (&global.run_dir, cli::RUN_DIR)];
+        for ((option, variable), (dir, default)) in DIRECTORIES.into_iter().zip(dirs) {
             if dir != Path::new(default) {
-                self.set(name, &std::path::absolute(dir)?.to_string_lossy());
+                // A saved option would override the variable.
+                self.merge(Vec::new(), &[option])?;
+                self.set(variable, &std::path::absolute(dir)?.to_string_lossy());
             }
         }
         Ok(())
@@ -172,39 +175,43 @@ impl EnvironmentFile {
 
     /// Sets a variable. Other lines stay unchanged.
     fn set(&mut self, name: &str, value: &str) {
-        let is_variable = |line: &&str| line.split('=').next().map(str::trim) == Some(name);
-        let mut lines: Vec<&str> = self.0.lines().filter(|line| !is_variable(line)).collect();
-        let line = format!("{name}=\"{value}\"");
-        lines.push(&line);
-        self.0 = lines.join("\n") + "\n";
+        self.unset(name);
+        self.0 += &format!("{name}=\"{value}\"\n");
+    }
+
+    fn unset(&mut self, name: &str) {
+        let is_other = |line: &&str| line.split('=').next().map(str::trim) != Some(name);
+        self.0 = self.0.lines().filter(is_other).flat_map(|line| [line, "\n"]).collect();
     }
 }
 
-/// Replaces the options by those on the command line, if there are any.
+/// Merges the options on the command line into the saved ones.
 ///
 /// # Errors
-/// When an option has an unsupported character, or the present settings cannot be read.
+/// When an option has an unsupported character, the merged options don't fit together, or the
+/// present settings cannot be read.
 pub(super) fn update(
     layout: &Layout,
     global: &Global,
     matches: &ArgMatches,
 ) -> anyhow::Result<EnvironmentFile> {
     let mut settings = EnvironmentFile::read(layout)?;
-    let options = daemon_options(matches)?;
-    if !options.is_empty() {
-        settings.set(OPTIONS, &options.join(" "));
-    }
+    let earlier = settings.saved_options();
+    let reset = matches.subcommand().and_then(|(_, install)| install.get_many::<String>("reset"));
+    let reset = Vec::from_iter(reset.into_iter().flatten().map(String::as_str));
+    settings.merge(daemon_options(matches)?, &reset)?;
     settings.set_dirs(global)?;
+    if settings.saved_options() != earlier {
+        settings.check_options()?;
+    }
     Ok(settings)
 }
 
 /// The daemon's options among those given to another command.
-fn daemon_options(matches: &ArgMatches) -> anyhow::Result<Vec<String>> {
+fn daemon_options(matches: &ArgMatches) -> anyhow::Result<Vec<DaemonOption>> {
     let Some((_, matches)) = matches.subcommand() else { return Ok(Vec::new()) };
-    let cli = Cli::command();
-    let daemon = cli.find_subcommand("daemon").context("find the daemon's options")?;
-    let mut words = Vec::new();
-    for arg in daemon.get_arguments() {
+    let mut options = Vec::new();
+    for arg in cli::daemon_arguments() {
         let id = arg.get_id().as_str();
         let source = matches.value_source(id);
         let Some(name) = arg.get_long() else { continue };
@@ -212,17 +219,19 @@ fn daemon_options(matches: &ArgMatches) -> anyhow::Result<Vec<String>> {
             continue;
         }
         if matches!(arg.get_action(), ArgAction::SetTrue) {
-            words.push(format!("--{name}"));
+            // A variable can also say `false`.
+            options.extend(matches.get_flag(id).then(|| DaemonOption::new(name, None)));
             continue;
         }
         let is_path = arg.get_value_parser().type_id() == TypeId::of::<PathBuf>();
         for value in matches.get_raw(id).into_iter().flatten() {
-            // The daemon has another working directory.
-            let value = if is_path { std::path::absolute(value)?.into() } else { value.to_owned() };
-            words.push(quote_word(&format!("--{name}={}", value.to_string_lossy()))?);
+            // The daemon has another working directory. `-` stands for a standard stream.
+            let is_file = is_path && value != "-";
+            let value = if is_file { std::path::absolute(value)?.into() } else { value.to_owned() };
+            options.push(DaemonOption::new(name, Some(value.to_string_lossy().into_owned())));
         }
     }
-    Ok(words)
+    Ok(options)
 }
 
 /// Quotes a word for systemd, and for the shell in the OpenRC script.

@@ -67,14 +67,67 @@ fn installing_again_changes_nothing_and_keeps_the_options() {
     assert_eq!(files.len(), 8, "{:?}", files.keys());
     assert_eq!(install(root.path(), &[]), first);
     assert_eq!(tree(root.path()), files);
-    // New options replace the old ones. Lines of the user are kept.
+    // Lines of the user are kept.
     let path = root.path().join("etc/default/pontoon");
     fs::write(&path, fs::read_to_string(&path).unwrap() + "HTTPS_PROXY=http://proxy:3128\n")
         .unwrap();
     let second = install(root.path(), &["--run-dir", "/run/other", "--max-pods", "50"]);
-    assert_eq!(second.options(), ["--max-pods=50"]);
+    assert_eq!(second.options(), [first.options(), vec!["--max-pods=50".to_owned()]].concat());
     assert_eq!(second.run_dir(), Path::new("/run/other"));
     assert!(fs::read_to_string(&path).unwrap().contains("HTTPS_PROXY=http://proxy:3128\n"));
+}
+
+/// The settings after `pontoon install LINE` on a server with this environment file.
+fn updated(saved: &str, line: &str) -> anyhow::Result<EnvironmentFile> {
+    let root = tempfile::tempdir().unwrap();
+    fs::create_dir_all(root.path().join("etc/default")).unwrap();
+    fs::write(root.path().join("etc/default/pontoon"), saved).unwrap();
+    let command_line = ["pontoon", "install"].into_iter().chain(line.split_whitespace());
+    let matches = Cli::command().try_get_matches_from(command_line)?;
+    let layout = Layout::new(root.path(), Path::new("/usr/local"));
+    update(&layout, &Cli::from_arg_matches(&matches)?.global, &matches)
+}
+
+#[test]
+fn an_option_stays_until_it_is_replaced_or_reset() {
+    for (saved, line, expected) in [
+        ("--docker-group none", "--docker-symlink", "--docker-group none --docker-symlink"),
+        ("--max-pods 50 --no-apparmor", "--max-pods 60", "--no-apparmor --max-pods=60"),
+        ("--pod-pids-limit -1 --no-apparmor", "--reset pod-pids-limit,no-apparmor", ""),
+        ("--label=a=1 --label b=2", "--label b=3", "--label=a=1 --label=b=3"),
+        ("--label=a=1", "--reset label --label b=3", "--label=b=3"),
+        // A narrower range must not keep the wider one.
+        ("--forward-from=0.0.0.0/0", "--forward-from 10.0.0.0/8", "--forward-from=10.0.0.0/8"),
+        ("--etcd-listen=127.0.0.1", "--etcd-insecure", "--etcd-listen=127.0.0.1 --etcd-insecure"),
+        ("--data-dir /srv/a", "--audit-log-path -", "--data-dir /srv/a --audit-log-path=-"),
+        ("--unknown-option", "", "--unknown-option"),
+    ] {
+        let settings = updated(&format!("PONTOON_OPTIONS=\"{saved}\""), line).unwrap();
+        assert_eq!(settings.options().join(" "), expected, "{saved}, then {line}");
+    }
+
+    let moved = updated("PONTOON_OPTIONS=\"--data-dir /srv/a\"", "--data-dir /srv/b").unwrap();
+    assert_eq!(moved.data_dir(), Path::new("/srv/b"));
+}
+
+#[test]
+fn a_reset_also_clears_the_options_variable() {
+    let saved = "PONTOON_OPTIONS=\nPONTOON_CONSUL_PORT=18500\n";
+    assert!(!updated(saved, "").unwrap().saved_options().is_empty());
+    assert!(updated(saved, "--reset consul-port").unwrap().saved_options().is_empty());
+}
+
+#[test]
+fn options_that_the_daemon_would_refuse_are_not_saved() {
+    let saved = "PONTOON_OPTIONS=\"--etcd-listen=127.0.0.1 --etcd-insecure\"";
+    for (line, reason) in [
+        ("--reset etcd-listen", "not provided: --etcd-listen"),
+        ("--ui-cert /a.pem", "not provided: --ui-key"),
+        ("--reset data-dir", "expected a daemon option"),
+    ] {
+        let error = updated(saved, line).unwrap_err().to_string();
+        assert!(error.contains(reason), "{line}: {error}");
+    }
 }
 
 fn sorted(mut words: Vec<String>) -> Vec<String> {

@@ -375,7 +375,11 @@ fn a_wildcard_is_certified_and_renewed(sites: &Sites) {
     let server = format!("{}:{DNS_PORT}", servers.address);
     let key = servers.write("tsig.key", &format!("hmac-sha256:acme:{SECRET}"));
     let dns = ["--dns-server", &server, "--dns-key-file", &key, "--dns-wait", "0"];
-    enable_bound(sites, &dns).expect_ok();
+    // The CA and its external account are saved.
+    let again = [&["acme", "enable", "--accept-terms"][..], &dns].concat();
+    let notes = sites.world.pontoon("a", &again).expect_ok().err;
+    assert!(notes.contains(&format!("added --dns-server {server}")), "{notes}");
+    assert!(notes.contains("kept --ca-file, --eab-key-file") && !notes.contains(SECRET), "{notes}");
     sites.wait_for_site(host, &["a"], "root.pem", "web");
     let key_of_site = || text(&sites.secret("apps").unwrap()["data"]["tls.key"]);
     let (first_key, issued) = (key_of_site(), servers.logged(ISSUED));

@@ -162,6 +162,13 @@ fn every_channel_gets_a_test_message(cluster: &Cluster) {
         let error = cluster.pontoon(&format!("notify add {line} --name refused")).expect_error();
         assert!(error.contains(why), "{error}");
     }
+    // Later checks show that the channel has kept its server, login and CA.
+    for (option, change) in [("--deployments", "added"), ("--reset deployments", "removed")] {
+        let notes =
+            cluster.pontoon(&format!("notify add email {option} --no-test")).expect_ok().err;
+        assert!(notes.contains(&format!("{change} --deployments\nkept --ca")), "{notes}");
+    }
+
     let listed = cluster.pontoon("notify ls").expect_ok().out;
     assert!(listed.contains("telegram") && !listed.contains("refused"), "{listed}");
     assert!(!listed.contains("secret") && !listed.contains("the-token"), "{listed}");
