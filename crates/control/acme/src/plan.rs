@@ -39,6 +39,8 @@ const OBSTACLES_MAX: usize = 3;
 #[derive(Clone, Debug)]
 pub struct Certificate {
     pub names: Vec<String>,
+    /// The name of the CA that signed it.
+    pub issuer: String,
     pub not_before: Timestamp,
     pub not_after: Timestamp,
     pub is_self_signed: bool,
@@ -79,6 +81,8 @@ pub struct Situation {
     pub now: Timestamp,
     /// The hosts that Ingresses want in the Secret, sorted; `None` if none wants it.
     pub hosts: Option<Vec<String>>,
+    /// Hosts whose Ingress asks for an issuer of cert-manager, each with that issuer.
+    pub issuers: Vec<(String, String)>,
     /// Whether cert-manager is asked to fill the Secret. Then `hosts` is `None`.
     pub is_left_to_cert_manager: bool,
     /// Whether only previews name the Secret; `None` if nothing that is served does.
@@ -232,10 +236,31 @@ impl Situation {
         self.ca_certificate().filter(|certificate| self.now < certificate.not_after)
     }
 
+    /// Why the CA isn't asked to certify a host.
+    fn obstacle<'s>(&'s self, host: &'s str) -> Option<Obstacle<'s>> {
+        hosts::obstacle(host, self.config.as_ref()).or_else(|| {
+            let is_unknown = |issuer: &str| !hosts::is_public_ca(issuer);
+            let (_, issuer) =
+                self.issuers.iter().find(|(own, it)| own == host && is_unknown(it))?;
+            (!self.may_disclose(host)).then_some(Obstacle::UnknownIssuer { host, issuer })
+        })
+    }
+
+    /// Whether a host that was meant for another issuer may be sent to the CA: the owner trusts it
+    /// with private names, or an ACME server already knows the host.
+    fn may_disclose(&self, host: &str) -> bool {
+        let is_disclosed = |old: &Certificate| {
+            (old.issued.is_some() || hosts::is_public_ca(&old.issuer))
+                && old.names.iter().any(|name| name == host)
+        };
+        self.config.as_ref().is_some_and(|config| config.private_names)
+            || self.ca_certificate().is_some_and(is_disclosed)
+    }
+
     /// What the CA should certify: those of the hosts that it can.
     fn request(&self, hosts: &[String]) -> Option<Request> {
         let config = self.config.as_ref()?;
-        let possible = hosts.iter().filter(|host| hosts::obstacle(host, Some(config)).is_none());
+        let possible = hosts.iter().filter(|host| self.obstacle(host).is_none());
         let hosts: Vec<String> = possible.cloned().collect();
         let (server, profile) = (config.server.clone(), config.profile.clone());
         (!hosts.is_empty()).then_some(Request { server, hosts, profile })
@@ -323,8 +348,7 @@ impl Situation {
             let of_order = of_order.filter(|backoff| backoff.is_about(config, &request.hosts));
             self.account.as_ref().and_then(|account| account.failed(config)).or(of_order)
         });
-        let mut obstacles: Vec<_> =
-            hosts.iter().filter_map(|host| hosts::obstacle(host, config)).collect();
+        let mut obstacles: Vec<_> = hosts.iter().filter_map(|host| self.obstacle(host)).collect();
         obstacles.sort();
         obstacles.dedup();
         let waiting = due.filter(|request| self.waits_for_budget(request));

@@ -25,6 +25,15 @@ const PRIVATE_DOMAINS: [&str; 17] = [
     "test",
 ];
 
+/// Public ACME CAs, which publish every name that they certify. In lower case, with only letters.
+const PUBLIC_CAS: [&str; 4] = ["buypass", "googletrust", "letsencrypt", "zerossl"];
+
+/// Whether the name of an issuer, in cert-manager or in a certificate, is that of a public CA.
+pub fn is_public_ca(issuer: &str) -> bool {
+    let letters = issuer.replace(|c: char| !c.is_ascii_alphabetic(), "").to_ascii_lowercase();
+    PUBLIC_CAS.iter().any(|name| letters.contains(name))
+}
+
 fn is_private(host: &str) -> bool {
     let name = host.strip_prefix("*.").unwrap_or(host);
     name.rsplit_once('.').is_none_or(|(_, top)| {
@@ -38,6 +47,11 @@ pub enum Obstacle<'h> {
     WildcardWithoutDns(&'h str),
     PrivateName(&'h str),
     AcmeIsOff,
+    /// Its Ingress asks for an issuer of cert-manager that may be private.
+    UnknownIssuer {
+        host: &'h str,
+        issuer: &'h str,
+    },
 }
 
 impl Obstacle<'_> {
@@ -59,6 +73,12 @@ impl fmt::Display for Obstacle<'_> {
                 f,
                 "{host} is a private name, which only a CA of your own can certify \
                  (`pontoon acme enable --private-names`)"
+            ),
+            Self::UnknownIssuer { host, issuer } => write!(
+                f,
+                "{host} needs the issuer \"{issuer:.63}\", but cert-manager isn't installed. To \
+                 get a public certificate instead, replace the issuer annotation of the Ingress \
+                 with kubernetes.io/tls-acme=true"
             ),
             Self::AcmeIsOff => f.write_str(
                 "no CA issues or renews certificates until you run `pontoon acme enable`",
@@ -101,6 +121,16 @@ mod tests {
         }
         for host in ["blog.example.com", "local.dev", "*.example.org", "a.contest"] {
             assert!(!is_private(host), "{host}");
+        }
+    }
+
+    #[test]
+    fn public_cas_are_known_by_their_names() {
+        for issuer in ["letsencrypt-prod", "lets-encrypt", "(STAGING) Let's Encrypt", "ZeroSSL"] {
+            assert!(is_public_ca(issuer), "{issuer}");
+        }
+        for issuer in ["", "prod", "vault", "selfsigned", "acme-corp-ca"] {
+            assert!(!is_public_ca(issuer), "{issuer}");
         }
     }
 

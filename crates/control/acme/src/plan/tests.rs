@@ -37,7 +37,16 @@ fn names(hosts: &[&str]) -> Vec<String> {
 
 fn certificate(names: Vec<String>, from: Timestamp, days: u32) -> Certificate {
     let (not_before, not_after) = (from, later(from, DAY * days));
-    Certificate { names, not_before, not_after, is_self_signed: false, id: None, issued: None }
+    let issuer = "Example Corp".to_owned();
+    Certificate {
+        names,
+        issuer,
+        not_before,
+        not_after,
+        is_self_signed: false,
+        id: None,
+        issued: None,
+    }
 }
 
 fn dns() -> Option<DnsConfig> {
@@ -55,6 +64,7 @@ impl Model {
         let situation = Situation {
             now: start(),
             hosts: Some(names(hosts)),
+            issuers: Vec::new(),
             is_left_to_cert_manager: false,
             is_for_previews: None,
             secret: SecretState::Missing,
@@ -418,6 +428,43 @@ fn only_cert_managers_secrets_are_taken_over() {
     (model.situation.secret, model.situation.hosts) = (secret, None);
     model.run(DAY * 100);
     assert!(model.situation.certificate().is_some());
+}
+
+#[test]
+fn a_host_of_an_unknown_issuer_is_not_sent_to_the_ca() {
+    const PRIVATE: &str = "payroll.example.com";
+    let with_issuer = |issuer: &str, signed_by: Option<&str>| {
+        let mut model = Model::new(&[PRIVATE]);
+        model.situation.issuers = vec![(PRIVATE.to_owned(), issuer.to_owned())];
+        if let Some(signer) = signed_by {
+            let old = certificate(names(&[PRIVATE]), start(), 90);
+            let certificate = Some(Certificate { issuer: signer.to_owned(), ..old });
+            model.situation.secret =
+                SecretState::Managed { certificate, problem: None, is_labelled: false };
+        }
+        model
+    };
+
+    for (issuer, signed_by, orders) in [
+        ("company", None, 0),
+        ("company", Some("Example Corp"), 0),
+        ("letsencrypt-prod", None, 2),
+        ("prod", Some("Let's Encrypt"), 1),
+    ] {
+        let mut model = with_issuer(issuer, signed_by);
+        model.run(DAY * 100);
+        assert_eq!(model.orders.len(), orders, "{issuer}, {signed_by:?}");
+        let is_reported = model.problem().is_some_and(|it| it.contains("needs the issuer"));
+        assert_eq!(is_reported, orders == 0, "{issuer}, {signed_by:?}");
+    }
+
+    // A certificate that Pontoon has ordered is renewed, even if the CA is no longer a private one.
+    let mut model = with_issuer("company", None);
+    model.enable(|config| config.private_names = true);
+    model.run(DAY);
+    model.enable(|config| config.private_names = false);
+    model.run(DAY * 99);
+    assert_eq!((model.orders.len(), model.problem()), (2, None));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::resource;
 use pontoon_model::stack::LABEL_PREVIEW_OF;
-use pontoon_routes::ingress::{References, age, assemble, names_issuer};
+use pontoon_routes::ingress::{References, age, assemble, issuer_of, names_issuer};
 
 use super::served::{changes_classes, has_same_routes, secrets_of, served, site};
 use super::{beside_gateways, key_of, neighbours};
@@ -24,6 +24,8 @@ use crate::gateway_routes::{oldest_claim, uses_secret};
 pub struct WantedCertificate {
     /// Sorted.
     pub hosts: Vec<String>,
+    /// Hosts whose Ingress asks an issuer of cert-manager for the Secret, each with that issuer.
+    pub issuers: Vec<(String, String)>,
     /// The oldest Ingress that wants it, for events.
     pub ingress: ObjectReference,
     /// Whether cert-manager may be about to make a Certificate for the Secret. With a default
@@ -40,13 +42,17 @@ pub fn wanted_certificate(cache: &Cache, secret: &Key) -> Option<WantedCertifica
     }
 
     let relation = Relation::ServedWith(secret.namespace().to_owned(), secret.name.clone());
-    let mut hosts = BTreeSet::new();
+    let (mut hosts, mut issuers) = (BTreeSet::new(), Vec::new());
     for ingress in served(cache, &relation) {
         let named =
             References::of(ingress).hosts.into_iter().filter_map(|(host, tls)| Some((host, tls?)));
         let named =
             named.filter(|(_, tls)| tls.is_managed && tls.secret.as_ref() == Some(&secret.name));
-        hosts.extend(named.map(|(host, _)| host));
+        let issuer = issuer_of(ingress).filter(|_| names_secret(ingress, &secret.name));
+        for (host, _) in named {
+            issuers.extend(issuer.map(|issuer| (host.clone(), issuer.to_owned())));
+            hosts.insert(host);
+        }
     }
     let certificate = format!("{}/{}", secret.namespace(), secret.name);
     hosts.retain(|host| {
@@ -64,7 +70,7 @@ pub fn wanted_certificate(cache: &Cache, secret: &Key) -> Option<WantedCertifica
     let is_contested = CERT_MANAGER.is_in_charge(cache)
         && served(cache, &relation).any(|ingress| names_secret(ingress, &secret.name));
     let hosts = Vec::from_iter(hosts);
-    (!hosts.is_empty()).then_some(WantedCertificate { hosts, ingress, is_contested })
+    (!hosts.is_empty()).then_some(WantedCertificate { hosts, issuers, ingress, is_contested })
 }
 
 /// Whether only previews are served with a Secret; `None` if nothing is.

@@ -91,8 +91,14 @@ pub(super) fn has_catch_all(ingress: &Ingress) -> bool {
 /// Whether an Ingress names an issuer of cert-manager.
 #[must_use]
 pub fn names_issuer(ingress: &Ingress) -> bool {
-    let annotations = ingress.metadata.annotations.as_ref();
-    annotations.is_some_and(|all| ISSUERS.iter().any(|name| all.contains_key(*name)))
+    issuer_of(ingress).is_some()
+}
+
+/// The name of that issuer.
+#[must_use]
+pub fn issuer_of(ingress: &Ingress) -> Option<&str> {
+    let annotations = ingress.metadata.annotations.as_ref()?;
+    ISSUERS.iter().find_map(|name| annotations.get(*name)).map(String::as_str)
 }
 
 /// The hosts in `spec.tls`. An entry without hosts is for those of the rules.

@@ -103,6 +103,7 @@ fn an_issuer_means_cert_manager_while_it_is_installed() {
     for annotation in [ISSUER, "cert-manager.io/issuer"] {
         let mut cluster = Cluster::new(annotation, Some("tls"));
         assert!(!cluster.wanted().unwrap().is_contested);
+        assert_eq!(cluster.wanted().unwrap().issuers, [("a.test".to_owned(), "true".to_owned())]);
 
         for is_installed in [true, false] {
             let change = cluster.set_installed(is_installed);
@@ -145,6 +146,7 @@ fn a_host_without_a_secret_name_is_the_clusters() {
     cluster.set_installed(true);
     let own = Key::new(resource::SECRETS, Some("shop"), "pontoon-tls-a.test");
     assert!(!wanted_certificate(&cluster.cache, &own).unwrap().is_contested);
+    assert!(wanted_certificate(&cluster.cache, &own).unwrap().issuers.is_empty());
 
     cluster.set_certificate("shop", &own.name);
     assert_eq!(wanted_certificate(&cluster.cache, &own), None);

@@ -77,6 +77,7 @@ impl Slot {
         let issued = meta.annotations.get(ANNOTATION_ISSUED);
         let certificate = inspect(&secret).ok().map(|info| Certificate {
             names: info.names,
+            issuer: info.issuer,
             not_before: info.not_before,
             not_after: info.not_after,
             is_self_signed: info.is_self_signed,

@@ -137,6 +137,7 @@ impl Certifier {
         let state = secret.certificate(has_cert_manager);
         let is_contested = matches!(state, SecretState::Missing)
             && wanted.as_ref().is_some_and(|wanted| wanted.is_contested);
+        let issuers = wanted.as_ref().map(|wanted| wanted.issuers.clone()).unwrap_or_default();
         let (hosts, ingress) = wanted.map(|wanted| (wanted.hosts, wanted.ingress)).unzip();
         if hosts.is_none() {
             self.renewal_checks().remove(key);
@@ -146,6 +147,7 @@ impl Certifier {
         let situation = Situation {
             now: Timestamp::now(),
             hosts,
+            issuers,
             is_left_to_cert_manager,
             is_for_previews,
             secret: state,

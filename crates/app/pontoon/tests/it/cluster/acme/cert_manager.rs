@@ -7,7 +7,7 @@ use super::servers::curl;
 use crate::world::wait_until;
 
 const DEFINITION: &str = "certificates.cert-manager.io";
-const ISSUER: &str = "--annotation=cert-manager.io/cluster-issuer=company";
+const ISSUER: &str = "--annotation=cert-manager.io/cluster-issuer=letsencrypt";
 const LABEL: &str = "pontoon.io/managed-certificate";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
@@ -45,11 +45,17 @@ pub(super) fn an_installed_cert_manager_keeps_its_secrets_and_challenges(sites: 
     assert_eq!(sites.secret("later").unwrap(), written);
     assert_eq!(sites.counts(), counts);
 
-    // Without cert-manager, the annotation asks the cluster again.
+    let private = "--annotation=cert-manager.io/cluster-issuer=company";
+    let rule = "--rule=payroll.example.com/*=web:8080,tls=payroll";
+    world.kubectl("a", &["create", "ingress", "payroll", rule, private]).expect_ok();
+
+    // Without cert-manager, the annotation asks the cluster again, unless its issuer may be private.
     world.kubectl("a", &["delete", "crd", DEFINITION]).expect_ok();
     sites.wait_for_problem("placeholder", "private name");
+    sites.wait_for_problem("payroll", "needs the issuer \"company\"");
     wait_until("the cluster has ordered anew", || (sites.counts().1 > counts.1).then_some(()));
     sites.wait_for_site("ordered.example.com", &["a"], "root.pem", "web");
+    assert_eq!(sites.counts(), (counts.0 + 1, counts.1 + 1));
 }
 
 /// The host redirects to HTTPS, and the cluster has an answer of its own to every token.
