@@ -1,6 +1,6 @@
 //! The DaemonSet controller: runs one pod on each eligible node.
 
-mod daemon_pod;
+pub(crate) mod daemon_pod;
 mod swarm;
 mod update;
 

@@ -40,7 +40,7 @@ use crate::plan::Plan;
 pub use classes::storage_class;
 pub use drivers::missing_driver;
 pub use groups::{node_of_claim, nodes_meeting};
-pub use identity::{MountState, RecordedVolume, recorded_volumes};
+pub use identity::{MountState, RecordedVolume, VolumeUser, recorded_volumes};
 pub use named::{claims_used_by, record_on, records_named, records_volumes, would_mount};
 pub use needs::{ClaimsOfPod, claims_of_pod, prepare_scheduling, storage_shortage, why_unbound};
 pub use pins::{pin_of, pins_of};

@@ -95,7 +95,7 @@ impl DaemonTemplate {
 }
 
 /// The node that a pod is bound to, or else has a required affinity to; empty without either.
-pub(super) fn target_node(pod: &Pod) -> String {
+pub(crate) fn target_node(pod: &Pod) -> String {
     if let Some(node) = pod.node_name() {
         return node.to_owned();
     }

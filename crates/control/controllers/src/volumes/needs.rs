@@ -140,7 +140,7 @@ fn needs_of(cache: &Cache, snapshot: &ClusterSnapshot, pod: &Pod) -> Option<Volu
     }
     drivers::add_drivers(cache, pod, &mut needs);
     binds::add_needs(cache, pod, &mut needs);
-    let avoided = required.nodes_to_avoid(cache, pod);
+    let avoided = required.nodes_to_avoid(cache);
     add_named_volumes(tasks::nodes_of_task(cache, snapshot, pod), avoided, &mut needs);
     if claims.is_empty()
         && needs.affinity.is_empty()

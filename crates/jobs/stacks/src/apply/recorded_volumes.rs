@@ -58,9 +58,6 @@ pub(crate) async fn settle(
 async fn update(handle: &StackHandle, edit: &Edit<'_>) -> Result<(), RecordError> {
     loop {
         let stack = handle.newest().await?;
-        if stack.preview().is_some() {
-            return Ok(());
-        }
         let recorded = {
             let cache = handle.host.view.read();
             let mut recorded = read::of_stack(&stack, &cache);

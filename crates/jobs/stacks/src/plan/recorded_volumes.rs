@@ -12,14 +12,15 @@ use std::path::Path;
 use pontoon_cache::Cache;
 use pontoon_compose::databases::service_name;
 use pontoon_compose::{DesiredService, DesiredStack};
-use pontoon_controllers::volumes::{MountState, RecordedVolume};
+use pontoon_controllers::volumes::{MountState, RecordedVolume, VolumeUser, nodes_meeting};
 use pontoon_docker_types::app::AppService;
 use pontoon_model::names::ANNOTATION_RECORDED_VOLUMES;
+use pontoon_services::mounted::constraints;
 use pontoon_stack_types::Stack;
 use pontoon_stack_types::plan::{DeploymentPlan, DestructiveChange};
 use serde_json::json;
 
-use crate::read::recorded_volumes::{have_same_name, mounts, observe, of_stack};
+use crate::read::recorded_volumes::{have_same_name, identify, mounts, of_stack, volumes_of};
 use crate::shared::workloads::present_specs;
 
 /// A volume that a deployment can't do without. The text says how to get it back.
@@ -28,7 +29,7 @@ use crate::shared::workloads::present_specs;
 pub(crate) struct MissingVolume(String);
 
 fn change_id(volume: &RecordedVolume) -> String {
-    format!("missing-volume={}", volume.name)
+    format!("missing-volume={}", volume.full_name())
 }
 
 /// The mounts of a stack before and after a deployment.
@@ -41,10 +42,12 @@ struct Remounting {
 impl Remounting {
     fn new(desired: &DesiredStack, cache: &Cache) -> Self {
         let present = present_specs(desired, cache);
-        let mut after = mounts(desired.services.iter().map(|service| &service.spec));
+        let specs = desired.services.iter().map(|service| &service.spec);
+        let mut after = volumes_of(&mounts(specs), cache);
         // A service without replicas is checked when it gets one.
         after.retain(|mount| mount.state == MountState::Mounted);
-        Self { before: mounts(&present), after, present }
+        let before = volumes_of(&mounts(&present), cache);
+        Self { present, before, after }
     }
 
     fn present_mount(&self, mount: &RecordedVolume) -> Option<&RecordedVolume> {
@@ -66,10 +69,15 @@ impl Remounting {
 
     /// Whether a service comes back without a mount that shows its volume. A plan doesn't always
     /// know an image's volumes, and a database falls back to the volume in its Compose file.
-    fn brings_back_user(&self, volume: &RecordedVolume, desired: &DesiredStack) -> bool {
+    fn brings_back_user(
+        &self,
+        volume: &RecordedVolume,
+        desired: &DesiredStack,
+        cache: &Cache,
+    ) -> bool {
         let is_user = |spec: &AppService| spec.name == volume.service;
         let mut specs = desired.services.iter().map(|service| &service.spec);
-        if !specs.any(|spec| is_user(spec) && spec.mode.tasks_at_once() != Some(0)) {
+        if !specs.any(|spec| is_user(spec) && has_task(spec, &volume.user, cache)) {
             return false;
         }
         let is_replaced =
@@ -99,7 +107,9 @@ impl Remounting {
         let mut mounts = self.after.clone();
         mounts.retain(|mount| {
             let mut users = desired.services.iter().filter(|it| it.spec.name == mount.service);
-            self.present_mount(mount).is_none()
+            // Nothing says that a further replica or a node has ever had a volume.
+            mount.user.is_first()
+                && self.present_mount(mount).is_none()
                 && !recorded.iter().any(|volume| have_same_name(volume, mount))
                 && (users.any(has_run) || is_in_record(mount))
         });
@@ -118,6 +128,7 @@ impl Remounting {
             let name = &database.full_name;
             found.extend(self.after.iter().filter(|mount| {
                 mount.service == *name
+                    && mount.user.is_first()
                     && Path::new(&mount.path) == Path::new(&database.data.path)
                     && now(name).is_some()
                     && self.is_new(mount)
@@ -132,6 +143,16 @@ impl Remounting {
     }
 }
 
+/// Whether a service has this replica, or a task on this node.
+fn has_task(spec: &AppService, user: &VolumeUser, cache: &Cache) -> bool {
+    match (user, spec.mode.tasks_at_once()) {
+        (VolumeUser::First, count) => count != Some(0),
+        (VolumeUser::Replica(number), Some(count)) => u64::from(*number) <= count,
+        (VolumeUser::Node(node), None) => nodes_meeting(cache, constraints(spec)).contains(node),
+        _ => false,
+    }
+}
+
 /// The recorded volumes that the stack's next deployment would start without.
 pub(crate) fn destructive_changes(
     stack: &Stack,
@@ -141,13 +162,13 @@ pub(crate) fn destructive_changes(
     let namespace = &desired.name.namespace;
     let remounting = Remounting::new(desired, cache);
     let mut recorded = of_stack(stack, cache);
-    observe(&mut recorded, &remounting.before, namespace, cache);
+    identify(&mut recorded, &remounting.before, namespace, cache);
     if desired.is_rollback {
         recorded.extend(remounting.unrecorded(&recorded, desired));
     }
 
     let is_wanted = |volume: &&RecordedVolume| {
-        remounting.mount_of(volume).is_some() || remounting.brings_back_user(volume, desired)
+        remounting.mount_of(volume).is_some() || remounting.brings_back_user(volume, desired, cache)
     };
     let change = |volume: &RecordedVolume| {
         Some(DestructiveChange::new(change_id(volume), volume.why_missing(namespace, cache)?))
@@ -159,7 +180,12 @@ pub(crate) fn destructive_changes(
 pub fn forget_missing_volumes(stack: &mut Stack, plan: &DeploymentPlan, cache: &Cache) {
     let mut recorded = of_stack(stack, cache);
     let count = recorded.len();
-    recorded.retain(|volume| plan.destructive_changes.iter().all(|it| it.id != change_id(volume)));
+    let namespace = stack.full_name().namespace;
+    // Another replica may still have its volume with the same name.
+    recorded.retain(|volume| {
+        plan.destructive_changes.iter().all(|it| it.id != change_id(volume))
+            || volume.find(&namespace, cache).is_some()
+    });
     if recorded.len() < count {
         let annotations = stack.metadata.annotations.get_or_insert_default();
         annotations.insert(ANNOTATION_RECORDED_VOLUMES.to_owned(), json!(recorded).to_string());
@@ -175,10 +201,10 @@ pub(crate) fn require(
 ) -> Result<(), MissingVolume> {
     let namespace = &desired.name.namespace;
     let remounting = Remounting::new(desired, cache);
-    observe(recorded, &remounting.before, namespace, cache);
+    identify(recorded, &remounting.before, namespace, cache);
     // The plan has asked about those that are missing.
     let unrecorded = remounting.unrecorded(recorded, desired);
-    observe(recorded, &unrecorded, namespace, cache);
+    identify(recorded, &unrecorded, namespace, cache);
 
     let of_databases = is_database_change.then(|| remounting.database_mounts(desired));
     for mount in of_databases.unwrap_or_default() {

@@ -1,5 +1,6 @@
-//! Deleting the volume of a removed or stopped stack by name is how users start over. The stack's
-//! record notes that, so the next deploy can tell it from a volume that has vanished.
+//! Deleting the volume of a removed or stopped stack, or of a scaled-down replica, by name is how
+//! users start over. The stack's record notes that, so the next deploy can tell it from a volume
+//! that has vanished.
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_apiserver::{Objects, Patch, WriteOptions, WrittenPart};
@@ -36,7 +37,8 @@ fn records_of(volume: &PersistentVolume, cache: &Cache) -> Vec<(Key, RecordedVol
         records.retain(|record| {
             let own = record.find(namespace, cache);
             !record.is_released
-                && (record.state == MountState::Mounted || !key.is(STACKS))
+                && (matches!(record.state, MountState::Mounted | MountState::ScaledDown)
+                    || !key.is(STACKS))
                 && own.is_some_and(|own| own.metadata.name == volume.metadata.name)
         });
         found.extend(records.into_iter().map(|record| (key.clone(), record)));

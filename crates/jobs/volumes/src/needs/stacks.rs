@@ -181,9 +181,11 @@ impl StackVolumes {
 
     fn needs(&self, subject: &Subject<'_>) -> Vec<Need> {
         let stack = subject.stack;
-        let state = self.recorded.iter().find(|it| subject.is(it)).map(|it| it.state);
+        // A global service and a replicated one may each have a record of the same volume.
+        let records = self.recorded.iter().filter(|it| subject.is(it));
+        let is_in_use = records.map(|it| it.state.is_in_use()).max();
         let mut data = self.databases.iter().filter_map(|(_, record)| record.data.as_ref());
-        let is_own = state.is_some()
+        let is_own = is_in_use.is_some()
             || subject.is_created_by_stack
             || data.any(|it| subject.is_named_by(it));
         if self.is_removed {
@@ -205,11 +207,7 @@ impl StackVolumes {
 
         // Stopping a stack removes its jobs and global services. If an earlier release has stopped
         // it, only the label says which volumes those had.
-        let is_mounted = match state {
-            Some(state) => state != MountState::Former,
-            None => is_own && self.is_stopped,
-        };
-        if is_mounted {
+        if is_in_use.unwrap_or(is_own && self.is_stopped) {
             needs.push(Need::Stack(stack.clone()));
         } else if is_own && needs.is_empty() && !subject.is_in_template {
             needs.push(Need::Rollback(stack.clone()));

@@ -11,7 +11,7 @@ use pontoon_model::names::{
     LABEL_VOLUME_GROUP, PROVISIONER_DOCKER, TAINT_DRAINED,
 };
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::resource::{DEPLOYMENTS, JOBS, NODES, PERSISTENT_VOLUMES, STACKS};
+use pontoon_model::resource::{DAEMON_SETS, DEPLOYMENTS, JOBS, NODES, PERSISTENT_VOLUMES, STACKS};
 use serde_json::{Value, json};
 
 use crate::Propagation;
@@ -100,15 +100,47 @@ fn a_new_service_finds_the_volumes_of_its_slots() {
 
 /// Deploys `web` in a stack that requires the volume `data` which node `c` once had.
 fn deploy_with_required_volume(world: &mut SimulatedWorld) {
-    let recorded = json!([{"name": "data", "id": "on-c", "service": "web", "state": "required"}]);
-    let annotations = json!({ANNOTATION_RECORDED_VOLUMES: recorded.to_string()});
-    let stack = json!({"metadata": {"name": "shop", "annotations": annotations}, "spec": {}});
-    world.create(STACKS, Some("default"), stack);
-    world.settle(1);
+    create_stack_that_requires(world, &json!("first"));
     let mut web = service("web", 1, &["data"]);
     web["metadata"]["labels"][LABEL_DOCKER_STACK] = json!("shop");
     world.create(DEPLOYMENTS, Some("default"), web);
     world.settle(30);
+}
+
+fn create_stack_that_requires(world: &mut SimulatedWorld, user: &Value) {
+    let recorded = json!([
+        {"name": "data", "id": "on-c", "service": "web", "user": user, "state": "required"},
+    ]);
+    let annotations = json!({ANNOTATION_RECORDED_VOLUMES: recorded.to_string()});
+    let stack = json!({"metadata": {"name": "shop", "annotations": annotations}, "spec": {}});
+    world.create(STACKS, Some("default"), stack);
+    world.settle(1);
+}
+
+#[test]
+fn only_the_replica_or_node_of_a_missing_volume_waits_for_it() {
+    for (resource, user, waiting, running) in [
+        (DEPLOYMENTS, json!({"replica": 2}), "-a", "ac"),
+        (DAEMON_SETS, json!({"node": "c"}), "-ab", "abc"),
+    ] {
+        let mut world = with_records(0, &[("a", json!({"bytes": 9, "slots": {"web.1": 1}}))]);
+        create_stack_that_requires(&mut world, &user);
+        let mut web = service("web", 2, &["data"]);
+        web["metadata"]["labels"][LABEL_DOCKER_STACK] = json!("shop");
+        if user["node"].is_string() {
+            web["spec"].as_object_mut().unwrap().remove("replicas");
+        }
+        world.create(resource, Some("default"), web);
+        world.settle(30);
+        assert_eq!(nodes(&world), waiting);
+
+        add_record(&mut world, "c", &json!({"bytes": 9, "slots": {"web.2": 1}}));
+        world.settle(30);
+        assert_eq!(nodes(&world), running);
+        let pods = world.pods();
+        let required = pods.iter().flat_map(|pod| required_volumes(pod).into_values());
+        assert_eq!(Vec::from_iter(required), ["on-c"]);
+    }
 }
 
 #[test]
