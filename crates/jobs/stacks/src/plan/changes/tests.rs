@@ -87,7 +87,8 @@ fn a_deployment_that_would_wait_for_a_lost_node_is_refused() {
     let is_refused = |reason: &str, taint: &str, new: &str| {
         let old = version(running);
         let mut cache = cache_with(&[&objects(&old)]);
-        let ready = json!({"type": "Ready", "status": "Unknown", "reason": reason});
+        let status = if reason == LOST { "Unknown" } else { "False" };
+        let ready = json!({"type": "Ready", "status": status, "reason": reason});
         let node = json!({
             "metadata": {"name": "a"}, "status": {"conditions": [ready]},
             "spec": {"taints": [{"key": taint, "effect": "NoExecute"}]},
