@@ -43,6 +43,8 @@ pub(crate) struct SimulatedCluster {
     pub faults: Mutex<FaultPlan>,
     /// How many killed processes are still to restart.
     pub outages: Mutex<u32>,
+    /// Whether the nodes hold back the reports of their named volumes.
+    pub are_reports_late: Mutex<bool>,
 }
 
 /// Runs a task of a process. It takes no further step once the process is killed.
@@ -86,6 +88,7 @@ impl SimulatedCluster {
             seen: Mutex::default(),
             faults: Mutex::default(),
             outages: Mutex::default(),
+            are_reports_late: Mutex::default(),
         });
         backups::serve_managers(&cluster);
         let follower = cluster.follower.get_or_init(|| SimulatedManager::start(&cluster));

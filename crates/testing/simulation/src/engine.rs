@@ -59,6 +59,9 @@ pub(crate) async fn run(cluster: Arc<SimulatedCluster>, node: &'static str) {
     let mut is_busy = true;
     loop {
         sleep(Duration::from_millis(100 + random() % 400)).await;
+        if *cluster.are_reports_late.lock() {
+            continue;
+        }
         let newest = assignments(&manager.view.read(), node);
         let is_same = known.node.is_some()
             && same_objects(&known.volumes, &newest.volumes)

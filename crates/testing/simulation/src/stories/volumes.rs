@@ -6,10 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::storage::v1::StorageClass;
+use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::ClaimName;
 use pontoon_model::names::{DOCKER_VOLUMES_DIRECTORY, PROVISIONER_LOCAL};
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::resource;
 use pontoon_model::stack::DeploymentPhase;
 use pontoon_stack_types::{DataRestore, StackSpec};
 use pontoon_volumes::{Archives, DataReplacement, DataSource, VolumeMove};
@@ -70,6 +74,12 @@ pub(super) const STORIES: &[Story] = &[
         steps: 30,
         seeds_in_ci: &[8],
         run: |user| restore(user, NAMED).boxed_local(),
+    },
+    Story {
+        name: "quick-command",
+        steps: 80,
+        seeds_in_ci: &[8],
+        run: |user| migrate_quickly(user, compose_file(NAMED)).boxed_local(),
     },
     Story {
         name: "lost-volume",
@@ -143,8 +153,45 @@ async fn take_snapshot(user: &User) -> String {
 async fn migrate(user: &User, driver: &str) {
     let file = compose_file(driver);
     set_up(user, &file).await;
+    migrate_again(user, &file).await;
+}
 
-    let outcome = user.run("deploy", async || user.deploy(version(2, &file)).await).await;
+async fn set_cordoned(user: &User, node: &str, is_cordoned: bool) {
+    let patch = Patch::Merge(json!({"spec": {"unschedulable": is_cordoned}}));
+    let (nodes, options) = (resource::NODES, WriteOptions::default());
+    user.objects().patch(nodes, None, node, &patch, WrittenPart::None, &options).await.unwrap();
+}
+
+/// The first pre-deploy command ends long before its node reports the new volume. Meanwhile, only
+/// the other node takes new pods.
+async fn migrate_quickly(user: &User, file: String) {
+    user.settle().await;
+    *user.cluster.are_reports_late.lock() = true;
+    let node_of_command = || {
+        let cache = user.volumes().view.read();
+        cache.list::<Pod>(None).find_map(|pod| pod.node_name().map(str::to_owned))
+    };
+    let tempt_scheduler = async {
+        let node = loop {
+            if let Some(node) = node_of_command() {
+                break node;
+            }
+            sleep(Duration::from_millis(5)).await;
+        };
+        set_cordoned(user, &node, true).await;
+        sleep(Duration::from_secs(4)).await;
+        *user.cluster.are_reports_late.lock() = false;
+        sleep(Duration::from_secs(4)).await;
+        set_cordoned(user, &node, false).await;
+    };
+    futures::join!(set_up(user, &file), tempt_scheduler);
+
+    assert_eq!(last_write(user).content.migrations, [1], "the service has its command's data");
+    migrate_again(user, &file).await;
+}
+
+async fn migrate_again(user: &User, file: &str) {
+    let outcome = user.run("deploy", async || user.deploy(version(2, file)).await).await;
 
     if outcome == Outcome::Done {
         let database = last_write(user);
