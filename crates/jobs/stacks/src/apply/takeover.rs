@@ -11,13 +11,17 @@ mod swarm;
 use std::time::Duration;
 
 use http::StatusCode;
+use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_controllers::volumes::records_named;
 use pontoon_data_wire::host::HostChange;
 use pontoon_model::docker::ComposeSettings;
+use pontoon_model::names::ANNOTATION_ABANDONED_IMPORT_PREFIX;
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::resource::NODES;
 use pontoon_stack_types::{StackDeployment, Takeover};
 use pontoon_volumes::Hosts;
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::apply::account::Account;
@@ -37,6 +41,7 @@ pub(crate) struct Handoff<'h> {
     pub takeover: &'h Takeover,
     /// The uid of the deployment.
     pub id: &'h str,
+    #[expect(dead_code, reason = "the node records the abandoned copies")]
     pub earlier: &'h [StackDeployment],
     pub report: &'h StackReporter<'h>,
 }
@@ -88,8 +93,10 @@ impl Handoff<'_> {
     }
 
     pub(crate) async fn begin(&self, desired: &DesiredStack) -> Result<(), String> {
-        for id in takeover::abandoned_imports(self.earlier) {
-            self.delete_copies(id, Instant::now() + REPORT_TIMEOUT).await?;
+        let (node, stack) = (&self.takeover.node, &self.account.stack.name);
+        let abandoned = takeover::abandoned_imports(node, stack, &self.host().view.read());
+        for id in abandoned {
+            self.delete_copies(&id, Instant::now() + REPORT_TIMEOUT).await?;
         }
         match self.takeover.services.is_empty() {
             true => self.stop_containers(desired).await?,
@@ -97,9 +104,7 @@ impl Handoff<'_> {
         }
 
         let mut imports = takeover::imports(desired, self.takeover, self.id);
-        imports.retain(|import| {
-            !takeover::exists_already(import, self.earlier, &self.host().view.read())
-        });
+        imports.retain(|import| !takeover::exists_already(import, &self.host().view.read()));
         for import in imports {
             let volume = import.volume.clone();
             self.change(
@@ -114,6 +119,13 @@ impl Handoff<'_> {
 
     /// Removes the stack's services, starts the originals again, and deletes the copies.
     pub(crate) async fn undo(&self, timeout: Duration) -> Result<(), String> {
+        // The node may not be back before the stack is removed.
+        let stack = Some(self.account.stack.name.as_str());
+        let marked = mark_abandoned(self.host(), &self.takeover.node, self.id, stack).await;
+        self.restore_originals(timeout).await.and(marked)
+    }
+
+    async fn restore_originals(&self, timeout: Duration) -> Result<(), String> {
         if !self.takeover.services.is_empty() {
             self.restore_services(timeout).await?;
             return self.delete_copies(self.id, Instant::now() + timeout.max(REPORT_TIMEOUT)).await;
@@ -150,7 +162,9 @@ impl Handoff<'_> {
         let what = "deleting the copied data".to_owned();
         self.change_by(deadline, what, HostChange::UndoImports(id.to_owned())).await?;
         let has_none = || !takeover::has_imports(id, &self.host().view.read());
-        wait_until(REPORT_TIMEOUT, has_none).await;
+        if wait_until(REPORT_TIMEOUT, has_none).await {
+            mark_abandoned(self.host(), &self.takeover.node, id, None).await?;
+        }
         Ok(())
     }
 
@@ -161,6 +175,32 @@ impl Handoff<'_> {
         };
         let why = || format!("node {} has not reported the volume {volume}", self.takeover.node);
         wait_until(REPORT_TIMEOUT, is_known).await.then_some(()).ok_or_else(why)
+    }
+}
+
+/// Records that a stack has abandoned the copies with this ID on a node. Without a stack, removes
+/// that record.
+pub(crate) async fn mark_abandoned(
+    host: &StackHost,
+    node: &str,
+    id: &str,
+    stack: Option<&str>,
+) -> Result<(), String> {
+    let key = format!("{ANNOTATION_ABANDONED_IMPORT_PREFIX}{id}");
+    let patch = Patch::Merge(json!({"metadata": {"annotations": {key: stack}}}));
+    let (options, deadline) = (WriteOptions::default(), Instant::now() + REPORT_TIMEOUT);
+    loop {
+        match host.objects.patch(NODES, None, node, &patch, WrittenPart::None, &options).await {
+            Ok(written) => {
+                host.view.apply_written(written);
+                return Ok(());
+            }
+            Err(status) if status.is_not_found() => return Ok(()),
+            Err(_) if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
+            Err(status) => {
+                return Err(format!("record the copies on node {node}: {}", status.message));
+            }
+        }
     }
 }
 

@@ -17,6 +17,7 @@ use crate::plan::images::choice::KnownImages;
 use crate::plan::images::{self, PLAN_TIMEOUT, Pinning, Purpose};
 use crate::plan::snapshots::Copies;
 use crate::plan::snapshots::scope::SnapshotScope;
+use crate::plan::takeover::AbandonedCopy;
 use crate::plan::{database_rollback, deferred, dependents, lost_nodes, recorded_volumes, runs};
 use crate::read::host::StackHost;
 use crate::read::reader::StackReader;
@@ -98,11 +99,7 @@ impl Planner<'_> {
         let mut plan =
             self.reader.plan(history, version, origin.is_some(), Arc::clone(&desired)).await?;
         plan.destructive_changes.extend(self.outdated_snapshots().await?);
-        let awaited = lost_nodes::conflicts(&desired, version, &self.reader.view.read());
-        plan.destructive_changes.extend(awaited);
-        let missing =
-            recorded_volumes::destructive_changes(stack, &desired, &self.reader.view.read());
-        plan.destructive_changes.extend(missing);
+        plan.destructive_changes.extend(self.unavailable_data(&desired));
         if let Some(host) = host {
             let scope = SnapshotScope::new(&desired, version, history, &host.view.read());
             Copies::forecast(host, &scope, history, PLAN_TIMEOUT).await?.add_to(&mut plan);
@@ -116,6 +113,18 @@ impl Planner<'_> {
         let warnings = warnings.map(|text| text.chars().take(WARNING_CHARS_MAX).collect());
         let warnings = plan.questions.iter().cloned().chain(warnings).collect();
         Ok(Forecast { plan: DeploymentPlan { warnings, ..plan }, digests })
+    }
+
+    /// The volumes that are on a lost node, missing or outdated.
+    fn unavailable_data(&self, desired: &DesiredStack) -> Vec<DestructiveChange> {
+        let (version, cache) = (&self.stack.spec.version, &self.reader.view.read());
+        let mut changes = lost_nodes::conflicts(desired, version, cache);
+        changes.extend(recorded_volumes::destructive_changes(self.stack, desired, cache));
+        if takeover::pending(version, self.history).is_none() {
+            let copies = AbandonedCopy::mounted_by(desired, cache);
+            changes.extend(copies.iter().map(AbandonedCopy::destructive_change));
+        }
+        changes
     }
 
     async fn outdated_snapshots(&self) -> Result<Vec<DestructiveChange>, String> {

@@ -13,13 +13,14 @@ use pontoon_data_wire::host::{ImportedPath, LABEL_IMPORT, VolumeImport};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::spec::TaskMount;
 use pontoon_image::ImageReference;
-use pontoon_model::docker_volumes::VolumeUse;
-use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::docker_volumes::{VolumeUse, recorded_name};
+use pontoon_model::names::{ANNOTATION_ABANDONED_IMPORT_PREFIX, NAMESPACE_DEFAULT};
 use pontoon_model::stack::{ContainerEngine, OriginalContainer, OriginalMount};
 use pontoon_model::stack_volumes::is_system_path;
+use pontoon_model::volumes::only_node;
 use pontoon_services::mounted::{Mounted, Storage, constraints};
 use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
-use pontoon_stack_types::{StackDeployment, Takeover, TakeoverOutcome};
+use pontoon_stack_types::{StackDeployment, Takeover};
 
 use crate::plan::host_needs::Facts;
 use crate::read::takeover::{mounts, new_data, original, still_writes};
@@ -60,31 +61,58 @@ pub(crate) fn is_imported_by(id: &str, record: &PersistentVolume) -> bool {
     VolumeUse::of(record).labels.get(LABEL_IMPORT).is_some_and(|own| own == id)
 }
 
-/// The IDs of the last attempts whose undo may have left outdated copies.
-pub(crate) fn abandoned_imports(earlier: &[StackDeployment]) -> impl Iterator<Item = &str> {
-    use TakeoverOutcome::{UndoFailed, Undone};
-    let attempts = earlier.iter().rev();
-    attempts
-        .take_while(|it| matches!(it.status.takeover, Some(Undone | UndoFailed)))
-        .filter(|it| it.status.takeover == Some(UndoFailed))
-        .filter_map(|it| it.metadata.uid.as_deref())
+/// The IDs of a stack's failed takeovers whose copies may still be on a node. The node's object has
+/// them, because the copies outlive the stack and its history.
+pub(crate) fn abandoned_imports(node: &str, stack: &str, cache: &Cache) -> Vec<String> {
+    let annotations = cache.node(node).and_then(|node| node.metadata.annotations.as_ref());
+    let own = annotations.into_iter().flatten().filter(|(_, name)| *name == stack);
+    let ids = own.filter_map(|(key, _)| key.strip_prefix(ANNOTATION_ABANDONED_IMPORT_PREFIX));
+    ids.map(str::to_owned).collect()
+}
+
+/// A volume that a failed takeover has left behind. The original may have newer data.
+pub(crate) struct AbandonedCopy {
+    volume: String,
+    pub node: String,
+    pub id: String,
+}
+
+impl AbandonedCopy {
+    fn of(record: &PersistentVolume, cache: &Cache) -> Option<Self> {
+        let (id, node) = (VolumeUse::of(record).labels.remove(LABEL_IMPORT)?, only_node(record)?);
+        let annotations = cache.node(node)?.metadata.annotations.as_ref()?;
+        annotations.get(&format!("{ANNOTATION_ABANDONED_IMPORT_PREFIX}{id}"))?;
+        Some(Self { volume: recorded_name(record)?.to_owned(), node: node.to_owned(), id })
+    }
+
+    /// Those that a version would start on, unless a takeover replaces them.
+    pub(crate) fn mounted_by(desired: &DesiredStack, cache: &Cache) -> Vec<Self> {
+        let volumes = Mounted::by_id(desired.services.iter().map(|service| &service.spec));
+        let local = volumes.into_keys().filter(|(_, storage)| *storage == Storage::Node);
+        let records = local.flat_map(|(name, _)| records_named(cache, &name));
+        records.filter_map(|record| Self::of(&record, cache)).collect()
+    }
+
+    pub(crate) fn destructive_change(&self) -> DestructiveChange {
+        let Self { volume, node, .. } = self;
+        let message = format!(
+            "the volume {volume} on node {node} is a copy from a failed takeover, so it lacks what \
+             the original project has written since; to copy the data again, have a cluster admin \
+             run `pontoon deploy` in the project's directory while node {node} is up"
+        );
+        DestructiveChange::new(format!("outdated-copy={volume}"), message)
+    }
 }
 
 /// Whether the volume has data from before this deployment, as when a removed stack is deployed
 /// again. A copy that was abandoned or interrupted doesn't count, and is made again.
-pub(crate) fn exists_already(
-    import: &VolumeImport,
-    earlier: &[StackDeployment],
-    cache: &Cache,
-) -> bool {
-    let is_replaced = |used: VolumeUse| {
-        used.labels.get(LABEL_IMPORT).is_some_and(|id| {
-            *id == import.id
-                || used.bytes == Some(0)
-                || abandoned_imports(earlier).any(|abandoned| abandoned == id)
-        })
+pub(crate) fn exists_already(import: &VolumeImport, cache: &Cache) -> bool {
+    let is_replaced = |record: &PersistentVolume| {
+        let used = VolumeUse::of(record);
+        used.labels.get(LABEL_IMPORT).is_some_and(|id| *id == import.id || used.bytes == Some(0))
+            || AbandonedCopy::of(record, cache).is_some()
     };
-    records_named(cache, &import.volume).iter().any(|record| !is_replaced(VolumeUse::of(record)))
+    records_named(cache, &import.volume).iter().any(|record| !is_replaced(record))
 }
 
 pub(crate) fn has_imports(id: &str, cache: &Cache) -> bool {
@@ -95,7 +123,7 @@ pub(crate) fn has_imports(id: &str, cache: &Cache) -> bool {
 pub(crate) fn describe(
     desired: &DesiredStack,
     takeover: &Takeover,
-    earlier: &[StackDeployment],
+    _earlier: &[StackDeployment],
     cache: &Cache,
 ) -> (Vec<PlannedChange>, Vec<DestructiveChange>) {
     let node = &takeover.node;
@@ -116,7 +144,7 @@ pub(crate) fn describe(
     let mut conflicts = mismatches(desired, takeover, cache);
     for import in imports(desired, takeover, "") {
         let VolumeImport { volume, path, .. } = &import;
-        if !exists_already(&import, earlier, cache) {
+        if !exists_already(&import, cache) {
             lines.push(PlannedChange::new(
                 PlannedAction::Add,
                 PlannedKind::Volume,
@@ -262,26 +290,42 @@ pub(crate) fn check_writers(
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::names::{
+        ANNOTATION_DOCKER_VOLUME, ANNOTATION_DOCKER_VOLUME_USE, ANNOTATION_PROVISIONED_BY,
+        LABEL_HOSTNAME, PROVISIONER_DOCKER,
+    };
+    use pontoon_model::resource::{NODES, PERSISTENT_VOLUMES};
+    use serde_json::json;
+
     use super::*;
+    use crate::read::needs::tests::{cache_with, desired, insert};
 
     #[test]
-    fn only_the_copies_of_the_last_failed_undos_are_abandoned() {
-        use TakeoverOutcome::{Committed, UndoFailed, Undone};
-        for (outcomes, expected) in [
-            ([Some(UndoFailed), Some(Undone), Some(UndoFailed)], "2 0"),
-            ([Some(UndoFailed), Some(Committed), Some(Undone)], ""),
-            // A deployment without a takeover may have written to them.
-            ([Some(UndoFailed), None, Some(UndoFailed)], "2"),
-        ] {
-            let deployment = |(number, outcome): (usize, Option<TakeoverOutcome>)| {
-                let mut deployment = StackDeployment::default();
-                deployment.metadata.uid = Some(number.to_string());
-                deployment.status.takeover = outcome;
-                deployment
-            };
-            let history = Vec::from_iter(outcomes.into_iter().enumerate().map(deployment));
+    fn only_a_copy_that_its_node_lists_as_abandoned_is_replaced_or_asked_about() {
+        let file = "services: {db: {image: a, volumes: ['data:/data']}}\nvolumes: {data: {}}";
+        let import = VolumeImport { volume: "shop_data".to_owned(), ..VolumeImport::default() };
+        for (listed, is_abandoned) in [("first", true), ("other", false)] {
+            let mut cache = cache_with(&[]);
+            let marks = json!({format!("{ANNOTATION_ABANDONED_IMPORT_PREFIX}{listed}"): "shop"});
+            insert(&mut cache, NODES, json!({"metadata": {"name": "a", "annotations": marks}}));
+            let used = json!({"labels": {LABEL_IMPORT: "first"}, "bytes": 9});
+            let annotations = json!({
+                ANNOTATION_PROVISIONED_BY: PROVISIONER_DOCKER, ANNOTATION_DOCKER_VOLUME: "shop_data",
+                ANNOTATION_DOCKER_VOLUME_USE: used.to_string(),
+            });
+            let host = json!({"key": LABEL_HOSTNAME, "operator": "In", "values": ["a"]});
+            let terms = json!({"nodeSelectorTerms": [{"matchExpressions": [host]}]});
+            let record = json!({
+                "metadata": {"name": "record", "annotations": annotations},
+                "spec": {"local": {"path": "/v"}, "nodeAffinity": {"required": terms}},
+            });
+            insert(&mut cache, PERSISTENT_VOLUMES, record);
 
-            assert_eq!(Vec::from_iter(abandoned_imports(&history)).join(" "), expected);
+            assert_eq!(exists_already(&import, &cache), !is_abandoned);
+            let copies = AbandonedCopy::mounted_by(&desired("default", "shop", file), &cache);
+            assert_eq!(copies.len(), usize::from(is_abandoned));
+            assert_eq!(abandoned_imports("a", "shop", &cache), [listed]);
+            assert!(abandoned_imports("a", "blog", &cache).is_empty());
         }
     }
 }

@@ -12,7 +12,8 @@ use pontoon_volumes::{LockOwner, LockedVolume, VolumeLocks};
 use super::Run;
 use crate::apply::account::Account;
 use crate::apply::rollout::Rollout;
-use crate::apply::takeover::Handoff;
+use crate::apply::takeover::{Handoff, mark_abandoned};
+use crate::plan::takeover::AbandonedCopy;
 use crate::plan::takeover::closed::closed;
 use crate::read::takeover;
 
@@ -44,7 +45,10 @@ impl Run<'_> {
         report: &StackReporter<'_>,
     ) -> Result<Arc<DesiredStack>, String> {
         let account = self.account();
-        let Some(handoff) = self.handoff(&account, report) else { return Ok(Arc::clone(desired)) };
+        let Some(handoff) = self.handoff(&account, report) else {
+            self.adopt_abandoned_copies(desired).await?;
+            return Ok(Arc::clone(desired));
+        };
         self.lock_volumes(desired).await?;
         // A new leader must not plan again once there are copies.
         self.save().await.map_err(|status| format!("record the plan: {}", status.message))?;
@@ -55,6 +59,17 @@ impl Run<'_> {
         }
         self.commit_takeover(report).await;
         Ok(Arc::clone(desired))
+    }
+
+    /// The user has accepted these copies with the plan. From now on they have the stack's data, so
+    /// no takeover may delete them.
+    async fn adopt_abandoned_copies(&self, desired: &DesiredStack) -> Result<(), String> {
+        let host = &self.handle.host;
+        let copies = AbandonedCopy::mounted_by(desired, &host.view.read());
+        for copy in copies {
+            mark_abandoned(host, &copy.node, &copy.id, None).await?;
+        }
+        Ok(())
     }
 
     async fn lock_volumes(&self, desired: &DesiredStack) -> Result<(), String> {
