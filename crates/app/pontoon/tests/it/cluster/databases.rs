@@ -1,6 +1,7 @@
 //! `pontoon db` with real servers, while an app writes all the time.
 
 mod engines;
+mod lost_data;
 mod supervision;
 mod transfer;
 
@@ -46,6 +47,7 @@ scenario!(with_an_app_that_writes: set_up => [
     a_changed_variable_changes_the_password,
     transfer::a_foreign_dump_replaces_the_data_only_if_it_is_complete,
     a_restore_has_exactly_the_earlier_rows,
+    lost_data::a_replay_keeps_the_volumes_other_files (after a_restore_has_exactly_the_earlier_rows),
     an_upgrade_loses_no_write,
     engines::mariadb_rotates_and_imports,
     engines::redis_rotates_and_imports,
