@@ -11,6 +11,7 @@ mod images;
 mod plan;
 mod previews;
 mod restore;
+mod retained;
 mod rules;
 mod semantics;
 
@@ -99,6 +100,7 @@ impl StackGuard {
             new.spec.git.as_ref(),
         )?;
         self.admit_previews(&caller, old.as_ref(), &mut new).await?;
+        let restored = self.restore_variables(&caller, old.as_ref(), &mut new).await?;
 
         let history = match old.as_ref().filter(|old| plan::is_deployment(Some(old), &new)) {
             Some(old) => read_history(&self.objects, old).await?,
@@ -114,7 +116,8 @@ impl StackGuard {
         images::check_time_zone(old.as_ref(), &new).await?;
 
         let needs = self.needs(&name, old.as_ref(), &new, &history).await;
-        let change = Change { name: &name, old: old.as_ref(), needs: &needs };
+        let change =
+            Change { name: &name, old: old.as_ref(), needs: &needs, restored: restored.as_ref() };
         change
             .admit(&mut new, &caller)
             .map_err(|why| Status::forbidden(STACKS, &name.name, &why))?;

@@ -21,12 +21,12 @@ use pontoon_dialect::MountedApi;
 use pontoon_http::Body;
 use pontoon_model::stack::LABEL_STACK;
 use pontoon_rbac::Identity;
-use pontoon_stack_types::UPDATES_LIST;
 use pontoon_stack_types::catalog::{CATALOG_PATH, ImportOrder};
 use pontoon_stack_types::requests::{
     CommitOrder, DockerfileOrder, EnvFileOrder, NameOrder, OutlineOrder, PROJECTS_PATH,
     ProjectOrder, PromoteOrder, ScanOrder, TemplateOrder, UnusedVariablesOrder, VersionOrder,
 };
+use pontoon_stack_types::{RETAINED_LIST, UPDATES_LIST};
 use pontoon_stacks::StackHost;
 
 use self::caller::Caller;
@@ -102,6 +102,9 @@ impl Projects {
                 let caller = caller.with_stack()?;
                 let _turn = self.turn_of(&caller, UPDATES_LIST)?;
                 Ok(json(&lists::updates(&caller).await?))
+            }
+            RETAINED_LIST if is_read => {
+                Ok(json(&lists::retained_variables(&caller.with_stack()?).await?))
             }
             NameOrder::KIND => self.accept(caller.with_any_stack().await?, request, versions::name),
             VersionOrder::KIND => self.accept(caller.with_stack()?, request, versions::of_project),

@@ -21,6 +21,7 @@ mod previous_release;
 mod procfile;
 mod project;
 pub mod requests;
+mod retained;
 pub mod rollback;
 mod servers;
 mod stack;
@@ -53,6 +54,7 @@ pub use pontoon_database_engines::{DatabaseEngine, DatabaseLogin, Password, Post
 pub use previous_release::{AlwaysTrue, COMPOSE_ONLY_PROTOCOL, VersionFormat};
 pub use procfile::{AppProcess, AppProcesses};
 pub use project::{FileAccess, ProjectVolume, Takeover};
+pub use retained::{RETAINED_LIST, RetainedVariables};
 pub use servers::{ServerRestart, ServerStatus};
 pub use stack::{
     POLL_SECONDS_DEFAULT, Stack, StackDeployment, StackSpec, StackStatus, TIMEOUT_SECONDS_DEFAULT,

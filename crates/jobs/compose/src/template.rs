@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use data_encoding::HEXLOWER;
 use k8s_openapi::api::core::v1::ConfigMap;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{LABEL_TEMPLATES, StackName};
 use pontoon_stack_types::StackVersion;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use crate::error::ComposeError;
 
@@ -25,6 +27,8 @@ pub struct Template {
     /// `built-in`, or the name under which it was added.
     pub source: String,
     pub title: String,
+    /// Tells its stacks from those of other templates and projects.
+    pub project: String,
     pub description: String,
     /// What to do after the deployment. `STACK` stands for the stack's name.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -88,7 +92,12 @@ impl Template {
         let file = pontoon_yaml::from_str::<File>(text, pontoon_yaml::Options::default());
         let section = file.map_err(|error| ComposeError::new(error.to_string()))?.section;
         let named = |(name, variable)| TemplateVariable { name, ..variable };
+        let project = match &section.title {
+            Some(title) => format!("the template {title:?}"),
+            None => format!("the template {}", HEXLOWER.encode(&Sha256::digest(text)[..8])),
+        };
         Ok(Self {
+            project,
             name: name.to_owned(),
             source: source.to_owned(),
             title: section.title.unwrap_or_else(|| name.to_owned()),

@@ -10,6 +10,7 @@ mod handover;
 mod hosts;
 pub(crate) mod preview_claims;
 mod recorded_volumes;
+pub(crate) mod retained_variables;
 mod rollout;
 mod site;
 mod snapshots;

@@ -26,6 +26,7 @@ pub use read::needs::{ImageNames, advice};
 pub use read::one_off;
 pub use read::promotion::{Promotion, PromotionError};
 pub use read::reader::StackReader;
+pub use read::retained_variables::{project_of, read_retained_variables};
 pub use read::retention::{check_rollback_builds, read_image_needs};
 pub use read::source::development::ignore_development_file;
 pub use read::source::generated::Generated;

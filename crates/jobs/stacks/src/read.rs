@@ -16,6 +16,7 @@ pub(crate) mod project_paths;
 pub(crate) mod promotion;
 pub(crate) mod reader;
 pub(crate) mod recorded_volumes;
+pub(crate) mod retained_variables;
 pub(crate) mod retention;
 pub(crate) mod snapshots;
 pub(crate) mod source;

@@ -8,6 +8,7 @@ mod logins;
 pub(crate) mod previews;
 mod reconciler;
 mod restarts;
+mod retained_variables;
 mod sleep;
 mod strays;
 mod updates;

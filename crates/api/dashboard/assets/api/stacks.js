@@ -87,6 +87,16 @@ export const plannedBy = ({ metadata }) => JSON.parse(metadata.annotations?.['po
 export const findStack = (name, signal) =>
   requestJson(pathOf(stackRef(name)), { signal }).catch((error) => (hasStatus(error, 404) ? null : Promise.reject(error)));
 
+/**
+ * The variables that a project gets back from a removed stack. The project of a pasted file is empty.
+ * @param {StackName} stack @param {string} project @returns {Promise<Record<string, string>>}
+ */
+export async function retainedVariables({ namespace, name }, project) {
+  /** @type {{project: string | null, variables: Record<string, string>, isNamespaceDeleted?: boolean}[]} */
+  const all = await requestJson(`/pontoon/v1/projects/retained-variables?${new URLSearchParams({ namespace, stack: name })}`);
+  return all.find((its) => its.project === project && !its.isNamespaceDeleted)?.variables ?? {};
+}
+
 /** The version and number of the last deployment that has succeeded, if any. @param {StackName} name */
 export async function lastGood({ namespace, name }) {
   const number = (await findStack({ namespace, name }))?.status?.current;

@@ -315,7 +315,7 @@
 /**
  * GET /ui/templates?namespace=NS has them as `templates`. `text` is a Compose file. In `note`,
  * `STACK` stands for the stack's name.
- * @typedef {{name: string, title: string, description: string, note?: string, source: string, text: string,
+ * @typedef {{name: string, title: string, project: string, description: string, note?: string, source: string, text: string,
  *   variables: {name: string, kind: 'password' | 'host' | 'text', description: string, default?: string}[]}} Template
  */
 

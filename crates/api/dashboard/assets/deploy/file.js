@@ -3,7 +3,7 @@
 
 import { inNamespace, knowsRules, may, stackRef } from '../api/kube.js';
 import { link } from '../api/live.js';
-import { argumentOf, checkVersion, deployChange, findStack } from '../api/stacks.js';
+import { argumentOf, checkVersion, deployChange, findStack, retainedVariables } from '../api/stacks.js';
 import { count, quote } from '../core/format.js';
 import { afterDraw, keep } from '../core/frame.js';
 import { html } from '../core/html.js';
@@ -74,10 +74,11 @@ export function fromFile(values) {
 async function checkStack(name, { text, namespace, variables }) {
   const [stack, given] = [{ namespace, name }, parseVariables(variables)];
   const present = (await findStack(stack))?.spec;
+  const retained = present || !name ? {} : await retainedVariables(stack, '');
   /** Like `pontoon deploy`, it inherits the stack's settings. @param {Version | undefined} earlier @returns {Version} */
   const after = (earlier) => ({
     files: { [FILE]: text },
-    variables: { ...earlier?.variables, ...given },
+    variables: { ...retained, ...earlier?.variables, ...given },
     domains: earlier?.domains,
     semantics: present ? earlier?.semantics : 'compose',
     projectVolumes: earlier?.projectVolumes,

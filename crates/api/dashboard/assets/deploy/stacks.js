@@ -60,9 +60,12 @@ const siteFields = (values, portHint, needsPort) => beside(
 /** @param {Values} values */
 export const variablesField = (values) => field('Environment variables', values, 'variables', { type: 'lines', example: 'NAME=VALUE, one per line' });
 
-/** Proposes a new stack. @param {() => StackName} stack @param {() => Version} version @param {unknown} inputs */
+/** Proposes a new stack. @param {() => StackName} stack @param {() => Version | Promise<Version>} version @param {unknown} inputs */
 export function create(stack, version, inputs) {
-  const { view, run } = propose((options) => deployChange(stack(), (spec) => (spec.version = version()), { ...options, isNew: true }), inputs);
+  const { view, run } = propose(async (options) => {
+    const wanted = await version();
+    return deployChange(stack(), (spec) => (spec.version = wanted), { ...options, isNew: true });
+  }, inputs);
   return { view, run: () => run().then(() => showStack(stack())) };
 }
 

@@ -2,7 +2,7 @@
 
 import { requestJson } from '../api/http.js';
 import { inNamespace, pathOf } from '../api/kube.js';
-import { findStack, randomText } from '../api/stacks.js';
+import { findStack, randomText, retainedVariables } from '../api/stacks.js';
 import { flags } from '../core/format.js';
 import { html } from '../core/html.js';
 import { difference } from '../parts/editor.js';
@@ -32,9 +32,11 @@ export function fromTemplateFile(values, template) {
   const keyOf = (/** @type {string} */ variable) => `${template.name}-${variable}`;
   const [generated, asked] = [true, false].map((isPassword) => template.variables.filter(({ kind }) => (kind === 'password') === isPassword));
   const given = template.variables.filter((its) => values[keyOf(its.name)]);
-  const variables = () => template.variables.map((its) => [its.name, values[keyOf(its.name)] || (its.kind === 'password' ? randomText() : (its.default ?? ''))]);
+  const retained = () => retainedVariables(stack(), template.project);
+  const variables = (/** @type {Record<string, string | undefined>} */ old) => template.variables.map((its) =>
+    [its.name, values[keyOf(its.name)] || (old[its.name] ?? (its.kind === 'password' ? randomText() : (its.default ?? '')))]);
   const isComplete = asked.every((variable) => variable.default !== undefined || given.includes(variable));
-  const creation = create(stack, () => ({ files: { [FILE]: template.text }, variables: Object.fromEntries(variables()) }), isComplete && values);
+  const creation = create(stack, async () => ({ files: { [FILE]: template.text }, variables: Object.fromEntries(variables(await retained())) }), isComplete && values);
   return {
     fields: html`${placeFields(values, nameAfter(template.name))}
       ${asked.length ? beside(asked.map((its) => field(its.kind === 'host' ? 'Domain' : its.name, values, keyOf(its.name), {
@@ -49,7 +51,8 @@ export function fromTemplateFile(values, template) {
     command: `pontoon deploy${flags({ template: template.name, name: values.name, host: values[keyOf(given.find(({ kind }) => kind === 'host')?.name ?? '')] })}`
       + inNamespace(values.namespace) + envFlags(given.filter(({ kind }) => kind !== 'host').map((its) => its.name)),
     async run() {
-      const volume = generated.some((its) => !values[keyOf(its.name)]) && await oldVolume(stack());
+      const isNew = Object.keys(await retained()).length === 0;
+      const volume = isNew && generated.some((its) => !values[keyOf(its.name)]) && await oldVolume(stack());
       if (volume) {
         throw new Error(`The volume ${volume} already exists, and a new password won’t work with its data. Enter the old password under “Custom passwords”, or choose another name.`);
       }

@@ -113,14 +113,14 @@ function aboutVolumes(open) {
   const { version, previews } = open.stack.spec;
   if (version.preview) return 'This stack is a preview, so its volumes are also erased.';
 
-  const own = 'Volumes are kept, so save any passwords you need to access the data.';
+  const own = 'Its volumes and environment variables are kept for the next deploy of the same project.';
   return previews ? `${own} Previews and their volumes are erased.` : own;
 }
 
 /** @param {StackRow} row @returns {Action} */
 const remove = (row) => ({
   label: 'Delete', title: `Delete ${row.name}?`, isDangerous: true,
-  body: () => html`<p>This stops the stack’s services and deletes its Compose file, environment variables, deployments and builds. This cannot be undone.
+  body: () => html`<p>This stops the stack’s services and deletes its Compose file, deployments and builds. This cannot be undone.
     ${aboutVolumes(openStack(row).open)}</p>`,
   command: () => `pontoon stack rm ${argumentOf(row)}`,
   async run() {

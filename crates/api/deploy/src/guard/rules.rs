@@ -8,7 +8,7 @@ use pontoon_model::stack::{
     ANNOTATION_AUTHOR, ANNOTATION_CHANGED_BY, ANNOTATION_FIRST_COMMIT, ANNOTATION_LIMITED_WRITER,
     ANNOTATION_VARIABLES_SET_BY, StackName,
 };
-use pontoon_stack_types::{GitSource, Stack, StackControls, StackVersion};
+use pontoon_stack_types::{GitSource, RetainedVariables, Stack, StackControls, StackVersion};
 
 /// In place of the name of who has set variables.
 const SEVERAL_USERS: &str = "several users";
@@ -68,6 +68,8 @@ pub(super) struct Change<'c> {
     pub old: Option<&'c Stack>,
     /// Those of the new version.
     pub needs: &'c Grants,
+    /// The variables that it has got from a removed stack.
+    pub restored: Option<&'c RetainedVariables>,
 }
 
 impl Change<'_> {
@@ -110,7 +112,8 @@ impl Change<'_> {
         let changed_by = self.annotation(ANNOTATION_CHANGED_BY).filter(|_| is_unchanged);
         let first_commit = self.first_commit(new, other_setter.is_none(), writer);
         let limited_writer = match is_unchanged || holds_all_grants(writer) {
-            true => self.old.and_then(Stack::limited_writer),
+            true => (self.old.and_then(Stack::limited_writer))
+                .or_else(|| self.restored?.limited_writer.as_deref()),
             false => Some(writer.name()),
         };
         let annotations = new.metadata.annotations.get_or_insert_default();
@@ -186,7 +189,11 @@ impl Change<'_> {
     /// choices that later versions keep.
     fn setter(&self, new: &Stack, writer: &dyn Writer) -> Option<String> {
         let choices = kept_choices(&new.spec.version);
-        let earlier = self.annotation(ANNOTATION_VARIABLES_SET_BY);
+        let restored = self.restored.and_then(|restored| restored.set_by.as_deref());
+        let earlier = match (self.annotation(ANNOTATION_VARIABLES_SET_BY), restored) {
+            (Some(own), Some(restored)) if own != restored => Some(SEVERAL_USERS),
+            (own, restored) => own.or(restored),
+        };
         let is_same = self.old.is_some_and(|old| kept_choices(&old.spec.version) == choices);
 
         let setter = match earlier {
@@ -263,8 +270,32 @@ mod tests {
         let needs = needs.iter().map(|text| text.parse().unwrap()).collect();
         let mut new = old.cloned().unwrap_or_default();
         edit(&mut new);
-        let change = Change { name: &StackName::new("default", "shop"), old, needs: &needs };
+        let name = &StackName::new("default", "shop");
+        let change = Change { name, old, needs: &needs, restored: None };
         change.admit(&mut new, &user).map(|()| new)
+    }
+
+    #[test]
+    fn a_removal_does_not_make_anothers_variables_trusted() {
+        let deploy = |setter: Option<&str>, needs: &[&str]| {
+            let restored = RetainedVariables {
+                variables: [("DATA".to_owned(), "/".to_owned())].into(),
+                set_by: setter.map(str::to_owned),
+                limited_writer: setter.map(str::to_owned),
+                ..RetainedVariables::default()
+            };
+            let mut new = Stack::default();
+            restored.add_variables(&mut new.spec.version);
+            let needs = &needs.iter().map(|text| text.parse().unwrap()).collect();
+            let name = &StackName::new("default", "shop");
+            let change = Change { name, old: None, needs, restored: Some(&restored) };
+            change.admit(&mut new, &"root").map(|()| new)
+        };
+
+        assert!(deploy(None, &["host-path=/"]).is_ok());
+        let refusal = deploy(Some("ci"), &["host-path=/"]).unwrap_err();
+        assert!(refusal.contains("which were set by ci"), "{refusal}");
+        assert_eq!(deploy(Some("ci"), &[]).unwrap().limited_writer(), Some("ci"));
     }
 
     fn files(text: &'static str) -> impl Fn(&mut Stack) {

@@ -19,7 +19,7 @@ use pontoon_stacks::{Checkout, DataOptions, Source, SourceBuilder, SourceTree, o
 use serde_json::json;
 
 use super::caller::Caller;
-use super::lists::template_sources;
+use super::lists::{restored_variables, template_sources};
 use super::session::parse;
 use super::versions::unused_warnings;
 
@@ -54,7 +54,7 @@ pub(super) async fn version(
     request: CatalogRequest,
 ) -> Result<CatalogVersion, RpcError> {
     let app = find(caller, name).await?;
-    let spec: StackSpec = parse(request.spec).map_err(RpcError::bad_request)?;
+    let mut spec: StackSpec = parse(request.spec).map_err(RpcError::bad_request)?;
     let origin = catalog_origin(name);
     let is_same = spec.version.origin.as_ref().is_some_and(|it| it.project == origin.project);
     if spec.git.is_some() || (spec.version.has_source() && !is_same) {
@@ -64,17 +64,25 @@ pub(super) async fn version(
         )));
     }
 
+    let restored = restored_variables(caller, &spec, &origin.project).await?;
+    if let Some(restored) = &restored {
+        restored.add_variables(&mut spec.version);
+    }
+    // An old volume is then another app's, or an earlier release has removed its stack.
+    let is_unknown = !is_same && restored.is_none_or(|it| it.project.is_none());
+
     let mut names = Vec::from_iter(request.variables.keys().cloned());
     let earlier = spec.version.variables.clone();
     let inputs = AppInputs { earlier, hosts: request.hosts, variables: request.variables };
     let entropy = Entropy { now: jiff::Timestamp::now(), fill: rand::fill };
     let rendered = off_runtime(move || app.render(inputs, entropy).map_err(|why| why.to_string()));
     let rendered = rendered.await.map_err(RpcError::bad_request)?;
-    if let Some(volume) = request.old_volume.filter(|_| !is_same && !rendered.generated.is_empty())
+    if let Some(volume) =
+        request.old_volume.filter(|_| is_unknown && !rendered.generated.is_empty())
     {
         return Err(RpcError::bad_request(format!(
-            "the volume {volume} already exists, and its data needs the original secrets; set \
-             these variables with --env, or start fresh with a different --name: {}",
+            "the volume {volume} has data that new secrets can't open; choose another --name, or \
+             pass the data's values of these variables with --env: {}",
             rendered.generated.join(", ")
         )));
     }

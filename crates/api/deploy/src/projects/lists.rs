@@ -5,14 +5,16 @@ use pontoon_admin_types::services::projects::StackProblems;
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::stack::findings;
-use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_model::resource::{CONFIG_MAPS, STACKS};
+use pontoon_model::names::{NAMESPACE_DEFAULT, NAMESPACE_SYSTEM};
+use pontoon_model::resource::{CONFIG_MAPS, SECRETS, STACKS};
 use pontoon_model::selector::ParsedLabelSelector;
 use pontoon_model::stack::{LABEL_TEMPLATES, StackName};
 use pontoon_model::status::Status;
 use pontoon_stack_types::catalog::TemplateList;
-use pontoon_stack_types::{Stack, UpdateReport};
-use pontoon_stacks::{check_updates, off_runtime, read_history};
+use pontoon_stack_types::{RetainedVariables, Stack, StackSpec, UpdateReport};
+use pontoon_stacks::{
+    check_updates, off_runtime, project_of, read_history, read_retained_variables,
+};
 use serde_json::{Value, json};
 
 use super::caller::Caller;
@@ -47,6 +49,28 @@ pub(super) async fn updates(caller: &Caller) -> Result<UpdateReport, RpcError> {
     let stack = host.objects.get_as::<Stack>(Some(&name.namespace), &name.name).await?;
     let history = read_history(&host.objects, &stack).await?;
     Ok(check_updates(host, &stack, &history).await)
+}
+
+/// The variables of removed stacks, for a caller who may read the stack with their name. Those of
+/// a deleted namespace are only for users who could read them where they are stored.
+pub(super) async fn retained_variables(caller: &Caller) -> Result<Vec<RetainedVariables>, Status> {
+    let mut all = read_retained_variables(&caller.host.objects, &caller.stack).await?;
+    let is_administrator = caller.may("list", SECRETS, NAMESPACE_SYSTEM, "");
+    all.retain(|retained| is_administrator || !retained.is_namespace_deleted);
+    Ok(all)
+}
+
+/// What a stack with this specification gets back when it is given this project.
+pub(super) async fn restored_variables(
+    caller: &Caller,
+    spec: &StackSpec,
+    project: &str,
+) -> Result<Option<RetainedVariables>, Status> {
+    if spec.version.preview.is_some() || project_of(spec).as_deref() == Some(project) {
+        return Ok(None);
+    }
+    let all = retained_variables(caller).await?;
+    Ok(RetainedVariables::for_project(&all, project).cloned())
 }
 
 /// The built-in templates, and the added ones if the user may list their ConfigMaps.

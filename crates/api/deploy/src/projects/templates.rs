@@ -12,11 +12,11 @@ use pontoon_git::GitRequest;
 use pontoon_model::stack::{LABEL_TEMPLATES, StackName};
 use pontoon_stack_types::catalog::{ImportOrder, ImportedSource};
 use pontoon_stack_types::requests::{ProjectChoice, TemplateOrder, TemplateSourceOrder};
-use pontoon_stack_types::{StackSpec, StackVersion};
+use pontoon_stack_types::{RetainedVariables, StackSpec, StackVersion};
 use pontoon_stacks::{SourceTree, off_runtime};
 use serde_json::{Value, json};
 
-use super::lists::template_sources;
+use super::lists::{restored_variables, template_sources};
 use super::session::{Session, parse};
 use super::versions::unused_warnings;
 
@@ -32,8 +32,15 @@ type Texts = BTreeMap<String, String>;
 pub(super) async fn version(session: Session, order: TemplateOrder) -> Result<Value, String> {
     let stack = session.caller.stack.clone();
     let names = Vec::from_iter(order.variables.keys().cloned());
+    let (name, text) = (order.name.clone(), order.text.clone());
+    let parsed = move || Template::parse(&name, "", &text).map_err(|why| why.to_string());
+    let template = off_runtime(parsed).await?;
+    let spec: StackSpec = parse(order.spec.clone())?;
+    let restored = restored_variables(&session.caller, &spec, &template.project).await;
+    let restored = restored.map_err(|status| status.message)?;
+
     let fill = move || {
-        let version = fill_in(&stack, order)?;
+        let version = fill_in(&stack, &template, order, restored.as_ref())?;
         Ok((json!(version), unused_warnings(&stack, &version, &names)))
     };
     let (version, warnings) = off_runtime(fill).await?;
@@ -43,11 +50,15 @@ pub(super) async fn version(session: Session, order: TemplateOrder) -> Result<Va
     Ok(version)
 }
 
-/// Variables that the stack has stay as they are.
-fn fill_in(stack: &StackName, order: TemplateOrder) -> Result<StackVersion, String> {
-    let TemplateOrder { name, text, spec, hosts, variables, old_volume } = order;
+/// Variables that the stack has, or had before it was removed, stay as they are.
+fn fill_in(
+    stack: &StackName,
+    template: &Template,
+    order: TemplateOrder,
+    restored: Option<&RetainedVariables>,
+) -> Result<StackVersion, String> {
+    let TemplateOrder { name, spec, hosts, variables, old_volume, .. } = order;
     let StackSpec { version: mut earlier, git, .. } = parse(spec)?;
-    let template = Template::parse(&name, "", &text).map_err(|why| why.to_string())?;
     let of_kind = |kind| template.variables.iter().filter(move |variable| variable.kind == kind);
 
     let sites = Vec::from_iter(of_kind(VariableKind::Host).map(|site| site.name.clone()));
@@ -74,12 +85,17 @@ fn fill_in(stack: &StackName, order: TemplateOrder) -> Result<StackVersion, Stri
     }
 
     earlier.variables.extend(sites.into_iter().zip(hosts).chain(variables));
+    if let Some(restored) = restored {
+        restored.add_variables(&mut earlier);
+    }
+    // The volume is another app's, or an earlier release has removed its stack.
+    let is_unknown = !is_same && restored.is_none_or(|it| it.project.is_none());
     let missing = of_kind(VariableKind::Password)
-        .find(|password| !is_same && !earlier.variables.contains_key(&password.name));
+        .find(|password| is_unknown && !earlier.variables.contains_key(&password.name));
     if let Some((volume, TemplateVariable { name, .. })) = old_volume.zip(missing) {
         return Err(format!(
-            "the volume {volume} already exists, and its data needs the original password; pass \
-             that password with --env {name}=…, or start fresh with a different --name"
+            "the volume {volume} has data that a new password can't open; choose another --name, \
+             or pass the data's password with --env {name}=…"
         ));
     }
 

@@ -13,10 +13,11 @@ use pontoon_stack_types::requests::{
 };
 use pontoon_stack_types::{AppSettings, Stack, StackSpec, StackVersion};
 use pontoon_stacks::{
-    Generated, Source, build_commit, git_request, ignore_development_file, off_runtime,
+    Generated, Source, build_commit, git_request, ignore_development_file, off_runtime, project_of,
 };
 use serde_json::{Value, json};
 
+use super::lists::restored_variables;
 use super::session::{CheckoutBuilder, ClientBuilder, Session, parse};
 
 /// Each variable takes two loads of the project. Further ones get no warning.
@@ -114,8 +115,15 @@ async fn check_kind(source: &Source<'_>, has_app_options: bool) -> Result<(), St
 }
 
 pub(super) async fn of_commit(session: Session, order: CommitOrder) -> Result<Value, String> {
-    let StackSpec { git, version: earlier, .. } = parse(order.spec)?;
-    let git = git.ok_or("the request doesn't specify a repository")?;
+    let mut spec: StackSpec = parse(order.spec)?;
+    let project = project_of(&spec).unwrap_or_default();
+    let git = spec.git.take().ok_or("the request doesn't specify a repository")?;
+    let restored = restored_variables(&session.caller, &spec, &project).await;
+    let mut earlier = spec.version;
+    if let Some(restored) = restored.map_err(|status| status.message)? {
+        restored.add_variables(&mut earlier);
+        restored.add_shell_variables(&mut earlier);
+    }
     let request = git_request(&git, order.credentials, order.host_key);
     let (commit, checkout) = session.fetch(request).await?;
 

@@ -419,7 +419,7 @@ pub enum StackCommand {
         /// Stack name
         stack: String,
     },
-    /// Remove a stack, including its services, variables, history and builds. Volumes are kept
+    /// Remove a stack, including its services, history and builds. Volumes and variables are kept
     #[command(after_help = "Examples:\n  pontoon stack rm shop")]
     Rm {
         /// Stack name

@@ -42,6 +42,9 @@ pub enum EnvCommand {
         /// Also print the values, which may be secret
         #[arg(long)]
         show_values: bool,
+        /// List the variables that were kept when a stack with this name was removed
+        #[arg(long)]
+        removed: bool,
     },
     /// Set environment variables, and redeploy without a build
     #[command(

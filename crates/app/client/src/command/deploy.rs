@@ -13,10 +13,10 @@ use anyhow::{Context, anyhow, bail, ensure};
 use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::StackName;
+use pontoon_model::stack::{ANNOTATION_LIMITED_WRITER, StackName};
 use pontoon_stack_types::plan::DeploymentPlan;
 use pontoon_stack_types::requests::VersionOrder;
-use pontoon_stack_types::{Checkout, Stack, StackSpec, StackVersion};
+use pontoon_stack_types::{Checkout, RetainedVariables, Stack, StackSpec, StackVersion};
 use serde_json::json;
 
 use self::commits::{Candidate, CommitReview};
@@ -25,9 +25,9 @@ use super::namespace_choice::{Subject, choose, read_stack_name};
 use super::project::SharedFiles;
 use super::stack::client::{StackClient, new_request};
 use super::stack::plan::Deployer;
-use super::stack::{grants, previews, wait};
+use super::stack::{grants, previews, retained, wait};
 use super::{checkout, registry, resolver};
-use crate::cli::{AppOptions, DeployOptions, Global};
+use crate::cli::{AppOptions, DeployOptions, Global, KeptOption};
 use crate::client::Whole;
 use crate::client::pin::pinned_context;
 use crate::client::{DaemonClient, is_not_found};
@@ -275,8 +275,11 @@ async fn make_version(
         Some(image) => Candidate::of_image(image),
         None => Candidate::read(options.project_directory(), &project.directory),
     };
+    let is_project = image.is_none();
     let mut review = CommitReview::new(deployer, options);
     review.check_directory(&stack.known, &candidate).await?;
+    let restored =
+        restore_variables(client, &stack.known, &candidate, options, &mut earlier).await?;
 
     let order = VersionOrder {
         project,
@@ -287,7 +290,7 @@ async fn make_version(
         pulls: options.pull,
         overwrite: options.overwrite.clone(),
     };
-    confine_root(files, client, &stack.known, options, &order, image.is_none()).await?;
+    confine_root(files, client, &restored, options, &order, is_project).await?;
     let built = files.order(&client.id(), &order).await?;
     let mut version = Whole::<StackVersion>::new(built.version)?;
     check_version(client.name, &version.known, options)?;
@@ -303,12 +306,39 @@ async fn make_version(
     }
 
     // An image only comes from a checkout if it uses an env file there.
-    let checkout = (image.is_none() || !built.env_files.is_empty()).then(|| Checkout {
+    let checkout = (is_project || !built.env_files.is_empty()).then(|| Checkout {
         symlinks: files.local.symlinks().clone(),
         ..checkout::describe(options.project_directory(), &built.env_files)
     });
     candidate.record(&mut version.known, checkout);
     Ok(NewVersion { version, supplied_logins, found })
+}
+
+/// Lets the project be read with the variables that it had before its stack was removed. The
+/// manager adds them to the stack itself. Returns the stack with the user who may have set them.
+async fn restore_variables(
+    client: StackClient<'_>,
+    stack: &Stack,
+    candidate: &Candidate,
+    options: &DeployOptions,
+    earlier: &mut StackVersion,
+) -> anyhow::Result<Stack> {
+    let mut stack = stack.clone();
+    let origin = earlier.origin.as_ref();
+    if earlier.preview.is_some() || origin.is_some_and(|it| it.project == candidate.project) {
+        return Ok(stack);
+    }
+    let all = retained::read(client).await?;
+    if let Some(retained) = RetainedVariables::for_project(&all, &candidate.project) {
+        retained.add_variables(earlier);
+        if !options.reset.contains(&KeptOption::Shell) {
+            retained.add_shell_variables(earlier);
+        }
+        let writer = retained.limited_writer.clone();
+        let annotations = stack.metadata.annotations.get_or_insert_default();
+        annotations.extend(writer.map(|user| (ANNOTATION_LIMITED_WRITER.to_owned(), user)));
+    }
+    Ok(stack)
 }
 
 /// Refuses options that had no effect, and names the variables that an earlier shell has left.

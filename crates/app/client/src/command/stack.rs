@@ -10,6 +10,7 @@ pub(super) mod grants;
 pub(super) mod plan;
 pub(super) mod previews;
 pub(super) mod promote;
+pub(super) mod retained;
 mod show;
 mod site_check;
 pub(crate) mod sleep;
@@ -344,11 +345,6 @@ async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result
         (_, true) => " with its previews; its own volumes stay",
         _ => "; its volumes stay",
     };
-    let has_variables = spec["version"]["variables"].as_object().is_some_and(|all| !all.is_empty());
-    let variables = match has_variables && !spec["version"]["preview"].is_object() {
-        true => ". Its environment variables are deleted, so set them again if you redeploy it",
-        false => "",
-    };
 
     let spinner = output::spinner(format!("removing {name}"));
     while let Some(stack) =
@@ -363,6 +359,15 @@ async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result
         tokio::time::sleep(REMOVAL_PAUSE).await;
     }
     drop(spinner);
+
+    let version = &spec["version"];
+    let is_retained = version["variables"].is_object()
+        && !version["preview"].is_object()
+        && retained::read(client).await.is_ok_and(|all| !all.is_empty());
+    let variables = match is_retained {
+        true => ". Deploy the same project again to get its environment variables back",
+        false => "",
+    };
     output::print_result(
         output,
         &json!({"stack": name, "state": "removed"}),

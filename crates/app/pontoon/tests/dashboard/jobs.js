@@ -162,8 +162,7 @@ export async function aPhoneRunsAStack() {
   await page.keyboard.press('d');
   await press(button(page, 'Template'));
   await fill(page, { 'Stack name': 'notes' });
-  await page.keyboard.press('Enter');
-  await sees(dialog(page).getByRole('alert'), 'The volume notes_data already exists');
+  await sees(dialog(page), 'the volume notes_data has the data of a removed stack');
 }
 
 export async function aPhoneChangesAnAppAndASecret() {

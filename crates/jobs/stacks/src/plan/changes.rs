@@ -7,6 +7,7 @@ pub(crate) mod conflicts;
 mod controls;
 mod databases;
 mod env_files;
+mod retained_variables;
 mod services;
 mod shared_paths;
 mod source;
@@ -116,6 +117,7 @@ impl Transition<'_> {
         changes.extend(services::changes(desired, &before, cache));
         controls::explain(self, &mut changes);
         changes.extend(variables::changes(self, &before, &after, cache));
+        findings.destructive_changes.extend(retained_variables::check(self, &mut changes, cache));
         changes.extend(domains);
         changes.extend(compare(PlannedKind::Port, &ports(&before), &ports(&after)));
         changes.extend([volumes, uploads, unshared].concat());

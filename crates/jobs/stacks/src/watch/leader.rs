@@ -24,7 +24,7 @@ use crate::read::host::StackHost;
 use crate::watch::reconciler::Reconciler;
 use crate::watch::sleep::SleepState;
 use crate::watch::sleep::nodes::WakeSignals;
-use crate::watch::strays;
+use crate::watch::{retained_variables, strays};
 
 /// How many repositories are asked for their newest commit at once, and how many are built.
 const POLLS_MAX: usize = 8;
@@ -52,6 +52,7 @@ pub async fn run(host: Arc<StackHost>) {
     let mut informer = Informer::of(&host.objects, &[STACKS], &host.stop);
     let mut changes = host.view.subscribe();
     let mut sweep = strays::sweep(&host).boxed();
+    let mut expiry = retained_variables::expire(&host).boxed();
     let mut removals = pontoon_operations::lead::<CopyRemoval>(host.objects.store(), &host).boxed();
     let signals = WakeSignals::new();
     let mut listening = signals.run(&host).boxed();
@@ -75,6 +76,7 @@ pub async fn run(host: Arc<StackHost>) {
                 None => return,
             },
             never = &mut sweep => match never {},
+            never = &mut expiry => match never {},
             () = &mut removals => return,
             never = &mut listening => match never {},
             change = changes.recv() => match change {

@@ -21,7 +21,7 @@ use serde_json::json;
 use crate::apply::account::Account;
 use crate::apply::handle::StackHandle;
 use crate::apply::takeover::Handoff;
-use crate::apply::{cleanup, databases, deployment, uploads};
+use crate::apply::{cleanup, databases, deployment, retained_variables, uploads};
 use crate::read::apps::NextApp;
 use crate::read::databases::{inherit, retained};
 use crate::read::reader::StackReader;
@@ -194,8 +194,8 @@ impl Reconciler {
         builds.map_err(|error| Status::internal(error.message))
     }
 
-    /// Removes the services and builds of a deleted stack, and lets it go. Volumes and their
-    /// databases stay, unless it is a preview.
+    /// Removes the services and builds of a deleted stack, and lets it go. Its volumes, databases
+    /// and variables stay, unless it is a preview.
     async fn remove(&self) -> Result<(), Status> {
         let mut stack = match self.handle.newest().await {
             Err(status) if status.is_not_found() => return Ok(()),
@@ -208,6 +208,11 @@ impl Reconciler {
         }
 
         let own = read_history(self.handle.objects(), &stack).await?;
+        if let Err(status) = retained_variables::save(&self.handle.host, &stack, &own).await {
+            let cause = format!("cannot keep its environment variables: {}", status.message);
+            self.handle.patch_status(json!({ "cause": cause })).await?;
+            return Err(status);
+        }
         match databases::retained::save(&self.handle.host, &stack, &own).await {
             // A namespace that is being deleted accepts no new objects, and loses its volumes too.
             Err(status) if status.code == 403 => {

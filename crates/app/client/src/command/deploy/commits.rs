@@ -37,7 +37,7 @@ enum Finding {
 #[derive(Default)]
 pub(super) struct Candidate {
     /// See [`ProjectOrigin::project`].
-    project: String,
+    pub project: String,
     is_image: bool,
     checkout: Checkout,
     /// `None` outside of a repository.

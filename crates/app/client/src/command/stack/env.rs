@@ -13,27 +13,30 @@ use serde_json::json;
 
 use super::chosen::ChosenStack;
 use super::client::StackClient;
-use super::deploy_change;
 use super::plan::Deployer;
+use super::{deploy_change, retained};
 use crate::cli::{EnvCommand, Global, StackAction};
 use crate::command::project::SharedFiles;
 use crate::output::{self, TextTable};
 
 #[derive(Serialize)]
-struct Variable<'v> {
-    name: &'v str,
+pub(super) struct Variable<'v> {
+    pub name: &'v str,
     source: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<&'v str>,
+    pub value: Option<&'v str>,
 }
 
 pub(in crate::command) async fn run(
     global: &Global,
     options: StackAction<EnvCommand>,
 ) -> anyhow::Result<()> {
+    if let Some(EnvCommand::List { show_values, removed: true }) = options.command {
+        return retained::list(global, options.choice, show_values).await;
+    }
     let chosen = ChosenStack::find(global, options.choice).await?;
-    match options.command.unwrap_or(EnvCommand::List { show_values: false }) {
-        EnvCommand::List { show_values } => list(&chosen, show_values),
+    match options.command.unwrap_or(EnvCommand::List { show_values: false, removed: false }) {
+        EnvCommand::List { show_values, .. } => list(&chosen, show_values),
         EnvCommand::Set { variables, plan } => set(chosen.deployer(plan), &variables).await,
         EnvCommand::Unset { names, plan } => unset(chosen.deployer(plan), &names).await,
         EnvCommand::Import { file, plan } => {
@@ -45,10 +48,14 @@ pub(in crate::command) async fn run(
     }
 }
 
-fn list(chosen: &ChosenStack, shows_values: bool) -> anyhow::Result<()> {
-    let version = &chosen.stack.spec.version;
+/// A stack variable hides the shell variable with its name.
+pub(super) fn variables_of<'v>(
+    of_stack: &'v BTreeMap<String, String>,
+    of_shell: &'v BTreeMap<String, String>,
+    shows_values: bool,
+) -> Vec<Variable<'v>> {
     let mut by_name = BTreeMap::new();
-    for (source, variables) in [("shell", &version.environment), ("stack", &version.variables)] {
+    for (source, variables) in [("shell", of_shell), ("stack", of_stack)] {
         for (name, value) in variables {
             by_name.insert(
                 name,
@@ -56,8 +63,12 @@ fn list(chosen: &ChosenStack, shows_values: bool) -> anyhow::Result<()> {
             );
         }
     }
+    by_name.into_values().collect()
+}
 
-    let variables = Vec::from_iter(by_name.into_values());
+fn list(chosen: &ChosenStack, shows_values: bool) -> anyhow::Result<()> {
+    let version = &chosen.stack.spec.version;
+    let variables = variables_of(&version.variables, &version.environment, shows_values);
     output::print(chosen.output, &json!({ "variables": variables }), |_| {
         let mut table = TextTable::new(&["NAME", "SOURCE", "VALUE"]);
         for Variable { name, source, value } in &variables {

@@ -14,6 +14,7 @@ mod placement;
 mod plans;
 mod procfile;
 mod registry;
+mod removal;
 pub(super) mod repository;
 mod semantics;
 mod sequences;
