@@ -2,6 +2,7 @@
 //! The labels are Docker's `pontoon.io/ingress` with its options, and Traefik's if a setting says
 //! so.
 
+mod guards;
 mod label;
 mod named;
 mod neighbours;
@@ -26,10 +27,12 @@ use pontoon_model::resource;
 use pontoon_model::settings::INGRESS_TRAEFIK_LABELS;
 
 use crate::plan::Plan;
+pub use guards::traefik_guards;
 pub use named::{NamedByLabels, named_by_labels};
 use neighbours::Neighbours;
 use objects::RouteObjects;
 use site::Sites;
+pub use traefik::SiteGuard;
 pub use unread::{TRAEFIK_HINT, with_unread_traefik_labels};
 use workload::{
     WORKLOADS, names_traefik, own_labels, pod_selector, previewed_stack, traefik_labels,

@@ -82,6 +82,10 @@ pub struct StackControls {
     /// are removed when new files are deployed.
     #[serde(skip_serializing_if = "is_default")]
     pub kept_variables: BTreeSet<String>,
+    /// Whether a domain has taken the place of the port that Pontoon picked for an app. An app that
+    /// an earlier release has given both keeps both.
+    #[serde(skip_serializing_if = "is_default")]
+    pub closes_picked_port: bool,
     /// Set if this is the only difference from the previous version.
     #[serde(skip_serializing_if = "is_default")]
     pub adjustment: Option<Adjustment>,

@@ -156,6 +156,13 @@ impl StackVersion {
         }
     }
 
+    /// Whether its options leave the app's public port to Pontoon, although it has an added domain.
+    #[must_use]
+    pub fn picks_port_beside_domain(&self) -> bool {
+        let picks_port = |app: &AppSettings| app.hosts.is_empty() && app.published_port.is_none();
+        self.has_source() && !self.domains.is_empty() && self.app.as_ref().is_some_and(picks_port)
+    }
+
     /// The Procfile's processes, if the stack runs them.
     #[must_use]
     pub fn processes(&self) -> Option<&AppProcesses> {

@@ -467,6 +467,7 @@ impl App {
     ) -> Result<Self, ComposeError> {
         if !version.has_only_databases() {
             domains::add(&mut self, &version.domains)?;
+            domains::close_picked_port(&mut self, version);
         }
         self.add_databases(name, version)?;
         for service in &mut self.services {

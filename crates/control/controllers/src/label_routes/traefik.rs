@@ -4,6 +4,7 @@
 //! Traefik has separate routers for HTTP and HTTPS, but the path of an Ingress serves both. So all
 //! routers with the same host and path become one route.
 
+mod guards;
 mod headers;
 pub(crate) mod middleware;
 mod router;
@@ -22,6 +23,8 @@ use super::Labels;
 use super::site::{
     FORCE_SSL_REDIRECT, REWRITE_TARGET, Site, SiteOptions, SiteRoute, Sites, USE_REGEX, restricts,
 };
+pub use guards::SiteGuard;
+pub(super) use guards::guards;
 use middleware::{PathEdit, is_true};
 use router::{Router, TraefikLabels};
 use rule::{RuleMatch, RulePath};

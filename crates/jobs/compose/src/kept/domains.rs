@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pontoon_stack_types::DomainTarget;
+use pontoon_stack_types::{DomainTarget, StackVersion};
 
 use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};
@@ -42,10 +42,18 @@ pub(super) fn add(stack: &mut App, domains: &BTreeMap<String, DomainTarget>) -> 
     Ok(())
 }
 
+/// Visitors could use that port to get around the domain's HTTPS and site options.
+pub(super) fn close_picked_port(app: &mut App, version: &StackVersion) {
+    if version.controls.closes_picked_port && version.picks_port_beside_domain() {
+        for service in &mut app.services {
+            service.spec.endpoint.ports.retain(|port| port.published_port != 0);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use pontoon_model::stack::StackName;
-    use pontoon_stack_types::StackVersion;
 
     use super::*;
 

@@ -17,7 +17,22 @@ const SECRETS_CHECKED_MAX: usize = 100;
 pub(super) fn about(version: &StackVersion, services: &[DesiredService]) -> Vec<String> {
     let mut notices = if version.preview.is_some() { Vec::new() } else { unsized_claims(services) };
     notices.extend(visible_secrets(version, services));
+    notices.extend(port_beside_domain(version, services));
     notices
+}
+
+/// An earlier release has left the picked port open, and somebody may be using it.
+fn port_beside_domain(version: &StackVersion, services: &[DesiredService]) -> Option<String> {
+    let (domain, _) = version.domains.first_key_value()?;
+    let is_open = version.preview.is_none()
+        && version.picks_port_beside_domain()
+        && services.iter().any(|service| !service.spec.endpoint.ports.is_empty());
+    is_open.then(|| {
+        format!(
+            "the app still has a public port without HTTPS, besides {domain}; close the port with \
+             `pontoon deploy --host {domain}`, or keep it with --publish PORT"
+        )
+    })
 }
 
 /// A Compose file has no sizes, but the volumes of a namespace are claims, which do.

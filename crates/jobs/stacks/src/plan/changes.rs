@@ -7,6 +7,7 @@ pub(crate) mod conflicts;
 mod controls;
 mod databases;
 mod env_files;
+mod protection;
 mod retained_variables;
 mod services;
 mod shared_paths;
@@ -108,6 +109,7 @@ impl Transition<'_> {
         }
 
         destructive_changes.extend(databases::newly_published(desired, &before, cache));
+        destructive_changes.extend(protection::bypasses(self, &before, cache));
         let mut findings = Findings { destructive_changes, questions: Vec::new() };
         findings.extend(env_files::check(self));
         findings.extend(swarm_services::check(desired, &before, self.old.is_none()));

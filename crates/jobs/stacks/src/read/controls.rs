@@ -47,6 +47,7 @@ pub async fn inherit_controls(
     inherit::databases(version, last.or(retained));
     version.controls = StackControls {
         databases: std::mem::take(&mut version.controls.databases),
+        closes_picked_port: closes_picked_port(version, last),
         adjustment: None,
         ..last.map(|last| last.controls.clone()).unwrap_or_default()
     };
@@ -63,6 +64,13 @@ pub async fn inherit_controls(
     if let Ok(Ok(app)) = off_runtime(move || Ok(load_kept(&name, &files))).await {
         app.expire_controls(&mut version.controls);
     }
+}
+
+/// An app's first domain closes the port that Pontoon has picked.
+fn closes_picked_port(version: &StackVersion, last: Option<&StackVersion>) -> bool {
+    let has_both =
+        |last: &StackVersion| last.picks_port_beside_domain() && !last.controls.closes_picked_port;
+    version.picks_port_beside_domain() && !last.is_some_and(has_both)
 }
 
 /// Makes `new` ask for the running version with an adjustment. Like a rollback, that reuses the
@@ -124,5 +132,57 @@ pub(crate) fn release_variables(version: &mut StackVersion, earlier: &StackVersi
         } else {
             version.variables.remove(&name);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_compose::{DeploymentInputs, DesiredStack};
+    use pontoon_stack_types::{AppSettings, DomainTarget};
+
+    use super::*;
+
+    fn app(domains: &[&str], published_port: Option<u16>) -> StackVersion {
+        let image = "a".to_owned();
+        let app = AppSettings { image, port: Some(80), published_port, ..AppSettings::default() };
+        let target = DomainTarget { service: "web".to_owned(), port: 80 };
+        let domains = domains.iter().map(|host| ((*host).to_owned(), target.clone())).collect();
+        StackVersion { app: Some(app), domains, ..StackVersion::default() }
+    }
+
+    fn after(last: Option<&StackVersion>, mut version: StackVersion) -> StackVersion {
+        version.controls.closes_picked_port = closes_picked_port(&version, last);
+        version
+    }
+
+    /// The numbers of public ports and of notices.
+    fn counts(version: &StackVersion) -> (usize, usize) {
+        let name = StackName::new("default", "shop");
+        let desired = DesiredStack::of(&name, version, &DeploymentInputs::default()).unwrap();
+        (desired.services[0].spec.endpoint.ports.len(), desired.notices.len())
+    }
+
+    #[test]
+    fn the_first_domain_closes_only_a_picked_port() {
+        let first = after(None, app(&[], None));
+        let with_domain = after(Some(&first), app(&["a.test"], None));
+        assert_eq!([counts(&first), counts(&with_domain)], [(1, 0), (0, 0)]);
+
+        let next = |version| counts(&after(Some(&with_domain), version));
+        assert_eq!(next(app(&["b.test"], None)), (0, 0));
+        assert_eq!(next(app(&["a.test"], Some(8080))), (1, 0));
+        assert_eq!(next(app(&[], None)), (1, 0));
+        assert_eq!(counts(&after(None, app(&["a.test"], None))), (0, 0));
+    }
+
+    #[test]
+    fn a_port_that_an_earlier_release_left_open_stays_and_is_reported() {
+        let released = app(&["a.test"], None);
+        let next = after(Some(&released), app(&["a.test", "b.test"], None));
+        assert_eq!(counts(&next), (1, 1));
+
+        let mut with_host = released;
+        with_host.app.as_mut().unwrap().hosts.push("a.test".to_owned());
+        assert_eq!(counts(&after(Some(&next), with_host)), (0, 0));
     }
 }

@@ -13,6 +13,7 @@ mod neighbors;
 mod placement;
 mod plans;
 mod procfile;
+mod protection;
 mod registry;
 mod removal;
 pub(super) mod repository;

@@ -13,14 +13,14 @@ use crate::label_routes::Labels;
 use crate::label_routes::site::{AFFINITY, BACKEND_PROTOCOL, COOKIE_NAME, SiteOptions, restricts};
 
 /// The middleware in Dokploy's own configuration file.
-const DOKPLOY_REDIRECT: &str = "redirect-to-https@file";
+pub(super) const DOKPLOY_REDIRECT: &str = "redirect-to-https@file";
 
 /// The labels of a Docker service, by section and name.
 #[derive(Default)]
 pub(super) struct TraefikLabels<'l> {
     pub routers: BTreeMap<&'l str, Options<'l>>,
-    services: BTreeMap<&'l str, Options<'l>>,
-    middlewares: BTreeMap<&'l str, Options<'l>>,
+    pub services: BTreeMap<&'l str, Options<'l>>,
+    pub middlewares: BTreeMap<&'l str, Options<'l>>,
 }
 
 /// A router with its service and middlewares.

@@ -71,10 +71,10 @@ impl<'s> Settings<'s> {
 
 /// A TCP port that other machines can reach.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct OpenPort {
+pub(super) struct OpenPort {
     /// 0 if the cluster chooses it.
-    published: u16,
-    target: u16,
+    pub published: u16,
+    pub target: u16,
 }
 
 impl OpenPort {
@@ -86,7 +86,7 @@ impl OpenPort {
     }
 }
 
-fn open_ports(spec: &AppService) -> impl Iterator<Item = OpenPort> {
+pub(super) fn open_ports(spec: &AppService) -> impl Iterator<Item = OpenPort> {
     let published =
         spec.endpoint.ports.iter().filter(|it| !it.protocol.eq_ignore_ascii_case("udp"));
     let bound = spec.bound_ports().filter(|it| it.protocol != "UDP" && !it.address.is_loopback());

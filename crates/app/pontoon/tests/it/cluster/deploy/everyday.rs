@@ -5,7 +5,9 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::{Cluster, QUICK, SITE, assert_refused, build_box, guides, procfile, removal};
+use super::{
+    Cluster, QUICK, SITE, assert_refused, build_box, guides, procfile, protection, removal,
+};
 use crate::cluster::kubectl::clients::{DEADLINE, with_deadline};
 use crate::harness::{require, scenario};
 use crate::world::{binary, cluster_of_managers, run, wait_until};
@@ -14,6 +16,7 @@ scenario!(one_server: set_up => [
     guides::their_commands_print_what_they_show,
     procfile::its_workers_run_and_get_sigterm,
     removal::only_the_same_project_gets_its_variables_back,
+    protection::a_new_domain_leaves_no_way_around,
     adjustments_run_no_migration_and_last,
     a_terminal_shows_only_the_log_that_matters (after adjustments_run_no_migration_and_last),
     the_contexts_namespace_counts (after adjustments_run_no_migration_and_last),
