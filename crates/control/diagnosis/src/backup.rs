@@ -159,7 +159,7 @@ pub fn of_cluster(cache: &Cache, clock: &Clock) -> Vec<Finding> {
     findings.extend(prune.map(|it| failed(State::Warning, it, BackupCause::PruneFailed)));
     findings.extend(test.map(|test| failed(State::Warning, test, BackupCause::ClusterTestFailed)));
     findings.extend(unsupported.and_then(|failure| archives::unsupported(failure, clock)));
-    findings.extend(paths::mistakes(cache).map(|cause| finding(State::Warning, cause)));
+    findings.extend(paths::problems(cache).map(|cause| finding(State::Warning, cause)));
     findings
 }
 

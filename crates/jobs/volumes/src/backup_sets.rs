@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVo
 use pontoon_backup_types::hooks::DumpOptions;
 use pontoon_backup_types::{ClaimOptions, JobRecord};
 use pontoon_cache::Cache;
-use pontoon_controllers::volumes::binds::pods_saving;
+use pontoon_controllers::volumes::binds::{StoredBind, pods_saving};
 use pontoon_controllers::volumes::pods_using_claim;
 use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::backup_layout::SavedVolume;
@@ -23,6 +23,9 @@ use pontoon_model::volumes::{hold, only_node, volume_name};
 
 use crate::coordinator::location;
 use crate::sets;
+
+const SUSPENDED: &str = "this host directory needs the label pontoon.io/backup-paths or \
+                         pontoon.io/backup-exclude on its service";
 
 /// A volume that is to be backed up.
 #[derive(Clone, Debug)]
@@ -84,6 +87,10 @@ struct Candidate {
     /// The pause that applies to it alone.
     pause: i64,
     is_held: bool,
+    /// Whether it is a host directory that no label asks for.
+    is_automatic: bool,
+    /// The uids of the pods that aren't paused for it, because of `pause=0` or a dump.
+    spared_pods: Vec<String>,
     dump: Option<DumpSource>,
 }
 
@@ -111,6 +118,8 @@ impl BackupVolumes {
             }
         }
 
+        spare_pods(&mut candidates);
+
         let mut claims_of_pod: BTreeMap<String, Vec<ClaimName>> = BTreeMap::new();
         for (claim, candidate) in &candidates {
             for pod in &candidate.pods {
@@ -132,6 +141,22 @@ impl BackupVolumes {
     }
 }
 
+/// A directory without a label must not pause a pod whose owner has turned off all of its pauses.
+/// It becomes a set of its own, without a pause.
+fn spare_pods(candidates: &mut BTreeMap<ClaimName, Candidate>) {
+    let chosen = || candidates.values().filter(|it| !it.is_automatic);
+    let paused = BTreeSet::from_iter(chosen().filter(|it| it.pause > 0).flat_map(|it| &it.pods));
+    let spared = chosen().flat_map(|it| &it.spared_pods).filter(|pod| !paused.contains(pod));
+    let spared: BTreeSet<String> = spared.cloned().collect();
+
+    for candidate in candidates.values_mut() {
+        if candidate.is_automatic && candidate.pods.iter().any(|pod| spared.contains(pod)) {
+            candidate.pods.clear();
+            candidate.pause = 0;
+        }
+    }
+}
+
 /// `None` if the claim has no volume, or opts out.
 fn candidate(
     cache: &Cache,
@@ -150,7 +175,8 @@ fn candidate(
     let mut pods = pods_using_claim(cache, &name.namespace, &name.name);
     pods.retain(|pod| !pod.is_finished());
     pods.extend(pods_saving(cache, persistent));
-    let bind_path = SavedBind::of(persistent).map(|bind| bind.path);
+    let bind = StoredBind::of(persistent);
+    let bind_path = bind.as_ref().map(|stored| stored.bind.path.clone());
     let docker_name = recorded_name(persistent).map(str::to_owned).or(bind_path);
     let volume = BackupVolume {
         saved: SavedVolume { claim: name, uid: meta.uid.clone()?, docker_name },
@@ -171,11 +197,13 @@ fn candidate(
     let local_pods = pods.iter().filter(|pod| !is_shared && pod.node_name() == Some(node.as_str()));
     let dump = local_pods.clone().find_map(|pod| dump_source(cache, pod, &volume.saved));
     let dump = dump.filter(|_| allows_dumps);
-    let local_pods = local_pods.filter(|_| dump.is_none());
+    let uids = Vec::from_iter(local_pods.filter_map(|pod| pod.metadata.uid.clone()));
 
     Some(Ok(Candidate {
         volume,
-        pods: local_pods.filter_map(|pod| pod.metadata.uid.clone()).collect(),
+        spared_pods: if dump.is_some() || pause == 0 { uids.clone() } else { Vec::new() },
+        pods: if dump.is_some() { Vec::new() } else { uids },
+        is_automatic: bind.is_some_and(|stored| stored.is_automatic()),
         node,
         files: VolumeFiles(place),
         pause,
@@ -210,9 +238,11 @@ fn place(volume: &PersistentVolume, pods: &[Arc<Pod>]) -> Result<(String, Place)
     if let Some((node, data)) = location(volume) {
         return Ok((node.to_owned(), Place::Kept(data)));
     }
-    if let Some((node, SavedBind { path, resolved, .. })) =
-        only_node(volume).zip(SavedBind::of(volume))
-    {
+    if let Some((node, stored)) = only_node(volume).zip(StoredBind::of(volume)) {
+        if stored.automatic.is_suspended {
+            return Err(SUSPENDED);
+        }
+        let SavedBind { path, resolved, .. } = stored.bind;
         return Ok((node.to_owned(), Place::Bind(HostDirectory { path, resolved })));
     }
 
@@ -244,16 +274,18 @@ fn running_nodes(pods: &[Arc<Pod>]) -> BTreeSet<&str> {
     running.filter_map(|pod| pod.node_name()).collect()
 }
 
-/// The longest pause applies, so that no volume takes the consistency of another away.
+/// The longest pause applies, so that no volume takes the consistency of another away. A
+/// directory without a label doesn't raise the limit of the others.
 fn into_set(mut members: Vec<Candidate>) -> Option<BackupSet> {
     members.sort_by(|a, b| a.volume.saved.claim.cmp(&b.volume.saved.claim));
     let first = members.first()?;
+    let deciding = members.iter().max_by_key(|member| (!member.is_automatic, member.pause))?;
 
     Some(BackupSet {
         node: first.node.clone(),
         dump: first.dump.clone(),
         is_partial: false,
-        pause_seconds: members.iter().map(|member| member.pause).max()?,
+        pause_seconds: deciding.pause,
         is_held: members.iter().any(|member| member.is_held),
         volumes: members.into_iter().map(|member| (member.volume, member.files)).collect(),
     })

@@ -1,14 +1,16 @@
 //! Writes the claims of the [binds that are saved](pontoon_model::binds), as nodes report them.
 
+pub(crate) mod selection;
+
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_apiserver::{DeleteOptions, Patch, WriteOptions, WrittenPart};
-use pontoon_controllers::volumes::binds::BindRecord;
-use pontoon_data_wire::host_directory::check_name;
-use pontoon_model::binds::{NAME_PREFIX, SavedBind};
+use pontoon_controllers::volumes::binds::{BindRecord, StoredBind};
+use pontoon_data_wire::backup::directories::Directories;
+use pontoon_model::binds::NAME_PREFIX;
 use pontoon_model::docker_volumes::claim_names;
-use pontoon_model::mounted_paths::{MountedPath, PathKind, Wish};
+use pontoon_model::mounted_paths::MountedPath;
 use pontoon_model::names::{
     ANNOTATION_BACKUP, ANNOTATION_BIND, ANNOTATION_DOCKER_NAME, NAMESPACE_SYSTEM,
 };
@@ -17,44 +19,17 @@ use pontoon_model::status::Status;
 use pontoon_model::volumes::volume_name;
 use serde_json::json;
 
+use self::selection::BindSelection;
 use crate::coordinator::{VolumeCoordinator, new_operation};
 use crate::hold::affinity;
 
-/// The most saved binds of one node, and the most users in a record.
+/// The most saved binds of one node.
 const BINDS_MAX: usize = 200;
-const USERS_MAX: usize = 32;
 const STORAGE_CLASS: &str = "bind.pontoon.io";
 
 /// A path for a record, which no pod can mount. Each restore gives the record another.
 pub(crate) fn unmountable_path() -> String {
     format!("/dev/null/{}", new_operation())
-}
-
-/// The binds that a node is to have, by their paths. A bind without users stays, as a volume does:
-/// its service may be stopped, or run only at night.
-fn wanted(present: Vec<SavedBind>, mounts: &[MountedPath]) -> BTreeMap<String, SavedBind> {
-    let is_given_up = |bind: &SavedBind| {
-        let own = || mounts.iter().filter(|mount| bind.is_source_of(mount));
-        own().all(|mount| mount.wish != Wish::Save)
-            && own().any(|mount| bind.users.contains(&mount.user))
-    };
-    let kept = present.into_iter().filter(|bind| !is_given_up(bind));
-    let mut binds: BTreeMap<_, _> = kept.map(|bind| (bind.path.clone(), bind)).collect();
-
-    for mount in mounts {
-        let is_asked = mount.wish == Wish::Save && mount.kind == PathKind::Bind;
-        let resolved = mount.resolved.clone().filter(|_| check_name(&mount.source).is_ok());
-        let Some(resolved) = resolved.filter(|_| is_asked) else { continue };
-
-        let new = SavedBind { path: mount.source.clone(), resolved, ..SavedBind::default() };
-        let bind = binds.entry(mount.source.clone()).or_insert(new);
-        if bind.users.len() < USERS_MAX {
-            bind.users.insert(mount.user.clone());
-        }
-        bind.volume = mount.volume.clone().or(bind.volume.take());
-        bind.option.clone_from(&mount.option);
-    }
-    binds
 }
 
 /// Keeps a claim for each bind mount that is backed up.
@@ -70,14 +45,23 @@ impl<'a> BindClaims<'a> {
     }
 
     /// Makes a node's records follow its mounts. A mount that gets no record says why afterwards.
-    pub async fn record_binds(self, node: &str, mounts: &mut [MountedPath]) {
-        let mut records: Vec<BindRecord> = BindRecord::all(&self.coordinator.view.read()).collect();
-        records.retain(|record| record.node == node);
-        let mut new = wanted(records.iter().map(|record| record.bind.clone()).collect(), mounts);
+    /// `target` is where backups are stored.
+    pub async fn record_binds(
+        self,
+        node: &str,
+        mounts: &mut [MountedPath],
+        found: &Directories,
+        target: &str,
+    ) {
+        let (records, mut new) = {
+            let cache = self.coordinator.view.read();
+            let records = Vec::from_iter(BindRecord::all(&cache).filter(|it| it.node == node));
+            (records, BindSelection::of(&cache, node).select(mounts, found, target))
+        };
 
         for record in &records {
             let written = match new.get(&record.bind.path) {
-                Some(bind) if *bind == record.bind => Ok(()),
+                Some(bind) if *bind == record.stored() => Ok(()),
                 Some(bind) => self.update_bind(record, bind).await,
                 None => self.delete_bind(&record.name).await,
             };
@@ -87,15 +71,17 @@ impl<'a> BindClaims<'a> {
         }
 
         new.retain(|path, _| records.iter().all(|record| record.bind.path != *path));
-        for (count, bind) in (records.len()..).zip(new.values()) {
+        for (count, stored) in (records.len()..).zip(new.values()) {
             let created = match count {
-                ..BINDS_MAX => self.create_bind(node, bind).await.map_err(|status| status.message),
+                ..BINDS_MAX => {
+                    self.create_bind(node, stored).await.map_err(|status| status.message)
+                }
                 _ => Err(format!(
                     "node {node} has reached the limit of {BINDS_MAX} backed-up bind mounts"
                 )),
             };
             if let Err(why) = created {
-                let own = mounts.iter_mut().filter(|mount| bind.is_source_of(mount));
+                let own = mounts.iter_mut().filter(|mount| stored.bind.is_source_of(mount));
                 own.for_each(|mount| mount.mistake = Some(format!("cannot make its claim: {why}")));
             }
         }
@@ -124,7 +110,8 @@ impl<'a> BindClaims<'a> {
     }
 
     /// Two managers choose the same name, and each completes what the other has begun.
-    async fn create_bind(self, node: &str, bind: &SavedBind) -> Result<(), Status> {
+    async fn create_bind(self, node: &str, stored: &StoredBind) -> Result<(), Status> {
+        let bind = &stored.bind;
         let (objects, options) = (&self.coordinator.objects, WriteOptions::default());
         let stem = format!("{NAME_PREFIX}{}", bind.path.trim_start_matches('/'));
         let is_free = |name: &String| {
@@ -157,7 +144,7 @@ impl<'a> BindClaims<'a> {
 
         let volume = json!({
             "apiVersion": "v1", "kind": "PersistentVolume",
-            "metadata": {"name": name, "annotations": {ANNOTATION_BIND: json!(bind).to_string()}},
+            "metadata": {"name": name, "annotations": {ANNOTATION_BIND: json!(stored).to_string()}},
             "spec": {
                 "accessModes": ["ReadWriteOnce"],
                 "capacity": {"storage": "1"},
@@ -178,12 +165,13 @@ impl<'a> BindClaims<'a> {
         Ok(())
     }
 
-    async fn update_bind(self, record: &BindRecord, bind: &SavedBind) -> Result<(), Status> {
+    async fn update_bind(self, record: &BindRecord, stored: &StoredBind) -> Result<(), Status> {
+        let bind = &stored.bind;
         let option = json!({ANNOTATION_BACKUP: bind.option});
         let of_claim = (PERSISTENT_VOLUME_CLAIMS, Some(NAMESPACE_SYSTEM), option);
         let of_claim = (bind.option != record.bind.option).then_some(of_claim);
         let of_volume =
-            (PERSISTENT_VOLUMES, None, json!({ANNOTATION_BIND: json!(bind).to_string()}));
+            (PERSISTENT_VOLUMES, None, json!({ANNOTATION_BIND: json!(stored).to_string()}));
 
         for (resource, namespace, annotations) in of_claim.into_iter().chain([of_volume]) {
             let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
@@ -205,32 +193,5 @@ impl<'a> BindClaims<'a> {
         let (objects, options) = (&self.coordinator.objects, DeleteOptions::default());
         objects.delete(PERSISTENT_VOLUME_CLAIMS, Some(NAMESPACE_SYSTEM), name, &options).await?;
         objects.delete(PERSISTENT_VOLUMES, None, name, &options).await.map(drop)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bind_is_saved_until_its_own_user_drops_the_label() {
-        let mount = |user: &str, wish, resolved: &str| MountedPath {
-            wish,
-            source: "/srv".to_owned(),
-            resolved: Some(resolved.to_owned()),
-            ..MountedPath::new(PathKind::Bind, user, "/data")
-        };
-        let after = |present: &[SavedBind], mounts: &[MountedPath]| {
-            Vec::from_iter(wanted(present.to_vec(), mounts).into_values())
-        };
-
-        assert_eq!(after(&[], &[mount("web", Wish::Unstated, "/srv")]), []);
-        let saved = after(&[], &[mount("web", Wish::Save, "/srv")]);
-        assert_eq!(saved[0].users, ["web".to_owned()].into());
-
-        assert_eq!(after(&saved, &[]), saved);
-        assert_eq!(after(&saved, &[mount("other", Wish::Exclude, "/srv")]), saved);
-        assert_eq!(after(&saved, &[mount("web", Wish::Save, "/elsewhere")]), saved);
-        assert_eq!(after(&saved, &[mount("web", Wish::Unstated, "/srv")]), []);
     }
 }

@@ -38,6 +38,7 @@ mod uploads;
 pub use archives::Archives;
 pub use backup_reader::{BackupReader, VolumeBackup};
 pub use bind_records::BindClaims;
+pub use bind_records::selection::{BindSelection, has_moved, is_same_mount};
 pub use claims::Claims;
 pub use coordinator::named::shown_name;
 pub use coordinator::{ReportStep, VolumeCoordinator};

@@ -2,6 +2,7 @@
 
 pub mod archive;
 pub mod containers;
+pub mod directories;
 pub mod images;
 pub mod mounts;
 pub mod requests;

@@ -14,6 +14,38 @@ const SYSTEM: [&str; 7] =
 const CONFIGURATION: [&str; 8] =
     ["/etc", "/usr", "/lib", "/lib64", "/bin", "/sbin", "/boot", "/var/spool"];
 
+/// Containers mount these to watch or manage the host. Other directories below them may be an app's.
+const HOST_ROOTS: [&str; 9] =
+    ["/", "/etc", "/tmp", "/usr", "/usr/local", "/usr/share", "/var", "/var/lib", "/var/tmp"];
+
+/// Everything below these belongs to the operating system, or to a container runtime.
+const HOST_TREES: [&str; 24] = [
+    "/bin",
+    "/boot",
+    "/etc/cni",
+    "/etc/kubernetes",
+    "/etc/localtime",
+    "/etc/pki",
+    "/etc/ssl/certs",
+    "/etc/timezone",
+    "/lib",
+    "/lib64",
+    "/opt/cni",
+    "/sbin",
+    "/snap",
+    "/tmp/.X11-unix",
+    "/usr/bin",
+    "/usr/lib",
+    "/usr/sbin",
+    "/usr/share/zoneinfo",
+    "/usr/src",
+    "/var/cache",
+    "/var/lib/cni",
+    "/var/lib/containerd",
+    "/var/lib/docker",
+    "/var/log",
+];
+
 const PATH_BYTES_MAX: usize = 512;
 
 /// Whether a path has devices, sockets and the like.
@@ -23,9 +55,32 @@ pub fn is_system_path(path: &Path) -> bool {
     !path.starts_with("/run/media") && SYSTEM.iter().any(|system| path.starts_with(system))
 }
 
+/// Whether a path has the host's own files, and so no data of the apps that mount it.
+#[must_use]
+pub fn belongs_to_host(path: &Path) -> bool {
+    // The data of Docker's volumes is an app's, wherever it is.
+    let is_in_volume = path.parent().is_some_and(|it| it.starts_with("/var/lib/docker/volumes"));
+    is_system_path(path)
+        || HOST_ROOTS.iter().any(|root| path == Path::new(root))
+        || (!is_in_volume && HOST_TREES.iter().any(|above| path.starts_with(above)))
+}
+
+/// Whether a path is below a directory with the host's programs or settings, such as `/etc`.
+#[must_use]
+pub fn is_in_configuration(path: &Path) -> bool {
+    CONFIGURATION.iter().any(|above| path.starts_with(above))
+}
+
+/// Whether a path is a whole home directory, or all of them. These hold keys and login scripts.
+#[must_use]
+pub fn is_home(path: &Path) -> bool {
+    let homes = Path::new("/home");
+    path == Path::new("/root") || path == homes || path.parent() == Some(homes)
+}
+
 /// Whether files in this directory can change what the host does, as in `/etc` or `~/.ssh`.
 pub fn configures_host(path: &str) -> bool {
-    path.contains("/.") || CONFIGURATION.iter().any(|above| Path::new(path).starts_with(above))
+    path.contains("/.") || is_in_configuration(Path::new(path))
 }
 
 /// Checks that a path can be the name of a saved bind, in commands and in the tags of snapshots.

@@ -1,6 +1,7 @@
 //! Runs the jobs that managers give to a node. The node keeps nothing of them but a cache.
 
 mod archive;
+mod directories;
 mod dump;
 mod engine;
 mod hook;
@@ -34,6 +35,7 @@ use pontoon_restic::{Client, Reason, Repository, Target, clean_cache};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use self::directories::Measurements;
 use self::slots::Slots;
 use self::volumes::Interruptions;
 
@@ -48,6 +50,7 @@ pub struct LocalBackups {
     images: ImageStore,
     stop: CancellationToken,
     slots: Slots,
+    measurements: Measurements,
 }
 
 impl LocalBackups {
@@ -61,7 +64,8 @@ impl LocalBackups {
     ) -> Arc<Self> {
         staging::remove_leftovers(data_dir);
         let (data_dir, slots) = (data_dir.to_owned(), Slots::default());
-        Arc::new(Self { data_dir, agent, volumes, images, stop, slots })
+        let measurements = Measurements::default();
+        Arc::new(Self { data_dir, agent, volumes, images, stop, slots, measurements })
     }
 
     /// Handles a request of a manager. `path` is the part after the prefix.
@@ -80,6 +84,10 @@ impl LocalBackups {
             "paths" => {
                 self.writable_paths().await.map(|paths| json(&paths)).map_err(RpcError::from)
             }
+            "directories" => match read_json(request.into_body()).await {
+                Ok(paths) => Ok(json(&self.directories(paths).await)),
+                Err(error) => Err(error),
+            },
             "inspect-database" => self.inspect_database(request.into_body()).boxed().await,
             "release-database" => self.release_database(request.into_body()).boxed().await,
             "clean-cache" => self.clean_cache(request.into_body()).await,

@@ -168,6 +168,7 @@ fn of_backups() -> impl Iterator<Item = BackupCause> {
         BackupCause::InvalidSettings(text()),
         BackupCause::AwaitsRestore,
         BackupCause::InvalidOption(text()),
+        BackupCause::Undecided(text()),
         BackupCause::CopiesStopped(text()),
         BackupCause::Unreachable(text()),
         BackupCause::Unprotected(1),

@@ -21,7 +21,7 @@ import { fullName, none, prose } from '../parts/pieces.js';
 const ROWS_MAX = 200;
 const USERS_MAX = 3;
 /** @type {Record<string, string>} */
-const KINDS = { bind: 'Bind mount', volume: 'Volume', anonymous: 'Anonymous volume', image: 'Image’s VOLUME', share: 'NFS share', scratch: 'Directory' };
+const KINDS = { bind: 'Bind mount', volume: 'Volume', anonymous: 'Anonymous volume', image: 'Image’s VOLUME', share: 'Network share', scratch: 'Directory' };
 /** The states that need no attention. @type {Record<string, string>} */
 const STATES = { optedOut: 'Opted out', pending: 'Pending', scratch: 'Scratch', copies: 'Snapshots only' };
 /** @type {Record<string, string>} */

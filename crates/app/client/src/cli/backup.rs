@@ -68,7 +68,7 @@ pub enum BackupCommand {
     },
     /// Show what is and isn't backed up, and when. Exits with 1 if there is a problem
     #[command(
-        after_help = "Examples:\n  pontoon backup status\n  pontoon backup status --node b    shows what you'd lose if this server failed\n  pontoon backup status -o wide     adds snapshots, users and scratch directories\n\nTo back up a bind mount, put the mount's container path in a label or pod annotation, such as pontoon.io/backup-paths=/photos. To exclude a path, use pontoon.io/backup-exclude=/cache. A bind mount without either label isn't backed up. It appears in the output, but isn't reported as a problem."
+        after_help = "Examples:\n  pontoon backup status\n  pontoon backup status --node b    shows what you'd lose if this server failed\n  pontoon backup status -o wide     adds snapshots, users and scratch directories\n\nA stack's writable bind mounts are backed up automatically, up to 10 GiB each. To include a larger one, or one outside a stack, put its container path in a label or pod annotation, such as pontoon.io/backup-paths=/photos. To exclude a path, use pontoon.io/backup-exclude=/cache."
     )]
     Status {
         /// List only the data on this node

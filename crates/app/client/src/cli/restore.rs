@@ -25,7 +25,7 @@ pub struct BackupRestore {
     /// Print the join command, and wait until N nodes are ready before restoring volumes
     #[arg(long, value_name = "N", default_value = "1", value_parser = values::number::<u16>)]
     pub wait_for_nodes: u16,
-    /// If a volume has no backup, start its app with an empty volume
+    /// Continue without the data that has no backup. Its apps start with empty volumes
     #[arg(long)]
     pub allow_empty: bool,
     /// Also restore NFS and CSI volumes, onto local disks. Use this if you lost the external

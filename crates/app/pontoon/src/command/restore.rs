@@ -64,22 +64,25 @@ pub(super) async fn run(
         "the daemon stopped before the restore finished; run this command again"
     );
 
-    let ClusterRestore::<RestorePlan> { plan, already, .. } =
+    let ClusterRestore::<RestorePlan> { mut plan, already, .. } =
         serde_json::from_value(result.clone())?;
     // The plan is internal, so `--output json` leaves it out.
     result["plan"] = Value::Null;
     let backup = format!("the backup {} of {:.0}", short_id(&plan.snapshot), plan.time);
     if already {
-        let message = format!("This cluster was restored from {backup}; nothing is left to do.")
-            + &lost_note(&plan);
+        let message = format!("This cluster was restored from {backup}; nothing is left to do.");
         return output::print_result(global.output, &result, &message).map(|()| ExitCode::SUCCESS);
     }
     note(&format!("restored the cluster state from {backup}"));
+    if plan.accepts_loss {
+        let left_out = plan.left_out();
+        plan.notes.extend(left_out);
+    }
     plan.notes.iter().for_each(|line| note(line));
 
     let mut progress = follow(client, &plan).await?;
-    progress.problems.extend(plan.image_problems());
-    let message = summary(&plan, &progress) + &lost_note(&plan) + &former_state_note(&result);
+    progress.problems.extend(plan.problems());
+    let message = summary(&plan, &progress) + &former_state_note(&result);
     result["backup"] = json!({"id": plan.snapshot, "time": plan.time});
     result["complete"] = json!(progress.is_complete());
     result["volumes"] = json!(progress.volumes);
@@ -171,8 +174,9 @@ async fn without_daemon(
     output::print_result(global.output, &result, &message)?;
 
     let ClusterRestore::<RestorePlan> { plan, .. } = serde_json::from_value(result)?;
-    plan.image_problems().iter().for_each(|line| note(line));
-    Ok(if plan.missing_images.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let problems = plan.problems();
+    problems.iter().for_each(|line| note(line));
+    Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 async fn default_address() -> anyhow::Result<IpAddr> {
@@ -231,17 +235,6 @@ async fn invitation(client: &DaemonClient, nodes: u32) -> anyhow::Result<String>
          or, if the daemon is already running,\n\n    pontoon join --token {token} {address}\n\n\
          For a manager, use the token that `pontoon join-token manager` prints.\n"
     ))
-}
-
-fn lost_note(plan: &RestorePlan) -> String {
-    if plan.lost.is_empty() {
-        return String::new();
-    }
-    format!(
-        "\n\nThese paths were not backed up, so they are NOT restored:\n\n  {}\n\n\
-         Apps that use them will start without those files, or wait until the path exists.",
-        plan.lost.join("\n  ")
-    )
 }
 
 fn summary(plan: &RestorePlan, progress: &RestoreProgress) -> String {

@@ -1,8 +1,10 @@
 //! Reads what the leader has recorded of each node's writable paths.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::Node;
 use pontoon_cache::{Cache, Key};
-use pontoon_model::mounted_paths::MountedPath;
+use pontoon_model::mounted_paths::{MountedPath, Wish};
 use pontoon_model::names::{BACKUP_PATHS_PREFIX, NAMESPACE_SYSTEM};
 use pontoon_model::resource::CONFIG_MAPS;
 use serde_json::Value;
@@ -12,7 +14,7 @@ use crate::words::cut;
 
 /// The entry of the paths in their ConfigMap.
 pub const PATHS_KEY: &str = "paths.json";
-/// The most mistakes that become problems. `pontoon backup status` lists all of them.
+/// The most paths of each kind that become problems. `pontoon backup status` lists all of them.
 const MISTAKES_MAX: usize = 8;
 
 /// The paths in a ConfigMap.
@@ -28,16 +30,21 @@ pub fn recorded(cache: &Cache, node: &str) -> Vec<MountedPath> {
     entry.and_then(|entry| Some(parse(&entry.object.value().ok()?))).unwrap_or_default()
 }
 
-/// The labels that have no effect. A path without a label is no problem.
-pub(super) fn mistakes(cache: &Cache) -> impl Iterator<Item = BackupCause> {
-    let nodes = cache.list::<Node>(None).flat_map(|node| &node.metadata.name);
-    let describe = |path: MountedPath| {
-        Some(format!("{} of {}: {}", cut(&path.target), cut(&path.user), path.mistake?))
-    };
-    let mut found: Vec<String> =
-        nodes.flat_map(|node| recorded(cache, node)).filter_map(describe).collect();
+/// The labels that have no effect, and the paths that need a label.
+pub(super) fn problems(cache: &Cache) -> impl Iterator<Item = BackupCause> {
+    let (mut ignored, mut undecided) = (BTreeSet::new(), BTreeSet::new());
+    for node in cache.list::<Node>(None).flat_map(|node| &node.metadata.name) {
+        for path in recorded(cache, node) {
+            let Some(why) = &path.mistake else { continue };
+            let user = cut(&path.user);
+            if path.wish == Wish::Unstated {
+                undecided.insert(format!("{} of {user} on node {node}: {why}", cut(&path.source)));
+            } else {
+                ignored.insert(format!("{} of {user}: {why}", cut(&path.target)));
+            }
+        }
+    }
 
-    found.sort();
-    found.dedup();
-    found.into_iter().take(MISTAKES_MAX).map(BackupCause::InvalidOption)
+    let undecided = undecided.into_iter().take(MISTAKES_MAX).map(BackupCause::Undecided);
+    undecided.chain(ignored.into_iter().take(MISTAKES_MAX).map(BackupCause::InvalidOption))
 }

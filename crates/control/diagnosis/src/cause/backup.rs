@@ -50,6 +50,8 @@ pub enum BackupCause {
     AwaitsRestore,
     /// A claim's annotation is wrong, so the defaults apply.
     InvalidOption(String),
+    /// A host path of a stack has no backup label, and needs one.
+    Undecided(String),
     CopiesStopped(String),
     /// No node can read the volume, for this reason.
     Unreachable(String),
@@ -116,6 +118,7 @@ impl BackupCause {
                 "No backups are taken until the restore of the cluster is finished".to_owned()
             }
             Self::InvalidOption(why) => format!("A backup option is ignored: {why}"),
+            Self::Undecided(why) => format!("A host path needs a backup decision: {why}"),
             Self::CopiesStopped(why) => {
                 format!("Snapshots of the volume have stopped: {}", clause(why))
             }

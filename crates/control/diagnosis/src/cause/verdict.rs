@@ -233,6 +233,7 @@ fn of_backup(cause: &BackupCause) -> &'static str {
         BackupCause::CopiesStopped(_) => "Copies stopped",
         BackupCause::InvalidSettings(_)
         | BackupCause::AwaitsRestore
+        | BackupCause::Undecided(_)
         | BackupCause::Unreachable(_)
         | BackupCause::Unprotected(_) => "Not backed up",
     }

@@ -157,7 +157,11 @@ impl BackupCoordinator {
             Err(error) if error.kind == FailureKind::Node => {
                 Err(self.save_without_binds(set, error, occasion).await)
             }
-            Err(error) => Err(self.save_hook_output(set, error, occasion).await),
+            Err(error) if error.kind == FailureKind::Pause => {
+                let error = self.save_without_binds(set, error, occasion).await;
+                Err(self.save_hook_output(set, error, occasion).await)
+            }
+            Err(error) => Err(error),
         }
     }
 
@@ -181,7 +185,7 @@ impl BackupCoordinator {
         Ok(outcome.snapshot.is_some().then_some(outcome))
     }
 
-    /// A bind that is missing or empty must not leave the volumes of its pods without a backup.
+    /// A bind that is missing, empty or busy must not leave the volumes of its pods without a backup.
     async fn save_without_binds(
         &self,
         set: &BackupSet,

@@ -30,6 +30,7 @@ fn label(cause: &BackupCause) -> &'static str {
         BackupCause::CopiesStopped(_) => "copies",
         BackupCause::InvalidSettings(_)
         | BackupCause::InvalidOption(_)
+        | BackupCause::Undecided(_)
         | BackupCause::Unprotected(_) => "settings",
     }
 }

@@ -1,6 +1,7 @@
 //! Asks the nodes for their writable paths, and records the answers. The records outlive the nodes,
 //! so that the status and a restore can say what was lost.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,14 +12,17 @@ use pontoon_apiserver::DeleteOptions;
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::read_json;
 use pontoon_controllers::volumes::binds::BindRecord;
+use pontoon_data_wire::backup::directories::Directories;
 use pontoon_data_wire::backup::mounts::limit;
 use pontoon_diagnosis::backup::paths::{PATHS_KEY, recorded};
+use pontoon_diagnosis::backup::settings;
 use pontoon_model::mounted_paths::{CONTAINER_PREFIX, MountedPath, PathKind, Wish};
 use pontoon_model::names::{BACKUP_PATHS_PREFIX, NAMESPACE_SYSTEM};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::CONFIG_MAPS;
 use pontoon_model::status::Status;
-use pontoon_volumes::BindClaims;
+use pontoon_volumes::{BindClaims, BindSelection, has_moved, is_same_mount};
+use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::coordinator::BackupCoordinator;
@@ -30,32 +34,65 @@ pub(super) const RECORD_INTERVAL: Duration = Duration::from_secs(30);
 const NODES_AT_ONCE: usize = 256;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// What a node has answered.
+struct Answer {
+    mounts: Vec<MountedPath>,
+    found: Directories,
+}
+
 impl BackupCoordinator {
-    /// Asks one node, or all of them.
+    /// Asks one node, or all of them, and records nothing.
     pub(super) async fn ask_for_paths(&self, only: Option<&str>) -> Reports {
         let mut nodes = self.live_nodes();
         nodes.retain(|node| only.is_none_or(|only| only == node));
-        self.ask_nodes(nodes).await
-    }
+        let settings = settings(&self.volumes.view.read());
+        let is_enabled = settings.as_ref().is_some_and(|settings| !settings.is_off);
+        let answers = self.ask_nodes(nodes, is_enabled).await;
 
-    async fn ask_nodes(&self, nodes: Vec<String>) -> Reports {
-        let mut reports = Reports::new();
-        for group in nodes.chunks(NODES_AT_ONCE) {
-            let mut requests = Vec::new();
-            for node in group {
-                requests.push(tokio::time::timeout(ANSWER_TIMEOUT, self.paths_on(node.clone())));
+        let (cache, mut reports) = (self.volumes.view.read(), Reports::new());
+        for (node, Answer { mut mounts, found }) in answers {
+            if let Some(settings) = &settings {
+                refuse_target(&mut mounts, &settings.target);
+                BindSelection::of(&cache, &node).select(&mut mounts, &found, &settings.target);
+                keep_verdicts(&mut mounts, &found, &recorded(&cache, &node));
             }
-            reports.extend(join_all(requests).await.into_iter().flatten().flatten());
+            reports.insert(node, mounts);
         }
         reports
     }
 
-    async fn paths_on(&self, node: String) -> Option<(String, Vec<MountedPath>)> {
-        let body = self.send(&node, "paths", Vec::new()).await.ok()?;
-        let mut mounts: Vec<MountedPath> = read_json(body).await.ok()?;
+    async fn ask_nodes(&self, nodes: Vec<String>, measures: bool) -> BTreeMap<String, Answer> {
+        let mut answers = BTreeMap::new();
+        for group in nodes.chunks(NODES_AT_ONCE) {
+            let mut requests = Vec::new();
+            for node in group {
+                requests.push(self.ask_node(node.clone(), measures));
+            }
+            answers.extend(join_all(requests).await.into_iter().flatten());
+        }
+        answers
+    }
+
+    async fn ask_node(&self, node: String, measures: bool) -> Option<(String, Answer)> {
+        let mut mounts: Vec<MountedPath> = self.query(&node, "paths", Vec::new()).await?;
         limit(&mut mounts);
-        keep_confirmed(&self.volumes.view.read(), &node, &mut mounts);
-        Some((node, mounts))
+        let paths = {
+            let cache = self.volumes.view.read();
+            keep_confirmed(&cache, &node, &mut mounts);
+            BindSelection::of(&cache, &node).directories(&mounts)
+        };
+
+        let mut found = Directories::new();
+        if measures && !paths.is_empty() {
+            let body = json!(paths).to_string().into_bytes();
+            found = self.query(&node, "directories", body).await.unwrap_or_default();
+        }
+        Some((node, Answer { mounts, found }))
+    }
+
+    async fn query<T: DeserializeOwned>(&self, node: &str, name: &str, body: Vec<u8>) -> Option<T> {
+        let asking = async { read_json(self.send(node, name, body).await.ok()?).await.ok() };
+        tokio::time::timeout(ANSWER_TIMEOUT, asking).await.ok()?
     }
 
     /// Records the paths of all nodes, and gives claims to the binds that are to be saved in
@@ -70,12 +107,17 @@ impl BackupCoordinator {
     }
 
     async fn record_paths_of(&self, nodes: Vec<String>, target: &str) -> Reports {
-        let mut reports = self.ask_nodes(nodes).await;
-        let mut result = BindClaims::new(&self.volumes).forget_released_binds().await;
-        for (node, mounts) in &mut reports {
-            refuse_target(mounts, target);
-            BindClaims::new(&self.volumes).record_binds(node, mounts).await;
-            result = result.and(self.write_paths(node, mounts).await);
+        let answers = self.ask_nodes(nodes, true).await;
+        let claims = BindClaims::new(&self.volumes);
+        let mut result = claims.forget_released_binds().await;
+        let mut reports = Reports::new();
+        for (node, Answer { mut mounts, found }) in answers {
+            refuse_target(&mut mounts, target);
+            claims.record_binds(&node, &mut mounts, &found, target).await;
+            let earlier = recorded(&self.volumes.view.read(), &node);
+            keep_verdicts(&mut mounts, &found, &earlier);
+            result = result.and(self.write_paths(&node, &mounts).await);
+            reports.insert(node, mounts);
         }
 
         if let Err(status) = result.and(self.forget_former_paths().await) {
@@ -145,31 +187,37 @@ fn keep_confirmed(cache: &Cache, node: &str, mounts: &mut Vec<MountedPath>) {
         return;
     }
 
-    let has_moved = |mount: &MountedPath| {
-        let records = BindRecord::all(cache).filter(|record| record.bind.is_source_of(mount));
-        let own: Vec<_> =
-            records.filter(|record| record.bind.users.contains(&mount.user)).collect();
-        !own.is_empty() && own.iter().all(|record| record.node != node)
-    };
+    let records = Vec::from_iter(BindRecord::all(cache));
     let mut asked = Vec::new();
     for pod in cache.pods_on(node) {
         let has_ended = pod.is_finished() || pod.metadata.deletion_timestamp.is_some();
         let wishes = MountedPath::of_pod(pod).into_iter().filter(|mount| mount.wish == Wish::Save);
-        asked.extend(wishes.filter(|mount| !(has_ended && has_moved(mount))));
+        asked.extend(wishes.filter(|mount| !(has_ended && has_moved(&records, mount, node))));
     }
 
-    mounts.retain(|mount| {
-        // Only the node knows where an existing volume of Docker leads.
-        let is_same = |own: &MountedPath| {
-            (&own.user, &own.volume) == (&mount.user, &mount.volume)
-                && (own.volume.is_some() || own.source == mount.source)
+    mounts.retain(|mount| !needs_pod(mount) || asked.iter().any(|own| is_same_mount(own, mount)));
+}
+
+/// A node that has restarted needs time to measure its directories. Their problems last meanwhile.
+fn keep_verdicts(mounts: &mut [MountedPath], found: &Directories, earlier: &[MountedPath]) {
+    let is_open =
+        |mount: &MountedPath| mount.wish == Wish::Unstated && mount.kind == PathKind::Bind;
+    let labeled = mounts.iter().filter(|mount| mount.wish == Wish::Save);
+    let labeled = Vec::from_iter(labeled.map(|mount| mount.source.clone()));
+
+    for mount in mounts.iter_mut().filter(|it| is_open(it) && !found.contains_key(&it.source)) {
+        let is_same = |old: &&MountedPath| {
+            (old.wish, &old.source, &old.user, &old.target)
+                == (mount.wish, &mount.source, &mount.user, &mount.target)
         };
-        !needs_pod(mount) || asked.iter().any(is_same)
-    });
+        if let Some(old) = earlier.iter().find(is_same).filter(|it| !labeled.contains(&it.source)) {
+            mount.clone_from(old);
+        }
+    }
 }
 
 /// Each backup of a directory that has the target would hold all earlier ones.
-pub(super) fn refuse_target(mounts: &mut [MountedPath], target: &str) {
+fn refuse_target(mounts: &mut [MountedPath], target: &str) {
     for mount in mounts {
         if mount.resolved.take_if(|resolved| Path::new(target).starts_with(&*resolved)).is_some() {
             mount.mistake =
@@ -181,6 +229,25 @@ pub(super) fn refuse_target(mounts: &mut [MountedPath], target: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_problem_lasts_until_the_directory_is_measured_or_has_a_label() {
+        let mount = |user: &str, wish| MountedPath {
+            wish,
+            source: "/films".to_owned(),
+            ..MountedPath::new(PathKind::Bind, user, "/data")
+        };
+        let earlier =
+            [MountedPath { mistake: Some("large".into()), ..mount("web", Wish::Unstated) }];
+        let has_problem = |mut mounts: Vec<MountedPath>| {
+            keep_verdicts(&mut mounts, &Directories::new(), &earlier);
+            mounts[0].mistake.is_some()
+        };
+
+        assert!(has_problem(vec![mount("web", Wish::Unstated)]));
+        assert!(!has_problem(vec![mount("web", Wish::Exclude)]));
+        assert!(!has_problem(vec![mount("web", Wish::Unstated), mount("cron", Wish::Save)]));
+    }
 
     #[test]
     fn many_nodes_take_turns() {

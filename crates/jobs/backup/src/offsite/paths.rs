@@ -62,11 +62,16 @@ pub(crate) fn of_pod(pod: &Pod) -> Vec<MountedPath> {
 /// Joins the mounts of a node that lead to the same files.
 pub(crate) fn join(node: &str, mounts: Vec<MountedPath>, is_enabled: bool) -> Vec<WritablePath> {
     let mut paths = BTreeMap::new();
-    for mount in mounts {
+    // These are sockets, devices and the host's own files.
+    let has_data = |mount: &MountedPath| mount.kind != PathKind::Memory || mount.mistake.is_some();
+    for mount in mounts.into_iter().filter(has_data) {
         let state = match (mount.wish, mount.kind) {
             _ if mount.mistake.is_some() => PathState::NotSaved,
             (Wish::Save, PathKind::Bind) if mount.resolved.is_none() => PathState::NotSaved,
             (Wish::Save, _) | (_, PathKind::Volume) if is_enabled => PathState::Pending,
+            (Wish::Unstated, PathKind::Bind) if is_enabled && mount.resolved.is_some() => {
+                PathState::Pending
+            }
             (Wish::Exclude, _) => PathState::OptedOut,
             (_, PathKind::Scratch) => PathState::Scratch,
             _ => PathState::NotSaved,

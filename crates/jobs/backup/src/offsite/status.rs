@@ -28,7 +28,6 @@ use pontoon_model::volumes::{only_node, volume_name};
 
 use super::archive::status::recorded_windows;
 use super::coordinator::BackupCoordinator;
-use super::path_records::refuse_target;
 use super::paths::{self, Reports, WritablePath};
 
 /// What `pontoon status` says about backups, besides their problems.
@@ -81,14 +80,10 @@ impl BackupCoordinator {
     /// # Errors
     /// When the cluster knows no such node.
     pub async fn status(&self, node: Option<&str>) -> Result<BackupStatus, RpcError> {
-        let (mut reports, databases) =
-            tokio::join!(self.ask_for_paths(node), self.recovery_windows());
+        let (reports, databases) = tokio::join!(self.ask_for_paths(node), self.recovery_windows());
         let (cache, now) = (self.volumes.view.read(), Timestamp::now());
         let mut survey = Survey::of(&cache, &Clock::new(now.as_second()));
         let is_wanted = |name: &str| node.is_none_or(|node| node == name);
-        if let Some(settings) = &survey.settings {
-            reports.values_mut().for_each(|mounts| refuse_target(mounts, &settings.target));
-        }
 
         let mut volumes =
             Vec::from_iter(survey.volumes.iter().filter_map(|volume| describe(&cache, volume)));

@@ -99,8 +99,12 @@ impl ChosenBackup {
             plan.update_missing_images(objects.store(), images).await?;
             plan.write(objects).await?;
         }
+        if request.allow_empty && !plan.accepts_loss {
+            plan.accepts_loss = true;
+            plan.write(objects).await?;
+        }
         if progress.is_complete() {
-            let already = plan.missing_images.is_empty();
+            let already = plan.problems().is_empty();
             let plan = RestorePlan { attempt: progress.attempt, ..plan };
             return Ok(Some(json!(ClusterRestore { plan, already, ..Default::default() })));
         }

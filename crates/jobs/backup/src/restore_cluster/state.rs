@@ -21,7 +21,7 @@ use pontoon_model::object::Object;
 use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::resource::{
     CONFIG_MAPS, CSI_NODES, LEASES, NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS,
-    PERSISTENT_VOLUMES, PODS, Resource, SECRETS, VOLUME_ATTACHMENTS,
+    PERSISTENT_VOLUMES, PODS, Resource, SECRETS, STACKS, VOLUME_ATTACHMENTS,
 };
 use pontoon_model::settings::ENCRYPTION;
 use pontoon_store::{DeleteRange, DetachedState, KeyValue, Op, Put, Range, Txn};
@@ -29,6 +29,7 @@ use pontoon_volumes::backup_access::{
     DAMAGE_NAME, TIMES_KEY, from_entries, parse_damage, to_entries,
 };
 use pontoon_volumes::restore::awaited::keep_on_node;
+use pontoon_volumes::restore::choice::Moment;
 use serde_json::{Value, json};
 
 use super::archives::{notes_on_later_archives, with_recovery};
@@ -57,7 +58,7 @@ pub(super) fn rewrite(
     dialect_keys: DialectKeys,
 ) -> Result<RestorePlan, RpcError> {
     let (mut state, now, request) = (Editor(state), Timestamp::now(), source.request);
-    let plan = RestorePlan {
+    let mut plan = RestorePlan {
         repository: request.repository.id.clone().unwrap_or_default(),
         snapshot: source.state.snapshot.id.clone(),
         time: source.state.snapshot.time,
@@ -66,10 +67,11 @@ pub(super) fn rewrite(
         nodes: request.nodes,
         allow_empty: request.allow_empty,
         former_nodes: state.former_nodes(source)?,
-        notes: state.mark_volumes(source)?,
         lost: state.lost_paths()?,
-        missing_images: Vec::new(),
+        accepts_loss: request.allow_empty,
+        ..RestorePlan::default()
     };
+    state.mark_volumes(source, &mut plan)?;
 
     state.remove_nodes(request.rehearsal, dialect_keys, now)?;
     state.change_all(PODS, |pod| unbind(pod, now))?;
@@ -140,11 +142,16 @@ impl Editor<'_> {
         let values = |resource| -> Result<Vec<Value>, RpcError> {
             Ok(self.objects(resource)?.into_iter().map(|(_, value)| value).collect())
         };
-        Ok(lost_paths(&values(CONFIG_MAPS)?, &values(PODS)?, &values(PERSISTENT_VOLUMES)?))
+        let (config_maps, volumes) = (values(CONFIG_MAPS)?, values(PERSISTENT_VOLUMES)?);
+        Ok(lost_paths(&config_maps, &values(PODS)?, &volumes, &values(STACKS)?))
     }
 
-    /// Returns the notes for the user.
-    fn mark_volumes(&mut self, source: &Source<'_>) -> Result<Vec<String>, RpcError> {
+    /// Adds what the user has to know to the plan.
+    fn mark_volumes(
+        &mut self,
+        source: &Source<'_>,
+        plan: &mut RestorePlan,
+    ) -> Result<(), RpcError> {
         let mut claims = BTreeMap::new();
         for (object, _) in self.objects(PERSISTENT_VOLUME_CLAIMS)? {
             let claim: PersistentVolumeClaim =
@@ -200,11 +207,16 @@ impl Editor<'_> {
             }
         }
 
+        plan.notes = notes;
+
+        // A user who chooses an earlier time doesn't expect the volumes that came later.
+        let is_newest = source.request.moment == Moment::Newest;
+        let lines = if is_newest { &mut plan.skipped } else { &mut plan.notes };
         let later = notes_on_later_volumes(source.state, source.companions, &known);
         for note in notes_on_later_archives(source, &known).into_iter().chain(later) {
-            add_line(&mut notes, note);
+            add_line(lines, note);
         }
-        Ok(notes)
+        Ok(())
     }
 
     fn remove_nodes(

@@ -39,6 +39,10 @@ pub struct RestorePlan {
     pub notes: Vec<String>,
     /// The writable paths of the former nodes that were not saved, and had not opted out.
     pub lost: Vec<String>,
+    /// How to restore each volume that has a backup, but is newer than the cluster state.
+    pub skipped: Vec<String>,
+    /// Whether the user has chosen to continue without what is `lost` or `skipped`.
+    pub accepts_loss: bool,
     /// The images that the state lists, but that couldn't be restored.
     pub missing_images: Vec<String>,
 }
@@ -78,6 +82,23 @@ pub struct RestoreProgress {
 }
 
 impl RestorePlan {
+    /// A line for all data that the restore leaves out, although its owner hasn't excluded it.
+    #[must_use]
+    pub fn left_out(&self) -> Vec<String> {
+        let describe = |path: &String| {
+            format!("{path} is missing from the latest backup; copy it to the server yourself")
+        };
+        self.lost.iter().map(describe).chain(self.skipped.iter().cloned()).collect()
+    }
+
+    /// What the leader can't bring back, so that only the user can complete the restore.
+    #[must_use]
+    pub fn problems(&self) -> Vec<String> {
+        let left_out = self.left_out().into_iter().filter(|_| !self.accepts_loss);
+        let left_out = left_out.map(|line| format!("{line}. Then add --allow-empty to continue"));
+        left_out.chain(self.image_problems()).collect()
+    }
+
     /// The ConfigMap of a restore that begins.
     pub(super) fn config_map(&self) -> Value {
         let metadata = json!({

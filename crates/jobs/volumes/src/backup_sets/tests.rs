@@ -1,7 +1,7 @@
 //! The sets of small clusters.
 
 use pontoon_cache::{CachedObject, ClusterSettings, Key};
-use pontoon_model::names::{ANNOTATION_BACKUP, ANNOTATION_BACKUP_DUMP};
+use pontoon_model::names::{ANNOTATION_BACKUP, ANNOTATION_BACKUP_DUMP, ANNOTATION_BIND};
 use pontoon_model::object::Object;
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Resource};
 use serde_json::{Value, json};
@@ -76,6 +76,38 @@ fn the_volumes_of_a_pod_are_one_set_with_the_longest_pause() {
     cluster.pod("db", "a", &["data", "wal", "cache"]);
 
     assert_eq!(cluster.sets(), ["data+wal on a, 10 s", "idle on b, 0 s"]);
+}
+
+#[test]
+fn a_directory_without_a_label_respects_the_pauses_of_its_pod() {
+    let sets = |option: Option<&str>, is_suspended: bool| {
+        let mut cluster = Cluster::new();
+        cluster.claim("data", option, local("a"));
+        cluster.claim("bind", None, local("a"));
+        let automatic = json!({"users": ["n/web"], "isSuspended": is_suspended});
+        let stored = json!({"path": "/srv", "automatic": automatic}).to_string();
+        let mut volume = json!(cluster.0.get::<PersistentVolume>(None, "bind").unwrap().as_ref());
+        volume["metadata"]["annotations"] = json!({ANNOTATION_BIND: stored});
+        let newer = Object::from_value(PERSISTENT_VOLUMES, volume, 2).unwrap();
+        cluster.0.apply(PERSISTENT_VOLUMES, None, "bind", Some(newer)).unwrap();
+
+        let volumes = json!([
+            {"name": "data", "persistentVolumeClaim": {"claimName": "data"}},
+            {"name": "host", "hostPath": {"path": "/srv"}},
+        ]);
+        let container = json!({"name": "c", "volumeMounts": [{"name": "host", "mountPath": "/h"}]});
+        let pod = json!({
+            "metadata": {"namespace": "n", "name": "web", "uid": "web"},
+            "spec": {"nodeName": "a", "containers": [container], "volumes": volumes},
+        });
+        cluster.add(PODS, pod);
+        cluster.sets()
+    };
+
+    assert_eq!(sets(Some("false"), false), ["bind on a, 10 s"]);
+    assert_eq!(sets(Some("pause=2s"), false), ["bind+data on a, 2 s"]);
+    assert_eq!(sets(Some("pause=0"), false), ["bind on a, 0 s", "data on a, 0 s"]);
+    assert_eq!(sets(None, true), ["data on a, 10 s".to_owned(), format!("bind: {SUSPENDED}")]);
 }
 
 #[test]

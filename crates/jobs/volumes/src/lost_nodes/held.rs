@@ -8,7 +8,7 @@ use pontoon_admin_types::data::lost_nodes::LostVolume;
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::binds::BindRecord;
 use pontoon_controllers::volumes::{
-    claims_used_by, node_of_claim, pins_of, pods_using_claim, records_named, why_pods_avoid,
+    claims_used_by, node_of_claim, pin_of, pins_of, pods_using_claim, records_named, why_pods_avoid,
 };
 use pontoon_data_wire::host_directory::configures_host;
 use pontoon_model::docker_volumes::{VolumeUse, is_record, is_worth_restoring, recorded_name};
@@ -64,11 +64,23 @@ fn describe(cache: &Cache, volume: &Arc<PersistentVolume>, node: &str) -> Option
     }
 
     let bind = BindRecord::of(volume);
+    // A service that isn't pinned has a directory on each node, and doesn't wait for this one.
+    let has_twin = |own: &BindRecord| {
+        BindRecord::all(cache).any(|other| {
+            other.node != node
+                && other.bind.path == own.bind.path
+                && !other.automatic.users.is_disjoint(&own.automatic.users)
+        })
+    };
     let mut pods = match &bind {
         Some(record) => pods_mounting(cache, record),
         None => pods_using_claim(cache, namespace, &lost.claim.name),
     };
     pods.retain(|pod| !pod.is_finished());
+    let is_awaited = pods.iter().any(|pod| pin_of(cache, pod).is_some());
+    if !is_awaited && bind.as_ref().is_some_and(|own| own.is_automatic() && has_twin(own)) {
+        return None;
+    }
     let beside = pods.iter().find_map(|pod| {
         let namespace = pod.metadata.namespace.as_deref()?;
         let claims = claims_used_by(cache, pod);
@@ -117,9 +129,7 @@ fn is_per_node(cache: &Cache, volume: &PersistentVolume) -> bool {
 
 /// Includes the pods that have no node yet, which replace those of a node that is off.
 fn pods_mounting(cache: &Cache, record: &BindRecord) -> Vec<Arc<Pod>> {
-    let is_own = |mount: &MountedPath| {
-        record.bind.is_source_of(mount) && record.bind.users.contains(&mount.user)
-    };
+    let is_own = |mount: &MountedPath| record.is_used_by(mount);
     let pods = cache.list::<Pod>(None).filter(|pod| {
         pod.node_name().is_none_or(|node| node == record.node)
             && MountedPath::of_pod(pod).iter().any(is_own)

@@ -11,15 +11,13 @@ use pontoon_model::names::{
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::text::cut_at;
 
-use crate::host_directory::is_system_path;
+use crate::host_directory::belongs_to_host;
 
 /// The most paths of one node.
 pub const PATHS_MAX: usize = 2_000;
 /// The most mistakes of one user that are listed, and the most characters of a text.
 pub const MISTAKES_MAX: usize = 8;
 const TEXT_MAX: usize = 600;
-/// Files that Compose files often mount without `:ro`.
-const HOST_SETTINGS: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 
 /// Whether a pod's mounts count. What a finished job has written to the host stays there.
 pub fn keeps_data(pod: &Pod) -> bool {
@@ -50,7 +48,11 @@ pub fn select(mut mounts: Vec<MountedPath>) -> Vec<MountedPath> {
 
         let count = mistakes.entry(mount.user.clone()).or_default();
         *count += usize::from(mount.mistake.is_some());
-        holds_data(mount) || (mount.mistake.is_some() && *count <= MISTAKES_MAX)
+        // A pod's object doesn't show that its bind is a socket or a device, so the report has to.
+        let is_special = mount.kind == PathKind::Memory
+            && holds_data(&MountedPath { kind: PathKind::Bind, ..mount.clone() })
+            && !mount.source.is_empty();
+        holds_data(mount) || is_special || (mount.mistake.is_some() && *count <= MISTAKES_MAX)
     });
     limit(&mut mounts);
     mounts
@@ -71,9 +73,7 @@ pub fn limit(mounts: &mut Vec<MountedPath>) {
 /// Whether a mount can hold data that has no claim.
 pub fn holds_data(mount: &MountedPath) -> bool {
     let source = mount.source.as_str();
-    let is_of_system = is_system_path(Path::new(source))
-        || source.ends_with(".sock")
-        || HOST_SETTINGS.contains(&source);
+    let is_of_system = belongs_to_host(Path::new(source)) || source.ends_with(".sock");
     match mount.kind {
         PathKind::Claim | PathKind::Memory | PathKind::Unknown => false,
         PathKind::Bind if mount.wish != Wish::Unstated => true,

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
@@ -10,10 +11,11 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pontoon_agent::{Agent, PausedPods, UsedVolumes};
 use pontoon_backup_types::FailureKind;
+use pontoon_data_wire::backup::directories::Scan;
 use pontoon_data_wire::backup::requests::{JobError, Outcome, SnapshotJob};
 use pontoon_data_wire::backup::staging::scratch_in;
 use pontoon_data_wire::backup_layout::volume_path;
-use pontoon_data_wire::volume_files::VolumeFiles;
+use pontoon_data_wire::volume_files::{Place, VolumeFiles};
 use pontoon_data_wire::{ClaimName, ReportStep};
 use pontoon_model::names::{ANNOTATION_BACKUP, ANNOTATION_BACKUP_DUMP};
 use pontoon_restic::{Backup, Pause, Paused, Source};
@@ -25,6 +27,9 @@ use super::{LocalBackups, hook_output};
 
 /// How often it is checked that a volume on other storage is still mounted.
 const MOUNT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Host directories that haven't changed for this long are saved without a pause. It exceeds the
+/// kernel's writeback delay, after which a write to a mapped file changes the file's times again.
+const IDLE_TIME: Duration = Duration::from_mins(2);
 
 /// A volume, with the path at which it is read.
 #[derive(Clone)]
@@ -83,15 +88,22 @@ impl LocalBackups {
             pause_limit: Some(pause),
             ..Backup::new(&job.host, volumes.iter().map(source).collect())
         };
-        let pauser = Pauser { agent: self.agent.clone(), volumes: used, limit: pause };
-        let pauser = (!pause.is_zero()).then_some(&pauser as &dyn Pause);
+        let are_binds = volumes.iter().all(|volume| matches!(volume.files.0, Place::Bind(_)));
+        let pauser = Pauser {
+            agent: self.agent.clone(),
+            volumes: used,
+            limit: pause,
+            may_be_idle: AtomicBool::new(are_binds),
+            has_paused: AtomicBool::new(false),
+        };
 
         let saved = tokio::select! {
-            saved = client.backup(&backup, pauser) => saved,
+            saved = client.backup(&backup, (!pause.is_zero()).then_some(&pauser as &dyn Pause)) => saved,
             error = self.until_unmounted(volumes.clone()) => return Err(error),
         };
         let mut error = match saved {
-            Ok(saved) => return Ok(saved.into()),
+            Ok(saved) if pauser.has_paused.load(Ordering::Relaxed) => return Ok(saved.into()),
+            Ok(saved) => return Ok(Outcome { paused_milliseconds: 0, ..saved.into() }),
             Err(error) => with_advice(error.into(), pause),
         };
 
@@ -207,6 +219,34 @@ struct Pauser {
     agent: Agent,
     volumes: UsedVolumes,
     limit: Duration,
+    /// Whether the next attempt may do without a pause. Only the first one for binds may.
+    may_be_idle: AtomicBool,
+    has_paused: AtomicBool,
+}
+
+/// Takes the place of a pause for directories that nothing writes to. If something does after all,
+/// the backup tries again with a real pause.
+#[derive(Clone)]
+struct IdleDirectories {
+    directories: Vec<PathBuf>,
+    since: SystemTime,
+}
+
+impl IdleDirectories {
+    async fn are_unchanged(self) -> bool {
+        let since = self.since.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let is_unchanged = move |directory: &PathBuf| {
+            Scan::of(directory).last_change.is_some_and(|it| it < since.as_secs().cast_signed())
+        };
+        let scan = tokio::task::spawn_blocking(move || self.directories.iter().all(is_unchanged));
+        scan.await.unwrap_or(false)
+    }
+}
+
+impl Paused for IdleDirectories {
+    fn resume(self: Box<Self>) -> BoxFuture<'static, bool> {
+        (*self).are_unchanged().boxed()
+    }
 }
 
 /// The pods are taken out when the limit is reached, and continue when this is dropped.
@@ -222,6 +262,15 @@ fn take(pods: &Mutex<Option<PausedPods>>) -> Option<PausedPods> {
 impl Pause for Pauser {
     fn pause(&self) -> BoxFuture<'_, Result<Box<dyn Paused>, String>> {
         Box::pin(async move {
+            if self.may_be_idle.swap(false, Ordering::Relaxed) {
+                let directories = self.volumes.directories.clone();
+                let idle = IdleDirectories { directories, since: SystemTime::now() - IDLE_TIME };
+                if idle.clone().are_unchanged().await {
+                    return Ok(Box::new(idle) as Box<dyn Paused>);
+                }
+            }
+
+            self.has_paused.store(true, Ordering::Relaxed);
             let deadline = Instant::now() + self.limit;
             let paused = self.agent.pause_users_of(self.volumes.clone(), self.limit).await;
             let paused = paused.map_err(|error| error.to_string())?;
@@ -262,6 +311,16 @@ mod tests {
         check().unwrap_err();
         fs::write(clone.path().join("rows"), "").unwrap();
         check().unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_recent_change_makes_a_pause_necessary() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("rows"), "").unwrap();
+        let idle = |since| IdleDirectories { directories: vec![dir.path().to_owned()], since };
+
+        assert!(idle(SystemTime::now() + IDLE_TIME).are_unchanged().await);
+        assert!(!Box::new(idle(SystemTime::now() - IDLE_TIME)).resume().await);
     }
 
     #[test]

@@ -159,7 +159,7 @@ fn words(value: &str) -> String {
     match value {
         "anonymous" => "anonymous volume",
         "image" => "image's VOLUME",
-        "share" => "NFS share",
+        "share" => "network share",
         "unknown" => "-",
         "notSaved" => "not saved",
         "optedOut" => "opted out",

@@ -21,7 +21,8 @@ fn rows(annotations: &Value, volumes: &Value, of_image: &[&str]) -> Vec<String> 
     let of_image: Vec<String> = of_image.iter().map(ToString::to_string).collect();
     let pod = serde_json::from_value(pod).unwrap();
     let mut mounts = MountedPath::with_images(&pod, &|_| of_image.clone());
-    mounts.iter_mut().for_each(|mount| mount.resolved = Some(mount.source.clone()));
+    let labeled = mounts.iter_mut().filter(|mount| mount.wish == Wish::Save);
+    labeled.for_each(|mount| mount.resolved = Some(mount.source.clone()));
     let mounts = select(mounts);
     let row = |path: WritablePath| {
         let mark = if path.mistake.is_some() { "!" } else { "" };
@@ -37,6 +38,9 @@ fn only_paths_that_can_lose_data_are_listed() {
         {"name": "ro", "hostPath": {"path": "/srv/site"}},
         {"name": "socket", "hostPath": {"path": "/srv/app.sock"}},
         {"name": "device", "hostPath": {"path": "/dev/dri"}},
+        {"name": "root", "hostPath": {"path": "/"}},
+        {"name": "etc", "hostPath": {"path": "/etc"}},
+        {"name": "logs", "hostPath": {"path": "/var/log/pods"}},
         {"name": "claim", "persistentVolumeClaim": {"claimName": "c"}},
         {"name": "share", "nfs": {"server": "nas", "path": "/x"}},
         {"name": "memory", "emptyDir": {"medium": "Memory"}},

@@ -43,8 +43,13 @@ services:
     command: [busybox, httpd, -f, -p, "80", -h, /pages]
     stop_grace_period: 0s
     ports: ["8081:80"]
-    volumes: ["pages:/pages", "FILES/photos:/photos", "FILES/drafts:/drafts"]
-    labels: {pontoon.io/backup-paths: /photos}
+    volumes:
+      - pages:/pages
+      - FILES/photos:/photos
+      - FILES/drafts:/drafts
+      - FILES/films:/films
+      - FILES/thumbnails:/thumbnails
+    labels: {pontoon.io/backup-paths: /drafts, pontoon.io/backup-exclude: /thumbnails}
     deploy: {placement: {constraints: [node.labels.role == shop]}}
 volumes: {pages: {}}
 "#;
@@ -53,6 +58,7 @@ const SELECT: &str = "SELECT string_agg(name, $$,$$ ORDER BY name) FROM boats";
 scenario!(with_rows_and_a_backup: set_up => [
     a_hacked_worker_reaches_only_its_own_backups,
     restic_reads_everything,
+    a_large_directory_is_a_problem,
     one_command_brings_everything_back,
     a_volume_without_a_backup_waits_for_a_decision (after one_command_brings_everything_back),
     one_volume_is_restored (after one_command_brings_everything_back),
@@ -94,10 +100,11 @@ fn set_up() -> Option<Story> {
         fs::write(story.path(name), content.replace("FILES/", &story.path(""))).unwrap();
         story.path(name)
     });
-    for bind in ["photos", "drafts"] {
+    for bind in ["photos", "drafts", "films", "thumbnails"] {
         fs::create_dir(story.path(bind)).unwrap();
     }
     fs::write(story.path("photos/barge"), "saved").unwrap();
+    fs::File::create(story.path("films/sparse")).unwrap().set_len(11 << 30).unwrap();
     site.docker("a", &format!("stack deploy --detach -c {wiki} wiki")).expect_ok();
     site.docker("a", &format!("compose -f {shop} up --detach")).expect_ok();
 
@@ -210,6 +217,17 @@ fn restic_reads_everything(story: &Story) {
     assert_has_attributes(Path::new(&format!("{target}{path}")));
 }
 
+fn a_large_directory_is_a_problem(story: &Story) {
+    let status = story.site.pontoon("a", "backup status");
+    let problems = Vec::from_iter(status.out.lines().filter(|line| line.starts_with("Problem")));
+    assert_eq!(status.code, Some(1), "{status:?}");
+    assert!(matches!(&*problems, [only] if only.contains("backup-paths=/films")), "{status:?}");
+
+    let saved = story.site.pontoon("a", "backup ls").expect_ok().out;
+    let is_saved = ["photos", "drafts", "films", "thumbnails"].map(|name| saved.contains(name));
+    assert_eq!(is_saved, [true, true, false, false], "{saved}");
+}
+
 fn one_command_brings_everything_back(story: &Story) {
     let (site, world) = (&story.site, &story.site.world);
     let refusal = site.pontoon("a", "backup restore TARGET").expect_error();
@@ -254,12 +272,12 @@ fn one_command_brings_everything_back(story: &Story) {
 
     let second = site.pontoon("x", restore);
     assert_eq!(second.code, Some(1), "{second:?}");
-    let (report, lost) = second.out.split_once("are NOT restored").unwrap();
-    assert!(lost.contains("/drafts of wiki_web on node a") && !lost.contains("/photos"), "{lost}");
     assert_eq!(fs::read_to_string(story.path("photos/barge")).unwrap(), "saved");
-    let problems: Vec<&str> = report.lines().filter(|line| line.starts_with("  ")).collect();
+    let problems: Vec<&str> = second.out.lines().filter(|line| line.starts_with("  ")).collect();
     assert!(
-        matches!(&*problems, [only] if only.contains("default/cache has no backup")),
+        matches!(&*problems, [volume, path]
+            if volume.contains("default/cache has no backup")
+                && path.contains("/films of wiki_web on node a")),
         "{second:?}"
     );
 
