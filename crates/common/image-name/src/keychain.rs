@@ -84,9 +84,16 @@ impl Keychain {
     /// # Errors
     /// If it is malformed.
     pub fn of_config_json(json: &[u8]) -> Result<Self, KeychainError> {
-        let form = "{\"auths\": {\"REGISTRY\": {\"auth\": …}}}";
-        let config: ConfigJson = serde_json::from_slice(json).map_err(|e| malformed(form, &e))?;
-        Self::of_entries(config.auths.unwrap_or_default())
+        Self::of_entries(config_entries(json)?, CredentialsScope::of)
+    }
+
+    /// Parses a Docker `config.json` whose keys are repositories. Each entry matches only that
+    /// repository, and none below it.
+    ///
+    /// # Errors
+    /// If it is malformed.
+    pub fn of_repositories_json(json: &[u8]) -> Result<Self, KeychainError> {
+        Self::of_entries(config_entries(json)?, CredentialsScope::of_repository)
     }
 
     /// Parses the `.dockercfg` of older Docker versions.
@@ -95,16 +102,21 @@ impl Keychain {
     /// If it is malformed.
     pub fn of_dockercfg(json: &[u8]) -> Result<Self, KeychainError> {
         let form = "{\"REGISTRY\": {\"auth\": …}}";
-        Self::of_entries(serde_json::from_slice(json).map_err(|e| malformed(form, &e))?)
+        let entries = serde_json::from_slice(json).map_err(|e| malformed(form, &e))?;
+        Self::of_entries(entries, CredentialsScope::of)
     }
 
-    fn of_entries(entries: BTreeMap<String, AuthEntry>) -> Result<Self, KeychainError> {
+    fn of_entries(
+        entries: BTreeMap<String, AuthEntry>,
+        scope: fn(&str) -> CredentialsScope,
+    ) -> Result<Self, KeychainError> {
         let mut keychain = Self::default();
         for (registry, entry) in entries {
             if let Some(credentials) = entry.credentials(&registry)? {
-                keychain.add(&registry, credentials);
+                keychain.keys.push((scope(&registry), credentials));
             }
         }
+        keychain.sort();
         Ok(keychain)
     }
 
@@ -170,6 +182,12 @@ impl AuthEntry {
     }
 }
 
+fn config_entries(json: &[u8]) -> Result<BTreeMap<String, AuthEntry>, KeychainError> {
+    let form = "{\"auths\": {\"REGISTRY\": {\"auth\": …}}}";
+    let config: ConfigJson = serde_json::from_slice(json).map_err(|e| malformed(form, &e))?;
+    Ok(config.auths.unwrap_or_default())
+}
+
 /// The error for a malformed document. serde's own message is omitted, since it may quote a
 /// password.
 fn malformed(form: &'static str, error: &serde_json::Error) -> KeychainError {
@@ -183,26 +201,34 @@ struct CredentialsScope {
     host: String,
     /// Without leading and trailing slashes; empty for the whole registry.
     path: String,
+    /// Whether the repositories below the path are included.
+    is_prefix: bool,
 }
 
 impl CredentialsScope {
     fn of(text: &str) -> Self {
+        let Self { host, path, .. } = Self::of_repository(text);
+        // `https://index.docker.io/v1/`: the API's version, not part of a repository's name.
+        let path = match path.split_once('/').unwrap_or((&path, "")) {
+            ("v1" | "v2", rest) => rest,
+            _ => &path,
+        };
+        Self { host, path: path.to_owned(), is_prefix: true }
+    }
+
+    fn of_repository(text: &str) -> Self {
         let text = text.trim();
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
         let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let path = path.trim_matches('/');
-        // `https://index.docker.io/v1/`: the API's version, not part of a repository's name.
-        let path = match path.split_once('/').unwrap_or((path, "")) {
-            ("v1" | "v2", rest) => rest,
-            _ => path,
-        };
-        Self { host: canonical_registry(host), path: path.to_owned() }
+        let path = path.trim_matches('/').to_owned();
+        Self { host: canonical_registry(host), path, is_prefix: false }
     }
 
     /// Whether the scope includes this repository.
     fn matches(&self, registry: &str, repository: &str) -> bool {
         let is_in_path = match repository.strip_prefix(&self.path) {
-            Some(rest) => self.path.is_empty() || rest.is_empty() || rest.starts_with('/'),
+            Some("") => true,
+            Some(rest) => self.is_prefix && (self.path.is_empty() || rest.starts_with('/')),
             None => false,
         };
         is_in_path && host_matches(&self.host, &canonical_registry(registry))

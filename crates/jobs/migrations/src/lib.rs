@@ -2,6 +2,7 @@
 
 mod backup_inventory;
 mod context;
+mod copied_logins;
 mod limited_writers;
 mod load_balancer_annotations;
 mod node_ports;
@@ -31,6 +32,7 @@ pub const MIGRATIONS: &[Migration] = &[
     backup_inventory::MIGRATION,
     stack_apps::MIGRATION,
     removed_settings::MIGRATION,
+    copied_logins::MIGRATION,
 ];
 
 /// One change of the stored format. It must be idempotent, because it can be interrupted at any

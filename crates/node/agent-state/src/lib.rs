@@ -3,6 +3,7 @@
 
 mod assignments;
 mod cause;
+pub mod copied_logins;
 mod csi;
 pub mod pod_spec;
 mod problems;

@@ -9,10 +9,13 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
+use pontoon_agent_state::copied_logins;
+use pontoon_agent_state::pod_spec::is_task;
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_controllers::volumes::volumes_on;
 use pontoon_manager::view::{NodeInterests, View};
+use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::{
     CONFIG_MAPS, CSI_DRIVERS, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, SECRETS,
     VOLUME_ATTACHMENTS,
@@ -128,9 +131,14 @@ fn needed_by_node(cache: &Cache, node: &str) -> impl Iterator<Item = Key> {
     keys.into_iter().chain(of_pods)
 }
 
-/// What a pod references, and the volumes of its claims with their Secrets.
+/// What a pod references, what it needs for its images, and the volumes of its claims with their
+/// Secrets.
 fn needed_by_pod(cache: &Cache, pod: &Pod) -> Vec<Key> {
     let (namespace, mut keys) = (pod.metadata.namespace.as_deref(), Vec::new());
+    if is_task(pod) {
+        let name = copied_logins::secret_name(namespace.unwrap_or_default());
+        keys.push(Key::new(SECRETS, Some(NAMESPACE_SYSTEM), &name));
+    }
     for reference in pod_references::of_pod(pod) {
         keys.push(Key::new(reference.resource, namespace, &reference.name));
         if reference.resource == PERSISTENT_VOLUME_CLAIMS

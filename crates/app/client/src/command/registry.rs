@@ -1,6 +1,6 @@
 //! `pontoon registry`: a namespace's logins to registries.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Read};
 
 use anyhow::{Context, ensure};
@@ -101,22 +101,24 @@ fn is_ci_job() -> bool {
     std::env::var_os("CI").is_some_and(|value| !value.is_empty() && value != "false")
 }
 
-pub(super) fn of_image(image: &str) -> Option<String> {
-    let image = image.parse::<ImageReference>().ok()?.fully_qualified(&DefaultRegistry::default());
-    image.registry().map(str::to_owned)
+fn fully_qualified(image: &str) -> Option<ImageReference> {
+    Some(image.parse::<ImageReference>().ok()?.fully_qualified(&DefaultRegistry::default()))
 }
 
-/// Whether the namespace uses credentials from `pontoon registry login`, which a deploy doesn't
-/// replace.
-async fn has_manual_login(cluster: &DaemonClient, namespace: &str, registry: &str) -> bool {
+pub(super) fn of_image(image: &str) -> Option<String> {
+    fully_qualified(image)?.registry().map(str::to_owned)
+}
+
+/// Whether the namespace pulls from a repository with credentials from `pontoon registry login`,
+/// which a deploy doesn't replace.
+async fn has_manual_login(cluster: &DaemonClient, namespace: &str, repository: &str) -> bool {
     let list = cluster.get(&path(namespace, "")).await.ok();
     let list = list.and_then(|list| serde_json::from_value::<LoginList>(list).ok());
-    list.is_some_and(|list| {
-        list.logins.iter().any(|login| login.registry == registry && !login.is_automatic)
-    })
+    let mut manual = list.iter().flat_map(|list| &list.logins).filter(|login| !login.is_automatic);
+    manual.any(|login| format!("{repository}/").starts_with(&format!("{}/", login.registry)))
 }
 
-/// Stores this computer's `docker login` for the registries of these images, if the project names
+/// Stores this computer's `docker login` for the repositories of these images, if the project names
 /// them. A failure is only a warning: the images may be public. Returns the registries for which
 /// it has offered credentials, unless the namespace has kept its own.
 pub(super) async fn store_own_logins(
@@ -125,26 +127,41 @@ pub(super) async fn store_own_logins(
     images: &[String],
     project: &LocalProject,
 ) -> BTreeSet<String> {
+    let mut repositories = BTreeMap::<String, BTreeSet<String>>::new();
+    for image in images.iter().filter_map(|image| fully_qualified(image)) {
+        let registry = image.registry().unwrap_or_default().to_owned();
+        repositories.entry(registry).or_default().insert(image.name());
+    }
+
     let mut supplied = BTreeSet::new();
-    for registry in BTreeSet::from_iter(images.iter().filter_map(|image| of_image(image))) {
+    for (registry, repositories) in repositories {
         let Some(UserLogin { credentials, is_temporary }) = project.login(&registry) else {
             continue;
         };
         let RegistryCredentials { username, password } = credentials;
         let is_temporary = is_temporary || is_ci_job();
         let login = NewLogin { username, password, is_automatic: true, is_temporary };
-        match store(cluster, namespace, &registry, &login).await {
-            Ok(answer) if answer.known.is_stored => output::note(&format!(
-                "saved your registry credentials for {registry} in the namespace {namespace}; \
-                 use --no-registry-auth to skip this"
-            )),
-            Ok(_) if has_manual_login(cluster, namespace, &registry).await => continue,
-            Ok(_) => {}
-            Err(error) => output::note(&format!(
-                "warning: could not save your registry credentials for {registry}: {error:#}"
-            )),
+
+        let mut saved = Vec::new();
+        for repository in repositories {
+            if has_manual_login(cluster, namespace, &repository).await {
+                continue;
+            }
+            supplied.insert(registry.clone());
+            match store(cluster, namespace, &repository, &login).await {
+                Ok(answer) => saved.extend(answer.known.is_stored.then_some(repository)),
+                Err(error) => output::note(&format!(
+                    "warning: could not save your registry credentials for {repository}: {error:#}"
+                )),
+            }
         }
-        supplied.insert(registry);
+        if !saved.is_empty() {
+            output::note(&format!(
+                "saved your registry credentials for {} in the namespace {namespace}; use \
+                 --no-registry-auth to skip this",
+                saved.join(", ")
+            ));
+        }
     }
     supplied
 }

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Secret;
-use pontoon_cache::{Cache, Key};
+use pontoon_cache::Cache;
 use pontoon_image::{LoginError, RegistryConfig, RegistryCredentials, check_login};
-use pontoon_model::registry_logins::{RegistryLogin, RegistryLogins, SECRET};
-use pontoon_model::resource::{NAMESPACES, SECRETS};
+use pontoon_model::registry_logins::{RegistryLogin, RegistryLogins};
+use pontoon_model::resource::NAMESPACES;
+use pontoon_services::logins::{LoginSecret, rules};
 use pontoon_supervisor::PeriodicJob;
 use tokio::time::{Instant, timeout};
 
@@ -39,7 +39,7 @@ impl Checks {
     /// Keeps the results for the logins that haven't changed.
     fn set_logins(&mut self, logins: BTreeMap<Scope, RegistryLogin>) {
         self.0.retain(|scope, checked| logins.get(scope) == Some(&checked.login));
-        for (scope, login) in logins.into_iter().filter(|(_, login)| !login.is_temporary) {
+        for (scope, login) in logins {
             self.0.entry(scope).or_insert(Checked { login, is_rejected: false, due: None });
         }
     }
@@ -93,12 +93,32 @@ pub(super) async fn run(member: ClusterMember) {
 fn stored_logins(cache: &Cache) -> BTreeMap<Scope, RegistryLogin> {
     let mut logins = BTreeMap::new();
     for (namespace, _) in cache.entries(NAMESPACES, None) {
-        let entry = cache.entry(&Key::new(SECRETS, Some(&namespace.name), SECRET));
-        let Some(secret) = entry.and_then(|entry| entry.object.typed::<Secret>().ok()) else {
-            continue;
-        };
-        for (registry, login) in RegistryLogins::of(&secret).auths {
-            logins.insert((namespace.name.to_string(), registry), login);
+        let secrets = LoginSecret::ALL.map(|secret| secret.cached(cache, &namespace.name));
+        let stored = secrets.iter().flatten().flat_map(|secret| RegistryLogins::of(secret).auths);
+        for (registry, login) in distinct(stored) {
+            logins.insert((namespace.name.clone(), registry), login);
+        }
+    }
+    logins
+}
+
+/// A copied login has an entry for each repository. It is checked once, under its registry's name
+/// unless another login has that name.
+fn distinct(
+    stored: impl IntoIterator<Item = (String, RegistryLogin)>,
+) -> BTreeMap<String, RegistryLogin> {
+    let mut logins = BTreeMap::<String, RegistryLogin>::new();
+    for (key, login) in stored.into_iter().filter(|(_, login)| !login.is_temporary) {
+        let host = rules::host_of(&key).to_owned();
+        let is_repeated = logins.iter().any(|(other_key, other)| {
+            rules::host_of(other_key) == host
+                && (&other.username, &other.password) == (&login.username, &login.password)
+        });
+        if !login.is_automatic {
+            logins.insert(key, login);
+        } else if !is_repeated {
+            let name = if logins.contains_key(&host) { key } else { host };
+            logins.insert(name, login);
         }
     }
     logins
@@ -106,7 +126,7 @@ fn stored_logins(cache: &Cache) -> BTreeMap<Scope, RegistryLogin> {
 
 /// `None` if the registry gives no clear answer.
 async fn is_rejected(scope: &str, login: &RegistryLogin, config: &RegistryConfig) -> Option<bool> {
-    let host = scope.split('/').next().unwrap_or(scope);
+    let host = rules::host_of(scope);
     let credentials =
         RegistryCredentials { username: login.username.clone(), password: login.password.clone() };
     match timeout(CHECK_TIMEOUT, check_login(host, credentials, config)).await.ok()? {
@@ -120,31 +140,40 @@ async fn is_rejected(scope: &str, login: &RegistryLogin, config: &RegistryConfig
 mod tests {
     use super::*;
 
-    fn stored(password: &str, is_temporary: bool) -> BTreeMap<Scope, RegistryLogin> {
-        let password = password.to_owned();
-        let login = RegistryLogin { password, is_temporary, ..RegistryLogin::default() };
+    fn stored(password: &str) -> BTreeMap<Scope, RegistryLogin> {
+        let login = RegistryLogin { password: password.to_owned(), ..RegistryLogin::default() };
         [(("shop".to_owned(), "r.example".to_owned()), login)].into()
     }
 
     #[test]
     fn a_rejection_lasts_until_the_login_changes() {
         let mut checks = Checks::default();
-        checks.set_logins(stored("revoked", false));
+        checks.set_logins(stored("revoked"));
         checks.0.values_mut().for_each(|checked| checked.is_rejected = true);
 
-        checks.set_logins(stored("revoked", false));
+        checks.set_logins(stored("revoked"));
         let message = checks.messages().concat();
         assert!(message.contains("registry login r.example -n shop"), "{message}");
         assert!(!message.contains("revoked"), "{message}");
 
-        checks.set_logins(stored("renewed", false));
+        checks.set_logins(stored("renewed"));
         assert_eq!(checks.messages(), [""; 0]);
     }
 
     #[test]
-    fn a_temporary_token_is_not_checked() {
-        let mut checks = Checks::default();
-        checks.set_logins(stored("of a CI job", true));
-        assert!(checks.0.is_empty());
+    fn each_lasting_password_is_checked_once() {
+        let copied = |repository: &str, password: &str, is_temporary| {
+            let password = password.to_owned();
+            let login =
+                RegistryLogin { password, is_automatic: true, is_temporary, ..Default::default() };
+            (format!("r.example/{repository}"), login)
+        };
+        let checked = distinct([
+            copied("job", "of a CI job", true),
+            copied("blog", "ann's", false),
+            copied("shop", "ann's", false),
+            copied("wiki", "amy's", false),
+        ]);
+        assert_eq!(Vec::from_iter(checked.keys()), ["r.example", "r.example/wiki"]);
     }
 }

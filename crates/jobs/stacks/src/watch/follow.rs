@@ -5,6 +5,7 @@ mod approval;
 mod builder;
 pub(crate) mod fetch;
 mod publish;
+mod requester;
 mod setback;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,7 @@ use tokio::sync::watch;
 use self::builder::OwnBuilder;
 use self::fetch::{Wanted, fetch};
 use self::publish::Publication;
+use self::requester::RequesterLogins;
 use self::setback::Setback;
 use crate::apply::handle::StackHandle;
 use crate::read::history;
@@ -229,12 +231,13 @@ async fn deploy(
         tokio::time::sleep(PARENT_INTERVAL).await;
     }
     let _turn = handle.builds.acquire().await;
+    let mut logins = RequesterLogins::of(handle, stack);
     let version = loop {
         let notified_at = handle.stack.borrow().status.notified_at;
         let (commit, checkout) = fetch(handle, git, Wanted::Files).await?;
         status.send_modify(|status| status.commit.clone_from(&commit.id));
 
-        let mut builder = OwnBuilder::new(handle, status);
+        let mut builder = OwnBuilder::new(handle, status, logins.keychain());
         let updated = updated_services(git, status.borrow().is_requested);
         if let Some(updated) = updated {
             let deployments = handle.retry(|| read_history(handle.objects(), stack)).await;
@@ -254,8 +257,13 @@ async fn deploy(
             }
             None => builder.note("\na newer commit canceled this build"),
         }
+        logins = RequesterLogins::default();
         handle.retry(|| withdraw_consent(handle, git)).await;
     };
+    if let Err(error) = logins.store_for(handle, &version).await {
+        let note = format!("cannot save your registry credentials: {}\n", error.message);
+        status.send_modify(|status| status.log.push(&note));
+    }
 
     let known = stack.status.git.as_ref();
     let is_requested = known.is_none_or(|known| {

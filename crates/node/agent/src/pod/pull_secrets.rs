@@ -2,11 +2,11 @@
 //! Docker service, and the logins of its namespace.
 
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use pontoon_agent_state::Assignments;
-use pontoon_agent_state::pod_spec::spec;
+use pontoon_agent_state::pod_spec::{is_task, spec};
+use pontoon_agent_state::{Assignments, copied_logins};
 use pontoon_image::Keychain;
 use pontoon_model::docker;
-use pontoon_model::names::{SECRET_TYPE_DOCKER_CONFIG, SECRET_TYPE_DOCKERCFG};
+use pontoon_model::names::{NAMESPACE_SYSTEM, SECRET_TYPE_DOCKER_CONFIG, SECRET_TYPE_DOCKERCFG};
 
 /// The key of the data in a Secret of the type [`SECRET_TYPE_DOCKER_CONFIG`].
 const CONFIG_JSON_KEY: &str = ".dockerconfigjson";
@@ -28,7 +28,17 @@ pub(crate) fn pull_secrets(pod: &Pod, assignments: &Assignments) -> (Keychain, V
             Err(why) => problems.push(format!("secret {namespace}/{name}: {why}")),
         }
     }
+    if is_task(pod) {
+        keychain.extend(copied(namespace, assignments).unwrap_or_default());
+    }
     (keychain, problems)
+}
+
+/// The credentials that `pontoon deploy` copied for a namespace.
+fn copied(namespace: &str, assignments: &Assignments) -> Option<Keychain> {
+    let key = (NAMESPACE_SYSTEM.to_owned(), copied_logins::secret_name(namespace));
+    let json = assignments.secrets.get(&key)?.data.as_ref()?.get(CONFIG_JSON_KEY)?;
+    Keychain::of_repositories_json(&json.0).ok()
 }
 
 /// The credentials in a secret, or why there are none.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pontoon_build_wire::{BuildGuest, BuildSummary, LocalBuild};
-use pontoon_image::ImageReference;
+use pontoon_image::{ImageReference, Keychain};
 use pontoon_model::grant::{self, Grants};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_services::logins;
@@ -23,6 +23,8 @@ use crate::read::source::{SourceBuilder, repository};
 pub(super) struct OwnBuilder<'o> {
     handle: &'o StackHandle,
     status: &'o watch::Sender<GitStatus>,
+    /// What this commit may pull with, in addition to the namespace's logins.
+    requester_logins: Keychain,
     /// The repositories of the builds that check for newer base images.
     pulling: BTreeSet<String>,
     /// By repository, the digests of the base images that the other builds keep.
@@ -32,8 +34,13 @@ pub(super) struct OwnBuilder<'o> {
 }
 
 impl<'o> OwnBuilder<'o> {
-    pub(super) fn new(handle: &'o StackHandle, status: &'o watch::Sender<GitStatus>) -> Self {
-        Self { handle, status, pulling: BTreeSet::new(), kept: BTreeMap::new(), retry_in: None }
+    pub(super) fn new(
+        handle: &'o StackHandle,
+        status: &'o watch::Sender<GitStatus>,
+        requester_logins: Keychain,
+    ) -> Self {
+        let (pulling, kept) = (BTreeSet::new(), BTreeMap::new());
+        Self { handle, status, requester_logins, pulling, kept, retry_in: None }
     }
 
     /// Builds the `updated` services on their newest base images, and the others on the base images
@@ -110,7 +117,8 @@ impl SourceBuilder for OwnBuilder<'_> {
         order.pulls |= order.repository.as_ref().is_some_and(|name| self.pulling.contains(name));
         let guest = self.guest(self.kept_bases(order.repository.as_deref().unwrap_or("")));
         let host = &self.handle.host;
-        let logins = logins::keychain(&host.view.read(), &self.handle.name.namespace);
+        let mut logins = logins::keychain(&host.view.read(), &self.handle.name.namespace);
+        logins.extend(self.requester_logins.clone());
         let serve = |stream| host.services.serve_build(stream, guest, logins);
 
         let status = self.status.clone();

@@ -11,6 +11,7 @@ use pontoon_image::{Digest, ImageReference, Keychain};
 use pontoon_model::docker::registry_secrets_of_pod;
 use pontoon_model::registry_logins;
 use pontoon_model::resource::{SECRETS, SERVICE_ACCOUNTS};
+use pontoon_services::logins::LoginSecret;
 
 use crate::read::retention::workload_images;
 
@@ -142,10 +143,13 @@ fn keychain(
         let account = spec.service_account_name.as_deref().unwrap_or("default");
         entry(SERVICE_ACCOUNTS, account)?.object.typed::<ServiceAccount>().ok()?.image_pull_secrets
     });
-    let of_task = metadata.into_iter().flat_map(registry_secrets_of_pod);
+    let of_task = Vec::from_iter(metadata.into_iter().flat_map(registry_secrets_of_pod));
 
-    let mut keychain = Keychain::default();
-    for name in of_task.chain(listed.into_iter().flatten().map(|secret| secret.name)) {
+    let mut keychain = match of_task.is_empty() {
+        true => Keychain::default(),
+        false => LoginSecret::Copied.keychain(cache, namespace),
+    };
+    for name in of_task.into_iter().chain(listed.into_iter().flatten().map(|secret| secret.name)) {
         let secret = entry(SECRETS, &name).and_then(|entry| entry.object.typed::<Secret>().ok());
         let data = secret.and_then(|secret| secret.data).unwrap_or_default();
         let current = data.get(registry_logins::KEY).map(|json| Keychain::of_config_json(&json.0));

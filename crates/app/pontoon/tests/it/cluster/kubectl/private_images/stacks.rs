@@ -112,8 +112,15 @@ pub(super) fn deploy_stores_the_clients_login(Cluster { kubectl, .. }: &Cluster)
     let listed = logins(kubectl, "mine");
     assert!(listed.contains(REGISTRY_ADDRESS) && !listed.contains("unused.test"), "{listed}");
 
+    assert_contains(&listed, "/team/box");
+    let secrets = kubectl.run_with_warnings("-n mine get secrets -o name");
+    assert!(!secrets.contains("logins"), "{secrets}");
+
+    // A teammate has no `docker login`.
     fs::remove_dir_all(directory).unwrap();
-    deploy(kubectl, "-n mine", &web).expect_ok();
+    deploy(kubectl, "-n mine", &[service("web", IMAGE, 1)]).expect_ok();
+    let below = [service("web", &IMAGE.replace("box", "box/next"), 0)];
+    assert_needs_login(deploy(kubectl, "-n mine --name other", &below));
     pontoon(kubectl, &format!("registry logout {REGISTRY_ADDRESS} -n mine")).expect_ok();
     assert_needs_login(deploy(kubectl, "-n mine --name other", &web));
 }
