@@ -9,6 +9,7 @@ mod credentials;
 mod deletion;
 mod endpoint;
 mod find;
+pub mod image_access;
 pub mod left_data;
 pub mod logins;
 pub mod mounted;

@@ -5,6 +5,7 @@ mod assignments;
 mod cause;
 pub mod copied_logins;
 mod csi;
+pub mod image_access;
 pub mod pod_spec;
 mod problems;
 mod report;

@@ -1,5 +1,5 @@
 //! The image manager: finds a container's image on the node or pulls it, according to the pull
-//! policy.
+//! policy. A private image is only used by a namespace that has access to it.
 
 mod foreign;
 
@@ -77,6 +77,24 @@ pub(crate) struct ImageUser {
     pub keychain: Keychain,
     /// The namespace, if the user is a pod.
     pub namespace: Option<String>,
+    /// The images that the namespace has proven access to. For any other private image, the
+    /// registry must accept the credentials. `None` if the user may run every image.
+    pub proven: Option<Vec<String>>,
+}
+
+/// An image that the pull policy accepts.
+struct FoundImage {
+    image: Arc<Image>,
+    fetched: bool,
+    stale: Option<String>,
+    /// Whether it is the cluster's copy for the user's namespace, which proves access.
+    is_deployed: bool,
+}
+
+impl FoundImage {
+    fn new(image: Arc<Image>, fetched: bool) -> Self {
+        Self { image, fetched, stale: None, is_deployed: false }
+    }
 }
 
 /// An image that is ready to run.
@@ -165,14 +183,100 @@ impl NodeImages {
         user: &ImageUser,
         local: Option<Arc<Image>>,
         error: &ImageError,
-    ) -> Option<Arc<Image>> {
+    ) -> Option<FoundImage> {
+        let stale = Some(error.to_string());
         if let Some(local) = local {
             // An image of unknown origin may be from an archive, and no registry has it.
             let is_allowed = policy.accepts_copy_after(error) || local.origin == Origin::Unknown;
-            return is_allowed.then_some(local);
+            return is_allowed.then(|| FoundImage { stale, ..FoundImage::new(local, false) });
         }
         let namespace = user.namespace.as_deref().filter(|_| policy.accepts_copy_after(error))?;
-        self.source.fetch_deployed(namespace, reference).await
+        let image = self.source.fetch_deployed(namespace, reference).await?;
+        Some(FoundImage { image, fetched: false, stale, is_deployed: true })
+    }
+
+    /// Finds or pulls an image as the policy says, whoever has access to it.
+    async fn find(
+        &self,
+        name: &str,
+        reference: &ImageReference,
+        policy: PullPolicy,
+        user: &ImageUser,
+    ) -> Result<FoundImage, ImageUnavailable> {
+        let local = self.find_local(reference);
+        let fresh = self.must_be_fresh(reference, policy, local.as_deref());
+        // Built-in and loaded images are fetched even with the policy `Never`: they come from
+        // this binary or from other nodes, not from a registry.
+        let loaded = self.source.loaded_digest(reference);
+        let needs_no_registry = Self::is_built_in(reference) || loaded.is_some();
+        match (local, policy) {
+            (Some(image), _) if !fresh => Ok(FoundImage::new(image, false)),
+            (None, PullPolicy::Never) if !needs_no_registry => Err(ImageUnavailable {
+                reason: "ErrImageNeverPull",
+                message: format!(
+                    "Container image \"{name}\" is not present with pull policy of Never"
+                ),
+            }),
+            (local, _) => {
+                let error = match self.source.fetch(reference, fresh, &user.keychain).await {
+                    Ok(image) => return Ok(FoundImage::new(image, true)),
+                    Err(error) => error,
+                };
+                if let Some(found) = self.fallback(reference, policy, user, local, &error).await {
+                    return Ok(found);
+                }
+                if matches!(error, ImageError::NoPlatform { .. }) {
+                    self.foreign.add(name, loaded);
+                }
+                Err(ImageUnavailable { reason: "ErrImagePull", message: error.to_string() })
+            }
+        }
+    }
+
+    async fn check_access(
+        &self,
+        reference: &ImageReference,
+        found: &FoundImage,
+        user: &ImageUser,
+    ) -> Result<(), ImageError> {
+        let Some(proven) = &user.proven else { return Ok(()) };
+        if found.is_deployed || self.store.is_listed(proven, reference, &found.image) {
+            return Ok(());
+        }
+        self.source.check_access(&found.image, &user.keychain).await
+    }
+
+    /// Another image of this name, for a user who may not run the one that was found.
+    async fn find_accessible(
+        &self,
+        reference: &ImageReference,
+        policy: PullPolicy,
+        user: &ImageUser,
+        error: &ImageError,
+    ) -> Option<FoundImage> {
+        if policy == PullPolicy::Never || reference.digest().is_some() {
+            return None;
+        }
+        // The registry may have dropped that image, and have a newer one under its tag.
+        if matches!(error, ImageError::NotInRegistry { .. })
+            && let Ok(image) = self.source.fetch(reference, true, &user.keychain).await
+        {
+            let found = FoundImage::new(image, true);
+            if self.check_access(reference, &found, user).await.is_ok() {
+                return Some(found);
+            }
+        }
+        self.fallback(reference, policy, user, None, error).await
+    }
+}
+
+fn no_access(name: &str, policy: PullPolicy, error: &ImageError) -> ImageUnavailable {
+    ImageUnavailable {
+        reason: if policy == PullPolicy::Never { "ErrImageNeverPull" } else { "ErrImagePull" },
+        message: format!(
+            "{error}. The cluster's copy of \"{name}\" is private, so the registry must accept this \
+             namespace's credentials once: add a pull secret, or run `pontoon registry login`"
+        ),
     }
 }
 
@@ -195,46 +299,13 @@ impl ImageManager for NodeImages {
                 reason: "InvalidImageName",
                 message: format!("Failed to apply default image tag \"{name}\": {error}"),
             })?;
-            let local = self.find_local(&reference);
-            let fresh = self.must_be_fresh(&reference, policy, local.as_deref());
-            // Built-in and loaded images are fetched even with the policy `Never`: they come from
-            // this binary or from other nodes, not from a registry.
-            let loaded = self.source.loaded_digest(&reference);
-            let needs_no_registry = Self::is_built_in(&reference) || loaded.is_some();
-            match (local, policy) {
-                (Some(image), _) if !fresh => {
-                    Ok(EnsuredImage { image: local_image(&image), fetched: false, stale: None })
-                }
-                (None, PullPolicy::Never) if !needs_no_registry => Err(ImageUnavailable {
-                    reason: "ErrImageNeverPull",
-                    message: format!(
-                        "Container image \"{name}\" is not present with pull policy of Never"
-                    ),
-                }),
-                (local, _) => {
-                    let error = match self.source.fetch(&reference, fresh, &user.keychain).await {
-                        Ok(image) => {
-                            let image = local_image(&image);
-                            return Ok(EnsuredImage { image, fetched: true, stale: None });
-                        }
-                        Err(error) => error,
-                    };
-                    if let Some(image) =
-                        self.fallback(&reference, policy, user, local, &error).await
-                    {
-                        let stale = Some(error.to_string());
-                        return Ok(EnsuredImage {
-                            image: local_image(&image),
-                            fetched: false,
-                            stale,
-                        });
-                    }
-                    if matches!(error, ImageError::NoPlatform { .. }) {
-                        self.foreign.add(name, loaded);
-                    }
-                    Err(ImageUnavailable { reason: "ErrImagePull", message: error.to_string() })
-                }
+            let mut found = self.find(name, &reference, policy, user).await?;
+            if let Err(error) = self.check_access(&reference, &found, user).await {
+                let other = self.find_accessible(&reference, policy, user, &error).await;
+                found = other.ok_or_else(|| no_access(name, policy, &error))?;
             }
+            let FoundImage { image, fetched, stale, .. } = found;
+            Ok(EnsuredImage { image: local_image(&image), fetched, stale })
         })
     }
 }

@@ -161,6 +161,13 @@ impl Images {
         Ok(holders)
     }
 
+    /// Whether the registry gives an image with a digest to its namespace's credentials.
+    pub async fn can_pull(&self, image: &DeployedImage) -> bool {
+        let Some(digest) = image.name.digest() else { return false };
+        let config = self.registry_config(&image.keychain);
+        self.store.registry_confirms(&image.name, *digest, &config).await
+    }
+
     /// Returns the digest of a tag, and records it if it is new.
     async fn record_tag(
         &self,
@@ -223,7 +230,9 @@ impl Images {
     ) -> Result<Arc<Image>, KeepError> {
         tracing::info!(image = %image.name, "pulling the image of a scheduled job");
         let config = self.registry_config(&image.keychain);
-        let pull = tokio::time::timeout(COPY_TIMEOUT, self.store.pull_spare(pinned, &config));
+        let pull = self.store.pull_spare(pinned, &config);
+        let pull =
+            tokio::time::timeout(COPY_TIMEOUT, self.classify_pull(pinned, &image.keychain, pull));
         Ok(pull.await.map_err(|_| KeepError::TimedOut)??)
     }
 
@@ -262,6 +271,9 @@ impl Images {
         let unavailable = || RpcError::unavailable(format!("node {source} did not send the image"));
         let peer = self.live_peer(source).ok_or_else(unavailable)?;
         let blobs = with_manifest(&peer, digest).await.ok_or_else(unavailable)?;
+        if !self.learn_visibility(&peer, image).await {
+            return Err(unavailable());
+        }
 
         let stored = self.store.fetch_spare(image, &blobs).await;
         stored.map_err(|error| RpcError::unavailable(error_chain(&error)))?;
@@ -305,6 +317,9 @@ impl Images {
         for peer in search_order(&digest, self.peers.as_ref()?.reachable()) {
             // The digest may be that of one platform, for which a request by name gets the index.
             let Some(source) = with_manifest(&peer, &digest).await else { continue };
+            if !self.learn_visibility(&peer, &pinned).await {
+                continue;
+            }
             match self.store.fetch(&pinned, Origin::Pulled, &source, Progress::none()).await {
                 Ok(image) => return Some(image),
                 Err(error) => tracing::debug!(%error, "cannot fetch {pinned} from a node"),

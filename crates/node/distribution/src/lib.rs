@@ -2,6 +2,7 @@
 //! other nodes. Nodes fetch blobs from each other by digest, over mutual TLS. Only managers may
 //! resolve a tag to a digest.
 
+mod access;
 pub mod changes;
 pub mod deployed;
 pub mod disk_cache;
@@ -19,7 +20,7 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
-use pontoon_cluster::rpc::RpcError;
+use pontoon_cluster::rpc::{RpcError, json};
 use pontoon_http::{Body, UrlQuery, full};
 use pontoon_image::{
     BlobInfo, BlobSource, Digest, Image, ImageError, ImageNeeds, ImageReference, ImageSource,
@@ -29,7 +30,7 @@ use tokio::sync::RwLock;
 use tokio_util::io::ReaderStream;
 
 pub use self::peers::Peers;
-use self::peers::{INDEX_TYPE, KnownManifest};
+use self::peers::{INDEX_TYPE, KnownManifest, VISIBILITY_PATH};
 use self::retention::ImageRetention;
 
 /// This binary, from which the built-in image is made.
@@ -83,7 +84,8 @@ impl Images {
         if reference.registry() == Some(builtin::REGISTRY) {
             return builtin::find(&self.store, Path::new(OWN_BINARY), reference).await;
         }
-        self.store.pull(reference, &self.registry_config(keychain), progress).await
+        let config = self.registry_config(keychain);
+        self.classify_pull(reference, keychain, self.store.pull(reference, &config, progress)).await
     }
 
     /// The node's registry settings, with these credentials added.
@@ -101,7 +103,14 @@ impl Images {
         }
         let mut peers = self.peers.as_ref()?.reachable();
         if let Some(digest) = reference.digest() {
-            return self.fetch_from(reference, deployed::search_order(digest, peers)).await;
+            for peer in deployed::search_order(digest, peers) {
+                if self.learn_visibility(&peer, reference).await
+                    && let Some(image) = self.fetch_from(reference, [peer]).await
+                {
+                    return Some(image);
+                }
+            }
+            return None;
         }
         peers.truncate(PEERS_ASKED_MAX);
         // A tag cannot be verified, unlike a digest, and a compromised worker could serve any image
@@ -111,8 +120,10 @@ impl Images {
             match manager.manifest(reference).await {
                 Ok(None) => {}
                 Ok(Some(bytes)) => {
-                    manifest = Some(bytes);
-                    break;
+                    if self.learn_visibility(manager, reference).await {
+                        manifest = Some(bytes);
+                        break;
+                    }
                 }
                 Err(error) => {
                     tracing::debug!(node = manager.node.name, %error, "cannot resolve {reference}");
@@ -170,10 +181,12 @@ impl Images {
     /// Serves manifests and blobs to other nodes.
     pub async fn serve(&self, request: &Request<Incoming>) -> Response<Body> {
         let path = request.uri().path();
-        let response = if path == "/images/manifest" {
+        let response = if path == VISIBILITY_PATH {
+            requested_image(request).map(|name| json(&self.store.visibility(&name)))
+        } else if path == "/images/manifest" {
             let accept = request.headers().get(http::header::ACCEPT);
             let accepts_index = accept.is_some_and(|accept| accept == INDEX_TYPE);
-            self.serve_manifest(request.uri().query().unwrap_or_default(), accepts_index).await
+            self.serve_manifest(requested_image(request), accepts_index).await
         } else if let Some(digest) = path.strip_prefix("/images/blob/") {
             self.serve_blob(digest).await
         } else {
@@ -186,14 +199,10 @@ impl Images {
     /// platform itself (`accepts_index`), the image index if there is one.
     async fn serve_manifest(
         &self,
-        query: &str,
+        requested: Result<ImageReference, RpcError>,
         accepts_index: bool,
     ) -> Result<Response<Body>, RpcError> {
-        let query: Option<UrlQuery> = UrlQuery::parse(query);
-        let name = query.as_ref().and_then(|query| query.first("reference"));
-        let reference = name.and_then(|name| name.parse::<ImageReference>().ok());
-        let reference = reference
-            .ok_or_else(|| RpcError::bad_request("the image name is missing or invalid"))?;
+        let reference = requested?;
         let not_found = |e: ImageError| RpcError::not_found(pontoon_cluster::rpc::error_chain(&e));
         // Do not serve an outdated image: the cluster has another one under this name.
         if let Some(shared) = self.shared_image(&reference)
@@ -220,7 +229,22 @@ impl Images {
     }
 }
 
+fn requested_image(request: &Request<Incoming>) -> Result<ImageReference, RpcError> {
+    let query: Option<UrlQuery> = UrlQuery::parse(request.uri().query().unwrap_or_default());
+    let name = query.as_ref().and_then(|query| query.first("reference"));
+    let reference = name.and_then(|name| name.parse().ok());
+    reference.ok_or_else(|| RpcError::bad_request("the image name is missing or invalid"))
+}
+
 impl ImageSource for Images {
+    fn check_access<'a>(
+        &'a self,
+        image: &'a Image,
+        keychain: &'a Keychain,
+    ) -> BoxFuture<'a, Result<(), ImageError>> {
+        Box::pin(self.confirm_access(image, keychain))
+    }
+
     fn needs(&self) -> BoxFuture<'_, Option<ImageNeeds>> {
         Box::pin(self.read_needs())
     }
@@ -293,7 +317,7 @@ mod tests {
     use pontoon_cluster::identity::certificate::{CertificateRequest, NodeCredentials};
     use pontoon_cluster::known_nodes::KnownNode;
     use pontoon_cluster::tls::{ALPN_HTTP1, Tls};
-    use pontoon_image::ImportChanges;
+    use pontoon_image::{ImportChanges, Visibility};
     use tokio_util::sync::CancellationToken;
 
     use super::peers::BlobPeer;
@@ -332,6 +356,7 @@ mod tests {
         let tar = io::Cursor::new(vec![0; 1024]);
         let (changes, none) = (ImportChanges::default(), Progress::none());
         let image = remote.store.import(tar, &reference, changes, none).await.unwrap();
+        remote.store.set_visibility(&reference, Visibility::Private).await;
         let ca = CertificateAuthority::create("c1").unwrap();
         let listener = pontoon_cluster::listen::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -362,6 +387,11 @@ mod tests {
         let error = peer(6).manifest(&reference).await.unwrap_err();
         assert!(error.to_string().contains("under this name"), "{error}");
         let manifest = peer(5).manifest(&reference).await.unwrap().unwrap();
+        // A copy of a private image is private, too.
+        local.store.set_visibility(&reference, Visibility::Public).await;
+        assert!(!local.learn_visibility(&peer(6), &reference).await);
+        assert!(local.learn_visibility(&peer(5), &reference).await);
+        assert_eq!(local.store.visibility(&reference), Some(Visibility::Private));
         // Blobs are fetched by digest, whatever the name of the image there.
         let source = KnownManifest { manifest, peer: peer(5) };
         let name: ImageReference = "box:2".parse().unwrap();

@@ -16,7 +16,7 @@ use pontoon_cluster::known_nodes::{KnownNode, KnownNodes};
 use pontoon_cluster::tls::Tls;
 use pontoon_gossip::{GossipMember, GossipStatus};
 use pontoon_http::{BoxedStream, client, full, percent};
-use pontoon_image::{BlobSource, Digest, ImageReference};
+use pontoon_image::{BlobSource, Digest, ImageReference, Visibility};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::watch;
 use tokio_util::io::StreamReader;
@@ -30,6 +30,9 @@ const MANIFEST_BYTES_MAX: usize = 4 << 20;
 
 /// The media type that a node accepts if it can choose from an image index itself.
 pub(crate) const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";
+
+/// The path at which a node says whether an image's repository is private.
+pub(crate) const VISIBILITY_PATH: &str = "/images/visibility";
 
 /// The other nodes of the cluster.
 #[derive(Clone)]
@@ -121,6 +124,21 @@ impl BlobPeer {
         let (response, connection) = sent.await?.map_err(io::Error::other)?;
         connection.detach();
         Ok(response)
+    }
+
+    /// What the node knows about the repository of an image.
+    pub(crate) async fn visibility(&self, name: &ImageReference) -> io::Result<Option<Visibility>> {
+        let name = percent::encode(&name.to_string());
+        let response = self.get(&format!("{VISIBILITY_PATH}?reference={name}")).await?;
+        match response.status() {
+            StatusCode::OK => {
+                let body = client::read_body_within(response.into_body(), 64, READ_TIMEOUT);
+                Ok(serde_json::from_slice(&body.await.map_err(io::Error::other)?)?)
+            }
+            // It runs 0.6.0.
+            StatusCode::NOT_FOUND => Ok(None),
+            status => Err(io::Error::other(format!("{} answered {status}", self.node.name))),
+        }
     }
 
     /// Fetches the manifest or index with this digest, and verifies it.

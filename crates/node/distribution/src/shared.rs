@@ -140,7 +140,12 @@ pub async fn run(images: Images, cluster: String, source: ListSource, image_dir:
             }
         }
     };
-    tokio::join!(follow, reconcile);
+    let classify = async {
+        // Only the list tells a loaded image from one that was pulled by its digest.
+        drop(peers.shared.subscribe().wait_for(Option::is_some).await);
+        images.classify_stored().boxed().await;
+    };
+    tokio::join!(follow, reconcile, classify);
 }
 
 /// Saves the list on disk. Returns whether that succeeded.

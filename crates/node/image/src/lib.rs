@@ -39,6 +39,6 @@ pub use registry::{
 pub use source::ImageSource;
 pub use store::{
     BlobPin, BuildCache, CacheDirectory, CacheKind, CacheRecord, ImageLayout, ImageStore,
-    LayerStack, LayoutArchive, PinnedImage, PushedManifest, Scratch, UnnamedImage,
+    LayerStack, LayoutArchive, PinnedImage, PushedManifest, Scratch, UnnamedImage, Visibility,
     images_in_layout,
 };

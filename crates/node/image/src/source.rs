@@ -32,6 +32,16 @@ pub trait ImageSource: Send + Sync + 'static {
         Box::pin(async { None })
     }
 
+    /// Checks that these credentials could pull an image that the node has. The registry is only
+    /// asked if the image may be private.
+    fn check_access<'a>(
+        &'a self,
+        _image: &'a Image,
+        _keychain: &'a Keychain,
+    ) -> BoxFuture<'a, Result<(), ImageError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Which images the cluster needs right now, or `None` if no manager can tell.
     fn needs(&self) -> BoxFuture<'_, Option<ImageNeeds>> {
         Box::pin(async { None })

@@ -13,6 +13,7 @@ mod reindex;
 mod repair;
 mod spare;
 mod uploads;
+mod visibility;
 
 use std::collections::HashSet;
 use std::io::Read;
@@ -50,6 +51,8 @@ pub(crate) use self::names::NameAssignment;
 use self::names::{ImageNames, assemble};
 pub(crate) use self::pins::{PinSession, Pins};
 pub use self::uploads::{BlobPin, PushedManifest};
+use self::visibility::Repositories;
+pub use self::visibility::Visibility;
 
 /// The image store. Clones share it. Only one process can have it open.
 #[derive(Clone)]
@@ -64,6 +67,7 @@ pub(crate) struct StoreState {
     pub(crate) limits: ContentLimits,
     pub(crate) documents: Mutex<registry::DocumentCache>,
     names: Mutex<ImageNames>,
+    repositories: Mutex<Repositories>,
     /// The pins of blobs that `add_blob` has added, until `finish` creates their image.
     unfinished: Mutex<Vec<(Digest, PinSession)>>,
     /// The layers that were unpacked for an image that has no name yet. No container has them.
@@ -102,6 +106,7 @@ impl ImageStore {
     ) -> Result<Self> {
         let files = ImageStoreFiles::open(dir)?;
         let names = Mutex::new(ImageNames::open(&files, default)?);
+        let repositories = Mutex::new(Repositories::open(&files));
         let (pins, unfinished, unnamed_layers, cache) = Default::default();
         Ok(Self {
             state: Arc::new(StoreState {
@@ -110,6 +115,7 @@ impl ImageStore {
                 limits,
                 documents: Mutex::default(),
                 names,
+                repositories,
                 unfinished,
                 unnamed_layers,
                 cache,

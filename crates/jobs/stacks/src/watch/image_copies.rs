@@ -1,6 +1,8 @@
 //! The leader's job that keeps two copies of every deployed image, for the workloads of all APIs.
 //! It finds the images, and has [`pontoon_distribution::deployed`] copy each one when it is due.
+//! It also records which namespaces have [`access`] to them.
 
+mod access;
 mod inventory;
 mod schedule;
 
@@ -93,7 +95,14 @@ pub async fn keep_image_copies(host: &StackHost, images: &Images) {
             match list(host, images, &records).await {
                 Ok(deployed) => {
                     schedule.set_images(deployed, started);
-                    listings.finished(started, LIST_INTERVAL);
+                    let interval = match access::record(host, images).await {
+                        Ok(()) => LIST_INTERVAL,
+                        Err(status) => {
+                            tracing::info!(error = status.message, "cannot record image access");
+                            LIST_RETRY_DELAY
+                        }
+                    };
+                    listings.finished(started, interval);
                 }
                 Err(status) => {
                     tracing::debug!(error = status.message, "cannot list the deployed images");
@@ -105,7 +114,7 @@ pub async fn keep_image_copies(host: &StackHost, images: &Images) {
             schedule.set_nodes(images.live_nodes().into_iter().collect(), started);
         }
         for image in schedule.take_due(started, IMAGES_AT_ONCE - running.len()) {
-            running.push(keep(images, image, &records).boxed());
+            running.push(keep(host, images, image, &records).boxed());
         }
         if running.is_empty() {
             job.mark_idle();
@@ -137,10 +146,15 @@ pub async fn keep_image_copies(host: &StackHost, images: &Images) {
 
 /// Returns the image with the nodes that now have it.
 async fn keep(
+    host: &StackHost,
     images: &Images,
     image: DeployedImage,
     records: &TagRecords,
 ) -> (DeployedImage, Vec<String>) {
+    if let Err(status) = access::record_scheduled(host, images, &image).await {
+        tracing::info!(image = %image.name, error = status.message, "cannot record image access");
+        return (image, Vec::new());
+    }
     let holders = images.keep_copies(&image, records).await.unwrap_or_else(|error| {
         tracing::info!(image = %image.name, %error, "cannot keep copies of an image yet");
         Vec::new()

@@ -148,7 +148,7 @@ impl Agent {
             let login = RegistryCredentials { username, password };
             keychain.add(full.registry().unwrap_or_default(), login);
         }
-        let user = ImageUser { keychain, namespace: None };
+        let user = ImageUser { keychain, ..ImageUser::default() };
         let (name, policy) = (&recipe.image, PullPolicy::IfNotPresent);
         let is_loaded = name.parse().is_ok_and(|name| images.source.loaded_digest(&name).is_some());
         if !is_loaded && let Ok(found) = images.ensure(&recipe.image_id, policy, &user).await {

@@ -43,6 +43,14 @@ impl ImageSource for FailingImageSource {
         })
     }
 
+    fn check_access<'a>(
+        &'a self,
+        image: &'a Image,
+        _: &'a Keychain,
+    ) -> BoxFuture<'a, Result<(), ImageError>> {
+        Box::pin(async move { Err((self.error)(image.reference.clone())) })
+    }
+
     fn fetch_deployed<'a>(
         &'a self,
         namespace: &'a str,
@@ -111,7 +119,7 @@ async fn images_are_pulled_with_the_pods_credentials() {
     images.source = source.clone();
     let mut keychain = Keychain::default();
     keychain.add("r.example", RegistryCredentials { username: "u".into(), password: "p".into() });
-    let user = ImageUser { keychain: keychain.clone(), namespace: None };
+    let user = ImageUser { keychain: keychain.clone(), ..ImageUser::default() };
     images.ensure("r.example/other:1", PullPolicy::IfNotPresent, &user).await.unwrap_err();
     assert_eq!(*source.keychains.lock(), [keychain]);
 }
@@ -214,4 +222,38 @@ async fn the_clusters_copy_serves_its_namespace_as_far_as_the_policy_allows() {
         assert_eq!(ensured.is_ok(), is_served, "{policy:?} in {namespace}");
         assert!(ensured.ok().is_none_or(|ensured| ensured.stale.is_some()));
     }
+}
+
+#[tokio::test]
+async fn a_private_image_only_runs_with_proven_access() {
+    use PullPolicy::{Always, AlwaysTry, IfNotPresent, Never};
+    let Some((mut images, _dir)) = node(unreachable).await else { return };
+    let local = images.store.get(&NAME.parse().unwrap()).unwrap();
+    let pinned = format!("r.example/app@{}", local.digest);
+    let pinned = pinned.as_str();
+    let user = |namespace: &str, entry: &str| ImageUser {
+        namespace: Some(namespace.to_owned()),
+        proven: Some(vec![entry.to_owned()]),
+        ..ImageUser::default()
+    };
+
+    let other_version = format!("r.example/app@{}", Digest::of(b"older"));
+    let other_repository = format!("evil.example/app@{}", local.digest);
+    for policy in [Always, AlwaysTry, IfNotPresent, Never] {
+        for (name, entry) in [(NAME, pinned), (NAME, NAME), (pinned, pinned)] {
+            images.ensure(name, policy, &user("theirs", entry)).await.unwrap();
+        }
+        for name in [NAME, pinned] {
+            for entry in [other_version.as_str(), &other_repository, "r.example/app:2"] {
+                let error = images.ensure(name, policy, &user("theirs", entry)).await.unwrap_err();
+                assert!(error.message.contains("is private"), "{policy:?}, {entry}: {error}");
+            }
+        }
+    }
+
+    // Another namespace has pulled a newer image under the tag that this one runs.
+    let deployed = Some(local);
+    images.source = Arc::new(FailingImageSource { deployed, ..FailingImageSource::new(denied) });
+    let ensured = images.ensure(NAME, IfNotPresent, &user("ours", &other_version)).await.unwrap();
+    assert!(ensured.stale.is_some());
 }

@@ -8,13 +8,13 @@ use pontoon_compose::DesiredStack;
 use pontoon_distribution::changes::{copy_missing, is_loaded};
 use pontoon_docker_types::names::object_name;
 use pontoon_image::{
-    Digest, ImageConfig, ImageError, ImagePlatform, ImageReference, ImageStore, Keychain,
-    RegistryConfig, builtin,
+    Digest, Image, ImageConfig, ImageError, ImagePlatform, ImageReference, ImageSource, ImageStore,
+    Keychain, RegistryConfig, builtin,
 };
 use pontoon_model::docker::{DockerPlatform, registry_secret};
 use pontoon_model::registry_logins;
 use pontoon_model::resource::{SECRETS, SERVICE_ACCOUNTS};
-use pontoon_services::logins;
+use pontoon_services::{image_access, logins};
 use tokio::time::{Instant, timeout_at};
 
 use super::choice::KnownImages;
@@ -67,6 +67,7 @@ pub(crate) enum DigestSource {
 pub(crate) struct Registries<'r> {
     host: &'r StackHost,
     config: RegistryConfig,
+    namespace: String,
 }
 
 impl<'r> Registries<'r> {
@@ -74,7 +75,8 @@ impl<'r> Registries<'r> {
         let registries = &host.images.images().registries;
         let mut keychain = keychain(desired, &host.view.read());
         keychain.extend(registries.keychain.clone());
-        Self { host, config: RegistryConfig { keychain, ..(**registries).clone() } }
+        let config = RegistryConfig { keychain, ..(**registries).clone() };
+        Self { host, config, namespace: desired.name.namespace.clone() }
     }
 
     fn store(&self) -> &ImageStore {
@@ -120,7 +122,7 @@ impl<'r> Registries<'r> {
             DigestSource::Registry => self.store().remote_digest(&reference, &self.config).await,
             DigestSource::Resolved(digest) => Ok(digest),
             DigestSource::Local => match self.store().get_any_platform(&reference) {
-                Some(image) => Ok(image.target()),
+                Some(image) => self.check_access(&reference, &image).await.map(|()| image.target()),
                 None => {
                     return Lookup::Refused(format!(
                         "the cluster doesn't have the image {name}, and its pull_policy is never; \
@@ -135,6 +137,19 @@ impl<'r> Registries<'r> {
             (Ok(digest), None) => with_digest(name, &digest.to_string()),
         };
         Lookup::Found { image, platforms: None }
+    }
+
+    /// Checks what the nodes will check before they run a cached image.
+    async fn check_access(&self, name: &ImageReference, image: &Image) -> Result<(), ImageError> {
+        let needs_proof = {
+            let cache = self.host.view.read();
+            let proven = image_access::proven_images(&cache, &self.namespace);
+            image_access::is_enforced(&cache) && !self.store().is_listed(&proven, name, image)
+        };
+        match needs_proof {
+            true => self.host.images.images().check_access(image, &self.config.keychain).await,
+            false => Ok(()),
+        }
     }
 
     /// Reads the platforms of an image whose name has a digest.

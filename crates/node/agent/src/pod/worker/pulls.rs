@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ImageVolumeSource, Pod};
-use pontoon_agent_state::EventCause;
-use pontoon_agent_state::pod_spec::{find_container, is_task, spec};
+use pontoon_agent_state::pod_spec::{find_container, is_docker_container, is_task, spec};
+use pontoon_agent_state::{EventCause, image_access};
 use pontoon_image::Keychain;
 use pontoon_mounts::{PodDirs, PodVolumes};
 use tokio::sync::mpsc;
@@ -209,7 +209,8 @@ impl ImagePuller {
             self.recorder.normal(pod, container, "Pulling", format!("Pulling image \"{image}\""));
         }
         let namespace = pod.metadata.namespace.clone();
-        let user = ImageUser { keychain: self.keychain(pod), namespace };
+        let proven = self.proven_images(pod, container);
+        let user = ImageUser { keychain: self.keychain(pod), namespace, proven };
         let image = image.to_owned();
         let (images, pod_events) = (self.shared.images.clone(), self.pod_events.clone());
         // Drop the tasks of pulls that have ended.
@@ -239,6 +240,17 @@ impl ImagePuller {
             );
             self.recorder.warn(pod, container, "PullFailed", message);
         }
+    }
+
+    /// See [`ImageUser::proven`].
+    fn proven_images(&self, pod: &Pod, container: Option<&str>) -> Option<Vec<String>> {
+        // Only root can use `docker run`, but others can add an ephemeral container to its pod.
+        let is_own = spec(pod).containers.iter().any(|it| Some(it.name.as_str()) == container);
+        if is_docker_container(pod) && is_own {
+            return None;
+        }
+        let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+        image_access::proven_images(&self.shared.assignments.borrow(), namespace)
     }
 
     /// The pod's credentials for registries.

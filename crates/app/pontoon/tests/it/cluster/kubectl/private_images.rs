@@ -204,12 +204,36 @@ fn a_pod_needs_a_pull_secret(Cluster { kubectl, .. }: &Cluster) {
         "create secret docker-registry key --docker-server=http://127.0.0.1:5000/v2/ --docker-username=me '--docker-password=open sesame'",
     );
     kubectl.run("wait --for=condition=Ready pod/with-secret --timeout=60s");
-    // The node has the image now. As in Kubernetes, a pod without the secret can use it, unless the
-    // pod's policy is to pull it nevertheless.
+    // The namespace has proven its access now. Its pods can use the node's image without the secret,
+    // unless their policy is to pull it nevertheless.
+    kubectl.world.run_leader_job("image-copies");
     kubectl.apply(&pod("pulls-always", "Always"));
     assert_contains(&kubectl.wait_for_event("Failed", "pulls-always"), "asked without credentials");
     kubectl.apply(&pod("uses-present", "IfNotPresent"));
     kubectl.run("wait --for=condition=Ready pod/uses-present --timeout=60s");
+
+    kubectl.run("create namespace strangers");
+    for (name, policy) in [("cached", "IfNotPresent"), ("never", "Never")] {
+        let message = refusal(kubectl, "strangers", name, IMAGE, policy);
+        assert_contains(&message, "asked without credentials");
+        assert_contains(&message, "is private");
+    }
+}
+
+/// Creates a pod without credentials, and returns why its image isn't available.
+fn refusal(kubectl: &Kubectl, namespace: &str, name: &str, image: &str, policy: &str) -> String {
+    wait_until("the namespace accepts pods", || {
+        let line = format!(
+            "-n {namespace} run {name} --image {image} --image-pull-policy {policy} -- sleep 1000"
+        );
+        kubectl.world.kubectl("a", &super::split_words(&line)).ok.then_some(())
+    });
+    wait_until("the pull has failed", || {
+        let pod = kubectl.world.kubectl_get("a", &["-n", namespace, "pod", name]);
+        let state = &pod["status"]["containerStatuses"][0]["state"];
+        assert!(state["running"].is_null(), "{state}");
+        state["waiting"]["message"].as_str().map(str::to_owned)
+    })
 }
 
 /// New pods get the pull secret of their service account.

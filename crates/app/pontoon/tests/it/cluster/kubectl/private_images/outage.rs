@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use super::{REGISTRY_PROGRAM, Registry, configure_registry, publish};
+use super::{REGISTRY_PROGRAM, Registry, configure_registry, publish, refusal};
 use crate::cluster::kubectl::{Kubectl, assert_contains, split_words};
 use crate::harness::{require, scenario};
 use crate::world::{World, machines_with_variable, wait_until};
@@ -152,17 +152,15 @@ fn a_tagged_image_fails_over_only_in_its_namespace(Cluster { kubectl, image }: &
 
     // The node has the image now, but not under this tag.
     kubectl.run("create namespace theirs");
-    wait_until("the namespace accepts pods", || {
-        let args = ["-n", "theirs", "run", "stranger", "--image", image, "--", "sleep", "1000"];
-        kubectl.world.kubectl("a", &args).ok.then_some(())
-    });
-    let message = wait_until("the pull has failed", || {
-        let pod = kubectl.world.kubectl_get("a", &["-n", "theirs", "pod", "stranger"]);
-        let state = &pod["status"]["containerStatuses"][0]["state"];
-        assert!(state["running"].is_null(), "{state}");
-        state["waiting"]["message"].as_str().map(str::to_owned)
-    });
+    let message = refusal(kubectl, "theirs", "stranger", image, "IfNotPresent");
     assert_contains(&message, "cannot be reached");
+
+    // Its digest finds it, but the node knows from its peer that it is private.
+    let ids = kubectl
+        .run("get pods -l app=tagged -o jsonpath={.items[*].status.containerStatuses[0].imageID}");
+    let pinned = ids.split_whitespace().next().unwrap();
+    let message = refusal(kubectl, "theirs", "insider", pinned, "IfNotPresent");
+    assert_contains(&message, "is private");
 }
 
 fn a_cron_job_runs_for_the_first_time(Cluster { kubectl, .. }: &Cluster) {

@@ -65,6 +65,9 @@ pub(super) fn a_login_serves_only_its_namespace(Cluster { kubectl, .. }: &Cluste
 
     // The node has the image by now.
     assert_needs_login(deploy(kubectl, "-n theirs", &web));
+    let pinned = text(&history["deployments"][0]["images"]["web"]);
+    let cached = service("web", &pinned, 1).replacen('{', "{pull_policy: never, ", 1);
+    assert_needs_login(deploy(kubectl, "-n theirs", &[cached]));
     assert!(!logins(kubectl, "theirs").contains(REGISTRY_ADDRESS));
 }
 
