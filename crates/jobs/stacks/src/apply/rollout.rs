@@ -1,6 +1,7 @@
 //! Writes the objects of a version as the stack's account, and watches the view until they run.
 
 mod displaced;
+mod exclusive;
 mod failure;
 mod objects;
 mod probation;
@@ -142,6 +143,9 @@ impl Rollout<'_> {
                 }
             }
 
+            if service.spec.is_step() {
+                self.free_claims_for(service).await?;
+            }
             let is_changed = self.write_service(service).await?;
             let is_restarted = self.restart_if_failed(service).await?;
             let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);

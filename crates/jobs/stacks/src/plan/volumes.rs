@@ -5,6 +5,7 @@ pub(crate) mod destructive_changes;
 mod foreign;
 pub(crate) mod groups;
 mod splits;
+mod steps;
 #[cfg(test)]
 mod tests;
 mod unnamed;
@@ -28,7 +29,8 @@ use crate::shared::workloads::{present_spec, present_specs};
 /// The defaults of the images that could be read, by their names in the specifications.
 pub(crate) type ImageConfigs = BTreeMap<String, ImageConfig>;
 
-/// Names the unnamed volumes, and groups the services that share volumes. Returns notices.
+/// Names the unnamed volumes, groups the services that share volumes, and gives the pre-deploy
+/// commands those volumes. Returns notices.
 pub(crate) fn complete(
     desired: &mut DesiredStack,
     configs: &ImageConfigs,
@@ -38,8 +40,7 @@ pub(crate) fn complete(
     let (stack, mut notices) = (&desired.name, Vec::new());
     for service in &mut desired.services {
         let present = present_spec(&stack.namespace, &service.spec.name, cache);
-        let has_step = desired.steps.iter().any(|step| step.name == service.name);
-        let naming = Naming { stack, configs, present: present.as_ref(), is_way_back, has_step };
+        let naming = Naming { stack, configs, present: present.as_ref(), is_way_back };
         let (spec, own_notices) = naming.apply(service);
         service.spec = spec;
         notices.extend(own_notices);
@@ -50,6 +51,9 @@ pub(crate) fn complete(
     }
     destructive_changes::release_nodes(desired, is_way_back, cache);
     groups::label(desired);
+    if !is_way_back {
+        steps::share_volumes(desired, configs, cache)?;
+    }
     let present = present_specs(desired, cache);
     uploads::number(desired, &present, None);
     notices.extend(file_copies::keep_running(desired, cache));

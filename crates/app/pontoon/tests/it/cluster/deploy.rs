@@ -49,6 +49,7 @@ scenario!(three_managers: set_up => [
     directory::a_deployer_gets_no_more_than_the_role,
     volumes::data_is_shared_and_outlives_its_task,
     volumes::a_rollback_can_undo_a_migration,
+    volumes::a_replica_makes_way_for_its_pre_deploy_command,
     semantics::an_upload_never_replaces_what_the_service_wrote,
     semantics::containers_see_the_same_after_a_takeover,
     semantics::an_unhealthy_database_is_reported_and_still_reachable,

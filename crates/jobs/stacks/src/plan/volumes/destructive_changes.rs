@@ -167,8 +167,7 @@ fn with_names(
     let image = service.spec.container.config.image.clone();
     let configs = &ImageConfigs::from([(image, ImageConfig { volumes, ..ImageConfig::default() })]);
 
-    let naming =
-        Naming { stack: &desired.name, configs, present, is_way_back: false, has_step: false };
+    let naming = Naming { stack: &desired.name, configs, present, is_way_back: false };
     DesiredService { spec: naming.apply(service).0, ..service.clone() }
 }
 

@@ -135,6 +135,45 @@ fn only_the_way_back_from_a_failure_takes_the_volume_of_an_image_away() {
 }
 
 #[test]
+fn a_pre_deploy_command_gets_the_volumes_of_the_only_replica_or_stops_the_deployment() {
+    let cache = cluster("web: {image: app}");
+    let with_command = |fields: &str| {
+        let service = format!("{{x-pre_deploy: {{command: migrate}}, {fields}}}");
+        let volumes = "x: {}, own: {name: '{{.Service.Name}}-{{.Task.Slot}}'}";
+        desired("default", "shop", &format!("services: {{db: {service}}}\nvolumes: {{{volumes}}}"))
+    };
+    let apart = "deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}";
+    for (fields, expected) in [
+        ("image: pg", Some(UNNAMED)),
+        ("image: app, volumes: [/data]", Some(UNNAMED)),
+        ("image: app, volumes: ['own:/data']", Some("shop_db-1")),
+        ("image: pg, volumes: ['x:/data'], scale: 2", Some("shop_x")),
+        ("image: pg, scale: 2, labels: [pontoon.ephemeral-volumes=all]", Some("")),
+        ("image: pg, scale: 2", None),
+        ("image: app, volumes: ['own:/data'], scale: 2", None),
+        ("image: pg, deploy: {mode: global}", None),
+        (&format!("image: app, volumes: ['x:/data'], {apart}"), None),
+    ] {
+        let mut stack = with_command(fields);
+        let result = complete(&mut stack, &configs(), false, &cache);
+        let Some(expected) = expected else {
+            assert!(result.unwrap_err().contains("can only change one of them"), "{fields}");
+            continue;
+        };
+        result.unwrap();
+
+        let step = &stack.steps[0].spec;
+        let mounted = String::from_iter(step.mounts().map(|mount| mount.source.as_str()));
+        let group = step.marks.volume_group.clone().unwrap_or_default();
+        assert_eq!([mounted, String::from_iter(group.volumes)], [expected; 2], "{fields}");
+    }
+
+    let cache = cluster_without_names("db: {image: pg}");
+    let error = complete(&mut with_command("image: pg"), &configs(), false, &cache).unwrap_err();
+    assert!(error.contains("still inside the running replica"), "{error}");
+}
+
+#[test]
 fn services_are_grouped_through_others() {
     let services = "
         a: {image: app, volumes: ['x:/x'], x-pre_deploy: {command: migrate}},

@@ -51,7 +51,6 @@ pub(super) struct Naming<'n> {
     /// The service as it runs now.
     pub present: Option<&'n AppService>,
     pub is_way_back: bool,
-    pub has_step: bool,
 }
 
 impl Naming<'_> {
@@ -88,12 +87,6 @@ impl Naming<'_> {
                 let mount = self.mount(&spec, name, &path, origin);
                 if kept.iter().all(|volume| volume.mount.source != mount.source) {
                     notices.push(announce(name, &path));
-                }
-                if self.has_step && position == 0 {
-                    notices.push(format!(
-                        "the pre-deploy command for {name} can't see the files in {path}; if it \
-                         needs them, declare the volume in the Compose file or with --volume"
-                    ));
                 }
                 if let Some(container) = spec.containers_mut().nth(position) {
                     put(&mut container.config, mount);

@@ -44,7 +44,7 @@ pub(crate) fn check(
 }
 
 /// The volumes that a running service would get if it were deployed again.
-fn unsaved(
+pub(super) fn unsaved(
     desired: &DesiredStack,
     old: &AppService,
     configs: &ImageConfigs,
@@ -55,7 +55,7 @@ fn unsaved(
         return Vec::new();
     }
 
-    let naming = Naming { stack, configs, present: None, is_way_back: false, has_step: false };
+    let naming = Naming { stack, configs, present: None, is_way_back: false };
     let mut volumes = Mounted::all(&naming.apply_to(old, std::iter::repeat(&old.name)).0);
     let named = Mounted::by_id([old]);
     volumes.retain(|volume| !named.contains_key(&volume.id()));

@@ -40,9 +40,10 @@ pub(super) fn data_is_shared_and_outlives_its_task(cluster: &Cluster) {
 }
 
 const LEDGER: &str = "services:
-  db: {image: 'box:1', command: sleep 3600, volumes: ['rows:/data'], stop_grace_period: 0s,
+  db: {image: 'box:1', command: sleep 3600, volumes: ['rows:/data', /anonymous],
        deploy: {placement: {constraints: [node.hostname==a]}, update_config: {monitor: 1s}},
-       x-pre_deploy: {command: [sh, -c, 'echo SCHEMA >> /data/schema']}}
+       x-pre_deploy: {command: [sh, -c, 'echo SCHEMA | tee -a /data/schema /anonymous/schema']},
+       stop_grace_period: 0s}
 volumes: {rows: {}}
 ";
 
@@ -56,7 +57,8 @@ pub(super) fn a_rollback_can_undo_a_migration(cluster: &Cluster) {
     };
     let schema = || {
         let pod = cluster.task("default", "accounts_db");
-        cluster.world.kubectl("a", &["exec", &pod, "--", "cat", "/data/schema"]).expect_ok().out
+        let read = "cmp /anonymous/schema /data/schema && cat /data/schema";
+        cluster.world.kubectl("a", &["exec", &pod, "--", "sh", "-c", read]).expect_ok().out
     };
 
     deploy("old");
@@ -64,7 +66,7 @@ pub(super) fn a_rollback_can_undo_a_migration(cluster: &Cluster) {
         cluster.root("volume ls").contains("accounts_rows").then_some(())
     });
     let shown = deploy("new");
-    assert!(shown.contains("saved a snapshot of accounts_rows"), "{shown}");
+    assert!(shown.contains("saved a snapshot of accounts_"), "{shown}");
 
     let offered = "rollback accounts --to 1 --restore-data";
     let shown = cluster.world.pontoon("a", &["rollback", "accounts"]).expect_ok().err;
@@ -74,4 +76,25 @@ pub(super) fn a_rollback_can_undo_a_migration(cluster: &Cluster) {
     cluster.root(offered);
     assert_eq!(schema(), "old\n");
     cluster.remove("accounts");
+}
+
+/// Outside `default`, an anonymous volume is a claim that only one pod can mount.
+pub(super) fn a_replica_makes_way_for_its_pre_deploy_command(cluster: &Cluster) {
+    cluster.kubectl("create namespace books");
+    let deploy = |command: &str| {
+        let fields = format!("volumes: [/data], x-pre_deploy: {{command: [sh, -c, '{command}']}}");
+        let file =
+            format!("services: {{db: {{image: 'box:1', command: sleep 3600, {fields}, {QUICK}}}}}");
+        let directory = cluster.write("journal", &[("compose.yaml", &file)]);
+        cluster.world.pontoon("a", &["deploy", "-n", "books", directory.to_str().unwrap()])
+    };
+
+    deploy("echo old >> /data/schema").expect_ok();
+    let error = deploy("echo new >> /data/schema; false").expect_error();
+    assert!(error.contains("stopped service books_journal_db"), "{error}");
+
+    // The rollback has started the replica again.
+    let pod = cluster.task("books", "journal_db");
+    assert_eq!(cluster.kubectl(&format!("-n books exec {pod} -- cat /data/schema")), "old\nnew\n");
+    cluster.root("stack rm journal -n books");
 }
