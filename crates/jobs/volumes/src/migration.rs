@@ -7,11 +7,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_admin_types::data::restores::SnapshotCheck;
+use pontoon_backup_types::ArchiveRecord;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::migration::{Measurement, is_earlier};
 use pontoon_data_wire::requests::{StoredVolumes, VolumeData};
 use pontoon_data_wire::{ClaimName, CopyPurpose, VolumeCopy};
+use pontoon_model::names::ANNOTATION_PRE_DEPLOY_COPY;
 use pontoon_units::format_size;
 
 pub use self::retention::{
@@ -25,6 +29,8 @@ use crate::snapshots::{CopyOptions, Snapshots};
 
 /// About how fast changed files are read during the pause.
 const BYTES_PER_SECOND: u64 = 250 << 20;
+/// A busy database's archive is always a round or two behind. Its slot keeps the rest of the WAL.
+const ARCHIVE_LAG_MAX: SignedDuration = SignedDuration::from_secs(60);
 
 /// Returns which `earlier` snapshots have to go, or why there can be no new snapshot.
 fn judge(
@@ -36,7 +42,8 @@ fn judge(
     let seconds = measured.busy_bytes.div_ceil(BYTES_PER_SECOND);
     if pause_seconds > 0 && seconds > pause_seconds {
         return Err(format!(
-            "needs a pause of about {seconds} s, but the pause limit is {pause_seconds} s"
+            "needs a pause of about {seconds} s, but the pause limit is {pause_seconds} s; to raise \
+             it, set the volume label {ANNOTATION_PRE_DEPLOY_COPY} to a value such as pause=1m"
         ));
     }
 
@@ -106,6 +113,17 @@ impl<'a> MigrationSnapshots<'a> {
     #[must_use]
     pub fn is_up(self, node: &str) -> bool {
         self.coordinator.live_nodes().iter().any(|live| live == node)
+    }
+
+    /// The database in this volume, if its WAL archive is current. Such an archive can bring back
+    /// the data from before a migration, as a snapshot would.
+    #[must_use]
+    pub fn archived_database(volume: &PersistentVolume, now: Timestamp) -> Option<String> {
+        let record = ArchiveRecord::of(volume)?;
+        let is_growing = record.position.is_some() && record.no_window_since.is_none();
+        let keeps_up = record.failure.is_none()
+            && record.behind_since.is_none_or(|since| now.duration_since(since) <= ARCHIVE_LAG_MAX);
+        (is_growing && keeps_up && !record.is_off && !record.is_standby).then_some(record.service)
     }
 
     /// Decides which of these claims get a copy. Each has the seconds for which its application may

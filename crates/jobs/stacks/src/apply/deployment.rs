@@ -352,6 +352,7 @@ impl Run<'_> {
         self.check_plan(&desired, &survey).await?;
         recorded_volumes::require(self.handle, &desired, self.deployment.is_database_change())
             .await?;
+        snapshots::record_opt_outs(host, &desired).await?;
         self.record_baseline(&desired).await?;
         let account = &self.account();
         hosts::prepare(&survey, account, report).await?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
@@ -100,6 +101,7 @@ impl Planner<'_> {
             self.reader.plan(history, version, origin.is_some(), Arc::clone(&desired)).await?;
         plan.destructive_changes.extend(self.outdated_snapshots().await?);
         plan.destructive_changes.extend(self.unavailable_data(&desired));
+        plan.destructive_changes.extend(self.impossible_snapshots(&desired));
         if let Some(host) = host {
             let scope = SnapshotScope::new(&desired, version, history, &host.view.read());
             Copies::forecast(host, &scope, history, PLAN_TIMEOUT).await?.add_to(&mut plan);
@@ -113,6 +115,16 @@ impl Planner<'_> {
         let warnings = warnings.map(|text| text.chars().take(WARNING_CHARS_MAX).collect());
         let warnings = plan.questions.iter().cloned().chain(warnings).collect();
         Ok(Forecast { plan: DeploymentPlan { warnings, ..plan }, digests })
+    }
+
+    /// Why the pre-deploy commands would have no snapshot, as far as the view shows that.
+    fn impossible_snapshots(&self, desired: &DesiredStack) -> Vec<DestructiveChange> {
+        let (version, cache) = (&self.stack.spec.version, &self.reader.view.read());
+        if desired.steps.is_empty() {
+            return Vec::new();
+        }
+        let scope = SnapshotScope::new(desired, version, self.history, cache);
+        Copies::wanted(&scope, Timestamp::now(), cache).conflicts()
     }
 
     /// The volumes that are on a lost node, missing or outdated.

@@ -1,36 +1,51 @@
 //! Decides which volumes get a snapshot before a stack's pre-deploy commands run or its images are
 //! updated, so that a rollback can bring back the data from before a migration.
+//!
+//! No migration runs on a volume that has neither a snapshot nor a current WAL archive, unless its
+//! owner has opted out.
 
 pub(crate) mod scope;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use pontoon_cache::Cache;
+use pontoon_cache::{Cache, Key};
 use pontoon_compose::{StackEvent, StackReporter};
+use pontoon_controllers::fencing::is_out_of_service;
 use pontoon_data_wire::ClaimName;
-use pontoon_model::names::ANNOTATION_PRE_DEPLOY_COPY;
+use pontoon_model::docker;
+use pontoon_model::names::{ANNOTATION_PRE_DEPLOY_COPY, ANNOTATION_SNAPSHOT_OPT_OUTS};
+use pontoon_model::resource::STACKS;
+use pontoon_model::stack::StackName;
 use pontoon_model::volume_undo::{PAUSE_SECONDS, parse_pre_deploy_copy};
-use pontoon_model::volumes::{is_kept_by_node, volume_name};
+use pontoon_model::volumes::{is_kept_by_node, only_node, volume_name};
 use pontoon_services::mounted::{Mounted, Storage};
 use pontoon_stack_types::StackDeployment;
-use pontoon_stack_types::plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::plan::{
+    DeploymentPlan, DestructiveChange, PlannedAction, PlannedChange, PlannedKind,
+};
 use pontoon_units::format_size;
 use pontoon_volumes::{MigrationSet, MigrationSnapshots, shown_name};
 use tokio::time::{Instant, sleep};
 
 use self::scope::{SnapshotScope, holds_data};
 use crate::plan::host_needs::HostNeeds;
+use crate::plan::lost_nodes::Outage;
 use crate::read::host::StackHost;
 use crate::read::snapshots::{ranking, snapshots};
 use crate::shared::lines;
-use crate::shared::workloads::claims_of;
+use crate::shared::workloads::{claims_of, specs_of};
 
 /// The most volumes of a stack that are copied.
 const VOLUMES_MAX: usize = 100;
 /// How long a deployment waits for nodes that are down. That is enough for a reboot.
 const NODE_WAIT: Duration = Duration::from_secs(120);
+/// How the IDs of the conflicts begin.
+const CONFLICT_PREFIX: &str = "snapshot=";
 
 /// The copies of one deployment.
 #[derive(Default)]
@@ -41,10 +56,13 @@ pub(crate) struct Copies {
     pauses: BTreeMap<ClaimName, u64>,
     pub sets: Vec<MigrationSet>,
     /// The names of the volumes that get no copy, each with the reason.
-    pub skipped: BTreeSet<(String, String)>,
-    /// Those of them that need none, or whose label turns snapshots off.
+    skipped: BTreeSet<(String, String)>,
+    /// Those of them that need none, or whose owner has opted out.
     exempt: BTreeSet<String>,
+    /// The volumes with a current WAL archive, each with the name of its database.
+    pub archived: BTreeMap<String, String>,
     pub has_steps: bool,
+    has_migration: bool,
     /// The number of the deployment that took each earlier snapshot.
     taken_by: BTreeMap<String, u32>,
     down_node: Option<String>,
@@ -58,7 +76,7 @@ impl Copies {
         earlier: &[StackDeployment],
         timeout: Duration,
     ) -> Result<Self, String> {
-        let mut copies = Self::wanted(scope, &host.view.read());
+        let mut copies = Self::wanted(scope, Timestamp::now(), &host.view.read());
 
         if copies.pauses.is_empty() {
             return Ok(copies);
@@ -78,11 +96,12 @@ impl Copies {
         for (claim, why) in forecast.skipped {
             copies.skipped.insert((copies.names[&claim].clone(), why));
         }
-        Ok(Self { sets: forecast.sets, down_node: forecast.down_node, ..copies })
+        let down_node = copies.down_node.take().or(forecast.down_node);
+        Ok(Self { sets: forecast.sets, down_node, ..copies })
     }
 
-    /// Like [`Self::forecast`], but gives nodes time to come back. Otherwise a node that restarts
-    /// would miss the snapshot, and still be in time for the migration.
+    /// Like [`Self::forecast`], but gives a node time to restart. A new request for a migration is
+    /// refused at once instead.
     pub(crate) async fn prepare(
         host: &StackHost,
         scope: &SnapshotScope<'_>,
@@ -90,7 +109,9 @@ impl Copies {
         timeout: Duration,
         report: &StackReporter<'_>,
     ) -> Result<Self, String> {
-        let deadline = Instant::now() + NODE_WAIT;
+        // No update of a global service needs a particular node.
+        let needs_node = scope.services().iter().any(|service| !service.spec.mode.is_global());
+        let deadline = Instant::now() + if needs_node { NODE_WAIT } else { Duration::ZERO };
         let snapshots = MigrationSnapshots::new(&host.volumes);
         loop {
             let copies = Self::forecast(host, scope, earlier, timeout).await?;
@@ -98,71 +119,111 @@ impl Copies {
                 return Ok(copies);
             };
             report(StackEvent::Waiting(format!("node {node}, to take a pre-deploy snapshot")));
+            sleep(Duration::from_secs(1)).await;
             while !snapshots.is_up(node) && Instant::now() < deadline {
                 sleep(Duration::from_secs(1)).await;
             }
         }
     }
 
-    /// Finds the volumes that exist and that the services write to.
-    fn wanted(scope: &SnapshotScope<'_>, cache: &Cache) -> Self {
+    /// Finds the volumes that exist and that the services write to, without asking their nodes.
+    pub(crate) fn wanted(scope: &SnapshotScope<'_>, now: Timestamp, cache: &Cache) -> Self {
         let desired = scope.desired;
-        let mut copies = Self { has_steps: !desired.steps.is_empty(), ..Self::default() };
+        let mut copies = Self {
+            has_steps: !desired.steps.is_empty(),
+            has_migration: scope.has_migration(),
+            ..Self::default()
+        };
         if desired.is_preview {
             return copies;
         }
 
-        let mounts = scope.services().into_iter().flat_map(|service| Mounted::all(&service.spec));
+        let (namespace, opt_outs) = (&desired.name.namespace, opt_outs(&desired.name, cache));
+        let mut services = scope.services();
+        // A migration can't write through a service without replicas.
+        services.retain(|service| service.spec.mode.tasks_at_once() != Some(0));
+        let mounts = services.into_iter().flat_map(|service| Mounted::all(&service.spec));
         for volume in mounts.filter(|volume| !volume.mount.read_only) {
-            if !holds_data(&volume) {
-                copies.exempt.insert(volume.name());
-            }
+            let is_listed = opt_outs.contains(&volume.name());
             if volume.storage() == Storage::Elsewhere {
+                let is_exempt = !holds_data(&volume) || pause(&volume, None, is_listed).is_none();
+                copies.exempt.extend(is_exempt.then(|| volume.name()));
                 let why = "its files are not managed by Pontoon";
                 copies.skipped.insert((volume.name(), why.to_owned()));
             }
-            for name in claims_of(&volume, &desired.name.namespace, cache) {
-                copies.add(
-                    &volume,
-                    ClaimName { namespace: desired.name.namespace.clone(), name },
-                    cache,
-                );
+            for name in claims_of(&volume, namespace, cache) {
+                let name = ClaimName { namespace: namespace.clone(), name };
+                copies.add(&volume, name, is_listed, now, cache);
             }
         }
         copies
     }
 
-    fn add(&mut self, mounted: &Mounted, name: ClaimName, cache: &Cache) {
-        let claim = cache.get::<PersistentVolumeClaim>(Some(&name.namespace), &name.name);
-        let volume =
-            claim.and_then(|claim| cache.get::<PersistentVolume>(None, volume_name(claim)?));
-        let (Some(claim), Some(volume)) = (claim, volume) else { return };
+    fn add(
+        &mut self,
+        mounted: &Mounted,
+        name: ClaimName,
+        is_listed: bool,
+        now: Timestamp,
+        cache: &Cache,
+    ) {
+        let Some((claim, volume)) = bound(&name.namespace, &name.name, cache) else { return };
+        let node = only_node(volume).filter(|_| is_kept_by_node(volume));
+        // Nothing can change the data on a node that was declared off or removed.
+        if node.is_some_and(|node| is_out_of_service(cache, node)) {
+            return;
+        }
         let shown = shown_name(claim).to_owned();
         if self.names.insert(name.clone(), shown.clone()).is_some() {
             return;
         }
 
-        // The claim gets the labels of this version only with the rollout.
-        let labels = std::iter::once(&mounted.mount.volume_options.labels);
-        let mut options = labels.chain(&claim.metadata.annotations);
-        let option = options.find_map(|options| options.get(ANNOTATION_PRE_DEPLOY_COPY));
-        let pause = option.and_then(|text| parse_pre_deploy_copy(text).ok());
+        let outage = node.and_then(|node| Some((node, Outage::of(node, cache)?)));
+        let database = MigrationSnapshots::archived_database(volume, now);
+        self.archived.extend(database.filter(|_| outage.is_none()).map(|it| (shown.clone(), it)));
 
-        let why = match pause.unwrap_or(Some(PAUSE_SECONDS)) {
-            None => {
+        let is_listed = is_listed && !is_kept_by_node(volume);
+        let why = match (pause(mounted, Some(claim), is_listed), outage) {
+            (None, _) => {
                 self.exempt.insert(shown.clone());
                 format!("{ANNOTATION_PRE_DEPLOY_COPY} is false")
             }
-            Some(_) if !is_kept_by_node(volume) => "it is not on a node's disk".to_owned(),
-            Some(_) if self.pauses.len() >= VOLUMES_MAX => {
+            _ if !is_kept_by_node(volume) => "it is not on a node's disk".to_owned(),
+            (_, Some((node, outage))) => {
+                self.down_node = Some(node.to_owned());
+                format!("it is on {}", outage.explain(node))
+            }
+            _ if self.pauses.len() >= VOLUMES_MAX => {
                 format!("snapshots are limited to {VOLUMES_MAX} volumes per stack")
             }
-            Some(seconds) => {
+            (Some(seconds), None) => {
                 self.pauses.insert(name, seconds);
                 return;
             }
         };
         self.skipped.insert((shown, why));
+    }
+
+    /// The volumes that need a snapshot and get none, each with the reason.
+    pub(crate) fn unsaved(&self) -> impl Iterator<Item = &(String, String)> {
+        self.skipped.iter().filter(|(name, _)| !self.exempt.contains(name))
+    }
+
+    fn unprotected(&self) -> impl Iterator<Item = &(String, String)> {
+        self.unsaved().filter(|(name, _)| !self.archived.contains_key(name))
+    }
+
+    /// The volumes that keep a migration from running. Only their label overrides that, because
+    /// scripts pass `--yes` to every deploy.
+    pub(crate) fn conflicts(&self) -> Vec<DestructiveChange> {
+        let conflict = |(name, why): &(String, String)| {
+            let message = format!(
+                "the volume {name} can't get a snapshot before the migration: {why}. To migrate \
+                 without one, set the volume label {ANNOTATION_PRE_DEPLOY_COPY}=false"
+            );
+            DestructiveChange::conflict(format!("{CONFLICT_PREFIX}{name}"), message)
+        };
+        self.unprotected().filter(|_| self.has_migration).map(conflict).collect()
     }
 
     /// Why some data of the upgraded services would have no snapshot.
@@ -171,7 +232,7 @@ impl Copies {
         if let Some(path) = paths.next() {
             return Some(format!("the host path {path} can't have a snapshot"));
         }
-        let (name, why) = self.skipped.iter().find(|(name, _)| !self.exempt.contains(name))?;
+        let (name, why) = self.unprotected().next()?;
         Some(format!("the volume {name} can't have a snapshot: {why}"))
     }
 
@@ -206,7 +267,51 @@ impl Copies {
         plan.changes.retain(|change| change.kind != PlannedKind::Copy);
         plan.changes.extend(lines::shorten(lines));
         plan.changes.sort_by_key(|change| change.kind);
+        plan.destructive_changes.retain(|change| !change.id.starts_with(CONFLICT_PREFIX));
+        plan.destructive_changes.extend(self.conflicts());
     }
+}
+
+fn bound<'c>(
+    namespace: &str,
+    claim: &str,
+    cache: &'c Cache,
+) -> Option<(&'c PersistentVolumeClaim, &'c PersistentVolume)> {
+    let claim = cache.get::<PersistentVolumeClaim>(Some(namespace), claim)?;
+    let volume = cache.get::<PersistentVolume>(None, volume_name(claim)?)?;
+    Some((claim, volume))
+}
+
+/// The seconds for which a volume's snapshot may pause its services. `None` if it is to get no
+/// snapshot, which is the default for a volume among the stack's [`opt_outs`].
+fn pause(volume: &Mounted, claim: Option<&PersistentVolumeClaim>, is_listed: bool) -> Option<u64> {
+    // The claim gets the labels of this version only with the rollout.
+    let labels = std::iter::once(&volume.mount.volume_options.labels);
+    let mut options = labels.chain(claim.and_then(|claim| claim.metadata.annotations.as_ref()));
+    let option = options.find_map(|options| options.get(ANNOTATION_PRE_DEPLOY_COPY));
+    let chosen = option.and_then(|text| parse_pre_deploy_copy(text).ok());
+    chosen.unwrap_or((!is_listed).then_some(PAUSE_SECONDS))
+}
+
+/// The volumes that have had migrations without a snapshot since before that took a label. Until a
+/// deployment records them, they are those that the stack writes to and that can never have one.
+pub(crate) fn opt_outs(stack: &StackName, cache: &Cache) -> BTreeSet<String> {
+    let entry = cache.entry(&Key::new(STACKS, Some(&stack.namespace), &stack.name));
+    let annotations = entry.map(|entry| &entry.meta().annotations);
+    if let Some(recorded) = docker::annotation(annotations, ANNOTATION_SNAPSHOT_OPT_OUTS) {
+        return recorded;
+    }
+
+    let is_external = |claim: &String| {
+        bound(&stack.namespace, claim, cache).is_some_and(|(_, volume)| !is_kept_by_node(volume))
+    };
+    let has_none = |volume: &Mounted| {
+        volume.storage() == Storage::Elsewhere
+            || claims_of(volume, &stack.namespace, cache).iter().any(is_external)
+    };
+    let specs = specs_of(stack, cache);
+    let written = specs.iter().flat_map(Mounted::all).filter(holds_data);
+    written.filter(has_none).map(|volume| volume.name()).collect()
 }
 
 fn describe(set: &MigrationSet) -> String {

@@ -41,12 +41,17 @@ impl<'s> SnapshotScope<'s> {
         Self { desired, upgraded: with_data.filter(is_upgraded).collect() }
     }
 
-    /// A pre-deploy command or a migration job can change the data of any service.
+    /// Whether the deployment runs a pre-deploy command or a migration job.
+    pub(crate) fn has_migration(&self) -> bool {
+        !self.desired.steps.is_empty()
+            || self.upgraded.iter().any(|service| has_job(self.desired, service))
+    }
+
+    /// A migration can change the data of any service.
     pub(crate) fn services(&self) -> Vec<&'s DesiredService> {
-        let runs_job = self.upgraded.iter().any(|service| has_job(self.desired, service));
-        match self.desired.steps.is_empty() && !runs_job {
-            true => self.upgraded.clone(),
-            false => self.desired.services.iter().chain(&self.desired.steps).collect(),
+        match self.has_migration() {
+            true => self.desired.services.iter().chain(&self.desired.steps).collect(),
+            false => self.upgraded.clone(),
         }
     }
 }

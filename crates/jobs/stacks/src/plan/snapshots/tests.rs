@@ -1,0 +1,116 @@
+//! Which volumes keep the pre-deploy command of the stack `shop` from running.
+
+use pontoon_compose::DesiredStack;
+use pontoon_docker_types::names::object_name;
+use pontoon_model::names::{
+    ANNOTATION_ARCHIVE_STATUS, ANNOTATION_PROVISIONED_BY, LABEL_HOSTNAME, PROVISIONER_LOCAL,
+    TAINT_OUT_OF_SERVICE,
+};
+use pontoon_model::node_state::LOST;
+use pontoon_model::resource::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
+use pontoon_stack_types::StackVersion;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::read::needs::tests::{cache_with, desired, insert};
+
+const SHARE: &str = "driver_opts: {type: nfs, o: 'addr=10.0.0.9', device: ':/data'}";
+const CLAIM: &str = "driver: ssd";
+const OPT_OUT: &str = "labels: ['pontoon.io/pre-deploy-copy=false']";
+
+/// Its volume has these fields.
+fn version(fields: &str) -> DesiredStack {
+    let service = "{image: a, volumes: ['data:/data'], x-pre_deploy: {command: migrate}}";
+    let file = format!("services: {{db: {service}}}\nvolumes: {{data: {{{fields}}}}}");
+    desired("default", "shop", &file)
+}
+
+/// Has the claim of that volume on node `a`. Its PersistentVolume has these annotations.
+fn cluster(annotations: &Value) -> Cache {
+    cluster_with(json!({"metadata": {"name": "a"}}), annotations)
+}
+
+fn cluster_with(node: Value, annotations: &Value) -> Cache {
+    add_volume(cache_with(&[]), node, annotations)
+}
+
+fn add_volume(mut cache: Cache, node: Value, annotations: &Value) -> Cache {
+    insert(&mut cache, NODES, node);
+    let metadata = json!({"namespace": "default", "name": object_name("shop_data")});
+    let claim = json!({"metadata": metadata, "spec": {"volumeName": "volume"}});
+    insert(&mut cache, PERSISTENT_VOLUME_CLAIMS, claim);
+    let host = json!({"key": LABEL_HOSTNAME, "operator": "In", "values": ["a"]});
+    let terms = json!({"nodeSelectorTerms": [{"matchExpressions": [host]}]});
+    let volume = json!({
+        "metadata": {"name": "volume", "annotations": annotations},
+        "spec": {"local": {"path": "/v"}, "nodeAffinity": {"required": terms}},
+    });
+    insert(&mut cache, PERSISTENT_VOLUMES, volume);
+    cache
+}
+
+/// The refusal, an hour after the epoch.
+fn refusal(desired: &DesiredStack, cache: &Cache) -> Option<String> {
+    let scope = SnapshotScope::new(desired, &StackVersion::default(), &[], cache);
+    let mut plan = DeploymentPlan::default();
+    Copies::wanted(&scope, Timestamp::from_second(3600).unwrap(), cache).add_to(&mut plan);
+    let conflict = plan.destructive_changes.pop()?;
+    assert!(conflict.is_conflict && conflict.message.contains("pre-deploy-copy=false"));
+    Some(conflict.message)
+}
+
+#[test]
+fn a_volume_that_can_never_have_a_snapshot_needs_its_label_or_a_recorded_opt_out() {
+    for fields in [SHARE, CLAIM] {
+        let mut cache = cluster(&json!({}));
+        assert!(refusal(&version(fields), &cache).is_some(), "{fields}");
+        assert_eq!(refusal(&version(&format!("{fields}, {OPT_OUT}")), &cache), None);
+
+        let annotations = json!({ANNOTATION_SNAPSHOT_OPT_OUTS: r#"["shop_data"]"#});
+        let metadata = json!({"namespace": "default", "name": "shop", "annotations": annotations});
+        insert(&mut cache, STACKS, json!({"metadata": metadata}));
+        assert_eq!(refusal(&version(fields), &cache), None);
+
+        // An earlier release has deployed it, so nothing is recorded yet.
+        let node = json!({"metadata": {"name": "a"}});
+        let upgraded = add_volume(cache_with(&[&version(fields)]), node, &json!({}));
+        assert_eq!(refusal(&version(fields), &upgraded), None, "{fields}");
+    }
+    let memory = version("driver_opts: {type: tmpfs, device: tmpfs}");
+    assert_eq!(refusal(&memory, &cluster(&json!({}))), None);
+}
+
+#[test]
+fn only_a_current_archive_counts_as_a_snapshot() {
+    let time = |second| Timestamp::from_second(second).unwrap();
+    let failure =
+        json!({"since": time(0), "at": time(0), "attempts": 1, "kind": "target", "message": ""});
+    for (key, value, is_current) in [
+        ("behindSince", Value::Null, true),
+        ("behindSince", json!(time(3590)), true),
+        ("behindSince", json!(time(3000)), false),
+        ("position", Value::Null, false),
+        ("noWindowSince", json!(time(3590)), false),
+        ("isOff", json!(true), false),
+        ("failure", failure, false),
+    ] {
+        let mut record = json!({"service": "db", "windows": [[time(0), time(9)]], "position": 7});
+        record[key] = value;
+        let cache = cluster(&json!({ANNOTATION_ARCHIVE_STATUS: record.to_string()}));
+        assert_eq!(refusal(&version(CLAIM), &cache).is_none(), is_current, "{record}");
+    }
+}
+
+#[test]
+fn a_lost_node_stops_a_migration_until_it_is_declared_off() {
+    let local = &json!({ANNOTATION_PROVISIONED_BY: PROVISIONER_LOCAL});
+    assert_eq!(refusal(&version(CLAIM), &cluster(local)), None);
+
+    let ready = json!({"type": "Ready", "status": "Unknown", "reason": LOST});
+    let mut node = json!({"metadata": {"name": "a"}, "status": {"conditions": [ready]}});
+    let cache = cluster_with(node.clone(), local);
+    assert!(refusal(&version(CLAIM), &cache).unwrap().contains("pontoon node recover a"));
+
+    node["spec"] = json!({"taints": [{"key": TAINT_OUT_OF_SERVICE, "effect": "NoExecute"}]});
+    assert_eq!(refusal(&version(CLAIM), &cluster_with(node, local)), None);
+}
