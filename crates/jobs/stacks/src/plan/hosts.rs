@@ -16,6 +16,7 @@ use pontoon_stack_types::plan::{DeploymentPlan, DestructiveChange};
 use pontoon_volumes::Hosts;
 
 use self::locate::{Locations, Locator};
+use self::missing::UnknownVolumes;
 use self::networks::SharedNetwork;
 use crate::plan::host_needs::{Facts, HostNeeds};
 use crate::plan::takeover::check_writers;
@@ -47,6 +48,8 @@ impl Survey {
             query.paths.extend(needs.devices);
             query.addresses.extend(needs.addresses);
         }
+        let unknown = UnknownVolumes::new(desired, &present, takeover, &host.view.read());
+        query.paths.extend(unknown.paths(&host.view.read()));
         let facts = match query == HostQuery::default() {
             true => Facts::new(),
             false => Hosts::new(&host.volumes).inspect_hosts(&query).await,
@@ -57,6 +60,7 @@ impl Survey {
         let networks = networks::plan(desired, &facts, takeover, cache)?;
         let provided = networks.iter().map(|network| network.name.clone()).collect();
         missing::check_external(desired, &provided, cache)?;
+        unknown.check(&facts, cache)?;
         let earlier = pins_of(cache, &desired.name).unwrap_or_default();
         let locator = Locator {
             desired,
@@ -68,7 +72,6 @@ impl Survey {
         };
         let mut locations = locator.locate()?;
         locations.warnings.extend(missing::devices(desired, &facts, cache));
-        locations.warnings.extend(missing::external_volumes(desired, takeover, cache));
         let silent_node = silent::conflict(desired, &present, takeover, &facts, cache);
         Ok(Self { locations, networks, silent_node })
     }

@@ -2,7 +2,8 @@
 
 use pontoon_cache::Cache;
 use pontoon_data_wire::host::{HostFacts, HostPath};
-use pontoon_model::resource::NODES;
+use pontoon_model::names::ANNOTATION_VOLUMES_DIRECTORY;
+use pontoon_model::resource::{NODES, PERSISTENT_VOLUME_CLAIMS};
 use pontoon_model::stack_volumes::Pins;
 use serde_json::json;
 
@@ -138,12 +139,28 @@ fn a_service_goes_to_the_nodes_with_its_device() {
 }
 
 #[test]
-fn a_missing_external_volume_causes_a_warning() {
+fn a_missing_external_volume_stops_the_deployment() {
     let file = "services: {db: {image: a, volumes: ['own:/a', 'old:/b', /c]}}\n\
                 volumes: {own: {}, old: {external: true}}";
-    let desired = desired("default", "shop", file);
-    assert_eq!(
-        missing::external_volumes(&desired, None, &cluster()),
-        ["no node has the external volume old, so it starts empty"]
-    );
+    let mut cache = cache_with(&[]);
+    let annotations = json!({ANNOTATION_VOLUMES_DIRECTORY: "/data/volumes"});
+    insert(&mut cache, NODES, json!({"metadata": {"name": "a", "annotations": annotations}}));
+    let unknown = |namespace: &str, cache: &Cache| {
+        UnknownVolumes::new(&desired(namespace, "shop", file), &[], None, cache)
+    };
+
+    let path = "/data/docker-volumes/old";
+    assert_eq!(unknown("default", &cache).paths(&cache), [path]);
+    for (missing, is_refused) in [(1, true), (0, false)] {
+        let paths = [(path.to_owned(), HostPath { missing, ..HostPath::default() })].into();
+        let facts = [("a".to_owned(), HostFacts { paths, ..HostFacts::default() })].into();
+        let error = unknown("default", &cache).check(&facts, &cache).err().unwrap_or_default();
+        assert_eq!(error.contains("`docker volume create old`"), is_refused, "{error}");
+    }
+
+    let error = unknown("team", &cache).check(&Facts::new(), &cache).unwrap_err();
+    assert!(error.contains("create the PersistentVolumeClaim old"), "{error}");
+    let claim = json!({"metadata": {"namespace": "team", "name": "old"}});
+    insert(&mut cache, PERSISTENT_VOLUME_CLAIMS, claim);
+    assert_eq!(unknown("team", &cache).check(&Facts::new(), &cache), Ok(()));
 }
