@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service};
 use k8s_openapi::api::networking::v1::Ingress;
-use pontoon_cache::Cache;
+use pontoon_cache::{Cache, Key};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_controllers::volumes::claims_used_by;
 use pontoon_manager::report::{Reporter, WireReport};
@@ -19,6 +19,7 @@ use pontoon_model::names::{
     ANNOTATION_SERVES_COMPOSE, ANNOTATION_VOLUMES_DIRECTORY, LABEL_HOSTNAME, RESOURCE_VOLUMES,
 };
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::resource::SECRETS;
 use pontoon_model::volumes::{VolumeState, hold, must_be_removed, only_node, volume_name};
 use pontoon_mounts::Cause;
 use pontoon_services::host_ports;
@@ -135,9 +136,17 @@ fn status_report(pod: &Pod, status: &Value) -> Value {
     json!({"podStatus": {"namespace": meta.namespace, "name": meta.name, "uid": meta.uid, "status": status}})
 }
 
-fn variable<'p>(pod: &'p Pod, name: &str) -> Option<&'p str> {
-    let mut variables = pod.spec.as_ref()?.containers[0].env.iter().flatten();
-    variables.find(|variable| variable.name == name)?.value.as_deref()
+/// The environment variables in a pod's Secret. `None` if that is missing.
+fn variables(cache: &Cache, pod: &Pod) -> Option<BTreeMap<String, String>> {
+    let sources = pod.spec.as_ref()?.containers[0].env_from.iter().flatten();
+    let mut all = BTreeMap::new();
+    for reference in sources.flat_map(|source| &source.secret_ref) {
+        let key = Key::new(SECRETS, pod.metadata.namespace.as_deref(), &reference.name);
+        let secret: Secret = cache.entry(&key)?.object.typed().unwrap();
+        let values = secret.data.into_iter().flatten();
+        all.extend(values.map(|(name, value)| (name, String::from_utf8(value.0).unwrap())));
+    }
+    Some(all)
 }
 
 /// Whether a published port or a route leads to the pod.
@@ -225,7 +234,8 @@ impl AgentRound<'_> {
                 json!({"podGone": {"namespace": meta.namespace, "name": meta.name, "uid": uid}}),
             );
         }
-        let version = variable(pod, "VERSION").map_or(0, |text| text.parse().unwrap());
+        let variables = variables(self.cache, pod)?;
+        let version = variables.get("VERSION").map_or(0, |text| text.parse().unwrap());
         let is_migration = meta.owner_references.iter().flatten().any(|owner| owner.kind == "Job");
         if pod.is_finished() || (version == BROKEN_VERSION && !is_migration) {
             return None;
@@ -264,7 +274,9 @@ impl AgentRound<'_> {
         }
         let content = self.disk.volumes.get_mut(&path).unwrap();
         let service = ComposeSettings::of(meta).unwrap().service;
-        if variable(pod, "WRITES") == Some("requests") && !is_reachable(self.cache, pod) {
+        if variables.get("WRITES").is_some_and(|it| it == "requests")
+            && !is_reachable(self.cache, pod)
+        {
             self.seen.ledger.check(&service, &content.rows);
             return running;
         }

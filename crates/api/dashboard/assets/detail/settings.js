@@ -96,10 +96,10 @@ export function appVariables(app) {
       const throughStack = open?.mayEdit && ownFile(open.stack) && /^\w+$/.test(name) ? [setVariable(open, name, value)] : [];
       return { name, value, actions: mayEdit ? [setOwn(target, name, value), unsetOwn(target, name)] : throughStack };
     });
-    const source = html`<span class="quiet">from a variable or an env file</span>`;
+    const source = html`<span class="quiet">from a variable, an env file or the Compose file</span>`;
     const variables = [...written, ...(open ? hiddenNames(open, container) : []).map((name) => ({ name, source, actions: [] }))];
     const files = (container.envFrom ?? []).map((from) => (open && from.secretRef
-      ? note(html`Values from environment variables and env files are stored in the Secret ${refLink({ kind: 'Secret', namespace: app.namespace, name: from.secretRef.name })},
+      ? note(html`The values are stored in the Secret ${refLink({ kind: 'Secret', namespace: app.namespace, name: from.secretRef.name })},
         which only changes when you deploy.`)
       : html`<p>${sourceOf(app, from)}</p>`));
     if (open && !variables.length && !files.length) return '';

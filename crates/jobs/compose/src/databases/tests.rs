@@ -138,7 +138,7 @@ fn a_file_can_use_the_url_or_keep_its_own() {
         ("plain", "DATABASE_URL", Some(URL)),
         ("dotenv", "DATABASE_URL", Some(URL)),
         ("renamed", "DB", Some(URL)),
-        ("own", "DATABASE_URL", None),
+        ("own", "DATABASE_URL", Some("sqlite://")),
         ("cache", "DATABASE_URL", None),
     ] {
         assert_eq!(variable(&stack, service(&stack, name), key).as_deref(), expected, "{name}");
@@ -330,7 +330,9 @@ fn a_copy_has_only_the_program_of_its_original() {
         let config = &copy.spec.container.config;
         assert_eq!(mounts(copy), "shop_new:/var/lib/postgresql :/docker-entrypoint-initdb.d");
         assert_eq!(config.mounts[0].volume_options.labels["tier"], "fast");
-        assert_eq!((config.env.concat(), config.labels.len()), ("A=1".to_owned(), 1));
+        let hidden = variable(&stack, copy, "A").map(|value| format!("A={value}"));
+        assert_eq!(hidden.unwrap_or_else(|| config.env.concat()), "A=1");
+        assert_eq!(config.labels.len(), 1);
         assert_eq!(config.args.last().unwrap(), "archive_mode=off");
         assert_eq!(copy.spec.networks[0].aliases, ["db-copy"]);
         assert!(copy.spec.endpoint.ports.is_empty());

@@ -1,5 +1,7 @@
 //! The objects of a version, as types. Pure: the same version gives the same objects on any manager.
 
+mod written;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_docker_types::app::AppService;
@@ -119,13 +121,16 @@ impl DesiredStack {
     /// # Errors
     /// If a domain leads to no service, or a network has a reserved name.
     pub fn render(
-        app: App,
+        mut app: App,
         name: &StackName,
         version: &StackVersion,
         inputs: &DeploymentInputs,
     ) -> Result<Self, ComposeError> {
         let mut reverted = app.clone();
-        let deferred = former::revert(&mut reverted);
+        let mut deferred = former::revert(&mut reverted);
+        for service in former::changed_by(written::hide, &mut app) {
+            deferred.entry(service).or_default().push("Secrets for its environment and configs");
+        }
         let mut desired = Self::render_form(app, name, version, inputs)?;
         desired.former = Some(Box::new(Self::render_form(reverted, name, version, inputs)?));
         desired.deferred = deferred;

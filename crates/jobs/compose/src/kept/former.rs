@@ -31,18 +31,22 @@ const CHANGES: &[Change] = &[
 pub(super) fn revert(app: &mut App) -> BTreeMap<String, Vec<&'static str>> {
     let mut missing: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for change in CHANGES {
-        let services = app.services.clone();
-        let sidecars = app.sidecars.clone();
-        (change.undo)(app);
-        for (before, after) in services.iter().zip(&app.services) {
-            let has_same_sidecars =
-                sidecars::of(before, &sidecars).eq(sidecars::of(after, &app.sidecars));
-            if before != after || !has_same_sidecars {
-                missing.entry(after.name.clone()).or_default().push(change.name);
-            }
+        for service in changed_by(change.undo, app) {
+            missing.entry(service).or_default().push(change.name);
         }
     }
     missing
+}
+
+/// Changes an app, and returns the names of the services that differ afterward.
+pub(super) fn changed_by(change: fn(&mut App), app: &mut App) -> Vec<String> {
+    let services = app.services.clone();
+    let sidecars = app.sidecars.clone();
+    change(app);
+    let changed = services.iter().zip(&app.services).filter(|(before, after)| {
+        before != after || !sidecars::of(before, &sidecars).eq(sidecars::of(after, &app.sidecars))
+    });
+    changed.map(|(_, after)| after.name.clone()).collect()
 }
 
 fn settings(app: &mut App) -> impl Iterator<Item = &mut ComposeSettings> {

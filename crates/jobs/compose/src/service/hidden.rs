@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use pontoon_model::docker::SECRET_PART_PREFIX;
 
+use super::StackService;
 use super::environment::{is_placeholder, literal};
 use crate::fields::ComposeField;
 
@@ -74,6 +75,28 @@ impl HiddenValues {
         let name = format!("{SECRET_PART_PREFIX}{}", self.parts);
         self.values.insert(name.clone(), text.to_owned());
         format!("$({name})")
+    }
+}
+
+impl StackService {
+    /// Also hides the values that the file writes directly in `environment`.
+    pub(crate) fn hide_environment(&mut self, stays_visible: impl Fn(&str) -> bool) {
+        let values = std::mem::take(&mut self.variables);
+        let parts = values.keys().filter(|name| name.starts_with(SECRET_PART_PREFIX)).count();
+        let mut hidden = HiddenValues { is_on: true, values, parts };
+        let reference = format!("$({SECRET_PART_PREFIX}");
+        let escaped_braces = literal("{{");
+
+        let hide = |line: String| match line.split_once('=') {
+            Some((name, text)) if !stays_visible(name) && !text.contains(&reference) => {
+                let value = text.replace(&escaped_braces, "{{");
+                hidden.variable(name, &value, &value)
+            }
+            _ => Some(line),
+        };
+        let lines = &mut self.spec.container.config.env;
+        *lines = std::mem::take(lines).into_iter().filter_map(hide).collect();
+        self.variables = hidden.values;
     }
 }
 

@@ -7,15 +7,16 @@ use k8s_openapi::api::apps::v1::{ControllerRevision, ReplicaSet};
 use k8s_openapi::api::batch::v1::Job;
 use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
-use pontoon_docker_types::app::LABEL_STEP;
+use pontoon_docker_types::app::{AppService, LABEL_STEP};
 use pontoon_docker_types::names::{object_name, shown_labels};
 use pontoon_docker_types::spec::{self, ReferenceKind};
-use pontoon_model::docker::{PreviousService, previous_revision};
+use pontoon_model::docker::{ComposeSettings, PreviousService, previous_revision};
 use pontoon_model::names::{ANNOTATION_REVISION, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
 use pontoon_model::pod_references;
 use pontoon_model::resource::SERVICES;
 use pontoon_model::stack::StackName;
 use pontoon_services::{FoundService, named, previous, workloads_in};
+use pontoon_stack_types::VARIABLE_COMMIT;
 
 use crate::apply::account::Account;
 use crate::shared::workloads::{own_name, present_specs, workloads_of};
@@ -176,14 +177,25 @@ fn user_of(object: &CachedObject, namespace: &str, cache: &Cache) -> Option<Stri
     workloads_in(cache, Some(namespace)).find(uses).map(|workload| own_name(workload).to_owned())
 }
 
-/// Whether a rollout moves the environment variables of a Swarm service into a Secret.
+/// Whether a rollout moves the environment variables of a service into a Secret.
 pub(crate) fn moves_variables(desired: &DesiredStack, cache: &Cache) -> bool {
     present_specs(desired, cache).iter().any(|old| {
         let new = desired.services.iter().find(|new| new.spec.name == old.name);
-        old.container.compose.is_none()
-            && old.container.variables_secret.is_none()
-            && new.is_some_and(|new| new.spec.container.variables_secret.is_some())
+        new.is_some_and(|new| hides_variables(old, &new.spec))
     })
+}
+
+/// A Swarm service has all values in its specification, and one in its former form has those that
+/// the file writes directly.
+fn hides_variables(old: &AppService, new: &AppService) -> bool {
+    let Some(compose) = &old.container.compose else {
+        return old.container.variables_secret.is_none()
+            && new.container.variables_secret.is_some();
+    };
+    let lines = BTreeSet::from_iter(new.configs().flat_map(|it| &it.env));
+    let is_gone = |line: &String| !lines.contains(line) && !line.starts_with(VARIABLE_COMMIT);
+    compose.revision < ComposeSettings::REVISION
+        && old.configs().flat_map(|it| &it.env).any(is_gone)
 }
 
 /// Deletes the earlier revisions of the stack's workloads, which have variables in plain text.
@@ -263,4 +275,23 @@ fn old_revisions(stack: &StackName, cache: &Cache) -> Vec<Arc<CachedObject>> {
         );
     }
     old
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::deferred::tests::{render, version};
+
+    #[test]
+    fn revisions_with_written_values_go_when_a_service_hides_them() {
+        let with = |value: &str| {
+            render("shop", &version(&format!("{{db: {{image: a, environment: [{value}]}}}}")))
+        };
+        let current = with("A=1");
+        let hidden = &current.services[0].spec;
+        let former = &current.former.as_ref().unwrap().services[0].spec;
+        assert!(hides_variables(former, hidden));
+        assert!(!hides_variables(former, former));
+        assert!(!hides_variables(hidden, &with("A=2").services[0].spec));
+    }
 }

@@ -56,7 +56,7 @@ configs: {page: {content: 'is ${PASSWORD}'}}",
 
     let container = &stack.services[0].spec.container.config;
     assert_eq!(container.args, ["serve", "--password", "$(PONTOON_SECRET_2)"]);
-    assert!(container.env.contains(&"PLAIN=1".to_owned()));
+    assert_eq!(variables(&stack)["PLAIN"], "1");
     assert_eq!((container.configs.len(), container.secrets[0].file.name.as_str()), (0, "/page"));
     for name in ["PASSWORD", "PONTOON_SECRET_2"] {
         assert_eq!(variables(&stack)[name], VALUE);
@@ -67,6 +67,35 @@ configs: {page: {content: 'is ${PASSWORD}'}}",
         [secret(&stack.services[0]), secret(&stack.steps[0])],
         [stack.objects[0].object_name(); 2]
     );
+}
+
+#[test]
+fn no_written_value_or_config_is_visible() {
+    let stack = desired(
+        "services:
+  web:
+    image: a
+    command: [serve, '${PASSWORD}']
+    environment: {A: 'hidden {{x}}', B: 'hidden-{{.Task.Slot}}', data: hidden, PGDATA: /db, UNSET: null}
+    configs: [page, {source: shared, target: /etc/shared}]
+  side: {image: a, network_mode: 'service:web', environment: {A: hidden}}
+configs: {page: {content: hidden}, shared: {name: shared, content: text}}",
+    );
+    assert!(!visible(&stack).contains("hidden"), "{}", visible(&stack));
+
+    let container = &stack.services[0].spec.container.config;
+    let lines =
+        ["B=$(PONTOON_SECRET_2){{.Task.Slot}}", "PGDATA=/db", "UNSET", "data=$(PONTOON_SECRET_3)"];
+    assert_eq!(container.env, lines);
+    let values = json!({
+        "A": "hidden {{x}}", "PONTOON_SECRET_1": VALUE, "PONTOON_SECRET_2": "hidden-",
+        "PONTOON_SECRET_3": "hidden",
+    });
+    assert_eq!(*variables(&stack), values);
+    assert_eq!(container.secrets[0].file.name, "/page");
+    assert_eq!(container.configs[0].config_name, "shared");
+    let page = object_name(&container.secrets[0].secret_name);
+    assert!(stack.has_object(ReferenceKind::Secret, &page));
 }
 
 #[test]

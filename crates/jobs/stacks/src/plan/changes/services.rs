@@ -10,7 +10,7 @@ use pontoon_services::{UpdateEffect, effect, named};
 use pontoon_stack_types::plan::{PlannedAction, PlannedChange, PlannedKind};
 
 use super::Specs;
-use super::variables::written;
+use super::variables::{secrets, written};
 use crate::plan::displaced::displaced_by;
 use crate::plan::runs::needs_restart;
 
@@ -164,8 +164,8 @@ fn images(spec: &AppService) -> Vec<String> {
     spec.configs().map(|container| container.image.clone()).collect()
 }
 
-fn variables(spec: &AppService) -> (Option<&String>, BTreeSet<(String, String)>) {
-    (spec.container.variables_secret.as_ref(), written(spec).collect())
+fn variables(spec: &AppService) -> (Vec<&String>, BTreeSet<(String, String)>) {
+    (secrets(spec).collect(), written(spec).collect())
 }
 
 /// The names of its secrets and configs.

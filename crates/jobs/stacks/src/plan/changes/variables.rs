@@ -50,15 +50,19 @@ fn of_service(
     desired: &DesiredStack,
     cache: &Cache,
 ) -> BTreeMap<String, BTreeSet<String>> {
-    let hidden =
-        spec.container.variables_secret.as_ref().and_then(|name| in_secret(name, desired, cache));
-    let all = written(spec).chain(hidden.into_iter().flatten());
+    let hidden = secrets(spec).filter_map(|name| in_secret(name, desired, cache));
+    let all = written(spec).chain(hidden.flatten());
 
     let mut values: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (name, value) in all.filter(|(name, _)| !name.starts_with(HIDDEN_PREFIX)) {
         values.entry(name).or_default().insert(value);
     }
     values
+}
+
+/// The names of the Secrets with the variables of a service and its sidecars.
+pub(super) fn secrets(spec: &AppService) -> impl Iterator<Item = &String> {
+    spec.containers().filter_map(|container| container.variables_secret.as_ref())
 }
 
 /// The user's variables whose values are in a specification.

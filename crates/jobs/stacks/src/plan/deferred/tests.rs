@@ -58,8 +58,27 @@ fn an_unchanged_deploy_replaces_nothing_and_says_what_waits() {
     assert_eq!(replaced, "");
     assert_eq!(after.objects, running.objects);
     let [db, web] = &notices[..] else { panic!("{notices:?}") };
-    assert!(db.starts_with("db keeps running, and gets `cpu_shares` at"), "{db}");
+    assert!(db.starts_with("db keeps running, and gets `cpu_shares` and Secrets"), "{db}");
     assert!(web.contains("`external_links` and `depends_on.restart` and the restart"), "{web}");
+}
+
+#[test]
+fn written_values_are_hidden_at_the_next_restart() {
+    let file = "{db: {image: a, environment: [A=1], configs: [page]}}\n\
+                configs: {page: {content: text}}";
+    let running = released(file);
+    let is_visible = |stack: &DesiredStack| {
+        let has_config = stack.objects.iter().any(|it| it.kind == ReferenceKind::Config);
+        (!stack.services[0].spec.container.config.env.is_empty(), has_config)
+    };
+    let (replaced, after, _) = deploy(&running, &version(file), &[]);
+    assert_eq!((replaced.as_str(), is_visible(&after)), ("", (true, true)));
+    assert!(after.objects.iter().all(|object| running.objects.contains(object)));
+
+    let mut restarted = version(file);
+    restarted.controls.restarts.insert("db".to_owned(), 1);
+    let (replaced, after, _) = deploy(&running, &restarted, &[]);
+    assert_eq!((replaced.as_str(), is_visible(&after)), ("db", (false, false)));
 }
 
 #[test]
