@@ -141,7 +141,7 @@ impl Attempt<'_> {
         let replacement = self.observe(change).await?;
         if replacement.progress().has_switched() {
             let undo = text::command("undo", service, &self.stack);
-            return Ok(format!("\n{service} has the new data. To go back, run {undo}."));
+            return Ok(format!("\n{service} has the new data. To undo this, run {undo}."));
         }
         if replacement.progress().keeps_copy() {
             let copy = copy_name(service);
@@ -214,7 +214,7 @@ impl Replacement<'_> {
         let DatabaseService { name, data, .. } = &self.database;
         let copy = copy_name(name);
         let command = |words, service| text::command(words, service, &self.attempt.stack);
-        let undo = format!("To go back, run {}.", command("undo", name));
+        let undo = format!("To undo this, run {}.", command("undo", name));
         match self.change {
             DataChange::Fill { source: DataSource::Upgrade { .. }, .. } => {
                 format!("Upgraded {name} to {}. {undo}", data.image)

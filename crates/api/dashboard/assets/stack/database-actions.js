@@ -92,7 +92,7 @@ export function actionsOf(open, database) {
     copy && simple('Remove the copy', 'rm', 'remove', `This removes ${copy.name}. ${name} isn’t changed.`,
       { ...dangerous, words: () => `rm ${quote(copy.name)}`, request: () => ({ database: copy.name, action: 'remove' }) }),
     undo && simple('Undo', 'undo', 'undo', `This goes back to ${undo}. You lose the writes since then.`, dangerous),
-    undo && simple('Discard the undo', 'undo --discard', 'discardUndo', `${name} keeps its current data, but can no longer go back to ${undo}. You can then delete the old volume.`, dangerous),
+    undo && simple('Discard the undo', 'undo --discard', 'discardUndo', `${name} keeps its current data, but can no longer return to ${undo}. You can then delete the old volume.`, dangerous),
     engine === 'postgres' && !copy && restore(database),
     engine === 'postgres' && !copy && upgrade(database),
     !copy && clone(database),

@@ -1,7 +1,7 @@
 //! Decides whether a failed deployment may take a database's new data away again. Pure.
 //!
 //! Unless it is an upgrade's, the new server accepts writes as soon as it starts. A rollback would
-//! hide those from the app, so it only happens if that server can't run.
+//! hide those from the app, so it only happens if that server has never started.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(crate) struct SwitchedDatabase<'s> {
 impl SwitchedDatabase<'_> {
     /// Whether the app may be writing to the new data.
     pub(crate) fn is_committed(&self) -> bool {
-        self.is_writable_switch() && self.has_new_volume() && !self.is_known_to_be_down()
+        self.is_writable_switch() && self.has_new_volume() && self.may_have_served()
     }
 
     fn is_writable_switch(&self) -> bool {
@@ -49,15 +49,25 @@ impl SwitchedDatabase<'_> {
         is_mounted(self.new).or(is_mounted(self.old).map(|is_old| !is_old)) == Some(true)
     }
 
-    /// A pod that waits for a node may replace one that has run.
-    fn is_known_to_be_down(&self) -> bool {
-        let is_down = |pod: &&Arc<Pod>| {
-            let is_up = pod.is_ready() || (pod.is_running_unready() && pod.restarts() == 0);
-            !is_up && pod.node_name().is_some_and(self.is_alive)
+    /// A pod that waits for a node may replace one that has run. An undo can't be undone, so it is
+    /// also rolled back if its server crashes. The volume then stays as the undo.
+    fn may_have_served(&self) -> bool {
+        let is_undo = self.new.previous.is_none();
+        let may_have_served = |pod: &Arc<Pod>| {
+            let has_crashed = pod.restarts() > 0 || has_exited(pod);
+            pod.is_ready()
+                || !pod.node_name().is_some_and(self.is_alive)
+                || if has_crashed { !is_undo } else { pod.is_running_unready() }
         };
         let mut pods = self.pods.iter().filter(|pod| !pod.is_terminating()).peekable();
-        pods.peek().is_some() && pods.all(|pod| is_down(&pod))
+        pods.peek().is_none() || pods.any(may_have_served)
     }
+}
+
+fn has_exited(pod: &Pod) -> bool {
+    let containers = pod.status.iter().flat_map(|it| it.container_statuses.iter().flatten());
+    let mut states = containers.flat_map(|it| it.state.iter().chain(&it.last_state));
+    states.any(|state| state.terminated.is_some())
 }
 
 #[cfg(test)]
@@ -86,7 +96,7 @@ mod tests {
         let ready = json!({"type": "Ready", "status": "False", "reason": "ContainersNotReady"});
         let container = json!({
             "name": "db", "image": "", "imageID": "", "ready": false,
-            "restartCount": restarts, "state": {state: {}},
+            "restartCount": restarts, "state": {state: {"exitCode": 137}},
         });
         let pod = json!({
             "spec": {"nodeName": node, "containers": []},
@@ -126,17 +136,21 @@ mod tests {
     }
 
     #[test]
-    fn only_a_server_that_is_known_to_be_down_is_rolled_back() {
+    fn a_switch_is_only_rolled_back_if_its_server_has_never_started() {
         let (old, new) = switch(CopyOrigin::Import);
-        for (case, pod, expected) in [
-            ("unhealthy", Some(unready_pod(Some("alive"), "running", 0)), true),
-            ("on a silent node", Some(unready_pod(Some("silent"), "waiting", 0)), true),
-            ("evicted", Some(unready_pod(None, "waiting", 0)), true),
-            ("deleted", None, true),
-            ("never started", Some(unready_pod(Some("alive"), "waiting", 0)), false),
-            ("crashing", Some(unready_pod(Some("alive"), "running", 2)), false),
+        let plain = StackDatabase::default();
+        for (case, pod, commits_switch, commits_undo) in [
+            ("unhealthy", Some(unready_pod(Some("alive"), "running", 0)), true, true),
+            ("on a silent node", Some(unready_pod(Some("silent"), "waiting", 0)), true, true),
+            ("evicted", Some(unready_pod(None, "waiting", 0)), true, true),
+            ("deleted", None, true, true),
+            ("killed", Some(unready_pod(Some("alive"), "terminated", 0)), true, false),
+            ("crashing", Some(unready_pod(Some("alive"), "waiting", 2)), true, false),
+            ("never started", Some(unready_pod(Some("alive"), "waiting", 0)), false, false),
         ] {
-            assert_eq!(is_committed((&old, &new), "new", pod.as_slice()), expected, "{case}");
+            let pods = pod.as_slice();
+            assert_eq!(is_committed((&old, &new), "new", pods), commits_switch, "{case}");
+            assert_eq!(is_committed((&new, &plain), "files", pods), commits_undo, "{case}");
         }
     }
 }
