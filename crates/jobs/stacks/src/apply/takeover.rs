@@ -19,7 +19,7 @@ use pontoon_model::docker::ComposeSettings;
 use pontoon_model::names::ANNOTATION_ABANDONED_IMPORT_PREFIX;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::NODES;
-use pontoon_stack_types::{StackDeployment, Takeover};
+use pontoon_stack_types::Takeover;
 use pontoon_volumes::Hosts;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -41,8 +41,6 @@ pub(crate) struct Handoff<'h> {
     pub takeover: &'h Takeover,
     /// The uid of the deployment.
     pub id: &'h str,
-    #[expect(dead_code, reason = "the node records the abandoned copies")]
-    pub earlier: &'h [StackDeployment],
     pub report: &'h StackReporter<'h>,
 }
 
@@ -96,7 +94,11 @@ impl Handoff<'_> {
         let (node, stack) = (&self.takeover.node, &self.account.stack.name);
         let abandoned = takeover::abandoned_imports(node, stack, &self.host().view.read());
         for id in abandoned {
-            self.delete_copies(&id, Instant::now() + REPORT_TIMEOUT).await?;
+            let is_live = takeover::are_in_use(&id, &self.host().view.read());
+            match is_live {
+                true => mark_abandoned(self.host(), node, &id, None).await?,
+                false => self.delete_copies(&id, Instant::now() + REPORT_TIMEOUT).await?,
+            }
         }
         match self.takeover.services.is_empty() {
             true => self.stop_containers(desired).await?,

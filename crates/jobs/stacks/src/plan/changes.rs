@@ -94,7 +94,7 @@ impl Transition<'_> {
         }
         upgrades::keep_previous_volumes(self, &mut volumes);
         if let Some(takeover) = self.new.takeover.as_ref().filter(|_| self.old.is_none()) {
-            let (lines, own) = takeover::describe(desired, takeover, self.history, cache);
+            let (lines, own) = takeover::describe(desired, takeover, cache);
             volumes.retain(|line| {
                 lines.iter().all(|other| (other.kind, &other.name) != (line.kind, &line.name))
             });

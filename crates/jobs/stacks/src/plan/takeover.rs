@@ -8,19 +8,20 @@ use std::path::Path;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_cache::Cache;
 use pontoon_compose::{DesiredStack, ProjectPath};
-use pontoon_controllers::volumes::{nodes_meeting, records_named};
+use pontoon_controllers::volumes::{nodes_meeting, pods_using_claim, records_named};
 use pontoon_data_wire::host::{ImportedPath, LABEL_IMPORT, VolumeImport};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::spec::TaskMount;
 use pontoon_image::ImageReference;
+use pontoon_model::docker::ComposeSettings;
 use pontoon_model::docker_volumes::{VolumeUse, recorded_name};
 use pontoon_model::names::{ANNOTATION_ABANDONED_IMPORT_PREFIX, NAMESPACE_DEFAULT};
 use pontoon_model::stack::{ContainerEngine, OriginalContainer, OriginalMount};
 use pontoon_model::stack_volumes::is_system_path;
 use pontoon_model::volumes::only_node;
 use pontoon_services::mounted::{Mounted, Storage, constraints};
+use pontoon_stack_types::Takeover;
 use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
-use pontoon_stack_types::{StackDeployment, Takeover};
 
 use crate::plan::host_needs::Facts;
 use crate::read::takeover::{mounts, new_data, original, still_writes};
@@ -70,6 +71,18 @@ pub(crate) fn abandoned_imports(node: &str, stack: &str, cache: &Cache) -> Vec<S
     ids.map(str::to_owned).collect()
 }
 
+/// Whether a container, or a service that no stack has created, uses one of the copies with this
+/// ID. They may have the newest data then.
+pub(crate) fn are_in_use(id: &str, cache: &Cache) -> bool {
+    let is_used = |record: &PersistentVolume| {
+        let claim = record.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.name.as_ref());
+        let pods = claim.map(|claim| pods_using_claim(cache, NAMESPACE_DEFAULT, claim));
+        !VolumeUse::of(record).containers.is_empty()
+            || pods.iter().flatten().any(|pod| ComposeSettings::of(&pod.metadata).is_none())
+    };
+    cache.list::<PersistentVolume>(None).any(|record| is_imported_by(id, record) && is_used(record))
+}
+
 /// A volume that a failed takeover has left behind. The original may have newer data.
 pub(crate) struct AbandonedCopy {
     volume: String,
@@ -82,15 +95,24 @@ impl AbandonedCopy {
         let (id, node) = (VolumeUse::of(record).labels.remove(LABEL_IMPORT)?, only_node(record)?);
         let annotations = cache.node(node)?.metadata.annotations.as_ref()?;
         annotations.get(&format!("{ANNOTATION_ABANDONED_IMPORT_PREFIX}{id}"))?;
-        Some(Self { volume: recorded_name(record)?.to_owned(), node: node.to_owned(), id })
+        let volume = recorded_name(record)?.to_owned();
+        (!are_in_use(&id, cache)).then(|| Self { volume, node: node.to_owned(), id })
     }
 
-    /// Those that a version would start on, unless a takeover replaces them.
+    /// Those that a version would start on, unless a takeover replaces them. The copies of one
+    /// takeover are accepted together, so this has the others as well.
     pub(crate) fn mounted_by(desired: &DesiredStack, cache: &Cache) -> Vec<Self> {
         let volumes = Mounted::by_id(desired.services.iter().map(|service| &service.spec));
         let local = volumes.into_keys().filter(|(_, storage)| *storage == Storage::Node);
         let records = local.flat_map(|(name, _)| records_named(cache, &name));
-        records.filter_map(|record| Self::of(&record, cache)).collect()
+        let mounted = records.filter_map(|record| Self::of(&record, cache));
+        let ids = BTreeSet::from_iter(mounted.map(|copy| copy.id));
+        let of_takeover = |id: &String| {
+            let all = cache.list::<PersistentVolume>(None);
+            let own = all.filter(|record| is_imported_by(id, record));
+            Vec::from_iter(own.filter_map(|record| Self::of(record, cache)))
+        };
+        ids.iter().flat_map(of_takeover).collect()
     }
 
     pub(crate) fn destructive_change(&self) -> DestructiveChange {
@@ -123,7 +145,6 @@ pub(crate) fn has_imports(id: &str, cache: &Cache) -> bool {
 pub(crate) fn describe(
     desired: &DesiredStack,
     takeover: &Takeover,
-    _earlier: &[StackDeployment],
     cache: &Cache,
 ) -> (Vec<PlannedChange>, Vec<DestructiveChange>) {
     let node = &takeover.node;
@@ -304,11 +325,16 @@ mod tests {
     fn only_a_copy_that_its_node_lists_as_abandoned_is_replaced_or_asked_about() {
         let file = "services: {db: {image: a, volumes: ['data:/data']}}\nvolumes: {data: {}}";
         let import = VolumeImport { volume: "shop_data".to_owned(), ..VolumeImport::default() };
-        for (listed, is_abandoned) in [("first", true), ("other", false)] {
+        for (listed, containers, is_abandoned) in [
+            ("first", json!([]), true),
+            ("other", json!([]), false),
+            ("first", json!(["c"]), false),
+        ] {
             let mut cache = cache_with(&[]);
             let marks = json!({format!("{ANNOTATION_ABANDONED_IMPORT_PREFIX}{listed}"): "shop"});
             insert(&mut cache, NODES, json!({"metadata": {"name": "a", "annotations": marks}}));
-            let used = json!({"labels": {LABEL_IMPORT: "first"}, "bytes": 9});
+            let used =
+                json!({"labels": {LABEL_IMPORT: "first"}, "bytes": 9, "containers": containers});
             let annotations = json!({
                 ANNOTATION_PROVISIONED_BY: PROVISIONER_DOCKER, ANNOTATION_DOCKER_VOLUME: "shop_data",
                 ANNOTATION_DOCKER_VOLUME_USE: used.to_string(),

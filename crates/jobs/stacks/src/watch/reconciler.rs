@@ -265,8 +265,7 @@ impl Reconciler {
             && let Some(takeover) = takeover::pending(&last.spec.version, history)
         {
             let id = last.metadata.uid.as_deref().unwrap_or_default();
-            let handoff =
-                Handoff { account: &account, takeover, id, earlier: history, report: &drop };
+            let handoff = Handoff { account: &account, takeover, id, report: &drop };
             if let Err(error) = handoff.undo(Duration::ZERO).await {
                 tracing::warn!(stack = self.handle.name.label(), error, "cannot undo a takeover");
             }

@@ -33,7 +33,6 @@ impl Run<'_> {
             account,
             takeover: self.takeover()?,
             id: self.deployment.metadata.uid.as_deref()?,
-            earlier: self.earlier,
             report,
         })
     }
