@@ -14,6 +14,9 @@ use super::BackupReader;
 use crate::coordinator::new_operation;
 use crate::temporary_access::AccessIssuer;
 
+const WITHOUT_OTHER_FILES: &str = "To recover the database without the volume's other files, run \
+                                   `pontoon db restore`, and then `pontoon db switch`";
+
 /// Describes the files that a download has left out of a volume, for the result of a restore.
 pub(crate) fn describe_left_out(volume: &str, paths: &[String]) -> Vec<SkippedFile> {
     paths.iter().map(|path| SkippedFile { volume: volume.to_owned(), path: path.clone() }).collect()
@@ -28,11 +31,26 @@ impl BackupReader<'_> {
         request: &DownloadRequest,
         report: &(dyn Fn(String) + Send + Sync + '_),
     ) -> Result<Vec<String>, RpcError> {
+        let with_advice = |error: RpcError, advice: &str| RpcError {
+            message: format!("{}\n{advice}", error.message),
+            ..error
+        };
         if let Some(files) = request.files.prerequisite() {
             let first = DownloadRequest { files, ..request.clone() };
-            Box::pin(self.send_download(node, first, report)).await?;
+            let downloaded = Box::pin(self.send_download(node, first, report)).await;
+            downloaded.map_err(|error| with_advice(error, WITHOUT_OTHER_FILES))?;
         }
-        Box::pin(self.send_download(node, request.clone(), report)).await
+
+        let result = Box::pin(self.send_download(node, request.clone(), report)).await;
+        match (result, request.files.recovery_point()) {
+            (Err(error), Some(point)) => {
+                Err(match Box::pin(self.advice_after_replay(&point.claim)).await {
+                    Some(advice) => with_advice(error, &advice),
+                    None => error,
+                })
+            }
+            (result, _) => result,
+        }
     }
 
     async fn send_download(
@@ -80,14 +98,7 @@ impl BackupReader<'_> {
                 TransferReport::LeftOut(_) if left_out.len() >= LEFT_OUT_MAX => break,
                 TransferReport::LeftOut(path) => left_out.push(format!("{path:.4096}")),
                 TransferReport::Done(_) => return Ok(left_out),
-                TransferReport::Failed(mut error) => {
-                    if let Some(point) = request.files.recovery_point()
-                        && let Some(advice) = Box::pin(self.advice_after_replay(&point.claim)).await
-                    {
-                        error.message = format!("{}\n{advice}", error.message);
-                    }
-                    return Err(error);
-                }
+                TransferReport::Failed(error) => return Err(error),
             }
         }
         Err(RpcError::unavailable(format!(
