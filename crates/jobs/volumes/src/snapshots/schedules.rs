@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, ObjectReference, PersistentVolume, PersistentVolumeClaim};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::EventType;
+use pontoon_controllers::fencing::is_out_of_service;
 use pontoon_controllers::volumes::why_pods_avoid;
 use pontoon_data_wire::requests::{StoredVolumes, VolumeData};
 use pontoon_data_wire::{ClaimName, CopyPurpose, VolumeCopy};
@@ -53,6 +54,7 @@ pub async fn run(coordinator: &VolumeCoordinator, recorder: &Arc<Recorder>) {
         failed: HashMap::new(),
         reported: HashMap::new(),
         reviewed_at: None,
+        recovered_nodes: BTreeSet::new(),
         health: CopyHealth::default(),
     };
 
@@ -81,6 +83,8 @@ struct Schedules {
     reported: HashMap<ClaimName, String>,
     /// When the nodes were last asked for their copies.
     reviewed_at: Option<Instant>,
+    /// The nodes that were out of service, until their former data has been looked for.
+    recovered_nodes: BTreeSet<String>,
     health: CopyHealth,
 }
 
@@ -147,12 +151,14 @@ impl Schedules {
             }
             let scheduled = self.scheduled_sets();
             let is_due = self.reviewed_at.is_none_or(|at| at.elapsed() >= REVIEW_INTERVAL);
-            if scheduled.is_empty() && self.reported.is_empty() && !is_due {
+            let has_returned = self.note_recovered_nodes();
+            if scheduled.is_empty() && self.reported.is_empty() && !is_due && !has_returned {
                 continue;
             }
             let stored = self.coordinator.stored_volumes().await;
             self.review(&scheduled, &stored).await;
             self.retire_former(&stored).await;
+            self.recovered_nodes.retain(|node| !stored.contains_key(node));
             self.health.review(&self.coordinator, &stored).await;
             self.reviewed_at = Some(Instant::now());
             let held = held_volumes(&self.coordinator.view);
@@ -163,6 +169,17 @@ impl Schedules {
                 self.start_due(scheduled, &stored);
             }
         }
+    }
+
+    /// Returns whether such a node is back. Its owner may be waiting for its former data, which has
+    /// the writes that the recovery has lost.
+    fn note_recovered_nodes(&mut self) -> bool {
+        let live_nodes = self.coordinator.live_nodes();
+        let cache = self.coordinator.view.read();
+        let names = cache.list::<Node>(None).filter_map(|node| node.metadata.name.as_ref());
+        self.recovered_nodes.extend(names.filter(|name| is_out_of_service(&cache, name)).cloned());
+        self.recovered_nodes.retain(|name| cache.node(name).is_some());
+        live_nodes.iter().any(|name| self.recovered_nodes.contains(name))
     }
 
     /// The claims with a valid schedule and a volume on a node, in sets. Invalid schedules are
