@@ -1,6 +1,7 @@
 //! What a plan says about `scale`, `restart` and `maintenance`.
 
 use pontoon_compose::DesiredService;
+use pontoon_services::mounted::SLOT;
 use pontoon_stack_types::Adjustment;
 use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
 
@@ -45,7 +46,8 @@ pub(super) fn second_writers(
         let name = &service.spec.name;
         let count = *counts.get(&service.name)?;
         let running = before.get(name.as_str())?;
-        let mount = running.mounts().find(|mount| !mount.read_only && !mount.source.is_empty())?;
+        let mut shared = running.mounts().filter(|mount| !mount.source.contains(SLOT));
+        let mount = shared.find(|mount| !mount.read_only && !mount.source.is_empty())?;
         let message = format!(
             "{count} replicas of {name} would write to {}; a database can corrupt its files when \
              replicas share them",

@@ -332,6 +332,25 @@ fn a_database_without_a_data_volume_needs_no_upgrade() {
 }
 
 #[test]
+fn scaling_only_asks_if_the_replicas_would_share_a_volume() {
+    for (name, expected) in [("data", "scale=shop_db"), ("'data-{{.Task.Slot}}'", "")] {
+        let scaled_to = |count: u32| {
+            let mut version = StackVersion::default();
+            let file = format!(
+                "services: {{db: {{image: a, scale: {count}, volumes: ['data:/data']}}}}\n\
+                 volumes: {{data: {{name: {name}}}}}"
+            );
+            version.files.insert("compose.yaml".to_owned(), file);
+            version.controls.adjustment =
+                Some(Adjustment::Scale([("db".to_owned(), count)].into()));
+            version
+        };
+
+        assert_eq!(destructive_changes(&plan(&scaled_to(1), &scaled_to(3))), expected, "{name}");
+    }
+}
+
+#[test]
 fn a_switch_keeps_the_old_volume_and_stops_no_later_deploy() {
     let old = postgres("17", "data:/var/lib/postgresql/data");
     let mut switched = old.clone();
