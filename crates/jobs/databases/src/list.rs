@@ -190,7 +190,7 @@ impl DatabaseHost {
         let lookup = self.server(stack, database);
         let lookup = if is_import || copied.is_some() { lookup.copy() } else { lookup };
         lookup.check_node()?;
-        let server = lookup.running()?;
+        let server = lookup.started().await?;
         Ok(DatabaseCommand {
             namespace: stack.namespace.clone(),
             pod: server.pod().to_owned(),

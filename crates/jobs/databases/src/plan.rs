@@ -70,6 +70,7 @@ impl DatabaseHost {
         };
 
         let node_is_off = request.node_is_off;
+        let is_undo = matches!(request.action, DatabaseAction::Undo);
         let (user, request) = (user.to_owned(), request.clone());
         // Checking a name or a variable reads the stack's files.
         let planned = off_runtime(move || {
@@ -78,9 +79,15 @@ impl DatabaseHost {
             let plan = planner.plan(&request.action).map_err(|error| error.message)?;
             Ok((plan, state))
         });
-        let (mut plan, state) = planned.await.map_err(RpcError::conflict)?;
+        let planned = planned.await;
+        let unfinished = self.unfinished().await?;
+        let (mut plan, state) = planned.map_err(|why| {
+            // A switch can only be undone once it has ended.
+            let running = unfinished.iter().find(|(_, other)| is_undo && other.stack() == *stack);
+            running.map_or_else(|| RpcError::conflict(why), |(_, other)| busy(other))
+        })?;
 
-        if let Turn::Taken(other) = plan.operation.turn("", &self.unfinished().await?) {
+        if let Turn::Taken(other) = plan.operation.turn("", &unfinished) {
             return Err(busy(other));
         }
         plan.off_node = self.check_nodes(&state, &plan.operation, node_is_off)?;

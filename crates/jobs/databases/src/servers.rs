@@ -26,6 +26,8 @@ use crate::DatabaseHost;
 
 /// How long a server may take to respond. It may be in crash recovery after a reboot.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a tool waits for a pod that is starting, as after a restore.
+const POD_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// The service of a database or of its copy.
@@ -57,13 +59,17 @@ impl DatabaseHost {
     /// The newest running replica of a service. It may not be ready: a health check can fail
     /// because the server is read-only, or has no tables yet.
     pub(crate) fn pod_of(&self, stack: &StackName, service: &str) -> Option<Arc<Pod>> {
+        let pods = self.replicas_of(stack, service).into_iter();
+        let running = pods.filter(|pod| pod.phase() == PodPhase::Running);
+        running.max_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0))
+    }
+
+    fn replicas_of(&self, stack: &StackName, service: &str) -> Vec<Arc<Pod>> {
         let workload = object_name(&service_name(&stack.name, service));
         let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), workload)]);
         let cache = self.stacks.view.read();
-        let pods = cache
-            .pods_labelled(&stack.namespace, &labels)
-            .filter(|pod| pod.is_active() && pod.phase() == PodPhase::Running && !is_one_off(pod));
-        pods.max_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0)).cloned()
+        let pods = cache.pods_labelled(&stack.namespace, &labels);
+        pods.filter(|pod| pod.is_active() && !is_one_off(pod)).cloned().collect()
     }
 
     /// The node that has a volume of a service, if no such node responds. With `volume`, the volume
@@ -157,6 +163,19 @@ impl ServerLookup<'_> {
         let Some(node) = self.host.lost_node_of(self.stack, &service, None) else { return Ok(()) };
         LostNodes::new(&self.host.stacks.volumes)
             .check_alive(&node, &format!("the data of {service}"))
+    }
+
+    /// Like [`Self::running`], but waits a while for a replica that is about to start.
+    pub(crate) async fn started(self) -> Result<DatabaseServer, RpcError> {
+        let began = Instant::now();
+        let mut backoff = BACKOFF.start();
+        while self.pod().is_none()
+            && !self.host.replicas_of(self.stack, &self.service()).is_empty()
+            && began.elapsed() < POD_TIMEOUT
+        {
+            sleep(backoff.next_delay()).await;
+        }
+        self.running()
     }
 
     /// Ends read-only mode. A server in that mode may not accept connections until then.
