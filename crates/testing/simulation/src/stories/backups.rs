@@ -23,7 +23,7 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "db-switch",
-        steps: 75,
+        steps: 85,
         seeds_in_ci: &[35],
         run: |user| switch(user).boxed_local(),
     },
@@ -35,7 +35,7 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "clock-switch",
-        steps: 75,
+        steps: 85,
         seeds_in_ci: &[16],
         run: |user| switch_after_step(user).boxed_local(),
     },

@@ -24,13 +24,13 @@ use crate::user::{NAMESPACE, User};
 pub(super) const STORIES: &[Story] = &[
     Story {
         name: "lost-node",
-        steps: 50,
+        steps: 60,
         seeds_in_ci: &[16],
         run: |user| recover(user).boxed_local(),
     },
     Story {
         name: "lost-node-switch",
-        steps: 50,
+        steps: 60,
         seeds_in_ci: &[9],
         run: |user| switch(user).boxed_local(),
     },
