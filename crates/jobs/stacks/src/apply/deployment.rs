@@ -42,7 +42,7 @@ use crate::plan::images::choice::KnownImages;
 use crate::plan::images::{self, Pinning, Purpose, details};
 use crate::plan::snapshots::Copies;
 use crate::plan::snapshots::scope::SnapshotScope;
-use crate::plan::{deferred, dependents, runs, uploads};
+use crate::plan::{deferred, dependents, lost_nodes, runs, uploads};
 use crate::read::drift;
 use crate::read::history::{self, data_rollback};
 use crate::read::needs::{Scope, advice};
@@ -522,7 +522,9 @@ impl Run<'_> {
         recorded_volumes::settle(self.handle, &desired, self.deployment.spec.version.stopped)
             .await?;
         cleanup::remove_others(&account, &desired, report).await;
-        for warning in site::silent_ports(&desired, &host.view.read()) {
+        let silent = site::silent_ports(&desired, &host.view.read());
+        let lost = lost_nodes::notices(&desired, &host.view.read());
+        for warning in silent.into_iter().chain(lost) {
             report(StackEvent::Notice(warning));
         }
 

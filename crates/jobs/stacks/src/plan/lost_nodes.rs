@@ -88,12 +88,7 @@ pub(crate) fn conflicts(
 ) -> Vec<DestructiveChange> {
     let adjustment = version.controls.adjustment.as_ref();
     // A `db` command checks the nodes itself, before the first of its deployments.
-    if matches!(adjustment, Some(Adjustment::Database(_))) {
-        return Vec::new();
-    }
-    // Most clusters have no lost node, and reading each service is costly.
-    let mut nodes = cache.list::<PersistentVolume>(None).filter_map(|volume| only_node(volume));
-    if nodes.all(|node| Outage::of(node, cache).is_none()) {
+    if matches!(adjustment, Some(Adjustment::Database(_))) || !has_lost_volume(cache) {
         return Vec::new();
     }
     let conflict = |service: &DesiredService| {
@@ -101,6 +96,27 @@ pub(crate) fn conflicts(
         Some(DestructiveChange::conflict(format!("node={}", volume.node), volume.explain(service)))
     };
     desired.services.iter().chain(&desired.steps).filter_map(conflict).collect()
+}
+
+/// Names the services that a deployment leaves unchanged on a lost node. They don't stop it, so that
+/// the other services can still be deployed.
+pub(crate) fn notices(desired: &DesiredStack, cache: &Cache) -> Vec<String> {
+    if !has_lost_volume(cache) {
+        return Vec::new();
+    }
+    let notice = |service: &DesiredService| {
+        let LostVolume { name, node, outage, .. } =
+            needed(&service.spec, &desired.name.namespace, cache)?;
+        let place = outage.explain(&node);
+        Some(format!("{} may be down, because its volume {name} is on {place}", service.name))
+    };
+    desired.services.iter().filter_map(notice).collect()
+}
+
+/// Most clusters have none, and reading each service is costly.
+fn has_lost_volume(cache: &Cache) -> bool {
+    let mut nodes = cache.list::<PersistentVolume>(None).filter_map(|volume| only_node(volume));
+    nodes.any(|node| Outage::of(node, cache).is_some())
 }
 
 /// Why a rollout can stop waiting for this service.
@@ -245,6 +261,10 @@ mod tests {
             ] {
                 let cache = cluster(volumes, ready);
                 assert_eq!(refusals(1, &cache), []);
+                assert_eq!(
+                    [1, 2].map(|count| notices(&version(count, name), &cache).len()),
+                    [0, 1]
+                );
                 let message = &refusals(2, &cache)[0].message;
                 assert!(message.contains(advice) && message.contains("recover b"), "{message}");
 
