@@ -127,7 +127,16 @@ pub(super) fn restore_repository_with(world: &World, name: &str, options: &[&str
 
     let mut restore = Command::new(binary());
     restore.arg("--run-dir").arg(world.run_dir(NODE)).args(["backup", "restore"]).arg(repository);
-    run(restore.args(options).env("RESTIC_PASSWORD", "compat"));
+    restore.args(options).env("RESTIC_PASSWORD", "compat");
+    let first = CommandOutput::from(restore.output().unwrap());
+    if !first.ok {
+        // These releases only backed up a host directory if it had a label.
+        let text = format!("{}{}", first.out, first.err);
+        let problems = text.split_once("is incomplete:\n\n").unwrap_or_else(|| panic!("{text}")).1;
+        let mut problems = problems.lines().take_while(|line| !line.is_empty());
+        assert!(problems.all(|line| line.trim_start().starts_with(super::PHOTOS_DIR)), "{text}");
+        run(restore.arg("--allow-empty"));
+    }
 
     world.wait_for_nodes(NODE, 1);
 }
