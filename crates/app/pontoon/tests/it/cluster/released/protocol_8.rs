@@ -21,7 +21,7 @@ use super::{
     the_store_is_intact_and_writable, unpack,
 };
 use crate::harness::scenario;
-use crate::world::{World, binary, wait_until};
+use crate::world::{CommandOutput, World, binary, wait_until};
 
 const RELEASE: Release = Release {
     version: "0.4.0",
