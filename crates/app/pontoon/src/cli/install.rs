@@ -38,7 +38,7 @@ pub(crate) struct Install {
 
 /// The options of `daemon`, without the global ones.
 pub(crate) fn daemon_arguments() -> Vec<Arg> {
-    DaemonOptions::augment_args(Command::new("daemon")).get_arguments().cloned().collect()
+    DaemonOptions::augment_args(Command::default()).get_arguments().cloned().collect()
 }
 
 fn daemon_option(name: &str) -> Result<String, &'static str> {
