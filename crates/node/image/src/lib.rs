@@ -19,6 +19,7 @@ mod registry;
 mod samples;
 mod source;
 mod store;
+mod visibility;
 
 pub use compression::decompress;
 pub use config::{ImageConfig, ImageConfiguration, ImageHealthcheck};
@@ -39,6 +40,7 @@ pub use registry::{
 pub use source::ImageSource;
 pub use store::{
     BlobPin, BuildCache, CacheDirectory, CacheKind, CacheRecord, ImageLayout, ImageStore,
-    LayerStack, LayoutArchive, PinnedImage, PushedManifest, Scratch, UnnamedImage, Visibility,
+    LayerStack, LayoutArchive, PinnedImage, PushedManifest, Scratch, UnnamedImage,
     images_in_layout,
 };
+pub use visibility::Visibility;

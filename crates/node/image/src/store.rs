@@ -39,6 +39,7 @@ use crate::peer::{BlobSource, Fetch};
 use crate::progress::Progress;
 use crate::reference::{DefaultRegistry, ImageReference};
 use crate::registry::{self, Need, PushedImage, RegistryConfig, RemoteImage};
+use crate::visibility::{FILE as VISIBILITY_FILE, Repositories};
 
 pub(crate) use self::blobs::ExpectedBlob;
 pub use self::built::{LayerStack, Scratch};
@@ -51,8 +52,6 @@ pub(crate) use self::names::NameAssignment;
 use self::names::{ImageNames, assemble};
 pub(crate) use self::pins::{PinSession, Pins};
 pub use self::uploads::{BlobPin, PushedManifest};
-use self::visibility::Repositories;
-pub use self::visibility::Visibility;
 
 /// The image store. Clones share it. Only one process can have it open.
 #[derive(Clone)]
@@ -106,7 +105,7 @@ impl ImageStore {
     ) -> Result<Self> {
         let files = ImageStoreFiles::open(dir)?;
         let names = Mutex::new(ImageNames::open(&files, default)?);
-        let repositories = Mutex::new(Repositories::open(&files));
+        let repositories = Mutex::new(Repositories::read(&files.file(VISIBILITY_FILE)));
         let (pins, unfinished, unnamed_layers, cache) = Default::default();
         Ok(Self {
             state: Arc::new(StoreState {

@@ -1,40 +1,13 @@
 //! Which repositories need credentials, as far as this node knows, and how a list of the images
 //! that someone has access to names them.
 
-use std::collections::BTreeMap;
-use std::fs;
-
-use serde::{Deserialize, Serialize};
-
-use super::{ImageStore, ImageStoreFiles, StoreState};
+use super::{ImageStore, StoreState};
 use crate::image::Image;
 use crate::reference::ImageReference;
+use crate::visibility::{FILE, Visibility};
 
-const FILE: &str = "visibility.json";
 /// Above this, the repositories without an image are forgotten.
 const REPOSITORIES_MAX: usize = 2000;
-
-/// Whether a registry serves a repository without credentials.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Visibility {
-    /// Anyone can pull from it.
-    Public,
-    /// It needs credentials.
-    Private,
-}
-
-/// By fully qualified name.
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Repositories(BTreeMap<String, Visibility>);
-
-impl Repositories {
-    /// An unusable file counts as missing, so the registries are asked again.
-    pub(super) fn open(files: &ImageStoreFiles) -> Self {
-        let bytes = fs::read(files.file(FILE)).unwrap_or_default();
-        serde_json::from_slice(&bytes).unwrap_or_default()
-    }
-}
 
 impl ImageStore {
     /// What this node knows about the repository of an image.
