@@ -13,7 +13,7 @@ unpack() {
     umask 022
     mkdir -p "$PGDATA"
     # The volume's other files may have come from a backup that also has an older data directory.
-    (shopt -s dotglob nullglob && rm -rf -- "$PGDATA"/*)
+    (shopt -s dotglob nullglob && rm -rf -- "${PGDATA:?}"/*)
     tar --numeric-owner -xpf - -C "$PGDATA"
     cat > /dev/null
 
