@@ -263,7 +263,9 @@ async fn failing_requests_are_a_problem_of_the_ingress_that_has_the_host() {
 #[tokio::test(start_paused = true)]
 async fn a_failing_route_is_a_problem_without_a_channel() {
     let site = ingress("routes", "routes.example", "s");
-    let cluster = Cluster::of([site, service("s", "cart"), endpoints("s")]);
+    // The samples go by the real clock, and must be newer than their namespace.
+    let namespace = created(super::objects::namespace("shop"), NOW);
+    let cluster = Cluster::of([namespace, site, service("s", "cart"), endpoints("s")]);
     let live = live(&cluster, &CancellationToken::new());
     let mut observer = Observer::new(&live.hub.index, Need::Objects);
 
