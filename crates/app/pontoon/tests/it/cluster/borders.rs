@@ -72,9 +72,10 @@ fn the_ports_are_open_only_at_the_listen_address(world: &World) {
     }
 }
 
-/// Sends a request for a key to Consul's API on the worker.
+/// Sends a request for a key to Consul's API as root on the manager. Other clients without a token
+/// can only fill a part of the store.
 fn consul(world: &World, method: &str, key: &str, value: &str) -> (u16, String) {
-    let stream = in_network(world.pid("b"), || TcpStream::connect("127.0.0.1:8500").unwrap());
+    let stream = in_network(world.pid("a"), || TcpStream::connect("127.0.0.1:8500").unwrap());
     send_request(stream, "localhost", method, &format!("/v1/kv/{key}"), value).unwrap()
 }
 
