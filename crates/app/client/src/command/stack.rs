@@ -361,12 +361,12 @@ async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result
     drop(spinner);
 
     let version = &spec["version"];
-    let is_retained = version["variables"].is_object()
-        && !version["preview"].is_object()
-        && retained::read(client).await.is_ok_and(|all| !all.is_empty());
-    let variables = match is_retained {
-        true => ". Deploy the same project again to get its environment variables back",
-        false => "",
+    let variables = if !version["variables"].is_object() || version["preview"].is_object() {
+        ""
+    } else if retained::read(client).await.is_ok_and(|all| !all.is_empty()) {
+        ". Deploy the same project again to get its environment variables back"
+    } else {
+        ". This cluster hasn't kept its environment variables"
     };
     output::print_result(
         output,
