@@ -2,6 +2,7 @@
 //! needs the verb `impersonate` for the user and for each group, UID and extra value.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use pontoon_http::percent;
@@ -10,6 +11,7 @@ use pontoon_model::status::Status;
 use pontoon_rbac::{ANONYMOUS, AUTHENTICATED, Identity, UNAUTHENTICATED, service_account_groups};
 
 use crate::authorize::{self, AccessDecision, Attributes};
+use crate::host_access;
 use crate::server::ServerContext;
 
 pub(crate) const PREFIX: &str = "impersonate-";
@@ -23,7 +25,7 @@ const AUTHENTICATION: &str = "authentication.k8s.io";
 
 /// Whom the client impersonates, if it may; `None` without such headers.
 pub(crate) async fn effective_identity(
-    shared: &ServerContext,
+    shared: &Arc<ServerContext>,
     identity: &Identity,
     headers: &HeaderMap,
 ) -> Result<Option<Identity>, Status> {
@@ -35,6 +37,9 @@ pub(crate) async fn effective_identity(
         if decision != AccessDecision::Allowed {
             return Err(authorize::denial(identity, &attributes, None, ""));
         }
+    }
+    if let Some((namespace, account)) = service_account(&requested.user) {
+        host_access::check_impersonation(shared, identity, namespace, account).await?;
     }
     Ok(Some(with_default_groups(requested)))
 }

@@ -25,6 +25,7 @@ mod escalation;
 mod flow_control;
 mod foreign;
 mod gzip;
+mod host_access;
 mod impersonation;
 mod in_flight;
 mod issuer;

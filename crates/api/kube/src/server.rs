@@ -52,7 +52,10 @@ use crate::respond;
 use crate::review_kinds::Review;
 use crate::roles::Roles;
 use crate::stack_entry;
-use crate::{escalation, gzip, impersonation, node_restriction, token_request, unsupported, verbs};
+use crate::{
+    escalation, gzip, host_access, impersonation, node_restriction, token_request, unsupported,
+    verbs,
+};
 use routing::Routed;
 
 /// Requests other than long-running ones get 504 after this time.
@@ -478,6 +481,7 @@ impl ApiServer {
         let is_admitted = !is_read || call::is_connect(&target);
         let write = is_admitted.then(Arc::<ClientRequest>::default);
         if let Some(write) = &write {
+            objects = host_access::guarded(objects, &self.shared, &identity, &target);
             objects = objects.as_user(Arc::new(identity.clone())).for_client(Arc::clone(write));
         }
         let call = ResourceCall {

@@ -13,6 +13,7 @@ mod fake_node;
 mod fake_pod;
 mod flow_control;
 mod fuzz;
+mod host_access;
 mod impersonation;
 mod kubectl;
 mod kubectl_apply;

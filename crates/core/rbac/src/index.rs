@@ -1,6 +1,6 @@
 //! [`RoleIndex`]: the rules of a user, without a scan over all bindings.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use k8s_openapi::api::rbac::v1::{
     ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject,
@@ -100,6 +100,13 @@ impl RoleIndex {
             .flat_map(|bindings| bindings.values())
             .filter_map(move |role| self.rules.get(role))
             .flatten()
+    }
+
+    /// The namespaces in which a user in these groups has bindings. The empty one is the cluster.
+    pub(crate) fn bound_namespaces(&self, user: &str, groups: &[String]) -> BTreeSet<&str> {
+        let of_groups = groups.iter().filter_map(|group| self.groups.get(group));
+        let bound = self.users.get(user).into_iter().chain(of_groups);
+        bound.flat_map(HashMap::keys).map(String::as_str).collect()
     }
 
     /// A binding that allows the request, with its role and subject in Kubernetes' words:

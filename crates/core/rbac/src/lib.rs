@@ -4,6 +4,7 @@
 mod aggregation;
 mod default_objects;
 mod default_roles;
+pub mod host_access;
 mod identity;
 mod index;
 mod missing_permissions;
