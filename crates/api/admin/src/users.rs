@@ -7,7 +7,7 @@ use std::sync::Arc;
 use http::{Method, Response};
 use jiff::Timestamp;
 use pontoon_admin_types::services::users::{
-    AddedUser, ListedUser, NewUser, RemovedUser, UserList, UserRole,
+    AddedUser, HostAccessList, ListedUser, NewUser, RemovedUser, UserList, UserRole,
 };
 use pontoon_api_kube::kubeconfig;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, WriteOptions};
@@ -19,6 +19,7 @@ use pontoon_cluster::rpc::{self, RpcError, read_json};
 use pontoon_cluster::users::check_user;
 use pontoon_dashboard::sessions::end_sessions;
 use pontoon_http::Body;
+use pontoon_migrations::HostAccessExceptions;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, Resource};
 use pontoon_store::Read;
@@ -39,6 +40,7 @@ pub(crate) async fn serve(
     let value = match (method, path) {
         (&Method::GET, []) => list(daemon).await?,
         (&Method::POST, []) => add(daemon, read_json(body).await?).await?,
+        (&Method::GET | &Method::POST, ["host-access"]) => host_access(daemon, method).await?,
         (&Method::DELETE, [name]) => remove(daemon, name).await?,
         _ => return Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
     };
@@ -64,6 +66,7 @@ async fn add(daemon: &Arc<dyn Daemon>, new: NewUser) -> Result<Value, RpcError> 
     };
     let namespace = namespace.as_deref();
     if let Some(role) = &role {
+        find_role(&manager.objects, role).await?;
         bind(&manager.objects, &user.name, role, namespace).await?;
     }
     let certificates = manager.records.admin_certificates(Read::Linearizable).await?;
@@ -72,6 +75,19 @@ async fn add(daemon: &Arc<dyn Daemon>, new: NewUser) -> Result<Value, RpcError> 
     let config = kubeconfig::with_contexts(&config, &host, managers, api_port, namespace)?;
     let other_groups = other_groups.into_iter().map(str::to_owned).collect();
     Ok(json!(AddedUser { user: user.name, kubeconfig: config, other_groups }))
+}
+
+/// Lists the host access that the owner hasn't reviewed since an upgrade. `POST` confirms it.
+async fn host_access(daemon: &Arc<dyn Daemon>, method: &Method) -> Result<Value, RpcError> {
+    let member = &daemon.member().await?;
+    let manager = member.manager()?.with_quorum()?;
+    let stored = HostAccessExceptions::read(&manager.store, Read::Linearizable).await?;
+    let mut exceptions = stored.unreviewed(&manager.objects).await;
+    if method == Method::POST {
+        stored.confirm(&manager.store).await?;
+        exceptions.iter_mut().for_each(|exception| exception.is_confirmed = true);
+    }
+    Ok(json!(HostAccessList { exceptions }))
 }
 
 /// The groups that only other certificates of the user have. Without them, the new kubeconfig can
@@ -86,6 +102,15 @@ fn other_groups<'a>(
     groups.filter(|group| new.group.as_deref() != Some(*group)).collect()
 }
 
+async fn find_role(objects: &Objects, role: &str) -> Result<Object, RpcError> {
+    objects.get(CLUSTER_ROLES, None, role).await.map_err(|status| match status.is_not_found() {
+        true => RpcError::not_found(format!(
+            "ClusterRole {role:?} not found; see `kubectl get clusterroles`"
+        )),
+        false => RpcError::from(status),
+    })
+}
+
 /// Gives the user a ClusterRole, in a namespace or in the whole cluster.
 async fn bind(
     objects: &Objects,
@@ -93,12 +118,6 @@ async fn bind(
     role: &str,
     namespace: Option<&str>,
 ) -> Result<(), RpcError> {
-    objects.get(CLUSTER_ROLES, None, role).await.map_err(|status| match status.is_not_found() {
-        true => RpcError::not_found(format!(
-            "ClusterRole {role:?} not found; see `kubectl get clusterroles`"
-        )),
-        false => RpcError::from(status),
-    })?;
     let resource = if namespace.is_some() { ROLE_BINDINGS } else { CLUSTER_ROLE_BINDINGS };
     let name = format!("{user}:{role}");
     let binding = binding(&name, user, role, namespace);

@@ -3,6 +3,7 @@
 mod backup_inventory;
 mod context;
 mod copied_logins;
+mod host_access;
 mod limited_writers;
 mod load_balancer_annotations;
 mod node_ports;
@@ -19,6 +20,7 @@ use futures::future::BoxFuture;
 use pontoon_model::status::Status;
 
 pub use context::{Context, Failure};
+pub use host_access::HostAccessExceptions;
 pub use runner::Migrator;
 
 /// All migrations, in the order in which they run. Add new ones at the end.
@@ -30,6 +32,7 @@ pub const MIGRATIONS: &[Migration] = &[
     stack_pins::MIGRATION,
     limited_writers::MIGRATION,
     backup_inventory::MIGRATION,
+    host_access::MIGRATION,
     stack_apps::MIGRATION,
     removed_settings::MIGRATION,
     copied_logins::MIGRATION,

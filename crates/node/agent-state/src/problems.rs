@@ -41,6 +41,10 @@ pub enum ProblemKind {
     FirewallCheck,
     /// The host's firewall drops the visitors of sites.
     SitePorts,
+    /// The owner has yet to confirm or remove exceptions to the host's firewall.
+    FirewallExceptions,
+    /// The host's firewall cannot be applied to published ports and containers.
+    FirewallCopy,
     /// The self-test cannot run a pod.
     SelfTest,
     /// The self-test cannot run a build step, or the firewall blocks the downloads of builds.
@@ -111,6 +115,7 @@ impl ProblemKind {
                     | Self::DiskFilling
             )
             || matches!(self, Self::SitePorts | Self::Builds | Self::ClusterDns | Self::OutsideDns)
+            || matches!(self, Self::FirewallExceptions | Self::FirewallCopy)
             || matches!(self, Self::KubeletDir | Self::NamedVolumes | Self::VolumeDiskPressure)
             || matches!(
                 self,

@@ -27,6 +27,16 @@ pub enum UserCommand {
         /// Username
         name: String,
     },
+    /// List the workloads and service accounts that kept their host access in an upgrade
+    #[command(after_help = "Examples:\n  pontoon user host-access\n  pontoon user host-access \
+             --confirm\n\nDelete the workloads that you don't expect. To take the access from a \
+             service account, delete the RoleBinding pontoon:host-access:NAME in the listed \
+             namespace. Then confirm the rest.")]
+    HostAccess {
+        /// Keep the listed access, and stop reporting it in `pontoon status`
+        #[arg(long)]
+        confirm: bool,
+    },
 }
 
 /// Options of `user add`.

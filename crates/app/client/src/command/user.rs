@@ -5,7 +5,9 @@ use std::net::IpAddr;
 
 use anyhow::ensure;
 use http::Method;
-use pontoon_admin_types::services::users::{AddedUser, NewUser, RemovedUser, UserList};
+use pontoon_admin_types::services::users::{
+    AddedUser, HostAccessList, NewUser, RemovedUser, UserList,
+};
 use pontoon_http::percent::encode;
 use serde_json::json;
 
@@ -33,7 +35,38 @@ pub(super) async fn run(
             output::print(output, users.document(), |_| table(&users.known))
         }
         UserCommand::Rm { name } => remove(client, output, &name).await,
+        UserCommand::HostAccess { confirm } => host_access(client, output, confirm).await,
     }
+}
+
+async fn host_access(
+    client: &DaemonClient,
+    output: OutputFormat,
+    confirm: bool,
+) -> anyhow::Result<()> {
+    let path = format!("{PATH}/host-access");
+    let list = match confirm {
+        true => client.post_as::<HostAccessList>(&path, &json!({})).await?,
+        false => client.get_as::<HostAccessList>(&path).await?,
+    };
+    let exceptions = &list.known.exceptions;
+    if exceptions.is_empty() {
+        return output::print_result(output, list.document(), "no host access needs a review");
+    }
+
+    output::print(output, list.document(), |_| {
+        let mut table = TextTable::new(&["NAMESPACE", "KIND", "NAME", "HOST ACCESS"]);
+        for one in exceptions {
+            let grants = one.grants.join(" ");
+            table.row(vec![one.namespace.clone(), one.kind.clone(), one.name.clone(), grants]);
+        }
+        table
+    })?;
+    output::note(match confirm {
+        true => "confirmed this host access",
+        false => "Delete what you don't expect, then run `pontoon user host-access --confirm`.",
+    });
+    Ok(())
 }
 
 async fn add(

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use pontoon_agent::Agent;
 use pontoon_agent_state::ProblemKind;
+use pontoon_apiserver::Objects;
 use pontoon_cluster::identity::certificate::split_pem;
 use pontoon_diagnosis::Clock;
 use pontoon_diagnosis::cause::{ConditionKind, Reach};
 use pontoon_diagnosis::host::overdue_certificate;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_diagnosis::words::cut;
+use pontoon_migrations::HostAccessExceptions;
+use pontoon_store::Read;
 use pontoon_supervisor::PeriodicJob;
 use tokio::time::sleep;
 
@@ -76,6 +79,8 @@ impl ClusterMember {
                 ConditionKind::CertificateOverdue,
                 overdue_certificate(&manager.view.read(), &clock),
             );
+            let unreviewed = unreviewed_host_access(&manager.objects).await;
+            conditions.add(ConditionKind::HostAccessUnreviewed, unreviewed);
         }
         conditions
     }
@@ -132,6 +137,21 @@ impl ClusterMember {
     }
 }
 
+async fn unreviewed_host_access(objects: &Objects) -> Option<String> {
+    let exceptions = HostAccessExceptions::read(objects.store(), Read::Local).await.ok()?;
+    let unreviewed = exceptions.unreviewed(objects).await;
+    let (first, others) = unreviewed.split_first()?;
+    let others = match others.len() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    Some(format!(
+        "{} {}/{}{others} kept host access in the upgrade; review it with `pontoon user \
+         host-access`",
+        first.kind, first.namespace, first.name
+    ))
+}
+
 /// The conditions that a node has with or without a cluster.
 pub(crate) fn of_daemon(agent: Option<&Agent>) -> Conditions {
     let mut conditions = Conditions::default();
@@ -161,6 +181,7 @@ fn condition_kind_of(kind: ProblemKind) -> ConditionKind {
         | Kind::SelfTest
         | Kind::Firewall => ConditionKind::NotReady,
         Kind::SitePorts => ConditionKind::SitePortsClosed,
+        Kind::FirewallExceptions => ConditionKind::FirewallExceptions,
         Kind::Builds => ConditionKind::BuildsFailing,
         Kind::ClusterDns => ConditionKind::ClusterDnsFailing,
         Kind::OutsideDns => ConditionKind::OutsideDnsFailing,
@@ -176,6 +197,7 @@ fn condition_kind_of(kind: ProblemKind) -> ConditionKind {
         | Kind::PidsLimit
         | Kind::AppArmor
         | Kind::KubeletDir
+        | Kind::FirewallCopy
         | Kind::DrbdModule => ConditionKind::HostLimited,
         Kind::Routes => ConditionKind::RouteConflict,
         Kind::NarrowPath => ConditionKind::NarrowPath,

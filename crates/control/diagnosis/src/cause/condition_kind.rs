@@ -52,6 +52,8 @@ pub enum ConditionKind {
     BuildsFailing,
     /// The host's firewall drops the visitors of sites.
     SitePortsClosed,
+    /// Ports stay open despite the host's firewall, because they were in use at an upgrade.
+    FirewallExceptions,
     IngressUnavailable,
     PublishedPortsInUse,
     GatewayPortsInUse,
@@ -75,6 +77,8 @@ pub enum ConditionKind {
     ApiUnavailable,
     DefinitionsInvalid,
     ApiExposed,
+    /// Workloads have kept their host access in an upgrade, and the owner hasn't reviewed them.
+    HostAccessUnreviewed,
     /// The kernel lacks a protection, or another program has the kubelet's directory.
     HostLimited,
     TwoManagers,
@@ -171,6 +175,7 @@ impl ConditionKind {
             Self::ClusterDnsFailing | Self::OutsideDnsFailing => (Daemon, Warning, Topic::Dns),
             Self::BuildsFailing => (Daemon, Warning, Topic::Network),
             Self::SitePortsClosed => (Daemon, Warning, Topic::Ingress),
+            Self::FirewallExceptions => (Daemon, Warning, Topic::Network),
             Self::IngressUnavailable => (Agent, Warning, Topic::Ingress),
             Self::PublishedPortsInUse => (Agent, Failing, Topic::Ports),
             Self::GatewayPortsInUse => (Agent, Warning, Topic::Ports),
@@ -193,7 +198,7 @@ impl ConditionKind {
             Self::TaskPanicked => (Daemon, Warning, Topic::Processes),
             Self::ApiUnavailable => (Daemon, Warning, Topic::Api),
             Self::DefinitionsInvalid => (Daemon, Warning, Topic::Catalog),
-            Self::ApiExposed => (Advice, Warning, Topic::Api),
+            Self::ApiExposed | Self::HostAccessUnreviewed => (Advice, Warning, Topic::Api),
             Self::HostLimited => (Advice, Warning, Topic::Health),
             Self::TwoManagers => (Advice, Warning, Topic::Quorum),
             Self::RotationUnfinished | Self::CertificateOverdue => {
@@ -237,6 +242,7 @@ impl ConditionKind {
             Self::OutsideDnsFailing => "No outside DNS",
             Self::BuildsFailing => "Builds failing",
             Self::SitePortsClosed => "Site port closed",
+            Self::FirewallExceptions => "Firewall bypassed",
             Self::IngressUnavailable => "Not serving sites",
             Self::PublishedPortsInUse => "Port in use",
             Self::GatewayPortsInUse => "Port in use",
@@ -260,6 +266,7 @@ impl ConditionKind {
             Self::ApiUnavailable => "API not served",
             Self::DefinitionsInvalid => "Services not registered",
             Self::ApiExposed => "API exposed",
+            Self::HostAccessUnreviewed => "Host access unreviewed",
             Self::HostLimited => "Host limited",
             Self::TwoManagers => "Two managers",
             Self::RotationUnfinished => "Rotation unfinished",
@@ -304,6 +311,7 @@ impl ConditionKind {
             Self::OutsideDnsFailing => "Pods cannot resolve public DNS names",
             Self::BuildsFailing => "Builds do not work on the node",
             Self::SitePortsClosed => "Visitors cannot reach sites on the node",
+            Self::FirewallExceptions => "Some ports are open despite the firewall",
             Self::IngressUnavailable => "The node does not serve Ingresses",
             Self::PublishedPortsInUse => "The node does not serve a published port",
             Self::GatewayPortsInUse => "The node is not serving a Gateway port",
@@ -327,6 +335,7 @@ impl ConditionKind {
             Self::ApiUnavailable => "Some of the node's APIs are unavailable",
             Self::DefinitionsInvalid => "Some Consul service definitions have no effect",
             Self::ApiExposed => "An API is exposed to other users or hosts",
+            Self::HostAccessUnreviewed => "Some workloads have host access without a grant",
             Self::HostLimited => "The host lacks a feature",
             Self::TwoManagers => "The cluster cannot tolerate a manager failure",
             Self::RotationUnfinished => "The old CA is still trusted",

@@ -27,6 +27,34 @@ pub struct AddedUser {
     pub other_groups: Vec<String>,
 }
 
+/// The response to `GET /users/host-access`, and to `POST`, which confirms them.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HostAccessList {
+    pub exceptions: Vec<HostAccessException>,
+}
+
+/// A workload that had host access without a grant when the cluster was upgraded, or a service
+/// account that was given the grants to keep managing such workloads.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HostAccessException {
+    /// Where it has the access.
+    pub namespace: String,
+    pub kind: String,
+    /// For a service account, `NAMESPACE:NAME`.
+    pub name: String,
+    pub grants: Vec<String>,
+    pub is_confirmed: bool,
+}
+
+impl HostAccessException {
+    #[must_use]
+    pub fn is_about_the_same(&self, other: &Self) -> bool {
+        self.namespace == other.namespace && self.kind == other.kind && self.name == other.name
+    }
+}
+
 /// The response to `DELETE /users/NAME`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
