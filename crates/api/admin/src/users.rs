@@ -22,6 +22,8 @@ use pontoon_http::Body;
 use pontoon_migrations::HostAccessExceptions;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, Resource};
+use pontoon_rbac::host_access::administrator_notice;
+use pontoon_rbac::rules_of;
 use pontoon_store::Read;
 use serde_json::{Value, json};
 
@@ -65,16 +67,19 @@ async fn add(daemon: &Arc<dyn Daemon>, new: NewUser) -> Result<Value, RpcError> 
         None => membership.addresses().public.to_string(),
     };
     let namespace = namespace.as_deref();
+    let mut notice = None;
     if let Some(role) = &role {
-        find_role(&manager.objects, role).await?;
+        let found = find_role(&manager.objects, role).await?;
         bind(&manager.objects, &user.name, role, namespace).await?;
+        let rules = found.value().ok().and_then(|role| rules_of(&role).ok()).unwrap_or_default();
+        notice = administrator_notice(&user.name, role, &rules, namespace);
     }
     let certificates = manager.records.admin_certificates(Read::Linearizable).await?;
     let other_groups = other_groups(&certificates, &user, Timestamp::now().as_second());
     let config = issue(&manager.records, membership.addresses().public, &user).await?;
     let config = kubeconfig::with_contexts(&config, &host, managers, api_port, namespace)?;
     let other_groups = other_groups.into_iter().map(str::to_owned).collect();
-    Ok(json!(AddedUser { user: user.name, kubeconfig: config, other_groups }))
+    Ok(json!(AddedUser { user: user.name, kubeconfig: config, other_groups, notice }))
 }
 
 /// Lists the host access that the owner hasn't reviewed since an upgrade. `POST` confirms it.

@@ -7,6 +7,7 @@
 //! ports, and to pods.
 
 mod accept;
+mod administrator_notice;
 mod aggregated_target;
 mod aggregation;
 mod authenticate;

@@ -53,8 +53,8 @@ use crate::review_kinds::Review;
 use crate::roles::Roles;
 use crate::stack_entry;
 use crate::{
-    escalation, gzip, host_access, impersonation, node_restriction, token_request, unsupported,
-    verbs,
+    administrator_notice, escalation, gzip, host_access, impersonation, node_restriction,
+    token_request, unsupported, verbs,
 };
 use routing::Routed;
 
@@ -482,6 +482,7 @@ impl ApiServer {
         let write = is_admitted.then(Arc::<ClientRequest>::default);
         if let Some(write) = &write {
             objects = host_access::guarded(objects, &self.shared, &identity, &target);
+            objects = administrator_notice::added(objects, target.resource);
             objects = objects.as_user(Arc::new(identity.clone())).for_client(Arc::clone(write));
         }
         let call = ResourceCall {

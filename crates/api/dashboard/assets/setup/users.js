@@ -69,14 +69,14 @@ function invite(all, reload) {
     command: () => `pontoon user add ${quote(values.name || 'NAME')}${flags({ role: values.role, namespace: values.namespace })}\n${linkCommand(values.name || 'NAME')}`,
     async run() {
       const { name, role, namespace } = values;
-      /** @type {{kubeconfig: string}} */
-      const { kubeconfig } = await requestJson(adminPath('users'), { method: 'POST', json: { name, role, namespace: namespace || undefined } });
+      /** @type {{kubeconfig: string, notice?: string}} */
+      const { kubeconfig, notice } = await requestJson(adminPath('users'), { method: 'POST', json: { name, role, namespace: namespace || undefined } });
       reload();
       // The kubeconfig cannot be fetched again, so it is shown in any case.
       const shown = await invitation(name).then((its) => linkView(name, its), (error) => failure(asError(error)));
       return {
         title: `${name} is invited`,
-        view: html`${shown}<p>For <code>kubectl</code>, send the kubeconfig, too. It is not shown again.</p>
+        view: html`${notice ? note(`Note that ${notice}.`) : ''}${shown}<p>For <code>kubectl</code>, send the kubeconfig, too. It is not shown again.</p>
           <div class="buttons"><button @click=${() => saveFile(`${name}.yaml`, [kubeconfig])}>Save the kubeconfig</button></div>`,
       };
     },

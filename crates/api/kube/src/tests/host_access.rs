@@ -1,7 +1,7 @@
 //! Tests that a role in a namespace gives no host access without a grant.
 
 use http::{Method, Request};
-use pontoon_model::resource::{CLUSTER_ROLES, Resource};
+use pontoon_model::resource::{CLUSTER_ROLES, ROLE_BINDINGS, Resource};
 use pontoon_rbac::Identity;
 use serde_json::{Value, json};
 
@@ -257,4 +257,19 @@ async fn a_pod_security_label_decides() {
 
     assert_ok(&cluster.send(enforce("privileged")).await);
     assert_ok(&cluster.send_as(user("ann"), post(&pods, &on_host("a"))).await);
+}
+
+#[tokio::test]
+async fn a_binding_that_makes_an_administrator_says_so() {
+    let cluster = start().await;
+    for (role, namespace, is_said) in
+        [("edit", "kube-system", true), ("view", "kube-system", false), ("edit", "default", false)]
+    {
+        let path = format!("/apis/{}/v1/namespaces/{namespace}/rolebindings", ROLE_BINDINGS.group);
+        let response = cluster.post(&path, &binding("eve", role, Some(namespace)).1).await;
+        assert_ok(&response);
+        let warning = response.headers.get("warning").map(|text| text.to_str().unwrap());
+        let says = warning.is_some_and(|text| text.contains("makes eve a cluster administrator"));
+        assert_eq!(says, is_said, "{role} in {namespace}");
+    }
 }

@@ -83,10 +83,13 @@ async fn add(
         server: server.clone().or_else(|| reachable_server(client)),
     };
     let response = client.post_as::<AddedUser>(PATH, &body).await?;
-    let AddedUser { kubeconfig: config, other_groups, .. } = &response.known;
+    let AddedUser { kubeconfig: config, other_groups, notice, .. } = &response.known;
     ensure!(!config.is_empty(), "the daemon's response has no kubeconfig");
     if file.is_some() || output != OutputFormat::Json {
         output::print_warning(response.document());
+    }
+    if let Some(notice) = notice {
+        output::note(notice);
     }
     if !other_groups.is_empty() {
         output::note(&format!(

@@ -25,6 +25,9 @@ pub struct AddedUser {
     pub kubeconfig: String,
     /// The groups that only the user's other certificates have.
     pub other_groups: Vec<String>,
+    /// Says so if the role makes the user an administrator.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notice: Option<String>,
 }
 
 /// The response to `GET /users/host-access`, and to `POST`, which confirms them.
