@@ -16,8 +16,9 @@ use pontoon_backup_types::{
 use pontoon_cache::{Cache, Key};
 use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{
-    ANNOTATION_BACKUP_STATUS, ANNOTATION_COPIES, ANNOTATION_COPIES_STATUS, ANNOTATION_DOCKER_NAME,
-    BACKUP_SETTINGS_NAME, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM, RESTORE_STATUS_NAME,
+    ANNOTATION_BACKUP_STATUS, ANNOTATION_COPIES, ANNOTATION_COPIES_STATUS,
+    ANNOTATION_DAILY_SNAPSHOT_STATUS, ANNOTATION_DOCKER_NAME, BACKUP_SETTINGS_NAME,
+    BACKUP_STATUS_NAME, NAMESPACE_SYSTEM, RESTORE_STATUS_NAME,
 };
 use pontoon_model::object::Object;
 use pontoon_model::replicated::is_replicated;
@@ -30,6 +31,9 @@ use crate::cause::{BackupCause, Cause, Saved};
 use crate::clock::Clock;
 use crate::finding::{Finding, Show, State};
 use crate::words::seconds;
+
+/// How long a daily snapshot counts as a second copy. One missed day is no reason for an alert.
+const DAILY_SNAPSHOT_SECONDS: i64 = 2 * 86_400;
 
 /// What keeps the data of a volume if its disk is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -105,7 +109,7 @@ impl Survey {
         Self { settings, jobs: jobs(cache), findings: of_cluster(cache, clock), volumes }
     }
 
-    /// All findings that are problems, each with its volume if it has one.
+    /// All findings that are failures, each with its volume if it has one.
     pub fn problems(&self) -> impl Iterator<Item = (Option<&VolumeBackups>, &BackupCause)> {
         let of_volumes = self
             .volumes
@@ -113,7 +117,9 @@ impl Survey {
             .flat_map(|volume| volume.findings.iter().map(move |finding| (Some(volume), finding)));
         let all = self.findings.iter().map(|finding| (None, finding)).chain(of_volumes);
         all.filter_map(|(volume, finding)| match &finding.cause {
-            Cause::Backup(cause) if finding.is_problem => Some((volume, cause)),
+            Cause::Backup(cause) if finding.is_problem && cause.is_failure() => {
+                Some((volume, cause))
+            }
             _ => None,
         })
     }
@@ -123,8 +129,8 @@ impl Survey {
     }
 }
 
-/// One note for all volumes that have neither copies nor backups. The note does not count as a
-/// problem, because every new cluster has such volumes.
+/// One note for all volumes that have neither copies nor backups. It includes new volumes, which
+/// aren't problems yet.
 pub fn unprotected(count: usize) -> Option<Finding> {
     (count > 0).then(|| finding(State::Fine, BackupCause::Unprotected(count)))
 }
@@ -204,6 +210,14 @@ pub fn of_volume(
         findings.extend(archive.iter().flat_map(|record| archives::findings(record, clock)));
         let mistake = options.mistake.map(BackupCause::InvalidOption);
         findings.extend(mistake.map(|cause| finding(State::Warning, cause)));
+    } else if protection == Protection::Unprotected && !has_schedule {
+        let daily = JobRecord::of_volume(volume, ANNOTATION_DAILY_SNAPSHOT_STATUS);
+        if clock.has_passed(daily.succeeded.map(Timestamp::as_second), DAILY_SNAPSHOT_SECONDS) {
+            let missing = |failure| failed(State::Warning, failure, BackupCause::NoSecondCopy);
+            findings.extend(daily.failure.map(missing));
+        } else {
+            protection = Protection::Copies;
+        }
     }
     findings.extend(copies.map(|it| failed(State::Warning, it, BackupCause::CopiesStopped)));
 
@@ -325,7 +339,34 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_without_protection_is_no_problem_unless_its_copies_have_stopped() {
+    fn a_volume_without_a_recent_daily_snapshot_is_reported() {
+        let diagnose = |of_claim: Value, daily: Value| {
+            let object = |annotations| json!({"metadata": {"annotations": annotations}});
+            let claim = serde_json::from_value(object(of_claim)).unwrap();
+            let records = json!({ANNOTATION_DAILY_SNAPSHOT_STATUS: daily.to_string()});
+            let volume = serde_json::from_value(object(records)).unwrap();
+            let found = of_volume(None, &claim, &volume, &Clock::new(100 * HOUR));
+            let reported = found.findings.iter().filter(|it| it.is_problem).count();
+            let protection = found.protection;
+
+            let jobs = BTreeMap::new();
+            let survey =
+                Survey { settings: None, jobs, findings: Vec::new(), volumes: vec![found] };
+            assert_eq!(survey.problems().count(), 0, "`backup status` must not fail");
+            (protection, reported)
+        };
+        let failure = json!({"since": at(99), "at": at(99), "attempts": 1, "kind": "pause", "message": "busy"});
+        let after = |hour| json!({"succeeded": at(hour), "failure": failure});
+
+        assert_eq!(diagnose(json!({}), json!({})), (Protection::Unprotected, 0));
+        assert_eq!(diagnose(json!({}), after(53)), (Protection::Copies, 0));
+        assert_eq!(diagnose(json!({}), after(52)), (Protection::Unprotected, 1));
+        let scratch = json!({ANNOTATION_BACKUP: "false"});
+        assert_eq!(diagnose(scratch, after(52)), (Protection::OptedOut, 0));
+    }
+
+    #[test]
+    fn only_a_volume_with_a_schedule_has_copies_that_stop() {
         let none = || json!({});
         let copied = || json!({ANNOTATION_COPIES: "every=1h"});
         let failure = json!({"since": at(99), "at": at(99), "attempts": 1, "kind": "node", "message": "full"});

@@ -167,7 +167,7 @@ impl Problem {
             since: finding.since.and_then(|since| Timestamp::from_second(since).ok()),
             pod: finding.evidence.pod.clone().filter(|_| finding.evidence.show == Show::Log),
             needs: plurals(finding.needs),
-            is_of_backups: matches!(finding.cause, Cause::Backup(_)),
+            is_of_backups: matches!(&finding.cause, Cause::Backup(cause) if cause.is_failure()),
             is_sampled: is_from_counters(finding) || !routes.is_empty(),
             routes,
             ..Self::default()

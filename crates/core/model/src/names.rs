@@ -303,6 +303,8 @@ pub const ANNOTATION_PRE_DEPLOY_COPY: &str = "pontoon.io/pre-deploy-copy";
 pub const LABEL_ANONYMOUS_VOLUME: &str = "com.docker.volume.anonymous";
 /// How the scheduled copies of a PersistentVolume have fared. The leader writes it.
 pub const ANNOTATION_COPIES_STATUS: &str = "pontoon.io/copies-status";
+/// How the daily snapshots of a PersistentVolume without backups have fared. The leader writes it.
+pub const ANNOTATION_DAILY_SNAPSHOT_STATUS: &str = "pontoon.io/daily-snapshot-status";
 /// `false` on a claim keeps its volume out of backups. Or options, such as `pause=30s`.
 pub const ANNOTATION_BACKUP: &str = "pontoon.io/backup";
 /// How the backups of a PersistentVolume have fared. The leader writes it.

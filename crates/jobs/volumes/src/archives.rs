@@ -50,7 +50,7 @@ impl<'a> Archives<'a> {
         let volume = self.coordinator.find(claim).await?;
         LostNodes::new(self.coordinator).check_alive(&volume.node, &claim.to_string())?;
         let (purpose, pause) = (CopyPurpose::Backup, pause.unwrap_or(BACKUP_PAUSE));
-        let options = CopyOptions { purpose, pause, rate };
+        let options = CopyOptions { purpose, pause, rate, is_automatic: false };
         let copied = Snapshots::new(self.coordinator)
             .copy(from_ref(&volume), &volume.node, options, report)
             .await;

@@ -116,7 +116,8 @@ impl<'a> Duplicates<'a> {
             rate: None,
             report,
         }));
-        let options = CopyOptions { purpose: CopyPurpose::Backup, pause, rate: None };
+        let options =
+            CopyOptions { purpose: CopyPurpose::Backup, pause, rate: None, is_automatic: false };
         Snapshots::new(self.coordinator).copy_paused(&originals, &transfers, options).await?;
         self.coordinator.check_unmoved(&originals).await?;
 

@@ -28,7 +28,7 @@ use crate::sets;
 use crate::snapshots::{CopyOptions, Snapshots};
 
 /// About how fast changed files are read during the pause.
-const BYTES_PER_SECOND: u64 = 250 << 20;
+pub(crate) const BYTES_PER_SECOND: u64 = 250 << 20;
 /// A busy database's archive is always a round or two behind. Its slot keeps the rest of the WAL.
 const ARCHIVE_LAG_MAX: SignedDuration = SignedDuration::from_secs(60);
 
@@ -217,7 +217,8 @@ impl<'a> MigrationSnapshots<'a> {
         self.remove_displaced(set, before).await;
 
         let pause = Duration::from_secs(set.pause_seconds);
-        let options = CopyOptions { purpose: CopyPurpose::Migration, pause, rate: None };
+        let options =
+            CopyOptions { purpose: CopyPurpose::Migration, pause, rate: None, is_automatic: false };
         let new =
             Snapshots::new(self.coordinator).copy(&set.volumes, &set.node, options, report).await?;
 

@@ -1,6 +1,7 @@
 //! Takes, finds and deletes the snapshots of volumes that nodes keep.
 
 pub(crate) mod choice;
+mod daily;
 mod health;
 pub(crate) mod rules;
 pub(crate) mod schedules;
@@ -11,7 +12,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use pontoon_admin_types::data::variant_name;
 use pontoon_admin_types::data::volumes::{FileTotals, VolumeSnapshot};
-use pontoon_cluster::rpc::RpcError;
+use pontoon_cluster::rpc::{RpcError, RpcReason};
 use pontoon_data_wire::requests::{
     FinishRequest, IncomingTree, PARTIAL_VOLUME, PauseRequest, RemoveRequest, RetireRequest,
     StoredTree,
@@ -35,6 +36,8 @@ pub(crate) struct CopyOptions {
     pub pause: Duration,
     /// The rate limit while the application runs, in bytes per second.
     pub rate: Option<u64>,
+    /// See [`VolumeCopy::is_automatic`].
+    pub is_automatic: bool,
 }
 
 /// Takes, finds and deletes snapshots.
@@ -80,7 +83,8 @@ impl<'a> Snapshots<'a> {
             self.copy_paused(volumes, &transfers, options).await?
         };
         self.coordinator.check_unmoved(volumes).await?;
-        for copy in &copies {
+        for copy in &mut copies {
+            copy.is_automatic = options.is_automatic;
             let request = FinishRequest { operation: operation.clone(), copy: copy.clone() };
             self.coordinator.call::<_, ()>(target, "finish", &request).await?;
         }
@@ -116,11 +120,12 @@ impl<'a> Snapshots<'a> {
                 return with_totals.collect();
             }
         }
-        Err(RpcError::conflict(format!(
+        let message = format!(
             "{} is changing too fast to be copied during a pause of {seconds} s; allow a longer \
              pause",
             first.claim
-        )))
+        );
+        Err(RpcError::conflict(message).with_reason(RpcReason::PauseTooShort))
     }
 
     /// Turns former data of volumes into copies. That of a replicated one stays in its images.
@@ -216,6 +221,7 @@ fn new_copies(volumes: &[ClaimedVolume], purpose: CopyPurpose) -> Vec<VolumeCopy
             set: others.map(|other| other.claim.name.clone()).collect(),
             purpose,
             is_moved: false,
+            is_automatic: false,
             source: volume.node.clone(),
             created,
             expires: purpose.expiry(created),

@@ -79,6 +79,9 @@ pub enum IncomingTree {
 pub struct StoredVolumes {
     /// The free bytes that copies may use.
     pub free_bytes: u64,
+    /// The free bytes that daily snapshots may use. They stay well clear of the disk's warning.
+    #[serde(default)]
+    pub spare_bytes: u64,
     pub copies: Vec<VolumeCopy>,
     pub volumes: Vec<VolumeData>,
 }

@@ -56,6 +56,9 @@ pub struct VolumeCopy {
     /// data was replaced on purpose, or is older than that time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_moved: bool,
+    /// Whether this is a daily snapshot that no one asked for. It gives way when disk space is short.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_automatic: bool,
     /// The node that had the volume.
     pub source: String,
     /// The time of the application's data.

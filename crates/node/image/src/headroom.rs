@@ -18,12 +18,21 @@ const STEP_BYTES: u64 = 1 << 20;
 const MARGIN_BYTES: u64 = 16 << 20;
 const MARGIN_INODES: u64 = 2_048;
 
+/// A disk with this much space left is fine, whatever its size.
+const PLENTY_BYTES: u64 = 10 << 30;
+
 /// How many writers can wait for the garbage collector, and for how long.
 const REQUESTS_MAX: usize = 256;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A process has one data directory, and so one garbage collector.
 static COLLECTOR: Mutex<Option<mpsc::Sender<SpaceRequest>>> = Mutex::new(None);
+
+/// The free bytes below which a node warns that a disk of this size is filling up.
+#[must_use]
+pub fn warning_bytes(disk_bytes: u64) -> u64 {
+    (disk_bytes / 4).min(PLENTY_BYTES)
+}
 
 /// Why space is needed. This decides what the garbage collector may delete for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -16,7 +16,7 @@ use pontoon_data_wire::requests::{
     ClaimName, IncomingTree, PARTIAL_VOLUME, StoredTree, VolumeData,
 };
 use pontoon_files::{remove_tree, spare};
-use pontoon_image::headroom::{SpaceGoal, Urgency};
+use pontoon_image::headroom::{SpaceGoal, Urgency, warning_bytes};
 use pontoon_model::docker_volumes::is_record_name;
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use pontoon_model::replicated::{DATA_DIRECTORY, MOUNT_POINT, copy_directory, data_path};
@@ -172,6 +172,14 @@ impl TreeDirectories {
         let disk = statvfs(&self.data_dir)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_add(freed);
         Ok(free.saturating_sub(reserve(&disk)))
+    }
+
+    /// The free bytes that daily snapshots may use.
+    pub(crate) fn spare_bytes(&self) -> io::Result<u64> {
+        let disk = statvfs(&self.data_dir)?;
+        let warning = warning_bytes(disk.f_blocks.saturating_mul(disk.f_frsize));
+        // The margin lets the leader remove them before the node warns.
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(warning + warning / 4))
     }
 
     /// The goal at which [`Self::free_bytes`] exceeds `needed`.

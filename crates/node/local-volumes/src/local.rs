@@ -175,6 +175,7 @@ impl LocalVolumes {
     pub(crate) fn list(&self) -> io::Result<StoredVolumes> {
         Ok(StoredVolumes {
             free_bytes: self.directories.free_bytes()?,
+            spare_bytes: self.directories.spare_bytes()?,
             copies: self.directories.list_copies(),
             volumes: self.directories.list_volumes(),
         })

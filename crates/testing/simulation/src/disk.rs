@@ -230,6 +230,7 @@ impl NodeDisk {
         };
         StoredVolumes {
             free_bytes: 1 << 40,
+            spare_bytes: 1 << 40,
             copies: self.copies.iter().map(|(copy, _)| copy.clone()).collect(),
             volumes: self.volumes.list(DIRECTORY).into_iter().flat_map(directories).collect(),
         }

@@ -171,6 +171,7 @@ fn of_backups() -> impl Iterator<Item = BackupCause> {
         BackupCause::Undecided(text()),
         BackupCause::CopiesStopped(text()),
         BackupCause::Unreachable(text()),
+        BackupCause::NoSecondCopy(text()),
         BackupCause::Unprotected(1),
     ])
 }

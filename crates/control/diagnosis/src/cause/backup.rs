@@ -55,6 +55,8 @@ pub enum BackupCause {
     CopiesStopped(String),
     /// No node can read the volume, for this reason.
     Unreachable(String),
+    /// Backups are off, and the volume has no recent daily snapshot, for this reason.
+    NoSecondCopy(String),
     /// So many volumes have neither copies nor backups.
     Unprotected(usize),
 }
@@ -72,6 +74,12 @@ impl Saved {
 }
 
 impl BackupCause {
+    /// Whether something that the owner has set up doesn't work. Only that fails `backup status`
+    /// and stops an upgrade.
+    pub fn is_failure(&self) -> bool {
+        !matches!(self, Self::NoSecondCopy(_))
+    }
+
     pub fn sentence(&self) -> String {
         match self {
             Self::Failed { saved, message, .. } => {
@@ -123,6 +131,9 @@ impl BackupCause {
                 format!("Snapshots of the volume have stopped: {}", clause(why))
             }
             Self::Unreachable(why) => format!("The volume is not backed up: {why}"),
+            Self::NoSecondCopy(why) => format!(
+                "The volume has no recent second copy, because backups are off and {why}; run `pontoon backup setup`, or label the volume pontoon.io/backup=false if you don't need its data"
+            ),
             Self::Unprotected(1) => "1 volume has no snapshots or backups".to_owned(),
             Self::Unprotected(count) => format!("{count} volumes have no snapshots or backups"),
         }

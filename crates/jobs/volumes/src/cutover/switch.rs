@@ -169,7 +169,12 @@ impl<'c> Cutover<'c> {
     /// The data of a replicated volume can't be renamed out of its disk image, so it is copied. A
     /// failure doesn't stop a restore, because the images are kept too.
     async fn copy_replicated(self, volumes: &[ClaimedVolume], report: &ReportStep) -> Switched {
-        let options = CopyOptions { purpose: CopyPurpose::Former, pause: PAUSE, rate: None };
+        let options = CopyOptions {
+            purpose: CopyPurpose::Former,
+            pause: PAUSE,
+            rate: None,
+            is_automatic: false,
+        };
         let snapshots = Snapshots::new(self.coordinator);
         let mut switched = Switched::default();
         for volume in volumes.iter().filter(|volume| volume.data.is_replicated()) {

@@ -141,6 +141,7 @@ mod tests {
                 volume: Some("first".to_owned()),
                 purpose,
                 is_moved: false,
+                is_automatic: false,
                 source: "a".to_owned(),
                 created,
                 expires: purpose.expiry(created),

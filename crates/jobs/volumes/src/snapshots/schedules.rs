@@ -25,7 +25,8 @@ use super::health::CopyHealth;
 use super::rules::{
     CopyChange, CopySchedule, CopyTarget, KeptCopies, choose_targets, is_due, review_copies,
 };
-use super::{CopyOptions, Snapshots};
+use super::{CopyOptions, Snapshots, daily};
+use crate::backup_access::read_settings;
 use crate::coordinator::{ClaimedVolume, VolumeCoordinator, location};
 use crate::hold::{end_expired, held_volumes};
 use crate::locks::VolumeLocks;
@@ -60,6 +61,7 @@ pub async fn run(coordinator: &VolumeCoordinator, recorder: &Arc<Recorder>) {
 
     tokio::select! {
         () = schedules.run() => {}
+        () = daily::run(coordinator) => {}
         // Separate from the schedules: nodes may take long to answer, and applications wait for the
         // end of a hold.
         () = end_expired(&coordinator.objects, &coordinator.view) => {}
@@ -112,7 +114,9 @@ impl ScheduledSet {
     fn newest_copy(&self, stored: &StoredVolumes, now: Timestamp) -> Option<Timestamp> {
         let newest = |volume: &ClaimedVolume| {
             let copies = stored.copies.iter().filter(|copy| {
-                copy.purpose == CopyPurpose::Schedule && ClaimName::of(copy) == volume.claim
+                // A new schedule begins with a snapshot of its own, with its own pause.
+                let is_scheduled = copy.purpose == CopyPurpose::Schedule && !copy.is_automatic;
+                is_scheduled && ClaimName::of(copy) == volume.claim
             });
             copies.map(|copy| copy.created).filter(|created| *created <= now).max()
         };
@@ -250,6 +254,7 @@ impl Schedules {
                 purpose: CopyPurpose::Schedule,
                 pause: Duration::try_from(schedule.pause).unwrap_or_default(),
                 rate: schedule.rate,
+                is_automatic: false,
             };
             let (coordinator, volumes) = (self.coordinator.clone(), volumes.clone());
             let references = references.clone();
@@ -310,6 +315,19 @@ impl Schedules {
         claims.map(|claim| name_of(claim)).collect()
     }
 
+    /// The PersistentVolumes whose daily snapshots don't expire, but are replaced.
+    async fn volumes_with_daily_snapshots(
+        &self,
+        stored: &BTreeMap<String, StoredVolumes>,
+    ) -> BTreeSet<String> {
+        if !stored.values().flat_map(|stored| &stored.copies).any(|copy| copy.is_automatic) {
+            return BTreeSet::new();
+        }
+        let settings = read_settings(&self.coordinator.objects).await.ok().flatten();
+        let has_backups = settings.is_some_and(|settings| !settings.is_off);
+        daily::without_second_copy(&self.coordinator.view.read(), has_backups)
+    }
+
     /// Deletes expired copies, and updates the expiry times of other copies.
     async fn review(&self, scheduled: &[ScheduledSet], stored: &BTreeMap<String, StoredVolumes>) {
         let now = Timestamp::now();
@@ -324,10 +342,14 @@ impl Schedules {
             })
             .collect();
         let annotated = self.annotated_claims();
+        let kept_daily = self.volumes_with_daily_snapshots(stored).await;
         let all_stored = stored;
         for (node, stored) in all_stored {
             let mut by_claim: BTreeMap<(ClaimName, bool), Vec<VolumeCopy>> = BTreeMap::new();
             for copy in &stored.copies {
+                if copy.is_automatic && copy.volume.iter().any(|it| kept_daily.contains(it)) {
+                    continue;
+                }
                 let key = (ClaimName::of(copy), sets::is_whole(copy, &stored.copies));
                 by_claim.entry(key).or_default().push(copy.clone());
             }

@@ -10,8 +10,6 @@ use super::images::known_reclaimable_bytes;
 use crate::agent::Agent;
 use crate::node::facts::Facts;
 
-/// A disk with this much space left is fine, whatever its size.
-const PLENTY_BYTES: u64 = 10 << 30;
 /// How long a measurement is valid while the free space hardly changes.
 const MEASUREMENT_LIFETIME: Duration = Duration::from_mins(10);
 /// The pause after no manager could tell which images are needed.
@@ -63,7 +61,7 @@ impl FillingWarning {
 
     /// Ending the warning takes a little more space, so that alerts don't flap.
     fn limit(&self, disk_bytes: u64) -> u64 {
-        let limit = (disk_bytes / 4).min(PLENTY_BYTES);
+        let limit = pontoon_image::headroom::warning_bytes(disk_bytes);
         if self.is_raised() { limit + limit / 10 } else { limit }
     }
 
@@ -108,7 +106,7 @@ mod tests {
             warning.is_raised()
         });
         assert_eq!(raised, [false, false, false, true, true, false]);
-        assert_eq!(warning.limit(1 << 40), PLENTY_BYTES);
+        assert_eq!(warning.limit(1 << 40), 10 << 30);
     }
 
     #[test]

@@ -13,6 +13,7 @@ fn copy(name: &str) -> VolumeCopy {
         volume: None,
         purpose: CopyPurpose::Schedule,
         is_moved: false,
+        is_automatic: false,
         source: "a".to_owned(),
         created: "2026-11-23T10:00:00Z".parse().unwrap(),
         expires: None,

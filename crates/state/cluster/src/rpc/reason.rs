@@ -14,6 +14,8 @@ pub enum RpcReason {
     NetworkHasContainer,
     /// The request needs a cluster, and the node is in none.
     NotInCluster,
+    /// A volume changes so fast that its snapshot needs a longer pause than is allowed.
+    PauseTooShort,
     /// A reason of a later version.
     #[serde(other)]
     Other,

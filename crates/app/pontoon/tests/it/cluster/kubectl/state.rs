@@ -18,6 +18,7 @@ const SERVER: &str = "c";
 scenario!(three_managers: set_up => [
     blog::a_volume_survives_a_restart_and_grows,
     blog::a_volume_is_backed_up_moved_and_restored,
+    blog::a_volume_without_backups_gets_a_daily_snapshot,
     blog::copies_are_scheduled (after blog::a_volume_is_backed_up_moved_and_restored),
     queue::workers_do_each_task_once,
     by_hand::volumes_are_bound_and_retained,

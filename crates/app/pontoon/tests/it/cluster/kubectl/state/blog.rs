@@ -178,6 +178,38 @@ pub(super) fn a_volume_is_backed_up_moved_and_restored(kubectl: &Kubectl) {
     assert_eq!(volume_node(kubectl), "a");
 }
 
+/// A volume that can't have one is a warning, which fails nothing.
+pub(super) fn a_volume_without_backups_gets_a_daily_snapshot(kubectl: &Kubectl) {
+    let world = &kubectl.world;
+    let snapshots = || {
+        let listed = world.json(SERVER, &["volume", "ls"]);
+        let mut volumes = listed["volumes"].as_array().unwrap().iter();
+        let copies =
+            volumes.find(|volume| volume["claim"] == "posts").unwrap()["copies"].as_array();
+        Vec::from_iter(copies.unwrap().iter().filter(|copy| copy["purpose"] == "schedule").cloned())
+    };
+    let warning = || world.json(SERVER, &["status"])["warning"].to_string();
+    // Without a pause, the result doesn't depend on the speed of this computer.
+    kubectl.run("annotate pvc posts pontoon.io/backup=pause=0 pontoon.io/erase-on-delete=true");
+    wait_until("the volume is reported", || {
+        world.run_leader_job("daily-snapshots");
+        warning().contains("posts: the volume has no recent second copy").then_some(())
+    });
+    assert_eq!(world.json(SERVER, &["status"])["problem"], Value::Null);
+    world.pontoon(SERVER, &["backup", "status"]).expect_ok();
+
+    kubectl.run("annotate pvc posts pontoon.io/erase-on-delete-");
+    wait_until("the report has ended", || {
+        world.run_leader_job("daily-snapshots");
+        (!warning().contains("posts: the volume has no recent")).then_some(())
+    });
+    world.run_leader_job("copy-schedules");
+    let [snapshot] = <[Value; 1]>::try_from(snapshots()).unwrap();
+    assert_ne!(snapshot["node"], volume_node(kubectl));
+    assert_eq!(snapshot["expires"], Value::Null);
+    kubectl.run("annotate pvc posts pontoon.io/backup-");
+}
+
 /// Has the volume copied to another node.
 pub(super) fn copies_are_scheduled(kubectl: &Kubectl) {
     add_post(kubectl, "third");
