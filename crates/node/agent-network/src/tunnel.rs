@@ -81,9 +81,10 @@ impl TunnelReconciler {
                     .set(ProblemKind::Tunnel, state.problem.clone().filter(|_| !state.is_trial));
 
                 let peers = Arc::clone(&peers_source.borrow().tunnel);
-                let warning = state.status.as_ref().and_then(|status| {
-                    relays::worker_warning(&config.node_name, &status.links, &peers)
-                });
+                let warning = state
+                    .status
+                    .as_ref()
+                    .and_then(|status| relays::worker_warning(&status.links, &peers));
                 problems.set(ProblemKind::WorkerRelay, warning);
             }
         };

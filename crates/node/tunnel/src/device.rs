@@ -6,7 +6,7 @@ use std::path::Path;
 use ipnet::Ipv4Net;
 use pontoon_model::tunnel::{ADDRESSES, probe_address};
 use pontoon_network::Network;
-use pontoon_network::wireguard::{self, DeviceState, Update};
+use pontoon_network::wireguard::{self, DeviceState, Peer, Update};
 
 use crate::TunnelError;
 use crate::control::{Order, ProcessControl};
@@ -51,6 +51,11 @@ impl TunnelDevice {
             true => Ok(self.network.read_wireguard(&self.name).await?),
             false => self.order(Order::Read).await,
         }
+    }
+
+    /// The peers of an earlier daemon's process, which [`Self::ensure`] replaces after an upgrade.
+    pub(crate) async fn peers_of_process(&self) -> Vec<Peer> {
+        self.order(Order::Read).await.map(|state| state.peers).unwrap_or_default()
     }
 
     pub(crate) async fn update(&self, update: Update) -> Result<(), TunnelError> {

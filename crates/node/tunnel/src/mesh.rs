@@ -50,6 +50,8 @@ pub(crate) struct Mesh {
     expected: Option<Instant>,
     /// When the next slow probes are due, and the index of the first path that gets one.
     turn: Option<(Instant, usize)>,
+    /// The peers of a device that this daemon has replaced, until the first plan.
+    former_device: Vec<Peer>,
 }
 
 /// Another node, and the hints for the path to it.
@@ -67,7 +69,13 @@ impl Mesh {
             paths: BTreeMap::new(),
             expected: None,
             turn: None,
+            former_device: Vec::new(),
         }
+    }
+
+    /// Keeps the relays of a device that is about to be replaced. The other ends still use them.
+    pub(crate) fn take_over(self, former_device: Vec<Peer>) -> Self {
+        Self { former_device, ..self }
     }
 
     /// Takes note of another node's probe or, with a round trip, of the answer to one of this
@@ -199,7 +207,10 @@ impl Mesh {
         self.paths.retain(|address, _| addresses.contains(address));
 
         let has_nat = self.peers.values().any(|peer| peer.is_behind_nat);
-        let relays = relays(own, others);
+        let mut relays = relays(others);
+        relays.extend(self.paths.values().filter_map(Path::inherited_relay));
+        let former_device = std::mem::take(&mut self.former_device);
+        let former_routes = self::routes(&former_device);
         let slow = SLOW_PROBES * others.len().div_ceil(SLOW_PROBES_MAX) as u32;
         for &(peer, hint) in others {
             let decides = hint.is_cut
@@ -210,14 +221,16 @@ impl Mesh {
 
             let path = self.paths.entry(peer.address).or_insert_with(|| {
                 // The other end still uses the path that an earlier daemon has chosen.
-                let next_hop =
-                    routes.get(&peer.address).and_then(|hop| members.get(&hop.public_key));
-                let relay = next_hop.copied().filter(|hop| *hop != peer.address);
-                let is_direct = match next_hop {
-                    Some(_) => relay.is_none(),
-                    None => !(own.is_behind_nat && peer.is_behind_nat),
+                let hop_in = |routes: &Routes<'_>| {
+                    members.get(&routes.get(&peer.address)?.public_key).copied()
                 };
-                Path::new(now, interval, is_direct, relay)
+                let next_hop = hop_in(routes);
+                let relay = next_hop.or_else(|| hop_in(&former_routes));
+                let relay = relay.filter(|hop| *hop != peer.address);
+                let has_nat_at_both_ends = own.is_behind_nat && peer.is_behind_nat;
+                let is_direct = relay.is_none() && (next_hop.is_some() || !has_nat_at_both_ends);
+                let worker = relay.filter(|relay| !is_manager(others, *relay));
+                Path::new(now, interval, is_direct, relay).inheriting(worker)
             });
             path.set_interval(now, if path.relay().is_some() { FAST_PROBES } else { interval });
 
@@ -229,11 +242,22 @@ impl Mesh {
     }
 
     fn choose_relays(&mut self, now: Instant, own: &TunnelPeer, others: &[Other<'_>]) {
-        let is_up = |relay: &Ipv4Addr| self.paths.get(relay).is_some_and(|path| path.is_up(now));
-        let usable: Vec<Ipv4Addr> = relays(own, others).into_iter().filter(is_up).collect();
+        let managers = relays(others);
+        let up = self.paths.iter().filter(|(_, path)| path.is_up(now));
+        let up: BTreeSet<Ipv4Addr> = up.map(|(address, _)| *address).collect();
 
         for &(peer, hint) in others {
             let Some(path) = self.paths.get_mut(&peer.address) else { continue };
+            let inherited = path.inherited_relay().filter(|relay| !managers.contains(relay));
+            let room = RELAYS_MAX - usize::from(inherited.is_some());
+            let candidates = managers.iter().copied().take(room).chain(inherited);
+            let usable = Vec::from_iter(candidates.filter(|relay| up.contains(relay)));
+
+            // A manager that was demoted or removed loses the traffic, even if nothing replaces it.
+            if path.relay().is_some_and(|it| Some(it) != inherited && !is_manager(others, it)) {
+                path.go_direct();
+            }
+
             let is_quick_end = own.address < peer.address;
             if !(own.is_behind_nat || peer.is_behind_nat) {
                 path.heal(now, hint, &usable, is_quick_end);
@@ -293,13 +317,16 @@ fn routes(device: &[Peer]) -> Routes<'_> {
     all.collect()
 }
 
-/// The nodes that may relay for this one, in an order that all nodes agree on. Managers come first,
-/// because every node reaches them.
-fn relays(own: &TunnelPeer, others: &[Other<'_>]) -> Vec<Ipv4Addr> {
-    let all = others.iter().map(|(peer, _)| *peer).chain([own]).filter(|peer| !peer.is_behind_nat);
-    let ranked: BTreeSet<_> = all.map(|peer| (!peer.is_manager, peer.address)).collect();
-    let addresses = ranked.into_iter().map(|(_, address)| address);
-    addresses.filter(|address| *address != own.address).take(RELAYS_MAX).collect()
+/// The nodes that may relay for this one, in an order that all nodes agree on. A relay can read and
+/// forge what it forwards, so only managers are trusted with that.
+fn relays(others: &[Other<'_>]) -> Vec<Ipv4Addr> {
+    let managers = others.iter().filter(|(peer, _)| peer.is_manager && !peer.is_behind_nat);
+    let addresses: BTreeSet<Ipv4Addr> = managers.map(|(peer, _)| peer.address).collect();
+    addresses.into_iter().take(RELAYS_MAX).collect()
+}
+
+fn is_manager(others: &[Other<'_>], address: Ipv4Addr) -> bool {
+    others.iter().any(|(peer, _)| peer.address == address && peer.is_manager)
 }
 
 /// Where to try the direct path. Few routers send a packet to their own public address back in.

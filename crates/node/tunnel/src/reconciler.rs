@@ -217,12 +217,14 @@ impl Tunnel {
 
     async fn start(&self) -> Result<Running, TunnelError> {
         let path = self.key_file();
+        let device = self.device();
+        let mesh = Mesh::new(&self.config.node_name).take_over(device.peers_of_process().await);
         Ok(Running {
             since: Instant::now(),
             keys: blocking(move || Keys::load(&path, Timestamp::now())).await?,
-            device: self.device(),
+            device,
             echo: EchoSocket::open().map_err(TunnelError::Echo)?,
-            mesh: Mesh::new(&self.config.node_name),
+            mesh,
             local_address: None,
             next_check: None,
         })
@@ -316,7 +318,7 @@ impl Tunnel {
     }
 }
 
-/// A relay can read and change what it forwards, so its use is logged before it is known to work.
+/// A relay sees the traffic from the first try, so its use is logged before it is known to work.
 fn log_relays(old: Option<&TunnelStatus>, new: &TunnelStatus) {
     for (node, link) in &new.links {
         let old = old.and_then(|old| old.links.get(node)).filter(|old| old.relay.is_some());

@@ -57,7 +57,7 @@ impl Findings {
         self.pairs().into_iter().all(|(node, peer)| self.hears(node, peer))
     }
 
-    /// `relays` are the nodes that the tunnel prefers as such.
+    /// `relays` are the managers.
     pub(super) fn verdict(&self, relays: &[&str]) -> TunnelVerdict {
         let of_nodes = self.0.iter().filter_map(|(node, answer)| match answer {
             Answer::Report(report) => Some(format!("node {node} {}", report.problem.as_ref()?)),
@@ -80,13 +80,9 @@ list(&down)
         let cut =
             self.pairs().into_iter().filter(|(node, peer)| node < peer && !have_met(node, peer));
         let relayed = cut.filter_map(|(node, peer)| {
-            let neighbours = self.report(node)?.links.keys().map(String::as_str);
-            let mut candidates = relays.iter().copied().chain(neighbours);
+            let mut candidates = relays.iter().copied();
             let relay = candidates.find(|relay| have_met(node, relay) && have_met(peer, relay))?;
-            Some(format!(
-                "{node} and {peer} would need a relay such as {relay}, which can read and change \
-                 their traffic"
-            ))
+            Some(format!("{node} and {peer} would need the manager {relay} as a relay"))
         });
         TunnelVerdict {
             faults,
@@ -231,7 +227,7 @@ mod tests {
     fn a_pair_that_needs_a_relay_is_a_fault() {
         let verdict = findings(&[("b", "c")], &FirewallFinding::Unknown).verdict(&["a"]);
         assert_eq!(verdict.faults.len(), 1);
-        assert!(verdict.relayed[0].starts_with("b and c would need a relay such as a,"));
+        assert_eq!(verdict.relayed, ["b and c would need the manager a as a relay"]);
     }
 
     #[test]

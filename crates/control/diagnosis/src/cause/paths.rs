@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use pontoon_model::paths::MTU_MIN;
 use pontoon_model::paths::PathFault;
-use pontoon_model::settings::{RELAYS, SKIP_UNREACHABLE_NODES};
+use pontoon_model::settings::SKIP_UNREACHABLE_NODES;
 use pontoon_model::text::cut_at;
 
 use crate::words::{TEXT_MAX, clause, names};
@@ -105,12 +105,6 @@ impl PathCause {
 
     fn advice(&self) -> String {
         let mut advice = vec![self.remedy.sentence()];
-        if self.is_relayed() {
-            advice.push(format!(
-                "To turn off relaying, run `pontoon settings set {}=false`",
-                RELAYS.name
-            ));
-        }
         if self.is_tainted {
             let setting = SKIP_UNREACHABLE_NODES.name;
             advice.push(format!(
@@ -158,12 +152,7 @@ impl Loss {
                 "The path MTU is too low: packets {way} are lost if they are {MTU_MIN} bytes or \
                  larger"
             ),
-            LossKind::Relayed(relay) => {
-                format!(
-                    "Packets {way} are relayed through {relay}, so {relay} can read and change \
-                     this traffic"
-                )
-            }
+            LossKind::Relayed(relay) => format!("Packets {way} are relayed through {relay}"),
         }
     }
 }

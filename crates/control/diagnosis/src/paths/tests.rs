@@ -134,7 +134,7 @@ fn each_fault_has_its_words() {
         (PathFault::CutInsideTunnel, State::Failing, "that they carry. Check that"),
         (PathFault::OverlayCut, State::Failing, "Direct pod-to-pod traffic"),
         (PathFault::TooNarrow, State::Failing, "Check the MTU"),
-        (PathFault::Relayed("c".into()), State::Warning, "through c, so c can read"),
+        (PathFault::Relayed("c".into()), State::Warning, "relayed through c"),
     ] {
         let reports = edited(reports(3, "ab"), "ab", |path| path.fault = fault.clone());
         assert_says(&reports, "b", words);

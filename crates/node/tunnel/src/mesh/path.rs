@@ -42,6 +42,9 @@ pub(super) struct Path {
     relayed: Option<(Instant, Duration)>,
     /// The relay's address, and since when it is used.
     relay: Option<(Ipv4Addr, Instant)>,
+    /// A worker that was already relaying when this daemon started. It may be the pair's only path,
+    /// so it stays a candidate until another path has answered.
+    inherited_relay: Option<Ipv4Addr>,
     /// The endpoint that was tried last, and when.
     tried: Option<(SocketAddr, Instant)>,
     handshake_began: Instant,
@@ -67,6 +70,7 @@ impl Path {
             direct: None,
             relayed: None,
             relay: relay.map(|relay| (relay, now)),
+            inherited_relay: None,
             tried: None,
             handshake_began: now,
             restarts: 0,
@@ -75,6 +79,14 @@ impl Path {
             search: None,
             way_back: None,
         }
+    }
+
+    pub(super) fn inheriting(self, inherited_relay: Option<Ipv4Addr>) -> Self {
+        Self { inherited_relay, ..self }
+    }
+
+    pub(super) fn inherited_relay(&self) -> Option<Ipv4Addr> {
+        self.inherited_relay
     }
 
     pub(super) fn set_interval(&mut self, now: Instant, interval: Duration) {
@@ -115,10 +127,13 @@ impl Path {
     pub(super) fn direct_answer(&mut self, now: Instant, round_trip: Duration) {
         self.up_until = now + self.interval * LOST_PROBES_MAX;
         (self.direct, self.restarts) = (Some((now, round_trip)), 0);
+        self.inherited_relay.take_if(|_| self.relay.is_none());
     }
 
     pub(super) fn relayed_answer(&mut self, now: Instant, round_trip: Duration) {
         self.relayed = Some((now, round_trip));
+        let relay = self.relay();
+        self.inherited_relay.take_if(|inherited| Some(*inherited) != relay);
     }
 
     pub(super) fn direct_request(&mut self, now: Instant) {

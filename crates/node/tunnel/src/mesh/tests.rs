@@ -11,7 +11,7 @@ use proptest::prelude::proptest;
 use super::*;
 
 const STEP: Duration = Duration::from_millis(100);
-/// Nodes 1 to 3 can be reached, and the first is a manager. The others are behind NAT.
+/// Nodes 1 to 3 are managers. The others are workers behind NAT.
 const NODES: [u8; 5] = [1, 2, 3, HOME, OTHER_HOME];
 const HOME: u8 = 4;
 const OTHER_HOME: u8 = 5;
@@ -28,7 +28,7 @@ fn member(node: u8) -> TunnelPeer {
         offer: TunnelOffer { public_key: PublicKey([node; 32]), port: 51_877, local_address },
         endpoint: Some(SocketAddr::from(([192, 0, 2, node], 51_877))),
         is_behind_nat,
-        is_manager: node == 1,
+        is_manager: !is_behind_nat,
     }
 }
 
@@ -117,6 +117,10 @@ impl Model {
         self.delivers(source, target) && self.delivers(target, source)
     }
 
+    fn demote(&mut self, node: u8) {
+        Arc::make_mut(&mut self.peers).get_mut(&node.to_string()).unwrap().is_manager = false;
+    }
+
     fn link(&self, node: u8, to: u8) -> TunnelLink {
         self.meshes[&node].links(self.now, &self.devices[&node])[&to.to_string()].clone()
     }
@@ -189,6 +193,67 @@ fn a_restarted_daemon_keeps_its_paths() {
         model.run(1);
         assert_eq!(model.between_homes(), "relayed by 2");
     }
+}
+
+#[test]
+fn a_worker_never_becomes_a_relay_and_a_demoted_manager_stops_being_one() {
+    let mut model = Model::new(&[(HOME, OTHER_HOME)]);
+    model.demote(3);
+    model.run(2);
+    assert_eq!(model.between_homes(), "relayed by 1");
+
+    model.demote(1);
+    model.run(1);
+    assert_eq!(model.between_homes(), "relayed by 2");
+
+    model.cuts.extend(NODES.map(|node| (2, node)));
+    for _ in 0..30 {
+        model.run(1);
+        assert_eq!(model.next_hop(HOME, address(OTHER_HOME)), Some(2));
+    }
+    model.demote(2);
+    model.run(1);
+    assert_eq!(model.next_hop(HOME, address(OTHER_HOME)), Some(OTHER_HOME));
+}
+
+#[test]
+fn a_worker_that_already_relays_stays_until_another_path_works() {
+    // The first home can't reach the manager 1. The node 2 was a worker all along.
+    let mut model = Model::new(&[(HOME, OTHER_HOME), (1, HOME)]);
+    model.demote(3);
+    model.run(30);
+    model.demote(2);
+    for node in NODES {
+        let mut mesh = Mesh::new(&node.to_string());
+        if node == HOME {
+            mesh = mesh.take_over(std::mem::take(model.devices.get_mut(&node).unwrap()));
+        }
+        model.meshes.insert(node, mesh);
+    }
+    let relays = |model: &Model| {
+        assert!(model.answers(HOME, address(OTHER_HOME)));
+        [model.next_hop(HOME, address(OTHER_HOME)), model.next_hop(OTHER_HOME, address(HOME))]
+    };
+    for _ in 0..30 {
+        model.run(1);
+        assert_eq!(relays(&model), [Some(2); 2]);
+    }
+
+    let outage_of_worker = |model: &mut Model| {
+        model.cuts.extend(NODES.map(|node| (2, node)));
+        model.run(20);
+        model.cuts.retain(|(node, _)| *node != 2);
+        model.run(30);
+    };
+    outage_of_worker(&mut model);
+    assert_eq!(relays(&model), [Some(2); 2]);
+
+    model.cuts.remove(&(1, HOME));
+    outage_of_worker(&mut model);
+    assert_eq!(relays(&model), [Some(1); 2]);
+    model.cuts.extend(NODES.map(|node| (1, node)));
+    model.run(30);
+    assert_eq!(model.next_hop(HOME, address(OTHER_HOME)), Some(1));
 }
 
 #[test]

@@ -25,7 +25,7 @@ scenario!(behind_nat: set_up => [
     a_new_mapping_heals_and_the_direct_path_follows_the_nat,
     keys_rotate,
     daemons_restart,
-    the_relay_is_replaced,
+    a_worker_does_not_replace_the_relay,
     a_silent_home_is_lost_and_returns,
     a_copy_of_a_home_stays_out,
 ]);
@@ -240,27 +240,25 @@ fn daemons_restart(sites: &Sites) {
     });
 }
 
-fn the_relay_is_replaced(sites: &Sites) {
+fn a_worker_does_not_replace_the_relay(sites: &Sites) {
     let mesh = &sites.mesh;
     sites.survive(|| {
         sites.routers[0].translate(SCATTERS_PORTS);
-        let relay = wait_until("the homes have a relay", || {
-            mesh.tunnel(HOMES[0])["links"][HOMES[1]]["relay"].as_str().map(str::to_owned)
-        });
-        let other = NODES[..2].iter().find(|node| **node != relay);
+        sites.wait_for_path(Some(MANAGER));
 
         let cut = "nft 'table ip cut { chain c { type filter hook prerouting priority -500; \
-                   iifname eth0 drop; }; }'";
-        mesh.shell(&relay, cut).expect_ok();
-        sites.wait_for_path(other.copied());
-        mesh.shell(&relay, "nft delete table ip cut").expect_ok();
-
-        wait_until("there is a warning exactly if the worker relays", || {
-            let is_worker = mesh.tunnel(HOMES[0])["links"][HOMES[1]]["relay"] == "cloud2";
-            let problems = mesh.world.pontoon(MANAGER, &["problems", "--output", "json"]).out;
-            (problems.contains("worker cloud2 relays the traffic to home2") == is_worker)
-                .then_some(())
+                   iifname eth0 udp dport 51877 drop; }; }'";
+        mesh.shell(MANAGER, cut).expect_ok();
+        wait_until("the home has given up on the manager", || {
+            let links = mesh.tunnel(HOMES[0])["links"].take();
+            assert_ne!(links[HOMES[1]]["relay"], "cloud2");
+            let is_silent =
+                |peer: &str| links[peer].is_object() && links[peer]["roundTripMs"].is_null();
+            (is_silent(MANAGER) && is_silent(HOMES[1])).then_some(())
         });
+        assert_eq!(mesh.tunnel(HOMES[0])["links"][HOMES[1]]["relay"], MANAGER);
+        mesh.shell(MANAGER, "nft delete table ip cut").expect_ok();
+        sites.wait_for_path(Some(MANAGER));
     });
 }
 
