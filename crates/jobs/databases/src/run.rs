@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use pontoon_admin_types::databases::DatabaseOutcome;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{data_for, new_volume};
+use pontoon_model::grant::Grants;
 use pontoon_model::stack::StackName;
 use pontoon_operations::{OperationRun, StoredOperation};
 use pontoon_stack_types::{DatabaseEngine, StackControls, StackDatabase};
@@ -204,7 +205,7 @@ impl Attempt<'_> {
             ..StackDatabase::default()
         };
         self.report(format!("starting {service} with the image {image}"));
-        self.deploy(&|controls| {
+        let add = |controls: &mut StackControls| {
             let mut others = controls.databases.iter().filter(|(name, _)| *name != service);
             let is_taken = controls.attached.contains_key(variable)
                 || others.any(|(_, other)| other.added.iter().any(|it| it.variable == variable));
@@ -214,8 +215,8 @@ impl Attempt<'_> {
                 stored.clone_from(&record);
             }
             if is_taken || stored.data != record.data { Err(Outdated.into()) } else { Ok(()) }
-        })
-        .await?;
+        };
+        Box::pin(self.in_stack(&self.stack).apply_or_create(&add, &Grants::new())).await?;
 
         Ok(format!(
             "Added {service} ({image}) to {}. The stack's services get its URL in {variable}.",

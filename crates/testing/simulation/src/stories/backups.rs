@@ -30,7 +30,7 @@ pub(super) const STORIES: &[Story] = &[
     Story {
         name: "clock-step",
         steps: 85,
-        seeds_in_ci: &[16],
+        seeds_in_ci: &[16, 43],
         run: |user| step_clock(user).boxed_local(),
     },
     Story {

@@ -37,6 +37,13 @@ pub struct DatabaseChange<'c> {
     pub report: &'c (dyn Fn(String) + Send + Sync),
 }
 
+/// What a change does without a stack. `stack rm` can come between any two steps of an operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfMissing {
+    Create,
+    Fail,
+}
+
 /// How the wait for a requested deployment has ended.
 enum Outcome {
     Succeeded,
@@ -65,19 +72,32 @@ impl DatabaseChange<'_> {
         }
     }
 
-    /// Deploys the running version with edited controls, unless that changes nothing. Creates the
-    /// stack if it doesn't exist. The change is durable and in effect when this returns.
+    /// Deploys the running version with edited controls, unless that changes nothing. The change is
+    /// durable and in effect when this returns.
+    ///
+    /// # Errors
+    /// That of the edit, why the deployment was rolled back, or that the stack was removed.
+    pub async fn apply(&self, edit: &ControlsEdit<'_>) -> Result<(), DatabaseError> {
+        self.deploy(edit, &Grants::new(), IfMissing::Fail).await
+    }
+
+    /// Like [`Self::apply`], for a command that may be a stack's first. The stack gets the grants.
     ///
     /// # Errors
     /// That of the edit, or why the deployment was rolled back.
-    pub async fn apply(&self, edit: &ControlsEdit<'_>) -> Result<(), DatabaseError> {
-        self.apply_with_grants(edit, &Grants::new()).await
-    }
-
-    pub(crate) async fn apply_with_grants(
+    pub async fn apply_or_create(
         &self,
         edit: &ControlsEdit<'_>,
         grants: &Grants,
+    ) -> Result<(), DatabaseError> {
+        self.deploy(edit, grants, IfMissing::Create).await
+    }
+
+    async fn deploy(
+        &self,
+        edit: &ControlsEdit<'_>,
+        grants: &Grants,
+        if_missing: IfMissing,
     ) -> Result<(), DatabaseError> {
         self.host.view.wait_until_synced().await;
 
@@ -85,6 +105,9 @@ impl DatabaseChange<'_> {
         loop {
             let found = self.settled().await?;
             let is_new = found.is_none();
+            if is_new && if_missing == IfMissing::Fail {
+                return Err(DatabaseError::Deleted(self.stack.name.clone()));
+            }
             let found = found.unwrap_or_else(|| self.new_stack());
             let is_first = found.number.is_none();
             let Some(mut stack) = self.edited(found, edit)? else { return Ok(()) };

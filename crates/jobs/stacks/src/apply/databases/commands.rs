@@ -188,7 +188,7 @@ impl DatabaseChange<'_> {
             controls.attached.entry(variable.to_owned()).or_insert_with(|| attachment.clone());
             Ok(())
         };
-        self.apply_with_grants(&edit, &attachment_grants(owner, database)).await
+        self.apply_or_create(&edit, &attachment_grants(owner, database)).await
     }
 
     async fn attachable(&self, owner: &str, name: &str) -> Result<DatabaseEngine, DatabaseError> {
