@@ -2,9 +2,10 @@
 //! leader continues where the last one has stopped.
 
 mod databases;
+mod sites;
 mod takeover;
+mod volumes;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_compose::{DeploymentInputs, DesiredStack, StackEvent, StackReporter};
 use pontoon_model::grant::{self, Grants};
-use pontoon_model::ingress_label::Scheme;
 use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::stack::DeploymentPhase;
 use pontoon_model::status::Status;
@@ -21,7 +21,6 @@ use pontoon_stack_types::{
     DeploymentStatus, ImageRequest, Stack, StackDeployment, TIMEOUT_SECONDS_DEFAULT,
     TakeoverOutcome,
 };
-use pontoon_volumes::LockOwner;
 use serde_json::json;
 use tokio::sync::{OnceCell, watch};
 
@@ -29,19 +28,16 @@ use crate::apply::account::Account;
 use crate::apply::data_restore::SnapshotRestorer;
 use crate::apply::databases::rollout::change::keep_undeployed;
 use crate::apply::handle::StackHandle;
-use crate::apply::preview_claims::Provision;
 use crate::apply::rollout::Rollout;
 use crate::apply::rollout::stops::StopWatch;
-use crate::apply::site::{self, RunningService, SiteCheck, baseline};
+use crate::apply::site::{self, RunningService};
 use crate::apply::uploads::verify;
 use crate::apply::{cleanup, hosts, recorded_volumes, snapshots};
 use crate::plan::changes::obstacles;
 use crate::plan::deleted_volumes::undelete_warnings;
 use crate::plan::hosts::Survey;
 use crate::plan::images::choice::KnownImages;
-use crate::plan::images::{self, Pinning, Purpose, details};
-use crate::plan::snapshots::Copies;
-use crate::plan::snapshots::scope::SnapshotScope;
+use crate::plan::images::{self, Pinning, Purpose};
 use crate::plan::{deferred, dependents, lost_nodes, runs, uploads};
 use crate::read::drift;
 use crate::read::history::{self, data_rollback};
@@ -51,9 +47,6 @@ use crate::read::store::patch_status;
 use crate::read::takeover::is_committed;
 use crate::shared::log;
 use crate::shared::workloads::present_specs;
-
-/// How long a node may take to measure the volumes that are copied before the steps.
-const MEASURE_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Run<'r> {
     handle: &'r StackHandle,
@@ -403,98 +396,6 @@ impl Run<'_> {
         }
     }
 
-    fn running(&self, desired: &DesiredStack) -> Vec<RunningService> {
-        let host = &self.handle.host;
-        let mut pins = self.status.borrow().pins.clone();
-        pins.retain(|_, pin| details::has_health_check(host, pin));
-        let health_checked = Vec::from_iter(pins.into_keys());
-        site::running(
-            desired,
-            &self.deployment.spec,
-            self.earlier,
-            &health_checked,
-            &host.view.read(),
-        )
-    }
-
-    /// Records how the sites respond, before a migration can break the running version.
-    async fn record_baseline(&self, desired: &DesiredStack) -> Result<(), String> {
-        if self.status.borrow().sites_before.is_some() {
-            return Ok(());
-        }
-        let statuses = match history::reused(self.deployment, self.earlier) {
-            // A version that comes back gets no warning for the errors that it had.
-            Some(origin) => origin.status.sites_after.clone(),
-            None => {
-                let services = self.running(desired);
-                let host = &self.handle.host;
-                baseline::measure(host, &services, self.earlier, self.was_asleep).await
-            }
-        };
-        self.status.send_modify(|status| status.sites_before = Some(statuses));
-
-        // Without pre-deploy commands, nothing changes before the next phase is saved.
-        if desired.steps.is_empty() {
-            return Ok(());
-        }
-        self.save().await.map_err(|status| format!("record the sites: {}", status.message))
-    }
-
-    async fn check_sites(
-        &self,
-        services: &[RunningService],
-        report: &StackReporter<'_>,
-    ) -> Result<(), String> {
-        let before = &self.status.borrow().sites_before.clone().unwrap_or_default();
-        let has_compose_file = self.deployment.spec.version.app.is_none();
-        let check = SiteCheck { host: &self.handle.host, before, has_compose_file, report };
-        let checked = check.run(services).await?;
-        if let Some(began) = &self.deployment.metadata.creation_timestamp {
-            check.check_visitors(&self.handle.name, services, began.0, checked.warmed_up).await?;
-        }
-        self.status.send_modify(|status| status.sites_after = checked.statuses);
-        Ok(())
-    }
-
-    async fn provide_volumes(
-        &self,
-        desired: &DesiredStack,
-        report: &StackReporter<'_>,
-    ) -> Result<(), String> {
-        let stack = &self.handle.retry(|| self.handle.newest()).await;
-        let is_resumed = self.deployment.status != DeploymentStatus::default();
-        let owner = LockOwner::deployment(self.deployment);
-        Provision { account: &self.account(), stack, desired, owner, report }.run(is_resumed).await
-    }
-
-    /// The copies are recorded before a step begins, so a new leader copies no half-migrated data.
-    async fn copy_volumes(
-        &self,
-        desired: &DesiredStack,
-        report: &StackReporter<'_>,
-    ) -> Result<(), String> {
-        let (host, spec) = (&self.handle.host, &self.deployment.spec);
-        let scope = SnapshotScope::new(desired, &spec.version, self.earlier, &host.view.read());
-        if scope.services().is_empty() || self.status.borrow().copies.is_some() {
-            return Ok(());
-        }
-
-        let copies = Copies::prepare(host, &scope, self.earlier, MEASURE_TIMEOUT, report).await?;
-        // Nobody watches a scheduled update, so a warning is not enough.
-        let is_required = spec.is_scheduled() && !scope.upgraded.is_empty();
-        if is_required && let Some(why) = copies.gap(&scope) {
-            return Err(why);
-        }
-        self.status.send_modify(|status| copies.add_to(status.plan.get_or_insert_default()));
-
-        let made = snapshots::take(&copies, host, self.earlier, report).await?;
-        if made.is_empty() && desired.steps.is_empty() && !is_required {
-            return Ok(());
-        }
-        self.status.send_modify(|status| status.copies = Some(made));
-        self.save().await.map_err(|status| format!("record the snapshots: {}", status.message))
-    }
-
     async fn roll_out(&self, report: &StackReporter<'_>) -> Result<(), String> {
         let (host, desired) = (&self.handle.host, self.desired(report).await?);
         let account = self.account_for(&desired);
@@ -597,16 +498,5 @@ impl Run<'_> {
     fn record(&self, desired: &DesiredStack) {
         let services = Some(drift::records(desired, &self.handle.host.view.read()));
         self.status.send_modify(|status| status.services = services);
-    }
-
-    fn urls(&self, service: &RunningService) -> Vec<String> {
-        let sites = service.routes.iter().map(|route| {
-            let scheme = if route.scheme == Scheme::Http { "http" } else { "https" };
-            format!("{scheme}://{}{}", route.host, route.path.trim_end_matches('/'))
-        });
-        // A port in a Compose file may be that of a database.
-        let scheme = if self.deployment.spec.version.app.is_some() { "http://" } else { "" };
-        let address = |port: &u16| SocketAddr::new(self.handle.host.address, *port);
-        sites.chain(service.ports.iter().map(|port| format!("{scheme}{}", address(port)))).collect()
     }
 }
