@@ -188,3 +188,34 @@ fn describe(pod: &Pod, data: &DumpOptions) -> Option<DatabaseContainer> {
         sub_path: mount.sub_path.clone().unwrap_or_default(),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::object::Object;
+    use pontoon_model::resource::PODS;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_service_starts_each_time_that_its_pod_becomes_ready() {
+        let mut cache = Cache::default();
+        let states =
+            [("False", false), ("True", true), ("True", false), ("False", false), ("True", true)];
+        for (revision, (ready, has_started)) in (1..).zip(states) {
+            let labels = json!({LABEL_DOCKER_SERVICE: "db"});
+            let pod = json!({
+                "metadata": {"namespace": "shop", "name": "db-1", "labels": labels},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]},
+            });
+            let pod = Object::from_value(PODS, pod, revision).unwrap();
+            let change = cache.apply(PODS, Some("shop"), "db-1", Some(pod)).unwrap().unwrap();
+
+            assert_eq!(
+                started_service(&change),
+                has_started.then_some(("shop", "db")),
+                "{revision}"
+            );
+        }
+    }
+}
