@@ -84,8 +84,8 @@ impl Images {
         self.ask(&name, keychain, CHECK_TIMEOUT).await
     }
 
-    /// Classifies the images that were pulled before 0.7.0, so that an outage doesn't open the private
-    /// ones. Returns when all are known.
+    /// Classifies the stored images whose visibility is unknown, so that an outage doesn't open the
+    /// private ones. Returns when all are known.
     pub(crate) async fn classify_stored(&self) {
         loop {
             let mut is_complete = true;

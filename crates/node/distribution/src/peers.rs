@@ -135,7 +135,7 @@ impl BlobPeer {
                 let body = client::read_body_within(response.into_body(), 64, READ_TIMEOUT);
                 Ok(serde_json::from_slice(&body.await.map_err(io::Error::other)?)?)
             }
-            // It runs 0.6.0.
+            // The node doesn't record visibility.
             StatusCode::NOT_FOUND => Ok(None),
             status => Err(io::Error::other(format!("{} answered {status}", self.node.name))),
         }
