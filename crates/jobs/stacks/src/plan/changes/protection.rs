@@ -1,5 +1,5 @@
-//! Stops a deployment that would open a new way around a site's password or allowlist. Domains and
-//! ports that are already live stay as they are.
+//! Stops a deployment that would open a new way around a site's password or allowlist. The ways
+//! around an existing protection that are already live stay as they are.
 
 use std::collections::BTreeMap;
 
@@ -52,6 +52,7 @@ pub(super) fn bypasses(
     let (desired, mut changes) = (transition.desired, Vec::new());
     let namespace = &desired.name.namespace;
     let all_labels = Vec::from_iter(desired.services.iter().map(|it| labels_of(&it.spec)));
+    let old_labels = Vec::from_iter(before.values().map(|old| labels_of(old)));
     for (service, labels) in desired.services.iter().zip(&all_labels) {
         let spec = &service.spec;
         let mut guards = traefik_guards(labels, &all_labels, namespace, cache);
@@ -63,11 +64,21 @@ pub(super) fn bypasses(
                 changes.extend(guards.first().and_then(|it| new_domain(spec, it, remedy, before)));
             }
         }
-        changes.extend(guards.iter().find_map(|guard| new_port(spec, guard, before)));
+        // A port is no exception to a protection that is newer than it.
+        let old = before.get(spec.name.as_str()).copied();
+        let old = old.filter(|old| is_guarded(old, &old_labels, namespace, cache));
+        changes.extend(guards.iter().find_map(|guard| new_port(spec, guard, old)));
     }
     changes.sort_by_key(|change| !change.is_conflict);
     changes.truncate(LINES_MAX);
     changes
+}
+
+/// `all_labels` are those of the stack's services, which may define its Traefik middlewares.
+fn is_guarded(spec: &AppService, all_labels: &[Labels], namespace: &str, cache: &Cache) -> bool {
+    own_option(spec, namespace, cache).is_some()
+        || ingress_guard(spec, namespace, cache).is_some()
+        || !traefik_guards(&labels_of(spec), all_labels, namespace, cache).is_empty()
 }
 
 fn has_same_services(old: &StackVersion, new: &StackVersion) -> bool {
@@ -147,10 +158,14 @@ fn new_domain(
     Some(DestructiveChange::conflict(format!("domain={}", route.host), message))
 }
 
-/// Unlike a domain, a port can be meant for a trusted network, so the user may accept it.
-fn new_port(spec: &AppService, guard: &SiteGuard, before: &Specs<'_>) -> Option<DestructiveChange> {
-    let old = before.get(spec.name.as_str());
-    if old.is_some_and(|old| old.uses_host_network()) {
+/// If the guard doesn't say which port it protects, the new port may have another protocol, such as
+/// SSH. Only then can the user accept it.
+fn new_port(
+    spec: &AppService,
+    guard: &SiteGuard,
+    old: Option<&AppService>,
+) -> Option<DestructiveChange> {
+    if old.is_some_and(AppService::uses_host_network) {
         return None;
     }
     let is_live = |port: &OpenPort| {
@@ -176,7 +191,11 @@ fn new_port(spec: &AppService, guard: &SiteGuard, before: &Specs<'_>) -> Option<
          site. {remedy}",
         guard.description
     );
-    Some(DestructiveChange::new(format!("protection={service}"), message))
+    let id = format!("protection={service}");
+    Some(match guard.port {
+        Some(_) => DestructiveChange::conflict(id, message),
+        None => DestructiveChange::new(id, message),
+    })
 }
 
 #[cfg(test)]
@@ -236,11 +255,11 @@ mod tests {
     fn a_new_public_port_must_not_lead_to_a_protected_site() {
         for protection in [&[TRAEFIK][..], &[OWN, SITE]] {
             for (field, expected) in [
-                ("ports: ['8080:80']", "protection=shop_web"),
-                ("ports: ['80']", "protection=shop_web"),
-                ("ports: ['192.0.2.1:8080:80']", "protection=shop_web"),
-                ("ports: [{target: 80, published: 8080, mode: host}]", "protection=shop_web"),
-                ("network_mode: host", "protection=shop_web"),
+                ("ports: ['8080:80']", "protection=shop_web!"),
+                ("ports: ['80']", "protection=shop_web!"),
+                ("ports: ['192.0.2.1:8080:80']", "protection=shop_web!"),
+                ("ports: [{target: 80, published: 8080, mode: host}]", "protection=shop_web!"),
+                ("network_mode: host", "protection=shop_web!"),
                 ("ports: ['127.0.0.1:8080:80']", ""),
                 ("ports: ['2222:22']", ""),
             ] {
@@ -251,7 +270,9 @@ mod tests {
                 );
             }
         }
-        assert_eq!(stops(&[SITE], &[SITE, "ports: ['8080:80']"]), "");
+        let port = "ports: ['8080:80']";
+        assert_eq!(stops(&[SITE], &[SITE, port]), "");
+        assert_eq!(stops(&[SITE, port], &[OWN, SITE, port]), "protection=shop_web!");
     }
 
     #[test]
