@@ -52,7 +52,7 @@ fn possible_writers(
         return nodes_meeting(cache, &[]);
     }
     // Pontoon makes up the names of these volumes, and a recovery needs the copy.
-    if desired.is_preview || is_database_copy(desired, service) {
+    if desired.is_preview || volume.is_unnamed() || is_generated_database(desired, service) {
         return BTreeSet::new();
     }
     let of_takeover = takeover.map(|takeover| BTreeSet::from([takeover.node.clone()]));
@@ -60,16 +60,19 @@ fn possible_writers(
     homes.unwrap_or_else(|| nodes_meeting(cache, constraints(service)))
 }
 
-fn is_database_copy(desired: &DesiredStack, service: &AppService) -> bool {
-    let mut copies = desired.databases.iter().filter_map(|database| database.copy.as_ref());
+/// Whether the service is an added database, or a database's copy.
+fn is_generated_database(desired: &DesiredStack, service: &AppService) -> bool {
+    let mut names = desired.databases.iter().flat_map(|database| {
+        database.copy.iter().chain(database.is_added().then_some(&database.name))
+    });
     let own = desired.services.iter().find(|it| it.spec.name == service.name);
-    own.is_some_and(|own| copies.any(|copy| *copy == own.name))
+    own.is_some_and(|own| names.any(|name| *name == own.name))
 }
 
 #[cfg(test)]
 mod tests {
     use pontoon_data_wire::host::HostFacts;
-    use pontoon_model::names::{LABEL_HOSTNAME, TAINT_OUT_OF_SERVICE};
+    use pontoon_model::names::{LABEL_HOSTNAME, LABEL_UNNAMED_VOLUME, TAINT_OUT_OF_SERVICE};
     use pontoon_model::resource::NODES;
     use serde_json::json;
 
@@ -122,6 +125,12 @@ mod tests {
         assert!(!is_refused(&stack("data", ON_A), None));
         assert!(is_refused(&stack("/srv/db", ON_A), None));
         assert!(!is_refused(&DesiredStack { is_preview: true, ..stack("data", "") }, None));
+
+        let mut anonymous = stack("data", "");
+        let labels =
+            &mut anonymous.services[0].spec.container.config.mounts[0].volume_options.labels;
+        labels.insert(LABEL_UNNAMED_VOLUME.to_owned(), String::new());
+        assert!(is_refused(&stack("data", ""), None) && !is_refused(&anonymous, None));
 
         for (node, expected) in [("a", false), ("b", true)] {
             let takeover = Takeover { node: node.to_owned(), ..Takeover::default() };
