@@ -71,10 +71,14 @@ fn decide<'n>(own: &'n str, subject: Subject<'_>, location: Location) -> anyhow:
     let advice = format!("add `-n {own}` or `-n {NAMESPACE_DEFAULT}`");
     match location {
         Location::NotInDefault => Ok(own),
-        Location::OnlyInDefault if matches!(subject, Subject::Erasure(_)) => bail!(
-            "your context selects the namespace {own}, but only {NAMESPACE_DEFAULT} has \
+        Location::OnlyInDefault
+            if matches!(subject, Subject::Erasure(_) | Subject::Registry(_)) =>
+        {
+            bail!(
+                "your context selects the namespace {own}, but only {NAMESPACE_DEFAULT} has \
              {subject}; {advice}"
-        ),
+            )
+        }
         Location::OnlyInDefault => Ok(NAMESPACE_DEFAULT),
         Location::InBoth => bail!(
             "{subject} could be in your context's namespace {own} or in {NAMESPACE_DEFAULT}; \
@@ -149,9 +153,10 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_erased_outside_of_the_contexts_namespace() {
-        for name in [None, Some("shop_db")] {
-            let chosen = |location| decide("staging", Subject::Erasure(name), location).ok();
+    fn no_volume_or_login_is_lost_outside_of_the_contexts_namespace() {
+        let volumes = [None, Some("shop_db")].map(Subject::Erasure);
+        for subject in volumes.into_iter().chain([Subject::Registry("ghcr.io")]) {
+            let chosen = |location| decide("staging", subject, location).ok();
 
             assert_eq!(chosen(Location::NotInDefault), Some("staging"));
             assert_eq!([Location::OnlyInDefault, Location::InBoth].map(chosen), [None, None]);
