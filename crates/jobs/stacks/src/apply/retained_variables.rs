@@ -180,10 +180,11 @@ fn writes_outside(spec: &AppService) -> bool {
         || Mounted::all(spec).iter().any(|volume| is_share(volume) && !volume.mount.read_only)
 }
 
-/// The records beyond [`RECORDS_MAX`]. Those that a newer one has replaced go first.
+/// The records beyond [`RECORDS_MAX`]. Those that a newer one has replaced go first, and then those
+/// that no data needs.
 fn excess(records: &[Record]) -> Vec<&Record> {
     let mut ranked = Vec::from_iter(records);
-    ranked.sort_by_key(|record| record.is_replaced(records));
+    ranked.sort_by_key(|record| (record.is_replaced(records), record.unneeded_since.is_some()));
     ranked.split_off(RECORDS_MAX.min(ranked.len()))
 }
 
