@@ -15,11 +15,21 @@ const CONFIGURATION: [&str; 8] =
     ["/etc", "/usr", "/lib", "/lib64", "/bin", "/sbin", "/boot", "/var/spool"];
 
 /// Containers mount these to watch or manage the host. Other directories below them may be an app's.
-const HOST_ROOTS: [&str; 9] =
-    ["/", "/etc", "/tmp", "/usr", "/usr/local", "/usr/share", "/var", "/var/lib", "/var/tmp"];
+const HOST_ROOTS: [&str; 10] = [
+    "/",
+    "/etc",
+    "/tmp",
+    "/usr",
+    "/usr/local",
+    "/usr/share",
+    "/usr/src",
+    "/var",
+    "/var/lib",
+    "/var/tmp",
+];
 
 /// Everything below these belongs to the operating system, or to a container runtime.
-const HOST_TREES: [&str; 24] = [
+const HOST_TREES: [&str; 23] = [
     "/bin",
     "/boot",
     "/etc/cni",
@@ -38,7 +48,6 @@ const HOST_TREES: [&str; 24] = [
     "/usr/lib",
     "/usr/sbin",
     "/usr/share/zoneinfo",
-    "/usr/src",
     "/var/cache",
     "/var/lib/cni",
     "/var/lib/containerd",
