@@ -34,6 +34,10 @@ pub(super) const RECORD_INTERVAL: Duration = Duration::from_secs(30);
 const NODES_AT_ONCE: usize = 256;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Directories without a label are only backed up from this protocol version on. An earlier leader
+/// would ignore their size limit, and never remove their records.
+const AUTOMATIC_PROTOCOL: u32 = 11;
+
 /// What a node has answered.
 struct Answer {
     mounts: Vec<MountedPath>,
@@ -83,7 +87,8 @@ impl BackupCoordinator {
         };
 
         let mut found = Directories::new();
-        if measures && !paths.is_empty() {
+        let is_automatic = self.volumes.objects.store().protocol() >= AUTOMATIC_PROTOCOL;
+        if measures && is_automatic && !paths.is_empty() {
             let body = json!(paths).to_string().into_bytes();
             found = self.query(&node, "directories", body).await.unwrap_or_default();
         }
