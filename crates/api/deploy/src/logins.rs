@@ -109,15 +109,15 @@ impl Logins {
         repository: String,
         login: &RegistryLogin,
     ) -> Result<StoredLogin, RpcError> {
-        if rules::host_of(&repository) == repository {
-            return Err(RpcError::bad_request(
-                "a deploy can't share your credentials for a whole registry; upgrade your pontoon \
-                 client, or run `pontoon registry login`",
-            ));
-        }
         let secret = LoginSecret::for_copied(&self.objects);
         let chosen = LoginSecret::Chosen.read(&self.objects, namespace).await?;
-        let store = |logins: &mut RegistryLogins| rules::store_copied(logins, &repository, login);
+        // A migration narrows what the namespace's own Secret has.
+        let is_too_wide =
+            secret == LoginSecret::Copied && rules::host_of(&repository) == repository;
+        let store = |logins: &mut RegistryLogins| match is_too_wide {
+            true => rules::renew_copied(logins, &repository, login),
+            false => rules::store_copied(logins, &repository, login),
+        };
         let is_stored = !rules::has_chosen_for(&chosen, &repository)
             && self.change(user, namespace, secret, store).await?;
         Ok(StoredLogin { registry: repository, is_stored, warning: None })

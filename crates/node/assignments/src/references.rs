@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
-use pontoon_agent_state::pod_spec::is_task;
 use pontoon_agent_state::{copied_logins, image_access};
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CachedObject, Key};
@@ -137,7 +136,7 @@ fn needed_by_pod(cache: &Cache, pod: &Pod) -> Vec<Key> {
     let (namespace, mut keys) = (pod.metadata.namespace.as_deref(), Vec::new());
     let proven_images = image_access::config_map_name(namespace.unwrap_or_default());
     keys.push(Key::new(CONFIG_MAPS, Some(NAMESPACE_SYSTEM), &proven_images));
-    if is_task(pod) {
+    if copied_logins::apply_to(pod) {
         let name = copied_logins::secret_name(namespace.unwrap_or_default());
         keys.push(Key::new(SECRETS, Some(NAMESPACE_SYSTEM), &name));
     }

@@ -90,6 +90,29 @@ pub fn store_copied(
     check_count(logins, login, COPIED_MAX, "deployed repositories")
 }
 
+/// Stores a login that was offered for a whole registry, but only for the repositories that its user
+/// has deployed from there.
+///
+/// # Errors
+/// When there are none.
+pub fn renew_copied(
+    logins: &mut RegistryLogins,
+    host: &str,
+    login: &RegistryLogin,
+) -> Result<(), Status> {
+    let own = logins.auths.iter().filter(|(key, other)| {
+        other.is_automatic && other.stored_by == login.stored_by && host_of(key) == host
+    });
+    let repositories = BTreeSet::from_iter(own.map(|(key, _)| scope_of(key).to_owned()));
+    if repositories.is_empty() {
+        return Err(Status::bad_request(
+            "a deploy can't share your credentials for a whole registry; upgrade your pontoon \
+             client, or run `pontoon registry login`",
+        ));
+    }
+    repositories.iter().try_for_each(|repository| store_copied(logins, repository, login))
+}
+
 /// A temporary token replaces no lasting login.
 fn insert_copied(logins: &mut RegistryLogins, repository: &str, login: &RegistryLogin) {
     let present = logins.auths.get(repository);
@@ -210,6 +233,22 @@ mod tests {
 
         let of_amy = copied_from(&logins, "amy").into_iter().map(|(host, it)| (host, it.password));
         assert_eq!(Vec::from_iter(of_amy), [("r.test".to_owned(), "amys".to_owned())]);
+    }
+
+    #[test]
+    fn a_login_for_a_whole_registry_only_renews_its_users_repositories() {
+        let token = |user, password| RegistryLogin { is_temporary: true, ..copied(user, password) };
+        let mut logins = RegistryLogins::default();
+        store_copied(&mut logins, "r.test/shop", &token("ci", "expired")).unwrap();
+        store_copied(&mut logins, "r.test/wiki", &token("amy", "amys")).unwrap();
+
+        renew_copied(&mut logins, "r.test", &token("ci", "fresh")).unwrap();
+        renew_copied(&mut logins, "r.test", &token("bob", "bobs")).unwrap_err();
+
+        assert_eq!(
+            ["shop", "wiki", "diary"].map(|it| passwords(&logins, it)),
+            ["fresh", "amys", ""]
+        );
     }
 
     #[test]

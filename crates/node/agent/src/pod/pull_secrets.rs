@@ -2,7 +2,7 @@
 //! Docker service, and the logins of its namespace.
 
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use pontoon_agent_state::pod_spec::{is_task, spec};
+use pontoon_agent_state::pod_spec::spec;
 use pontoon_agent_state::{Assignments, copied_logins};
 use pontoon_image::Keychain;
 use pontoon_model::docker;
@@ -28,7 +28,7 @@ pub(crate) fn pull_secrets(pod: &Pod, assignments: &Assignments) -> (Keychain, V
             Err(why) => problems.push(format!("secret {namespace}/{name}: {why}")),
         }
     }
-    if is_task(pod) {
+    if copied_logins::apply_to(pod) {
         keychain.extend(copied(namespace, assignments).unwrap_or_default());
     }
     (keychain, problems)
@@ -115,6 +115,23 @@ mod tests {
             assert!(problems.contains(expected), "{problems}");
         }
         assert!(!problems.contains("hunter2"));
+    }
+
+    #[test]
+    fn a_pod_only_gets_the_copied_logins_if_it_lists_its_namespaces_secret() {
+        let config = r#"{"auths": {"r.example/shop": {"username": "u", "password": "p"}}}"#;
+        let mut assignments =
+            assignments(&[("copied", SECRET_TYPE_DOCKER_CONFIG, CONFIG_JSON_KEY, config)]);
+        let secret = assignments.secrets.values().next().unwrap().clone();
+        let key = (NAMESPACE_SYSTEM.to_owned(), copied_logins::secret_name("d"));
+        assignments.secrets.insert(key, secret);
+
+        for (listed, expected) in [(pontoon_model::registry_logins::SECRET, 1), ("other", 0)] {
+            let spec = json!({"containers": [], "imagePullSecrets": [{"name": listed}]});
+            let pod = json!({"metadata": {"namespace": "d"}, "spec": spec});
+            let (keychain, _) = pull_secrets(&serde_json::from_value(pod).unwrap(), &assignments);
+            assert_eq!(keychain.matching("r.example", "shop").len(), expected, "{listed}");
+        }
     }
 
     #[test]
