@@ -15,7 +15,7 @@ use pontoon_backup_types::moment::Moment;
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS};
+use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS, STACKS};
 use pontoon_volumes::{Claims, DeletedChoice, DeletedVolumes, Snapshots};
 
 use crate::caller::Caller;
@@ -78,6 +78,13 @@ pub(crate) async fn serve_volumes(
         (&Method::POST, [namespace, name, "remove"]) => {
             require_data(caller, namespace, name)?;
             require_claim(caller, "delete", namespace, name)?;
+        }
+        // A rollback with data starts with this check, which changes nothing.
+        (&Method::POST, [namespace, name, "check-copy"])
+            if caller.may("update", STACKS, namespace) =>
+        {
+            require_claim(caller, "get", namespace, name)?;
+            require_own_copy(caller, namespace, name, query).await?;
         }
         (&Method::POST, [namespace, name, "restore" | "check-copy"]) => {
             require_restore(caller, namespace, name, query).await?;

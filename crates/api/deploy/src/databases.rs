@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode};
+use jiff::Timestamp;
 use pontoon_admin_types::databases::{
     DATABASES_PATH, DatabaseAction, DatabaseList, DatabaseReport, DatabaseRequest,
 };
@@ -16,7 +17,7 @@ use pontoon_databases::DatabaseHost;
 use pontoon_dialect::{KubernetesApi, MountedApi};
 use pontoon_http::Body;
 use pontoon_model::grant::Grants;
-use pontoon_model::resource::{NODES, PERSISTENT_VOLUME_CLAIMS, PODS, STACKS};
+use pontoon_model::resource::{NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS, PODS, STACKS};
 use pontoon_model::stack::{LABEL_STACK, StackName};
 use pontoon_rbac::{AccessRequest, Identity};
 
@@ -116,18 +117,11 @@ impl Databases {
             self.guard.check_database_access(user, &source, &none).await?;
         }
 
-        let is_restore = matches!(request.action, DatabaseAction::Restore { .. });
-        if is_restore {
-            self.check_restores(user, &stack.namespace)?;
-        }
-
         let mut plan = self.host.plan(stack, &user.user, request).await?;
-        // As for the backups of volumes, only a role for all namespaces shows an earlier namespace.
-        if is_restore && !self.allows(user, "", "get", PODS.plural, "log") {
-            self.host.limit_to_namespace(&mut plan.operation);
-        }
-        if plan.operation.removes_database() {
-            self.check_deletes_volumes(user, &stack.namespace)?;
+        if matches!(request.action, DatabaseAction::Restore { .. })
+            && let Some(time) = self.earliest_restore(user, stack).await?
+        {
+            plan.operation.limit_restore(time);
         }
         if let Some(grants) = plan.operation.grants() {
             self.guard.check_database_access(user, stack, &grants).await?;
@@ -163,31 +157,28 @@ impl Databases {
         self.kube.allows(user, namespace, &access)
     }
 
-    /// The same permissions as for `pontoon volume restore`. An archive has data that was deleted
-    /// since, and may be that of a deleted stack with the same name.
-    fn check_restores(&self, user: &Identity, namespace: &str) -> Result<(), RpcError> {
-        if self.allows(user, namespace, "update", PERSISTENT_VOLUME_CLAIMS.plural, "")
-            && self.allows(user, namespace, "create", PODS.plural, "")
-        {
-            return Ok(());
+    /// An archive may go back to an earlier stack or namespace with the same name, which may have
+    /// been another team's. As for the backups of volumes, a role for all namespaces shows everything,
+    /// and the right to mount any claim shows the namespace's past.
+    async fn earliest_restore(
+        &self,
+        user: &Identity,
+        stack: &StackName,
+    ) -> Result<Option<Timestamp>, RpcError> {
+        if self.allows(user, "", "get", PODS.plural, "log") && self.mounts_claims(user, stack) {
+            return Ok(None);
         }
-        Err(RpcError::forbidden(format!(
-            "{} cannot restore backups in the namespace {namespace}; ask an administrator for the \
-             role edit",
-            user.user
-        )))
+        let objects = &self.guard.objects;
+        let owner = match self.mounts_claims(user, stack) {
+            true => objects.get(NAMESPACES, None, &stack.namespace),
+            false => objects.get(STACKS, Some(&stack.namespace), &stack.name),
+        };
+        Ok(Some(owner.await?.meta.creation_timestamp.unwrap_or_else(Timestamp::now)))
     }
 
-    /// The same permission as for `pontoon volume rm`.
-    fn check_deletes_volumes(&self, user: &Identity, namespace: &str) -> Result<(), RpcError> {
-        if self.allows(user, namespace, "delete", PERSISTENT_VOLUME_CLAIMS.plural, "") {
-            return Ok(());
-        }
-        Err(RpcError::forbidden(format!(
-            "{} cannot delete volumes in the namespace {namespace}; ask an administrator for the \
-             role edit",
-            user.user
-        )))
+    fn mounts_claims(&self, user: &Identity, stack: &StackName) -> bool {
+        self.allows(user, &stack.namespace, "update", PERSISTENT_VOLUME_CLAIMS.plural, "")
+            && self.allows(user, &stack.namespace, "create", PODS.plural, "")
     }
 
     fn check_reads(&self, user: &Identity, stack: &StackName) -> Result<(), RpcError> {

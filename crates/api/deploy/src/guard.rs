@@ -3,6 +3,7 @@
 //! A write that deploys must also pass its [plan].
 
 mod arguments;
+mod attachments;
 mod controls;
 mod database_access;
 mod entry;
@@ -20,6 +21,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use futures::future::BoxFuture;
 use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, BuiltInMutation, Objects, Operation};
 use pontoon_dialect::KubernetesApi;
+use pontoon_manager::view::View;
 use pontoon_model::grant::{self, Grant, Grants, RESOURCE_GRANTS};
 use pontoon_model::resource::{PODS, Resource, SECRETS, STACKS};
 use pontoon_model::stack::{RESOURCE_BUILDS, StackName};
@@ -31,6 +33,7 @@ use pontoon_stacks::{StackHost, StackReader, read_history};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use self::attachments::{Attachments, Roles};
 use self::rules::{Change, Writer};
 
 /// The subresource by which a user adds a container to a pod.
@@ -38,7 +41,7 @@ const EPHEMERAL_CONTAINERS: &str = "ephemeralcontainers";
 
 /// A plugin for the writes of the Kubernetes API, through which all users' writes of stacks come.
 pub struct StackGuard {
-    objects: Objects,
+    pub(crate) objects: Objects,
     reader: StackReader,
     roles: OnceLock<Weak<dyn KubernetesApi>>,
     /// Looks up the images for a dry run.
@@ -69,7 +72,7 @@ impl StackGuard {
         if !request.user.is_master() && (roles.is_none() || !self.reader.view.is_synced()) {
             return Err(Status::service_unavailable("this manager is starting; try again"));
         }
-        Ok(Caller { request, roles })
+        Ok(Caller { request, roles, view: &self.reader.view })
     }
 
     /// Sets the grants and the annotations, whatever the client says.
@@ -111,7 +114,9 @@ impl StackGuard {
         let retained = read_retained(&self.objects, &self.reader.view, &new, &history).await?;
         controls::settle(old.as_ref(), &mut new, &history, retained.as_ref()).await?;
         semantics::settle_format(old.as_ref(), &mut new, self.objects.store().protocol());
-        restore::admit(&caller, old.as_ref(), &mut new, &history)?;
+        if let Some(first) = restore::admit(old.as_ref(), &mut new, &history)? {
+            self.check_restore(&caller, &name, &history, first).await?;
+        }
         images::settle(old.as_ref(), &mut new);
         images::check_time_zone(old.as_ref(), &new).await?;
 
@@ -249,6 +254,7 @@ impl AdmissionPlugin for StackGuard {
 struct Caller<'c> {
     request: &'c AdmissionRequest<'c>,
     roles: Option<Arc<dyn KubernetesApi>>,
+    view: &'c View,
 }
 
 impl Caller<'_> {
@@ -268,7 +274,11 @@ impl Caller<'_> {
     }
 
     fn check_holds(&self, stack: &StackName, grants: &Grants, action: &str) -> Result<(), Status> {
-        let lacking = rules::not_held(grants, self);
+        let mut lacking = rules::not_held(grants, self);
+        if !lacking.is_empty() {
+            let attachments = Attachments { cache: &self.view.read(), namespace: &stack.namespace };
+            lacking = &lacking - &attachments.left_over(grants);
+        }
         if lacking.is_empty() {
             return Ok(());
         }
@@ -314,6 +324,18 @@ impl Writer for Caller<'_> {
     }
 
     fn holds(&self, grant: &Grant) -> bool {
+        let namespace = self.request.namespace.unwrap_or_default();
+        self.gives(grant)
+            || Attachments { cache: &self.view.read(), namespace }.are_held(grant, self)
+    }
+}
+
+impl Roles for Caller<'_> {
+    fn may_update(&self, stack: &str) -> bool {
+        self.require("update", STACKS.group, STACKS.plural, stack).is_ok()
+    }
+
+    fn gives(&self, grant: &Grant) -> bool {
         let (subresource, name) = (grant.kind.name(), grant.value.as_str());
         let (verb, group, resource) = ("use", STACKS.group, RESOURCE_GRANTS);
         grant.kind.is_held_by_writers()

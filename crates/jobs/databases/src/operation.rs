@@ -183,6 +183,11 @@ impl DatabaseOperation {
         self.change == Change::Remove
     }
 
+    /// Keeps a restore from reading data from before this time, which may have been another team's.
+    pub fn limit_restore(&mut self, earliest: Timestamp) {
+        self.earliest_restore = Some(earliest);
+    }
+
     /// Whether the user may have the data of this time.
     pub(crate) fn may_restore(&self, time: Timestamp) -> bool {
         self.earliest_restore.is_none_or(|earliest| time >= earliest)
@@ -229,7 +234,7 @@ mod tests {
         let (_, mut operation) = stored("a", "db", Change::ResetPassword);
         assert!(operation.may_restore(Timestamp::MIN));
 
-        operation.earliest_restore = Some(Timestamp::UNIX_EPOCH);
+        operation.limit_restore(Timestamp::UNIX_EPOCH);
 
         assert!(!operation.may_restore(Timestamp::MIN));
         assert!(operation.may_restore(Timestamp::UNIX_EPOCH));

@@ -8,8 +8,6 @@ mod tests;
 
 use std::time::Duration;
 
-use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Namespace;
 use pontoon_admin_types::databases::{DatabaseAction, DatabaseRequest};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::DatabaseService;
@@ -98,15 +96,6 @@ impl DatabaseHost {
             plan.loss.get_or_insert_default().push_str(&warning);
         }
         Ok(plan)
-    }
-
-    /// Keeps a restore from reading the archive of an earlier namespace with the same name, which
-    /// may have been another team's.
-    pub fn limit_to_namespace(&self, operation: &mut DatabaseOperation) {
-        let cache = self.stacks.view.read();
-        let namespace = cache.get::<Namespace>(None, &operation.namespace);
-        let created = namespace.and_then(|it| it.metadata.creation_timestamp.as_ref());
-        operation.earliest_restore = Some(created.map_or_else(Timestamp::now, |time| time.0));
     }
 
     /// Without its record, an operation would have no lock, and nobody would resume it.

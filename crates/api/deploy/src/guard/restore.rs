@@ -1,36 +1,54 @@
 //! Admits the request to restore data with a rollback.
 
-use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS};
-use pontoon_model::stack::DeploymentPhase;
+use pontoon_model::grant::{GrantKind, Grants};
+use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_model::status::Status;
 use pontoon_stack_types::rollback::has_same_source;
 use pontoon_stack_types::{Stack, StackDeployment, StackSpec};
 
-use super::Caller;
+use super::{Caller, StackGuard};
+
+impl StackGuard {
+    /// Whoever may change a stack may replace its data. But the snapshots from deployment `first` on
+    /// can include other data, whose grants were revoked since.
+    pub(super) async fn check_restore(
+        &self,
+        caller: &Caller<'_>,
+        name: &StackName,
+        history: &[StackDeployment],
+        first: u32,
+    ) -> Result<(), Status> {
+        let mut data = Grants::new();
+        for StackDeployment { spec, status, .. } in history {
+            if spec.number >= first && status.copies.is_some() {
+                data.extend(self.reader.needs(name, &spec.version).await.unwrap_or_default());
+            }
+        }
+        data.retain(|grant| matches!(grant.kind, GrantKind::Volume | GrantKind::HostPath));
+        caller.check_holds(name, &data, "restore the data of")
+    }
+}
 
 /// Keeps `restoreData` only in the write that asks for it, so no later change restores data again.
+/// For that write, it returns the deployment whose snapshots are restored.
 pub(super) fn admit(
-    caller: &Caller<'_>,
     old: Option<&Stack>,
     new: &mut Stack,
     history: &[StackDeployment],
-) -> Result<(), Status> {
+) -> Result<Option<u32>, Status> {
     if let Some(old) = old {
         protect_unfinished(&old.spec, &mut new.spec, history)?;
     }
     let spec = &mut new.spec;
     let asked = spec.restore_data.take().filter(|restore| restore.request == spec.request);
-    let Some(old) = old else { return Ok(()) };
+    let Some(old) = old else { return Ok(None) };
     if old.spec.request == spec.request {
         spec.restore_data =
             old.spec.restore_data.clone().filter(|_| old.spec.version == spec.version);
-        return Ok(());
+        return Ok(None);
     }
-    let Some(restore) = asked else { return Ok(()) };
+    let Some(restore) = asked else { return Ok(None) };
 
-    // The same permissions as for `pontoon volume restore`.
-    caller.require("update", "", PERSISTENT_VOLUME_CLAIMS.plural, "")?;
-    caller.require("create", "", PODS.plural, "")?;
     let migration = history.iter().find(|earlier| earlier.spec.number == restore.deployment);
     let copies = migration.and_then(|migration| migration.status.copies.as_ref());
     if spec.rollback_to.is_none() || copies.is_none_or(Vec::is_empty) {
@@ -38,8 +56,7 @@ pub(super) fn admit(
             "spec.restoreData needs spec.rollbackTo, and must name a deployment that took snapshots",
         ));
     }
-    spec.restore_data = Some(restore);
-    Ok(())
+    Ok(Some(spec.restore_data.insert(restore).deployment))
 }
 
 /// Until the data is restored, a change of settings would start the old version on migrated data.

@@ -81,7 +81,7 @@ impl Change<'_> {
             new.spec.grants =
                 Some(self.old.and_then(|old| old.spec.grants.clone()).unwrap_or_default());
         }
-        let given = not_held(&new.spec.granted(), writer);
+        let given = not_held(&(&new.spec.granted() - &before), writer);
         if !given.is_empty() {
             let (user, given) = (writer.name(), grant::arguments(&given));
             return Err(format!(

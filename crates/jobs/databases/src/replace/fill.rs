@@ -317,8 +317,9 @@ impl Replacement<'_> {
             return Ok(point);
         }
         Err(RpcError::forbidden(format!(
-            "that backup is older than the namespace {}; ask an administrator to restore it",
-            self.attempt.stack.namespace
+            "that backup is older than the stack {} or its namespace; ask an administrator to \
+             restore it",
+            self.attempt.stack.name
         )))
     }
 

@@ -45,6 +45,7 @@ volumes: {data: {}}
 scenario!(with_an_app_that_writes: set_up => [
     a_rotation_fails_no_write,
     a_changed_variable_changes_the_password,
+    a_deployer_manages_the_databases_of_their_stacks,
     transfer::a_foreign_dump_replaces_the_data_only_if_it_is_complete,
     a_restore_has_exactly_the_earlier_rows,
     lost_data::a_replay_keeps_the_volumes_other_files (after a_restore_has_exactly_the_earlier_rows),
@@ -68,6 +69,8 @@ fn set_up() -> Option<Shop> {
     let shop = Shop { world: machines(&["a"])?, archives, files: tempfile::tempdir().unwrap() };
     shop.pontoon("init").expect_ok();
     shop.load("postgres");
+    let user = format!("--namespace default --file {}", shop.path("dev.yaml"));
+    shop.pontoon(&format!("user add dev --role pontoon:deployer {user}")).expect_ok();
     shop.pontoon("image tag postgres:17 client:1").expect_ok();
 
     shop.pontoon("db add postgres:17 --stack shop").expect_ok();
@@ -79,6 +82,11 @@ fn set_up() -> Option<Shop> {
 impl Shop {
     fn pontoon(&self, line: &str) -> CommandOutput {
         self.world.pontoon("a", &split_words(line))
+    }
+
+    /// Runs a `db` command as a user with the role `pontoon:deployer`.
+    fn db_as_deployer(&self, line: &str) -> CommandOutput {
+        self.pontoon(&format!("db --kubeconfig {} {line}", self.path("dev.yaml")))
     }
 
     fn load(&self, image: &str) {
@@ -182,6 +190,23 @@ fn a_changed_variable_changes_the_password(shop: &Shop) {
     shop.pontoon("stack rm own").expect_ok();
 }
 
+fn a_deployer_manages_the_databases_of_their_stacks(shop: &Shop) {
+    let db = |line: &str| shop.db_as_deployer(line);
+    let answer = db("connect postgres --stack shop -- -qAtc 'select 42'").expect_ok().out;
+    assert_eq!(answer.trim(), "42");
+    db("add postgres:17 --stack blog").expect_ok();
+
+    let attach = "attach shop --stack blog --variable SHOP_URL";
+    shop.pontoon("stack grant shop host-path=/srv").expect_ok();
+    let error = db(attach).expect_error();
+    assert!(error.contains("host-path=/srv"), "{error}");
+    shop.pontoon("stack revoke shop host-path=/srv").expect_ok();
+    db(attach).expect_ok();
+
+    db("rm postgres --stack blog --yes").expect_ok();
+    shop.pontoon("stack rm blog").expect_ok();
+}
+
 fn a_restore_has_exactly_the_earlier_rows(shop: &Shop) {
     const NOTES: &str = "select string_agg(note, ' ' order by note) from notes";
     const NOW: &str = "select to_json(clock_timestamp()) #>> '{}'";
@@ -198,13 +223,13 @@ fn a_restore_has_exactly_the_earlier_rows(shop: &Shop) {
 
     let error = shop.pontoon("db restore --stack shop --time 2020-01-01T00:00:00Z").expect_error();
     assert!(error.contains("outside the recovery window; choose a time from"), "{error}");
-    shop.pontoon(&format!("db restore --stack shop --time {time}")).expect_ok();
+    shop.db_as_deployer(&format!("restore --stack shop --time {time}")).expect_ok();
     assert_eq!(shop.connect("shop", "postgres-copy", &["-qAtc", NOTES]), "early");
     assert_eq!(shop.sql(NOTES), "early late");
 
     let error = shop.pontoon("db switch --stack shop").expect_error();
     assert!(error.contains("--yes"), "{error}");
-    shop.pontoon("db switch --stack shop --yes").expect_ok();
+    shop.db_as_deployer("switch --stack shop --yes").expect_ok();
     assert_eq!(shop.sql(NOTES), "early");
     shop.wait_for_a_write();
 }

@@ -1,5 +1,7 @@
 //! Shared volumes, volumes without a name, and copies before a migration.
 
+use std::path::Path;
+
 use super::{Cluster, QUICK};
 use crate::world::wait_until;
 
@@ -73,7 +75,7 @@ pub(super) fn a_rollback_can_undo_a_migration(cluster: &Cluster) {
     assert!(shown.contains(offered), "{shown}");
     assert_eq!(schema(), "old\nnew\n");
 
-    cluster.root(offered);
+    cluster.dev(Path::new("/"), offered).expect_ok();
     assert_eq!(schema(), "old\n");
     cluster.remove("accounts");
 }
