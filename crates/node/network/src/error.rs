@@ -39,6 +39,9 @@ pub enum NetworkError {
     /// An invalid value of the named field.
     #[error("{field}: {problem}")]
     Invalid { field: &'static str, problem: String },
+    /// A rule of the host's firewall, in the given place, can't be copied.
+    #[error("a rule in {0} leaves the decision to another program")]
+    UnknownVerdict(String),
     /// The tokio runtime is shutting down.
     #[error("cannot {0}: shutting down")]
     Stopped(&'static str),

@@ -3,14 +3,17 @@
 //! for the packets that pods need.
 
 mod commands;
+mod copy;
 mod direct;
 mod evaluate;
 pub(crate) mod expression;
 mod extension;
 mod legacy;
 mod missing;
+mod opening_rules;
 mod packet;
 mod peer;
+mod ports;
 mod remedy;
 mod table;
 
@@ -19,12 +22,17 @@ use crate::netlink::{NetlinkFamily, NetlinkSocket};
 use crate::rtnl::link;
 use crate::{Netns, Result, TransportProtocol, network};
 pub use commands::FirewallCommand;
+pub use copy::InputRules;
+pub(crate) use copy::{FamilyRules, element_keys};
 use evaluate::{PacketEvaluator, Ruleset};
 use expression::{Expression, FirewallVerdict};
 use legacy::LegacyTable;
 pub use missing::{Allowance, Certainty, FirewallRule, MissingRule, NodeDevices};
+pub use opening_rules::OpenedDevices;
 use packet::{DeviceIndexes, Packet};
 pub use peer::{Opener, PortRulings, PortTraffic, Ruling};
+use pontoon_ip_family::IpFamily;
+pub use ports::{Connection, Prediction};
 pub use remedy::Tool;
 use remedy::{ChainLocation, TrafficKind};
 use std::collections::BTreeMap;
@@ -294,6 +302,7 @@ fn packets(
     let pod = |number: u8| Ipv4Addr::new(a, b, c, d.wrapping_add(number));
     let packet =
         |input: &str, output: Option<&str>, source, destination, destination_port| Packet {
+            family: IpFamily::V4,
             input: input.to_owned(),
             output: output.map(str::to_owned),
             indexes: indexes.clone(),

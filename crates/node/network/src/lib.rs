@@ -44,6 +44,7 @@ pub use firewall::{
     Allowance, BlockedTraffic, Certainty, Firewall, FirewallCommand, FirewallRule, MissingRule,
     NodeDevices, Opener, PortRulings, PortTraffic, RequiredTraffic, Ruling, Tool as FirewallTool,
 };
+pub use firewall::{Connection, InputRules, OpenedDevices, Prediction};
 pub use links::is_link_down;
 pub use listeners::{Listener, PROXY_UID, tcp_listeners};
 pub use metrics::write_metrics;
@@ -51,6 +52,7 @@ pub use name_server::{EMBEDDED_DNS, NameServerSockets};
 pub use netns::Netns;
 pub use network::Network;
 pub use nft::redirect_to_listeners;
+pub use nft::{AdmissionGuard, AdmissionRules, AdmissionSets, NodePort, OpenPort, PortGroup};
 pub use nft::{
     DirectBorder, DockerUser, Enclosure, ExternalAccess, ForwardGuard, ForwardingSettings,
     HostPortForward, Masquerade, OverlayGuard, Partitions, PortGuard, ReplicationGuard,

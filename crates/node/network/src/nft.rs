@@ -1,6 +1,7 @@
 //! nftables over netlink, without the `nft` program: an encoder for its messages, and the tables of
 //! a node.
 
+mod admission;
 mod balance;
 mod batch;
 mod bridges;
@@ -36,9 +37,11 @@ mod update;
 /// Whether this chain always has rules in a table of ours. If it has none, another program has
 /// flushed the table.
 pub(crate) fn is_marker_chain(chain: &str) -> bool {
-    [schema::PREROUTING, guard::HOOK.chain, ports::HOOK.chain, forward::HOOK.chain].contains(&chain)
+    let hooks = [guard::HOOK.chain, ports::HOOK.chain, forward::HOOK.chain];
+    hooks.contains(&chain) || [schema::PREROUTING, admission::FROM_OUTSIDE].contains(&chain)
 }
 
+pub use admission::{AdmissionGuard, AdmissionRules, AdmissionSets, OpenPort, PortGroup};
 pub(crate) use bridges::BridgeRules;
 pub(crate) use checked_vni::CheckedVniGuard;
 pub use clamp::{MssClamp, NarrowPaths};
@@ -61,7 +64,7 @@ pub use replication::ReplicationGuard;
 pub(crate) use return_marks::{MARK, MARK_MASK, PeerMarks, ReturnMarks};
 pub use sync::ServiceRules;
 pub use table::{
-    ExternalAccess, HostPortForward, ServicePortKey, ServiceTable, SyncResult, TransportProtocol,
-    VirtualService,
+    ExternalAccess, HostPortForward, NodePort, ServicePortKey, ServiceTable, SyncResult,
+    TransportProtocol, VirtualService,
 };
 pub use tunnel::{TunnelGuard, TunnelRules};

@@ -1,5 +1,6 @@
 //! Tests on the real kernel: nodes, pods and servers in network namespaces. They need root.
 
+mod admission;
 mod direct;
 mod dual_stack;
 mod firewalls;

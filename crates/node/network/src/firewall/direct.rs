@@ -4,6 +4,8 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use pontoon_ip_family::IpFamily;
+
 use super::packet::{ANY_PORT, Packet};
 use super::{Firewall, RequiredTraffic, device_indexes};
 use crate::{Result, TransportProtocol, network};
@@ -34,6 +36,7 @@ fn packets(needs: &RequiredTraffic) -> Result<Vec<Packet>> {
     let (indexes, mut packets) = (device_indexes(needs)?, Vec::new());
     for ((input, source), (output, destination)) in ways {
         packets.extend([TransportProtocol::Tcp, TransportProtocol::Udp].map(|protocol| Packet {
+            family: IpFamily::V4,
             input: input.clone(),
             output: Some(output.clone()),
             indexes: indexes.clone(),

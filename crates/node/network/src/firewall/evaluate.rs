@@ -101,7 +101,12 @@ impl<'a, R: Ruleset> PacketEvaluator<'a, R> {
 
     /// Whether the evaluation has led the packet into this chain.
     pub(super) fn has_entered(&self, chain: &str) -> bool {
-        self.evaluated.keys().any(|(name, _)| name == chain)
+        self.entered().any(|name| name == chain)
+    }
+
+    /// The chains into which the evaluation has led the packet.
+    pub(super) fn entered(&self) -> impl Iterator<Item = &str> {
+        self.evaluated.keys().map(|(name, _)| name.as_str())
     }
 
     /// Evaluates a base chain, whose policy applies at its end.

@@ -15,6 +15,8 @@ const CONNECTION_FLAGS: usize = 146;
 pub(super) fn matches(name: &str, revision: u32, info: &[u8], packet: &Packet) -> Option<bool> {
     match name {
         "comment" => Some(true),
+        // Simulated packets have no routing header.
+        "rt" => Some(false),
         "tcp" => tcp(info, packet),
         "udp" => {
             let inversions = *info.get(8)?;

@@ -1,11 +1,13 @@
-//! Reads the `filter` table of `iptables-legacy`, which has its own kernel interface
-//! (`getsockopt`).
+//! Reads the `filter` table of `iptables-legacy` or `ip6tables-legacy`, which have their own
+//! kernel interface (`getsockopt`).
 #![expect(unsafe_code, reason = "two socket options that no safe crate offers")]
 
 use super::evaluate::{LookupResult, RuleExpressions, Ruleset};
 use super::expression::{Expression, FirewallVerdict, PacketField, target};
 use crate::netlink::{ne_u32, text};
 use crate::{NetworkError, Result};
+use pontoon_ip_family::IpFamily;
+use rustix::net::AddressFamily;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -23,17 +25,7 @@ const INFO_TABLE_SIZE: usize = 80;
 const ENTRIES_SIZE: usize = 40;
 /// The largest table that is read, in bytes; a rule takes about 200.
 const MAX_TABLE_SIZE: usize = 64 << 20;
-/// Size of `ipt_entry` without its matches, and the offsets of some of its fields. It begins with
-/// `ipt_ip`.
-const ENTRY_SIZE: usize = 112;
-const ENTRY_PROTOCOL: usize = 80;
-const ENTRY_FLAGS: usize = 82;
-const ENTRY_INVERSIONS: usize = 83;
-const ENTRY_TARGET_OFFSET: usize = 88;
-const ENTRY_NEXT_OFFSET: usize = 90;
-/// `IPT_F_FRAG` and `IPT_F_GOTO`
-const FLAG_FRAGMENT: u8 = 1;
-const FLAG_GOTO: u8 = 2;
+const INTERFACE_NAME: usize = 16;
 /// `IPT_INV_…`: these conditions are inverted (`!`).
 const INVERTED_INPUT: u8 = 0x01;
 const INVERTED_OUTPUT: u8 = 0x02;
@@ -42,7 +34,53 @@ const INVERTED_DESTINATION: u8 = 0x10;
 const INVERTED_PROTOCOL: u8 = 0x40;
 /// Size of a match or target without its data.
 const EXTENSION_SIZE: usize = 32;
-const TABLE_NAMES: &str = "/proc/thread-self/net/ip_tables_names";
+
+/// What differs between the IP versions.
+struct Layout {
+    table_names: &'static str,
+    family: AddressFamily,
+    /// The level of the socket options.
+    level: i32,
+    /// The offset of the source address in a packet, and its length.
+    source: usize,
+    address_length: usize,
+    /// Size of `ipt_entry` without its matches, and the offsets of some of its fields. The
+    /// inversions follow the flags, and the entry's length follows the offset of its target.
+    entry_size: usize,
+    protocol: usize,
+    flags: usize,
+    target_offset: usize,
+    /// `IPT_F_FRAG` and `IPT_F_GOTO`
+    fragment_flag: u8,
+    goto_flag: u8,
+}
+
+const IPV4: Layout = Layout {
+    table_names: "/proc/thread-self/net/ip_tables_names",
+    family: AddressFamily::INET,
+    level: libc::IPPROTO_IP,
+    source: 12,
+    address_length: 4,
+    entry_size: 112,
+    protocol: 80,
+    flags: 82,
+    target_offset: 88,
+    fragment_flag: 1,
+    goto_flag: 2,
+};
+const IPV6: Layout = Layout {
+    table_names: "/proc/thread-self/net/ip6_tables_names",
+    family: AddressFamily::INET6,
+    level: libc::IPPROTO_IPV6,
+    source: 8,
+    address_length: 16,
+    entry_size: 168,
+    protocol: 128,
+    flags: 131,
+    target_offset: 140,
+    fragment_flag: 0,
+    goto_flag: 4,
+};
 
 /// The chains of the table.
 #[derive(Debug, Default)]
@@ -52,7 +90,13 @@ impl LegacyTable {
     /// Reads the table of the calling thread's namespace; `None` if `iptables-legacy` is not in use
     /// there. That is checked first, since querying a table creates it.
     pub(super) fn read() -> Result<Option<Self>> {
-        let names = std::fs::read_to_string(TABLE_NAMES).unwrap_or_default();
+        Self::read_family(IpFamily::V4)
+    }
+
+    /// The same for either IP version.
+    pub(super) fn read_family(family: IpFamily) -> Result<Option<Self>> {
+        let layout = if family == IpFamily::V4 { &IPV4 } else { &IPV6 };
+        let names = std::fs::read_to_string(layout.table_names).unwrap_or_default();
         if !names.lines().any(|name| name == "filter") {
             return Ok(None);
         }
@@ -60,8 +104,8 @@ impl LegacyTable {
             what: "read iptables-legacy's filter".into(),
             source,
         };
-        let (info, entries) = read_table().map_err(failed)?;
-        Ok(Some(Self(chains(&info, &entries))))
+        let (info, entries) = read_table(layout).map_err(failed)?;
+        Ok(Some(Self(chains(layout, &info, &entries))))
     }
 
     pub(super) fn has(&self, chain: &str) -> bool {
@@ -80,29 +124,29 @@ impl Ruleset for LegacyTable {
     }
 }
 
-fn read_table() -> io::Result<(Vec<u8>, Vec<u8>)> {
-    use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
-    let (family, flags) = (AddressFamily::INET, SocketFlags::CLOEXEC);
-    let socket = socket_with(family, SocketType::RAW, flags, Some(ipproto::RAW))?;
+fn read_table(layout: &Layout) -> io::Result<(Vec<u8>, Vec<u8>)> {
+    use rustix::net::{SocketFlags, SocketType, ipproto, socket_with};
+    let socket =
+        socket_with(layout.family, SocketType::RAW, SocketFlags::CLOEXEC, Some(ipproto::RAW))?;
     let mut info = vec![0; INFO_SIZE];
     info[..6].copy_from_slice(b"filter");
-    get_option(&socket, GET_INFO, &mut info)?;
+    get_option(&socket, layout.level, GET_INFO, &mut info)?;
     let size = ne_u32(&info[INFO_TABLE_SIZE..]);
     let mut entries = vec![0; ENTRIES_SIZE + (size as usize).min(MAX_TABLE_SIZE)];
     entries[..6].copy_from_slice(b"filter");
     entries[32..36].copy_from_slice(&size.to_ne_bytes());
-    get_option(&socket, GET_ENTRIES, &mut entries)?;
+    get_option(&socket, layout.level, GET_ENTRIES, &mut entries)?;
     Ok((info, entries.split_off(ENTRIES_SIZE)))
 }
 
-fn get_option(socket: &OwnedFd, option: i32, buffer: &mut [u8]) -> io::Result<()> {
+fn get_option(socket: &OwnedFd, level: i32, option: i32, buffer: &mut [u8]) -> io::Result<()> {
     let mut length = libc::socklen_t::try_from(buffer.len()).map_err(io::Error::other)?;
     // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes, the buffer's
     // size.
     let result = unsafe {
         libc::getsockopt(
             socket.as_raw_fd(),
-            libc::IPPROTO_IP,
+            level,
             option,
             buffer.as_mut_ptr().cast(),
             &raw mut length,
@@ -112,7 +156,7 @@ fn get_option(socket: &OwnedFd, option: i32, buffer: &mut [u8]) -> io::Result<()
 }
 
 /// The chains by name, built-in and user-defined.
-fn chains(info: &[u8], bytes: &[u8]) -> HashMap<String, Arc<[RuleExpressions]>> {
+fn chains(layout: &Layout, info: &[u8], bytes: &[u8]) -> HashMap<String, Arc<[RuleExpressions]>> {
     // By the offset of their first rule.
     let mut chain_starts = BTreeMap::new();
     for (hook, name) in [(1, "INPUT"), (2, "FORWARD"), (3, "OUTPUT")] {
@@ -120,14 +164,14 @@ fn chains(info: &[u8], bytes: &[u8]) -> HashMap<String, Arc<[RuleExpressions]>> 
         chain_starts.insert(start as usize, name.to_owned());
     }
     // A user-defined chain begins with an `ERROR` target, which holds its name.
-    for entry in entries(bytes) {
+    for entry in entries(layout, bytes) {
         if let Some(name) = entry.chain_name() {
             chain_starts.insert(entry.end, name);
         }
     }
     let mut rules: HashMap<String, Vec<RuleExpressions>> = HashMap::new();
     let mut chain = String::new();
-    for entry in entries(bytes) {
+    for entry in entries(layout, bytes) {
         if let Some(name) = chain_starts.get(&entry.start) {
             chain.clone_from(name);
         }
@@ -141,6 +185,7 @@ fn chains(info: &[u8], bytes: &[u8]) -> HashMap<String, Arc<[RuleExpressions]>> 
 
 /// One `ipt_entry`.
 struct IptEntry<'a> {
+    layout: &'a Layout,
     /// Offsets in the table.
     start: usize,
     end: usize,
@@ -153,13 +198,14 @@ fn ne_u16(bytes: &[u8]) -> usize {
     bytes.first_chunk().map_or(0, |bytes| u16::from_ne_bytes(*bytes)).into()
 }
 
-fn entries(bytes: &[u8]) -> impl Iterator<Item = IptEntry<'_>> {
+fn entries<'a>(layout: &'a Layout, bytes: &'a [u8]) -> impl Iterator<Item = IptEntry<'a>> {
     let mut start = 0;
     std::iter::from_fn(move || {
-        let head = bytes.get(start..start + ENTRY_SIZE)?;
-        let (target, length) =
-            (ne_u16(&head[ENTRY_TARGET_OFFSET..]), ne_u16(&head[ENTRY_NEXT_OFFSET..]));
+        let head = bytes.get(start..start + layout.entry_size)?;
+        let target = ne_u16(&head[layout.target_offset..]);
+        let length = ne_u16(&head[layout.target_offset + 2..]);
         let entry = IptEntry {
+            layout,
             start,
             end: start + length,
             bytes: bytes.get(start..start + length)?,
@@ -168,7 +214,7 @@ fn entries(bytes: &[u8]) -> impl Iterator<Item = IptEntry<'_>> {
         // A valid entry has a target.
         entry.bytes.get(target..target + EXTENSION_SIZE)?;
         start = entry.end;
-        (target >= ENTRY_SIZE).then_some(entry)
+        (target >= layout.entry_size).then_some(entry)
     })
 }
 
@@ -189,49 +235,44 @@ impl IptEntry<'_> {
 
     /// The rule as nftables' expressions.
     fn rule(&self, chain_starts: &BTreeMap<usize, String>) -> RuleExpressions {
-        const SOURCE: PacketField = PacketField::Header { base: 1, offset: 12, length: 4 };
-        const DESTINATION: PacketField = PacketField::Header { base: 1, offset: 16, length: 4 };
-        let (entry, inversions) = (self.bytes, self.bytes[ENTRY_INVERSIONS]);
+        let (entry, layout) = (self.bytes, self.layout);
         let mut rule = Vec::new();
         let mut add_comparison = |field, value: &[u8], mask: &[u8], inversion: u8| {
             if mask.iter().all(|byte| *byte == 0) {
                 return;
             }
-            let operator =
-                if inversions & inversion == 0 { libc::NFT_CMP_EQ } else { libc::NFT_CMP_NEQ };
-            let (mask, toggle) = (mask.to_vec(), vec![0; mask.len()]);
-            rule.extend([
-                Expression::Load { field, to: 0 },
-                Expression::Bitwise { from: 0, to: 0, mask, toggle },
-                Expression::Compare { from: 0, operator, value: value.to_vec() },
-            ]);
+            let is_inverted = entry[layout.flags + 1] & inversion != 0;
+            let operator = if is_inverted { libc::NFT_CMP_NEQ } else { libc::NFT_CMP_EQ };
+            rule.push(Expression::Load { field, to: 0 });
+            if mask.iter().any(|byte| *byte != 0xff) {
+                let (mask, toggle) = (mask.to_vec(), vec![0; mask.len()]);
+                rule.push(Expression::Bitwise { from: 0, to: 0, mask, toggle });
+            }
+            rule.push(Expression::Compare { from: 0, operator, value: value.to_vec() });
         };
-        // `ipt_ip` has source and destination, their masks, the names of input and output device,
-        // and the masks of these.
-        add_comparison(SOURCE, &entry[0..4], &entry[8..12], INVERTED_SOURCE);
-        add_comparison(DESTINATION, &entry[4..8], &entry[12..16], INVERTED_DESTINATION);
-        add_comparison(
-            PacketField::Meta(libc::NFT_META_IIFNAME as u32),
-            &entry[16..32],
-            &entry[48..64],
-            INVERTED_INPUT,
-        );
-        add_comparison(
-            PacketField::Meta(libc::NFT_META_OIFNAME as u32),
-            &entry[32..48],
-            &entry[64..80],
-            INVERTED_OUTPUT,
-        );
-        let protocol = [entry[ENTRY_PROTOCOL]];
-        let any_protocol = [0];
-        let mask = if protocol == any_protocol { [0] } else { [0xff] };
-        add_comparison(
-            PacketField::Meta(libc::NFT_META_L4PROTO as u32),
-            &protocol,
-            &mask,
-            INVERTED_PROTOCOL,
-        );
-        if entry[ENTRY_FLAGS] & FLAG_FRAGMENT != 0 {
+        // An entry begins with source and destination, their masks, the names of input and output
+        // device, and the masks of these.
+        let length = layout.address_length;
+        let address = |index: usize| &entry[index * length..][..length];
+        for (index, inversion) in [INVERTED_SOURCE, INVERTED_DESTINATION].into_iter().enumerate() {
+            let offset = layout.source + index * length;
+            let field = PacketField::Header { base: 1, offset, length };
+            add_comparison(field, address(index), address(index + 2), inversion);
+        }
+        let name = |index: usize| &entry[4 * length + index * INTERFACE_NAME..][..INTERFACE_NAME];
+        let devices =
+            [(libc::NFT_META_IIFNAME, INVERTED_INPUT), (libc::NFT_META_OIFNAME, INVERTED_OUTPUT)];
+        for (index, (key, inversion)) in devices.into_iter().enumerate() {
+            // The mask covers the beginning of the name, or all of it with its NUL.
+            let used = name(index + 2).iter().take_while(|byte| **byte != 0).count();
+            let field = PacketField::Meta(key as u32);
+            add_comparison(field, &name(index)[..used], &name(index + 2)[..used], inversion);
+        }
+        let protocol = entry[layout.protocol];
+        let mask = if protocol == 0 { 0 } else { 0xff };
+        let field = PacketField::Meta(libc::NFT_META_L4PROTO as u32);
+        add_comparison(field, &[protocol], &[mask], INVERTED_PROTOCOL);
+        if entry[layout.flags] & layout.fragment_flag != 0 {
             // `-f`: matches only later fragments.
             rule.push(Expression::Unknown);
         }
@@ -242,7 +283,7 @@ impl IptEntry<'_> {
 
     /// The rule's match extensions.
     fn matches(&self) -> impl Iterator<Item = Expression> {
-        let mut rest = self.bytes.get(ENTRY_SIZE..self.target).unwrap_or_default();
+        let mut rest = self.bytes.get(self.layout.entry_size..self.target).unwrap_or_default();
         std::iter::from_fn(move || {
             let length = ne_u16(rest);
             let extension = rest.get(..length).filter(|bytes| bytes.len() >= EXTENSION_SIZE)?;
@@ -262,7 +303,7 @@ impl IptEntry<'_> {
         // The standard target, which has no name: a negative number is a verdict, others are the
         // offset of the next rule to evaluate, in another chain or in this one.
         let code = bytes.get(EXTENSION_SIZE..).map_or(0, ne_u32).cast_signed();
-        let is_goto = self.bytes[ENTRY_FLAGS] & FLAG_GOTO != 0;
+        let is_goto = self.bytes[self.layout.flags] & self.layout.goto_flag != 0;
         Expression::Verdict(match code {
             -1 => FirewallVerdict::Drop,
             -2 => FirewallVerdict::Accept,
@@ -280,13 +321,15 @@ impl IptEntry<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::chains;
+    use super::{IPV4, IPV6, chains};
     use proptest::prelude::proptest;
 
     proptest! {
         #[test]
         fn arbitrary_bytes_do_not_panic(info: Vec<u8>, bytes: Vec<u8>) {
-            assert!(chains(&info, &bytes).len() <= bytes.len());
+            for layout in [IPV4, IPV6] {
+                assert!(chains(&layout, &info, &bytes).len() <= bytes.len());
+            }
         }
     }
 }

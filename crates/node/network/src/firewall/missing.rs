@@ -6,19 +6,18 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use pontoon_ip_family::IpFamily;
 use serde::{Deserialize, Serialize};
 
 use super::evaluate::{PacketEvaluator, Ruleset};
 use super::legacy::LegacyTable;
-use super::packet::{ANY_ADDRESS, DeviceIndexes, Packet};
+use super::packet::{ANY_ADDRESS, DeviceIndexes, Packet, UNUSED_PORT};
 use super::peer::source_towards;
 use super::remedy::{ChainLocation, Tool};
 use super::table::{self, ForeignTable};
 use super::{CLIENT_PORT, Firewall, HostFirewallInner, INTERNET_HOST};
 use crate::{HostAddress, Network, Result, TransportProtocol, network};
 
-/// A port that no firewall opens on purpose.
-const UNUSED_PORT: u16 = 49_151;
 /// The addresses that simulated packets use where the real ones aren't known yet.
 const BUILD_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 18, 0, 2);
 const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
@@ -260,6 +259,7 @@ impl Simulation {
 
     fn forward(&self, (input, source): End<'_>, (output, destination): End<'_>) -> Packet {
         Packet {
+            family: IpFamily::V4,
             input: input.to_owned(),
             output: Some(output.to_owned()),
             indexes: self.indexes.clone(),

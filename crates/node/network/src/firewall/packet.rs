@@ -2,6 +2,7 @@
 
 use super::expression::PacketField;
 use crate::TransportProtocol;
+use pontoon_ip_family::IpFamily;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
@@ -26,6 +27,9 @@ const PACKET_HOST: u8 = 0;
 /// Stands for a port that is not known.
 pub(super) const ANY_PORT: u16 = 0;
 
+/// A port that no firewall opens on purpose.
+pub(super) const UNUSED_PORT: u16 = 49_151;
+
 /// Stands for a source address that is not known.
 pub(super) const ANY_ADDRESS: Ipv4Addr = Ipv4Addr::UNSPECIFIED;
 
@@ -38,6 +42,8 @@ pub(super) type DeviceIndexes = BTreeMap<String, u32>;
 /// A packet that this host forwards, receives or sends.
 #[derive(Debug, Clone)]
 pub(crate) struct Packet {
+    /// With IPv6, the addresses below are ignored, and count as unknown.
+    pub(crate) family: IpFamily,
     /// The input device; empty if this host sends the packet.
     pub(crate) input: String,
     /// The output device; `None` if the packet is for this host.
@@ -83,7 +89,8 @@ impl Packet {
         match field {
             PacketField::Header { base, offset, length } => {
                 let header = match base {
-                    NETWORK => self.ip_header(),
+                    NETWORK if self.family == IpFamily::V4 => self.ip_header(),
+                    NETWORK => self.ipv6_header(),
                     TRANSPORT => self.transport_header(),
                     _ => Vec::new(),
                 };
@@ -116,6 +123,10 @@ impl Packet {
     }
 
     fn meta(&self, key: u32) -> Vec<Option<u8>> {
+        let (version, frame_type) = match self.family {
+            IpFamily::V4 => (libc::NFPROTO_IPV4, libc::ETH_P_IP),
+            IpFamily::V6 => (libc::NFPROTO_IPV6, libc::ETH_P_IPV6),
+        };
         match key.cast_signed() {
             libc::NFT_META_IIF | libc::NFT_META_OIF => {
                 let index = match self.indexed_device(PacketField::Meta(key)) {
@@ -130,8 +141,8 @@ impl Packet {
                 known_bytes(&interface_name(self.output.as_deref().unwrap_or_default()))
             }
             libc::NFT_META_L4PROTO => known_bytes(&[self.protocol.number()]),
-            libc::NFT_META_NFPROTO => known_bytes(&[libc::NFPROTO_IPV4 as u8]),
-            libc::NFT_META_PROTOCOL => known_bytes(&(libc::ETH_P_IP as u16).to_be_bytes()),
+            libc::NFT_META_NFPROTO => known_bytes(&[version as u8]),
+            libc::NFT_META_PROTOCOL => known_bytes(&(frame_type as u16).to_be_bytes()),
             _ => unknown(),
         }
     }
@@ -147,6 +158,12 @@ impl Packet {
             header[12..16].copy_from_slice(&self.source.octets().map(Some));
         }
         header[16..20].copy_from_slice(&self.destination.octets().map(Some));
+        header
+    }
+
+    fn ipv6_header(&self) -> Vec<Option<u8>> {
+        let mut header = vec![None; 40];
+        header[6] = Some(self.protocol.number());
         header
     }
 

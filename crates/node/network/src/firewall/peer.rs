@@ -4,6 +4,8 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::sync::Arc;
 
+use pontoon_ip_family::IpFamily;
+
 use super::evaluate::{PacketEvaluator, Ruleset};
 use super::legacy::LegacyTable;
 use super::packet::{DeviceIndexes, Packet};
@@ -97,6 +99,7 @@ impl Firewall {
             let PortTraffic { protocol, local, remote, opener, .. } = traffic;
             let local = SocketAddrV4::new(own.address.addr(), local.port());
             let packet = |source: SocketAddrV4, destination: SocketAddrV4, is_reply| Packet {
+                family: IpFamily::V4,
                 input: String::new(),
                 output: None,
                 indexes: DeviceIndexes::from([(link.name.clone(), link.index)]),

@@ -30,7 +30,7 @@ impl Tool {
         let has_ufw_chains = jump_targets.iter().any(|chain| chain.starts_with("ufw-"));
         match (base.family, base.table) {
             ("ip", "filter") if has_ufw_chains => Self::Ufw,
-            ("ip", "filter") if matches!(base.chain, "INPUT" | "FORWARD" | "OUTPUT") => {
+            ("ip" | "ip6", "filter") if matches!(base.chain, "INPUT" | "FORWARD" | "OUTPUT") => {
                 Self::Iptables
             }
             (_, "firewalld") => Self::Firewalld,
@@ -128,6 +128,41 @@ pub(super) fn open_port(
         },
     };
     one_line(rule.add().iter().map(ToString::to_string))
+}
+
+/// The command that opens a port for everyone. A packet to it has `entered` these chains.
+pub(super) fn open_to_all(
+    tool: Tool,
+    (port, protocol): (u16, TransportProtocol),
+    base: ChainLocation<'_>,
+    entered: &[String],
+) -> String {
+    if entered.iter().any(|chain| ["ufw-user-input", "ufw6-user-input"].contains(&chain.as_str())) {
+        return format!("ufw allow {port}/{protocol}");
+    }
+    let ChainLocation { family, table, chain } = base;
+    match tool {
+        Tool::Firewalld => {
+            let zones = entered.iter().filter_map(|chain| {
+                let zone = chain.strip_prefix("filter_IN_")?.strip_suffix("_allow")?;
+                (!zone.starts_with("policy_")).then_some(zone)
+            });
+            // Several zones are entered if some are only for selected addresses.
+            let zone = match Vec::from_iter(zones)[..] {
+                [zone] => format!(" --zone={zone}"),
+                _ => String::new(),
+            };
+            let command = format!("firewall-cmd{zone} --add-port={port}/{protocol}");
+            format!("{command} && {command} --permanent")
+        }
+        Tool::Ufw | Tool::Iptables | Tool::Legacy { .. } => {
+            let suffix = if matches!(tool, Tool::Legacy { .. }) { "-legacy" } else { "" };
+            format!("{family}tables{suffix} -I {chain} -p {protocol} --dport {port} -j ACCEPT")
+        }
+        Tool::Nftables => {
+            format!("nft insert rule {family} {table} {chain} {protocol} dport {port} accept")
+        }
+    }
 }
 
 /// The command that lets this host send packets to a port.

@@ -5,6 +5,7 @@ use super::evaluate::{LookupResult, RuleExpressions, Ruleset, known_prefix};
 use super::expression::{parse, verdict};
 use crate::Result;
 use crate::netlink::{NetlinkMessage, NetlinkSocket, attributes, be_u32, nfta, text};
+use pontoon_ip_family::IpFamily;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -13,10 +14,13 @@ const DUMP: u16 = libc::NLM_F_DUMP as u16;
 /// `NFPROTO_INET`: IPv4 and IPv6.
 const INET: u8 = 1;
 const IPV4: u8 = libc::NFPROTO_IPV4 as u8;
+const IPV6: u8 = libc::NFPROTO_IPV6 as u8;
 const NETDEV: u8 = 5;
 const ALL_FAMILIES: u8 = libc::NFPROTO_UNSPEC as u8;
 /// Size of `nfgenmsg`, which precedes the attributes.
 const HEADER: usize = 4;
+/// `NFT_TABLE_F_DORMANT`: the table is turned off.
+const DORMANT: u32 = 1;
 
 /// A base chain: one that is attached to a netfilter hook.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +30,7 @@ pub(super) struct BaseChain {
     pub(super) name: String,
     /// Such as `NF_INET_LOCAL_IN`.
     pub(super) hook: i32,
+    priority: i32,
     /// Whether a packet is dropped that no rule accepts or drops.
     pub(super) drops_by_policy: bool,
 }
@@ -39,12 +44,16 @@ impl BaseChain {
 
     /// The family as `nft` writes it.
     pub(super) fn family_name(&self) -> &'static str {
-        if self.family == INET { "inet" } else { "ip" }
+        match self.family {
+            INET => "inet",
+            IPV6 => "ip6",
+            _ => "ip",
+        }
     }
 }
 
 /// The value of the attribute with this number (`NFTA_…`).
-fn find(bytes: &[u8], kind: u16) -> Option<&[u8]> {
+pub(super) fn find(bytes: &[u8], kind: u16) -> Option<&[u8]> {
     attributes(bytes).find(|a| a.kind == kind).map(|a| a.value)
 }
 
@@ -60,18 +69,69 @@ pub(super) fn filter_chains(socket: &mut NetlinkSocket) -> Result<Vec<BaseChain>
     Ok(chains)
 }
 
+/// The chains of other programs that filter packets for this host, in the order of their priority.
+pub(super) fn input_chains(
+    socket: &mut NetlinkSocket,
+    family: IpFamily,
+    own_prefix: &str,
+) -> Result<Vec<BaseChain>> {
+    let mut chains = chains_for(socket, if family == IpFamily::V4 { IPV4 } else { IPV6 })?;
+    chains.retain(|chain| {
+        let is_input = chain.is_after_routing() && chain.hook == libc::NF_INET_LOCAL_IN;
+        is_input && !chain.table.starts_with(own_prefix)
+    });
+    if chains.is_empty() {
+        return Ok(chains);
+    }
+    let list = message(libc::NFT_MSG_GETTABLE, DUMP, ALL_FAMILIES, "list the tables".to_owned());
+    let dormant = socket.dump(list, |response| {
+        let rest = response.payload.get(HEADER..)?;
+        let name = text(find(rest, nfta::TABLE_NAME)?);
+        (be_u32(find(rest, nfta::TABLE_FLAGS)?) & DORMANT != 0).then(|| (response.payload[0], name))
+    })?;
+    chains.retain(|chain| !dormant.contains(&(chain.family, chain.table.clone())));
+    chains.sort_by_key(|chain| chain.priority);
+    Ok(chains)
+}
+
+/// The attributes of each rule, set or object of a table, or of each part of a set's elements.
+/// `kind` is the request for that, such as `NFT_MSG_GETRULE`.
+pub(super) fn dump(
+    socket: &mut NetlinkSocket,
+    kind: i32,
+    (family, table): (u8, &str),
+    set: Option<&str>,
+) -> Result<Vec<Vec<u8>>> {
+    let mut request = message(kind, DUMP, family, format!("read the table {table}"));
+    request.put_text(nfta::TABLE_NAME, table);
+    if let Some(set) = set {
+        request.put_text(nfta::SET_ELEM_LIST_SET, set);
+    }
+    socket.dump(request, |response| {
+        let rest = response.payload.get(HEADER..)?;
+        // Old kernels do not filter by table.
+        (text(find(rest, nfta::TABLE_NAME)?) == table).then(|| rest.to_vec())
+    })
+}
+
 /// All chains that filter IPv4 packets.
 pub(super) fn base_chains(socket: &mut NetlinkSocket) -> Result<Vec<BaseChain>> {
+    chains_for(socket, IPV4)
+}
+
+/// All chains that filter the packets of this `NFPROTO_…`.
+fn chains_for(socket: &mut NetlinkSocket, version: u8) -> Result<Vec<BaseChain>> {
     let list =
         message(libc::NFT_MSG_GETCHAIN, DUMP, ALL_FAMILIES, "list the packet filters".to_owned());
     socket.dump(list, |response| {
         let family = *response.payload.first()?;
         let rest = response.payload.get(HEADER..)?;
         // A chain without a hook is not a base chain.
-        let hook = find(find(rest, nfta::CHAIN_HOOK)?, nfta::HOOK_HOOKNUM)?;
-        let hook = be_u32(hook).cast_signed();
-        let is_relevant =
-            matches!(family, INET | IPV4 | NETDEV) && text(find(rest, nfta::CHAIN_TYPE)?) != "nat";
+        let hook = find(rest, nfta::CHAIN_HOOK)?;
+        let priority = find(hook, nfta::HOOK_PRIORITY).map_or(0, be_u32).cast_signed();
+        let hook = be_u32(find(hook, nfta::HOOK_HOOKNUM)?).cast_signed();
+        let is_relevant = [INET, NETDEV, version].contains(&family)
+            && text(find(rest, nfta::CHAIN_TYPE)?) != "nat";
         if !is_relevant {
             return None;
         }
@@ -80,6 +140,7 @@ pub(super) fn base_chains(socket: &mut NetlinkSocket) -> Result<Vec<BaseChain>> 
             table: text(find(rest, nfta::CHAIN_TABLE)?),
             name: text(find(rest, nfta::CHAIN_NAME)?),
             hook,
+            priority,
             drops_by_policy: find(rest, nfta::CHAIN_POLICY)
                 .is_some_and(|policy| be_u32(policy).cast_signed() == libc::NF_DROP),
         })

@@ -28,6 +28,15 @@ impl NetlinkMessage {
         message
     }
 
+    /// Collects attributes that become part of a request later: see [`Self::into_attributes`].
+    pub(crate) fn attributes_only() -> Self {
+        Self { what: String::new(), bytes: Vec::new() }
+    }
+
+    pub(crate) fn into_attributes(self) -> Vec<u8> {
+        self.bytes
+    }
+
     /// What the request does, for error messages.
     pub(crate) fn what(&self) -> &str {
         &self.what

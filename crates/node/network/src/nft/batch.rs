@@ -2,6 +2,7 @@
 
 use super::element::{Data, ElementField, type_length, type_number};
 use super::rule::{ANONYMOUS, RuleWriter, write_data};
+use crate::firewall::FamilyRules;
 use crate::netlink::{NetlinkMessage, nfta};
 use pontoon_ip_family::IpFamily;
 
@@ -172,9 +173,14 @@ impl NftBatch {
 
     /// Adds a base chain.
     pub(super) fn add_hook(&mut self, hook: Hook) {
-        let what = format!("add the {} chain {}", hook.kind, hook.chain);
+        self.add_named_hook(hook.chain, hook);
+    }
+
+    /// Adds a base chain under another name.
+    pub(super) fn add_named_hook(&mut self, chain: &str, hook: Hook) {
+        let what = format!("add the {} chain {chain}", hook.kind);
         self.push(libc::NFT_MSG_NEWCHAIN, CREATE, what, |m| {
-            m.put_text(nfta::CHAIN_NAME, hook.chain).nest(nfta::CHAIN_HOOK, |h| {
+            m.put_text(nfta::CHAIN_NAME, chain).nest(nfta::CHAIN_HOOK, |h| {
                 h.put_be32(nfta::HOOK_HOOKNUM, hook.number as u32);
                 h.put(nfta::HOOK_PRIORITY, &hook.priority.to_be_bytes());
             });
@@ -267,6 +273,46 @@ impl NftBatch {
                 m.put_be64(nfta::SET_TIMEOUT, u64::from(seconds) * 1000);
             }
         });
+    }
+
+    /// Adds the chains, sets and rules of a firewall's copy. Nothing leads to them yet.
+    pub(super) fn add_copy(&mut self, copy: &FamilyRules) {
+        copy.chains.keys().for_each(|chain| self.add_chain(chain));
+        for (name, set) in &copy.sets {
+            self.sets += 1;
+            let id = self.sets;
+            self.push(libc::NFT_MSG_NEWSET, CREATE, format!("copy the set {name}"), |m| {
+                m.put_text(nfta::SET_NAME, name)
+                    .put_be32(nfta::SET_ID, id)
+                    .put_raw(&set.attributes);
+            });
+            let largest = set.elements.iter().map(Vec::len).max().unwrap_or(1);
+            for chunk in set.elements.chunks((ELEMENTS_BYTES / largest).max(1)) {
+                let what = format!("copy the elements of the set {name}");
+                self.push(libc::NFT_MSG_NEWSETELEM, CREATE, what, |m| {
+                    m.put_text(nfta::SET_ELEM_LIST_SET, name);
+                    m.nest(nfta::SET_ELEM_LIST_ELEMENTS, |list| {
+                        list.put_raw(&chunk.concat());
+                    });
+                });
+            }
+        }
+        for (chain, rules) in &copy.chains {
+            for rule in rules {
+                let what = format!("copy a rule of the chain {chain}");
+                self.push(libc::NFT_MSG_NEWRULE, CREATE | APPEND, what, |m| {
+                    m.put_text(nfta::RULE_CHAIN, chain).nest(nfta::RULE_EXPRESSIONS, |list| {
+                        list.put_raw(&rule.expressions);
+                    });
+                    if let Some(protocol) = rule.protocol {
+                        m.nest(nfta::RULE_COMPAT, |compat| {
+                            compat.put_be32(nfta::RULE_COMPAT_PROTO, protocol.into());
+                            compat.put_be32(nfta::RULE_COMPAT_FLAGS, 0);
+                        });
+                    }
+                });
+            }
+        }
     }
 
     pub(super) fn delete_set(&mut self, name: &str) {

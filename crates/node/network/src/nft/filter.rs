@@ -4,6 +4,7 @@ use super::batch::{NftBatch, TableFamily};
 use super::element::Data;
 use super::kernel::{NetfilterSocket, check_name};
 use crate::Result;
+use crate::firewall::element_keys;
 use imbl::OrdSet;
 use imbl::ordset::DiffItem;
 use pontoon_ip_family::{IpFamily, Stack, octets};
@@ -116,6 +117,14 @@ impl FilterTable {
             batch.add_elements(set, &elements(added.into_iter()));
         }
         self.kernel.commit(batch)
+    }
+
+    /// The elements that a set has in the kernel; none if it's missing.
+    pub(super) fn keys(&mut self, set: &str) -> Result<OrdSet<Vec<u8>>> {
+        match element_keys(self.kernel.socket(), (self.family.number(), &self.name), set) {
+            Err(error) if error.is_missing() => Ok(OrdSet::new()),
+            keys => Ok(keys?.into_iter().collect()),
+        }
     }
 
     /// Makes the next call of [`FilterTable::sync`] replace the table, because its rules will

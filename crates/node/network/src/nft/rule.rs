@@ -2,6 +2,7 @@
 //! Functions named `if_…` add a condition: the rest of the rule applies only to packets that meet
 //! it.
 
+mod admission;
 mod connection;
 mod direct;
 mod marks;

@@ -132,6 +132,15 @@ pub struct HostPortForward {
     pub target: SocketAddr,
 }
 
+/// A port at which a node accepts connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NodePort {
+    pub protocol: TransportProtocol,
+    pub port: u16,
+    /// `None` for all addresses of the node.
+    pub address: Option<IpAddr>,
+}
+
 /// The service table of a node, whose addresses are all of one family. Cheap to clone: copies share
 /// what is the same, which also makes their comparison cheap.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -154,6 +163,27 @@ pub struct ServiceTable {
 impl ServiceTable {
     pub(super) fn family(&self) -> IpFamily {
         IpFamily::of(self.cluster_cidr.addr())
+    }
+
+    /// The ports at which it forwards clients from other machines.
+    #[must_use]
+    pub fn published_ports(&self) -> BTreeSet<NodePort> {
+        let mut ports = BTreeSet::new();
+        for service in self.services.values() {
+            let VirtualService { protocol, port, external, .. } = &**service;
+            let at = |address, port| NodePort { protocol: *protocol, port, address };
+            let pool_address = external.pool_address.filter(|_| !external.to_host);
+            let addresses = external.addresses.iter().chain(&external.foreign_addresses).copied();
+            ports.extend(addresses.chain(pool_address).map(|address| at(Some(address), *port)));
+            ports.extend(external.on_node.then(|| at(None, *port)));
+            ports.extend(service.node_port.map(|port| at(None, port)));
+        }
+        for &HostPortForward { host_ip, protocol, port, .. } in &self.host_ports {
+            if host_ip.is_none_or(|address| !address.is_loopback()) {
+                ports.insert(NodePort { protocol, port, address: host_ip });
+            }
+        }
+        ports
     }
 
     /// The table for the same address ranges without services and ports.

@@ -24,6 +24,7 @@ const LEAVING: Hook = Hook {
 };
 const SOURCES: Hook =
     Hook { chain: "sources", kind: "nat", priority: libc::NF_IP_PRI_NAT_SRC, ..LEAVING };
+const FORWARDED: Hook = Hook { chain: "forward", number: libc::NF_INET_FORWARD, ..LEAVING };
 const LOOPBACK: &str = "lo";
 
 /// What the filter protects.
@@ -54,7 +55,15 @@ impl TunnelGuard {
             if written.replace(rules.clone()).as_ref() != Some(&rules) {
                 table.force_replace();
             }
-            table.sync(SetMembers::new(), |batch| add_rules(batch, &rules))
+            let stamping = table.sync(SetMembers::new(), |batch| {
+                add_rules(batch, &rules);
+                stamp_containers(batch, &rules.device);
+            });
+            stamping.or_else(|error| {
+                // Some kernels let no rule change a header in a user namespace.
+                tracing::warn!(%error, "other nodes can't recognize containers in the tunnel");
+                table.sync(SetMembers::new(), |batch| add_rules(batch, &rules))
+            })
         })
         .await
     }
@@ -63,6 +72,15 @@ impl TunnelGuard {
     pub async fn remove(&self) -> Result<bool> {
         with_lock(&self.0, "stop guarding the tunnel", |(table, _)| table.remove()).await
     }
+}
+
+/// Containers that connect to another node's address in the tunnel are masqueraded. The stamp lets
+/// that node [apply its firewall](super::admission) to them, but not to this node.
+fn stamp_containers(batch: &mut NftBatch, device: &str) {
+    batch.add_hook(FORWARDED);
+    batch.add_rule(FORWARDED.chain, |rule| {
+        rule.if_device(PacketEnd::Destination, device).if_from_bridge().stamp();
+    });
 }
 
 fn add_rules(batch: &mut NftBatch, TunnelRules { device, range, pods }: &TunnelRules) {
