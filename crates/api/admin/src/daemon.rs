@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use pontoon_admin_types::cluster::firewall::{ExceptionChange, PortReport};
 use pontoon_admin_types::cluster::membership::JoinParameters;
 use pontoon_backup::restore_cluster::Download;
 use pontoon_cluster::membership::Membership;
@@ -54,6 +55,12 @@ pub trait Daemon: Send + Sync {
         download: Download,
         report: Arc<ReportStep>,
     ) -> BoxFuture<'_, Result<Value, RpcError>>;
+
+    /// Reports what the host's firewall means for this node's ports, after the change, if any.
+    fn firewall(
+        &self,
+        change: Option<ExceptionChange>,
+    ) -> BoxFuture<'_, Result<PortReport, RpcError>>;
 
     /// Stops this node's pods because the machine shuts down. Returns how many there were.
     fn stop_pods(&self) -> BoxFuture<'_, Result<usize, RpcError>>;

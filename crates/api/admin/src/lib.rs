@@ -14,6 +14,7 @@ mod cluster;
 mod counts;
 mod daemon;
 mod encryption;
+mod firewall;
 mod history;
 mod images;
 mod ingress;

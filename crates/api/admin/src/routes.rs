@@ -169,7 +169,7 @@ async fn route(
     }
 }
 
-/// Handles the requests for images, pods' ports, backups and volumes, and refuses unknown ones.
+/// Handles the requests for images, the firewall, backups and volumes, and refuses unknown ones.
 async fn route_images(
     daemon: &Arc<dyn Daemon>,
     segments: &[&str],
@@ -198,6 +198,10 @@ async fn route_images(
             let volumes = daemon.member().await?.manager()?.volumes.clone();
             let node = query.first("node").map(String::as_str);
             pontoon_volumes::measure_disks(&volumes, node).await.map(|v| json(&v))
+        }
+        (&Method::GET, ["firewall"]) => daemon.firewall(None).await.map(|v| json(&v)),
+        (&Method::POST, ["firewall"]) => {
+            daemon.firewall(Some(read_json(body).await?)).await.map(|v| json(&v))
         }
         (&Method::POST, ["restore"]) => restore::serve(daemon, body).await,
         (_, ["volumes", rest @ ..]) => {

@@ -15,13 +15,15 @@ use crate::caller::Caller;
 use crate::daemon::Daemon;
 use crate::routes::{PREFIX, parse_query, segments, when_enforced};
 use crate::{
-    channels, cluster, history, ingress, logs, nodes, pods, shared_data, status, traffic, users,
+    channels, cluster, firewall, history, ingress, logs, nodes, pods, shared_data, status, traffic,
+    users,
 };
 
 /// The first segments of the paths that only this module serves.
-pub(crate) const OWN: [&str; 11] = [
+pub(crate) const OWN: [&str; 12] = [
     "changes",
     "channels",
+    "closed-ports",
     "logs",
     "namespaces",
     "operations",
@@ -121,6 +123,9 @@ pub(crate) async fn route(
             return serve_dashboard(daemon, caller, Request::from_parts(parts.clone(), body)).await;
         }
         (&Method::GET, ["site-addresses"]) => return Ok(json(&ingress::addresses(caller, query)?)),
+        (&Method::GET, ["closed-ports"]) => {
+            return Ok(json(&firewall::closed_ports(caller, query).await?));
+        }
         (method, ["backups", rest @ ..]) => {
             return shared_data::serve_backups(daemon, caller, (method, rest, query), body).await;
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pontoon_admin::{Daemon, JoinOutcome, Member, NodeStatus};
+use pontoon_admin_types::cluster::firewall::{ExceptionChange, PortReport};
 use pontoon_admin_types::cluster::membership::JoinParameters;
 use pontoon_backup::restore_cluster::Download;
 use pontoon_cluster::listen;
@@ -24,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::lifecycle::{FailedMembership, Joined, Lifecycle};
 use crate::member::conditions::of_daemon;
-use crate::{dialects, unix_socket};
+use crate::{dialects, firewall, unix_socket};
 
 /// Serves the socket until `stop` is cancelled.
 pub(crate) async fn serve(
@@ -114,6 +115,13 @@ impl Daemon for AdminBackend {
         Box::pin(
             self.0.run_to_completion(async move { lifecycle.restore(download, &*report).await }),
         )
+    }
+
+    fn firewall(
+        &self,
+        change: Option<ExceptionChange>,
+    ) -> BoxFuture<'_, Result<PortReport, RpcError>> {
+        Box::pin(async move { firewall::serve(&self.0.agent().await?, change).await })
     }
 
     fn stop_pods(&self) -> BoxFuture<'_, Result<usize, RpcError>> {

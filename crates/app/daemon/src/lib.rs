@@ -5,6 +5,7 @@ mod command;
 pub mod daemon;
 pub mod dialects;
 mod docker;
+mod firewall;
 mod instances;
 mod lifecycle;
 mod member;

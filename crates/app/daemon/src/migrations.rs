@@ -11,6 +11,7 @@
 //! Each has its own file, with a before-and-after test.
 
 mod container_logs;
+mod firewall_exceptions;
 
 use std::io;
 use std::path::Path;
@@ -18,7 +19,7 @@ use std::path::Path;
 use crate::daemon::DaemonStartError;
 
 /// All migrations, in the order in which they run. Add new ones at the end.
-const MIGRATIONS: &[Migration] = &[container_logs::MIGRATION];
+const MIGRATIONS: &[Migration] = &[container_logs::MIGRATION, firewall_exceptions::MIGRATION];
 
 struct Migration {
     /// What it does, for error messages, such as "convert the logs of pods".

@@ -1,6 +1,7 @@
 //! Nodes, the store, certificates and upgrades.
 
 pub mod certificates;
+pub mod firewall;
 pub mod membership;
 pub mod nodes;
 pub mod optional;

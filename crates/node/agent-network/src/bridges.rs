@@ -11,7 +11,9 @@ use parking_lot::MutexGuard;
 use pontoon_discovery::dns::NetworkNames;
 use pontoon_metrics::maps::Counted;
 use pontoon_network::bridges::{BridgePort, BridgeSet, HostBridge, HostBridges, PodAccess};
-use pontoon_network::{HostPortForward, Netns, NetworkError, ServiceRules, ServiceTable};
+use pontoon_network::{
+    HostPortForward, Netns, NetworkError, PortGroup, ServiceRules, ServiceTable,
+};
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
@@ -226,7 +228,9 @@ impl NodeBridges {
             host_ports: host_ports.clone(),
             kept_ports: self.network.kept_ports(|port| published.contains(port)).await?,
         };
-        self.port_rules.sync(Arc::new(table)).await?;
+        let table = Arc::new(table);
+        self.network.admission.publish(PortGroup::Containers, &table).await;
+        self.port_rules.sync(table).await?;
         written.host_ports = Some(host_ports);
         Ok(())
     }
@@ -254,6 +258,10 @@ impl NodeBridges {
             services,
             source: own.broadcast(),
         });
+        self.network
+            .admission
+            .set_bridges(bridges.iter().map(|it| it.name.clone()).collect())
+            .await;
         self.kernel.set(BridgeSet { bridges: bridges.clone(), pods }).await?;
         self.network.ensure_forwarding(bridges.iter().any(|bridge| bridge.ipv6.is_some())).await?;
         self.firewall.accept(&written.devices, &bridges).await?;
@@ -279,6 +287,7 @@ impl NodeBridges {
     async fn remove(&self, written: &mut Written) -> Result<(), PodNetworkError> {
         self.kernel.set(BridgeSet::default()).await?;
         self.firewall.accept(&written.devices, &[]).await?;
+        self.network.admission.remove_bridges().await;
         if self.port_rules.remove().await? && !self.network.config().in_cluster {
             self.network.stop_forwarding().await?;
         }

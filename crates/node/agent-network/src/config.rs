@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ipnet::Ipv4Net;
 use pontoon_agent_state::Assignments;
 use pontoon_discovery::dns::OtherDomain;
+use pontoon_network::TransportProtocol;
 
 /// The settings of the node's networking that do not come from the cluster's objects.
 #[derive(Clone, Debug)]
@@ -24,6 +25,8 @@ pub struct NetworkConfig {
     pub run_dir: PathBuf,
     /// Whether the node belongs to a cluster. See [`Self::without_cluster`].
     pub in_cluster: bool,
+    /// Whether it's a member of a cluster, even one that can't run just now.
+    pub has_membership: bool,
     /// The only address at which the node accepts VXLAN packets; `None` for all.
     pub listen_address: Option<Ipv4Addr>,
     /// The cluster's domain.
@@ -45,6 +48,8 @@ pub struct NetworkConfig {
     pub tunnel_port: u16,
     /// The TCP ports at which nodes connect to each other.
     pub cluster_tcp_ports: Vec<RangeInclusive<u16>>,
+    /// The ports of the daemon's APIs, which containers may use despite the host's firewall.
+    pub daemon_ports: Vec<(TransportProtocol, u16)>,
     /// The name of the main nftables table, and the prefix of the other tables' names.
     pub table: String,
     /// The node's resolver configuration, for names outside of the cluster.
@@ -82,6 +87,7 @@ impl NetworkConfig {
             data_dir: data_dir.into(),
             run_dir: run_dir.into(),
             in_cluster: true,
+            has_membership: false,
             listen_address: None,
             cluster_domain: pontoon_model::names::CLUSTER_DOMAIN.to_owned(),
             cluster_cidr: range(pontoon_model::names::CLUSTER_CIDR),
@@ -93,6 +99,7 @@ impl NetworkConfig {
             tunnel: "pontoon-wg".to_owned(),
             tunnel_port: pontoon_model::tunnel::DEFAULT_PORT,
             cluster_tcp_ports: Vec::new(),
+            daemon_ports: Vec::new(),
             table: "pontoon".to_owned(),
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
             upstream_resolv_conf: PathBuf::from("/run/systemd/resolve/resolv.conf"),

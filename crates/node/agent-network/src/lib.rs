@@ -5,6 +5,7 @@
 //! The agent holds a [`Networking`]. Pod workers see only [`PodNetwork`] and [`PodMembership`], and
 //! publish their [`PodPorts`].
 
+mod admission;
 mod bridges;
 mod config;
 mod cures;
@@ -41,6 +42,7 @@ mod stored_border;
 mod topology;
 mod tunnel;
 
+pub use admission::{ExceptionError, Exceptions, PortAdmission};
 pub use config::NetworkConfig;
 pub use firewall::{
     BuildNetwork, DEFAULT_BRIDGE, FIREWALL_ADVICE, SITE_PORTS, describe_missing, firewall_finding,

@@ -23,6 +23,7 @@ use pontoon_paths::Choices;
 use tokio::sync::{Notify, watch};
 use tracing::warn;
 
+use crate::admission::PortAdmission;
 use crate::config::NetworkConfig;
 use crate::firewall::HostFirewall;
 use crate::ipam::Ipam;
@@ -44,6 +45,7 @@ pub(crate) struct NodeNetwork {
     /// `None` if the kernel has no bridge filter, or pods may send from any address.
     port_filter: tokio::sync::Mutex<Option<PortFilter>>,
     pub(crate) firewall: HostFirewall,
+    pub(crate) admission: PortAdmission,
     watch: NetworkWatch,
     config: NetworkConfig,
     state: Counted<PodAddresses>,
@@ -96,6 +98,7 @@ impl NodeNetwork {
             config.listen_address.map_or_else(Vec::new, |one| vec![one.into(), tunnel::RANGE]);
         Ok(Self {
             ipv6: Ipv6Network::new(network.clone(), config.clone()),
+            admission: PortAdmission::new(network.clone(), config.clone())?,
             network,
             mss_clamp: MssClamp::new(&table("mss"))?,
             overlay_guard: OverlayGuard::new(

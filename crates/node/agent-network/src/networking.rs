@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::admission::PortAdmission;
 use crate::bridges::NodeBridges;
 use crate::config::NetworkConfig;
 use crate::direct_routes;
@@ -179,6 +180,11 @@ impl Networking {
         &self.trial
     }
 
+    /// Applies the host's firewall to published ports and containers.
+    pub fn port_admission(&self) -> &PortAdmission {
+        &self.network.admission
+    }
+
     /// The paths to the other nodes.
     pub fn paths(&self) -> PathMonitor {
         self.paths.clone()
@@ -294,6 +300,8 @@ impl Networking {
         if with_bridges || !self.rehearsal.has_containers() {
             let removed = self.rehearsal.remove().await;
             note_failure("the rules of the rehearsal", removed.err().map(|e| e.to_string()));
+            let removed = self.network.admission.remove().await;
+            note_failure("the copy of the firewall", removed.err().map(|e| e.to_string()));
         }
 
         let removed = self.policy_guard.remove().await;
@@ -361,6 +369,10 @@ impl NetworkRun {
             problems: problems.clone(),
         };
         tasks.spawn(firewall.run(shutdown.clone()).boxed());
+
+        let inputs = (network.clone(), assignments.clone(), problems.clone());
+        let admitting = async move { inputs.0.admission.run(inputs.1, &inputs.2).await };
+        tasks.spawn(shutdown.clone().run_until_cancelled_owned(admitting).map(drop).boxed());
 
         let overlays = NetworkReconciler {
             networks: services.networks.clone(),

@@ -28,7 +28,9 @@ use pontoon_model::node_state::NodeExt;
 use pontoon_model::node_state::internal_address;
 use pontoon_model::rehearsal::Outlet;
 use pontoon_model::settings::ROUND_ROBIN_SERVICES;
-use pontoon_network::{HostPortForward, HostRoute, ServiceRules, ServiceTable, TransportProtocol};
+use pontoon_network::{
+    HostPortForward, HostRoute, PortGroup, ServiceRules, ServiceTable, TransportProtocol,
+};
 use pontoon_paths::Choices;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -255,6 +257,7 @@ impl ServiceUpdater {
             crate::egress::exempt_cluster(&self.config, assignments);
         }
 
+        self.network.admission.follow(assignments, &applied.proxy_ports).await;
         // First the table that another program may have removed: connections fail without it.
         if resync && let Some(table) = applied.table.clone() {
             self.sync_table(table, applied, resync).await?;
@@ -324,6 +327,7 @@ impl ServiceUpdater {
         if !is_new && !resync {
             return Ok(());
         }
+        self.network.admission.publish(PortGroup::Services, &table).await;
         let synced = self.service_rules.sync(table.clone()).await?;
         if is_new {
             for name in &synced.not_served {

@@ -604,6 +604,12 @@ impl Agent {
         self.inner.networking.tunnel_trial()
     }
 
+    /// Applies the host's firewall to published ports and containers.
+    #[must_use]
+    pub fn port_admission(&self) -> &pontoon_agent_network::PortAdmission {
+        self.inner.networking.port_admission()
+    }
+
     /// What the probes of the paths to the other nodes have found.
     #[must_use]
     pub fn paths(&self) -> pontoon_agent_network::PathMonitor {

@@ -15,7 +15,7 @@ use pontoon_dial::resolver::addresses;
 use pontoon_discovery::dns::OtherDomain;
 use pontoon_distribution::{Images, shared};
 use pontoon_mounts::HostResolver;
-use pontoon_network::Network;
+use pontoon_network::{Network, TransportProtocol};
 use pontoon_plugins::KubeletDir;
 
 /// The prefix of the names of the network devices and nftables tables that the node creates.
@@ -47,6 +47,7 @@ pub(super) fn create_agent(
     let mut agent = cluster_settings(config, membership)?;
     agent.kubelet_dir = KubeletDir::choose(&config.data_dir, config.kubelet_dir.as_deref());
     agent.public_address = config.public_address;
+    agent.network.has_membership = membership.is_some() || config.membership_file().exists();
     agent.network.tunnel_port = config.tunnel_port;
     agent.network.listen_address = config.listen;
     agent.max_round_trip = std::time::Duration::from_millis(config.max_round_trip_ms.into());
@@ -92,7 +93,24 @@ fn cluster_settings(
     let own = membership.ports;
     let tcp_ports = [own.manager, own.gossip, own.node_api, membership.cluster_ports.kube];
     agent.network.cluster_tcp_ports.extend(tcp_ports.map(|port| port..=port));
+    let tcp_ports = tcp_ports.into_iter().chain(config.dashboard.port);
+    agent.network.daemon_ports.extend(tcp_ports.map(|port| (TransportProtocol::Tcp, port)));
+    agent.network.daemon_ports.push((TransportProtocol::Udp, own.gossip));
+    agent.network.daemon_ports.extend(dialect_ports(config));
     Ok(agent)
+}
+
+/// The ports of the etcd and Consul APIs, unless only the host can reach them.
+fn dialect_ports(config: &DaemonConfig) -> impl Iterator<Item = (TransportProtocol, u16)> {
+    let listeners = [
+        (TransportProtocol::Tcp, config.etcd.as_ref().map(|etcd| etcd.address)),
+        (TransportProtocol::Tcp, config.consul.api),
+        (TransportProtocol::Tcp, config.consul.dns),
+        (TransportProtocol::Udp, config.consul.dns),
+    ];
+    listeners.into_iter().filter_map(|(protocol, address)| {
+        Some((protocol, address.filter(|address| !address.ip().is_loopback())?.port()))
+    })
 }
 
 /// Creates an agent that reports to nobody.

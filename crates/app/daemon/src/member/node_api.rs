@@ -7,6 +7,7 @@ use std::sync::Arc;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use pontoon_admin::{RunningMember, upgrade};
+use pontoon_admin_types::cluster::firewall;
 use pontoon_api_docker::forward;
 use pontoon_assignments::reboots;
 use pontoon_cluster::identity::NodeRole;
@@ -62,6 +63,11 @@ pub(super) async fn run(member: ClusterMember, images: Images, listener: TcpList
 async fn serve_join_trial(body: Incoming) -> Response<Body> {
     let observation = async { join_trial::exchange(read_json(body).await?).await };
     observation.await.map_or_else(RpcError::into_response, |observation| json(&observation))
+}
+
+async fn serve_firewall(member: &ClusterMember) -> Response<Body> {
+    let report = crate::firewall::serve(member.agent(), None).await;
+    report.map_or_else(RpcError::into_response, |report| json(&report))
 }
 
 async fn store_image_copy(images: &Images, body: Incoming) -> Response<Body> {
@@ -145,6 +151,7 @@ async fn handle(
         path_survey::NODE_PATH => json(&NodePaths::new(member.paths(), member.path_report())),
         join_trial::PATH => serve_join_trial(request.into_body()).await,
         closed_ports::PATH => closed_ports::serve(request.into_body()).await,
+        firewall::NODE_PATH => serve_firewall(&member).await,
         readiness::PATH => json(&member.readiness()),
         upgrade::PATH => upgrade::serve(&member.inner.config.data_dir, request).await,
         _ => pontoon_agent::api::handle(&member.inner.agent, request).await,

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use clap::{Args, Subcommand, ValueEnum};
 use ipnet::IpNet;
+use pontoon_admin_types::cluster::firewall::{Port, Scope};
 
 /// Subcommands of `firewall`.
 #[derive(Subcommand)]
@@ -29,6 +30,40 @@ pub(crate) enum FirewallCommand {
         #[arg(long, short)]
         yes: bool,
     },
+    /// List the published ports that the firewall closes, and the exceptions to it
+    #[command(after_help = "Examples:\n  pontoon firewall ports")]
+    Ports,
+    /// Open ports on this node whatever its firewall says, or confirm their exceptions
+    #[command(
+        after_help = "Examples:\n  pontoon firewall open 5432 --from 192.0.2.7     a published port, for one client\n  pontoon firewall open --containers 5432         a database on the host, for your apps\n\nAn ordinary firewall rule, such as `ufw allow 5432`, also opens a published port."
+    )]
+    Open {
+        #[command(flatten)]
+        ports: FirewallPorts,
+        /// Admit only this IP address or subnet
+        #[arg(long, value_name = "ADDRESS", value_parser = address_or_subnet, conflicts_with = "containers")]
+        from: Option<IpNet>,
+    },
+    /// Remove the exceptions for ports, so that the firewall decides
+    #[command(after_help = "Examples:\n  pontoon firewall close 5432")]
+    Close(FirewallPorts),
+}
+
+/// Arguments of `firewall open` and `firewall close`.
+#[derive(Args)]
+pub(crate) struct FirewallPorts {
+    /// Published ports, such as 5432 or 53/udp
+    #[arg(value_name = "PORT", required = true)]
+    pub ports: Vec<Port>,
+    /// The ports belong to programs on the host, and the clients are containers
+    #[arg(long)]
+    containers: bool,
+}
+
+impl FirewallPorts {
+    pub(crate) fn scope(&self) -> Scope {
+        if self.containers { Scope::Host } else { Scope::Published }
+    }
 }
 
 /// Options of `firewall rules` and `firewall allow`.

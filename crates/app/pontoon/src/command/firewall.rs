@@ -1,6 +1,8 @@
-//! `pontoon firewall`: adds the rules that a node needs to the host's firewall, and removes them.
+//! `pontoon firewall`: adds the rules that a node needs to the host's firewall, removes them, and
+//! manages the exceptions to it.
 
 mod apply;
+mod exceptions;
 mod saved;
 mod subnets;
 
@@ -9,6 +11,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use ipnet::IpNet;
+use pontoon_admin_types::cluster::firewall::ExceptionChange;
 use pontoon_admin_types::cluster::membership::MemberList;
 use pontoon_admin_types::cluster::status::Status;
 use pontoon_config::{ClusterPorts, DaemonConfig, Ports};
@@ -79,6 +82,15 @@ pub(super) async fn run(global: &Global, command: FirewallCommand) -> anyhow::Re
             let removed = remove_added(&global.data_dir)?;
             let message = format!("Removed {}.", count(removed));
             output::print_result(global.output, &json!({ "removed": removed }), &message)
+        }
+        FirewallCommand::Ports => exceptions::list(client, global.output).await,
+        FirewallCommand::Open { ports, from } => {
+            let change = ExceptionChange::Open { scope: ports.scope(), ports: ports.ports, from };
+            exceptions::change(client, global.output, &change).await
+        }
+        FirewallCommand::Close(ports) => {
+            let change = ExceptionChange::Close { scope: ports.scope(), ports: ports.ports };
+            exceptions::change(client, global.output, &change).await
         }
     }
 }

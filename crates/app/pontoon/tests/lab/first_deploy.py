@@ -15,6 +15,7 @@ from clusters import CURL, certificate_authority
 from downloads import DOWNLOAD_HOST, DOWNLOAD_TEXT, DOWNLOAD_URL, REGISTRY_OPTIONS, download_server
 from laptop import CLUSTER_PORTS, Laptop, client_binary, laptop_for, open_ports, provider_firewall
 from machines import HOST, Server, run, until
+from published_ports import NFT, SAVE_NFTABLES
 from servers import REPOSITORY, SHARE, Lab, check, check_equal, say
 
 DOMAIN = "app.example.com"
@@ -103,8 +104,11 @@ def check_health(server: Server, laptop: Laptop) -> None:
     check_equal("open cluster ports", open_ports(server, *CLUSTER_PORTS), [])
 
 
-def follow_readme(lab: Lab, server: Server, second: Server | None = None) -> None:
-    """Installs and deploys, and deploys again after a reboot. Then adds the second server."""
+def follow_readme(lab: Lab, server: Server, second: Server | None = None, save: str = "") -> None:
+    """Installs and deploys, and deploys again after a reboot. Then adds the second server.
+
+    `save` is the script that keeps the firewall's new rules, if Pontoon asks the user to do that.
+    """
     with internet(lab, server) as root, laptop_for(server, root) as laptop:
         in_terminal(server, f"/lab/pontoon install {REGISTRY_OPTIONS}")
         authority = f"--server https://{HOST}:14000/dir --ca-file /lab/pebble.pem"
@@ -115,6 +119,8 @@ def follow_readme(lab: Lab, server: Server, second: Server | None = None) -> Non
         manage(laptop)
         check_health(server, laptop)
 
+        if save:
+            server.sh(save)
         server.reboot()
         until("the site is back after a reboot", lambda: page(laptop, "version"), timeout=300)
         deploy(laptop, "two")
@@ -140,14 +146,14 @@ def add_server(first: Server, second: Server, laptop: Laptop) -> None:
     check_health(second, laptop)
 
 
-def behind_firewall(lab: Lab, enable: str, list_rules: str) -> None:
+def behind_firewall(lab: Lab, enable: str, list_rules: str, save: str = "") -> None:
     """Follows the README on two servers that each run the script `enable` first."""
     with disposable(lab, lab.servers[0]) as first:
         second = lab.up(2)[1]
         for server in (first, second):
             server.sh(enable)
         rules = first.sh(list_rules)
-        follow_readme(lab, first, second)
+        follow_readme(lab, first, second, save)
 
         output = in_terminal(first, "pontoon uninstall --purge --force")
         check("warning" not in output, "`uninstall` printed a warning")
@@ -175,6 +181,11 @@ def deploy_iptables(lab: Lab) -> None:
         iptables -S | grep REJECT
     """
     behind_firewall(lab, enable, "iptables -S; cat /etc/iptables/rules.v4")
+
+
+def deploy_nftables(lab: Lab) -> None:
+    """The README from a laptop, with an nftables.conf that only allows SSH."""
+    behind_firewall(lab, NFT.enable, "nft list table inet filter", save=SAVE_NFTABLES)
 
 
 def deploy_unprivileged(lab: Lab) -> None:

@@ -23,6 +23,7 @@ import clusters
 import first_deploy
 import installs
 import neighbours
+import published_ports
 import replication
 import resources
 import runtime
@@ -63,9 +64,14 @@ SCENARIOS: dict[str, Callable[[Lab], None]] = {
         tunnel.tunnel,
         clocks.clock,
         year.year,
+        published_ports.ports_ufw,
+        published_ports.ports_firewalld,
+        published_ports.ports_nftables,
+        published_ports.ports_upgrade,
         first_deploy.deploy_ufw,
         first_deploy.deploy_firewalld,
         first_deploy.deploy_iptables,
+        first_deploy.deploy_nftables,
         first_deploy.deploy_unprivileged,
         first_deploy.deploy_openrc,
         first_deploy.release,

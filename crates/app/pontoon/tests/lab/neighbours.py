@@ -47,7 +47,7 @@ def ufw(lab: Lab) -> None:
     server = lab.installed()
     run_site(lab, server)
 
-    server.sh("ufw allow 22,80,443/tcp && ufw --force enable")
+    server.sh(f"ufw allow 22,80,443,{SITE_PORT}/tcp && ufw --force enable")
     try:
         until("the node reports ufw", lambda: readiness(server) == "FirewallBlocksPods")
         status = server.sh("pontoon status || true")
@@ -72,7 +72,7 @@ def firewalld(lab: Lab) -> None:
     trusted = "firewall-cmd --zone trusted --list-interfaces"
     try:
         for command in ("systemctl start firewalld", "firewall-cmd --reload"):
-            server.sh(f"{command} && firewall-cmd --add-service http")
+            server.sh(f"{command} && firewall-cmd --add-port 80/tcp --add-port {SITE_PORT}/tcp")
             # The overlay's device matters only once the node has a peer.
             until("the bridge is trusted", lambda: "pontoon0" in server.sh(trusted))
             until("the node is ready", lambda: readiness(server) == "Ready")

@@ -12,7 +12,7 @@ use pontoon_backoff::Schedule;
 use pontoon_ip_family::{IpFamily, Ipv6Prefix, Stack};
 use pontoon_model::load_balancer::source_ranges;
 use pontoon_model::settings::IPV6_RELAY;
-use pontoon_network::{HostPortForward, NetworkError, ServiceTable};
+use pontoon_network::{HostPortForward, NetworkError, PortGroup, ServiceTable};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
@@ -106,6 +106,7 @@ impl ServiceUpdater {
         resync: bool,
     ) -> Result<(), NetworkError> {
         if applied.table.take().is_none_or(|old| old != table) || resync {
+            self.network.admission.publish(PortGroup::Services, &table).await;
             let synced = self.ipv6_rules.sync(table.clone()).await?;
             for name in synced.not_served.iter().filter(|_| !resync) {
                 warn!(name, "a service is not served on IPv6");

@@ -2,6 +2,7 @@
 //! as a visitor would. The cluster has checked its own proxy by then, but it can't see DNS,
 //! firewalls or a CDN.
 
+pub(super) mod closed_ports;
 mod verdict;
 mod visit;
 

@@ -91,6 +91,9 @@ pub(in crate::command) async fn for_sites(
     urls.retain(|url| domain.is_none_or(|domain| site_check::has_domain(url, domain)));
     // The result line stays the last one in a log.
     let checks = site_check::run(client, &urls, &stack.status.urls).await;
+    if is_serving && domain.is_none() {
+        site_check::closed_ports::note(client).await;
+    }
     report_with(client, deployment, Some(&checks), output).await
 }
 
