@@ -211,10 +211,15 @@ pub fn missing(needs: &Grants, granted: &Grants) -> Grants {
         let before = ports.range(..=(class, *needed.start())).next_back();
         before.is_some_and(|((own, _), last)| *own == class && last >= needed.end())
     };
-    let is_covered = |need: &Grant| {
+    let is_granted = |need: &Grant| {
         granted.contains(need)
             || need.ports().is_some_and(is_in_range)
             || need.wider_values().into_iter().any(|value| granted.contains(&need.kind.of(value)))
+    };
+    // A host port may be on any address, so its grant includes the loopback port with that number.
+    let is_covered = |need: &Grant| {
+        let is_numbered = need.kind == GrantKind::Port && !need.value.starts_with("auto:");
+        is_granted(need) || (is_numbered && is_granted(&GrantKind::HostPort.of(&need.value)))
     };
     needs.iter().filter(|need| !is_covered(need)).cloned().collect()
 }
@@ -246,6 +251,8 @@ mod tests {
             ("port=53", "port=53/udp", false),
             ("port=80", "port=auto:80", false),
             ("port=80", "host-port=80", false),
+            ("host-port=80-81", "port=80", true),
+            ("host-port=*", "port=auto:80", false),
             ("host-path=/srv", "host-path=/srv:ro", true),
             ("host-path=/srv:ro", "host-path=/srv", false),
             ("host-path=/srv", "host-path=/srv/link", false),

@@ -4,6 +4,7 @@
 
 pub(crate) mod dns;
 mod ipv6;
+mod loopback;
 mod overlay;
 mod proxies;
 
@@ -106,6 +107,8 @@ struct AppliedState {
     /// The node ports and host ports on which a program of the host listens at 127.0.0.1, and which
     /// are not redirected there. `None` after a change of the node ports or host ports.
     kept_ports: Option<BTreeSet<(TransportProtocol, u16)>>,
+    /// More such ports, which are watched closely because pods publish them only there.
+    loopback_ports: loopback::Ports,
     /// The node ports that programs of the host or pods may use, too.
     published_ports: PublishedPorts,
     overlay: AppliedOverlay,
@@ -142,13 +145,17 @@ impl ServiceUpdater {
         let (network, problems) = (self.network.clone(), self.problems.clone());
         let report_queue = self.report_queue.clone();
         let holder = pool_holder::run(network.kernel(), &problems, &report_queue, wanted);
-        tokio::join!(self.follow(held, shutdown), holder);
+        let (of_programs, loopback_ports) = watch::channel(loopback::Ports::new());
+        let watching = loopback::watch_programs(&network, self.assignments.clone(), &of_programs);
+        let watching = shutdown.run_until_cancelled(watching);
+        tokio::join!(self.follow(held, loopback_ports, shutdown.clone()), holder, watching);
     }
 
     /// Applies changes until `shutdown`. `held` gets the addresses of the pool for this node.
     async fn follow(
         mut self,
         held: watch::Sender<Option<HeldAddresses>>,
+        mut loopback_ports: watch::Receiver<loopback::Ports>,
         shutdown: CancellationToken,
     ) {
         let mut applied = AppliedState::new(&self.config.node_name, self.zone.clone());
@@ -162,6 +169,7 @@ impl ServiceUpdater {
         loop {
             applied.set_choices(choices.borrow_and_update().clone());
             applied.set_proxy_ports(proxy_ports.borrow_and_update().clone());
+            applied.set_loopback_ports(loopback_ports.borrow_and_update().clone());
             let assignments = self.assignments.borrow_and_update().clone();
             let pod_ports = self.pod_ports.borrow_and_update().clone();
             let needs_update = resync || applied.must_change_for(&assignments, &pod_ports);
@@ -196,6 +204,7 @@ impl ServiceUpdater {
                 changed = self.pod_ports.changed() => if changed.is_err() { return },
                 Ok(()) = proxy_ports.changed() => {}
                 Ok(()) = choices.changed() => {}
+                Ok(()) = loopback_ports.changed() => {}
                 () = tokio::time::sleep(retry), if failed => {}
                 // Brings the next resync forward.
                 () = self.network.changed(), if next_resync > earliest_resync => {
@@ -387,7 +396,7 @@ impl ServiceUpdater {
             round_robin_max: applied.round_robin_max(),
             services,
             host_ports: applied.host_ports.clone(),
-            kept_ports,
+            kept_ports: &kept_ports | &applied.loopback_ports,
         })
     }
 
@@ -432,6 +441,7 @@ impl AppliedState {
             applied_ports: PodPorts::new(),
             host_ports: BTreeSet::new(),
             kept_ports: None,
+            loopback_ports: loopback::Ports::new(),
             published_ports: PublishedPorts::default(),
             overlay: AppliedOverlay::default(),
             pod_ranges: NodeSet::default(),
@@ -466,6 +476,12 @@ impl AppliedState {
     fn set_proxy_ports(&mut self, ports: ProxyPortSet) {
         if std::mem::replace(&mut self.proxy_ports, ports) != self.proxy_ports {
             (self.applied_from, self.computed_from) = (None, None);
+        }
+    }
+
+    fn set_loopback_ports(&mut self, ports: loopback::Ports) {
+        if std::mem::replace(&mut self.loopback_ports, ports) != self.loopback_ports {
+            (self.applied_from, self.kept_ports) = (None, None);
         }
     }
 

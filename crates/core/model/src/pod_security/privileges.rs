@@ -75,7 +75,10 @@ fn add_of_container(container: &Value, needs: &mut Grants) {
             continue;
         };
         let protocol = if port["protocol"] == "UDP" { "/udp" } else { "" };
-        needs.insert(GrantKind::HostPort.of(format!("{number}{protocol}")));
+        // Only the host reaches it, and the host's own programs come first there.
+        let is_loopback = port["hostIP"] == "127.0.0.1";
+        let kind = if is_loopback { GrantKind::Port } else { GrantKind::HostPort };
+        needs.insert(kind.of(format!("{number}{protocol}")));
     }
 }
 

@@ -7,6 +7,7 @@ mod backup_proofs;
 mod changes;
 pub(super) mod clients;
 mod csi;
+mod firewall;
 mod kubelet_files;
 mod lifecycle;
 mod metadata;

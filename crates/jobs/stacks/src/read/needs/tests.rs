@@ -101,6 +101,8 @@ fn the_node_needs_grants() {
         ("volumes: [{type: bind, source: '/srv:ro', target: /a}]", "", "host-path=/srv:ro/"),
         ("volumes: ['v:/a']", bound, "host-path=/etc"),
         ("x-ports: ['53:53/udp@host']", "", "host-port=53/udp"),
+        ("ports: ['192.0.2.1:81:80']", "", "host-port=81"),
+        ("ports: ['127.0.0.1:81:80']", "", "port=81"),
         ("ports: [{target: 80, mode: host}]", "", "privilege=any-host-port"),
         ("network_mode: host", "", "privilege=host-network"),
         ("networks: [h]", "networks: {h: {external: true, name: host}}", "privilege=host-network"),

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::{Kubectl, assert_contains, rollout};
+use super::{Kubectl, assert_contains, firewall, rollout};
 use crate::cluster::misuse::{ListenerProtocol, occupy_port};
 use crate::harness::{require, scenario};
 use crate::world::wait_until;
@@ -36,6 +36,8 @@ scenario!(two_nodes: set_up => [
     a_host_port_belongs_to_one_pod,
     a_host_port_stays_open_while_its_shim_is_silent,
     a_pod_waits_for_a_used_host_port,
+    firewall::it_closes_a_host_port_unless_that_has_an_exception,
+    firewall::a_program_that_starts_later_gets_a_loopback_port,
     read_only_cgroups_make_a_node_unready,
     a_strict_firewall_makes_a_node_unready,
 ]);
@@ -254,7 +256,7 @@ spec:
 }
 
 /// A pod with these ports, which may run only on b.
-fn pod_on_b(name: &str, ports: &str) -> String {
+pub(super) fn pod_on_b(name: &str, ports: &str) -> String {
     format!(
         "
 apiVersion: v1
