@@ -20,6 +20,7 @@ use pontoon_store::Read;
 use tokio::time::{Instant, sleep};
 
 use crate::daemon::Daemon;
+use crate::member::Manager;
 use findings::{Answer, Findings};
 
 /// How long the nodes have to exchange their keys, and how much longer for each node.
@@ -33,10 +34,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The most nodes that are asked at the same time.
 const REQUESTS_MAX: usize = 128;
 
-/// Runs a trial. After a good one, the nodes keep the tunnel for a while, ready for the setting.
 pub(crate) async fn run(daemon: &Arc<dyn Daemon>) -> Result<TunnelVerdict, RpcError> {
-    let member = daemon.member().await?;
-    let manager = member.manager()?.with_quorum()?;
+    daemon.member().await?.manager()?.try_tunnel().await
+}
+
+impl Manager {
+    /// Runs a trial. After a good one, the nodes keep the tunnel for a while, ready for the setting.
+    ///
+    /// # Errors
+    /// When the managers have no quorum.
+    pub async fn try_tunnel(&self) -> Result<TunnelVerdict, RpcError> {
+        try_between_nodes(self.with_quorum()?).await
+    }
+}
+
+async fn try_between_nodes(manager: &Manager) -> Result<TunnelVerdict, RpcError> {
     let (dialer, records) = (&manager.dialer, manager.records.nodes(Read::Linearizable).await?);
     let nodes = manager.objects.list_as::<Node>(None, &ListOptions::default()).await;
     let nodes = nodes.map_err(|status| RpcError::unavailable(status.message))?;

@@ -38,6 +38,8 @@ pub const ANNOTATIONS: &[&str] = &[
     VolumeState::UNLIMITED,
     VolumeState::PROBLEM,
     VolumeState::REMOVED,
+    // Namespaces.
+    names::ANNOTATION_ENCRYPTION_OBSTACLE,
     // Stacks.
     stack::ANNOTATION_AUTHOR,
     stack::ANNOTATION_CHANGED_BY,

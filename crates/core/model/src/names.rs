@@ -305,6 +305,8 @@ pub const LABEL_ANONYMOUS_VOLUME: &str = "com.docker.volume.anonymous";
 pub const ANNOTATION_COPIES_STATUS: &str = "pontoon.io/copies-status";
 /// How the daily snapshots of a PersistentVolume without backups have fared. The leader writes it.
 pub const ANNOTATION_DAILY_SNAPSHOT_STATUS: &str = "pontoon.io/daily-snapshot-status";
+/// On `kube-system`: why the leader can't turn on encryption for a node with a public address.
+pub const ANNOTATION_ENCRYPTION_OBSTACLE: &str = "pontoon.io/encryption-obstacle";
 /// `false` on a claim keeps its volume out of backups. Or options, such as `pause=30s`.
 pub const ANNOTATION_BACKUP: &str = "pontoon.io/backup";
 /// How the backups of a PersistentVolume have fared. The leader writes it.

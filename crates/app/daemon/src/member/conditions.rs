@@ -124,6 +124,8 @@ impl ClusterMember {
             conditions.add(ConditionKind::PortsClosed, inner.problems.closed_ports.lock().clone());
             let rejected = inner.problems.rejected_credentials.lock().clone();
             conditions.add(ConditionKind::RegistryCredentialsRejected, rejected);
+            let why = super::tunnel::encryption::warning(manager.view.read().setting_annotations());
+            conditions.add(ConditionKind::TrafficUnencrypted, why);
             conditions.add(ConditionKind::SnapshotsFailing, manager.snapshots.warning());
             conditions.add(ConditionKind::MigrationFailed, manager.migrator.problem());
             manager.conditions.send_replace(conditions.clone());

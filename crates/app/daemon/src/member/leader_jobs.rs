@@ -46,6 +46,9 @@ const JOBS: &[(&str, Job)] = &[
     ("tunnel-sightings", |parts| {
         parts.once_synced(tunnel::note_sightings(parts.member.clone()).boxed())
     }),
+    ("encryption", |parts| {
+        parts.once_synced(tunnel::encryption::decide(parts.member.clone()).boxed())
+    }),
     // These read the store, so Consul's locks expire even if the view cannot be synced.
     ("kubernetes-api", |parts| parts.kube.lead()),
     ("dialects", |parts| lead_dialects(&parts.member).boxed()),

@@ -1,6 +1,8 @@
 //! Brings what this node's tunnel knows into the nodes' records: its own offer and, on the leader,
 //! where the nodes behind NAT are.
 
+pub(super) mod encryption;
+
 use std::sync::Arc;
 use std::time::Duration;
 

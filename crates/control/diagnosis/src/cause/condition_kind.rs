@@ -44,6 +44,8 @@ pub enum ConditionKind {
     SubnetOverlap,
     NarrowPath,
     RelayedByWorker,
+    /// A node has a public address, and the tunnel doesn't work yet.
+    TrafficUnencrypted,
     Ipv6Unavailable,
     NamesUnavailable,
     /// A test pod gets no answer from the node's DNS server.
@@ -170,6 +172,7 @@ impl ConditionKind {
                 (Daemon, Warning, Topic::Network)
             }
             Self::SubnetOverlap => (Cluster, Warning, Topic::Network),
+            Self::TrafficUnencrypted => (Cluster, Warning, Topic::Network),
             Self::Ipv6Unavailable => (Agent, Failing, Topic::Network),
             Self::NamesUnavailable => (Agent, Failing, Topic::Dns),
             Self::ClusterDnsFailing | Self::OutsideDnsFailing => (Daemon, Warning, Topic::Dns),
@@ -236,6 +239,7 @@ impl ConditionKind {
             Self::SubnetOverlap => "Subnets overlap",
             Self::NarrowPath => "Narrow path",
             Self::RelayedByWorker => "Relayed by a worker",
+            Self::TrafficUnencrypted => "Not encrypted",
             Self::Ipv6Unavailable => "No IPv6",
             Self::NamesUnavailable => "No DNS",
             Self::ClusterDnsFailing => "DNS unreachable",
@@ -305,6 +309,7 @@ impl ConditionKind {
             Self::SubnetOverlap => "A subnet overlaps one of the servers' networks",
             Self::NarrowPath => "Some large packets to another node are lost",
             Self::RelayedByWorker => "Encryption between nodes is not end to end",
+            Self::TrafficUnencrypted => "Pod traffic may cross the internet unencrypted",
             Self::Ipv6Unavailable => "Pods have no IPv6 connectivity",
             Self::NamesUnavailable => "Pods cannot resolve DNS names",
             Self::ClusterDnsFailing => "Pods cannot reach the cluster DNS",

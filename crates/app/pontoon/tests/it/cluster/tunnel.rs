@@ -3,6 +3,7 @@
 pub(super) mod homes;
 mod ipv6;
 pub(super) mod mesh;
+mod public;
 mod translated;
 
 use std::process::Command;
