@@ -120,9 +120,10 @@ impl BackupSettings {
     pub fn exposure(&self) -> Vec<String> {
         let reach = "Root on any node with data can read and delete all backups, with the CA's key";
         let sentence = match (&self.isolation, self.target.starts_with('/')) {
-            (Some(isolation), false) => return isolation.exposure(),
-            (Some(_), true) => "Root on any node that has the directory can delete all backups. A bucket of S3 prevents that.".to_owned(),
-            (None, true) => format!("{reach}. A bucket of S3 with a new password prevents that."),
+            (Some(isolation), _) => return isolation.exposure(),
+            (None, true) => format!(
+                "{reach}. To end that, run `pontoon backup setup` with an empty directory and a new password, and unmount the share on the workers."
+            ),
             (None, false) => format!(
                 "{reach}. To end that, run `pontoon backup setup` with an empty prefix, new keys to the bucket and a new password, and revoke the former keys."
             ),
@@ -163,7 +164,7 @@ impl Isolation {
         });
         let password = match self.is_master_key_exposed {
             true => {
-                "Nodes have had the password that this target began with, and may have opened it. Run `pontoon backup setup` with an empty prefix and a new password."
+                "Nodes have had the password that this target began with, and may have opened it. Run `pontoon backup setup` with a new password and an empty prefix or directory."
             }
             false => "Nodes have had the password. Change it with `pontoon backup password`.",
         };

@@ -9,12 +9,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
-/// How many questions of one job can wait for the manager.
-const QUESTIONS_QUEUED: usize = 256;
-
-/// A stream of lines, in which `None` is a keepalive.
-pub fn outgoing<T: Serialize + Send + 'static>() -> (mpsc::Sender<Option<T>>, Response<Body>) {
-    let (sender, receiver) = mpsc::channel(QUESTIONS_QUEUED);
+/// A stream of lines, in which `None` is a keepalive. Up to `capacity` lines wait for the reader.
+pub fn outgoing<T: Serialize + Send + 'static>(
+    capacity: usize,
+) -> (mpsc::Sender<Option<T>>, Response<Body>) {
+    let (sender, receiver) = mpsc::channel(capacity);
     (sender, lines::stream_response(receiver, std::future::pending()))
 }
 

@@ -213,7 +213,7 @@ impl LocalBackups {
             Ok(_) => return Ok(()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => format!(
                 "{} is not shared between this node and the manager; mount one shared file system \
-                 at this path on all nodes, or back up to S3",
+                 at this path on both, or back up to S3",
                 directory.display()
             ),
             Err(error) => format!("write to {}: {error}", directory.display()),

@@ -12,6 +12,9 @@ use pontoon_restic::{Client, Question, RemoteSigner, Repository};
 
 use crate::local::LocalVolumes;
 
+/// How many questions of one job can wait for the manager.
+const QUESTIONS_QUEUED: usize = 256;
+
 impl LocalVolumes {
     /// A client for a repository that a manager has sent.
     pub fn backup_client(&self, repository: Repository) -> Client {
@@ -25,7 +28,7 @@ impl LocalVolumes {
 
     /// Keeps the way to a lender open until the manager disconnects.
     pub(crate) fn serve_borrow(&self, id: &str, replies: Incoming) -> Response<Body> {
-        let (questions, response) = outgoing::<Question>();
+        let (questions, response) = outgoing::<Question>(QUESTIONS_QUEUED);
         let sender = questions.clone();
         let signer = RemoteSigner::new(move |question| sender.try_send(Some(question)).is_ok());
         let signer = Arc::new(signer);

@@ -71,7 +71,7 @@ pub use crate::results::{
 };
 pub use crate::signing::rules::Purpose;
 pub use crate::signing::{Action, Permit, Question, RemoteSigner, Reply, Signer};
-pub use crate::storage::Lender;
+pub use crate::storage::{Lender, Listed};
 pub use crate::target::{Bucket, Target};
 
 #[cfg(test)]

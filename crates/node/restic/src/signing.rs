@@ -1,8 +1,8 @@
-//! Access to one repository for a computer that has no keys to its bucket.
+//! Access to one repository for a computer that has no keys to its bucket, or lacks its directory.
 //!
 //! The *borrower* names each [`Action`] that it wants. The [`Lender`](crate::Lender), which has the
 //! keys, builds the request and signs it, and the borrower sends it. So data goes straight to the
-//! bucket. These types travel between versions of Pontoon.
+//! bucket. A lender reads and writes a directory itself. These types travel between versions of Pontoon.
 
 pub(crate) mod rules;
 
@@ -15,6 +15,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use crate::error::{Error, Result};
+use crate::storage::Listed;
+
+/// The most bytes of a file in one [`Action`] or [`Permit`].
+pub(crate) const PIECE_BYTES: u64 = 1 << 20;
 
 /// What a borrower wants to do. Paths are relative to the repository.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -40,6 +44,24 @@ pub enum Action {
     Publish {
         snapshot: String,
     },
+    /// Lists the files of a directory target whose paths sort after `after`.
+    ListFiles {
+        directory: String,
+        after: Option<String>,
+    },
+    /// Reads a piece of a file in a directory target.
+    Download {
+        path: String,
+        offset: u64,
+        length: u64,
+    },
+    /// Sends the next piece of a file to a directory target, in base64.
+    Upload {
+        path: String,
+        offset: u64,
+        content: String,
+        is_last: bool,
+    },
 }
 
 /// The answer to an [`Action`] that is allowed.
@@ -48,8 +70,12 @@ pub enum Action {
 pub enum Permit {
     /// The request to send. Servers accept a signature for 15 minutes.
     Signed { url: String, headers: BTreeMap<String, String> },
-    /// The file is there, so nothing is left to send.
+    /// The lender has done it, so nothing is left to send.
     Written,
+    /// A page of a listing.
+    Files { files: Vec<Listed>, is_last: bool },
+    /// A piece of a file in base64; `None` if the file is missing.
+    Content(Option<String>),
 }
 
 /// A lender, or the way to a lender.

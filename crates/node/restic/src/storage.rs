@@ -1,6 +1,7 @@
 //! The files at a target. Each call makes one attempt, and ends within a bounded time.
 
 mod below;
+mod borrowed_directory;
 mod borrower;
 mod connector;
 mod directory;
@@ -17,8 +18,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 pub(crate) use self::below::Below;
+use self::borrowed_directory::BorrowedDirectory;
 use self::directory::Directory;
 pub use self::lender::Lender;
 use self::pace::Pace;
@@ -32,8 +35,8 @@ use crate::target::Target;
 pub(crate) const READ_BYTES_MAX: u64 = 1 << 30;
 
 /// A file in a listing.
-#[derive(Debug, Clone)]
-pub(crate) struct Listed {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listed {
     /// From the repository's root.
     pub(crate) path: String,
     pub(crate) size: u64,
@@ -85,15 +88,20 @@ pub(crate) fn connect(repository: &Repository, stall_time: Duration) -> Result<A
     })
 }
 
-/// Like [`connect`]. If the access is temporary, `signer` signs the requests.
+/// Like [`connect`]. If the access is temporary, `signer` signs or carries out the requests.
 pub(crate) fn connect_through(
     repository: &Repository,
     signer: Arc<dyn Signer>,
     stall_time: Duration,
 ) -> Result<Arc<dyn Storage>> {
-    let (Target::S3(bucket), Some(_)) = (&repository.target, &repository.access_id) else {
+    if repository.access_id.is_none() {
         return connect(repository, stall_time);
-    };
+    }
     let pace = Pace::new(repository.upload_limit)?;
-    Ok(Arc::new(S3::new(repository, bucket, Some(signer), pace, stall_time)?))
+    Ok(match &repository.target {
+        Target::Directory(_) => Arc::new(BorrowedDirectory::new(signer, pace)?),
+        Target::S3(bucket) => {
+            Arc::new(S3::new(repository, bucket, Some(signer), pace, stall_time)?)
+        }
+    })
 }

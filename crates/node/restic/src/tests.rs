@@ -6,6 +6,7 @@ mod false_responses;
 mod faults;
 mod forgeries;
 mod growing;
+mod lent_directories;
 mod locks;
 mod moments;
 mod nests;

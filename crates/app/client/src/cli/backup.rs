@@ -197,7 +197,7 @@ pub struct BackupSetup {
     #[arg(long)]
     pub force: bool,
     /// Use one restic repository for all backups. This shares the backup password and bucket keys
-    /// with every node that has data to back up. By default, a new bucket or prefix gets a separate
+    /// with every node that has data to back up. By default, a new target gets a separate
     /// repository for each set of volumes
     #[arg(long)]
     pub single_repository: bool,

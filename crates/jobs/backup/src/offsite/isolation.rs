@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use pontoon_backup_types::{BackupSettings, FailureKind, Isolation};
 use pontoon_data_wire::backup::requests::{JobError, Need, NodeRequest, Outcome, client};
 use pontoon_data_wire::backup_layout::{BackupTags, SavedVolume};
-use pontoon_restic::{Nested, Purpose, Repository};
+use pontoon_restic::{Nested, Purpose, Repository, Target};
 use pontoon_volumes::temporary_access::TemporaryAccess;
 use pontoon_volumes::{AccessIssuer, ReportStep};
 
@@ -63,6 +63,10 @@ impl BackupCoordinator {
     ) -> Result<TemporaryAccess, JobError> {
         let access = match need {
             _ if !target.is_root => Ok(TemporaryAccess::unsigned(target.clone())),
+            // The node only looks for the probe's marker.
+            Need::Probe if is_directory(target) => {
+                Ok(TemporaryAccess::unsigned(target.for_borrower(None)))
+            }
             Need::Probe => {
                 let nested = target.below(Nested { name: PROBED_NAME.to_owned(), key: "".into() });
                 AccessIssuer::new(&self.volumes).lend(node, &nested, Purpose::Restore).await
@@ -98,6 +102,10 @@ impl BackupCoordinator {
     }
 }
 
+pub(super) fn is_directory(repository: &Repository) -> bool {
+    matches!(repository.target, Target::Directory(_))
+}
+
 /// What nodes know of a target that follows the `former` one.
 pub(super) fn isolation_of(
     target: &Repository,
@@ -112,10 +120,13 @@ pub(super) fn isolation_of(
         };
         let known = settings.isolation.clone().unwrap_or(everything);
         let is_password_exposed = known.is_password_exposed && former.password == target.password;
+        // Nodes that had to mount the former directory may well see the new one.
+        let had_access =
+            known.exposed_key.is_some() || (is_directory(former) && is_directory(target));
         Isolation {
             is_password_exposed,
             is_master_key_exposed: (known.is_master_key_exposed && former.id == target.id)
-                || (is_password_exposed && known.exposed_key.is_some()),
+                || (is_password_exposed && had_access),
             exposed_key: known.exposed_key.filter(|key| Some(key) == key_of(target).as_ref()),
         }
     });
@@ -155,5 +166,27 @@ mod tests {
             assert!(exposure.iter().zip(expected).all(|(sentence, part)| sentence.contains(part)));
             former = next;
         }
+    }
+
+    #[test]
+    fn a_new_directory_with_a_new_password_ends_the_exposure() {
+        let directory = |is_root, password: &str| Repository {
+            is_root,
+            id: Some(is_root.to_string()),
+            ..Repository::new("/mnt/backups".parse().unwrap(), password)
+        };
+        let time = "2026-01-01T00:00:00Z";
+        let stored =
+            json!({"target": "/mnt", "everySeconds": 60, "start": time, "since": time, "keep": {}});
+        let single: BackupSettings = serde_json::from_value(stored).unwrap();
+        let exposure = |password| {
+            let former = directory(false, "old");
+            let isolation = isolation_of(&directory(true, password), Some((&former, &single)));
+            BackupSettings { isolation, ..single.clone() }.exposure().concat()
+        };
+
+        assert!(single.exposure()[0].contains("an empty directory and a new password"));
+        assert!(exposure("old").contains("may have opened it"));
+        assert_eq!(exposure("new"), "");
     }
 }

@@ -13,16 +13,18 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::backup::requests::{JobError, NodeRequest};
 use pontoon_restic::{Repository, Target};
 use pontoon_store::Read;
+use pontoon_volumes::AccessIssuer;
 use pontoon_volumes::backup_sets::BackupVolumes;
 
 use super::coordinator::BackupCoordinator;
+use super::isolation::is_directory;
 
 /// How many nodes try the target at the same time, and how long each may take.
 const NODES_PROBED: usize = 16;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl BackupCoordinator {
-    /// Lets the managers and the nodes with data try the target. Returns warnings.
+    /// Lets the managers, and the nodes that will need it, try the target. Returns warnings.
     pub(super) async fn try_from_nodes(
         &self,
         repository: &Repository,
@@ -37,8 +39,13 @@ impl BackupCoordinator {
 
         let sets = BackupVolumes::of(&self.volumes.view.read()).sets;
         let with_volumes: BTreeSet<String> = sets.into_iter().map(|set| set.node).collect();
+        let is_lent = repository.is_root && is_directory(repository);
+        let issuer = AccessIssuer::new(&self.volumes);
         let mut probes = Vec::new();
         for node in self.volumes.records.nodes(Read::Linearizable).await? {
+            if is_lent && !issuer.mounts_directory(&node.name).await? {
+                continue;
+            }
             let has_data = node.role == NodeRole::Manager || with_volumes.contains(&node.name);
             probes.push(self.try_from(node.name, has_data, &request));
         }

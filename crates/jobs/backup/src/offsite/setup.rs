@@ -23,7 +23,7 @@ use serde_json::json;
 
 use super::commands::REHEARSAL_REFUSAL;
 use super::coordinator::BackupCoordinator;
-use super::isolation::isolation_of;
+use super::isolation::{is_directory, isolation_of};
 use super::paths;
 use crate::restore_cluster::original_repository;
 
@@ -213,11 +213,12 @@ impl BackupCoordinator {
             }
             Ok(opened) if opened.is_root && request.single_repository => Err(RpcError::conflict(
                 "this backup target already stores volumes in separate repositories; to use \
-                 --single-repository, choose an empty prefix in the bucket",
+                 --single-repository, choose an empty prefix or directory",
             )),
             Ok(opened) => Ok(opened.is_root),
             Err(error) if error.reason == Reason::NoRepository && repository.id.is_none() => {
-                Ok(!request.single_repository && repository.credentials.is_some())
+                let can_be_lent = repository.credentials.is_some() || is_directory(repository);
+                Ok(can_be_lent && !request.single_repository)
             }
             Err(error) => Err(refusal(error, request, repository)),
         }

@@ -33,13 +33,15 @@ impl Purpose {
     pub(crate) fn allows(&self, action: &Action) -> bool {
         let is_backup = matches!(self, Self::Backup { .. });
         match action {
-            Action::List { directory, page } => {
+            Action::List { directory, page } | Action::ListFiles { directory, after: page } => {
                 READABLE.iter().any(|kind| kind.directory() == directory)
                     && page.as_ref().is_none_or(|page| page.len() <= PAGE_BYTES_MAX)
             }
-            Action::Read { path } => path == CONFIG || file_at(path).is_some(),
+            Action::Read { path } | Action::Download { path, .. } => {
+                path == CONFIG || file_at(path).is_some()
+            }
             Action::Write { md5, .. } if md5.trim().len() != MD5_LENGTH => false,
-            Action::Write { path, .. } => match file_at(path) {
+            Action::Write { path, .. } | Action::Upload { path, .. } => match file_at(path) {
                 Some((Kind::Lock, _)) => true,
                 Some((Kind::Index | Kind::Pack, _)) => is_backup,
                 _ => false,
@@ -119,6 +121,14 @@ mod tests {
                 allowed.map(|(letter, _)| letter).collect()
             };
             assert_eq!([backup(), Purpose::Restore].map(rights), expected, "{path}");
+
+            let content = String::new();
+            let upload = Action::Upload { path: path.clone(), offset: 0, content, is_last: true };
+            let download = Action::Download { path: path.clone(), offset: 0, length: 1 };
+            for (purpose, rights) in [backup(), Purpose::Restore].iter().zip(expected) {
+                let allowed = [purpose.allows(&download), purpose.allows(&upload)];
+                assert_eq!(allowed, [rights.contains('r'), rights.contains('w')], "{path}");
+            }
         }
     }
 

@@ -1,9 +1,10 @@
 //! A repository in a directory, which may be on a network's file system.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
@@ -12,8 +13,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use pontoon_files::sync_dir;
 use pontoon_tree::path_of;
+use rustic_core::Id;
 use rustix::fs::{Mode, OFlags};
-use tempfile::NamedTempFile;
+use sha2::{Digest, Sha256};
+use tempfile::{NamedTempFile, TempPath};
 
 use super::pace::{PIECE, Pace};
 use super::{Listed, READ_BYTES_MAX, Storage};
@@ -93,6 +96,52 @@ impl Directory {
             }
         })
     }
+
+    pub(super) fn temporary_path(name: &str) -> String {
+        format!("{TEMPORARY}/{name}")
+    }
+
+    /// Adds a piece to a temporary file. The offset 0 starts the file again.
+    pub(super) fn append(&self, temporary: &str, offset: u64, piece: Vec<u8>) -> Result<()> {
+        let temporary = temporary.to_owned();
+        let is_written = self.in_root("write to", move |root| {
+            make_directories(&root.join(TEMPORARY))?;
+            let mut options = File::options();
+            options.write(true).create(true).truncate(offset == 0).mode(0o600);
+            let file = options.open(root.join(temporary))?;
+            if file.metadata()?.len() != offset || offset >= READ_BYTES_MAX {
+                return Ok(false);
+            }
+            file.write_all_at(&piece, offset).map(|()| true)
+        })?;
+        let message = "an upload has a gap, or is over 1 GiB";
+        is_written.then_some(()).ok_or_else(|| Error::new(Reason::Invalid, message))
+    }
+
+    /// Gives a temporary file its path, durably, if its content has this hash. A file that is
+    /// already there stays as it is. Returns whether there was none.
+    pub(super) fn commit(&self, temporary: &str, path: &str, id: Id) -> Result<bool> {
+        let (temporary, path) = (temporary.to_owned(), path.to_owned());
+        let is_new = self.in_root("write to", move |root| {
+            let temporary = TempPath::try_from_path(root.join(temporary))?;
+            let mut file = File::open(&temporary)?;
+            if hash_of(&mut file)? != id {
+                return Ok(None);
+            }
+            file.sync_all()?;
+
+            let path = root.join(path);
+            let parent = path.parent().unwrap_or(root);
+            make_directories(parent)?;
+            let is_new = match temporary.persist_noclobber(&path) {
+                Ok(()) => true,
+                Err(failed) if failed.error.kind() == ErrorKind::AlreadyExists => false,
+                Err(failed) => return Err(failed.error),
+            };
+            sync_dir(parent).map(|()| Some(is_new))
+        })?;
+        is_new.ok_or_else(|| Error::new(Reason::Invalid, "an upload doesn't match its hash"))
+    }
 }
 
 impl Storage for Directory {
@@ -110,6 +159,19 @@ impl Storage for Directory {
         }
         files.truncate(limit);
         Ok(files)
+    }
+
+    /// As in a bucket, a directory without files doesn't count. A prune leaves such directories.
+    fn children(&self, directory: &str) -> Result<BTreeSet<String>> {
+        let listed = directory.to_owned();
+        let (files, directories) = self.in_root("list", move |root| list_one(root, &listed))?;
+        let mut paths = Vec::from_iter(files.into_iter().map(|file| file.path));
+        for path in directories {
+            if !self.list(&path, 1)?.is_empty() {
+                paths.push(path);
+            }
+        }
+        Ok(paths.iter().filter_map(|path| path.rsplit('/').next()).map(str::to_owned).collect())
     }
 
     fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
@@ -146,6 +208,17 @@ impl Storage for Directory {
             |file: &Listed| file.modified.elapsed().is_ok_and(|age| age > TEMPORARY_AGE_MAX);
         let files = self.list(TEMPORARY, usize::MAX)?;
         files.into_iter().filter(is_old).try_for_each(|file| self.remove(&file.path))
+    }
+}
+
+fn hash_of(file: &mut File) -> io::Result<Id> {
+    let mut hasher = Sha256::new();
+    let mut buffer = vec![0; 256 << 10];
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(Id::new(hasher.finalize().into())),
+            count => hasher.update(&buffer[..count]),
+        }
     }
 }
 

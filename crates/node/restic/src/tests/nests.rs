@@ -7,7 +7,7 @@ use super::Site;
 use crate::protocol::Task;
 use crate::{Client, Opened, Reason, Repository};
 
-fn client(site: &Site, repository: &Repository) -> Client {
+pub(super) fn client(site: &Site, repository: &Repository) -> Client {
     let mut client = Client::new(repository.clone()).in_process();
     client.settings = site.settings.clone();
     client

@@ -54,6 +54,8 @@ scenario!(directory: set_up => [
     a_backup_that_lacks_a_file_fails_its_test
         (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
     a_volume_is_rebuilt_from_its_dump (after a_backup_that_lacks_a_file_fails_its_test),
+    a_worker_reaches_a_new_directory_only_through_the_manager
+        (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
 ]);
 
 fn set_up() -> Option<Kubectl> {
@@ -70,6 +72,11 @@ fn set_up() -> Option<Kubectl> {
 /// All machines see this directory.
 fn target(kubectl: &Kubectl) -> PathBuf {
     kubectl.world.machine_dir("a").join("repository")
+}
+
+/// Sets backups up with one repository, which each node writes to.
+fn set_up_single(kubectl: &Kubectl, directory: &str) -> CommandOutput {
+    backup(kubectl, &["setup", directory, "--single-repository"])
 }
 
 fn backup(kubectl: &Kubectl, args: &[&str]) -> CommandOutput {
@@ -117,7 +124,7 @@ fn save_volumes(kubectl: &Kubectl) -> String {
 
 /// Takes one round of backups in another scenario's cluster, and reads a file of a claim from it.
 pub(super) fn save_and_read(kubectl: &Kubectl, claim: &str, file: &str) -> String {
-    backup(kubectl, &["setup", target(kubectl).to_str().unwrap()]).expect_ok();
+    set_up_single(kubectl, target(kubectl).to_str().unwrap()).expect_ok();
     wait_for_round(kubectl);
     backup(kubectl, &["off"]).expect_ok();
 
@@ -137,11 +144,11 @@ fn setup_refuses_what_a_node_lacks_and_then_saves_everything(kubectl: &Kubectl) 
     fs::create_dir(&private).unwrap();
     let private = private.to_str().unwrap();
     kubectl.world.run_inside("a", &["mount", "-t", "tmpfs", "none", private]).expect_ok();
-    let refusal = backup(kubectl, &["setup", private]).expect_error();
+    let refusal = set_up_single(kubectl, private).expect_error();
     assert_contains(&refusal, "on node b");
     assert_contains(&refusal, "mount one share");
 
-    let shown = backup(kubectl, &["setup", target(kubectl).to_str().unwrap()]).expect_ok().out;
+    let shown = set_up_single(kubectl, target(kubectl).to_str().unwrap()).expect_ok().out;
     assert_contains(&shown, &password(kubectl));
     wait_for_round(kubectl);
 
@@ -286,6 +293,30 @@ fn damage_is_named_and_healed(kubectl: &Kubectl) {
     assert_eq!(packs(kubectl), before);
     backup(kubectl, &["check"]).expect_ok();
     backup(kubectl, &["prune"]).expect_ok();
+}
+
+fn a_worker_reaches_a_new_directory_only_through_the_manager(kubectl: &Kubectl) {
+    let world = &kubectl.world;
+    let [directory, password] = ["isolated", "password"]
+        .map(|name| world.machine_dir("a").join(name).display().to_string());
+    fs::create_dir(&directory).unwrap();
+    fs::write(&password, "a new password").unwrap();
+    world.run_inside("b", &["mount", "-t", "tmpfs", "-o", "ro", "none", &directory]).expect_ok();
+    let exposure = || world.json_or_null("a", &["backup", "status"])["exposure"].take();
+    assert_contains(&exposure().to_string(), "read and delete all backups");
+
+    backup(kubectl, &["setup", &directory, "--password-file", &password]).expect_ok();
+    assert_eq!(exposure(), json!([]));
+    kubectl
+        .run("exec db -- sh -c 'head -c 3000000 /dev/urandom >/data/large; echo kept >/data/last'");
+    backup(kubectl, &["now", "data"]).expect_ok();
+    backup(kubectl, &["check", "--read-data"]).expect_ok();
+
+    kubectl.run("exec db -- rm /data/last");
+    assert_eq!(backup(kubectl, &["get", "data", "last"]).expect_ok().out, "kept\n");
+    let restore = ["volume", "restore", "data", "--backup", "--as", "lent", "--node", "b"];
+    world.pontoon("a", &restore).expect_ok();
+    assert_eq!(world.run_inside("b", &["ls", &directory]).expect_ok().out, "");
 }
 
 fn packs(kubectl: &Kubectl) -> Vec<PathBuf> {
