@@ -25,6 +25,7 @@ mod manager_api;
 mod manager_tasks;
 mod node_agent;
 mod node_api;
+mod overlay_policies;
 mod partition;
 mod path_metrics;
 mod pod_range;

@@ -9,6 +9,7 @@ mod compile;
 pub mod explain;
 mod feed;
 mod index;
+mod overlay;
 mod parse;
 mod pods;
 mod proxy;
@@ -23,6 +24,7 @@ use k8s_openapi::api::core::v1::Pod;
 pub use compile::{PodRules, RULES_MAX, Surroundings, gateway_set};
 pub use feed::{PolicyChange, PolicyFeed};
 pub use index::{PodSource, PolicyIndex};
+pub use overlay::OverlayExceptions;
 pub use proxy::ProxyBackends;
 
 use crate::services::{ObjectMap, PortProtocol};

@@ -3,6 +3,7 @@
 //! reports when pods can be attached to it.
 
 mod driver;
+mod policies;
 mod reconciler;
 mod segment;
 mod segment_services;
@@ -21,7 +22,7 @@ use pontoon_discovery::dns::NetworkZones;
 use pontoon_ip_family::Ipv6Prefix;
 use pontoon_metrics::maps::{Counted, counted_channel};
 use pontoon_model::networks::NetworkAttachment;
-use pontoon_network::{Netns, NetworkError};
+use pontoon_network::{Netns, NetworkError, PolicyTable};
 use tokio::sync::{Notify, watch};
 use tracing::{debug, info, warn};
 
@@ -31,6 +32,7 @@ use crate::node_set::NodeSet;
 use crate::pod_network::{PodMembership, PodNetworkError};
 pub(crate) use driver::{KernelSegments, SegmentDriver};
 use driver::{PodGuardRules, SegmentPort};
+use policies::SegmentCompiler;
 pub(crate) use reconciler::NetworkReconciler;
 
 use crate::topology::guarded_addresses;
@@ -55,6 +57,8 @@ pub(crate) struct NodeNetworks {
     /// The restrictions in the kernel; `None` if they are unknown, as after an error.
     guard: tokio::sync::Mutex<Option<PodRestrictions>>,
     guarded_nodes: Mutex<NodeSet<Ipv4Addr>>,
+    /// Locked during a write, so that an older table does not replace a newer one.
+    policies: tokio::sync::Mutex<SegmentPolicies>,
     /// For the node's DNS server.
     zones: watch::Sender<NetworkZones>,
     /// Notified when another program may have changed the kernel's state.
@@ -62,6 +66,14 @@ pub(crate) struct NodeNetworks {
     /// The tunnel addresses of the nodes that share an encrypted network with this node, while the
     /// pod network is not encrypted.
     pub(crate) tunnel_partners: watch::Sender<BTreeSet<Ipv4Addr>>,
+}
+
+#[derive(Default)]
+struct SegmentPolicies {
+    compiler: SegmentCompiler,
+    /// The table in the kernel, if any, by the network's uid. A network is missing if that is
+    /// unknown, as after an error.
+    written: BTreeMap<String, Option<Arc<PolicyTable>>>,
 }
 
 /// A pod that this daemon has connected.
@@ -110,6 +122,7 @@ impl NodeNetworks {
             connections: Counted::default(),
             guard: tokio::sync::Mutex::default(),
             guarded_nodes: Mutex::default(),
+            policies: tokio::sync::Mutex::default(),
             zones: watch::Sender::default(),
             must_check: Notify::new(),
             tunnel_partners: watch::Sender::default(),
@@ -159,6 +172,8 @@ impl NodeNetworks {
             _ => Err("it is not set up on this node yet".to_owned()),
         };
         state.map_err(failed)?;
+        let protected = self.protect(attachment).await;
+        protected.map_err(|error| failed(format!("cannot enforce NetworkPolicies: {error}")))?;
         let port = port(uid, netns, attachment);
         let attached = self.driver.attach(&attachment.uid, port).await;
         attached.map_err(|error| failed(error.to_string()))?;
@@ -167,6 +182,55 @@ impl NodeNetworks {
         {
             interface.is_attached = true;
         }
+        Ok(())
+    }
+
+    /// Puts a pod's NetworkPolicies in force before it is attached.
+    async fn protect(&self, attachment: &NetworkAttachment) -> Result<(), NetworkError> {
+        let mut policies = self.policies.lock().await;
+        match self.policy_tables(&mut policies).and_then(|mut all| all.remove(&attachment.uid)) {
+            Some(table) => self.write_table(&mut policies, &attachment.uid, Some(table)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Writes the NetworkPolicies of these networks, whose segments exist, and forgets those of all
+    /// others. With `checks`, also restores what another program has changed. Returns the problems.
+    async fn write_policies(&self, networks: &[String], checks: bool) -> Vec<String> {
+        let mut policies = self.policies.lock().await;
+        let is_known = |id: &String, table: &mut Option<_>| {
+            networks.contains(id) && !(checks && table.is_some())
+        };
+        policies.written.retain(is_known);
+        let Some(mut tables) = self.policy_tables(&mut policies) else { return Vec::new() };
+
+        let mut problems = Vec::new();
+        for id in networks {
+            if let Err(error) = self.write_table(&mut policies, id, tables.remove(id)).await {
+                problems.push(format!("cannot enforce NetworkPolicies in a network: {error}"));
+            }
+        }
+        problems
+    }
+
+    /// Until a manager has sent the policies, the tables of an earlier daemon stay.
+    fn policy_tables(&self, policies: &mut SegmentPolicies) -> Option<policies::SegmentTables> {
+        let assignments = self.assignments.borrow().clone();
+        let pods = self.pods.borrow().clone();
+        assignments.complete.then(|| policies.compiler.tables(&assignments, &pods))
+    }
+
+    async fn write_table(
+        &self,
+        policies: &mut SegmentPolicies,
+        network: &str,
+        table: Option<PolicyTable>,
+    ) -> Result<(), NetworkError> {
+        let table = table.map(Arc::new);
+        if policies.written.remove(network).as_ref() != Some(&table) {
+            self.driver.set_policies(network, table.clone()).await?;
+        }
+        policies.written.insert(network.to_owned(), table);
         Ok(())
     }
 

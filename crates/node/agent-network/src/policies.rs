@@ -1,7 +1,7 @@
 //! Enforces NetworkPolicies: before a pod is connected, and whenever the assignments change.
 
 pub(crate) mod stored;
-mod table;
+pub(crate) mod table;
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;

@@ -11,7 +11,8 @@ mod state;
 pub use crate::nft::{PodGuard, PodGuardRules};
 
 use crate::{
-    Netns, NetworkError, PeerPaths, Result, ServiceRules, ServiceTable, SyncResult, network,
+    Netns, NetworkError, PeerPaths, PolicyGuard, PolicyTable, Result, ServiceRules, ServiceTable,
+    SyncResult, network,
 };
 use ipnet::Ipv4Net;
 use state::SegmentTable;
@@ -141,6 +142,19 @@ impl Segments {
         })
         .await?;
         Ok(synced)
+    }
+
+    /// Filters the members of a segment by NetworkPolicies; `None` ends that. The table's `subnet`
+    /// is the segment's.
+    pub async fn set_policies(&self, id: &str, table: Option<Arc<PolicyTable>>) -> Result<()> {
+        let is_needed = table.is_some();
+        let find = move |table: &mut SegmentTable, id: &str| table.segment(id)?.policies(is_needed);
+        let guard: PolicyGuard = self.run("find the policies of a segment", id, find).await?;
+        match table {
+            Some(table) => guard.set(table).await,
+            None if guard.exists().await? => guard.remove().await.map(drop),
+            None => Ok(()),
+        }
     }
 
     async fn services(&self, id: &str) -> Result<ServiceRules> {

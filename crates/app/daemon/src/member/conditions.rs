@@ -126,6 +126,8 @@ impl ClusterMember {
             conditions.add(ConditionKind::RegistryCredentialsRejected, rejected);
             let why = super::tunnel::encryption::warning(manager.view.read().setting_annotations());
             conditions.add(ConditionKind::TrafficUnencrypted, why);
+            let unfiltered = super::overlay_policies::warning(&manager.view.read());
+            conditions.add(ConditionKind::OverlaysUnfiltered, unfiltered);
             conditions.add(ConditionKind::SnapshotsFailing, manager.snapshots.warning());
             conditions.add(ConditionKind::MigrationFailed, manager.migrator.problem());
             manager.conditions.send_replace(conditions.clone());

@@ -18,7 +18,7 @@ use pontoon_supervisor::supervise;
 use pontoon_volumes::{DataReplacement, RecoverNode, VolumeCoordinator, VolumeMove, run_schedules};
 use tokio::task::JoinSet;
 
-use super::{ClusterMember, tunnel};
+use super::{ClusterMember, overlay_policies, tunnel};
 
 /// The work of one term. It is dropped when the term ends, and restarted after a panic.
 type Job = fn(&JobParts) -> BoxFuture<'_, ()>;
@@ -48,6 +48,9 @@ const JOBS: &[(&str, Job)] = &[
     }),
     ("encryption", |parts| {
         parts.once_synced(tunnel::encryption::decide(parts.member.clone()).boxed())
+    }),
+    ("overlay-exceptions", |parts| {
+        parts.once_synced(overlay_policies::keep_exceptions(parts.member.clone()).boxed())
     }),
     // These read the store, so Consul's locks expire even if the view cannot be synced.
     ("kubernetes-api", |parts| parts.kube.lead()),

@@ -29,6 +29,7 @@ use pontoon_controllers::traefik_routes;
 use pontoon_deploy::StackGuard;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_dialect::{DialectContext, Dialects, ManagerContext};
+use pontoon_discovery::policy::OverlayExceptions;
 use pontoon_index::SharedIndex;
 use pontoon_ip_family::Ipv6Prefix;
 use pontoon_join::trial::manager::TrialHost;
@@ -460,11 +461,8 @@ async fn bootstrap_store(
     let created = leader::create_default_objects(objects).await;
     created.map_err(|status| RpcError::unavailable(status.message))?;
 
-    let settings = first_settings(membership);
-    if !settings.is_empty() {
-        set_all(objects, settings).await.map_err(|status| RpcError::unavailable(status.message))?;
-    }
-    Ok(())
+    let set = set_all(objects, first_settings(membership)).await;
+    set.map_err(|status| RpcError::unavailable(status.message))
 }
 
 /// The settings that the address of a cluster's first manager calls for.
@@ -487,5 +485,7 @@ async fn set_all(objects: &Objects, values: Vec<(Setting, String)>) -> Result<()
     let mut system: Namespace = objects.get_as(None, NAMESPACE_SYSTEM).await?;
     let settings = system.metadata.annotations.get_or_insert_default();
     settings.extend(values.into_iter().map(|(setting, value)| (setting.annotation(), value)));
+    // A new cluster has no app that relies on an unfiltered network.
+    settings.insert(OverlayExceptions::ANNOTATION.to_owned(), String::new());
     objects.update_as(&system).await.map(drop)
 }

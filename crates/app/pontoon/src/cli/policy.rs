@@ -11,6 +11,11 @@ pub(crate) enum PolicyCommand {
         after_help = "Examples:\n  pontoon policy explain web-0 shop/db-0 --port 5432\n  pontoon policy explain web-0 dns --port 53/udp\n  pontoon policy explain 192.0.2.7 web-0 --port 8080"
     )]
     Explain(PolicyQuestion),
+    /// Apply a namespace's policies to overlay networks, if an upgrade left them unfiltered
+    Enforce {
+        /// Namespace whose policies allow all the traffic that its apps need
+        namespace: String,
+    },
 }
 
 /// Options of `policy explain`.

@@ -6,8 +6,10 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use pontoon_admin_types::services::ingress::HostList;
+use pontoon_discovery::policy::OverlayExceptions;
 use pontoon_discovery::policy::explain::{Connection, Decision, Objects, gateway};
 use pontoon_discovery::services::{ObjectKey, ObjectMap};
+use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::networks::attachments;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::Typed;
@@ -40,14 +42,50 @@ struct Verdict {
     policies: Vec<String>,
 }
 
-/// Prints what the policies say about a connection.
-///
 /// # Errors
 /// When this node is not a manager, or a pod does not run.
 pub(super) async fn run(
     client: &DaemonClient,
     output: OutputFormat,
-    PolicyCommand::Explain(mut question): PolicyCommand,
+    command: PolicyCommand,
+) -> anyhow::Result<()> {
+    match command {
+        PolicyCommand::Explain(question) => print_explanation(client, output, question).await,
+        PolicyCommand::Enforce { namespace } => enforce(client, output, &namespace).await,
+    }
+}
+
+/// Ends the exception of a namespace.
+async fn enforce(client: &DaemonClient, output: OutputFormat, name: &str) -> anyhow::Result<()> {
+    let objects = Objects { namespaces: list(client).await?, ..Objects::default() };
+    let find = |name: &str| objects.namespaces.get(&(String::new(), name.to_owned()));
+    find(name).with_context(|| format!("namespace {name} not found"))?;
+    let mut exceptions = overlay_exceptions(&objects).context(
+        "policies start to filter overlay networks an hour after the last manager was upgraded; \
+         try again then",
+    )?;
+
+    if exceptions.0.remove(name) {
+        // The version keeps a concurrent change from being undone.
+        let version = find(NAMESPACE_SYSTEM).map(|system| &system.metadata.resource_version);
+        let annotations = json!({OverlayExceptions::ANNOTATION: exceptions.to_string()});
+        let patch = json!({"metadata": {"resourceVersion": version, "annotations": annotations}});
+        client.merge(&format!("/api/v1/namespaces/{NAMESPACE_SYSTEM}"), &patch).await?;
+    }
+    let message = format!("The policies of the namespace {name} filter overlay networks.");
+    output::print_result(output, &json!({ "namespace": name }), &message)
+}
+
+fn overlay_exceptions(objects: &Objects) -> Option<OverlayExceptions> {
+    let system = objects.namespaces.get(&(String::new(), NAMESPACE_SYSTEM.to_owned()))?;
+    OverlayExceptions::of(system.metadata.annotations.as_ref())
+}
+
+/// Prints what the policies say about a connection.
+async fn print_explanation(
+    client: &DaemonClient,
+    output: OutputFormat,
+    mut question: PolicyQuestion,
 ) -> anyhow::Result<()> {
     question.client = resolve(client, &question.client, &question.namespace).await?;
     if question.server != "dns" {
@@ -79,9 +117,15 @@ pub(super) async fn run(
         answer.egress.reason,
         answer.ingress.reason,
     );
-    if let Some(network) = answer.shared_networks.first() {
+    let exceptions = overlay_exceptions(&objects);
+    let pods = [answer.client, answer.server].map(|address| objects.pod_at(address));
+    let mut namespaces = pods.iter().flatten().filter_map(|pod| pod.metadata.namespace.as_ref());
+    let unfiltered =
+        namespaces.find(|name| exceptions.as_ref().is_none_or(|all| !all.filters(name)));
+    if let Some((network, namespace)) = answer.shared_networks.first().zip(unfiltered) {
         output::note(&format!(
-            "both pods are also in the network {network}, where no policy applies"
+            "on the network {network}, the policies of {namespace} only apply after `pontoon \
+             policy enforce {namespace}`"
         ));
     }
     output::print_result(output, &json!(answer), &message)
@@ -162,7 +206,12 @@ fn address(objects: &Objects, given: &str, namespace: &str) -> anyhow::Result<Ip
                  the Service's pods instead"
             );
         }
-        return Ok(address);
+        // An overlay address stands for its pod.
+        let mut running = objects.pods.values().filter(|pod| !pod.is_finished());
+        let member = running.find(|pod| {
+            pod.metadata.annotations.iter().flat_map(attachments).any(|one| one.address == address)
+        });
+        return Ok(member.and_then(|pod| pod.address()?.parse().ok()).unwrap_or(address));
     }
     let (namespace, name) = given.split_once('/').unwrap_or((namespace, given));
     let pod = objects.pods.get(&(namespace.to_owned(), name.to_owned()));

@@ -46,6 +46,8 @@ pub enum ConditionKind {
     RelayedByWorker,
     /// A node has a public address, and the tunnel doesn't work yet.
     TrafficUnencrypted,
+    /// An upgrade has left the overlay networks of a namespace unfiltered.
+    OverlaysUnfiltered,
     Ipv6Unavailable,
     NamesUnavailable,
     /// A test pod gets no answer from the node's DNS server.
@@ -173,6 +175,7 @@ impl ConditionKind {
             }
             Self::SubnetOverlap => (Cluster, Warning, Topic::Network),
             Self::TrafficUnencrypted => (Cluster, Warning, Topic::Network),
+            Self::OverlaysUnfiltered => (Cluster, Warning, Topic::Network),
             Self::Ipv6Unavailable => (Agent, Failing, Topic::Network),
             Self::NamesUnavailable => (Agent, Failing, Topic::Dns),
             Self::ClusterDnsFailing | Self::OutsideDnsFailing => (Daemon, Warning, Topic::Dns),
@@ -240,6 +243,7 @@ impl ConditionKind {
             Self::NarrowPath => "Narrow path",
             Self::RelayedByWorker => "Relayed by a worker",
             Self::TrafficUnencrypted => "Not encrypted",
+            Self::OverlaysUnfiltered => "Policies not enforced",
             Self::Ipv6Unavailable => "No IPv6",
             Self::NamesUnavailable => "No DNS",
             Self::ClusterDnsFailing => "DNS unreachable",
@@ -310,6 +314,7 @@ impl ConditionKind {
             Self::NarrowPath => "Some large packets to another node are lost",
             Self::RelayedByWorker => "Encryption between nodes is not end to end",
             Self::TrafficUnencrypted => "Pod traffic may cross the internet unencrypted",
+            Self::OverlaysUnfiltered => "Some NetworkPolicies don't filter overlay networks",
             Self::Ipv6Unavailable => "Pods have no IPv6 connectivity",
             Self::NamesUnavailable => "Pods cannot resolve DNS names",
             Self::ClusterDnsFailing => "Pods cannot reach the cluster DNS",

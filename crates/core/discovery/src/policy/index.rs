@@ -124,7 +124,8 @@ impl PolicyIndex {
         let Some(pod) = new.or(old).filter(|_| !self.groups.is_empty()) else { return false };
         // The ports of a pod cannot change.
         fn described(pod: &Pod) -> Option<impl PartialEq> {
-            Some((pods::own_address(pod)?, &pod.metadata.uid, pods::labels(pod)))
+            let addresses = (pods::own_address(pod), pods::attachments_text(pod));
+            (addresses != (None, None)).then_some((addresses, &pod.metadata.uid, pods::labels(pod)))
         }
         if old.and_then(described) == new.and_then(described) {
             return false;
@@ -169,11 +170,15 @@ impl Group {
 
     fn members_of(&self, pod: Option<&Pod>) -> Vec<SocketAddrV4> {
         let Some(pod) = pod.filter(|pod| self.definition.selects(pod)) else { return Vec::new() };
-        let Some(address) = pods::own_address(pod) else { return Vec::new() };
-        let member = |port| SocketAddrV4::new(address, port);
-        match &self.definition.port {
-            Some((protocol, name)) => pods::named_ports(pod, *protocol, name).map(member).collect(),
-            None => vec![member(0)],
-        }
+        let addresses = match self.definition.is_overlay {
+            true => pods::overlay_addresses(pod),
+            false => Vec::from_iter(pods::own_address(pod)),
+        };
+        let ports = match &self.definition.port {
+            Some((protocol, name)) => pods::named_ports(pod, *protocol, name).collect(),
+            None => vec![0],
+        };
+        let members = |address| ports.iter().map(move |port| SocketAddrV4::new(address, *port));
+        addresses.into_iter().flat_map(members).collect()
     }
 }

@@ -16,6 +16,7 @@ use pontoon_ip_family::last_bits;
 use pontoon_model::selector::ParsedLabelSelector;
 use sha2::{Digest, Sha256};
 
+use super::overlay::overlay_set;
 use super::{Labels, Peers, Ports, Rule, SetName, pods};
 use crate::services::PortProtocol;
 
@@ -65,6 +66,8 @@ pub(super) struct PodGroup {
     pub(super) namespaces: Arc<Namespaces>,
     pods: Arc<ParsedLabelSelector>,
     pub(super) port: Option<(PortProtocol, String)>,
+    /// Whether the addresses are those on overlay networks.
+    pub(super) is_overlay: bool,
 }
 
 #[derive(Debug)]
@@ -87,7 +90,8 @@ impl Policy {
         let clients = ingress.iter().flatten().flat_map(|rule| &rule.peers).filter_map(Peer::group);
         let pairs = egress.iter().flatten().flat_map(PolicyRule::pairs);
         let servers = pairs.filter_map(|(peer, port)| egress_rule(peer, port).1);
-        let groups = clients.cloned().chain(servers).map(|one| (one.name.clone(), one)).collect();
+        let groups = clients.cloned().chain(servers).flat_map(|one| [one.on_overlays(), one]);
+        let groups = groups.map(|one| (one.name.clone(), one)).collect();
         let selector = selector(spec.pod_selector.as_ref()).unwrap_or_default();
         Self { spec, selector, ingress, egress, groups }
     }
@@ -150,7 +154,11 @@ impl PodGroup {
         let digest = Sha256::digest(text.as_bytes());
         let name = HEXLOWER.encode(&digest[..16]);
         let (namespaces, pods) = (Arc::new(namespaces), Arc::new(pods));
-        Self { name: name.into(), namespaces, pods, port: None }
+        Self { name: name.into(), namespaces, pods, port: None, is_overlay: false }
+    }
+
+    fn on_overlays(&self) -> Self {
+        Self { name: overlay_set(&self.name), is_overlay: true, ..self.clone() }
     }
 
     fn all() -> Self {

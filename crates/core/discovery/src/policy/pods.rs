@@ -5,7 +5,8 @@ use std::sync::LazyLock;
 
 use k8s_openapi::api::core::v1::{Container, ContainerPort, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::names::{ANNOTATION_ATTACHMENTS, NAMESPACE_SYSTEM};
+use pontoon_model::networks::attachments;
 use pontoon_model::pod_state::PodExt;
 
 use super::Labels;
@@ -47,6 +48,17 @@ pub(super) fn uses_host_network(pod: &Pod) -> bool {
 /// The address that belongs to the pod alone. That of a finished pod may be another one's by now.
 pub(super) fn own_address(pod: &Pod) -> Option<Ipv4Addr> {
     pod.address().filter(|_| !uses_host_network(pod) && !pod.is_finished())?.parse().ok()
+}
+
+/// The text that has the pod's [`overlay_addresses`]. It is cheaper to compare than they are.
+pub(super) fn attachments_text(pod: &Pod) -> Option<&String> {
+    pod.metadata.annotations.as_ref()?.get(ANNOTATION_ATTACHMENTS).filter(|_| !pod.is_finished())
+}
+
+/// The pod's addresses on overlay networks. It has them before it starts.
+pub(super) fn overlay_addresses(pod: &Pod) -> Vec<Ipv4Addr> {
+    let annotations = pod.metadata.annotations.iter().filter(|_| !pod.is_finished());
+    annotations.flat_map(attachments).map(|one| one.address).collect()
 }
 
 /// The numbers of the ports with this name, in the pod's containers and sidecars.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pontoon_network::segments::{PodGuard, Segments};
 pub(crate) use pontoon_network::segments::{PodGuardRules, SegmentPort, SegmentSpec};
-use pontoon_network::{Result, ServiceTable};
+use pontoon_network::{PolicyTable, Result, ServiceTable};
 
 use crate::config::NetworkConfig;
 
@@ -34,6 +34,12 @@ pub(crate) trait SegmentDriver: Send + Sync + 'static {
         &'a self,
         id: &'a str,
         table: Arc<ServiceTable>,
+    ) -> BoxFuture<'a, Result<()>>;
+    /// Filters the members by NetworkPolicies; `None` ends that.
+    fn set_policies<'a>(
+        &'a self,
+        id: &'a str,
+        table: Option<Arc<PolicyTable>>,
     ) -> BoxFuture<'a, Result<()>>;
     /// Sets the restrictions of the pod network; `None` removes them.
     fn set_guard(&self, rules: Option<PodGuardRules>) -> BoxFuture<'_, Result<()>>;
@@ -113,6 +119,14 @@ impl SegmentDriver for KernelSegments {
             }
             Ok(())
         })
+    }
+
+    fn set_policies<'a>(
+        &'a self,
+        id: &'a str,
+        table: Option<Arc<PolicyTable>>,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.segments.set_policies(id, table))
     }
 
     fn set_guard(&self, rules: Option<PodGuardRules>) -> BoxFuture<'_, Result<()>> {

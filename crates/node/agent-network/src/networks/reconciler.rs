@@ -150,6 +150,10 @@ impl NetworkReconciler {
                 changed.extend(used.values().map(|one| key_of(one)));
             }
             problems.extend(self.write_segments(state, &used, &changed, checks).await);
+
+            let mut ready = Vec::from_iter(used.keys().map(|id| (*id).to_owned()));
+            ready.retain(|id| self.networks.segments.borrow().get(id).is_some_and(Result::is_ok));
+            problems.extend(self.networks.write_policies(&ready, checks).await);
         }
         if checks {
             for id in state.segments.keys() {

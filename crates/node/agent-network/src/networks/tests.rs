@@ -125,6 +125,17 @@ impl SegmentDriver for FakeKernel {
         })
     }
 
+    fn set_policies<'a>(
+        &'a self,
+        id: &'a str,
+        table: Option<Arc<PolicyTable>>,
+    ) -> BoxFuture<'a, Result<()>> {
+        if let Some(table) = table {
+            self.call(format!("policies {id} {:?}", Vec::from_iter(table.pods.keys())));
+        }
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     fn set_guard(&self, rules: Option<PodGuardRules>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             self.call(match rules {

@@ -30,7 +30,7 @@ pub(super) struct TableCompiler {
 }
 
 /// A pod's rules for each direction in which it is filtered.
-type DirectedRules = Vec<(PolicyDirection, Arc<[PolicyRule]>)>;
+pub(crate) type DirectedRules = Vec<(PolicyDirection, Arc<[PolicyRule]>)>;
 
 struct CompiledPod {
     /// `None` if the pod was no longer assigned when this daemon started.
@@ -146,7 +146,7 @@ fn system_labels(all: &Assignments) -> Option<&Labels> {
 }
 
 /// Whether the pod exceeds the limit of rules, and those that it gets.
-fn rules_of(
+pub(crate) fn rules_of(
     all: &Assignments,
     pod: &Pod,
     dns: Ipv4Addr,

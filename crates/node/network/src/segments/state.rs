@@ -4,7 +4,7 @@ use super::{SegmentPort, SegmentSpec, mounts};
 use crate::links::{Links, SEGMENT_VXLAN};
 use crate::netlink::{NetlinkFamily, NetlinkSocket};
 use crate::nft::{CheckedVniGuard, GuardedSegment, MemberGuard, SegmentGuard};
-use crate::{Netns, NetworkError, PeerPaths, Result, ServiceRules};
+use crate::{Netns, NetworkError, PeerPaths, PolicyGuard, Result, ServiceRules};
 use ipnet::Ipv4Net;
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 const OVERLAY: &str = "overlay";
 const SERVICES: &str = "services";
 const MEMBERS: &str = "members";
+const POLICIES: &str = "policies";
 
 /// All segments of this node.
 #[derive(Debug)]
@@ -178,6 +179,8 @@ pub(super) struct OpenSegment {
     guard: MemberGuard,
     vni_guard: CheckedVniGuard,
     services: ServiceRules,
+    /// Its sockets are only open while the segment has filtered members.
+    policies: Option<PolicyGuard>,
     /// UDP port and VNI; `None` for a network of this node alone.
     overlay: Option<(u16, u32)>,
     /// The members on other nodes, each with its node's underlay address.
@@ -201,6 +204,7 @@ impl OpenSegment {
                 guard: MemberGuard::new(MEMBERS)?,
                 vni_guard: CheckedVniGuard::new(OVERLAY)?,
                 services: ServiceRules::new(SERVICES)?,
+                policies: None,
                 links,
             })
         })?
@@ -250,6 +254,16 @@ impl OpenSegment {
     /// Forgets the members that have left, as the services have been written since.
     pub(super) fn forget_left(&mut self) {
         self.left.clear();
+    }
+
+    /// The guard of NetworkPolicies. It is kept for the next call if it `is_needed`.
+    pub(super) fn policies(&mut self, is_needed: bool) -> Result<PolicyGuard> {
+        let guard = match self.policies.take() {
+            Some(guard) => guard,
+            None => self.links.netns().run(|| PolicyGuard::new(POLICIES))??,
+        };
+        self.policies = is_needed.then(|| guard.clone());
+        Ok(guard)
     }
 
     pub(super) fn services(&self) -> ServiceRules {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::api::send_request;
 use crate::harness::scenario;
-use crate::world::{WAIT_TIMEOUT, World, in_network, machines, wait_until};
+use crate::world::{WAIT_TIMEOUT, World, in_network, machines, text, wait_until};
 use probes::{Member, PROBE_TIMEOUT, Probe, all_probes, reached};
 
 /// The pods, and their nodes.
@@ -24,6 +24,7 @@ scenario!(four_pods: start_pods => [
     new_pods_are_filtered_from_their_first_packet,
     a_stricter_policy_stops_a_connection,
     rules_outlive_the_daemon_and_are_restored,
+    overlay_networks_are_filtered_unless_an_exception_is_stored,
 ]);
 
 struct Pods {
@@ -350,4 +351,66 @@ fn rules_outlive_the_daemon_and_are_restored(pods: &Pods) {
     assert!(tables().contains("pontoon-policy"));
     pods.set_policies(&[]);
     wait_until("the node has no table", || (!tables().contains("pontoon-policy")).then_some(()));
+}
+
+fn overlay_networks_are_filtered_unless_an_exception_is_stored(pods: &Pods) {
+    let world = &pods.world;
+    let annotate = |path: &str, name: &str, value: Value| {
+        wait_until(&format!("{path} has its annotation"), || {
+            let mut object = world.api_get("a", path)?;
+            object["metadata"]["annotations"][name] = value.clone();
+            object["metadata"]["annotations"].as_object_mut()?.retain(|_, value| !value.is_null());
+            let (status, object) = world.api_request("a", "PUT", path, &object).ok()?;
+            (status == 200).then_some(object)
+        })
+    };
+    let metadata = json!({"name": "shared", "annotations": {"pontoon.io/shared": "true"}});
+    let networks = "/apis/pontoon.io/v1/namespaces/default/networks";
+    world.api_create("a", networks, &json!({ "metadata": metadata }));
+    let join = |path: &str| -> Ipv4Addr {
+        let joined = annotate(path, "k8s.v1.cni.cncf.io/networks", json!("default/shared"));
+        let attachments =
+            text(&joined["metadata"]["annotations"]["pontoon.io/network-attachments"]);
+        text(&serde_json::from_str::<Value>(&attachments).unwrap()[0]["address"]).parse().unwrap()
+    };
+    let addresses =
+        PODS.map(|(id, _)| join(&format!("/api/v1/namespaces/{}", id.replace('/', "/pods/"))));
+    let service = join("/api/v1/namespaces/x/services/p");
+
+    // Whether x/q, y/p and y/q reach x/p. Only the last is on the same node.
+    let wait_for_clients = |expected: [bool; 3]| {
+        for server in [addresses[0], service] {
+            wait_until(&format!("the clients reach {server}: {expected:?}"), || {
+                while pods.members[0].tcp[0].accept().is_ok() {}
+                let reached = [1, 2, 3].map(|it| pods.members[it].reaches(server, 9000));
+                (reached == expected).then_some(())
+            });
+        }
+    };
+    pods.set_policies(&[]);
+    wait_for_clients([true, true, true]);
+
+    let to_x = json!([{"to": [{"namespaceSelector": {}, "podSelector": pods_named("q")}]}]);
+    pods.set_policies(&[("y", json!({"policyTypes": ["Egress"], "egress": to_x}))]);
+    wait_for_clients([true, false, false]);
+    let from_q = json!([{"from": [{"namespaceSelector": {}, "podSelector": pods_named("q")}]}]);
+    pods.set_policies(&[("x", json!({"podSelector": pods_named("p"), "ingress": from_q}))]);
+    wait_for_clients([true, false, true]);
+    assert_eq!(pods.explain("y/p", &addresses[0].to_string(), "9000")["allowed"], false);
+
+    // As after an upgrade.
+    let (system, exceptions) = ("/api/v1/namespaces/kube-system", "pontoon.io/unfiltered-overlays");
+    annotate(system, exceptions, Value::Null);
+    wait_until("the exception is reported", || {
+        world.run_leader_job("overlay-exceptions");
+        let status = world.json("a", &["status"]);
+        status["warning"].as_str()?.contains("`pontoon policy enforce x`").then_some(())
+    });
+    assert_eq!(world.api_get("a", system).unwrap()["metadata"]["annotations"][exceptions], "x");
+    wait_for_clients([true, true, true]);
+
+    world.pontoon("a", &["policy", "enforce", "x"]).expect_ok();
+    wait_for_clients([true, false, true]);
+    pods.set_policies(&[]);
+    wait_for_clients([true, true, true]);
 }

@@ -101,6 +101,12 @@ impl Member {
         Ipv4Addr::new(a, b, c, 1)
     }
 
+    /// Whether a connection works, whatever else may be the error.
+    pub(super) fn reaches(&self, address: Ipv4Addr, port: u16) -> bool {
+        let connect = || TcpStream::connect_timeout(&(address, port).into(), PROBE_TIMEOUT);
+        inside(&self.namespace, connect).is_ok()
+    }
+
     /// Asks a name server for the address of a name, with `+tcp` or `+notcp`.
     pub(super) fn dig(&self, server: Ipv4Addr, transport: &str, name: &str) -> Option<Ipv4Addr> {
         let mut dig = Command::new(require("dig"));
