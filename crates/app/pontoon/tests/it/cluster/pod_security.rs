@@ -15,6 +15,7 @@ scenario!(baseline: set_up => [
     a_workload_is_warned_and_gets_no_pods,
     dockers_services_are_refused_at_once,
     no_level_limits_docker_run,
+    without_a_level_host_access_needs_a_grant,
 ]);
 
 const VIOLATES: &str = r#"violates PodSecurity "baseline:latest": "#;
@@ -103,7 +104,44 @@ fn no_level_limits_docker_run(world: &World) {
     wait_until("the cluster shows the container", || {
         kubectl(world, &format!("get pods -l {label}")).out.contains("Running").then_some(())
     });
-    docker(world, "rm --force own").expect_ok();
+    docker(world, "run --detach --name plain pontoon.local/hello").expect_ok();
+    kubectl(world, "create rolebinding ben --clusterrole edit --user ben").expect_ok();
+    let exec = |container: &str| {
+        let pods = kubectl(world, &format!("get pods -l {label} -o name")).out;
+        let pod = pods.lines().find(|pod| pod.starts_with(&format!("pod/{container}-")))?;
+        Some(kubectl(world, &format!("--as ben exec {pod} -- /pontoon --version")))
+    };
+    wait_until("an editor enters the container without host access", || {
+        exec("plain").filter(|result| result.ok)
+    });
+    let error = exec("own").unwrap().expect_error();
+    assert!(error.contains("host-path=/etc:ro"), "{error}");
+
+    docker(world, "rm --force own plain").expect_ok();
     let forged = format!("run forged --image pontoon.local/hello --privileged -l {label}=true");
     assert!(kubectl(world, &forged).expect_error().contains("only for the containers"));
+}
+
+fn without_a_level_host_access_needs_a_grant(world: &World) {
+    let add_ann = |namespace: &str| {
+        let line = format!("user add ann --role edit --namespace {namespace}");
+        world.pontoon("a", &split_words(&line)).expect_ok().err
+    };
+    let ann = |line: &str| kubectl(world, &format!("--as ann -n shop {line}"));
+    kubectl(world, "create namespace shop").expect_ok();
+    assert!(!add_ann("shop").contains("administrator"));
+    ann("create deployment agent --image pontoon.local/hello --replicas 0").expect_ok();
+
+    let patch = r#"patch deployment agent -p {"spec":{"template":{"spec":{"hostIPC":true}}}}"#;
+    assert!(ann(patch).expect_error().contains("privilege=host-ipc"));
+    kubectl(world, &format!("-n shop {patch}")).expect_ok();
+    // The controllers need no grant.
+    ann("scale deployment agent --replicas 1").expect_ok();
+    ann("rollout restart deployment agent").expect_ok();
+    ann("rollout status deployment agent").expect_ok();
+
+    let exec = "exec deployment/agent -- /pontoon --version";
+    assert!(ann(exec).expect_error().contains("privilege=host-ipc"));
+    assert!(add_ann("kube-system").contains("makes ann a cluster administrator"));
+    wait_until("the administrator enters the pod", || ann(exec).ok.then_some(()));
 }

@@ -23,6 +23,7 @@ use super::{
     NODE, object, secret_and_consul_key, the_next_protocol_replaces_no_pod,
     the_store_is_intact_and_writable, wait_for_site,
 };
+use crate::cluster::kubectl::split_words;
 use crate::harness::{scenario, skip};
 use crate::world::{World, machines, wait_until};
 
@@ -57,6 +58,7 @@ scenario!(data_directory: || open_data_directory(&RELEASE, ARCHIVED_LOG) => [
     preview,
     registry_credentials,
     changes_made_by_commands,
+    host_access_needs_a_grant_in_the_rollback_window,
     stateful_set,
     file_in_the_volume,
     exited_container,
@@ -146,6 +148,22 @@ fn changes_made_by_commands(world: &World) {
     let history = world.json(NODE, &["stack", "history", "diary"]);
     let phases = history["deployments"].as_array().unwrap().iter().map(|row| row["phase"].clone());
     assert_eq!(Value::from_iter(phases), Value::from(vec!["Succeeded"; 4]), "{history}");
+}
+
+fn host_access_needs_a_grant_in_the_rollback_window(world: &World) {
+    world.pontoon(NODE, &["user", "add", "ann", "--role", "edit", "-n", "default"]).expect_ok();
+    let line = "--as ann run root --image a --privileged --dry-run=server";
+    let kubectl = world.kubectl_command(NODE, &split_words(line));
+    // Only the machine itself reaches its address.
+    let words = [kubectl.get_program()].into_iter().chain(kubectl.get_args());
+    let words = Vec::from_iter(words.map(|word| word.to_str().unwrap()));
+    wait_until("the exceptions are stored", || {
+        world.run_inside(NODE, &words).err.contains("privilege=privileged").then_some(())
+    });
+
+    // The stack `wiki` has the grant for its host path.
+    let listed = world.json(NODE, &["user", "host-access"]);
+    assert!(!listed.to_string().contains("wiki"), "{listed}");
 }
 
 /// Waits until a command succeeds, and returns its output.
