@@ -49,24 +49,17 @@ pub(crate) fn read_content(
         object.problem = Some(field.error(plain_message(&error.message)));
         object.request = None;
     }
-    if kind == ReferenceKind::Config && object.has_variable && scope.has_values_in_secrets() {
-        hide_config(&mut object, scope, field, notices);
+    if kind == ReferenceKind::Config
+        && object.has_variable
+        && scope.has_values_in_secrets()
+        && object.is_hidden(scope)
+    {
+        hide_config(&mut object);
     }
     Ok(object)
 }
 
-fn hide_config(
-    config: &mut DeclaredObject<AppContent>,
-    scope: &ProjectScope<'_>,
-    field: &ComposeField<'_>,
-    notices: &mut Vec<String>,
-) {
-    if !config.is_hidden(scope) {
-        let why = "this config has a `name` field, so users with the `view` role can read the \
-             variables in it; use a secret instead";
-        return notices.push(field.message(why));
-    }
-
+fn hide_config(config: &mut DeclaredObject<AppContent>) {
     // A secret can have the same key in the file.
     config.name = content_name(&format!("{} config", config.name));
     if let Some(request) = &mut config.request {

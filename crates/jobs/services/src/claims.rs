@@ -13,7 +13,7 @@ use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
 use pontoon_model::volumes::{class_of_claim, requested_size};
 use serde_json::{Map, Value, json};
 
-use crate::ClusterAccess;
+use crate::{ClusterAccess, database_files};
 
 /// The most classes that an error lists.
 const CLASSES_LISTED: usize = 10;
@@ -26,6 +26,14 @@ pub(crate) async fn write(
     spec: &AppService,
     before: Option<&AppService>,
 ) -> DockerResult<()> {
+    // A stack has a plan for this.
+    if spec.container.compose.is_none()
+        && let Some(mount) = database_files::newly_shared(spec, before)
+        && mount.storage_class().is_some()
+    {
+        return Err(invalid(database_files::explain(spec, mount)));
+    }
+
     // Nothing is created for a service that has an unknown driver.
     let mut writes = Vec::new();
     let earlier = before.map(mounts).unwrap_or_default();

@@ -6,6 +6,7 @@ mod claim_warnings;
 mod claims;
 mod create;
 mod credentials;
+pub mod database_files;
 mod deletion;
 mod endpoint;
 mod find;

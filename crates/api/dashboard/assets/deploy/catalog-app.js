@@ -37,9 +37,9 @@ function about({ title, version, description, tags, links }) {
     ${web.map(([purpose, url]) => html` <a href=${url} target="_blank" rel="noreferrer">${purpose}</a>`)}</p>`;
 }
 
-/** Warnings, such as about a fixed password. The form's own field replaces the CLI's `--env`. @param {Review} review */
+/** @param {Review} review */
 const noteList = ({ notes }) => (notes.length ? html`<div class="caution long" role="group" aria-label="Warnings">
-  ${notes.map((text) => html`<p>${mark('warning', text.replace('with --env NAME=VALUE', 'in Custom settings'))}</p>`)}</div>` : '');
+  ${notes.map((text) => html`<p>${mark('warning', text)}</p>`)}</div>` : '');
 
 /** The browser does not submit the form until each box is ticked. @param {Review} review */
 function grantFields({ needed, approved }) {

@@ -21,7 +21,7 @@ use serde_json::json;
 use super::caller::Caller;
 use super::lists::{restored_variables, template_sources};
 use super::session::parse;
-use super::versions::unused_warnings;
+use super::versions::check_used;
 
 /// Whoever sees added templates in the CLI or in the dashboard may read an app.
 async fn find(caller: &Caller, name: &str) -> Result<CatalogApp, RpcError> {
@@ -87,14 +87,15 @@ pub(super) async fn version(
         )));
     }
 
-    let mut builder = NoBuilds { caller, notes: Vec::from_iter(rendered.fixed_secrets_note()) };
+    let mut builder = NoBuilds { caller, notes: Vec::new() };
     let version = read_project(&rendered, &spec.version, &mut builder).await?;
     let version = StackVersion { origin: Some(origin), ..version };
 
-    names.retain(|name| !rendered.used.contains(name));
+    names
+        .retain(|name| !rendered.used.contains(name) && !spec.version.variables.contains_key(name));
     let (stack, checked) = (caller.stack.clone(), version.clone());
-    let warnings = off_runtime(move || Ok(unused_warnings(&stack, &checked, &names))).await;
-    builder.notes.extend(warnings.map_err(RpcError::unavailable)?);
+    let used = off_runtime(move || check_used(&stack, &checked, &names)).await;
+    used.map_err(RpcError::bad_request)?;
 
     // Passing a domain is asking for its grant. Everything else is the choice of a stranger.
     let mut granted = spec.granted();

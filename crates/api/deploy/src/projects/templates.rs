@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::lists::{restored_variables, template_sources};
 use super::session::{Session, parse};
-use super::versions::unused_warnings;
+use super::versions::check_used;
 
 /// The size of a ConfigMap.
 const SOURCE_BYTES_MAX: usize = 1 << 20;
@@ -31,23 +31,21 @@ type Texts = BTreeMap<String, String>;
 
 pub(super) async fn version(session: Session, order: TemplateOrder) -> Result<Value, String> {
     let stack = session.caller.stack.clone();
-    let names = Vec::from_iter(order.variables.keys().cloned());
     let (name, text) = (order.name.clone(), order.text.clone());
     let parsed = move || Template::parse(&name, "", &text).map_err(|why| why.to_string());
     let template = off_runtime(parsed).await?;
     let spec: StackSpec = parse(order.spec.clone())?;
+    let mut names = Vec::from_iter(order.variables.keys().cloned());
+    names.retain(|name| !spec.version.variables.contains_key(name));
     let restored = restored_variables(&session.caller, &spec, &template.project).await;
     let restored = restored.map_err(|status| status.message)?;
 
     let fill = move || {
         let version = fill_in(&stack, &template, order, restored.as_ref())?;
-        Ok((json!(version), unused_warnings(&stack, &version, &names)))
+        check_used(&stack, &version, &names)?;
+        Ok(json!(version))
     };
-    let (version, warnings) = off_runtime(fill).await?;
-    for warning in warnings {
-        session.client.note(&warning);
-    }
-    Ok(version)
+    off_runtime(fill).await
 }
 
 /// Variables that the stack has, or had before it was removed, stay as they are.

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::lists::restored_variables;
 use super::session::{CheckoutBuilder, ClientBuilder, Session, parse};
 
-/// Each variable takes two loads of the project. Further ones get no warning.
+/// Each variable takes two loads of the project. Further ones aren't checked.
 const CHECKED_VARIABLES_MAX: usize = 200;
 
 pub(super) async fn name(session: Session, order: NameOrder) -> Result<String, String> {
@@ -161,21 +161,18 @@ pub(super) async fn unused_variables(
     Ok(unused)
 }
 
-/// A warning for each of these variables that a template's version doesn't use.
-pub(super) fn unused_warnings(
+/// Fails if a template's version doesn't use one of these new variables. A mistyped name would
+/// leave a default in place, such as open sign-ups.
+pub(super) fn check_used(
     stack: &StackName,
     version: &StackVersion,
     names: &[String],
-) -> Vec<String> {
-    let names = names.iter().take(CHECKED_VARIABLES_MAX);
-    let unused = names.filter(|name| is_unused(stack, version, name));
-    let warning = |name| {
-        format!(
-            "warning: the template doesn't use {name}, so it has no effect; check the name with \
-             `pontoon template show`"
-        )
-    };
-    unused.map(warning).collect()
+) -> Result<(), String> {
+    let mut names = names.iter().take(CHECKED_VARIABLES_MAX);
+    let Some(name) = names.find(|name| is_unused(stack, version, name)) else { return Ok(()) };
+    Err(format!(
+        "the template doesn't use the variable {name}; check the name with `pontoon template show`"
+    ))
 }
 
 fn is_unused(stack: &StackName, version: &StackVersion, name: &str) -> bool {
@@ -202,15 +199,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_misspelled_template_variable_gets_a_warning() {
+    fn a_misspelled_template_variable_is_refused() {
         let text = "x-template: {title: Vault, description: Passwords}\n\
                     services: {web: {image: vault, environment: ['SIGNUPS=${SIGNUPS:-true}']}}";
         let stack = StackName { namespace: "default".to_owned(), name: "vault".to_owned() };
         let template = Template::parse("vault", "", text).unwrap();
         let version = template.version(&stack, &StackVersion::default(), |_| None).unwrap();
 
-        let warnings =
-            unused_warnings(&stack, &version, &["SIGNUPS", "SINGUPS"].map(str::to_owned));
-        assert!(matches!(&warnings[..], [only] if only.contains("SINGUPS")), "{warnings:?}");
+        let check = |name: &str| check_used(&stack, &version, &[name.to_owned()]);
+        assert_eq!(check("SIGNUPS"), Ok(()));
+        assert!(check("SINGUPS").unwrap_err().contains("SINGUPS"));
     }
 }

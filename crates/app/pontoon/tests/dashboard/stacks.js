@@ -108,7 +108,7 @@ export async function aCatalogIsSearched(page) {
     const directory = `${SHARED}/catalog/blueprints/app${number}`;
     mkdirSync(directory, { recursive: true });
     writeFileSync(`${directory}/meta.json`, JSON.stringify({ name: `App ${number}`, tags: [`tag-${number}`] }));
-    writeFileSync(`${directory}/docker-compose.yml`, 'services: {web: {image: pontoon.local/hello, cap_add: [NET_ADMIN]}}');
+    writeFileSync(`${directory}/docker-compose.yml`, 'services: {web: {image: pontoon.local/hello, env_file: .env, cap_add: [NET_ADMIN]}}');
     writeFileSync(`${directory}/template.toml`, 'config.env.KEY = "${password:20}"\nconfig.env.ADMIN_PASSWORD = "admin"');
   }
   await pontoon('template', 'add', `${SHARED}/catalog`);
@@ -118,7 +118,8 @@ export async function aCatalogIsSearched(page) {
   await sees(dialog, 'Showing 60 of 75 templates');
   await page.getByLabel('Search templates').fill('TAG-69');
   await dialog.getByLabel('Allow capability=NET_ADMIN').check();
-  await sees(dialog.getByRole('group', { name: 'Warnings' }), /fixed values for ADMIN_PASSWORD.*in Custom settings/);
+  await sees(dialog, 'fixed values for ADMIN_PASSWORD');
+  await dialog.getByLabel('Deploy it anyway').check();
   await audit(page, 'a catalog');
   await confirm(page, 'Deploy');
   const { spec } = await get('stack app69');

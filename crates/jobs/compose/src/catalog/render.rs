@@ -20,7 +20,6 @@ use crate::project::ProjectOptions;
 
 const PROJECT_DIRECTORY: &str = "code";
 const FILES_DIRECTORY: &str = "files";
-const SECRET_SUFFIXES: [&str; 3] = ["PASSWORD", "SECRET", "_KEY"];
 
 type Variables = BTreeMap<String, String>;
 
@@ -46,23 +45,9 @@ pub struct RenderedApp {
     pub generated: Vec<String>,
     /// The names of the variables that `template.toml` uses, for example in a mounted file.
     pub used: Vec<String>,
-    /// The passwords and keys in `.env` that are the same for everyone who deploys the app.
-    fixed_secrets: Vec<String>,
 }
 
 impl RenderedApp {
-    /// Tells the user about the passwords and keys that anyone can read in the catalog.
-    #[must_use]
-    pub fn fixed_secrets_note(&self) -> Option<String> {
-        (!self.fixed_secrets.is_empty()).then(|| {
-            format!(
-                "the template has fixed values for {}, which anyone can look up; replace them \
-                 with --env NAME=VALUE before the app stores data",
-                self.fixed_secrets.join(", ")
-            )
-        })
-    }
-
     /// How to load the project from the root of its files.
     #[must_use]
     pub fn options(&self) -> ProjectOptions {
@@ -130,12 +115,8 @@ impl CatalogApp {
 
         let mut compose = self.compose.clone();
         let mut env_file = String::new();
-        let mut fixed_secrets = Vec::new();
         for name in config.env.keys() {
             let parts = resolver.env(name)?;
-            if is_fixed_secret(name, &parts) && !resolver.stored.contains_key(name) {
-                fixed_secrets.push(name.clone());
-            }
             if matches!(parts.as_slice(), [Part::Stored(host)] if resolver.is_routed(host)) {
                 compose = with_https(&compose, name);
             }
@@ -160,16 +141,8 @@ impl CatalogApp {
             used: resolver.used.into_iter().collect(),
             variables: resolver.stored,
             generated: resolver.generated,
-            fixed_secrets,
         })
     }
-}
-
-fn is_fixed_secret(name: &str, parts: &[Part]) -> bool {
-    let name = name.to_ascii_uppercase();
-    SECRET_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
-        && !parts.is_empty()
-        && parts.iter().all(|part| matches!(part, Part::Text(_)))
 }
 
 /// The stack's variables, with what the user has passed and with the default subdomains.

@@ -318,30 +318,6 @@ fn long_names_and_texts_that_grow_too_much_are_refused() {
 }
 
 #[test]
-fn fixed_secrets_are_named_until_the_user_sets_them() {
-    let config = r#"
-[variables]
-fixed = "admin"
-random = "${password}"
-
-[config.env]
-ADMIN_PASSWORD = "${fixed}"
-ENCRYPTION_KEY = "0123"
-DB_PASSWORD = "${random}"
-JWT_SECRET = "prefix-${hash}"
-SMTP_PASSWORD = ""
-USER = "admin"
-"#;
-    let app = app("services: {web: {image: a}}", config);
-    let note = render(&app, AppInputs::default()).unwrap().fixed_secrets_note().unwrap();
-    assert!(note.contains("for ADMIN_PASSWORD, ENCRYPTION_KEY, which"), "{note}");
-
-    let own = ["ADMIN_PASSWORD", "ENCRYPTION_KEY"].map(|name| (name.to_owned(), "x".to_owned()));
-    let inputs = AppInputs { variables: own.into(), ..AppInputs::default() };
-    assert_eq!(render(&app, inputs).unwrap().fixed_secrets_note(), None);
-}
-
-#[test]
 fn a_stored_catalog_with_too_many_tags_or_links_has_no_apps() {
     let unpacked = |tags: usize, links: usize| {
         let mut app = app("", "");

@@ -4,19 +4,11 @@ use std::collections::BTreeSet;
 
 use pontoon_docker_types::spec::DRIVER_DEFAULT_CLASS;
 use pontoon_stack_types::StackVersion;
-use serde_json::json;
 
 use super::desired::DesiredService;
 
-/// Parts of the names of variables that usually are secret.
-const SECRET_WORDS: [&str; 5] = ["PASSWORD", "PASSWD", "SECRET", "TOKEN", "KEY"];
-/// A shorter value may be in a specification by chance.
-const SECRET_BYTES_MIN: usize = 8;
-const SECRETS_CHECKED_MAX: usize = 100;
-
 pub(super) fn about(version: &StackVersion, services: &[DesiredService]) -> Vec<String> {
     let mut notices = if version.preview.is_some() { Vec::new() } else { unsized_claims(services) };
-    notices.extend(visible_secrets(version, services));
     notices.extend(port_beside_domain(version, services));
     notices
 }
@@ -50,27 +42,4 @@ fn unsized_claims(services: &[DesiredService]) -> Vec<String> {
         )
     };
     BTreeSet::from_iter(mounts.map(|mount| &mount.source)).into_iter().map(notice).collect()
-}
-
-/// Labels, names and paths are read by the cluster, so no Secret can hold them.
-fn visible_secrets(version: &StackVersion, services: &[DesiredService]) -> Vec<String> {
-    let is_secret = |(name, value): &(&String, &String)| {
-        let name = name.to_ascii_uppercase();
-        value.len() >= SECRET_BYTES_MIN && SECRET_WORDS.iter().any(|word| name.contains(word))
-    };
-    let secrets = version.variables.iter().chain(&version.environment).filter(is_secret);
-    let secrets = Vec::from_iter(secrets.take(SECRETS_CHECKED_MAX));
-
-    let mut notices = Vec::new();
-    for service in services.iter().filter(|_| !secrets.is_empty()) {
-        let text = json!(service.spec.to_docker()).to_string();
-        for (name, _) in secrets.iter().filter(|(_, value)| text.contains(value.as_str())) {
-            notices.push(format!(
-                "{}: users with the `view` role can read the value of {name}. Variables are only \
-                 hidden in `environment`, commands, health checks, secrets and configs",
-                service.place
-            ));
-        }
-    }
-    notices
 }

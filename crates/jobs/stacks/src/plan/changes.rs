@@ -7,6 +7,9 @@ pub(crate) mod conflicts;
 mod controls;
 mod databases;
 mod env_files;
+mod exposed_secrets;
+mod fixed_secrets;
+mod networks;
 mod protection;
 mod retained_variables;
 mod services;
@@ -66,6 +69,11 @@ impl Findings {
 }
 
 impl Transition<'_> {
+    /// False if the version has run before, or is a preview of a stack that somebody has reviewed.
+    fn is_new_to_users(&self) -> bool {
+        !self.is_rollback && !self.desired.is_preview
+    }
+
     pub(crate) fn plan(&self, cache: &Cache) -> DeploymentPlan {
         let desired = self.desired;
         let existing = Vec::from_iter(workloads_of(&desired.name, cache).filter_map(|workload| {
@@ -109,6 +117,9 @@ impl Transition<'_> {
         }
 
         destructive_changes.extend(databases::newly_published(desired, &before, cache));
+        destructive_changes.extend(exposed_secrets::find(self, &before, cache));
+        destructive_changes.extend(fixed_secrets::find(self, &before, cache));
+        destructive_changes.extend(networks::changed_isolation(self, cache));
         destructive_changes.extend(protection::bypasses(self, &before, cache));
         let mut findings = Findings { destructive_changes, questions: Vec::new() };
         findings.extend(env_files::check(self));

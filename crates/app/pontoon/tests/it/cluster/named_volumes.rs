@@ -236,10 +236,11 @@ fn a_class_is_a_driver(world: &World) {
     deploy("fast", "6Mi").expect_ok();
     wait_for_entry(world, "bank_db", "capacity", &json!("6Mi"));
 
-    let warns = |printed: String, warning: &str| assert!(printed.contains(warning), "{printed}");
-    warns(deploy("fast", "5Mi").expect_ok().err, "keeps the size 6Mi");
-    let scaled = docker(world, "a", "service scale --detach bank_db=2").expect_ok();
-    warns(scaled.err, "all replicas write to the same files");
+    let shrunk = deploy("fast", "5Mi").expect_ok();
+    assert!(shrunk.err.contains("keeps the size 6Mi"), "{shrunk:?}");
+    let doubled = "service update -d --no-resolve-image --image postgres:17 --replicas 2 bank_db";
+    let refusal = docker(world, "a", doubled).expect_error();
+    assert!(refusal.contains("several replicas of bank_db would write"), "{refusal}");
     docker(world, "a", "stack rm bank").expect_ok();
 
     // A deleted claim returns with its data, and with the annotation that has Docker's name.

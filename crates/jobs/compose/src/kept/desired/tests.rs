@@ -129,13 +129,6 @@ fn a_new_value_changes_only_the_services_that_have_it() {
 }
 
 #[test]
-fn a_password_in_a_label_gets_a_warning() {
-    let file = "services: {web: {image: a, labels: {a: '${PASSWORD}'}}}";
-    let notices = desired_in("default", &version(file, "long-enough")).unwrap().notices;
-    assert!(notices[0].contains("can read the value of PASSWORD"), "{notices:?}");
-}
-
-#[test]
 fn a_namespace_has_claims_and_a_label_of_its_own() {
     let file = "services: {web: {image: a, volumes: ['data:/a', 'share:/b']}}
 volumes:
@@ -192,13 +185,4 @@ configs: {app: {content: '${PASSWORD}'}}",
     let files = &stack.services[0].spec.container.config.secrets;
     let names = BTreeSet::from_iter(files.iter().map(|file| json!(file)["SecretName"].to_string()));
     assert_eq!(names.len(), 2, "{names:?}");
-}
-
-#[test]
-fn a_config_with_a_name_and_a_variable_gets_a_notice() {
-    let stack = desired(
-        "services: {web: {image: a, configs: [app]}}
-configs: {app: {name: shared, content: '${PASSWORD}'}}",
-    );
-    assert!(stack.notices.concat().contains("configs.app: this config has a `name` field"));
 }

@@ -1,6 +1,7 @@
 //! What a plan says about `scale`, `restart` and `maintenance`.
 
 use pontoon_compose::DesiredService;
+use pontoon_services::database_files;
 use pontoon_services::mounted::SLOT;
 use pontoon_stack_types::Adjustment;
 use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
@@ -34,13 +35,24 @@ pub(super) fn explain(transition: &Transition<'_>, changes: &mut Vec<PlannedChan
     }
 }
 
+/// The known databases whose replicas would newly share their files.
+fn shared_databases(transition: &Transition<'_>, before: &Specs<'_>) -> Vec<DestructiveChange> {
+    let change = |DesiredService { spec, .. }: &DesiredService| {
+        let mount = database_files::newly_shared(spec, before.get(spec.name.as_str()).copied())?;
+        let message = database_files::explain(spec, mount);
+        Some(DestructiveChange::new(format!("scale={}", spec.name), message))
+    };
+    let services = transition.desired.services.iter();
+    services.filter(|_| transition.is_new_to_users()).filter_map(change).collect()
+}
+
 /// A typo such as `scale db=2` must not start a second database on the same files.
 pub(super) fn second_writers(
     transition: &Transition<'_>,
     before: &Specs<'_>,
 ) -> Vec<DestructiveChange> {
     let Some(Adjustment::Scale(counts)) = &transition.new.controls.adjustment else {
-        return Vec::new();
+        return shared_databases(transition, before);
     };
     let change = |service: &DesiredService| {
         let name = &service.spec.name;

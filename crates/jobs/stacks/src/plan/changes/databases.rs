@@ -20,15 +20,15 @@ use super::{Specs, variables};
 use crate::shared::lines::{LINES_MAX, cut};
 
 /// What a container is started with, including the values that are kept in a Secret.
-struct Settings<'s> {
+pub(super) struct Settings<'s> {
     image: &'s str,
-    variables: BTreeMap<String, String>,
+    pub variables: BTreeMap<String, String>,
     /// The words of its command. Those of a shell script are split, too.
     words: Vec<String>,
 }
 
 impl<'s> Settings<'s> {
-    fn of(container: &'s AppContainer, desired: &DesiredStack, cache: &Cache) -> Self {
+    pub(super) fn of(container: &'s AppContainer, desired: &DesiredStack, cache: &Cache) -> Self {
         let secret = container.variables_secret.as_ref();
         let hidden =
             secret.and_then(|name| variables::in_secret(name, desired, cache)).unwrap_or_default();

@@ -1,5 +1,7 @@
 //! Plans of the stack `shop`, beside its neighbour `blog`.
 
+mod safeguards;
+
 use pontoon_compose::DeploymentInputs;
 use pontoon_compose::databases::data_for;
 use pontoon_docker_types::names::object_name;
