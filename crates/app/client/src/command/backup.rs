@@ -25,7 +25,7 @@ use super::namespace_choice::{Subject, choose};
 use super::transfer::{run_operation, watch_stored, with_options};
 use crate::cli::{BackupCommand, BackupOptions, Global, NamespaceChoice, OutputFormat};
 use crate::client::{DaemonClient, Whole, has_reason, ssh_advice};
-use crate::command::volume::cells::{age, size};
+use crate::command::volume::cells::{age, cell, size};
 use crate::output::{self, TextTable};
 
 const PATH: &str = "/pontoon/v1/backups";
@@ -178,7 +178,7 @@ async fn now(
             let paused = backup.paused_milliseconds.filter(|paused| *paused > 0);
             table.row(vec![
                 backup.content.clone() + if backup.dump == Some(true) { " (dump)" } else { "" },
-                backup.node.clone(),
+                cell(Some(&backup.node).filter(|node| !node.is_empty())),
                 backup.snapshot.as_deref().map_or_else(|| "failed".to_owned(), short_id),
                 size(backup.bytes),
                 size(backup.added),

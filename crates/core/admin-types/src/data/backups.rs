@@ -219,7 +219,6 @@ pub struct Verification {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<VerifiedVolume>,
     pub volumes: Vec<VerifiedVolume>,
-    pub warning: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use pontoon_admin_types::data::backups::{
     BackedUpVolume, Backup, BackupList, BackupResult, BackupRun, Checked, ClaimReference, Pruned,
 };
 use pontoon_admin_types::data::variant_name;
-use pontoon_backup_types::{BackupSettings, JOB_CHECK, JOB_IMAGES};
+use pontoon_backup_types::{BackupSettings, FailureKind, JOB_CHECK, JOB_IMAGES};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::backup::requests::{JobError, Outcome, client};
 use pontoon_data_wire::backup_layout::{SavedVolume, TaggedSnapshot};
@@ -95,6 +95,16 @@ fn describe_result(
     })
 }
 
+/// Data that no job has saved counts as a failed backup, unless its owner has opted out.
+fn left_out(content: &str, why: &str) -> BackupResult {
+    BackupResult {
+        content: content.to_owned(),
+        error: Some(why.to_owned()),
+        cause: Some(FailureKind::Other),
+        ..BackupResult::default()
+    }
+}
+
 fn describe_volume(SavedVolume { claim, uid, docker_name }: SavedVolume) -> BackedUpVolume {
     let claim = ClaimReference { namespace: claim.namespace, name: claim.name };
     BackedUpVolume { claim, uid, docker_name }
@@ -122,7 +132,7 @@ impl BackupCoordinator {
     }
 
     /// Saves these volumes, with the others of their pods and perhaps the cluster's state. Without
-    /// names, saves everything. The result lists the jobs that have failed, too.
+    /// names, saves everything. The result lists what was left out or has failed, too.
     ///
     /// # Errors
     /// When backups are not set up, or a name is not that of a volume that can be saved.
@@ -166,17 +176,19 @@ impl BackupCoordinator {
             unreachable.clear();
         }
 
-        let mut warnings = Vec::new();
         for (volume, why) in &unreachable {
             self.record_unreachable(volume, why).await?;
-            warnings.push(format!("{} was not saved: {why}", volume.saved.title()));
         }
-        let backups = self.run_all(jobs, &occasion).await;
-        if names.is_empty() {
-            warnings.extend(paths::warning(&paths::list(&self.volumes.view.read(), &reports)));
+        let mut backups = self.run_all(jobs, &occasion).await;
+        backups.extend(unreachable.iter().map(|(it, why)| left_out(&it.saved.title(), why)));
+        if !names.is_empty() {
+            return Ok(BackupRun { backups, warning: None });
         }
-        let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
-        Ok(BackupRun { backups, warning })
+
+        let mut on_nodes = paths::list(&self.volumes.view.read(), &reports);
+        let shares = Vec::from_iter(on_nodes.extract_if(.., |path| path.outlives_cluster()));
+        backups.extend(paths::warning(&on_nodes).map(|why| left_out("other data", &why)));
+        Ok(BackupRun { backups, warning: paths::warning(&shares) })
     }
 
     /// Runs jobs as the schedule would, and describes the results in their order.

@@ -45,6 +45,13 @@ pub(crate) struct WritablePath {
     pub mistake: Option<String>,
 }
 
+impl WritablePath {
+    /// Whether it is on a file server, and no label asks for its backup.
+    pub(super) fn outlives_cluster(&self) -> bool {
+        self.kind == PathKind::Share && self.mistake.is_none()
+    }
+}
+
 impl std::fmt::Display for WritablePath {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let users = Vec::from_iter(self.users.iter().map(String::as_str)).join(" and ");

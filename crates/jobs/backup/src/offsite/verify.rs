@@ -81,6 +81,7 @@ impl BackupCoordinator {
         if names.is_empty() {
             let cache = self.volumes.view.read();
             sets = sets.into_iter().filter_map(|set| tested_part(&cache, set)).collect();
+            unreachable.retain(|(volume, _)| scope_of(&cache, volume) != VerifyScope::Nothing);
         } else {
             sets.retain(|set| names.iter().any(|name| has(set, name)));
             unreachable.clear();
@@ -103,15 +104,13 @@ impl BackupCoordinator {
             results.extend(self.verify_set(set, &occasion).await?);
         }
 
-        let untested = |(volume, why): &(BackupVolume, &str)| {
-            format!("{} was not tested: {why}", volume.saved.title())
-        };
-        let warning = Vec::from_iter(unreachable.iter().map(untested)).join("; ");
-        Ok(Verification {
-            cluster,
-            volumes: results,
-            warning: (!warning.is_empty()).then_some(warning),
-        })
+        results.extend(unreachable.iter().map(|(volume, why)| VerifiedVolume {
+            volume: volume.saved.title(),
+            result: "skipped".to_owned(),
+            message: Some((*why).to_owned()),
+            ..VerifiedVolume::default()
+        }));
+        Ok(Verification { cluster, volumes: results })
     }
 
     /// Tests a set, records the results, and describes them. Fails if the store does.

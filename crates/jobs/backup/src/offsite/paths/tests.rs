@@ -104,3 +104,16 @@ fn one_user_cannot_opt_out_for_another() {
     let both = warned(vec![mount("cron", Wish::Exclude), mount("web", Wish::Unstated)]);
     assert!(both.contains("/srv of cron and web on node a"), "{both}");
 }
+
+#[test]
+fn only_a_share_that_no_label_names_outlives_the_cluster() {
+    let outlives = |kind, mistake: Option<&str>| {
+        let mistake = mistake.map(str::to_owned);
+        let mount = MountedPath { mistake, ..MountedPath::new(kind, "web", "/data") };
+        join("a", vec![mount], true)[0].outlives_cluster()
+    };
+
+    assert!(outlives(PathKind::Share, None));
+    assert!(!outlives(PathKind::Share, Some("a share can't be backed up")));
+    assert!(!outlives(PathKind::Bind, None));
+}

@@ -112,7 +112,12 @@ fn set_up() -> Option<Story> {
     site.set_up_backups("a");
     // These rows are only in the second backup.
     story.in_both_databases("a", "INSERT INTO boats VALUES ($$punt$$)");
-    site.pontoon("a", "backup now").expect_ok();
+    // The owner hasn't decided about the large directory. Everything else is backed up.
+    let refusal = site.pontoon("a", "backup now").expect_error();
+    assert!(
+        refusal.contains("error: 1 of ") && refusal.contains("/films of wiki_web"),
+        "{refusal}"
+    );
     Some(story)
 }
 
@@ -305,7 +310,8 @@ fn a_volume_without_a_backup_waits_for_a_decision(story: &Story) {
     assert!(again.out.contains("nothing is left to do"), "{again:?}");
 
     // The new cluster takes backups of its own.
-    let saved = site.pontoon("x", "backup now").expect_ok();
+    let saved = site.pontoon("x", "backup now");
+    assert!(saved.err.contains("error: 1 of ") && saved.err.contains("/films of"), "{saved:?}");
     assert!(saved.out.contains("shop_db") && saved.out.contains("containers of x"), "{saved:?}");
     site.assert_repository_is_sound();
 }
