@@ -74,7 +74,7 @@ fn archive_note(copies: &Copies, name: &str, why: &str) -> Option<StackEvent> {
     )))
 }
 
-/// Makes the copies. No step may run if one is impossible or fails, unless an archive has its data.
+/// Makes the copies. Nothing may change if a required one fails, unless an archive has its data.
 pub(crate) async fn take(
     copies: &Copies,
     host: &StackHost,
@@ -85,11 +85,7 @@ pub(crate) async fn take(
     if !conflicts.is_empty() {
         return Err(refusal(&conflicts, ""));
     }
-    for (name, why) in copies.unsaved() {
-        report(archive_note(copies, name, why).unwrap_or_else(|| {
-            StackEvent::Notice(format!("updating the image without a snapshot of {name}: {why}"))
-        }));
-    }
+    copies.unsaved().filter_map(|(name, why)| archive_note(copies, name, why)).for_each(report);
 
     let mut made = Vec::new();
     for set in &copies.sets {

@@ -25,7 +25,8 @@ use crate::read::reader::StackReader;
 use crate::read::{history, takeover};
 use crate::shared::blocking::off_runtime;
 
-const WARNINGS_MAX: usize = 30;
+/// Keeps the plan well within the size of an annotation.
+const WARNINGS_MAX: usize = 100;
 const WARNING_CHARS_MAX: usize = 400;
 
 /// A stack as it is about to be written.
@@ -59,7 +60,8 @@ impl Planner<'_> {
         };
 
         let mut desired = StackReader::next(stack, history, inputs).await?;
-        let warnings = Mutex::new(std::mem::take(&mut desired.notices));
+        let of_files = std::mem::take(&mut desired.notices);
+        let warnings = Mutex::new(Vec::new());
         let report = |event| {
             if let StackEvent::Notice(text) = event {
                 warnings.lock().push(text);
@@ -111,9 +113,7 @@ impl Planner<'_> {
             warnings.lock().extend(survey.add_to(&mut plan));
         }
 
-        let warnings = warnings.into_inner().into_iter().take(WARNINGS_MAX);
-        let warnings = warnings.map(|text| text.chars().take(WARNING_CHARS_MAX).collect());
-        let warnings = plan.questions.iter().cloned().chain(warnings).collect();
+        let warnings = [plan.questions.clone(), limited(warnings.into_inner(), of_files)].concat();
         Ok(Forecast { plan: DeploymentPlan { warnings, ..plan }, digests })
     }
 
@@ -153,6 +153,17 @@ impl Planner<'_> {
     }
 }
 
+/// Warnings about data and images come first, so that ignored Compose keys can't displace them.
+fn limited(of_cluster: Vec<String>, of_files: Vec<String>) -> Vec<String> {
+    let mut all = of_cluster.into_iter().chain(of_files);
+    let first = all.by_ref().take(WARNINGS_MAX);
+    let mut shown =
+        Vec::from_iter(first.map(|text| text.chars().take(WARNING_CHARS_MAX).collect()));
+    let rest = all.count();
+    shown.extend((rest > 0).then(|| format!("{rest} more warnings are not shown in a dry run")));
+    shown
+}
+
 impl StackReader {
     /// The plan of a deployment after these.
     pub(crate) async fn plan(
@@ -180,5 +191,19 @@ impl StackReader {
             Ok(plan)
         })
         .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ignored_keys_displace_no_other_warning_and_the_rest_is_counted() {
+        let of_files = vec!["a key has no effect".to_owned(); WARNINGS_MAX + 4];
+        let shown = limited(vec!["a volume starts empty".to_owned()], of_files);
+
+        assert_eq!(shown[0], "a volume starts empty");
+        assert_eq!(shown[WARNINGS_MAX..], ["5 more warnings are not shown in a dry run"]);
     }
 }

@@ -2,7 +2,7 @@
 //! updated, so that a rollback can bring back the data from before a migration.
 //!
 //! No migration runs on a volume that has neither a snapshot nor a current WAL archive, unless its
-//! owner has opted out.
+//! owner has opted out. The same goes for an image update, if the volume is on a node's disk.
 
 pub(crate) mod scope;
 #[cfg(test)]
@@ -59,6 +59,10 @@ pub(crate) struct Copies {
     skipped: BTreeSet<(String, String)>,
     /// Those of them that need none, or whose owner has opted out.
     exempt: BTreeSet<String>,
+    /// The volumes that can never have a snapshot.
+    external: BTreeSet<String>,
+    /// The volumes that a global service has on every node.
+    global: BTreeSet<String>,
     /// The volumes with a current WAL archive, each with the name of its database.
     pub archived: BTreeMap<String, String>,
     pub has_steps: bool,
@@ -142,18 +146,25 @@ impl Copies {
         let mut services = scope.services();
         // A migration can't write through a service without replicas.
         services.retain(|service| service.spec.mode.tasks_at_once() != Some(0));
+        let global = services.iter().filter(|service| service.spec.mode.is_global());
+        let global = global.flat_map(|service| Mounted::all(&service.spec));
+        let global = BTreeSet::from_iter(global.map(|volume| volume.id()));
+
         let mounts = services.into_iter().flat_map(|service| Mounted::all(&service.spec));
-        for volume in mounts.filter(|volume| !volume.mount.read_only) {
+        for volume in mounts.filter(holds_data) {
             let is_listed = opt_outs.contains(&volume.name());
             if volume.storage() == Storage::Elsewhere {
-                let is_exempt = !holds_data(&volume) || pause(&volume, None, is_listed).is_none();
+                let is_exempt = pause(&volume, None, is_listed).is_none();
                 copies.exempt.extend(is_exempt.then(|| volume.name()));
+                copies.external.insert(volume.name());
                 let why = "its files are not managed by Pontoon";
                 copies.skipped.insert((volume.name(), why.to_owned()));
             }
             for name in claims_of(&volume, namespace, cache) {
                 let name = ClaimName { namespace: namespace.clone(), name };
-                copies.add(&volume, name, is_listed, now, cache);
+                copies.add(&volume, name.clone(), is_listed, now, cache);
+                let shown = copies.names.get(&name).filter(|_| global.contains(&volume.id()));
+                copies.global.extend(shown.cloned());
             }
         }
         copies
@@ -188,7 +199,10 @@ impl Copies {
                 self.exempt.insert(shown.clone());
                 format!("{ANNOTATION_PRE_DEPLOY_COPY} is false")
             }
-            _ if !is_kept_by_node(volume) => "it is not on a node's disk".to_owned(),
+            _ if !is_kept_by_node(volume) => {
+                self.external.insert(shown.clone());
+                "it is not on a node's disk".to_owned()
+            }
             (_, Some((node, outage))) => {
                 self.down_node = Some(node.to_owned());
                 format!("it is on {}", outage.explain(node))
@@ -213,17 +227,29 @@ impl Copies {
         self.unsaved().filter(|(name, _)| !self.archived.contains_key(name))
     }
 
-    /// The volumes that keep a migration from running. Only their label overrides that, because
-    /// scripts pass `--yes` to every deploy.
+    /// The volumes that stop the deployment. Only their label overrides that, because scripts pass
+    /// `--yes` to every deploy.
     pub(crate) fn conflicts(&self) -> Vec<DestructiveChange> {
+        let (event, verb) = match self.has_migration {
+            true => ("the migration", "migrate"),
+            false => ("the image update", "update"),
+        };
         let conflict = |(name, why): &(String, String)| {
             let message = format!(
-                "the volume {name} can't get a snapshot before the migration: {why}. To migrate \
-                 without one, set the volume label {ANNOTATION_PRE_DEPLOY_COPY}=false"
+                "the volume {name} can't get a snapshot before {event}: {why}. To {verb} without \
+                 one, set the volume label {ANNOTATION_PRE_DEPLOY_COPY}=false"
             );
             DestructiveChange::conflict(format!("{CONFLICT_PREFIX}{name}"), message)
         };
-        self.unprotected().filter(|_| self.has_migration).map(conflict).collect()
+        let required = |(name, _): &&(String, String)| self.is_required(name);
+        self.unprotected().filter(required).map(conflict).collect()
+    }
+
+    /// An image update treats an external volume like a host path, and doesn't let one node keep a
+    /// global service from being updated on the others.
+    fn is_required(&self, volume: &str) -> bool {
+        let may_be_on_down_node = self.down_node.is_some() && self.global.contains(volume);
+        self.has_migration || !(self.external.contains(volume) || may_be_on_down_node)
     }
 
     /// Why some data of the upgraded services would have no snapshot.

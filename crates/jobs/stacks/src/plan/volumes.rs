@@ -47,7 +47,7 @@ pub(crate) fn complete(
     }
 
     if !is_way_back {
-        notices.extend(unsaved::check(desired, configs, cache)?);
+        unsaved::check(desired, configs, cache)?;
     }
     destructive_changes::release_nodes(desired, is_way_back, cache);
     groups::label(desired);

@@ -10,6 +10,7 @@ use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_data_wire::host::HostPath;
+use pontoon_data_wire::host_directory::belongs_to_host;
 use pontoon_docker_types::app::AppService;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::stack_volumes::{Pin, Pins};
@@ -293,7 +294,7 @@ impl Locator<'_> {
         let moves = has_home && earlier.previous.is_empty() && !earlier.nodes.contains(node);
         pin.previous = if moves { earlier.nodes } else { earlier.previous };
         if !is_settled {
-            found.warnings.extend(self.ambiguity(&service.name, &pin, &nodes));
+            self.check_unambiguous(&service.name, &pin, &nodes)?;
         }
         found.pins.insert(spec.name.clone(), pin);
         Ok(())
@@ -355,19 +356,26 @@ impl Locator<'_> {
         })
     }
 
-    /// A warning if another node would have done as well, but has other files.
-    fn ambiguity(&self, service: &str, pin: &Pin, candidates: &Nodes) -> Option<String> {
+    /// Fails if another node would do as well, but has other data. Every node has its own logs and
+    /// system files, so those don't count.
+    fn check_unambiguous(
+        &self,
+        service: &str,
+        pin: &Pin,
+        candidates: &Nodes,
+    ) -> Result<(), String> {
         let others = candidates - &pin.nodes;
-        let path = pin
-            .data
-            .iter()
-            .find(|path| !self.nodes_with(path, |it| it.has_data).is_disjoint(&others))?;
-        Some(format!(
-            "{service} uses {path} on node {}, but that path also has files on {}; choose which \
-             node to use with `deploy.placement`",
-            list(&pin.nodes),
-            list(&others)
-        ))
+        for path in pin.data.iter().filter(|path| !belongs_to_host(Path::new(path))) {
+            let with_data = self.nodes_with(path, |it| it.has_data);
+            if !with_data.is_disjoint(&others) {
+                return Err(format!(
+                    "{path} has separate files on the nodes {}; choose the node of {service} with \
+                     a constraint in `deploy.placement`, such as node.hostname==NAME",
+                    list(&(&with_data & candidates))
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Pins a service to this node, and to the others that have the same files.

@@ -98,9 +98,9 @@ fn no_directory_is_created_while_a_silent_node_may_have_it() {
 }
 
 #[test]
-fn files_on_two_nodes_cause_a_warning() {
-    let found = locate(PATH, [Files, Files], &Pins::new()).unwrap();
-    assert!(found.warnings[0].contains("also has files on b"), "{:?}", found.warnings);
+fn files_on_two_nodes_need_a_choice() {
+    let error = locate(PATH, [Files, Files], &Pins::new()).err().unwrap();
+    assert!(error.contains("separate files on the nodes a, b"), "{error}");
 }
 
 #[test]

@@ -114,3 +114,28 @@ fn a_lost_node_stops_a_migration_until_it_is_declared_off() {
     node["spec"] = json!({"taints": [{"key": TAINT_OUT_OF_SERVICE, "effect": "NoExecute"}]});
     assert_eq!(refusal(&version(CLAIM), &cluster_with(node, local)), None);
 }
+
+#[test]
+fn an_image_update_stops_unless_a_snapshot_is_never_possible() {
+    let ready = json!({"type": "Ready", "status": "Unknown", "reason": LOST});
+    let lost = json!({"metadata": {"name": "a"}, "status": {"conditions": [ready]}});
+    let local = json!({ANNOTATION_PROVISIONED_BY: PROVISIONER_LOCAL});
+    let opted_out = format!("{CLAIM}, {OPT_OUT}");
+    for (fields, mode, annotations, stops) in [
+        (CLAIM, "replicated", &local, true),
+        (CLAIM, "global", &local, false),
+        (opted_out.as_str(), "replicated", &local, false),
+        (CLAIM, "replicated", &json!({}), false),
+        (SHARE, "replicated", &local, false),
+    ] {
+        let service = format!("{{image: a, volumes: ['data:/data'], deploy: {{mode: {mode}}}}}");
+        let file = format!("services: {{db: {service}}}\nvolumes: {{data: {{{fields}}}}}");
+        let desired = &desired("default", "shop", &file);
+        let scope = SnapshotScope { desired, upgraded: desired.services.iter().collect() };
+        let cache = cluster_with(lost.clone(), annotations);
+
+        let conflicts = Copies::wanted(&scope, Timestamp::UNIX_EPOCH, &cache).conflicts();
+        let found = conflicts.iter().any(|it| it.message.contains("before the image update"));
+        assert_eq!(found, stops, "{fields}, {mode}, {annotations}");
+    }
+}

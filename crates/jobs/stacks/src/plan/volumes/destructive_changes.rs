@@ -135,7 +135,7 @@ fn predecessor<'p>(
 }
 
 /// The added services that have the image of `old`, if that is removed.
-pub(crate) fn renamed_to<'d>(
+fn renamed_to<'d>(
     desired: &'d DesiredStack,
     old: &AppService,
     present: &[AppService],

@@ -287,7 +287,7 @@ fn a_volume_that_ends_with_its_task_needs_an_heir() {
             ("db: {image: app}", true),
             ("db: {image: app, labels: [pontoon.ephemeral-volumes=all]}", false),
             ("sql: {image: pg}, web: {image: app}", true),
-            ("web: {image: other}", false),
+            ("web: {image: other}", true),
             ("web: {image: other, deploy: {replicas: 0}}", true),
         ] {
             let error = complete(&mut stack(after), &configs(), false, &cache).err();

@@ -7,40 +7,33 @@ use pontoon_docker_types::app::AppService;
 use pontoon_services::mounted::{Mounted, Storage, tasks};
 
 use super::ImageConfigs;
-use super::destructive_changes::renamed_to;
 use super::unnamed::{Naming, is_ephemeral};
 use crate::shared::workloads::present_specs;
 
-/// Refuses the deployment, unless the data goes with a service that is removed for good. That gets
-/// a notice.
+/// Refuses the deployment. Even a service that is removed leaves its data behind.
 pub(crate) fn check(
     desired: &DesiredStack,
     configs: &ImageConfigs,
     cache: &Cache,
-) -> Result<Vec<String>, String> {
-    let (present, mut notices) = (present_specs(desired, cache), Vec::new());
-    let is_stopped = desired.services.iter().all(|new| new.spec.mode.tasks_at_once() == Some(0));
-    for old in &present {
+) -> Result<(), String> {
+    for old in &present_specs(desired, cache) {
         let successor = desired.services.iter().find(|new| new.spec.name == old.name);
-        for volume in unsaved(desired, old, configs, cache) {
-            let loss = format!("the data of {} at {}", old.name, volume.path());
-            match successor {
-                Some(new) if provides_for(desired, new, &volume, configs, cache) => {}
-                None if desired.declared.contains(&old.name) => {}
-                None if !is_stopped && renamed_to(desired, old, &present).is_empty() => {
-                    notices.push(format!("{loss} will be deleted with its service"));
-                }
-                _ => {
-                    return Err(format!(
-                        "{loss} would be erased; first run `pontoon stack redeploy {}` without \
-                         this change, to move the data to a persistent volume",
-                        desired.name.argument()
-                    ));
-                }
-            }
+        let is_kept = |volume: &Mounted| match successor {
+            Some(new) => provides_for(desired, new, volume, configs, cache),
+            None => desired.declared.contains(&old.name),
+        };
+        if let Some(volume) = unsaved(desired, old, configs, cache).iter().find(|it| !is_kept(it)) {
+            return Err(format!(
+                "the data of {name} at {} would be erased; first run `pontoon stack redeploy {}` \
+                 without this change, to move the data to a persistent volume. If you don't need \
+                 the data, run `docker service rm {name}` instead",
+                volume.path(),
+                desired.name.argument(),
+                name = old.name,
+            ));
         }
     }
-    Ok(notices)
+    Ok(())
 }
 
 /// The volumes that a running service would get if it were deployed again.
