@@ -302,8 +302,7 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
 
     let deployer = Deployer::new(client, options.plan, global.output);
     if let Some(migration) = migration {
-        data::note_mismatch(&history, number, migration.spec.number);
-        return data::roll_back(deployer, target, &migration, options.exact).await;
+        return data::roll_back(deployer, &history, target, &migration, options.exact).await;
     }
     let result = go_back(deployer, target, options.exact).await;
     data::offer(client, &history, number);

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, bail, ensure};
 use pontoon_admin_types::data::restores::SnapshotCheck;
 use pontoon_model::stack::DeploymentPhase;
-use pontoon_stack_types::plan::{DeploymentPlan, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::plan::{
+    DeploymentPlan, DestructiveChange, PlannedAction, PlannedChange, PlannedKind,
+};
 use pontoon_stack_types::rollback::{before_adjustments, has_run_steps, snapshots_to_restore};
 use pontoon_stack_types::{DataCopy, DataRestore, Stack, StackDeployment};
 use pontoon_units::format_size;
@@ -79,14 +81,32 @@ fn is_matching(history: &[StackDeployment], target: u32, migration: u32) -> bool
         || first_migration(history, target).is_some_and(|first| first.spec.number == migration)
 }
 
-/// Warns if the user has paired a version with the data of another.
-pub(super) fn note_mismatch(history: &[StackDeployment], target: u32, migration: u32) {
-    if !is_matching(history, target, migration) {
-        output::note(&format!(
-            "warning: data from before deployment {migration} may not work with deployment \
-             {target}. Leave out --to, and Pontoon will pick the matching version"
-        ));
-    }
+/// Whether the user has paired a version with the data of another.
+fn mismatch(history: &[StackDeployment], target: u32, migration: u32) -> Option<DestructiveChange> {
+    (!is_matching(history, target, migration)).then(|| {
+        let message = format!(
+            "data from before deployment {migration} may not work with deployment {target}. Leave \
+             out --to, and Pontoon will pick the matching version"
+        );
+        DestructiveChange::new("data=mismatch".to_owned(), message)
+    })
+}
+
+/// The volumes that had no snapshot, and so would keep data from after the migration.
+fn left_newer(migration: &StackDeployment) -> Option<DestructiveChange> {
+    let restored = BTreeSet::from_iter(copies(migration).iter().flat_map(|copy| &copy.volumes));
+    let changes = migration.status.plan.iter().flat_map(|plan| &plan.changes);
+    let skipped = changes.filter(|it| it.action == PlannedAction::Skip).map(|it| &it.name);
+    let left = Vec::from_iter(skipped.filter(|name| !restored.contains(name)).map(String::as_str));
+    (!left.is_empty()).then(|| {
+        let message = format!(
+            "there is no snapshot of {} from before deployment {}, so that data would be newer \
+             than the restored volumes",
+            left.join(", "),
+            migration.spec.number
+        );
+        DestructiveChange::new("data=partial".to_owned(), message)
+    })
 }
 
 /// Shows the restored volumes as changed. The manager's plan knows only of the version.
@@ -229,6 +249,7 @@ pub(super) fn choose(
 /// so that neither version sees the data of the other.
 pub(super) async fn roll_back(
     deployer: Deployer<'_>,
+    history: &[StackDeployment],
     target: &StackDeployment,
     migration: &StackDeployment,
     is_exact: bool,
@@ -240,13 +261,6 @@ pub(super) async fn roll_back(
         "{action} the stack to restore {}; a snapshot of the current data will be kept for 7 days",
         describe(migration)
     ));
-    let changes = migration.status.plan.iter().flat_map(|plan| &plan.changes);
-    for skipped in changes.filter(|change| change.action == PlannedAction::Skip) {
-        output::note(&format!(
-            "warning: {} has no snapshot, so it won't be restored",
-            skipped.name
-        ));
-    }
 
     let restore = DataRestore { request: request.clone(), deployment: migration.spec.number };
     let ask = |stack: &mut Stack| {
@@ -256,7 +270,15 @@ pub(super) async fn roll_back(
         stack.spec.restore_data = Some(restore.clone());
         Ok(())
     };
-    let amend = |plan: &mut DeploymentPlan| add_restores(plan, migration);
+    let amend = |plan: &mut DeploymentPlan| {
+        add_restores(plan, migration);
+        plan.destructive_changes.extend(left_newer(migration));
+        plan.destructive_changes.extend(mismatch(
+            history,
+            target.spec.number,
+            migration.spec.number,
+        ));
+    };
     let Some(stack) = deployer.submit_amended(None, ask, amend).await? else { return Ok(()) };
     wait::for_restore(client, &stack, deployer.output).await
 }
@@ -283,13 +305,23 @@ mod tests {
         let mut history = rolled_back();
         assert_eq!(implied_target(&history, Some(3)).unwrap(), Some(2));
         assert!(implied_target(&history[2..], Some(3)).is_err());
-        assert!(is_matching(&history, 2, 3));
-        assert!(!is_matching(&history, 1, 3));
+        assert_eq!(mismatch(&history, 2, 3), None);
+        assert!(mismatch(&history, 1, 3).is_some());
 
         history[3].spec.version.stopped = true;
         assert_eq!(predecessor(&history, 5), Some(2));
         history[1].status.phase = DeploymentPhase::RolledBack;
         assert_eq!(predecessor(&history, 3), Some(1));
+    }
+
+    #[test]
+    fn a_restore_that_leaves_a_volume_out_needs_consent() {
+        let [mut migration, ..] = rolled_back();
+        assert_eq!(left_newer(&migration), None);
+
+        let changes = vec![PlannedChange::new(PlannedAction::Skip, PlannedKind::Copy, "files", "")];
+        migration.status.plan = Some(DeploymentPlan { changes, ..DeploymentPlan::default() });
+        assert!(left_newer(&migration).unwrap().message.contains("no snapshot of files"));
     }
 
     #[test]
