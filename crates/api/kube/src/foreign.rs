@@ -1,5 +1,6 @@
 //! Warnings about configuration for components that Pontoon replaces. The objects are valid, so
-//! they are accepted, but they won't do what their author expects.
+//! they are accepted, but they won't do what their author expects. A new object that is meant to
+//! restrict access is refused instead.
 //!
 //! This is part of the Kubernetes API rather than of admission, so stacks don't get these warnings.
 
@@ -16,6 +17,7 @@ use pontoon_model::load_balancer::foreign::SERVICE_LB_PREFIX;
 use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK, NAMESPACE_SYSTEM};
 use pontoon_model::object::Object;
 use pontoon_model::resource::{CONFIG_MAPS, DEPLOYMENTS, NODES, Resource};
+use pontoon_model::status::Status;
 
 pub use kinds::k3s_definitions;
 use kinds::{ADDON, HELM_CHART, HELM_CHART_CONFIG, L2_ADVERTISEMENT, ProvidedKind};
@@ -149,11 +151,6 @@ const TABLE: &[(Trigger, &str)] = &[
          install MetalLB",
     ),
     (
-        Trigger::Cilium(&["CiliumNetworkPolicy", "CiliumClusterwideNetworkPolicy"]),
-        "this policy isn't enforced, because Cilium can't manage Pontoon's pod network. Rewrite it \
-         as a NetworkPolicy",
-    ),
-    (
         Trigger::Cilium(&["CiliumLoadBalancerIPPool", "CiliumL2AnnouncementPolicy"]),
         "Cilium can't serve load balancers on Pontoon. Remove this object, and list the addresses \
          with `pontoon settings set load-balancer-pool=FIRST-LAST`; Pontoon announces them itself",
@@ -176,6 +173,29 @@ const TABLE: &[(Trigger, &str)] = &[
          Service its own address from the load-balancer-pool setting",
     ),
 ];
+
+/// The network policies of CNI plugins, by group and kind.
+const FOREIGN_POLICIES: [(&str, &str); 6] = [
+    ("cilium.io", "CiliumNetworkPolicy"),
+    ("cilium.io", "CiliumClusterwideNetworkPolicy"),
+    ("crd.projectcalico.org", "NetworkPolicy"),
+    ("crd.projectcalico.org", "GlobalNetworkPolicy"),
+    ("crd.antrea.io", "NetworkPolicy"),
+    ("crd.antrea.io", "ClusterNetworkPolicy"),
+];
+
+/// Refuses to create a network policy that nothing would enforce. Existing ones can still be
+/// changed, so that a sync of the same manifests keeps working.
+pub(crate) fn check_new(resource: &Resource) -> Result<(), Status> {
+    if !FOREIGN_POLICIES.contains(&(resource.group, resource.kind)) {
+        return Ok(());
+    }
+    Err(Status::bad_request(format!(
+        "a {} of {} would not be enforced, because CNI plugins can't manage Pontoon's pod network. \
+         Rewrite it as a NetworkPolicy of networking.k8s.io",
+        resource.kind, resource.group
+    )))
+}
 
 /// The warnings for an object that a client has written. Unless that was a dry run, they are also
 /// recorded as events, because GitOps tools don't show warnings.

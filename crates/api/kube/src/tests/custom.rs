@@ -8,7 +8,7 @@ use pontoon_rbac::Identity;
 use serde_json::{Value, json};
 
 use super::cluster::{DEFINITIONS, TestCluster, patch_request, widgets};
-use crate::content::JSON_PATCH;
+use crate::content::{APPLY, JSON_PATCH};
 
 const WIDGETS: &str = "/apis/example.com/v1/namespaces/default/widgets";
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
@@ -127,4 +127,22 @@ async fn the_status_of_a_definition_takes_any_condition() {
     let path = format!("{DEFINITIONS}/widgets.example.com/status");
     let patched = cluster.send(patch_request(&path, JSON_PATCH, &add)).await.json();
     assert_eq!(patched["status"]["conditions"][0]["message"], "mine", "{patched}");
+}
+
+#[tokio::test]
+async fn a_network_policy_of_a_cni_plugin_is_refused() {
+    let cluster = TestCluster::start().await;
+    let mut definition = widgets("cilium.io", &["v2"]);
+    definition["spec"]["names"]["kind"] = json!("CiliumNetworkPolicy");
+    cluster.define(definition).await;
+
+    let path = "/apis/cilium.io/v2/namespaces/default/widgets";
+    let metadata = json!({"name": "a"});
+    let policy =
+        json!({"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": metadata});
+    let apply = patch_request(&format!("{path}/a?fieldManager=a"), APPLY, &policy);
+    for response in [cluster.post(path, &policy).await, cluster.send(apply).await] {
+        let (code, _, message) = response.error();
+        assert!(code == 400 && message.contains("would not be enforced"), "{code} {message}");
+    }
 }

@@ -33,6 +33,7 @@ pub(super) async fn create(mut call: ResourceCall) -> Result<Response<Body>, Sta
     check_matches_path(&call.target, &decoded.value)?;
     let mut warnings = check_fields(call.target.resource, &mut decoded, &mut options)?;
     let RequestInfo { resource, namespace, .. } = &call.target;
+    foreign::check_new(resource)?;
     warnings.extend(unsupported::warnings(resource, &decoded.value));
     let object =
         call.objects().create(resource, namespace.as_deref(), decoded.value, &options).await?;
@@ -153,6 +154,7 @@ where
         result => return result.map(|written| (StatusCode::OK, written)),
     }
     check_may_create(call).await?;
+    foreign::check_new(call.target.resource)?;
     match create().await {
         // Another client was quicker.
         Err(status) if status.is_already_exists() => {
