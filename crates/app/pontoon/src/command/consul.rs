@@ -1,5 +1,6 @@
 //! The HTTP client for Consul's API.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -45,6 +46,11 @@ impl ConsulResponse {
 }
 
 impl ConsulClient {
+    /// A client without a token.
+    pub(super) fn anonymous(address: SocketAddr) -> ConsulClient {
+        ConsulClient { address: address.to_string(), token: None }
+    }
+
     /// A client of the server at this address.
     ///
     /// # Errors
@@ -68,6 +74,15 @@ impl ConsulClient {
         }
         let token = api.token.clone().filter(|token| !token.is_empty());
         Ok(ConsulClient { address: address.to_owned(), token })
+    }
+
+    /// Whether the server responds, and has ACLs turned on. Without them, it returns 401.
+    pub(super) async fn has_acls(&self) -> bool {
+        let sending = self.send(Method::GET, "/v1/acl/tokens", Vec::new());
+        let Ok(Ok((response, _))) = tokio::time::timeout(RESPONSE_TIMEOUT, sending).await else {
+            return false;
+        };
+        [StatusCode::OK, StatusCode::FORBIDDEN].contains(&response.status())
     }
 
     /// Sends a request. A 404 is a response, other error statuses are errors.

@@ -2,6 +2,7 @@
 //! shell completion.
 
 mod checks;
+mod consul_exposure;
 mod disk;
 mod files;
 mod init_script;
@@ -139,6 +140,7 @@ async fn new_settings(
             format!("nothing was changed; check your options and those in {}", units::SETTINGS)
         })?;
     }
+    consul_exposure::check(earlier.consul_api(), settings.consul_api()).await?;
     settings.finish_migration().await;
     Ok(settings)
 }

@@ -5,12 +5,14 @@ pub(super) mod removed_flags;
 
 use std::any::TypeId;
 use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use clap::parser::ValueSource;
 use clap::{ArgAction, ArgMatches, CommandFactory, FromArgMatches};
+use pontoon_config::CONSUL_PORT;
 
 use self::options::DaemonOption;
 use super::disk::{read, replace};
@@ -142,6 +144,18 @@ impl EnvironmentFile {
     pub(super) fn pinned_protocol(&self) -> Option<u32> {
         let words = self.options();
         option_value(&words, "--protocol").or_else(|| self.get("PONTOON_PROTOCOL"))?.parse().ok()
+    }
+
+    /// Where the Consul API listens. `None` if it is off.
+    pub(super) fn consul_api(&self) -> Option<SocketAddr> {
+        let words = self.options();
+        let address =
+            option_value(&words, "--client-addr").or_else(|| self.get("PONTOON_CLIENT_ADDR"));
+        let address = address.and_then(|it| it.parse().ok()).unwrap_or(Ipv4Addr::LOCALHOST.into());
+        let port =
+            option_value(&words, "--consul-port").or_else(|| self.get("PONTOON_CONSUL_PORT"));
+        let port = port.and_then(|it| it.parse().ok()).unwrap_or(CONSUL_PORT);
+        (port != 0).then(|| SocketAddr::new(address, port))
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {
