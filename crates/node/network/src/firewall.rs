@@ -8,6 +8,7 @@ mod direct;
 mod evaluate;
 pub(crate) mod expression;
 mod extension;
+mod input_rules;
 mod legacy;
 mod missing;
 mod opening_rules;
@@ -22,10 +23,10 @@ use crate::netlink::{NetlinkFamily, NetlinkSocket};
 use crate::rtnl::link;
 use crate::{Netns, Result, TransportProtocol, network};
 pub use commands::FirewallCommand;
-pub use copy::InputRules;
-pub(crate) use copy::{FamilyRules, element_keys};
 use evaluate::{PacketEvaluator, Ruleset};
 use expression::{Expression, FirewallVerdict};
+pub(crate) use input_rules::FamilyRules;
+pub use input_rules::InputRules;
 use legacy::LegacyTable;
 pub use missing::{Allowance, Certainty, FirewallRule, MissingRule, NodeDevices};
 pub use opening_rules::OpenedDevices;
@@ -42,6 +43,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use table::ForeignTable;
+pub(crate) use table::element_keys;
 
 /// An internet address, as the destination of simulated packets. Nothing is sent to it.
 const INTERNET_HOST: Ipv4Addr = Ipv4Addr::new(1, 1, 1, 1);

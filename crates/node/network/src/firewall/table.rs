@@ -114,6 +114,34 @@ pub(super) fn dump(
     })
 }
 
+/// The keys of a set, which is given by its table's family and name, and its own name.
+pub(crate) fn element_keys(
+    socket: &mut NetlinkSocket,
+    table: (u8, &str),
+    set: &str,
+) -> Result<Vec<Vec<u8>>> {
+    Ok(dump_elements(socket, table, set)?
+        .iter()
+        .map(|element| element_key(element).to_vec())
+        .collect())
+}
+
+/// The attributes of each element.
+pub(super) fn dump_elements(
+    socket: &mut NetlinkSocket,
+    table: (u8, &str),
+    set: &str,
+) -> Result<Vec<Vec<u8>>> {
+    let messages = dump(socket, libc::NFT_MSG_GETSETELEM, table, Some(set))?;
+    let lists = messages.iter().filter_map(|message| find(message, nfta::SET_ELEM_LIST_ELEMENTS));
+    Ok(lists.flat_map(attributes).map(|element| element.value.to_vec()).collect())
+}
+
+pub(super) fn element_key(element: &[u8]) -> &[u8] {
+    let key = find(element, nfta::SET_ELEM_KEY);
+    key.and_then(|key| find(key, nfta::DATA_VALUE)).unwrap_or_default()
+}
+
 /// All chains that filter IPv4 packets.
 pub(super) fn base_chains(socket: &mut NetlinkSocket) -> Result<Vec<BaseChain>> {
     chains_for(socket, IPV4)

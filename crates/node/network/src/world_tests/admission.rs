@@ -70,8 +70,8 @@ impl Host {
         let rules = AdmissionRules { pod_devices, tunnel, ..AdmissionRules::default() };
         let host = Self { guards: guards(node), world, pod, firewall, rules, sets };
         // This also resolves all neighbours, so that later datagrams arrive in order.
-        for family in 0..2 {
-            let to = SocketAddr::new(ip(NODE[family]), PORTS[0]);
+        for node in NODE {
+            let to = SocketAddr::new(ip(node), PORTS[0]);
             for from in [&host.world.outside, &host.world.nodes[1].netns] {
                 assert_eq!(server_name(request(from, to)), host.pod.name);
             }

@@ -1,9 +1,10 @@
 //! Copies the rules of `iptables-legacy`, as `iptables-nft` would write them.
 
 use super::rule::{UnknownVerdict, open_expressions, protocol, write_expression, write_verdict};
-use super::{CopiedRule, EntryChain, FamilyCopy, References};
+use super::{FamilyCopy, References};
 use crate::firewall::evaluate::Ruleset;
 use crate::firewall::expression::{Expression, FirewallVerdict, PacketField};
+use crate::firewall::input_rules::{CopiedRule, EntryChain};
 use crate::firewall::legacy::LegacyTable;
 use crate::netlink::{NetlinkMessage, nfta};
 use crate::{NetworkError, Result};

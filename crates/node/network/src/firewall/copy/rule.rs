@@ -4,8 +4,9 @@
 use pontoon_ip_family::IpFamily;
 
 use super::legacy::write_condition;
-use super::{CopiedRule, References, SetUse};
+use super::{References, SetUse};
 use crate::firewall::expression::{self, Expression, FirewallVerdict, PacketField};
+use crate::firewall::input_rules::CopiedRule;
 use crate::firewall::opening_rules::OpenedDevices;
 use crate::firewall::table::find;
 use crate::netlink::{NetlinkMessage, attributes, be_u16, be_u32, be_u64, nfta, text};

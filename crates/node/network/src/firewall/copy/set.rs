@@ -1,11 +1,10 @@
 //! Copies a set or map of nftables, with its elements.
 
-use serde::{Deserialize, Serialize};
-
 use super::rule::{UnknownVerdict, verdict_data};
 use super::{References, SetUse};
 use crate::firewall::expression;
-use crate::firewall::table::{self, BaseChain, find};
+use crate::firewall::input_rules::CopiedSet;
+use crate::firewall::table::{BaseChain, dump_elements, element_key, find};
 use crate::netlink::{NetlinkMessage, NetlinkSocket, attributes, be_u32, nfta, text};
 use crate::{NetworkError, Result};
 
@@ -25,14 +24,6 @@ const STATE: [u16; 3] = [nfta::SET_TIMEOUT, nfta::SET_EXPR, nfta::SET_EXPRESSION
 const STATE_FLAGS: u32 = 0x10 | 0x20 | 0x100;
 /// `NFT_SET_ELEM_INTERVAL_END`
 const INTERVAL_END: u32 = 1;
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CopiedSet {
-    /// Its attributes, without table and name.
-    pub(crate) attributes: Vec<u8>,
-    /// Items of a list of elements. The end of an interval is together with its start.
-    pub(crate) elements: Vec<Vec<u8>>,
-}
 
 /// `sets` has the attributes of all sets of the table that `chain` is in.
 pub(super) fn copy(
@@ -62,7 +53,7 @@ pub(super) fn copy(
     if usage != SetUse::Metered {
         let mut originals = dump_elements(socket, (chain.family, &chain.table), name)?;
         // Where intervals touch, one ends before the next starts.
-        originals.sort_by_cached_key(|element| (key(element).to_vec(), !is_end(element)));
+        originals.sort_by_cached_key(|element| (element_key(element).to_vec(), !is_end(element)));
         for original in originals {
             let place = |UnknownVerdict| NetworkError::UnknownVerdict(format!("the map {name}"));
             let element = copy_element(&original, references).map_err(place)?;
@@ -73,26 +64,6 @@ pub(super) fn copy(
         }
     }
     Ok(CopiedSet { attributes: copy.into_attributes(), elements })
-}
-
-/// The keys of a set, which is given by its table's family and name, and its own name.
-pub(crate) fn element_keys(
-    socket: &mut NetlinkSocket,
-    table: (u8, &str),
-    set: &str,
-) -> Result<Vec<Vec<u8>>> {
-    Ok(dump_elements(socket, table, set)?.iter().map(|element| key(element).to_vec()).collect())
-}
-
-fn dump_elements(socket: &mut NetlinkSocket, table: (u8, &str), set: &str) -> Result<Vec<Vec<u8>>> {
-    let messages = table::dump(socket, libc::NFT_MSG_GETSETELEM, table, Some(set))?;
-    let lists = messages.iter().filter_map(|message| find(message, nfta::SET_ELEM_LIST_ELEMENTS));
-    Ok(lists.flat_map(attributes).map(|element| element.value.to_vec()).collect())
-}
-
-fn key(element: &[u8]) -> &[u8] {
-    let key = find(element, nfta::SET_ELEM_KEY);
-    key.and_then(|key| find(key, nfta::DATA_VALUE)).unwrap_or_default()
 }
 
 fn is_end(element: &[u8]) -> bool {
