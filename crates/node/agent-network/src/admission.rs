@@ -6,6 +6,7 @@ mod exceptions;
 mod fallback;
 mod known;
 mod report;
+mod sockets;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -63,6 +64,8 @@ struct State {
     applied: Option<Arc<InputRules>>,
     /// What applies while the firewall can't be copied.
     fallback: Option<Fallback>,
+    /// What applies if it can't be copied after the next start.
+    stored: Option<Fallback>,
 }
 
 #[derive(Clone)]
@@ -79,7 +82,7 @@ impl PortAdmission {
         let state = State {
             exceptions: Exceptions::load(&config.data_dir),
             known: KnownPorts::new(&config),
-            fallback: Fallback::load(&config.data_dir),
+            stored: Fallback::load(&config.data_dir),
             ..State::default()
         };
         Ok(Self {
@@ -136,11 +139,12 @@ impl PortAdmission {
         Ok(())
     }
 
-    /// Deletes the tables.
+    /// Deletes the tables, and the stored copy.
     pub(crate) async fn remove(&self) -> Result<(), NetworkError> {
         for guard in &self.guards {
             guard.remove().await?;
         }
+        Fallback::remove(&self.config.data_dir);
         Ok(())
     }
 
@@ -174,7 +178,11 @@ impl PortAdmission {
             }
             state.known.forget_unpublished();
             self.apply(&mut state).await;
+            let changed = self.changed_fallback(&mut state);
             drop(state);
+            if let Some(fallback) = changed {
+                fallback.store(&self.config.data_dir).await;
+            }
 
             sleep(MIN_INTERVAL).await;
             tokio::select! {
@@ -182,6 +190,17 @@ impl PortAdmission {
                 () = sleep(interval) => {}
             }
         }
+    }
+
+    /// What has to be stored for the next start, if it isn't yet.
+    fn changed_fallback(&self, state: &mut State) -> Option<Fallback> {
+        let applied = state.applied.as_ref().filter(|_| !state.exceptions.awaits_capture);
+        let current = || Some(Fallback::new(applied?, state.known.published()));
+        let mut fallback = state.fallback.clone().or_else(current)?;
+        if self.config.has_membership && !state.known.has_services() {
+            fallback.ports.extend(state.stored.iter().flat_map(|stored| &stored.ports));
+        }
+        (state.stored.replace(fallback.clone()).as_ref() != Some(&fallback)).then_some(fallback)
     }
 
     /// On an upgraded node, records what is in use as exceptions.
@@ -235,6 +254,7 @@ impl PortAdmission {
             // A table can be left from before a rollback.
             if state.applied.replace(Arc::default()).is_none() {
                 drop(self.remove().await);
+                state.stored = None;
             }
             return;
         }
@@ -275,19 +295,17 @@ impl PortAdmission {
             self.write(state, rules.clone(), None).await?;
         }
         state.applied = Some(rules);
-        if state.fallback.take().is_some() {
-            Fallback::remove(&self.config.data_dir);
-        }
+        state.fallback = None;
         Ok(())
     }
 
     async fn apply_fallback(&self, state: &mut State) -> Result<(), NetworkError> {
         let fallback = match (state.fallback.clone(), state.applied.clone()) {
             (Some(fallback), _) => fallback,
-            (None, Some(rules)) => {
-                Fallback::new(&rules, state.known.published()).store(&self.config.data_dir).await
+            (None, Some(rules)) => Fallback::new(&rules, state.known.published()),
+            (None, None) => {
+                state.stored.clone().unwrap_or_else(|| Fallback::new(&InputRules::closed(), []))
             }
-            (None, None) => Fallback::new(&InputRules::closed(), []),
         };
         state.fallback = Some(fallback.clone());
         self.write(state, fallback.rules, Some(fallback.ports)).await

@@ -60,6 +60,9 @@ struct HashCache {
     files: Vec<FileIdentity>,
     /// Digest and size of the layer's tar with these files.
     layer: BlobInfo,
+    /// The version of the binary, which tells the next daemon what has run here last.
+    #[serde(default)]
+    version: String,
 }
 
 /// Identifies a version of a file.
@@ -127,7 +130,8 @@ fn hashed_layer(
         return Ok(cache.layer);
     }
     let layer = hash_tar(binary, libraries).map_err(failed)?;
-    let bytes = serde_json::to_vec(&HashCache { files, layer })
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    let bytes = serde_json::to_vec(&HashCache { files, layer, version })
         .map_err(|e| ImageError::malformed("builtin.json", e))?;
     store.files.write_file(HASH_CACHE, &bytes)?;
     Ok(layer)

@@ -70,6 +70,14 @@ async fn serve_firewall(member: &ClusterMember) -> Response<Body> {
     report.map_or_else(RpcError::into_response, |report| json(&report))
 }
 
+async fn restore_containers(
+    member: &ClusterMember,
+    served: &Served,
+    body: Incoming,
+) -> Response<Body> {
+    member.restore_containers(&served.volumes, body).await.unwrap_or_else(RpcError::into_response)
+}
+
 async fn store_image_copy(images: &Images, body: Incoming) -> Response<Body> {
     let stored = async { images.store_copy(&read_json(body).await?).await };
     stored.await.map_or_else(RpcError::into_response, |()| json(&()))
@@ -142,10 +150,7 @@ async fn handle(
         return response;
     }
     match path.as_str() {
-        containers::PATH => {
-            let restored = member.restore_containers(&served.volumes, request.into_body()).await;
-            restored.unwrap_or_else(RpcError::into_response)
-        }
+        containers::PATH => restore_containers(&member, &served, request.into_body()).await,
         COPY_PATH => store_image_copy(&served.images, request.into_body()).await,
         trial::PATH => super::tunnel::serve_trial(member.agent(), request.into_body()).await,
         path_survey::NODE_PATH => json(&NodePaths::new(member.paths(), member.path_report())),

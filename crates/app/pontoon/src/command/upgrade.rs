@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use pontoon_admin_types::cluster::status::Status;
+use pontoon_config::PROTOCOL;
 use pontoon_daemon::daemon::set_umask;
+use pontoon_network::AdmissionGuard;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
@@ -138,6 +140,7 @@ async fn upgrade_this_node(
     let replaced = layout.replaced_binary();
     copy_binary(&layout.current_binary()?, &replaced)?;
     let Err(error) = install_and_restart(next, layout, client, &before, Some(version)).await else {
+        remove_unknown_firewall_copy(client).await;
         return layout.finish_upgrade(next);
     };
     note(&format!("rolling back: {error:#}"));
@@ -146,6 +149,16 @@ async fn upgrade_this_node(
     rollback.context("roll back")?;
     fs::remove_file(&replaced)?;
     Err(error.context("rolled back to the old binary"))
+}
+
+/// After a rollback, nothing would keep the kernel's copy of the host's firewall up to date.
+async fn remove_unknown_firewall_copy(client: &DaemonClient) {
+    let status: Status = get_with_timeout(client, "/pontoon/v1/status").await.unwrap_or_default();
+    if status.protocol.is_some_and(|protocol| protocol < PROTOCOL)
+        && let Err(error) = AdmissionGuard::remove_tables("pontoon-firewall")
+    {
+        note(&format!("warning: {error}; delete it with `nft`"));
+    }
 }
 
 /// The version of a Pontoon executable.

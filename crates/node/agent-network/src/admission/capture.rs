@@ -2,6 +2,7 @@
 //! and the programs on the host that containers can reach. In doubt, a port gets an exception.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
 use pontoon_admin_types::cluster::firewall::{Port, Scope};
@@ -14,14 +15,12 @@ use tracing::info;
 
 use super::exceptions::{ExceptionError, port};
 use super::known::has_host_network;
-use super::{PortAdmission, State};
+use super::{PortAdmission, State, sockets};
 use crate::firewall::DEFAULT_BRIDGE;
 use crate::host_ports::host_ports;
 use crate::topology::own_range;
 
-/// From here on, UDP sockets belong to clients. The kernel doesn't tell them from servers.
-const FIRST_CLIENT_PORT: u16 = 32_768;
-const DHCP_CLIENT_PORT: u16 = 68;
+const DHCP_CLIENT_PORTS: [u16; 2] = [68, 546];
 /// The address of a simulated container on a node without pods.
 const CONTAINER: Ipv4Addr = Ipv4Addr::new(172, 17, 0, 2);
 
@@ -87,7 +86,7 @@ impl PortAdmission {
         &self,
         state: &mut State,
         published: &BTreeSet<(IpFamily, NodePort)>,
-    ) -> Result<Vec<Listener>, NetworkError> {
+    ) -> Result<Vec<Listener>, ExceptionError> {
         let allowed = state.known.sets(&self.config, IpFamily::V4).ports.into_values().flatten();
         let allowed = Vec::from_iter(allowed.chain(published.iter().map(|(_, port)| *port)));
         let is_allowed = |it: &Listener| {
@@ -102,18 +101,15 @@ impl PortAdmission {
                 self.config.cluster_tcp_ports.iter().any(|ports| ports.contains(&it.port))
             }
             TransportProtocol::Udp => {
-                it.port >= FIRST_CLIENT_PORT
-                    || [DHCP_CLIENT_PORT, self.config.vxlan_port, self.config.tunnel_port]
-                        .contains(&it.port)
+                DHCP_CLIENT_PORTS.contains(&it.port)
+                    || [self.config.vxlan_port, self.config.tunnel_port].contains(&it.port)
             }
         };
 
-        let mut listeners = self.host.listeners(TransportProtocol::Tcp, None).await?;
-        listeners.extend(self.host.listeners(TransportProtocol::Udp, None).await?);
-        listeners.retain(|it| {
-            let is_on_loopback = it.address.is_some_and(|address| address.is_loopback());
-            !is_on_loopback && it.uid != PROXY_UID && !is_allowed(it) && !is_of_cluster(it)
-        });
+        let listed = tokio::task::spawn_blocking(sockets::of_other_programs).await;
+        let listed = listed.map_err(io::Error::other).flatten();
+        let mut listeners = listed.map_err(ExceptionError::Sockets)?;
+        listeners.retain(|it| it.uid != PROXY_UID && !is_allowed(it) && !is_of_cluster(it));
         Ok(listeners)
     }
 

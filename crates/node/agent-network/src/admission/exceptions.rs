@@ -22,6 +22,8 @@ pub enum ExceptionError {
     NotFound(Port),
     #[error("cannot store the firewall exceptions: {0}")]
     Store(#[source] io::Error),
+    #[error("cannot list the host's sockets in /proc: {0}")]
+    Sockets(#[source] io::Error),
     #[error(transparent)]
     Network(#[from] pontoon_network::NetworkError),
 }
@@ -41,7 +43,8 @@ impl Exceptions {
     pub const FILE: &str = "firewall-exceptions.json";
 
     /// Without an intact file, the firewall applies to everything.
-    pub(super) fn load(data_dir: &Path) -> Self {
+    #[must_use]
+    pub fn load(data_dir: &Path) -> Self {
         let path = data_dir.join(Self::FILE);
         let is_intact = |bytes: &[u8]| serde_json::from_slice::<Self>(bytes).is_ok();
         let read = || Ok(serde_json::from_slice(&std::fs::read(&path)?)?);

@@ -13,7 +13,7 @@ use tracing::warn;
 /// In the data directory.
 const FILE: &str = "firewall-copy.json";
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub(super) struct Fallback {
     pub(super) rules: Arc<InputRules>,
     pub(super) ports: BTreeSet<(TransportProtocol, u16)>,
@@ -41,18 +41,17 @@ impl Fallback {
     }
 
     /// Keeps it for the next start.
-    pub(super) async fn store(self, data_dir: &Path) -> Self {
-        let stored = StoredFallback { rules: (*self.rules).clone(), ports: self.ports.clone() };
+    pub(super) async fn store(self, data_dir: &Path) {
+        let stored = StoredFallback { rules: (*self.rules).clone(), ports: self.ports };
         let path = data_dir.join(FILE);
         let write = move || pontoon_files::write_private(&path, &serde_json::to_vec(&stored)?);
         if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
             warn!(%error, "cannot store the last copy of the host's firewall");
         }
-        self
     }
 
     pub(super) fn remove(data_dir: &Path) {
-        // Usually there is none.
+        // There may be none.
         drop(std::fs::remove_file(data_dir.join(FILE)));
     }
 }

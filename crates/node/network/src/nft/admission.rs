@@ -142,6 +142,12 @@ impl AdmissionGuard {
         with_lock(&self.0, "apply the host's firewall", move |table| table.set(&rules, &sets)).await
     }
 
+    /// Deletes the tables with this name from the calling thread's namespace. Blocking.
+    pub fn remove_tables(table: &str) -> Result<()> {
+        let remove = |family| Self::new(table, family)?.0.lock().remove().map(drop);
+        IpFamily::BOTH.into_iter().try_for_each(remove)
+    }
+
     /// Deletes the table; false if there was none.
     pub async fn remove(&self) -> Result<bool> {
         with_lock(&self.0, "stop applying the host's firewall", AdmissionTable::remove).await
