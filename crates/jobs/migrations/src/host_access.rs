@@ -27,14 +27,19 @@ use crate::{Context, Migration};
 pub(crate) const MIGRATION: Migration =
     Migration { name: "host-access", protocol: 10, run: |context| Box::pin(run(context)) };
 
-/// An older manager checks nothing, so each run adds what is new. What the owner has confirmed or
-/// removed stays that way.
+/// An older manager checks nothing, so each run adds the workloads that are new. Only the first run
+/// gives grants: a later workload may be an administrator's. What the owner has confirmed stays so.
 async fn run(context: &Context) -> Result<(), Status> {
     let store = context.objects().store();
     let mut exceptions = HostAccessExceptions::read(store, Read::Linearizable).await?;
-    let mut is_changed = exceptions.revision.is_none();
+    let is_first = exceptions.revision.is_none();
+    let mut is_changed = is_first;
 
     for mut found in read_cluster(context).await?.exceptions() {
+        let is_account = found.kind == SERVICE_ACCOUNTS.kind;
+        if is_account && !is_first {
+            continue;
+        }
         let known = exceptions.all.iter().position(|known| known.is_about_the_same(&found));
         if let Some(index) = known {
             let before = grant::parse_all(&exceptions.all[index].grants);
@@ -45,7 +50,7 @@ async fn run(context: &Context) -> Result<(), Status> {
             found.grants = grant::texts(&(&before | &now));
             exceptions.all.remove(index);
         }
-        if found.kind == SERVICE_ACCOUNTS.kind {
+        if is_account {
             bind(context, &found).await?;
         }
         exceptions.all.push(found);
@@ -202,8 +207,9 @@ mod tests {
         assert_eq!(unreviewed(&store).await, ["agent host-path=/var/log:ro"]);
 
         read(&store).await.confirm(store.objects.store()).await.unwrap();
-        put(&store, PODS, named("other", "late"), &json!({"hostIPC": true})).await;
+        put(&store, PODS, named("default", "late"), &json!({"hostIPC": true})).await;
         store.migrate(&MIGRATION).await;
+        // The operator gains nothing from it.
         assert_eq!(unreviewed(&store).await, ["late privilege=host-ipc"]);
     }
 }

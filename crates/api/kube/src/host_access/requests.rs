@@ -1,11 +1,14 @@
 //! The requests by which a user can run code with host access, and what each of them needs.
 
+use std::collections::BTreeSet;
+
 use futures::future::BoxFuture;
 use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, ListOptions, Operation};
-use pontoon_model::docker::PreviousService;
-use pontoon_model::grant::{self, GrantKind};
+use pontoon_model::docker::{ContainerSettings, PreviousService};
+use pontoon_model::grant::{self, ANY, GrantKind};
 use pontoon_model::names::{
-    ANNOTATION_ACCOUNT_NAME, SECRET_TYPE_TOKEN, SERVICE_ACCOUNT_USER_PREFIX,
+    ANNOTATION_ACCOUNT_NAME, ANNOTATION_CONTAINER, LABEL_EXACT_DEVICE, SECRET_TYPE_TOKEN,
+    SERVICE_ACCOUNT_USER_PREFIX,
 };
 use pontoon_model::object::Object;
 use pontoon_model::resource::{
@@ -71,6 +74,30 @@ fn value_of(object: &Object) -> Result<Value, Status> {
     decoded.map(|(value, _)| value).map_err(|error| Status::internal(error.to_string()))
 }
 
+/// The named Docker volumes that a node would mount with whatever options it has stored for them.
+fn unchecked_volumes(resource: &Resource, object: &Value) -> BTreeSet<String> {
+    let path = resource.pod_spec.and_then(|path| path.strip_suffix("spec")).unwrap_or_default();
+    let pod = path.split_terminator('.').fold(object, |value, field| &value[field]);
+    let text = pod["metadata"]["annotations"][ANNOTATION_CONTAINER].as_str().unwrap_or_default();
+    let is_claim = |name: &str| {
+        let mut volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
+        volumes.any(|volume| volume["name"] == name && volume["persistentVolumeClaim"].is_object())
+    };
+
+    let mut names = BTreeSet::new();
+    let mut pending = Vec::from_iter(serde_json::from_str::<ContainerSettings>(text).ok());
+    while let Some(settings) = pending.pop() {
+        for (in_pod, volume) in settings.volumes {
+            let is_checked = is_claim(&in_pod) || volume.labels.contains_key(LABEL_EXACT_DEVICE);
+            if !is_checked && !volume.name.is_empty() {
+                names.insert(volume.name);
+            }
+        }
+        pending.extend(settings.sidecars.into_values());
+    }
+    names
+}
+
 impl HostAccessGuard {
     async fn check_workload(
         &self,
@@ -90,7 +117,15 @@ impl HostAccessGuard {
                 self.check_pod(&pod, refused(request, action)).await?;
             }
         }
-        Ok(())
+
+        // Only its node knows whether a Docker volume is bound to a host path.
+        let before = request.old.map(|old| unchecked_volumes(resource, old)).unwrap_or_default();
+        if unchecked_volumes(resource, new).is_subset(&before) {
+            return Ok(());
+        }
+        let needs = [GrantKind::HostPath.of(ANY)].into();
+        let lack = Lack { own: grant::missing(&needs, &self.held), ..Lack::default() };
+        self.refuse(lack, None, refused(request, "mount a Docker volume by its name")).await
     }
 
     async fn check_connection(&self, request: &AdmissionRequest<'_>) -> Result<(), Status> {

@@ -161,6 +161,24 @@ async fn only_changes_of_code_need_the_grant() {
 }
 
 #[tokio::test]
+async fn a_docker_volume_may_be_any_host_path() {
+    let cluster = start().await;
+    let mounting = |volume: Value| {
+        let mut pod = pod("a");
+        let settings = json!({"volumes": {"v": volume}}).to_string();
+        pod["metadata"]["annotations"] = json!({"pontoon.io/container": settings});
+        pod["spec"]["volumes"] = json!([{"name": "v", "emptyDir": {}}]);
+        post(&format!("{CORE}/pods"), &pod)
+    };
+
+    let by_name = mounting(json!({"name": "media"}));
+    assert_refused(&cluster.send_as(user("ann"), by_name).await, "host-path=*");
+    // The node refuses this one if the volume has a device.
+    let exact = mounting(json!({"name": "media", "labels": {"pontoon.exact-device": "true"}}));
+    assert_ok(&cluster.send_as(user("ann"), exact).await);
+}
+
+#[tokio::test]
 async fn what_such_a_pod_reads_needs_the_grant() {
     let cluster = start().await;
     cluster.create(&format!("{APPS}/daemonsets"), workload()).await;
