@@ -5,9 +5,8 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Namespace;
 use pontoon_api_kube::{KubeApi, NodeApiProxy, k3s_definitions};
-use pontoon_apiserver::Objects;
+use pontoon_apiserver::{Objects, Patch, WriteOptions, WrittenPart};
 use pontoon_assignments::dispatch::AssignmentSource;
 use pontoon_backup::recovery::Recovery;
 use pontoon_backup::schedule::SnapshotSchedule;
@@ -43,6 +42,7 @@ use pontoon_manager::usage::ClusterUsage;
 use pontoon_manager::view::View;
 use pontoon_migrations::Migrator;
 use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::resource::NAMESPACES;
 use pontoon_model::settings::{ENCRYPTION, IPV6_PREFIX, IPV6_RELAY, Setting};
 use pontoon_model::status::Status;
 use pontoon_model::traefik;
@@ -481,11 +481,15 @@ fn first_settings(membership: &Membership) -> Vec<(Setting, String)> {
 }
 
 async fn set_all(objects: &Objects, values: Vec<(Setting, String)>) -> Result<(), Status> {
-    let objects = objects.without_plugins();
-    let mut system: Namespace = objects.get_as(None, NAMESPACE_SYSTEM).await?;
-    let settings = system.metadata.annotations.get_or_insert_default();
-    settings.extend(values.into_iter().map(|(setting, value)| (setting.annotation(), value)));
+    let settings = values.into_iter().map(|(setting, value)| (setting.annotation(), value));
     // A new cluster has no app that relies on an unfiltered network.
-    settings.insert(OverlayExceptions::ANNOTATION.to_owned(), String::new());
-    objects.update_as(&system).await.map(drop)
+    let no_exceptions = (OverlayExceptions::ANNOTATION.to_owned(), String::new());
+    let annotations = serde_json::Value::from_iter(settings.chain([no_exceptions]));
+
+    // Unlike an update, a patch can't conflict with the leader's first writes.
+    let patch = Patch::Merge(serde_json::json!({"metadata": {"annotations": annotations}}));
+    let options = WriteOptions::default();
+    let objects = objects.without_plugins();
+    objects.patch(NAMESPACES, None, NAMESPACE_SYSTEM, &patch, WrittenPart::None, &options).await?;
+    Ok(())
 }
