@@ -12,6 +12,7 @@ pub(crate) enum PolicyCommand {
     )]
     Explain(PolicyQuestion),
     /// Apply a namespace's policies to overlay networks, if an upgrade left them unfiltered
+    #[command(after_help = "Examples:\n  pontoon policy enforce shop")]
     Enforce {
         /// Namespace whose policies allow all the traffic that its apps need
         namespace: String,
