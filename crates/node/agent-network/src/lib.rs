@@ -31,6 +31,7 @@ mod pod_network;
 mod policies;
 mod pool_holder;
 mod ports;
+mod program_ports;
 mod published_ports;
 mod rehearsal;
 pub mod relay;

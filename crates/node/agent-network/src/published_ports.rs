@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use tracing::debug;
 
 use crate::host_ports::{PodPort, PodPorts};
 use crate::pod_network::{PodNetwork, PodNetworkError};
+use crate::program_ports::ProgramPorts;
 use crate::service_ports::ports_on_node;
 
 /// How long a program's port must have been free before a load balancer gets it, so that the
@@ -65,9 +67,15 @@ pub(crate) struct PublishedPorts {
     owners: PortOwners,
     /// Since when the ports of programs that load balancers wait for are free.
     free_since: ByPort<Instant>,
+    programs: ProgramPorts,
 }
 
 impl PublishedPorts {
+    /// Keeps the ports that programs had before this start free for a while.
+    pub(crate) fn load(data_dir: &Path) -> Self {
+        Self { programs: ProgramPorts::load(data_dir), ..Self::default() }
+    }
+
     /// Claims the ports of these Services, and releases all others. Returns the newly found ports
     /// that programs of the host or pods have.
     pub(crate) async fn update(
@@ -110,6 +118,10 @@ impl PublishedPorts {
                 taken.insert(port, TakenPort::new(service, &holder, by_program));
             }
         }
+        let of_programs = taken.iter().filter(|(_, taken)| taken.by_program);
+        let of_programs = Vec::from_iter(of_programs.map(|(port, _)| *port));
+        self.programs.save(of_programs).await;
+
         let mut new = Vec::new();
         for (known, now) in [(&mut self.taken, taken), (&mut self.outranked, outranked)] {
             let is_new = |(port, taken): &(&_, &TakenPort)| known.get(*port) != Some(*taken);
@@ -139,6 +151,10 @@ impl PublishedPorts {
             return None;
         }
         let (protocol, number) = port;
+        if self.programs.is_reserved(port) {
+            let waiting = || format!("{number}/{protocol} is kept for a program that may restart");
+            return Some(program_at(network, protocol, number).await.unwrap_or_else(waiting));
+        }
         match claim(protocol, number) {
             Ok(socket) => {
                 self.claims.insert(port, socket);
@@ -392,6 +408,37 @@ mod tests {
                 assert!(!is_served_after(RESTART_TIME / 2).await);
             }
             assert!(is_served_after(RESTART_TIME).await);
+        });
+    }
+
+    #[test]
+    fn a_program_keeps_its_port_if_the_daemon_starts_first_after_a_reboot() {
+        if !can_run() {
+            return;
+        }
+        in_namespace(async || {
+            let config = NetworkConfig::new("n1", [192, 0, 2, 1].into(), "/nowhere", "/nowhere");
+            let network = NodeNetwork::new(Network::new("test").unwrap(), config).unwrap();
+            let directory = tempfile::tempdir().unwrap();
+            let services = service_ports(&[2222, 8080]);
+            let no_pods = PortHolders::new();
+            let ssh = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 2222)).unwrap();
+            PublishedPorts::load(directory.path()).update(&network, &services, &no_pods).await;
+            // A child process of another test may have a copy of the socket for a moment.
+            rustix::net::shutdown(&ssh, rustix::net::Shutdown::Both).unwrap();
+            drop(ssh);
+
+            tokio::time::pause();
+            let mut ports = PublishedPorts::load(directory.path());
+            // The Services may arrive after the first update.
+            ports.update(&network, &service_ports(&[]), &no_pods).await;
+            ports.update(&network, &services, &no_pods).await;
+            assert_eq!(served_ports(&ports, &services), [8080]);
+            assert!(!ports.is_claimed(&(TransportProtocol::Tcp, 2222)));
+
+            tokio::time::advance(crate::program_ports::START_TIME).await;
+            ports.update(&network, &services, &no_pods).await;
+            assert_eq!(served_ports(&ports, &services), [2222, 8080]);
         });
     }
 

@@ -158,7 +158,7 @@ impl ServiceUpdater {
         mut loopback_ports: watch::Receiver<loopback::Ports>,
         shutdown: CancellationToken,
     ) {
-        let mut applied = AppliedState::new(&self.config.node_name, self.zone.clone());
+        let mut applied = AppliedState::new(&self.config, self.zone.clone());
         let mut backoff = BACKOFF.start_at(1);
         // Whether to compare everything with the kernel, or only apply what changed in the
         // assignments.
@@ -428,21 +428,21 @@ impl ServiceUpdater {
 }
 
 impl AppliedState {
-    fn new(node_name: &str, zone: watch::Sender<Arc<ClusterZone>>) -> Self {
+    fn new(config: &NetworkConfig, zone: watch::Sender<Arc<ClusterZone>>) -> Self {
         Self {
             computed_from: None,
             proxy_ports: None,
             choices: Arc::default(),
             services: ServiceIndex::default(),
-            service_ports: ServicePorts::new(node_name, IpFamily::V4),
-            ipv6: AppliedIpv6::new(node_name),
+            service_ports: ServicePorts::new(&config.node_name, IpFamily::V4),
+            ipv6: AppliedIpv6::new(&config.node_name),
             applied_from: None,
             table: None,
             applied_ports: PodPorts::new(),
             host_ports: BTreeSet::new(),
             kept_ports: None,
             loopback_ports: loopback::Ports::new(),
-            published_ports: PublishedPorts::default(),
+            published_ports: PublishedPorts::load(&config.data_dir),
             overlay: AppliedOverlay::default(),
             pod_ranges: NodeSet::default(),
             proxies: NodeSet::default(),
