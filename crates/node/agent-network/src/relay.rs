@@ -4,14 +4,15 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
+use std::os::fd::AsFd;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use pontoon_network::TransportProtocol;
+use pontoon_network::{TransportProtocol, use_dummy_source};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 use rustix::process::{Resource, getrlimit};
 use tokio::io::Interest;
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::{TcpListener, TcpSocket, UdpSocket};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -63,8 +64,22 @@ pub struct RelayedPort {
 /// An open port.
 pub struct Relay {
     socket: RelaySocket,
-    target: SocketAddrV4,
+    target: Target,
     _permit: SemaphorePermit<'static>,
+}
+
+#[derive(Clone, Copy)]
+struct Target {
+    address: SocketAddrV4,
+    /// Whether it's a container of this node, rather than a Service.
+    is_local: bool,
+}
+
+impl Target {
+    /// Prepares the socket for a client, so that only the host's own clients look like the host.
+    fn prepare(self, socket: &impl AsFd, client: SocketAddr) -> io::Result<()> {
+        if self.is_local && !client.ip().is_loopback() { use_dummy_source(socket) } else { Ok(()) }
+    }
 }
 
 enum RelaySocket {
@@ -97,7 +112,15 @@ impl Relay {
         } else {
             RelaySocket::Udp(Arc::new(UdpSocket::from_std(socket.into())?))
         };
-        Ok(Self { socket, target: port.target, _permit: permit })
+        let target = Target { address: port.target, is_local: false };
+        Ok(Self { socket, target, _permit: permit })
+    }
+
+    /// For a target on this node, which then sees a dummy address instead of its gateway's.
+    #[must_use]
+    pub fn with_local_target(mut self) -> Self {
+        self.target.is_local = true;
+        self
     }
 
     /// Serves clients. Dropping the future closes the port and their connections.
@@ -109,7 +132,7 @@ impl Relay {
     }
 }
 
-async fn serve_tcp(listener: &TcpListener, target: SocketAddrV4, filter: &ClientFilter) {
+async fn serve_tcp(listener: &TcpListener, target: Target, filter: &ClientFilter) {
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -127,18 +150,21 @@ async fn serve_tcp(listener: &TcpListener, target: SocketAddrV4, filter: &Client
         connections.spawn(async move {
             let _permit = permit;
             let relayed = async {
-                let mut server = timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await??;
+                let socket = TcpSocket::new_v4()?;
+                target.prepare(&socket, address)?;
+                let connecting = socket.connect(target.address.into());
+                let mut server = timeout(CONNECT_TIMEOUT, connecting).await??;
                 server.set_nodelay(true)?;
                 tokio::io::copy_bidirectional(&mut client, &mut server).await
             };
             if let Err(error) = relayed.await {
-                debug!(%error, %target, "a relayed connection has failed");
+                debug!(%error, address = %target.address, "a relayed connection has failed");
             }
         });
     }
 }
 
-async fn serve_udp(socket: &Arc<UdpSocket>, target: SocketAddrV4, filter: &ClientFilter) {
+async fn serve_udp(socket: &Arc<UdpSocket>, target: Target, filter: &ClientFilter) {
     let mut flows: HashMap<SocketAddr, mpsc::Sender<Vec<u8>>> = HashMap::new();
     let mut tasks = JoinSet::new();
     loop {
@@ -162,7 +188,7 @@ async fn serve_udp(socket: &Arc<UdpSocket>, target: SocketAddrV4, filter: &Clien
             tasks.spawn(async move {
                 let _permit = permit;
                 if let Err(error) = relay_flow(&socket, client, target, datagrams).await {
-                    debug!(%error, %target, "a relayed UDP flow has failed");
+                    debug!(%error, address = %target.address, "a relayed UDP flow has failed");
                 }
             });
         }
@@ -177,11 +203,12 @@ async fn serve_udp(socket: &Arc<UdpSocket>, target: SocketAddrV4, filter: &Clien
 async fn relay_flow(
     port: &UdpSocket,
     client: SocketAddr,
-    target: SocketAddrV4,
+    target: Target,
     mut datagrams: mpsc::Receiver<Vec<u8>>,
 ) -> io::Result<()> {
     let server = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
-    server.connect(target).await?;
+    target.prepare(&server, client)?;
+    server.connect(target.address).await?;
     loop {
         tokio::select! {
             Some(datagram) = datagrams.recv() => server.send(&datagram).await?,
@@ -206,6 +233,7 @@ async fn receive(socket: &UdpSocket) -> io::Result<(Vec<u8>, SocketAddr)> {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
     use tokio_util::task::AbortOnDropHandle;
 
     use super::*;

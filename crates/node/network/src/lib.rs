@@ -64,7 +64,7 @@ pub use nft::{PolicyDirection, PolicyGuard, PolicyPeers, PolicyPorts, PolicyRule
 pub use peer_path::{IPV6_MTU_MIN, PeerPath, PeerPaths};
 pub use port_tap::PortTap;
 pub use probe_endpoint::ProbeEndpoint;
-pub use source_address::bind_source;
+pub use source_address::{bind_source, use_dummy_source};
 pub use types::{
     Bridge, ClusterRange, ForeignNetworks, HostAddress, HostForwarding, HostRoute, Ipv6Links, Link,
     LinkKind, OverlayPeer, PeerChange, Route, Vxlan,

@@ -11,7 +11,7 @@
 //!                             local address → host-ports, node-ports → the same
 //! prerouting, output (nat)  → dispatch again, for a service address that is not translated yet
 //! postrouting (nat)         masquerade: marked, from a pod to itself (hairpin), from loopback,
-//!                             from a pod to outside
+//!                             from a pod to outside; a dummy source for relayed IPv6 clients
 //! forward                   accept established connections; drop pods' packets in state invalid
 //! input, output             accept VXLAN packets after the first of their flow
 //! forward, input, output    → refuse: services without backends, unused service addresses,
@@ -24,6 +24,7 @@ use super::element::ElementField;
 use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef, TARGET};
 use super::shared;
 use super::table::{ServiceTable, TransportProtocol};
+use crate::source_address::{DUMMY_MARK, DUMMY_SOURCE};
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -268,6 +269,11 @@ fn add_masquerade(batch: &mut NftBatch, cluster: IpNet) {
     batch.add_rule(POSTROUTING, |rule| {
         rule.if_to_loopback().verdict(RuleVerdict::Accept);
     });
+    if cluster.addr().is_ipv4() {
+        batch.add_rule(POSTROUTING, |rule| {
+            rule.if_marked(DUMMY_MARK, u32::MAX).snat_to(DUMMY_SOURCE);
+        });
+    }
     batch.add_rule(POSTROUTING, |rule| {
         rule.if_marked_for_masquerade().masquerade();
     });

@@ -200,6 +200,8 @@ fn a_bridge_can_have_ipv6(world: &World) {
     output(world, "run --detach --name published --publish 8067:8080 pontoon.local/hello");
     let relayed = "get --timeout-ms 2000 http://[2001:db8:6::b]:8067/";
     wait_until("the relay answers", || hello("six", relayed).contains("client").then_some(()));
+    let seen = hello("six", relayed);
+    assert!(seen.contains("192.0.0.8"), "an IPv6 client must not look like the host: {seen}");
     assert!(
         hello("closed", "get --timeout-ms 2000 http://[fd00:7::ac1e:1]:8067/")
             .contains("no response")

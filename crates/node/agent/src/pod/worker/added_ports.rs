@@ -73,7 +73,7 @@ impl Relays {
         let (filter, pod_events) = (self.client_filter(port, state), self.pod_events.clone());
         let relaying = async move {
             match open_when_free(port, first_attempt).await {
-                Ok(relay) => relay.run(filter).await,
+                Ok(relay) => relay.with_local_target().run(filter).await,
                 // The pod worker may have ended already.
                 Err(error) => {
                     drop(pod_events.send(PodEvent::NotRelayed(not_opened(port, error).to_string())))
