@@ -6,6 +6,7 @@ mod claims;
 mod gateway;
 mod references;
 mod route;
+mod shared_address;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use claims::without_rules;
 pub(crate) use gateway::{OwnGateway, Placement, controller_of, service_key, wants_own_address};
 pub(crate) use references::{Refusal, check_backend, check_certificate};
 pub(crate) use route::{Parent, parents};
+pub(crate) use shared_address::predates_pool;
 
 /// The keys of all Gateways and routes.
 pub fn all_keys(cache: &Cache) -> impl Iterator<Item = &Key> {

@@ -105,7 +105,9 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let actions = match gateway_kind(key) {
         None => address::keep_service(key, cache),
         Some(Kind::GatewayClass) if cache.entry(key).is_none() => class::create(key, cache),
-        Some(kind) => status_patch(now, kind, key, cache),
+        Some(kind) => {
+            address::keep_shared(key, cache).or_else(|| status_patch(now, kind, key, cache))
+        }
     };
     Plan { actions: Vec::from_iter(actions), ..Plan::none() }
 }

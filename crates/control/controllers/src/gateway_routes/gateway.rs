@@ -3,19 +3,20 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use k8s_openapi::api::core::v1::Service;
-use pontoon_cache::{Cache, GatewayObject, Key};
+use pontoon_cache::{Cache, CachedObject, GatewayObject, Key};
 use pontoon_model::load_balancer::{ANNOTATION_NODE_ADDRESSES, status_addresses};
 use pontoon_model::names::{NAMESPACE_SYSTEM, NODE_PORTS};
 use pontoon_model::object::Meta;
 use pontoon_model::resource;
 use pontoon_model::selector::ParsedLabelSelector;
-use pontoon_model::settings::{INGRESS, LOAD_BALANCER, LOAD_BALANCER_POOL};
+use pontoon_model::settings::INGRESS;
 use pontoon_routes::claim::{link, named_since};
 use pontoon_routes::gateway::objects::{ClassSpec, GROUP, GatewaySpec, Kind, Listener};
 use pontoon_routes::gateway::{CLASS, CONTROLLER, Point, SERVICE_PREFIX, hostname};
 use pontoon_routes::table::{ANY_HOST, HTTP_PORT, HTTPS_PORT, covers};
 
 use super::references::{Refusal, check_certificate};
+use super::shared_address::{has_pool, predates_pool};
 
 const HTTP: &str = "HTTP";
 const HTTPS: &str = "HTTPS";
@@ -60,13 +61,13 @@ pub(crate) fn service_key(gateway: &Meta) -> Key {
     Key::new(resource::SERVICES, Some(NAMESPACE_SYSTEM), &name)
 }
 
-/// Whether a Gateway needs an address of the pool. The rule is that of load balancers.
-pub(crate) fn wants_own_address(cache: &Cache, meta: &Meta, spec: &GatewaySpec) -> bool {
-    let settings = cache.setting_annotations();
-    let has_pool = LOAD_BALANCER.is_on(settings) && !LOAD_BALANCER_POOL.ranges(settings).is_empty();
+/// Whether a Gateway needs an address of the pool.
+pub(crate) fn wants_own_address(cache: &Cache, gateway: &CachedObject, spec: &GatewaySpec) -> bool {
+    let on_nodes = gateway.meta().annotations.get(ANNOTATION_NODE_ADDRESSES);
     spec.addresses.iter().any(|address| !address.value.is_empty())
-        || (has_pool
-            && meta.annotations.get(ANNOTATION_NODE_ADDRESSES).is_none_or(|on| on != "true"))
+        || (has_pool(cache)
+            && on_nodes.is_none_or(|on| on != "true")
+            && !predates_pool(cache, gateway))
 }
 
 impl<'c> OwnGateway<'c> {
@@ -78,7 +79,7 @@ impl<'c> OwnGateway<'c> {
         };
         controller_of(cache, spec).filter(|controller| *controller == CONTROLLER)?;
         let mut placement = Placement::Shared;
-        if wants_own_address(cache, meta, spec) {
+        if wants_own_address(cache, entry, spec) {
             let service = cache.entry(&service_key(meta)).and_then(|it| it.get::<Service>());
             let address = service.and_then(|service| status_addresses(service).next());
             placement = address.map_or(Placement::Waiting, Placement::Own);

@@ -6,9 +6,12 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Node, Service};
 use pontoon_cache::{Cache, GatewayObject, Key};
 use pontoon_model::conditions::ConditionExt;
-use pontoon_model::load_balancer::{self, INGRESS_SERVICE, status_addresses};
+use pontoon_model::load_balancer::{
+    self, ANNOTATION_NODE_ADDRESSES, INGRESS_SERVICE, status_addresses,
+};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource;
+use pontoon_routes::gateway::objects::{GROUP, Kind};
 use pontoon_routes::gateway::{CONTROLLER, uid_in_service_name};
 use pontoon_routes::table::{HTTP_PORT, HTTPS_PORT};
 use serde_json::json;
@@ -16,7 +19,7 @@ use serde_json::json;
 use crate::edit;
 use crate::external_addresses::node_address;
 use crate::gateway_routes::{
-    OwnGateway, Placement, Refusal, controller_of, service_key, wants_own_address,
+    OwnGateway, Placement, Refusal, controller_of, predates_pool, service_key, wants_own_address,
 };
 use crate::ingress::{expected_nodes, port_problem as problem_of_node};
 use crate::plan::{PatchedPart, PlanAction};
@@ -80,6 +83,19 @@ pub(super) fn addresses(cache: &Cache, gateway: &OwnGateway<'_>) -> Result<Vec<S
     }
 }
 
+/// Annotates a Gateway that stays at the shared addresses although there's now a pool.
+pub(super) fn keep_shared(key: &Key, cache: &Cache) -> Option<PlanAction> {
+    let gateway = OwnGateway::of(cache, key).filter(|it| it.placement == Placement::Shared)?;
+    cache.entry(key).filter(|entry| predates_pool(cache, entry))?;
+    let metadata = json!({
+        "resourceVersion": gateway.meta.resource_version.to_string(),
+        "annotations": {ANNOTATION_NODE_ADDRESSES: "true"},
+    });
+    let resource = cache.registry.find(GROUP, Kind::Gateway.plural())?;
+    let key = Key { resource, ..key.clone() };
+    Some(PlanAction::Patch { key, sub: PatchedPart::Whole, patch: json!({ "metadata": metadata }) })
+}
+
 /// Creates, corrects or deletes the Service of a Gateway. Administrators may add source ranges to
 /// it. A Gateway that is invalid for a while keeps its address.
 pub(super) fn keep_service(key: &Key, cache: &Cache) -> Option<PlanAction> {
@@ -87,7 +103,7 @@ pub(super) fn keep_service(key: &Key, cache: &Cache) -> Option<PlanAction> {
     let existing = cache.entry(key).and_then(|entry| entry.get::<Service>());
     let wanting = cache.by_uid(uid).filter(|(_, entry)| {
         matches!(entry.gateway(), Some(GatewayObject::Gateway(spec))
-            if wants_own_address(cache, entry.meta(), spec)
+            if wants_own_address(cache, entry, spec)
                 && controller_of(cache, spec).is_none_or(|name| name == CONTROLLER))
     });
     let Some((gateway_key, _)) = wanting else {

@@ -218,6 +218,15 @@ fn the_addresses_are_those_of_nodes_with_the_port_or_one_of_the_pool() {
     }
     let pool = json!({"settings.pontoon.io/load-balancer-pool": "192.0.2.50-192.0.2.51"});
     world.put("namespaces/kube-system", json!({"metadata": {"annotations": pool}}));
+    assert_eq!(addresses(&world), only("192.0.2.1"), "a live Gateway doesn't move");
+    let on_nodes = "pontoon.io/node-addresses";
+    assert_eq!(world.get("gateways/infra/g")["metadata"]["annotations"][on_nodes], "true");
+    world.put("gateways/infra/g", json!({"metadata": {"annotations": {on_nodes: "false"}}}));
+    assert_eq!(addresses(&world), only("192.0.2.50"));
+    // Without its Service, it must not fall back to the nodes' addresses.
+    world.put("gateways/infra/g", json!({"metadata": {"annotations": {on_nodes: null}}}));
+    let uid = world.get("gateways/infra/g")["metadata"]["uid"].as_str().unwrap().to_owned();
+    world.delete(&format!("services/kube-system/pontoon-gateway-{uid}"));
     assert_eq!(addresses(&world), only("192.0.2.50"));
     assert_eq!(world.node.values().next().unwrap().points[0].address, "192.0.2.50".parse().ok());
     let mut fixed = gateway(json!([listener]));
