@@ -9,7 +9,6 @@ mod host_paths;
 mod kinds;
 mod metallb;
 mod services;
-mod site_ports;
 pub(crate) mod traefik;
 
 use pontoon_apiserver::Objects;
@@ -44,8 +43,6 @@ enum Trigger {
     ServiceLbNode,
     /// A pending load balancer with the class of MetalLB, kube-vip or Cilium. Provides the class.
     LoadBalancerClass,
-    /// A load balancer that takes ports from the proxy while it has sites there. Provides the ports.
-    SitePorts,
 }
 
 /// Each warning says what happens, and what to do. The Kubernetes reference has the same list.
@@ -110,11 +107,10 @@ const TABLE: &[(Trigger, &str)] = &[
     ),
     (
         Trigger::WithoutController(&HELM_CHART_CONFIG),
-        "this HelmChartConfig has no effect, because Pontoon doesn't install k3s's packaged \
-         charts. The built-in proxy replaces Traefik: get certificates with `pontoon acme enable`, \
-         and see the ingress-* settings in `pontoon settings ls`. Middlewares and redirects on \
-         entry points no longer apply, so add them to each route. For any other option, install \
-         the chart yourself with these values",
+        "this HelmChartConfig configures no chart, because Pontoon doesn't install k3s's packaged \
+         charts. The built-in proxy replaces Traefik, and only reads the middlewares, redirects \
+         and TLS options of its entry points. Get certificates with `pontoon acme enable`, and see \
+         the ingress-* settings in `pontoon settings ls`",
     ),
     (
         Trigger::WithoutController(&ADDON),
@@ -165,12 +161,6 @@ const TABLE: &[(Trigger, &str)] = &[
         Trigger::LoadBalancerClass,
         "this Service stays pending unless a controller for the loadBalancerClass {} is running. \
          To use the built-in load balancer, remove the class and create the Service again",
-    ),
-    (
-        Trigger::SitePorts,
-        "this load balancer takes port {} on the nodes from the built-in proxy, so the sites that \
-         the proxy serves will stop responding there. Use an Ingress or another port, or give the \
-         Service its own address from the load-balancer-pool setting",
     ),
 ];
 
@@ -278,10 +268,6 @@ impl Subject<'_> {
                 meta.labels.keys().find(|label| label.starts_with(SERVICE_LB_PREFIX)).cloned()
             }
             Trigger::LoadBalancerClass => self.balancer.as_ref()?.replaced_class(),
-            Trigger::SitePorts => {
-                let ports = self.balancer.as_ref()?.new_node_ports();
-                site_ports::taken(self.objects, ports).await
-            }
             Trigger::WithoutController(_)
             | Trigger::AddressPool(_)
             | Trigger::ReservedPool

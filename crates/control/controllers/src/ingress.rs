@@ -5,10 +5,12 @@
 mod backends;
 mod certificates;
 mod gateway_summary;
+pub(crate) mod handover;
 mod problems;
 mod served;
 mod summary;
 pub(crate) mod traefik_class;
+pub(crate) mod wildcards;
 
 use std::sync::Arc;
 
@@ -23,6 +25,7 @@ use pontoon_model::load_balancer::{INGRESS_SERVICE, status_addresses};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource;
 use pontoon_routes::ingress::{References, names_issuer};
+use pontoon_routes::table::wildcard_of;
 use serde_json::json;
 
 use crate::edit;
@@ -41,7 +44,7 @@ pub use served::{
     is_secret_used, is_served, may_serve, secrets_of, serving_nodes,
 };
 pub(crate) use served::{
-    owner_of, port_problem, port_problems, proxy_problem, reads_annotations, site,
+    goes_to_traefik, owner_of, port_problem, port_problems, proxy_problem, reads_annotations, site,
 };
 pub use summary::{
     ANNOTATION_CERT_MANAGER, CertificateSummary, HostSummary, RouteSummary, certificates, hosts,
@@ -121,8 +124,8 @@ fn neighbours<'c>(
         .states()
         .filter(|_| !has_same_routes(change))
         .filter_map(|state| state.get::<Ingress>());
-    let mut hosts =
-        Vec::from_iter(states.flat_map(|ingress| References::of(ingress).hosts.into_keys()));
+    let hosts = states.flat_map(|ingress| References::of(ingress).hosts.into_keys());
+    let mut hosts = Vec::from_iter(hosts.flat_map(with_wildcard));
     hosts.sort();
     hosts.dedup();
     hosts.into_iter().flat_map(|host| cache.related(&Relation::Host(host)))
@@ -133,7 +136,13 @@ fn beside_gateways<'c>(
     change: &CacheChange,
     cache: &'c Cache,
 ) -> impl Iterator<Item = &'c Arc<Ingress>> + use<'c> {
-    contested_hosts(change, cache).into_iter().flat_map(|host| cache.related(&Relation::Host(host)))
+    let hosts = contested_hosts(change, cache).into_iter().flat_map(with_wildcard);
+    hosts.flat_map(|host| cache.related(&Relation::Host(host)))
+}
+
+/// A host, and the wildcard whose certificate depends on it.
+fn with_wildcard(host: String) -> impl Iterator<Item = String> {
+    wildcard_of(&host).into_iter().chain([host])
 }
 
 /// Whether a node has changed in what the statuses of Ingresses and Gateways say about it.

@@ -2,6 +2,7 @@
 //! The labels are Docker's `pontoon.io/ingress` with its options, and Traefik's if a setting says
 //! so.
 
+mod entry_points;
 mod guards;
 mod label;
 mod named;
@@ -22,10 +23,11 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_model::ingress_label::LABEL_ROUTES;
-use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::names::{ANNOTATION_CLOSED, NAMESPACE_SYSTEM};
 use pontoon_model::resource;
 use pontoon_model::settings::INGRESS_TRAEFIK_LABELS;
 
+use crate::existing_sites;
 use crate::plan::Plan;
 pub use guards::traefik_guards;
 pub use named::{NamedByLabels, named_by_labels};
@@ -51,11 +53,17 @@ fn keys_by_labels(change: &CacheChange, cache: &Cache) -> Vec<Key> {
         let is_on = |state: &Option<Arc<CachedObject>>| {
             INGRESS_TRAEFIK_LABELS.is_on(state.as_ref().map(|entry| &entry.meta().annotations))
         };
-        if change.key.name != NAMESPACE_SYSTEM || is_on(&change.old) == is_on(&change.new) {
+        let is_switched =
+            change.key.name == NAMESPACE_SYSTEM && is_on(&change.old) != is_on(&change.new);
+        if !is_switched
+            && !entry_points::changes_record(change)
+            && !existing_sites::is_changed_by(change)
+        {
             return Vec::new();
         }
         let all = WORKLOADS.into_iter().flat_map(|kind| cache.entries(kind, None));
-        return all.filter(|(_, entry)| names_traefik(entry)).map(|(key, _)| key.clone()).collect();
+        let all = all.filter(|(_, it)| names_traefik(it) || entry_points::is_traefik_service(it));
+        return all.map(|(key, _)| key.clone()).collect();
     }
     if !WORKLOADS.contains(&change.key.resource) {
         return WORKLOADS.into_iter().flat_map(|kind| change.controllers(kind, cache)).collect();
@@ -66,13 +74,15 @@ fn keys_by_labels(change: &CacheChange, cache: &Cache) -> Vec<Key> {
         (&old.uid, old.generation, &old.annotations) == (&new.uid, new.generation, &new.annotations)
             && old.is_terminating() == new.is_terminating()
     });
+    // The configs of a Traefik service have arrived by the time that it runs.
+    let is_traefik = change.new.as_deref().is_some_and(entry_points::is_traefik_service);
     if is_same {
-        return Vec::new();
+        return Vec::from_iter(is_traefik.then(|| change.key.clone()));
     }
     let has_labels =
         |entry: &Arc<CachedObject>| names_traefik(entry) || !own_labels(entry).is_empty();
     let mut keys = neighbours::dependents(change, cache);
-    keys.extend(change.states().any(has_labels).then(|| change.key.clone()));
+    keys.extend((is_traefik || change.states().any(has_labels)).then(|| change.key.clone()));
     keys
 }
 
@@ -80,11 +90,20 @@ fn keys_by_labels(change: &CacheChange, cache: &Cache) -> Vec<Key> {
 pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let workload = cache.entry(key).filter(|entry| !entry.meta().is_terminating());
     let Some(workload) = workload else { return Plan::none() };
+    if let Some(write) = entry_points::remember(cache, workload) {
+        return Plan { actions: vec![write], ..Plan::none() };
+    }
     let neighbours = Neighbours { key, workload, cache };
     let mut wanted = Sites::default();
     if INGRESS_TRAEFIK_LABELS.is_on(cache.setting_annotations()) && names_traefik(workload) {
         let definers = |name: &str| neighbours.defining(name);
-        wanted = traefik::sites(&traefik::complete(&key.name, traefik_labels(workload), &definers));
+        let shared = entry_points::of_workload(cache, workload);
+        let labels = entry_points::apply(&shared, traefik_labels(workload));
+        let labels = traefik::complete(&key.name, labels, &definers);
+        wanted = traefik::sites(&labels);
+        if wanted.sites.iter().any(|site| site.options.contains_key(ANNOTATION_CLOSED)) {
+            wanted.problems.extend(entry_points::problems(&shared, &labels));
+        }
     }
 
     let labels = own_labels(workload);

@@ -25,6 +25,8 @@ mod edit;
 mod endpoint_slice_mirroring;
 mod endpoint_slices;
 mod endpoints;
+mod entry_points;
+pub mod existing_sites;
 mod external_addresses;
 mod failover;
 pub mod fencing;
@@ -242,13 +244,8 @@ pub const ALL: &[Controller] = &[
     },
     Controller {
         name: "load-balancer-controller",
-        watches: &[
-            resource::SERVICES,
-            resource::ENDPOINT_SLICES,
-            resource::NODES,
-            resource::NAMESPACES,
-            resource::CUSTOM_RESOURCE_DEFINITIONS,
-        ],
+        // The custom kinds of Gateway API may need the same ports.
+        watches: &[],
         keys: load_balancer::keys,
         reconcile: load_balancer::reconcile,
     },

@@ -7,6 +7,7 @@ mod pool;
 mod ports;
 mod request;
 mod sharing;
+mod sites;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -65,7 +66,11 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
             names.filter_map(|name| cache.get::<Service>(key.namespace.as_deref(), name));
         services.any(|service| is_served(service) && nodes::is_local(service))
     } else {
-        key.name == NAMESPACE_SYSTEM || METALLB.is_changed_by(change)
+        let has_pending =
+            || cache.related::<Service>(&Relation::Balanced).any(|one| Grant::of(one).is_none());
+        (key.is(resource::NAMESPACES) && key.name == NAMESPACE_SYSTEM)
+            || METALLB.is_changed_by(change)
+            || (sites::is_changed_by(change) && has_pending())
     };
     is_relevant.then(|| Key::new(resource::SERVICES, None, "")).into_iter().collect()
 }

@@ -3,6 +3,7 @@
 mod backup_inventory;
 mod context;
 mod copied_logins;
+mod existing_sites;
 mod host_access;
 mod limited_writers;
 mod load_balancer_annotations;
@@ -28,6 +29,7 @@ pub const MIGRATIONS: &[Migration] = &[
     node_ports::MIGRATION,
     traefik_ingresses::MIGRATION,
     load_balancer_annotations::MIGRATION,
+    existing_sites::MIGRATION,
     stack_grants::MIGRATION,
     stack_pins::MIGRATION,
     limited_writers::MIGRATION,

@@ -14,7 +14,7 @@ use pontoon_controllers::ingress::{
     changes_classes, changes_node_labels, has_same_routes, is_secret_used, is_served, may_serve,
     secrets_of,
 };
-use pontoon_controllers::traefik_routes::{changes_default_tls_option, closed_until_translated};
+use pontoon_controllers::traefik_routes::{changes_defaults, closed_until_translated};
 use pontoon_model::resource;
 use pontoon_routes::gateway::Served;
 
@@ -47,7 +47,7 @@ impl IngressFeed {
         let may_change_serving =
             key.is(resource::NODES) && (key.name == self.node || changes_node_labels(change));
         if changes_classes(change)
-            || changes_default_tls_option(change)
+            || changes_defaults(change)
             || (may_change_serving && may_serve(cache, &self.node) != self.is_serving)
         {
             return self.all(cache);

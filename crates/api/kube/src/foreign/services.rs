@@ -1,6 +1,5 @@
 //! Predicts what the load balancer controller does with a Service.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use k8s_openapi::api::core::v1::Service;
@@ -9,7 +8,7 @@ use pontoon_model::load_balancer::foreign::{self, ADDRESSES, annotation};
 use pontoon_model::load_balancer::{self, ANNOTATION_NODE_ADDRESSES, Grant, status_addresses};
 use pontoon_model::object::Object;
 use pontoon_model::resource::{Resource, SERVICES};
-use pontoon_model::settings::{DEFER_TO_METALLB, INGRESS, LOAD_BALANCER, LOAD_BALANCER_POOL};
+use pontoon_model::settings::{DEFER_TO_METALLB, LOAD_BALANCER, LOAD_BALANCER_POOL};
 use pontoon_routes::gateway::is_of_gateway;
 
 use super::kinds::IP_ADDRESS_POOL;
@@ -73,22 +72,6 @@ impl LoadBalancer {
         is_replaced.then(|| class.to_owned())
     }
 
-    /// The TCP ports that the Service is about to get on the nodes, while the proxy is turned on.
-    pub(super) fn new_node_ports(&self) -> BTreeSet<i32> {
-        let settings = Some(&self.settings);
-        // Without a pool, address annotations are ignored, but `loadBalancerIP` isn't.
-        let is_on_nodes = (LOAD_BALANCER_POOL.ranges(settings).is_empty() || self.prefers_nodes())
-            && !foreign::has_address_field(&self.service);
-        if !is_on_nodes || !self.is_ours() || !INGRESS.is_on(settings) {
-            return BTreeSet::new();
-        }
-        let grant = Grant::of(&self.service);
-        let ports = self.service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-        let tcp = ports.filter(|port| port.protocol.as_deref().unwrap_or("TCP") == "TCP");
-        let new = tcp.filter(|port| !grant.as_ref().is_some_and(|grant| grant.opens(port)));
-        new.map(|port| port.port).collect()
-    }
-
     /// Warnings about an address that isn't in the pool, and about unsupported annotations.
     pub(super) fn ignored_requests(&self) -> Vec<String> {
         if !self.is_ours() {
@@ -131,20 +114,6 @@ mod tests {
             service: serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap(),
             settings: Settings::from([(LOAD_BALANCER_POOL.annotation(), pool.to_owned())]),
             has_metallb: false,
-        }
-    }
-
-    #[test]
-    fn only_our_load_balancers_without_a_pool_address_take_node_ports() {
-        let ports = json!([{"port": 80}, {"port": 443, "protocol": "UDP"}]);
-        assert_eq!(balancer("", "ports", ports.clone()).new_node_ports(), BTreeSet::from([80]));
-        for other in [
-            balancer("192.0.2.9", "ports", ports.clone()),
-            balancer("", "loadBalancerIP", json!("192.0.2.9")),
-            balancer("", "loadBalancerClass", json!("example.com/other")),
-            LoadBalancer { has_metallb: true, ..balancer("", "ports", ports) },
-        ] {
-            assert!(other.new_node_ports().is_empty());
         }
     }
 

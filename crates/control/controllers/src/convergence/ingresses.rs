@@ -8,8 +8,9 @@ use pontoon_model::names::{
 use pontoon_model::resource;
 use serde_json::{Value, json};
 
-use super::SEEDS;
 use super::load_balancers::{cluster, node_key, set};
+use super::{SEEDS, deployment};
+use crate::existing_sites;
 use crate::ingress::{keys, wanted_certificate};
 use crate::plan::Propagation;
 use crate::simulator::{SimulatedWorld, namespace};
@@ -74,7 +75,7 @@ fn another_controller_keeps_the_ingresses_of_its_class() {
 }
 
 #[test]
-fn the_class_traefik_is_served_for_new_ingresses_until_traefik_is_installed() {
+fn the_class_traefik_is_served_for_new_ingresses_until_traefik_takes_over() {
     let mut world = cluster(0);
     let create_class = |world: &mut SimulatedWorld, meta: Value, controller: &str| {
         let class = json!({"metadata": meta, "spec": {"controller": controller}});
@@ -90,7 +91,26 @@ fn the_class_traefik_is_served_for_new_ingresses_until_traefik_is_installed() {
     assert_eq!(["old", "new"].map(|name| addresses(&world, name)), ["", ALL]);
 
     create_class(&mut world, json!({"name": "edge"}), "traefik.io/ingress-controller");
+    create(&mut world, "default", "later", "/later", json!("traefik"));
+    let spec = json!({"type": "LoadBalancer", "selector": {"app": "traefik"},
+        "ports": [{"port": 80}]});
+    world.create(
+        resource::SERVICES,
+        Some("default"),
+        json!({"metadata": {"name": "t"}, "spec": spec}),
+    );
+    world.settle(2);
+    let has_port = |world: &SimulatedWorld| {
+        let service = &world.api.objects[&Key::new(resource::SERVICES, Some("default"), "t")];
+        service["status"]["loadBalancer"]["ingress"].is_array()
+    };
+    assert_eq!(["new", "later"].map(|name| addresses(&world, name)), [ALL, ""]);
+    assert!(!has_port(&world));
+
+    world.create(resource::DEPLOYMENTS, Some("default"), deployment("traefik", 1, "traefik:v3"));
+    world.settle(30);
     assert_eq!(addresses(&world, "new"), "");
+    assert!(has_port(&world));
 }
 
 #[test]
@@ -154,6 +174,45 @@ fn no_certificate_is_ordered_for_a_host_or_wildcard_of_another_namespace() {
     // A wildcard and the names below it have their own owners.
     let all = ["*.a.test", "*.b.test", "x.a.test", "x.b.test"];
     assert_eq!(wanted("other", &all), ["*.a.test", "x.b.test"]);
+}
+
+#[test]
+fn no_wildcard_is_ordered_that_covers_an_older_host_of_another_namespace() {
+    let mut world = cluster(0);
+    let exempt_until = |world: &mut SimulatedWorld, time: &str| {
+        let metadata = json!({"annotations": {existing_sites::ANNOTATION: time}});
+        let system = Key::new(resource::NAMESPACES, None, "kube-system");
+        world.patch(&system, json!({ "metadata": metadata }));
+        world.settle(2);
+    };
+    exempt_until(&mut world, "none");
+    world.create(resource::NAMESPACES, None, namespace("other"));
+    for (namespace, hosts) in
+        [("default", ["*.b.test", "x.a.test"]), ("other", ["*.a.test", "x.b.test"])]
+    {
+        let meta = json!({"name": "site", "annotations": {"kubernetes.io/tls-acme": "true"}});
+        let rules = hosts.map(|host| json!({"host": host}));
+        let spec = json!({"rules": rules, "tls": [{"secretName": "tls"}]});
+        world.create(resource::INGRESSES, Some(namespace), json!({"metadata": meta, "spec": spec}));
+        world.settle(2);
+    }
+    let wanted = |world: &SimulatedWorld, namespace: &str| {
+        let secret = Key::new(resource::SECRETS, Some(namespace), "tls");
+        wanted_certificate(&world.cache, &secret).unwrap().hosts
+    };
+    assert_eq!(wanted(&world, "default"), ["*.b.test", "x.a.test"]);
+    assert_eq!(wanted(&world, "other"), ["x.b.test"]);
+    assert!(problems(&world, "other", "site").contains("x.a.test of the namespace default"));
+
+    exempt_until(&mut world, "2999-01-01T00:00:00Z");
+    assert_eq!(wanted(&world, "other"), ["*.a.test", "x.b.test"]);
+    exempt_until(&mut world, "none");
+
+    let shared = json!({"metadata": {"annotations": {ANNOTATION_SHARE_HOSTS: "other"}}});
+    world.patch(&key("default", "site"), shared);
+    world.settle(2);
+    assert_eq!(wanted(&world, "other"), ["*.a.test", "x.b.test"]);
+    assert_eq!(problems(&world, "other", "site"), "");
 }
 
 #[test]

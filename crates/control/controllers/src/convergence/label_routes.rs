@@ -12,6 +12,7 @@ use pontoon_routes::ingress::own::{names, service_in};
 use serde_json::{Value, json};
 
 use super::{SEEDS, count, deploy, deployment, deployment_key, image_patch};
+use crate::existing_sites;
 use crate::label_routes::with_unread_traefik_labels;
 use crate::plan::Propagation;
 use crate::simulator::{SimulatedWorld, namespace};
@@ -136,6 +137,55 @@ fn the_setting_turns_traefiks_labels_on_and_closed_routes_come_first() {
         assert_eq!(count(&world, INGRESSES), 2);
         annotate(&mut world, &system, &INGRESS_TRAEFIK_LABELS.annotation(), None);
         assert_eq!((count(&world, INGRESSES), from_labels(&world, SERVICES).len()), (0, 0));
+    }
+}
+
+#[test]
+fn the_entry_points_of_a_traefik_service_still_apply_once_it_is_removed() {
+    let labels = json!({
+        "traefik.enable": "true",
+        "traefik.http.routers.web.rule": "Host(`a.test`)",
+        "traefik.http.routers.web.entrypoints": "websecure",
+        "traefik.http.services.web.loadbalancer.server.port": "80",
+    });
+    let file = "entryPoints: {websecure: {http: {middlewares: [lan@file]}}}";
+    for seed in 0..SEEDS {
+        let mut world = SimulatedWorld::with_nodes(seed, 1);
+        world.create(resource::NAMESPACES, None, namespace(NAMESPACE_SYSTEM));
+        let system = Key::new(resource::NAMESPACES, None, NAMESPACE_SYSTEM);
+        annotate(&mut world, &system, existing_sites::ANNOTATION, Some("none"));
+        let config = json!({"metadata": {"name": "static"}, "data": {"data": file}});
+        world.create(resource::CONFIG_MAPS, Some("default"), config);
+        world.settle(1);
+        let mut traefik = deployment("proxy", 0, "traefik:v3");
+        let pod = &mut traefik["spec"]["template"]["spec"];
+        if seed % 2 == 0 {
+            pod["volumes"] = json!([{"name": "a", "configMap": {"name": "static"}}]);
+        } else {
+            pod["containers"][0]["args"] = json!(["--entrypoints.https.http.middlewares=lan@file"]);
+        }
+        world.create(DEPLOYMENTS, Some("default"), traefik);
+        annotate(&mut world, &deployment_key("proxy"), ANNOTATION_DOCKER_LABELS, Some("{}"));
+        world.delete(&deployment_key("proxy"), Propagation::Background);
+
+        deploy(&mut world, "web", 0);
+        let text = labels.to_string();
+        annotate(&mut world, &deployment_key("web"), ANNOTATION_DOCKER_LABELS, Some(&text));
+        annotate(&mut world, &system, &INGRESS_TRAEFIK_LABELS.annotation(), Some("true"));
+        let options = |world: &SimulatedWorld| {
+            let [(_, ingress)] = &from_labels(world, INGRESSES)[..] else { panic!("one Ingress") };
+            ingress["metadata"]["annotations"].clone()
+        };
+        assert!(options(&world)[ANNOTATION_CLOSED].is_string());
+
+        deploy(&mut world, "other", 0);
+        let definition = json!({"traefik.enable": "true",
+            "traefik.http.middlewares.lan.ipallowlist.sourcerange": "192.0.2.0/24"});
+        let text = definition.to_string();
+        annotate(&mut world, &deployment_key("other"), ANNOTATION_DOCKER_LABELS, Some(&text));
+        let options = options(&world);
+        assert!(options[ANNOTATION_CLOSED].is_null(), "{options}");
+        assert_eq!(options["nginx.ingress.kubernetes.io/whitelist-source-range"], "192.0.2.0/24");
     }
 }
 

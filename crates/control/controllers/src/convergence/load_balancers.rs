@@ -113,6 +113,33 @@ fn the_nodes_that_can_serve_a_load_balancer_are_its_addresses() {
 }
 
 #[test]
+fn a_load_balancer_takes_no_port_from_live_sites_unless_it_insists() {
+    for seed in 0..SEEDS {
+        let mut world = cluster(seed);
+        create(&mut world, "older", json!({"spec": {"ports": [{"port": 443}]}}));
+        let site = json!({"metadata": {"name": "site"}, "spec": {"rules": [{"host": "a.test"}]}});
+        world.create(resource::INGRESSES, Some("default"), site);
+        world.settle(1);
+        create(&mut world, "web", json!({}));
+        create(&mut world, "quic", json!({"spec": {"ports": [{"port": 443, "protocol": "UDP"}]}}));
+        assert_pending(&world, "web", "80/TCP of the nodes serves the sites");
+        for name in ["older", "quic"] {
+            assert!(state(&world, name).starts_with("192.0.2.1"), "{name}");
+        }
+
+        if seed % 2 == 0 {
+            let annotations = json!({ANNOTATION_ANY_PORT: "true"});
+            world.patch(&service_key("web"), json!({"metadata": {"annotations": annotations}}));
+        } else {
+            let site = Key::new(resource::INGRESSES, Some("default"), "site");
+            world.delete(&site, Propagation::Background);
+        }
+        world.settle(1);
+        assert!(state(&world, "web").starts_with("192.0.2.1"));
+    }
+}
+
+#[test]
 fn the_older_service_has_a_port_of_the_nodes() {
     for seed in 0..SEEDS {
         let mut world = cluster(seed);

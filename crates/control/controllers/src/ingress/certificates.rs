@@ -15,7 +15,7 @@ use pontoon_model::stack::LABEL_PREVIEW_OF;
 use pontoon_routes::ingress::{References, age, assemble, issuer_of, names_issuer};
 
 use super::served::{changes_classes, has_same_routes, secrets_of, served, site};
-use super::{beside_gateways, key_of, neighbours};
+use super::{beside_gateways, key_of, neighbours, wildcards};
 use crate::edit;
 use crate::gateway_routes::{oldest_claim, uses_secret};
 
@@ -34,7 +34,7 @@ pub struct WantedCertificate {
 }
 
 /// The certificate that served Ingresses want in a Secret. It has only hosts that are served with
-/// this Secret, so that no namespace gets the key for another's host, except by a wildcard.
+/// this Secret, so that no namespace gets the key for another's host.
 #[must_use]
 pub fn wanted_certificate(cache: &Cache, secret: &Key) -> Option<WantedCertificate> {
     if is_left_to_cert_manager(cache, secret) {
@@ -55,6 +55,7 @@ pub fn wanted_certificate(cache: &Cache, secret: &Key) -> Option<WantedCertifica
         }
     }
     let certificate = format!("{}/{}", secret.namespace(), secret.name);
+    hosts.retain(|host| wildcards::check(cache, secret.namespace(), host).is_ok());
     hosts.retain(|host| {
         let sites = Vec::from_iter(
             served(cache, &Relation::Host(host.clone())).map(|one| site(cache, one)),

@@ -22,6 +22,7 @@ use super::certificates::{is_left_to_cert_manager, names_secret};
 use super::served::{
     expected_nodes, is_up, may_serve, proxy_problem, reads_annotations, secret, served, site,
 };
+use super::wildcards;
 use crate::gateway_routes::oldest_claim;
 use crate::plan::Plan;
 
@@ -145,7 +146,11 @@ fn of_certificate(
     let name = tls.secret.as_ref()?;
     let key = Key::new(SECRETS, Some(&site.namespace), name);
     let is_issued = is_left_to_cert_manager(cache, &key);
-    if !is_issued && (tls.is_managed || !names_secret(&site.ingress, name)) {
+    if !is_issued && tls.is_managed {
+        let refusal = wildcards::check(cache, &site.namespace, host).err()?;
+        return Some(ProblemKind::InvalidCertificate.with(refusal.to_string()));
+    }
+    if !is_issued && !names_secret(&site.ingress, name) {
         return None;
     }
 

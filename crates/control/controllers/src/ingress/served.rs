@@ -21,36 +21,73 @@ use pontoon_model::{resource, traefik};
 use pontoon_routes::claim::Claim;
 use pontoon_routes::ingress::{NGINX_CLASS, References, Site, claim_of, class_of};
 
-use super::traefik_class;
+use super::{handover, traefik_class};
 use crate::gateway_routes::{oldest_claim, uses_secret};
+use crate::{existing_sites, traefik_routes};
 
-/// Whether nodes serve an Ingress. They do if its class has their controller; if it is `nginx`
-/// while no IngressClass has that name; and if it has none, unless the default class is another's.
-/// `traefik` is like `nginx`, except for Ingresses from before an upgrade.
-#[must_use]
-pub fn is_served(cache: &Cache, ingress: &Ingress) -> bool {
+/// Whose class an Ingress has.
+#[derive(PartialEq, Eq)]
+enum ClassOwner {
+    Pontoon,
+    Traefik,
+    Other,
+}
+
+/// A class is Pontoon's if it has its controller, or if it is `nginx` while no IngressClass has that
+/// name. `traefik` is like `nginx`, except for Ingresses from before an upgrade.
+fn class_owner(cache: &Cache, ingress: &Ingress) -> ClassOwner {
     let default = || {
         let classes = cache.entries(resource::INGRESS_CLASSES, None).map(|(_, class)| class.meta());
         newest_marked(classes, &[ANNOTATION_DEFAULT_INGRESS_CLASS]).unwrap_or(INGRESS_CLASS)
     };
     let name = class_of(ingress).unwrap_or_else(default);
-    let is_ours = match cache.get::<IngressClass>(None, name) {
-        Some(class) => {
-            class.spec.as_ref().and_then(|spec| spec.controller.as_deref())
-                == Some(INGRESS_CONTROLLER)
-        }
-        None if name == traefik::CLASS => traefik_class::stands_in(cache, ingress),
-        None => [INGRESS_CLASS, NGINX_CLASS].contains(&name),
+    let class = cache.get::<IngressClass>(None, name);
+    match class.map(|class| class.spec.as_ref().and_then(|spec| spec.controller.as_deref())) {
+        Some(Some(INGRESS_CONTROLLER)) => ClassOwner::Pontoon,
+        Some(Some(traefik::CONTROLLER)) => ClassOwner::Traefik,
+        None if name == traefik::CLASS => match traefik_class::stands_in(cache, ingress) {
+            true => ClassOwner::Pontoon,
+            false => ClassOwner::Traefik,
+        },
+        None if [INGRESS_CLASS, NGINX_CLASS].contains(&name) => ClassOwner::Pontoon,
+        _ => ClassOwner::Other,
+    }
+}
+
+/// Whether nodes serve an Ingress: it has Pontoon's class, or waits for Traefik to take it over.
+#[must_use]
+pub fn is_served(cache: &Cache, ingress: &Ingress) -> bool {
+    let is_ours = match class_owner(cache, ingress) {
+        ClassOwner::Pontoon => true,
+        ClassOwner::Traefik => handover::keeps_ingress(cache, ingress),
+        ClassOwner::Other => false,
     };
     is_ours && INGRESS.is_on(cache.setting_annotations())
 }
 
-/// Whether Traefik's annotations on an Ingress are translated to routers.
-pub(crate) fn reads_annotations(cache: &Cache, ingress: &Ingress) -> bool {
-    traefik_class::stands_in(cache, ingress) && is_served(cache, ingress)
+/// Whether an installed Traefik will serve the routes of an Ingress.
+pub(crate) fn goes_to_traefik(cache: &Cache, ingress: &Ingress) -> bool {
+    let labels = ingress.metadata.labels.as_ref();
+    labels.is_some_and(|all| all.contains_key(traefik::LABEL_GENERATED))
+        || class_owner(cache, ingress) == ClassOwner::Traefik
 }
 
-/// Whether a change may alter [`is_served`] for any Ingress.
+/// Whether an Ingress is translated to routers, as Traefik would read it.
+pub(crate) fn reads_annotations(cache: &Cache, ingress: &Ingress) -> bool {
+    let is_source = if traefik_class::is_for_traefik(ingress) {
+        !traefik_class::predates_upgrade(cache, ingress)
+    } else {
+        class_of(ingress).is_none() && traefik_routes::has_defaults_for(cache, ingress)
+    };
+    let uid = ingress.metadata.uid.as_deref().unwrap_or_default();
+    is_source
+        && is_served(cache, ingress)
+        && (!traefik_class::is_installed(cache)
+            || goes_to_traefik(cache, ingress)
+            || handover::keeps_routers(cache, uid))
+}
+
+/// Whether a change may alter whether or how any Ingress is served.
 #[must_use]
 pub fn changes_classes(change: &CacheChange) -> bool {
     let is_on = |state: &Option<Arc<CachedObject>>| {
@@ -61,6 +98,8 @@ pub fn changes_classes(change: &CacheChange) -> bool {
     change.key.is(resource::INGRESS_CLASSES)
         || (is_system && is_on(&change.old) != is_on(&change.new))
         || TRAEFIK.iter().any(|traefik| traefik.is_changed_by(change))
+        || handover::is_changed_by(change)
+        || existing_sites::is_changed_by(change)
 }
 
 /// Whether the labels let a node serve: never with `false`, and only with `true` once any has that.

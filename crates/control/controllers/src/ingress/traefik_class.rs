@@ -25,6 +25,11 @@ pub(crate) fn is_for_traefik(ingress: &Ingress) -> bool {
     }
 }
 
+/// Whether an Ingress was written for Traefik, or would be served by the Traefik of k3s.
+pub(crate) fn may_be_for_traefik(ingress: &Ingress) -> bool {
+    class_of(ingress).is_none() || is_for_traefik(ingress)
+}
+
 /// The value of [`ANNOTATION_UNSERVED_INGRESSES`] for a cluster that has these Ingresses.
 #[must_use]
 pub fn unserved_record(ingresses: impl Iterator<Item = Ingress>) -> String {

@@ -40,7 +40,7 @@ fn networks(workload: &CachedObject) -> Option<&String> {
     template_annotations(workload)?.get(ANNOTATION_NETWORKS)
 }
 
-fn is_of_docker(workload: &CachedObject) -> bool {
+pub(super) fn is_of_docker(workload: &CachedObject) -> bool {
     workload.meta().annotations.contains_key(ANNOTATION_DOCKER_LABELS)
         || pod_selector(workload).is_some_and(|labels| labels.contains_key(LABEL_DOCKER_SERVICE))
 }
@@ -60,7 +60,7 @@ pub(super) fn dependents(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     let names_others = |entry: &CachedObject| {
         let has =
             |name: &&str| mentions(entry, name) || entry.meta().annotations.contains_key(*name);
-        WITH_SERVICES.iter().any(has) || mentions(entry, "iddlewares")
+        WITH_SERVICES.iter().any(has) || mentions(entry, ".routers.")
     };
     let dependents = workloads(cache, &change.key).filter(|(_, entry)| names_others(entry));
     dependents.map(|(key, _)| key.clone()).collect()

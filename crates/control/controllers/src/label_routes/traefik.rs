@@ -26,6 +26,7 @@ use super::site::{
 pub use guards::SiteGuard;
 pub(super) use guards::guards;
 use middleware::{PathEdit, is_true};
+pub(super) use router::DOKPLOY_REDIRECT;
 use router::{Router, TraefikLabels};
 use rule::{RuleMatch, RulePath};
 pub(super) use shared::complete;

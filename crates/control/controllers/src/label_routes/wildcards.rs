@@ -13,7 +13,7 @@ use pontoon_routes::certificate::inspect;
 use pontoon_routes::ingress::References;
 use serde_json::{Value, json};
 
-use crate::ingress::{has_same_routes, is_of_preview, owner_of};
+use crate::ingress::{has_same_routes, is_of_preview, owner_of, wildcards};
 
 /// How a preview's host gets its certificate.
 #[derive(Debug, PartialEq, Eq)]
@@ -63,7 +63,11 @@ fn choose(cache: &Cache, namespace: &str, wildcard: &str) -> Choice {
     let is_free = others.is_empty()
         && owner_of(cache, wildcard, None).is_none_or(|owner| owner.namespace == namespace);
     // No CA certifies all names of a top-level domain.
-    if !has_dns || !is_free || wildcard.matches('.').count() < 2 {
+    if !has_dns
+        || !is_free
+        || wildcard.matches('.').count() < 2
+        || wildcards::check(cache, namespace, wildcard).is_err()
+    {
         return Choice::Own;
     }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use pontoon_cache::Cache;
-use pontoon_model::load_balancer::port_name;
+use pontoon_model::load_balancer::{Grant, port_name};
 use pontoon_model::names::{ANNOTATION_ANY_PORT, NODE_PORTS};
 
-use super::{Refusal, age, describe};
+use super::{Refusal, age, describe, sites};
 
 /// A node cannot tell a free port from that of an SSH server that has yet to start.
 const SSH_PORT: &str = "22/TCP";
@@ -64,10 +64,22 @@ impl<'c> NodePorts<'c> {
         }
         let annotations = service.metadata.annotations.as_ref();
         let any_port = annotations.and_then(|all| all.get(ANNOTATION_ANY_PORT));
-        if name == SSH_PORT && any_port.is_none_or(|value| value != "true") {
+        let takes_any_port = any_port.is_some_and(|value| value == "true");
+        if name == SSH_PORT && !takes_any_port {
             return Some(format!(
                 "is kept for their SSH servers, unless the Service has the annotation \
                  {ANNOTATION_ANY_PORT}=true"
+            ));
+        }
+        let is_new = !Grant::of(service).is_some_and(|grant| grant.opens(port));
+        let tcp_port = u16::try_from(port.port).ok().filter(|_| name.ends_with("/TCP"));
+        if is_new
+            && !takes_any_port
+            && tcp_port.is_some_and(|port| sites::would_stop(self.cache, service, port))
+        {
+            return Some(format!(
+                "serves the sites of the built-in proxy, and is kept for them unless the Service \
+                 has the annotation {ANNOTATION_ANY_PORT}=true"
             ));
         }
         let (first, last) = NODE_PORTS;

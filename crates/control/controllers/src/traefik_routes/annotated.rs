@@ -11,6 +11,7 @@ use super::lookup::{Lookup, Reference};
 use super::middlewares::{self, Origin};
 use super::router::{Certificate, Exposure, Route, Router};
 use super::{backend, tls};
+use crate::entry_points::EntryPoints;
 use crate::ingress::names_secret;
 use crate::label_routes::site::{REWRITE_TARGET, USE_REGEX};
 use crate::label_routes::traefik::middleware::{is_false, list};
@@ -90,7 +91,9 @@ pub(super) fn routes(ingress: &Ingress, lookup: &mut Lookup<'_>) -> Vec<Route> {
     let options = RouterOptions::read(ingress, lookup);
     let references = References::of(ingress);
     let has_default_certificate = tls::has_default_certificate(lookup.cache);
-    let (mut routes, mut is_needed) = (Vec::new(), options.is_used);
+    let mut routes = Vec::new();
+    let mut is_needed =
+        options.is_used || !lookup.entry_points.as_ref().is_ok_and(EntryPoints::is_empty);
     for path in paths(ingress, &options).into_iter().take(ROUTES_MAX + 1) {
         let of_host = references.hosts.get(path.host).and_then(Option::as_ref);
         let lacks_secret = of_host.is_some_and(|tls| {
@@ -153,6 +156,7 @@ fn router(
         Some(service) => backend::of_ingress(service, lookup),
         None => Err("its backend is a resource; name a Service".to_owned()),
     };
+    let effects = middlewares::apply(&options.middlewares, Origin::Annotation, &exposure, lookup);
     let (RulePath::Exact(text) | RulePath::Prefix(text)) = &path.path;
     let name = format!("the route {}", quoted(&format!("{}{text}", path.host)));
     Router {
@@ -165,7 +169,7 @@ fn router(
         priority: path.priority,
         exposure,
         certificate,
-        effects: middlewares::apply(&options.middlewares, Origin::Annotation, lookup),
+        effects,
         backend,
         problem,
     }

@@ -7,7 +7,7 @@ use pontoon_cache::Cache;
 use pontoon_model::ingress_label::{ROUTES_MAX, quoted};
 use pontoon_model::names::{ANNOTATION_INGRESS_CLASS, INGRESS_CONTROLLER};
 use pontoon_model::object::Object;
-use pontoon_model::traefik::CLASS;
+use pontoon_model::traefik::{CLASS, CONTROLLER};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -85,12 +85,11 @@ pub(super) fn routes(source: &Object, lookup: &mut Lookup<'_>) -> Vec<Route> {
 }
 
 fn is_served_class(cache: &Cache, name: &str) -> bool {
-    match cache.get::<IngressClass>(None, name) {
-        Some(class) => {
-            class.spec.as_ref().and_then(|spec| spec.controller.as_deref())
-                == Some(INGRESS_CONTROLLER)
-        }
-        None => ["", CLASS].contains(&name),
+    let class = cache.get::<IngressClass>(None, name);
+    match class.and_then(|class| class.spec.as_ref()?.controller.as_deref()) {
+        // Only the routes that wait for a new Traefik are translated while it has a class.
+        None | Some(CONTROLLER) => ["", CLASS].contains(&name),
+        Some(controller) => controller == INGRESS_CONTROLLER,
     }
 }
 
@@ -116,7 +115,7 @@ fn router(spec: &Spec, route: &SpecRoute, lookup: &mut Lookup<'_>) -> Router {
     let references = Option::<Vec<Reference>>::deserialize(&route.middlewares);
     let effects =
         references.map_err(|why| format!("its middlewares are invalid: {why}")).and_then(|all| {
-            middlewares::apply(&all.unwrap_or_default(), Origin::CustomResource, lookup)
+            middlewares::apply(&all.unwrap_or_default(), Origin::CustomResource, &exposure, lookup)
         });
     let priority = match route.priority {
         0 => i64::try_from(route.rule.len()).unwrap_or_default(),

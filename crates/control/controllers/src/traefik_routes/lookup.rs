@@ -12,6 +12,9 @@ use pontoon_model::traefik::GROUPS;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::chart_config::InvalidValues;
+use crate::entry_points::EntryPoints;
+
 /// The provider in the qualified name of a custom resource.
 const PROVIDER: &str = "@kubernetescrd";
 /// The longest `NAMESPACE-NAME`.
@@ -47,11 +50,14 @@ pub(super) struct Lookup<'c> {
     pub used: BTreeSet<String>,
     /// What has no effect, but doesn't close a route.
     pub notes: BTreeSet<String>,
+    /// What applies to all routers of the source.
+    pub entry_points: Result<EntryPoints, InvalidValues>,
 }
 
 impl<'c> Lookup<'c> {
     pub(super) fn new(cache: &'c Cache, namespace: &'c str) -> Self {
-        Self { cache, namespace, used: BTreeSet::new(), notes: BTreeSet::new() }
+        let entry_points = Ok(EntryPoints::default());
+        Self { cache, namespace, used: BTreeSet::new(), notes: BTreeSet::new(), entry_points }
     }
 
     pub(super) fn note(&mut self, text: impl Into<String>) {

@@ -3,15 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use pontoon_model::ingress_label::quoted;
-use pontoon_model::names::CLUSTER_DOMAIN;
+use pontoon_model::ingress_label::{Scheme, quoted};
+use pontoon_model::names::{CLUSTER_DOMAIN, NAMESPACE_SYSTEM};
 use pontoon_model::traefik::MIDDLEWARES;
 use pontoon_routes::ingress::ServicePort;
 use pontoon_routes::ingress::own::names::ALLOWLIST;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::chart_config::ORIGIN;
 use super::lookup::{Found, Lookup, Reference};
+use super::router::Exposure;
+use super::tls;
 use crate::label_routes::site::{SOURCE_RANGES, SiteOptions};
 use crate::label_routes::traefik::middleware::{
     self, LIST_MAX, PathEdit, USERS_SECRET, is_skipped,
@@ -46,39 +49,64 @@ pub(super) enum Origin {
     CustomResource,
 }
 
-/// Applies these middlewares in order, with the members of chains in their place.
+/// Applies the middlewares of a router's entry points, and then its own.
 pub(super) fn apply(
     references: &[Reference],
     origin: Origin,
+    exposure: &Exposure,
     lookup: &mut Lookup<'_>,
 ) -> Result<Effects, String> {
-    let own = lookup.namespace.to_owned();
-    let mut pending =
-        Vec::from_iter(references.iter().rev().map(|one| (own.clone(), one.clone(), origin)));
-    let mut effects = Effects::default();
-    for _ in 0..LIST_MAX {
-        let Some((from, reference, origin)) = pending.pop() else { break };
-        let wrong = |why: String| format!("the Middleware {} {why}", quoted(&reference.name));
-        let found = match origin {
-            Origin::Annotation => lookup.anywhere(MIDDLEWARES, &from, &reference),
-            Origin::CustomResource => lookup.referenced(MIDDLEWARES, &from, &reference),
-        };
-        let found = found.map_err(wrong)?;
-        let members = effects.add(&found, lookup).map_err(wrong)?.into_iter().rev();
-        pending.extend(members.map(|one| (found.namespace.clone(), one, Origin::CustomResource)));
+    let entry_points = lookup.entry_points.as_ref().map_err(ToString::to_string)?.clone();
+    let scheme = if let Exposure::On(scheme) = exposure { *scheme } else { Scheme::Both };
+    let mut effects =
+        Effects { redirects_to_https: entry_points.redirects_to_https, ..Effects::default() };
+    let with_origin = |why: String| format!("{why} ({ORIGIN})");
+    if let Some(name) = entry_points.tls_options.as_ref().filter(|_| exposure.may_use_tls()) {
+        tls::check_router(Some(&Reference::named(name)), lookup).map_err(with_origin)?;
     }
+    let shared = Vec::from_iter(entry_points.middlewares(scheme).into_iter().map(Reference::named));
+    effects.add_all(&shared, NAMESPACE_SYSTEM, Origin::Annotation, lookup).map_err(with_origin)?;
+
+    let own = lookup.namespace;
+    effects.add_all(references, own, origin, lookup)?;
     // An annotation of ingress-nginx on the source could replace the former, but not the latter.
     let ranges = effects.options.remove(SOURCE_RANGES);
     effects.options.extend(ranges.map(|ranges| (ALLOWLIST, ranges)));
-    match pending.is_empty() {
-        true => Ok(effects),
-        false => {
-            Err(format!("it has more than {LIST_MAX} middlewares, or a chain contains itself"))
-        }
-    }
+    Ok(effects)
 }
 
 impl Effects {
+    /// Adds the middlewares that an object in the namespace `from` names, with the members of
+    /// chains in their place.
+    fn add_all(
+        &mut self,
+        references: &[Reference],
+        from: &str,
+        origin: Origin,
+        lookup: &mut Lookup<'_>,
+    ) -> Result<(), String> {
+        let named = references.iter().rev().map(|one| (from.to_owned(), one.clone(), origin));
+        let mut pending = Vec::from_iter(named);
+        for _ in 0..LIST_MAX {
+            let Some((from, reference, origin)) = pending.pop() else { break };
+            let wrong = |why: String| format!("the Middleware {} {why}", quoted(&reference.name));
+            let found = match origin {
+                Origin::Annotation => lookup.anywhere(MIDDLEWARES, &from, &reference),
+                Origin::CustomResource => lookup.referenced(MIDDLEWARES, &from, &reference),
+            };
+            let found = found.map_err(wrong)?;
+            let members = self.add(&found, lookup).map_err(wrong)?.into_iter().rev();
+            pending
+                .extend(members.map(|one| (found.namespace.clone(), one, Origin::CustomResource)));
+        }
+        match pending.is_empty() {
+            true => Ok(()),
+            false => {
+                Err(format!("it has more than {LIST_MAX} middlewares, or a chain contains itself"))
+            }
+        }
+    }
+
     /// Adds one Middleware, and returns its members if it's a chain. An error completes "the
     /// Middleware NAME".
     pub(super) fn add(

@@ -1,13 +1,14 @@
 //! Runs the controller on a cache, and reads the resulting routes as a node does.
 
+mod defaults;
+mod handover;
+
 use std::sync::Arc;
 
 use pontoon_model::names::ANNOTATION_UNSERVED_INGRESSES;
 use pontoon_model::patch;
-use pontoon_model::resource::{
-    CUSTOM_RESOURCE_DEFINITIONS, CustomNames, CustomResources, INGRESS_CLASSES, ResourceRegistry,
-};
-use pontoon_model::traefik::{ANNOTATION_MIDDLEWARES, CONTROLLER, GROUP, MIDDLEWARES};
+use pontoon_model::resource::{CustomNames, CustomResources, INGRESS_CLASSES, ResourceRegistry};
+use pontoon_model::traefik::{ANNOTATION_MIDDLEWARES, GROUP, MIDDLEWARES};
 use pontoon_routes::ingress::{Site, assemble};
 use pontoon_routes::table::{Condition, Filter, Route};
 use serde_json::{Value, json};
@@ -15,6 +16,8 @@ use serde_json::{Value, json};
 use super::*;
 use crate::ingress::is_served;
 use crate::plan::PlanAction;
+
+const CREATED: &str = "2027-01-01T00:00:00Z";
 
 struct World {
     cache: Cache,
@@ -26,12 +29,13 @@ impl World {
     fn new(record: &str) -> Self {
         let mut resources = CustomResources::default();
         let kinds = [
-            ("IngressRoute", INGRESS_ROUTES),
-            ("Middleware", MIDDLEWARES),
-            ("TLSOption", TLS_OPTIONS),
+            (GROUP, "IngressRoute", INGRESS_ROUTES),
+            (GROUP, "Middleware", MIDDLEWARES),
+            (GROUP, "TLSOption", TLS_OPTIONS),
+            ("helm.cattle.io", "HelmChartConfig", "helmchartconfigs"),
         ];
-        let kinds = kinds.map(|(kind, plural)| {
-            resources.intern(&CustomNames::new(GROUP, kind, plural, &["v1alpha1"])).unwrap()
+        let kinds = kinds.map(|(group, kind, plural)| {
+            resources.intern(&CustomNames::new(group, kind, plural, &["v1alpha1"])).unwrap()
         });
         let mut world = Self { cache: Cache::default(), revision: 0 };
         world.cache.set_registry(ResourceRegistry::with_custom(&kinds));
@@ -50,6 +54,7 @@ impl World {
             meta["namespace"] = json!(key.namespace);
             meta["uid"] =
                 json!(format!("{}-{}-{}", key.resource.plural, key.namespace(), key.name));
+            meta["creationTimestamp"] = json!(CREATED);
             meta["generation"] = json!(meta["generation"].as_i64().unwrap_or(1));
             Object::from_value(key.resource, body, revision).unwrap()
         });
@@ -290,21 +295,4 @@ fn an_upgrade_opens_no_ingress_until_it_changes() {
     assert_eq!(world.routes(), ["closed"]);
     world.ingress(2, "app-lan@kubernetescrd");
     assert_eq!(world.routes(), ["allow app/web:80"]);
-}
-
-#[test]
-fn nothing_is_served_while_traefik_or_its_definitions_are_installed() {
-    let class = json!({"spec": {"controller": CONTROLLER}});
-    let definition = pontoon_model::traefik::definitions().next().unwrap();
-    for (key, body) in [
-        (Key::new(INGRESS_CLASSES, None, "edge"), class),
-        (Key::new(CUSTOM_RESOURCE_DEFINITIONS, None, "ingressroutes.traefik.io"), definition),
-    ] {
-        let mut world = World::new("");
-        world.route("web", &[], json!({"match": "Host(`a.test`)"}));
-        world.put(key.clone(), Some(body));
-        assert!(world.routes().is_empty(), "{key}");
-        world.put(key, None);
-        assert_eq!(world.routes(), ["app/web:80"]);
-    }
 }

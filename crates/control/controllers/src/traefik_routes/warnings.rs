@@ -16,19 +16,17 @@ use pontoon_routes::ingress::class_of;
 
 use super::lookup::{Found, Lookup, spec_of};
 use super::middlewares::Effects;
-use super::{backend, is_of_traefik, objects, tls, translate};
+use super::{backend, is_left_to_traefik, is_of_traefik, objects, tls, translate};
 use crate::ingress::traefik_class::{
     has_own_class, is_for_traefik, is_installed, predates_upgrade,
 };
-use crate::ingress::{is_served, site};
+use crate::ingress::{is_served, reads_annotations, site};
 
 const NO_TCP: &str = "this object has no effect, because Pontoon's proxy only routes HTTP. To \
     publish a TCP or UDP port, use a Service of the type LoadBalancer. For TLS passthrough, use an \
     Ingress with the annotation nginx.ingress.kubernetes.io/ssl-passthrough";
 const NO_SERVICES: &str = "a TraefikService has no effect, and the routes that use it are closed. \
     To split or mirror traffic, use an HTTPRoute";
-const NO_CLIENT_CERTIFICATES: &str = "Ingresses that have neither the class traefik nor Traefik's \
-    annotations stay open to clients without a certificate. Give them that class to close them";
 const PREDATES_UPGRADE: &str = "this Ingress isn't published, because an upgrade never publishes \
     an existing site. Once the upgrade has finished, change its spec or recreate it";
 
@@ -43,12 +41,12 @@ pub fn may_warn(object: &Object) -> bool {
 pub fn warnings(cache: &Cache, object: &Object) -> Vec<String> {
     let resource = object.resource;
     let ingress = (resource == INGRESSES).then(|| object.typed::<Ingress>().ok()).flatten();
-    let ingress = ingress.filter(is_for_traefik);
+    let ingress = ingress.filter(|one| is_for_traefik(one) || reads_annotations(cache, one));
     if (ingress.is_none() && !is_of_traefik(resource)) || has_own_class(cache) {
         return Vec::new();
     }
     if is_installed(cache) {
-        let is_route = resource.plural == INGRESS_ROUTES
+        let is_route = (resource.plural == INGRESS_ROUTES && is_left_to_traefik(cache, object))
             || ingress.is_some_and(|ingress| {
                 class_of(&ingress) == Some(CLASS) && !is_served(cache, &ingress)
             });
@@ -105,10 +103,6 @@ fn of_options(cache: &Cache, object: &Object) -> Vec<String> {
         SERVERS_TRANSPORTS => backend::check_transport(&found.spec, &mut lookup),
         _ => tls::check_options(&found.spec, &mut lookup),
     };
-    let is_default = object.resource.plural == TLS_OPTIONS && object.meta.name == tls::DEFAULT;
-    if is_default && checked.is_err() {
-        lookup.note(NO_CLIENT_CERTIFICATES);
-    }
     let closed = checked.err().map(|why| {
         format!(
             "this {} {why}. The routes that use it are closed until you change it, remove it from \

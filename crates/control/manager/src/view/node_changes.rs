@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use parking_lot::Mutex;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
-use pontoon_controllers::{gateway_routes, ingress};
+use pontoon_controllers::{gateway_routes, ingress, traefik_routes};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::node_paths::current_offer;
 use pontoon_model::node_state::{NodeExt, lacks_proxy};
@@ -211,7 +211,11 @@ impl NodeSenders {
         } else {
             SHARED_RESOURCES.contains(&key.resource)
         };
-        if is_shared || gateway_routes::concerns_nodes(change, cache) {
+        if is_shared
+            || ingress::changes_classes(change)
+            || traefik_routes::changes_defaults(change)
+            || gateway_routes::concerns_nodes(change, cache)
+        {
             if LISTED_FOR_ALL.contains(&key.resource) {
                 let (generation, keys) = &mut *self.listed_changes.lock();
                 *generation += 1;

@@ -13,7 +13,7 @@ use crate::label_routes::Labels;
 use crate::label_routes::site::{AFFINITY, BACKEND_PROTOCOL, COOKIE_NAME, SiteOptions, restricts};
 
 /// The middleware in Dokploy's own configuration file.
-pub(super) const DOKPLOY_REDIRECT: &str = "redirect-to-https@file";
+pub(in crate::label_routes) const DOKPLOY_REDIRECT: &str = "redirect-to-https@file";
 
 /// The labels of a Docker service, by section and name.
 #[derive(Default)]

@@ -238,3 +238,16 @@ async fn a_change_that_waited_for_streams_that_have_ended_is_dropped() {
     tokio::time::sleep(PAUSE_MAX).await;
     assert_eq!(in_order(&mut later).await, ["pod"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn nodes_hear_of_a_workload_only_if_traefik_becomes_ready() {
+    let mut fixture = fixture();
+    let mut changes = fixture.senders.subscribe("a");
+    for image in ["nginx", "traefik"] {
+        let pod = json!({"containers": [{"name": "proxy", "image": image}]});
+        let spec = json!({"selector": {}, "template": {"spec": pod}});
+        let body = json!({"spec": spec, "status": {"readyReplicas": 1}});
+        fixture.put(resource::DEPLOYMENTS, image, body);
+    }
+    assert_eq!(received(&mut changes).await, ["traefik"]);
+}

@@ -110,9 +110,14 @@ pub(super) fn others_keep_the_ports_that_they_have(world: &World) {
     drop(program);
     wait_for_status(world, &["b"], "ports.test", 200);
 
-    // As the Service of an ingress controller that the cluster had before.
+    // As the Service of another ingress controller, which has to ask for the port of live sites.
     let spec = json!({"type": "LoadBalancer", "selector": {"app": "wild"}, "ports": [{"port": 80, "targetPort": 8080}]});
     world.api_create("a", SERVICES, &json!({"metadata": {"name": "edge"}, "spec": spec}));
+    wait_until("the Service is pending", || {
+        let service = world.api_get("a", &format!("{SERVICES}/edge"))?;
+        service["status"].to_string().contains("serves the sites").then_some(())
+    });
+    world.kubectl("a", &["annotate", "service", "edge", "pontoon.io/any-port=true"]).expect_ok();
     wait_for_event(world, "ports", "ProxyUnavailable", "default/edge");
     let responder = |expected: &str| {
         (get(world.address("a"), "ports.test").ok()?.responder() == expected).then_some(())

@@ -8,6 +8,7 @@ use super::{INGRESSES, NAMES};
 use crate::world::{World, wait_until};
 
 const BASE: &str = "/apis/traefik.io/v1alpha1/namespaces/default";
+const CHART_CONFIGS: &str = "/apis/helm.cattle.io/v1/namespaces/kube-system/helmchartconfigs";
 
 #[track_caller]
 fn create(world: &World, manager: &str, kind: &str, spec: &Value) {
@@ -59,5 +60,19 @@ pub(super) fn an_ingress_route_opens_once_its_middleware_exists(world: &World) {
     post(world, "a", INGRESSES, &ingress);
     wait_for_responder(world, "annotated.test", "web");
     delete(world, &format!("{INGRESSES}/k3s"));
+
+    // An entry point guards even an Ingress that doesn't mention Traefik.
+    let ingress = json!({"metadata": {"name": "plain"},
+        "spec": {"rules": [{"host": "plain.test", "http": {"paths": paths}}]}});
+    post(world, "a", INGRESSES, &ingress);
+    wait_for_responder(world, "plain.test", "web");
+    let config = json!({"apiVersion": "helm.cattle.io/v1", "kind": "HelmChartConfig",
+        "metadata": {"name": "traefik"},
+        "spec": {"valuesContent": "ports: {web: {middlewares: [sso@file]}}"}});
+    post(world, "a", CHART_CONFIGS, &config);
+    wait_for_responder(world, "plain.test", "503");
+    delete(world, &format!("{CHART_CONFIGS}/traefik"));
+    wait_for_responder(world, "plain.test", "web");
+    delete(world, &format!("{INGRESSES}/plain"));
     wait_for_no_proxy(world, &NAMES);
 }
