@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use pontoon_ip_family::{IpFamily, Stack};
 
 use super::dual_stack;
+use super::frames::keep_order;
 use crate::world::{
     EchoServer, NetworkWorld, PORT, TABLE, WorldNode, WorldPod, cluster_cidr, is_root_with,
     request, server_name, shell, shell_with_input, table,
@@ -32,6 +33,10 @@ const OTHER_NODE: [&str; 2] = ["172.30.0.2", "2001:db8::2"];
 struct Host {
     world: NetworkWorld,
     pod: WorldPod,
+    /// The pod's port [`TARGET`], in each family.
+    in_pod: [Receiver; 2],
+    /// Programs on the host, at the gateway's address, where [`PORTS`] aren't published.
+    on_host: [Receiver; 4],
     firewall: Firewall,
     guards: [AdmissionGuard; 2],
     rules: AdmissionRules,
@@ -40,6 +45,7 @@ struct Host {
 
 impl Host {
     async fn new() -> Option<Self> {
+        keep_order();
         let world = dual_stack::world().await?;
         shell(&world.outside, "ip address add 172.30.0.201/24 dev eth0");
         shell(&world.outside, "ip address add 2001:db8::201/64 dev eth0 nodad");
@@ -68,7 +74,11 @@ impl Host {
         let firewall = node.netns.run(|| Firewall::new(TABLE)).unwrap().unwrap();
         let (pod_devices, tunnel) = (vec!["br0".to_owned()], "wg0".to_owned());
         let rules = AdmissionRules { pod_devices, tunnel, ..AdmissionRules::default() };
-        let host = Self { guards: guards(node), world, pod, firewall, rules, sets };
+        let in_pod = [pod.address.into(), dual_stack::derived(pod.address)]
+            .map(|address| Receiver::bind(&pod.netns, (address, TARGET)));
+        let on_host = PORTS.map(|port| Receiver::bind(&node.netns, (node.address(1), port)));
+        let host =
+            Self { guards: guards(node), world, pod, in_pod, on_host, firewall, rules, sets };
         // This also resolves all neighbours, so that later datagrams arrive in order.
         for node in NODE {
             let to = SocketAddr::new(ip(node), PORTS[0]);
@@ -94,21 +104,19 @@ impl Host {
     /// The published ports that a client with this address reaches.
     fn open_for(&self, from: &Netns, client: &str) -> Vec<u16> {
         let family = usize::from(ip(client).is_ipv6());
-        let pod = [self.pod.address.into(), dual_stack::derived(self.pod.address)][family];
-        let receiver = (&self.pod.netns, SocketAddr::new(pod, TARGET));
-        let is_open =
-            |port: &u16| arrives((from, ip(client)), (ip(NODE[family]), *port).into(), receiver);
+        let is_open = |port: &u16| {
+            self.in_pod[family].is_reached(from, ip(client), (ip(NODE[family]), *port).into())
+        };
         PORTS.into_iter().filter(is_open).collect()
     }
 
-    /// Those of [`PORTS`] at which the pod reaches a program on the host. At the gateway's address,
-    /// they aren't published.
+    /// Those of [`PORTS`] at which the pod reaches a program on the host.
     fn open_for_pod(&self) -> Vec<u16> {
-        let is_open = |port: &u16| {
-            let to = SocketAddr::from((self.node().address(1), *port));
-            arrives((&self.pod.netns, self.pod.address.into()), to, (&self.node().netns, to))
+        let open_port = |receiver: &Receiver| {
+            let to = receiver.socket.local_addr().unwrap();
+            receiver.is_reached(&self.pod.netns, self.pod.address.into(), to).then(|| to.port())
         };
-        PORTS.into_iter().filter(is_open).collect()
+        self.on_host.iter().filter_map(open_port).collect()
     }
 
     /// Checks the rules that [`PORTS`] describes. The firewall is also open for the pods' bridge.
@@ -160,16 +168,31 @@ fn guards(node: &WorldNode) -> [AdmissionGuard; 2] {
     node.netns.run(|| IpFamily::BOTH.map(guard)).unwrap()
 }
 
-/// Whether a datagram reaches a socket. A later one from the socket itself shows that none will.
-fn arrives(from: (&Netns, IpAddr), to: SocketAddr, receiver: (&Netns, SocketAddr)) -> bool {
-    let socket = receiver.0.run(|| UdpSocket::bind(receiver.1).unwrap()).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-    let sender = from.0.run(|| UdpSocket::bind((from.1, 0)).unwrap()).unwrap();
-    sender.send_to(b"1", to).unwrap();
-    socket.send_to(b"2", receiver.1).unwrap();
-    let mut first = [0];
-    socket.recv(&mut first).unwrap();
-    first == *b"1"
+/// A socket that stays open for the whole test. If it were closed, its address couldn't be bound
+/// again at once: each program that another test starts has a copy of it until `exec`.
+struct Receiver {
+    socket: UdpSocket,
+}
+
+impl Receiver {
+    fn bind(netns: &Netns, address: impl Into<SocketAddr> + Send) -> Self {
+        let socket = netns.run(|| UdpSocket::bind(address.into())).unwrap().unwrap();
+        socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        Self { socket }
+    }
+
+    /// Whether a datagram arrives. A later one from the socket itself shows that none will.
+    fn is_reached(&self, from: &Netns, source: IpAddr, to: SocketAddr) -> bool {
+        let sender = from.run(|| UdpSocket::bind((source, 0)).unwrap()).unwrap();
+        sender.send_to(b"1", to).unwrap();
+        self.socket.send_to(b"2", self.socket.local_addr().unwrap()).unwrap();
+        let received = std::iter::repeat_with(|| {
+            let mut byte = [0];
+            self.socket.recv(&mut byte).unwrap();
+            byte
+        });
+        received.take_while(|byte| byte != b"2").count() > 0
+    }
 }
 
 /// The rules of [`PORTS`] for a program like `iptables`.
@@ -344,7 +367,7 @@ async fn in_the_tunnel_the_firewall_applies_to_pods_but_not_to_their_node() {
 
     host.apply().await;
     let closed = SocketAddr::new(address, 7005);
-    let receiver = (&host.node().netns, closed);
-    assert!(arrives((&host.world.nodes[1].netns, ip("241.76.0.2")), closed, receiver));
-    assert!(!arrives((&pod.netns, pod.address.into()), closed, receiver));
+    let receiver = Receiver::bind(&host.node().netns, closed);
+    assert!(receiver.is_reached(&host.world.nodes[1].netns, ip("241.76.0.2"), closed));
+    assert!(!receiver.is_reached(&pod.netns, pod.address.into(), closed));
 }
