@@ -7,6 +7,7 @@ mod connection;
 mod direct;
 mod marks;
 mod mss;
+mod nat;
 mod vxlan;
 
 pub(super) use connection::ConnectionField;
@@ -16,7 +17,6 @@ use super::table::TransportProtocol;
 use crate::netlink::{NetlinkMessage, nfta};
 use ipnet::IpNet;
 use pontoon_ip_family::{IpFamily, octets};
-use std::net::{Ipv4Addr, SocketAddr};
 
 /// `NFT_REG_VERDICT`
 const VERDICT_REGISTER: u32 = 0;
@@ -44,8 +44,6 @@ const FIB_DESTINATION: u32 = 2;
 const RTN_LOCAL: u32 = libc::RTN_LOCAL as u32;
 /// The loopback device has this index in every namespace.
 const LOOPBACK: u32 = 1;
-/// `NF_NAT_RANGE_PROTO_RANDOM_FULLY`: random source ports, which rarely collide.
-const RANDOM_FULLY: u32 = 16;
 
 /// A four-byte register, 0 to 15. Longer values continue in the following registers.
 #[derive(Debug, Clone, Copy)]
@@ -511,13 +509,6 @@ impl<'m> RuleWriter<'m> {
         })
     }
 
-    /// Loads a backend's address and port into [`TARGET`] by separate expressions, as `nft list`
-    /// requires.
-    fn load_target(&mut self, target: SocketAddr) -> &mut Self {
-        let port = self.after_address(TARGET);
-        self.load(&octets(target.ip()), TARGET).load(&target.port().to_be_bytes(), port)
-    }
-
     fn load(&mut self, value: &[u8], to: Register) -> &mut Self {
         self.expression("immediate", |m| {
             m.put_be32(nfta::IMMEDIATE_DREG, to.0).nest(nfta::IMMEDIATE_DATA, |data| {
@@ -530,55 +521,6 @@ impl<'m> RuleWriter<'m> {
         self.expression("immediate", |m| {
             m.put_be32(nfta::IMMEDIATE_DREG, VERDICT_REGISTER)
                 .nest(nfta::IMMEDIATE_DATA, |data| write_verdict(data, verdict));
-        })
-    }
-
-    /// DNAT to the address and port from this register on.
-    pub(super) fn dnat_to(&mut self, from: Register) -> &mut Self {
-        self.dnat(from, Some(self.after_address(from)))
-    }
-
-    /// DNAT to the address in this register. Works for all protocols, since the port is unchanged.
-    pub(super) fn dnat_to_address(&mut self, from: Register) -> &mut Self {
-        self.dnat(from, None)
-    }
-
-    fn dnat(&mut self, address: Register, port: Option<Register>) -> &mut Self {
-        let family = self.by_family(libc::NFPROTO_IPV4, libc::NFPROTO_IPV6);
-        self.expression("nat", |m| {
-            m.put_be32(nfta::NAT_TYPE, libc::NFT_NAT_DNAT as u32);
-            m.put_be32(nfta::NAT_FAMILY, family as u32);
-            m.put_be32(nfta::NAT_REG_ADDR_MIN, address.0);
-            if let Some(port) = port {
-                m.put_be32(nfta::NAT_REG_PROTO_MIN, port.0);
-            }
-        })
-    }
-
-    /// DNAT to a backend. If the backend's port is 0, the destination port is unchanged.
-    pub(super) fn dnat_to_backend(&mut self, backend: SocketAddr) -> &mut Self {
-        match backend.port() {
-            0 => self.load(&octets(backend.ip()), TARGET).dnat_to_address(TARGET),
-            _ => self.load_target(backend).dnat_to(TARGET),
-        }
-    }
-
-    /// SNAT to this address.
-    pub(super) fn snat_to(&mut self, address: Ipv4Addr) -> &mut Self {
-        self.load(&address.octets(), TARGET).snat(TARGET)
-    }
-
-    fn snat(&mut self, address: Register) -> &mut Self {
-        self.expression("nat", |m| {
-            m.put_be32(nfta::NAT_TYPE, libc::NFT_NAT_SNAT as u32);
-            m.put_be32(nfta::NAT_FAMILY, libc::NFPROTO_IPV4 as u32);
-            m.put_be32(nfta::NAT_REG_ADDR_MIN, address.0);
-        })
-    }
-
-    pub(super) fn masquerade(&mut self) -> &mut Self {
-        self.expression("masq", |m| {
-            m.put_be32(nfta::MASQ_FLAGS, RANDOM_FULLY);
         })
     }
 
