@@ -20,6 +20,10 @@ pub enum ExceptionError {
          `pontoon firewall ports` lists the exceptions"
     )]
     NotFound(Port),
+    #[error("port {0} is only open to containers; add --containers to close it")]
+    OnlyForContainers(Port),
+    #[error("port {0} is only open as a published port; leave out --containers to close it")]
+    OnlyPublished(Port),
     #[error("cannot store the firewall exceptions: {0}")]
     Store(#[source] io::Error),
     #[error("cannot list the host's sockets in /proc: {0}")]
@@ -79,21 +83,29 @@ impl Exceptions {
         match change {
             ExceptionChange::Open { scope, ports, from } => {
                 let from = from.map(|range| range.trunc());
-                list.retain(|it| {
-                    it.is_confirmed || it.scope != *scope || !ports.contains(&it.port)
-                });
+                // Sources add up, but naming one ends the exception for everyone.
+                let adds_up = |it: &Exception| it.from.is_some() && from.is_some();
+                list.retain(|it| adds_up(it) || it.scope != *scope || !ports.contains(&it.port));
                 let open =
                     |&port: &Port| Exception { scope: *scope, port, from, is_confirmed: true };
                 list.extend(ports.iter().map(open));
             }
             ExceptionChange::Close { scope, ports } => {
                 if let Some(port) = ports.iter().find(|port| !self.has(*scope, **port)) {
-                    return Err(ExceptionError::NotFound(*port));
+                    return Err(self.not_found(*port));
                 }
                 list.retain(|it| it.scope != *scope || !ports.contains(&it.port));
             }
         }
         Ok(Self { list, ..*self })
+    }
+
+    fn not_found(&self, port: Port) -> ExceptionError {
+        match self.list.iter().find(|it| it.port == port).map(|it| it.scope) {
+            Some(Scope::Host) => ExceptionError::OnlyForContainers(port),
+            Some(Scope::Published) => ExceptionError::OnlyPublished(port),
+            None => ExceptionError::NotFound(port),
+        }
     }
 
     /// Ends the capture. What the owner has decided about a port stays as it is.
@@ -137,8 +149,8 @@ impl Exceptions {
         let parts = Vec::from_iter(subjects.into_iter().filter_map(describe));
         (!parts.is_empty()).then(|| {
             format!(
-                "despite the host's firewall, {}, as before the upgrade; to confirm or remove \
-                 these exceptions, run on the node: pontoon firewall ports",
+                "as before the upgrade, {}; to confirm or remove these firewall exceptions, run on \
+                 the node: pontoon firewall ports",
                 parts.join(", and ")
             )
         })
@@ -182,7 +194,9 @@ mod tests {
         assert_eq!(decided.notice(), None);
         assert_eq!(decided.open_ports(Scope::Published).len(), 1);
         assert_eq!(decided.open_ports(Scope::Host), []);
-        assert!(matches!(decided.changed(&close), Err(ExceptionError::NotFound(DATABASE))));
+        assert!(matches!(decided.changed(&close), Err(ExceptionError::OnlyPublished(DATABASE))));
+        let missing = Exceptions::default().changed(&close);
+        assert!(matches!(missing, Err(ExceptionError::NotFound(DATABASE))));
     }
 
     #[test]
@@ -194,6 +208,13 @@ mod tests {
         assert_eq!(sources(&limited), ["192.0.2.0/24".parse().ok()]);
         let recaptured = limited.with_captured([(Scope::Published, DATABASE)]);
         assert_eq!(sources(&recaptured), sources(&limited));
+
+        let public = limited.changed(&open(Scope::Published, None)).unwrap();
+        assert_eq!(sources(&public), [None]);
+        let narrowed = public.changed(&open(Scope::Published, Some("192.0.2.0/24"))).unwrap();
+        assert_eq!(sources(&narrowed), sources(&limited));
+        let two = narrowed.changed(&open(Scope::Published, Some("10.0.0.0/8"))).unwrap();
+        assert_eq!(sources(&two), ["10.0.0.0/8".parse().ok(), "192.0.2.0/24".parse().ok()]);
     }
 
     #[test]

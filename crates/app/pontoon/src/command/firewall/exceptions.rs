@@ -59,8 +59,11 @@ pub(super) async fn change(
 ) -> anyhow::Result<()> {
     let report = client.post_as::<PortReport>(PATH, change).await?.known;
     let (ports, result) = match change {
-        ExceptionChange::Open { ports, .. } => {
-            (ports, "open on this node, whatever its firewall says")
+        ExceptionChange::Open { scope: Scope::Published, ports, .. } => {
+            (ports, "open on this node when a container publishes it (not for the host's programs)")
+        }
+        ExceptionChange::Open { scope: Scope::Host, ports, .. } => {
+            (ports, "open to containers, for a program on this host")
         }
         ExceptionChange::Close { ports, .. } => (ports, "subject to this node's firewall"),
     };
