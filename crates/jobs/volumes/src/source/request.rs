@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_admin_types::data::restores::RestoredVolume;
+use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::node_of_claim;
 use pontoon_data_wire::ClaimName;
-use pontoon_model::names::ANNOTATION_AWAITS_RESTORE;
+use pontoon_model::names::{ANNOTATION_AWAITS_RESTORE, ANNOTATION_DELETIONS_HELD};
 use pontoon_model::volumes::{VolumeState, volume_name};
 
 use super::candidates::Candidates;
@@ -75,6 +76,7 @@ impl RestoreOptions {
         let is_plain = self.new_name.is_none() && !self.skips_damaged;
         let lost = if is_plain { lost_data(volumes, claim).await } else { None };
         let wanted = lost.as_ref().map_or(asked, |(lost, _)| asked.after_loss(lost));
+        check_latest(wanted, &volumes.view.read())?;
 
         let mut candidates = Candidates::default();
         match wanted {
@@ -128,6 +130,23 @@ impl RestoreOptions {
             None => Ok(Destination::Existing),
         }
     }
+}
+
+/// Schedules keep running after a disk was restored from a VM snapshot, so that new writes are safe.
+/// Until the owner has reviewed it, the latest copy may therefore have that disk's old data.
+fn check_latest(wanted: Wanted<'_>, cache: &Cache) -> Result<(), RpcError> {
+    let choice = match wanted {
+        Wanted::Snapshot { name: None, .. } => "--copy NAME (see `pontoon volume ls --copies`)",
+        Wanted::Backup { moment: Moment::Newest, .. } => "its ID or time (see `pontoon backup ls`)",
+        _ => return Ok(()),
+    };
+    if cache.setting_annotations().is_none_or(|all| !all.contains_key(ANNOTATION_DELETIONS_HELD)) {
+        return Ok(());
+    }
+    Err(RpcError::conflict(format!(
+        "a server was restored from a VM snapshot, so the latest snapshot or backup may have old \
+         data; choose one from before that restore with {choice}"
+    )))
 }
 
 /// The claim's data and its node, if the data went down with that node or is missing from its disk.
@@ -189,10 +208,36 @@ fn note_on_newer(wanted: Wanted<'_>, chosen: &Source<'_>, sources: &Sources<'_>)
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
+    use pontoon_cache::{CachedObject, ClusterSettings, Key};
     use pontoon_data_wire::backup_layout::TaggedSnapshot;
+    use pontoon_model::object::Object;
+    use pontoon_model::resource::NAMESPACES;
     use pontoon_restic::Snapshot;
+    use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn after_a_vm_was_restored_the_user_must_choose_the_source() {
+        let claim = &ClaimName { namespace: "n".to_owned(), name: "d".to_owned() };
+        let time: Moment = "2026-01-31T14:30".parse().unwrap();
+        let snapshot = |name| Wanted::Snapshot { claim, name, only: false };
+        let backup = |moment| Wanted::Backup { claim, shown: "d", moment, only_dumps: false };
+        let requests =
+            [snapshot(None), backup(&Moment::Newest), snapshot(Some("a")), backup(&time)];
+        let accepted = |cache: &Cache| requests.map(|wanted| check_latest(wanted, cache).is_ok());
+
+        let mut cache = Cache::new(ClusterSettings::default());
+        assert_eq!(accepted(&cache), [true; 4]);
+
+        let annotations = json!({ANNOTATION_DELETIONS_HELD: "{}"});
+        let system = json!({"metadata": {"name": "kube-system", "annotations": annotations}});
+        let system = Object::from_value(NAMESPACES, system, 1).unwrap();
+        let key = Key::of(&system);
+        let entry = CachedObject::read(&key, system).unwrap();
+        cache.insert(key, entry);
+        assert_eq!(accepted(&cache), [false, false, true, true]);
+    }
 
     #[test]
     fn a_newer_backup_that_is_passed_over_for_a_dump_is_named() {
