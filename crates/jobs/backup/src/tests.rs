@@ -9,13 +9,14 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use pontoon_apiserver::SECRETS_ENCRYPTION;
 use pontoon_cluster::testing::node_record;
-use pontoon_config::{ClusterRanges, testing as config};
+use pontoon_config::{ClusterRanges, DaemonConfig, testing as config};
 use pontoon_distribution::records::{SharedImage, SharedImages};
 use pontoon_image::{Digest, ImageReference};
 use pontoon_join::bootstrap_cluster;
 use pontoon_store::{BoxedStream, Store, StoreConfig, Transport};
 
 use super::*;
+use crate::forced::force_mounted;
 
 /// A single member has no peers to connect to.
 struct NoPeers;
@@ -122,7 +123,7 @@ impl Backup {
         let (secrets_keys, delete_secrets) = (None, false);
         let options =
             Restore { replace: false, file, data_dir, node, address, secrets_keys, delete_secrets };
-        let result = restore(&options, no_keys);
+        let result = restore(&options, no_keys, |_| Ok(()));
         result.map(drop).map_err(|error| error.message)
     }
 }
@@ -186,6 +187,26 @@ async fn a_store_in_a_mount_point_is_forced_in_place() {
     assert_eq!(again.raft_id, forced.raft_id);
     assert!(!was_force_interrupted(&config, &again));
     assert_eq!(nodes(&DetachedState::from_store(&store).unwrap()), WITHOUT_MANAGER_B);
+}
+
+#[tokio::test]
+async fn nothing_is_restored_until_the_managers_have_stopped() {
+    let backup = Backup::create().await;
+    let options = Restore {
+        file: backup.file.clone(),
+        data_dir: backup.new_data_dir(),
+        node: "a".to_owned(),
+        address: None,
+        secrets_keys: None,
+        delete_secrets: false,
+        replace: true,
+    };
+    let running = |managers: FormerManagers| {
+        let names = Vec::from_iter(managers.records.into_iter().map(|record| record.name));
+        Err(RpcError::conflict(names.join(" ")))
+    };
+    assert_eq!(restore(&options, no_keys, running).unwrap_err().message, "a b");
+    assert!(!options.data_dir.exists());
 }
 
 #[tokio::test]
@@ -310,6 +331,7 @@ async fn a_newer_image_list_on_disk_replaces_that_of_the_backup() {
                 delete_secrets: false,
             },
             no_keys,
+            |_| Ok(()),
         )
         .unwrap();
         let state = DetachedState::from_store(&store).unwrap();

@@ -10,7 +10,7 @@ use http::{Method, header};
 use http_body_util::BodyExt;
 use indicatif::{ProgressBar, ProgressStyle};
 use pontoon_admin_types::cluster::store::{EncryptionStatus, StoreReport};
-use pontoon_backup::{CONFIRMED, Restore};
+use pontoon_backup::{CONFIRMED, FormerManagers, Restore};
 use pontoon_client::service_manager::ServiceManager;
 use pontoon_daemon::dialects;
 use pontoon_http::full;
@@ -167,8 +167,12 @@ async fn restore(output: OutputFormat, options: Restore) -> anyhow::Result<()> {
     ));
     let spinner = output::spinner("reading the snapshot and writing the state …");
     let data_dir = options.data_dir.clone();
+    let runtime = tokio::runtime::Handle::current();
     let restore = move || {
-        with_data_dir(&data_dir, || pontoon_backup::restore(&options, dialects::keys_of_node))
+        let check_stopped = |managers: FormerManagers| runtime.block_on(managers.check_stopped());
+        with_data_dir(&data_dir, || {
+            pontoon_backup::restore(&options, dialects::keys_of_node, check_stopped)
+        })
     };
     let restored = blocking(restore).await.context("mount the disk of the machine")??;
     drop(spinner);

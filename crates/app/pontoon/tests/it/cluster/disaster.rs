@@ -357,7 +357,12 @@ fn a_restored_store_is_not_deleted_by_a_daemon_without_cluster() {
     // Restore the backup elsewhere, and move the files to this directory nevertheless. With each of
     // them, the daemon refuses to create or join a cluster.
     let free_dir = world.machine_dir("b").join("restored");
+    let error = restore(&free_dir).expect_error();
+    assert!(error.contains("is still running") && !free_dir.exists(), "{error}");
+    world.kill("a");
     let output = restore(&free_dir).expect_ok().err;
+    world.start("a");
+    world.wait_for_nodes("a", 1);
     assert!(output.contains(free_dir.to_str().unwrap()), "the data directory is printed: {output}");
     for name in ["store", "node.json"] {
         fs::rename(free_dir.join(name), used_dir.join(name)).unwrap();

@@ -47,7 +47,9 @@ fn unpack(name: &str, dir: &Path) {
 
 /// The command that restores a backup into a data directory, for the node with this name.
 fn restore_command(binary: &Path, backup: &Path, node: &str, data_dir: &Path) -> Command {
-    let mut command = Command::new(binary);
+    // The restore contacts the backup's managers, whose addresses aren't those of this test.
+    let mut command = Command::new(require("unshare"));
+    command.arg("--net").arg(binary);
     command.args(["store", "snapshot", "restore"]).arg(backup).args(["--node-name", node]);
     command.arg("--data-dir").arg(data_dir);
     command
