@@ -103,19 +103,29 @@ impl Directory {
 
     /// Adds a piece to a temporary file. The offset 0 starts the file again.
     pub(super) fn append(&self, temporary: &str, offset: u64, piece: Vec<u8>) -> Result<()> {
+        if offset >= READ_BYTES_MAX {
+            return Err(Error::new(Reason::Invalid, "an uploaded file is over the limit of 1 GiB"));
+        }
         let temporary = temporary.to_owned();
-        let is_written = self.in_root("write to", move |root| {
+        let length = self.in_root("write to", move |root| {
             make_directories(&root.join(TEMPORARY))?;
             let mut options = File::options();
             options.write(true).create(true).truncate(offset == 0).mode(0o600);
             let file = options.open(root.join(temporary))?;
-            if file.metadata()?.len() != offset || offset >= READ_BYTES_MAX {
-                return Ok(false);
+            let length = file.metadata()?.len();
+            if length == offset {
+                file.write_all_at(&piece, offset)?;
             }
-            file.write_all_at(&piece, offset).map(|()| true)
+            Ok(length)
         })?;
-        let message = "an upload has a gap, or is over 1 GiB";
-        is_written.then_some(()).ok_or_else(|| Error::new(Reason::Invalid, message))
+        if length == offset {
+            return Ok(());
+        }
+        let message = format!(
+            "an upload continues at byte {offset}, but the target has {length} bytes of the file; \
+             run the backup again"
+        );
+        Err(Error::new(Reason::Invalid, message))
     }
 
     /// Gives a temporary file its path, durably, if its content has this hash. A file that is
@@ -279,5 +289,22 @@ fn make_directory(path: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         made => made.and_then(|()| sync_dir(path.parent().unwrap_or(path))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejected_upload_names_its_cause() {
+        let dir = tempfile::tempdir().unwrap();
+        let directory = Directory::new(dir.path(), Pace::new(None).unwrap(), TEMPORARY_AGE_MAX);
+        let append = |offset| directory.append(&Directory::temporary_path("a"), offset, vec![0; 4]);
+
+        append(0).unwrap();
+        assert!(append(8).unwrap_err().message.contains("byte 8, but the target has 4 bytes"));
+        assert!(append(READ_BYTES_MAX).unwrap_err().message.contains("1 GiB"));
+        append(4).unwrap();
     }
 }
