@@ -189,6 +189,9 @@ pub fn of_volume(
         (false, true) => Protection::OptedOut,
         (false, false) => Protection::Unprotected,
     };
+    let daily = JobRecord::of_volume(volume, ANNOTATION_DAILY_SNAPSHOT_STATUS);
+    let lacks_snapshot =
+        || clock.has_passed(daily.succeeded.map(Timestamp::as_second), DAILY_SNAPSHOT_SECONDS);
     let mut findings = Vec::new();
     if let Some(settings) = settings.filter(|it| !it.is_off && !options.is_opted_out) {
         let succeeded = record.succeeded.map(Timestamp::as_second);
@@ -210,9 +213,13 @@ pub fn of_volume(
         findings.extend(archive.iter().flat_map(|record| archives::findings(record, clock)));
         let mistake = options.mistake.map(BackupCause::InvalidOption);
         findings.extend(mistake.map(|cause| finding(State::Warning, cause)));
+        // Of the volumes with backups, only those on that node have a record of daily snapshots.
+        if settings.same_disk_node.is_some() && !has_schedule && lacks_snapshot() {
+            let missing = |failure| failed(State::Warning, failure, BackupCause::SameDisk);
+            findings.extend(daily.failure.map(missing));
+        }
     } else if protection == Protection::Unprotected && !has_schedule {
-        let daily = JobRecord::of_volume(volume, ANNOTATION_DAILY_SNAPSHOT_STATUS);
-        if clock.has_passed(daily.succeeded.map(Timestamp::as_second), DAILY_SNAPSHOT_SECONDS) {
+        if lacks_snapshot() {
             let missing = |failure| failed(State::Warning, failure, BackupCause::NoSecondCopy);
             findings.extend(daily.failure.map(missing));
         } else {
@@ -287,6 +294,7 @@ mod tests {
     fn diagnose(is_on: bool, of_claim: Value, backups: Value, copies: Value) -> String {
         let settings = BackupSettings {
             isolation: None,
+            same_disk_node: None,
             target: "/mnt/backups".to_owned(),
             every_seconds: 24 * HOUR,
             start: at(0),
@@ -363,6 +371,27 @@ mod tests {
         assert_eq!(diagnose(json!({}), after(52)), (Protection::Unprotected, 1));
         let scratch = json!({ANNOTATION_BACKUP: "false"});
         assert_eq!(diagnose(scratch, after(52)), (Protection::OptedOut, 0));
+    }
+
+    #[test]
+    fn backups_on_the_same_disk_are_no_second_copy() {
+        let failure = json!({"since": at(99), "at": at(99), "attempts": 1, "kind": "node", "message": "alone"});
+        let records = json!({
+            ANNOTATION_BACKUP_STATUS: json!({"succeeded": at(99)}).to_string(),
+            ANNOTATION_DAILY_SNAPSHOT_STATUS: json!({"failure": failure}).to_string(),
+        });
+        let volume = serde_json::from_value(json!({"metadata": {"annotations": records}})).unwrap();
+        let causes = |node: Option<&str>| {
+            let settings = json!({"target": "/backups", "everySeconds": 24 * HOUR, "start": at(0),
+                "since": at(0), "keep": {}, "sameDiskNode": node});
+            let settings = serde_json::from_value(settings).unwrap();
+            let claim = PersistentVolumeClaim::default();
+            let found = of_volume(Some(&settings), &claim, &volume, &Clock::new(100 * HOUR));
+            Vec::from_iter(found.findings.iter().map(|finding| finding.cause.sentence()))
+        };
+
+        assert!(causes(Some("a")).concat().contains("on the same disk and alone"));
+        assert_eq!(causes(None), [""; 0]);
     }
 
     #[test]

@@ -62,6 +62,9 @@ pub struct BackupSettings {
     /// `None` if nodes get the password and the keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub isolation: Option<Isolation>,
+    /// The node that has the target on the same file system as its own data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub same_disk_node: Option<String>,
 }
 
 /// A target at which each node reaches only its own backups, and what nodes have seen before.
@@ -113,6 +116,13 @@ impl BackupSettings {
             return Err(format!("everySeconds is not between {least} and {most}"));
         }
         Ok(settings)
+    }
+
+    /// Whether these backups survive the loss of a volume's disk. `node` is `None` for a volume on
+    /// external storage.
+    #[must_use]
+    pub fn is_second_copy(&self, node: Option<&str>) -> bool {
+        !self.is_off && node.is_none_or(|node| self.same_disk_node.as_deref() != Some(node))
     }
 
     /// What root on a node can do to the backups of others, and what ends that.
@@ -320,6 +330,7 @@ mod tests {
             verify_seconds: 0,
             is_off: false,
             isolation: None,
+            same_disk_node: None,
         };
 
         // At 500, the clock has been set back.

@@ -20,6 +20,7 @@ mod plan;
 mod probe;
 mod records;
 mod retention;
+mod same_disk;
 mod schedule;
 mod setup;
 mod state;

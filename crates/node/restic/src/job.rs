@@ -124,7 +124,8 @@ fn list(session: &Session, repository: &Repository) -> Result<Vec<Snapshot>> {
 
 fn opened(session: &Session, repository: &Repository, created: bool) -> Result<Opened> {
     let is_root = repository.nested.is_none() && nested::is_root(&session.store)?;
-    Ok(Opened { id: session.config.id.to_hex().as_str().to_owned(), created, is_root })
+    let expiration = session.store.storage.expiration();
+    Ok(Opened { id: session.config.id.to_hex().as_str().to_owned(), created, is_root, expiration })
 }
 
 fn value(result: impl Serialize) -> Result<Value> {

@@ -15,6 +15,8 @@ pub struct Opened {
     pub created: bool,
     /// For [`crate::Repository::is_root`].
     pub is_root: bool,
+    /// The date and the rule, if a lifecycle rule of the bucket will delete the repository.
+    pub expiration: Option<String>,
 }
 
 /// A complete backup.

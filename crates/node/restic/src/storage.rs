@@ -77,6 +77,12 @@ pub(crate) trait Storage: Send + Sync {
     fn sweep(&self) -> Result<()> {
         Ok(())
     }
+
+    /// When and why the target will delete the repository by itself. Known once the configuration
+    /// file has been read or written.
+    fn expiration(&self) -> Option<String> {
+        None
+    }
 }
 
 /// The storage of a repository. A call fails when it has moved no data for `stall_time`.

@@ -73,7 +73,8 @@ impl Repository {
             }
             Task::Open | Task::Init => {
                 let created = !std::mem::replace(&mut self.is_created, true);
-                json!(Opened { id: "repository".to_owned(), created, is_root: false })
+                let id = "repository".to_owned();
+                json!(Opened { id, created, is_root: false, expiration: None })
             }
             Task::Snapshots => json!(self.list()),
             Task::Backup { backup, .. } => {

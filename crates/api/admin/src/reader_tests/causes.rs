@@ -172,6 +172,7 @@ fn of_backups() -> impl Iterator<Item = BackupCause> {
         BackupCause::CopiesStopped(text()),
         BackupCause::Unreachable(text()),
         BackupCause::NoSecondCopy(text()),
+        BackupCause::SameDisk(text()),
         BackupCause::Unprotected(1),
     ])
 }

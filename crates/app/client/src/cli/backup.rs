@@ -193,7 +193,7 @@ pub struct BackupSetup {
     /// Upload limit per job in bytes per second, such as 500K or 20M. Use 0 for no limit
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     pub rate: Option<u64>,
-    /// Use the target even if some nodes can't reach it. Backups on those nodes will fail
+    /// Use the target even if some nodes can't reach it, or a lifecycle rule expires its objects
     #[arg(long)]
     pub force: bool,
     /// Use one restic repository for all backups. This shares the backup password and bucket keys

@@ -34,7 +34,10 @@ const JOBS: &[(&str, Job)] = &[
     ("copy-schedules", |parts| {
         parts.once_synced(run_schedules(&parts.volumes, &parts.backups.recorder).boxed())
     }),
-    ("backup-schedule", |parts| parts.once_synced(run_schedule(&parts.backups).boxed())),
+    ("backup-schedule", |parts| {
+        let schedule = parts.backups.record_same_disk().then(|()| run_schedule(&parts.backups));
+        parts.once_synced(schedule.boxed())
+    }),
     ("wal-archive", |parts| parts.once_synced(run_archives(&parts.backups).boxed())),
     ("backup-clones", |parts| parts.once_synced(sweep_clones(&parts.volumes).boxed())),
     ("cluster-restore", |parts| parts.once_synced(finish_restores(&parts.backups.volumes).boxed())),

@@ -57,6 +57,8 @@ pub enum BackupCause {
     Unreachable(String),
     /// Backups are off, and the volume has no recent daily snapshot, for this reason.
     NoSecondCopy(String),
+    /// The same for a volume whose backups are on its own disk.
+    SameDisk(String),
     /// So many volumes have neither copies nor backups.
     Unprotected(usize),
 }
@@ -77,7 +79,7 @@ impl BackupCause {
     /// Whether something that the owner has set up doesn't work. Only that fails `backup status`
     /// and stops an upgrade.
     pub fn is_failure(&self) -> bool {
-        !matches!(self, Self::NoSecondCopy(_))
+        !matches!(self, Self::NoSecondCopy(_) | Self::SameDisk(_))
     }
 
     pub fn sentence(&self) -> String {
@@ -133,6 +135,9 @@ impl BackupCause {
             Self::Unreachable(why) => format!("The volume is not backed up: {why}"),
             Self::NoSecondCopy(why) => format!(
                 "The volume has no recent second copy, because backups are off and {why}; run `pontoon backup setup`, or label the volume pontoon.io/backup=false if you don't need its data"
+            ),
+            Self::SameDisk(why) => format!(
+                "The volume has no recent second copy, because its backups are on the same disk and {why}; run `pontoon backup setup` with a bucket or another disk"
             ),
             Self::Unprotected(1) => "1 volume has no snapshots or backups".to_owned(),
             Self::Unprotected(count) => format!("{count} volumes have no snapshots or backups"),

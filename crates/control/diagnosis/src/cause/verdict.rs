@@ -231,7 +231,7 @@ fn of_backup(cause: &BackupCause) -> &'static str {
         BackupCause::PruneFailed(_) => "Not pruned",
         BackupCause::InvalidOption(_) => "Invalid option",
         BackupCause::CopiesStopped(_) => "Copies stopped",
-        BackupCause::NoSecondCopy(_) => "No second copy",
+        BackupCause::NoSecondCopy(_) | BackupCause::SameDisk(_) => "No second copy",
         BackupCause::InvalidSettings(_)
         | BackupCause::AwaitsRestore
         | BackupCause::Undecided(_)

@@ -27,7 +27,9 @@ fn label(cause: &BackupCause) -> &'static str {
         | BackupCause::ArchiveHole(_)
         | BackupCause::NoRecoveryWindow(_)
         | BackupCause::BaseBackupFailed(_) => "archive",
-        BackupCause::CopiesStopped(_) | BackupCause::NoSecondCopy(_) => "copies",
+        BackupCause::CopiesStopped(_) | BackupCause::NoSecondCopy(_) | BackupCause::SameDisk(_) => {
+            "copies"
+        }
         BackupCause::InvalidSettings(_)
         | BackupCause::InvalidOption(_)
         | BackupCause::Undecided(_)

@@ -1,8 +1,8 @@
 //! Finds out whether the nodes reach a target, before it has a repository.
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -85,18 +85,6 @@ impl BackupCoordinator {
         let probe = self.run_on(&node, request, &drop::<String>);
         let late = |_| RpcError::conflict(format!("on node {node}, the target does not respond"));
         tokio::time::timeout(PROBE_TIMEOUT, probe).await.map_err(late)?.map(|_| None)
-    }
-
-    pub(super) fn same_disk_warning(&self, target: &Target) -> Option<String> {
-        let Target::Directory(directory) = target else { return None };
-        let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
-        (device(directory)? == device(&self.data_dir)?).then(|| {
-            format!(
-                "{} is on the same file system as the cluster's data, so a disk failure would \
-                 destroy both the data and its backups",
-                directory.display()
-            )
-        })
     }
 }
 

@@ -118,6 +118,7 @@ impl SetupRequest {
             verify_seconds,
             is_off: false,
             isolation: None,
+            same_disk_node: None,
         })
     }
 }
@@ -162,12 +163,14 @@ impl BackupCoordinator {
         }
         let client = client(&repository, true, &report).retry_timeout(FIRST_WRITE_TIMEOUT);
         let opened = client.init().await.map_err(|error| refusal(error, &request, &repository))?;
+        check_expiration(opened.expiration.as_deref(), request.force)?;
         (repository.id, repository.is_root) = (Some(opened.id), opened.is_root);
         let reports = self.record_paths(&repository.target.to_string()).await;
 
         let mut settings =
             request.settings(before.as_ref(), &repository.target, Timestamp::now())?;
         settings.isolation = isolation_of(&repository, present.as_ref().zip(before.as_ref()));
+        settings.same_disk_node = self.same_disk_node(&repository.target).await;
         let replaced = read_former_password(objects).await.ok().flatten();
         match replaced.filter(|_| former_id == repository.id) {
             Some(replaced) => write_password(objects, &repository, &replaced).await?,
@@ -179,7 +182,6 @@ impl BackupCoordinator {
         }
 
         let volumes = BackupVolumes::of(&self.volumes.view.read());
-        warnings.extend(self.same_disk_warning(&repository.target));
         warnings.extend(volumes.unreachable.first().map(|(volume, why)| {
             let count = volumes.unreachable.len();
             format!(
@@ -236,6 +238,16 @@ impl BackupCoordinator {
     }
 }
 
+/// Every backup depends on old objects, so a bucket that expires them loses new backups too.
+fn check_expiration(expiration: Option<&str>, force: bool) -> Result<(), RpcError> {
+    let Some(expiration) = expiration.filter(|_| !force) else { return Ok(()) };
+    Err(RpcError::conflict(format!(
+        "a lifecycle rule of the bucket deletes the objects at this target ({expiration}), which \
+         would destroy all backups. Limit the rule to noncurrent versions, or choose another \
+         bucket or prefix. If you have just changed the rule, add --force"
+    )))
+}
+
 /// The error for a target that does not work.
 fn refusal(error: pontoon_restic::Error, request: &SetupRequest, tried: &Repository) -> RpcError {
     let advice = match error.reason {
@@ -276,6 +288,15 @@ mod tests {
         assert_eq!((&bucket.credentials, bucket.id), (&first.credentials, None));
         let (server, _) = again(json!({"target": "s3:two.example/a"}));
         assert_eq!((server.credentials, &server.password), (None, &first.password));
+    }
+
+    #[test]
+    fn a_bucket_that_expires_objects_is_refused() {
+        let expiration = Some(r#"rule-id="old""#);
+        let refusal = check_expiration(expiration, false).unwrap_err();
+        assert!(refusal.message.contains(r#"rule-id="old""#), "{}", refusal.message);
+        check_expiration(expiration, true).unwrap();
+        check_expiration(None, false).unwrap();
     }
 
     #[test]

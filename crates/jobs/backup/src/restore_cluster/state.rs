@@ -278,6 +278,7 @@ impl Editor<'_> {
             if let Ok(mut settings) = serde_json::from_str::<BackupSettings>(text) {
                 settings.target = request.repository.target.to_string();
                 settings.is_off |= request.rehearsal;
+                settings.same_disk_node = None;
                 // That begins a round, so the new cluster soon has backups of its own.
                 settings.since = Timestamp::now();
                 *entry = json!(json!(settings).to_string());

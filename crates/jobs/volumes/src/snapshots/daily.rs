@@ -1,4 +1,5 @@
-//! Keeps a daily snapshot on another manager of each volume that has no backups and no schedule.
+//! Keeps a daily snapshot on another manager of each volume that has no schedule, and no backups
+//! on another disk.
 //! The leader takes them one at a time, and records in each PersistentVolume when the last one was
 //! taken, or why there is none.
 
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
-use pontoon_backup_types::JobRecord;
+use pontoon_backup_types::{BackupSettings, JobRecord};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::rpc::{RpcError, RpcReason};
 use pontoon_controllers::volumes::why_pods_avoid;
@@ -71,8 +72,7 @@ impl Pass<'_> {
     async fn run(mut self) -> Result<(), RpcError> {
         loop {
             let settings = read_settings(&self.coordinator.objects).await?;
-            let has_backups = settings.is_some_and(|settings| !settings.is_off);
-            let sets = self.sets(has_backups).await;
+            let mut sets = self.sets(settings.as_ref()).await;
             if !sets.iter().flatten().any(|volume| volume.is_mature) {
                 return Ok(());
             }
@@ -80,9 +80,7 @@ impl Pass<'_> {
             let survey = self.survey().await?;
             self.remove_unneeded(&survey).await;
             // Until their first backup, the volumes only keep the snapshots that they have.
-            if has_backups {
-                return Ok(());
-            }
+            sets.retain(|set| !set[0].awaits_backup);
             for volume in sets.iter().flatten().filter(|volume| volume.is_mature) {
                 self.record(volume, survey.record_of(volume)).await;
             }
@@ -104,14 +102,14 @@ impl Pass<'_> {
     }
 
     /// The volumes without a second copy, in sets. Removes the records of all others.
-    async fn sets(&self, has_backups: bool) -> Vec<Vec<DailyVolume>> {
+    async fn sets(&self, backups: Option<&BackupSettings>) -> Vec<Vec<DailyVolume>> {
         let (mut sets, mut outdated) = {
             let cache = self.coordinator.view.read();
-            (volumes::sets(&cache, has_backups, Timestamp::now()), volumes::recorded(&cache))
+            (volumes::sets(&cache, backups, Timestamp::now()), volumes::recorded(&cache))
         };
         for volume in sets.iter_mut().flatten() {
             volume.is_mature |= self.is_requested;
-            if !has_backups {
+            if !volume.awaits_backup {
                 outdated.remove(&volume.name);
             }
         }

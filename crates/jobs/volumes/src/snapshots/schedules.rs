@@ -324,8 +324,7 @@ impl Schedules {
             return BTreeSet::new();
         }
         let settings = read_settings(&self.coordinator.objects).await.ok().flatten();
-        let has_backups = settings.is_some_and(|settings| !settings.is_off);
-        daily::without_second_copy(&self.coordinator.view.read(), has_backups)
+        daily::without_second_copy(&self.coordinator.view.read(), settings.as_ref())
     }
 
     /// Deletes expired copies, and updates the expiry times of other copies.

@@ -13,13 +13,19 @@ use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
+use parking_lot::Mutex;
 
 use super::borrower::Borrower;
 use super::refusal::Failure;
 use super::signature::{BucketKeys, CONTENT_MD5, md5_of};
 use super::transport::Transport;
-use crate::error::Error;
+use crate::error::{Error, shortened};
+use crate::layout::CONFIG;
 use crate::signing::Permit;
+
+/// S3 sends this header for an object that a lifecycle rule will delete. Unlike the rules
+/// themselves, it needs no further permission.
+const EXPIRATION: &str = "x-amz-expiration";
 
 #[derive(Clone)]
 pub(super) struct Connector {
@@ -27,6 +33,8 @@ pub(super) struct Connector {
     pub(super) keys: Arc<BucketKeys>,
     /// Stands in for the keys.
     pub(super) borrower: Option<Arc<Borrower>>,
+    /// The [`EXPIRATION`] of the repository's configuration file.
+    pub(super) expiration: Arc<Mutex<Option<String>>>,
 }
 
 impl Connector {
@@ -41,9 +49,16 @@ impl Connector {
         if head.method == Method::PUT {
             head.headers.insert(CONTENT_MD5, md5_of(&content).parse().map_err(Error::crashed)?);
         }
+        // A rule for the lock files alone does no harm.
+        let is_config = head.uri.path().rsplit('/').next() == Some(CONFIG);
         let mut request = Request::from_parts(head, content.into());
         self.keys.sign(&mut request, None)?;
-        self.transport.exchange(request).await
+        let response = self.transport.exchange(request).await?;
+        if is_config && let Some(expiration) = response.headers().get(EXPIRATION) {
+            let text = String::from_utf8_lossy(expiration.as_bytes());
+            *self.expiration.lock() = Some(shortened(&text));
+        }
+        Ok(response)
     }
 
     async fn exchange_with(

@@ -48,6 +48,7 @@ impl S3 {
             transport: Transport::new(bucket.https, ca, pace, stall_time)?,
             keys: Arc::new(BucketKeys::new(repository, bucket, None)?),
             borrower: signer.map(|signer| Arc::new(Borrower::new(signer, bucket))),
+            expiration: Arc::default(),
         };
         let store = Mutex::new(build(bucket, connector.clone())?);
 
@@ -158,6 +159,10 @@ impl Storage for S3 {
             Box::pin(async move { store.delete(&key).await })
         });
         removed.map(drop)
+    }
+
+    fn expiration(&self) -> Option<String> {
+        self.connector.expiration.lock().clone()
     }
 }
 

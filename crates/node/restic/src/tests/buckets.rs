@@ -103,6 +103,17 @@ fn without_credentials_nothing_is_signed() {
 }
 
 #[test]
+fn a_lifecycle_rule_is_noticed_unless_it_only_covers_locks() {
+    let expiring = || answer(200, "x").replace("etag:", "x-amz-expiration: rule-id=old\r\netag:");
+    let (repository, _) = serve(vec![answer(200, "x"), expiring(), expiring()]);
+    let storage = storage::connect(&repository, TIME).unwrap();
+    for (path, expected) in [("config", None), ("locks/1", None), ("config", Some("rule-id=old"))] {
+        storage.read(path, None).unwrap();
+        assert_eq!(storage.expiration().as_deref(), expected, "{path}");
+    }
+}
+
+#[test]
 fn silence_is_a_stall() {
     let whole = answer(200, "content");
     for partial in ["", &whole[..whole.len() - 2]] {

@@ -24,6 +24,7 @@ fn settings() -> BackupSettings {
         verify_seconds: 0,
         is_off: false,
         isolation: None,
+        same_disk_node: None,
     }
 }
 

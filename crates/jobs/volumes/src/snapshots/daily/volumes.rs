@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use pontoon_backup_types::{ClaimOptions, JobRecord};
+use pontoon_backup_types::{BackupSettings, ClaimOptions, JobRecord};
 use pontoon_cache::Cache;
 use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::requests::VolumeData;
@@ -39,6 +39,8 @@ pub(super) struct DailyVolume {
     pub is_mature: bool,
     /// Whether its data is being moved or restored.
     pub is_held: bool,
+    /// Whether its first backup will be its second copy.
+    pub awaits_backup: bool,
     /// The pause that its owner allows for backups.
     pub pause_seconds: i64,
     pub record: JobRecord,
@@ -52,12 +54,16 @@ impl DailyVolume {
 
 /// The volumes that need a second copy. Those that share a pod are one set, and each volume that
 /// can't be copied is a set of its own.
-pub(super) fn sets(cache: &Cache, has_backups: bool, now: Timestamp) -> Vec<Vec<DailyVolume>> {
+pub(super) fn sets(
+    cache: &Cache,
+    backups: Option<&BackupSettings>,
+    now: Timestamp,
+) -> Vec<Vec<DailyVolume>> {
     let key = |volume: &DailyVolume| {
         (volume.claim.clone(), volume.copied().map(|copied| copied.node.clone()))
     };
     let claims = cache.list::<PersistentVolumeClaim>(None);
-    let volumes = claims.filter_map(|claim| daily_volume(cache, claim, has_backups, now));
+    let volumes = claims.filter_map(|claim| daily_volume(cache, claim, backups, now));
     let volumes: BTreeMap<_, _> = volumes.map(|volume| (key(&volume), volume)).collect();
 
     let linked = |volume: &DailyVolume| {
@@ -72,11 +78,10 @@ pub(super) fn sets(cache: &Cache, has_backups: bool, now: Timestamp) -> Vec<Vec<
 /// that, but a volume's first backup does.
 pub(in crate::snapshots) fn without_second_copy(
     cache: &Cache,
-    has_backups: bool,
+    backups: Option<&BackupSettings>,
 ) -> BTreeSet<String> {
     let claims = cache.list::<PersistentVolumeClaim>(None);
-    let volumes =
-        claims.filter_map(|claim| daily_volume(cache, claim, has_backups, Timestamp::MAX));
+    let volumes = claims.filter_map(|claim| daily_volume(cache, claim, backups, Timestamp::MAX));
     volumes.filter(|volume| volume.source.is_ok()).map(|volume| volume.name).collect()
 }
 
@@ -95,7 +100,7 @@ pub(super) fn places(cache: &Cache) -> Places {
 fn daily_volume(
     cache: &Cache,
     claim: &PersistentVolumeClaim,
-    has_backups: bool,
+    backups: Option<&BackupSettings>,
     now: Timestamp,
 ) -> Option<DailyVolume> {
     let name = volume_name(claim)?;
@@ -104,6 +109,8 @@ fn daily_volume(
     let options = ClaimOptions::of(claim);
     let has_schedule =
         claim.metadata.annotations.iter().any(|it| it.contains_key(ANNOTATION_COPIES));
+    let node = location(volume).map(|(node, _)| node);
+    let has_backups = backups.is_some_and(|backups| backups.is_second_copy(node));
     let is_backed_up =
         has_backups && JobRecord::of_volume(volume, ANNOTATION_BACKUP_STATUS).succeeded.is_some();
     let record = JobRecord::of_volume(volume, ANNOTATION_DAILY_SNAPSHOT_STATUS);
@@ -134,6 +141,7 @@ fn daily_volume(
         source,
         is_mature: now.duration_since(created) >= GRACE_PERIOD || record != JobRecord::default(),
         is_held: hold(volume).is_some() || has(volume, ANNOTATION_AWAITS_RESTORE),
+        awaits_backup: has_backups,
         pause_seconds: options.pause_seconds,
         record,
     })
@@ -218,7 +226,7 @@ mod tests {
             (Ok(_), true) => volume.name.clone(),
         };
         let at = |now| {
-            let sets = sets(&cluster(), false, hour(now));
+            let sets = sets(&cluster(), None, hour(now));
             Vec::from_iter(
                 sets.iter().map(|set| Vec::from_iter(set.iter().map(describe)).join("+")),
             )
@@ -228,10 +236,29 @@ mod tests {
         assert_eq!(at(5), ["data (young)+new (young)", "saved (young)", "secret (never)"]);
     }
 
+    fn backups(same_disk_node: Option<&str>) -> BackupSettings {
+        let settings = json!({"target": "/backups", "everySeconds": 3_600, "start": hour(0),
+            "since": hour(0), "keep": {}, "sameDiskNode": same_disk_node});
+        serde_json::from_value(settings).unwrap()
+    }
+
     #[test]
     fn a_snapshot_is_kept_until_the_first_backup() {
-        let kept = |has_backups| Vec::from_iter(without_second_copy(&cluster(), has_backups));
-        assert_eq!(kept(false), ["data", "new", "saved"]);
-        assert_eq!(kept(true), ["data", "new"]);
+        let kept = |backups| Vec::from_iter(without_second_copy(&cluster(), Some(&backups)));
+        assert_eq!(
+            kept(BackupSettings { is_off: true, ..backups(None) }),
+            ["data", "new", "saved"]
+        );
+        assert_eq!(kept(backups(None)), ["data", "new"]);
+    }
+
+    #[test]
+    fn backups_on_the_same_disk_do_not_replace_snapshots() {
+        let taken = |node| {
+            let all = sets(&cluster(), Some(&backups(Some(node))), hour(6)).into_iter().flatten();
+            Vec::from_iter(all.filter(|volume| !volume.awaits_backup).map(|volume| volume.name))
+        };
+        assert_eq!(taken("a"), ["data", "new", "saved", "secret"]);
+        assert_eq!(taken("b"), [""; 0]);
     }
 }

@@ -27,6 +27,7 @@ fn volume(record: JobRecord) -> DailyVolume {
         source: Ok(source()),
         is_mature: true,
         is_held: false,
+        awaits_backup: false,
         pause_seconds: 10,
         record,
     }
