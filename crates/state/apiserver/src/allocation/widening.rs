@@ -1,12 +1,12 @@
 //! Guards the setting that widens the range of pods. Nodes never narrow their range again, so the
-//! setting only grows, and only over addresses that nothing in the cluster uses.
+//! setting only grows, and only over addresses that neither the cluster nor a node's host uses.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Node;
-use pontoon_model::host_networks::overlap;
+use pontoon_model::host_networks::{HostNetworks, overlap};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::networks::OverlayNetwork;
 use pontoon_model::object::Object;
@@ -45,7 +45,7 @@ pub(super) async fn check(
         }
         Some(range) => match reserved_for(range, ranges, &new) {
             Some(user) => Some(format!("it overlaps with the range of {user}")),
-            None => stored_obstacle(storage, range).await?,
+            None => stored_obstacle(storage, current, range).await?,
         },
     };
     let Some(obstacle) = obstacle else { return Ok(()) };
@@ -83,11 +83,15 @@ fn reserved_for(
     users.into_iter().find_map(|(user, overlaps)| overlaps.then_some(user))
 }
 
-async fn stored_obstacle(storage: &Storage, range: Ipv4Net) -> Result<Option<String>, Status> {
+async fn stored_obstacle(
+    storage: &Storage,
+    current: Ipv4Net,
+    range: Ipv4Net,
+) -> Result<Option<String>, Status> {
     let networks = storage.load_all(NETWORKS, None, Read::Linearizable).await?.objects;
     let nodes = storage.load_all(NODES, None, Read::Linearizable).await?.objects;
     let of_network = networks.iter().find_map(|network| obstacle_of_network(network, range));
-    Ok(of_network.or_else(|| nodes.iter().find_map(|node| obstacle_of_node(node, range))))
+    Ok(of_network.or_else(|| nodes.iter().find_map(|node| obstacle_of_node(node, current, range))))
 }
 
 fn obstacle_of_network(network: &Object, range: Ipv4Net) -> Option<String> {
@@ -97,10 +101,19 @@ fn obstacle_of_network(network: &Object, range: Ipv4Net) -> Option<String> {
         .then(|| format!("it overlaps with {subnet}, the range of the network {namespace}/{name}"))
 }
 
-/// No daemon has reported on a Node without addresses.
-fn obstacle_of_node(node: &Object, range: Ipv4Net) -> Option<String> {
-    let (name, addresses) = (&node.meta.name, node.typed::<Node>().ok()?.status?.addresses?);
-    let mut parsed = addresses.iter().filter_map(|entry| entry.address.parse::<Ipv4Addr>().ok());
-    let hidden = parsed.find(|address| range.contains(address))?;
-    Some(format!("it contains {hidden}, the address of node {name}"))
+fn obstacle_of_node(node: &Object, current: Ipv4Net, range: Ipv4Net) -> Option<String> {
+    let name = &node.meta.name;
+    let host = HostNetworks::of(&node.typed::<Node>().ok()?);
+    let mut addresses = host.addresses.iter().map(Ipv4Net::addr);
+    if let Some(hidden) = addresses.find(|own| range.contains(own) && !current.contains(own)) {
+        return Some(format!("it contains {hidden}, the address of node {name}"));
+    }
+
+    // A route that already covers pods says nothing about which addresses are in use.
+    let hidden =
+        host.specific_ranges().find(|used| overlap(&range, used) && !overlap(&current, used))?;
+    Some(format!(
+        "pods would no longer reach {hidden}, a network of node {name}. Choose a smaller range, or \
+         remove that network or route from the node"
+    ))
 }

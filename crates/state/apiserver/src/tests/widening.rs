@@ -1,5 +1,6 @@
 //! Tests for the setting that widens the range of pods.
 
+use pontoon_model::names::ANNOTATION_HOST_NETWORKS;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{NAMESPACES, NETWORKS, NODES};
 use pontoon_model::status::Status;
@@ -56,4 +57,17 @@ async fn the_range_of_pods_grows_only_over_unused_addresses() {
     ] {
         assert_refused(widen(&fixture, range).await, code, why);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_range_of_pods_does_not_hide_a_network_of_a_node() {
+    let fixture = fixture().await;
+    let networks = json!({"routes": ["10.0.0.0/8", "10.244.0.0/15", "10.250.0.0/24"]});
+    let annotations = json!({ANNOTATION_HOST_NETWORKS: networks.to_string()});
+    let node = json!({"metadata": {"name": "a", "annotations": annotations}});
+    fixture.create(NODES, None, node, &WriteOptions::default()).await.unwrap();
+
+    let refused = widen(&fixture, "10.240.0.0/12").await;
+    assert_refused(refused, 403, "10.250.0.0/24, a network of node a");
+    widen(&fixture, "10.244.0.0/14").await.unwrap();
 }
