@@ -16,13 +16,7 @@ pub(crate) enum FirewallCommand {
     #[command(
         after_help = "Examples:\n  pontoon firewall allow\n  pontoon firewall allow --node 192.0.2.2     run this on every node before 192.0.2.2 joins\n\nThe rules allow pods and builds, open ports 80 and 443 to everyone, and open the cluster ports only to other nodes. This command never enables or resets a firewall."
     )]
-    Allow {
-        #[command(flatten)]
-        nodes: FirewallNodes,
-        /// Confirm that you want to open the cluster ports to a large public subnet
-        #[arg(long, short)]
-        yes: bool,
-    },
+    Allow(FirewallNodes),
     /// Remove the rules that Pontoon added
     #[command(after_help = "Examples:\n  pontoon firewall remove --yes")]
     Remove {
@@ -72,6 +66,9 @@ pub(crate) struct FirewallNodes {
     /// Also open the cluster ports to this IP address or subnet, for a server that will join
     #[arg(long = "node", value_name = "ADDRESS", value_parser = address_or_subnet)]
     pub nodes: Vec<IpNet>,
+    /// Confirm that you want to open the cluster ports to a large public subnet
+    #[arg(long, short)]
+    pub yes: bool,
 }
 
 /// What `install` does about missing firewall rules.

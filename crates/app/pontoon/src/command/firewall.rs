@@ -39,16 +39,16 @@ pub(super) async fn run(global: &Global, command: FirewallCommand) -> anyhow::Re
     }
     let global = installed_directories(global);
     let client = &DaemonClient::new(&global.run_dir);
-    let plan = async |FirewallNodes { nodes }| {
+    let plan = async |FirewallNodes { nodes, yes }| {
+        if !yes && let Some(risk) = subnets::describe_risk(&nodes) {
+            bail!("{risk}, or pass --yes if you control the whole subnet");
+        }
         let mut needs = needs(installed_config().as_ref(), client).await;
         needs.nodes.extend(nodes);
         Plan::new(needs, &global.data_dir).await
     };
     match command {
         FirewallCommand::Rules(nodes) => {
-            if let Some(risk) = subnets::describe_risk(&nodes.nodes) {
-                output::note(&format!("warning: {risk}"));
-            }
             let commands = plan(nodes).await?.commands();
             if matches!(global.output, OutputFormat::Table | OutputFormat::Wide) {
                 if commands.is_empty() {
@@ -62,10 +62,7 @@ pub(super) async fn run(global: &Global, command: FirewallCommand) -> anyhow::Re
                 &commands.join("\n"),
             )
         }
-        FirewallCommand::Allow { nodes, yes } => {
-            if !yes && let Some(risk) = subnets::describe_risk(&nodes.nodes) {
-                bail!("{risk}, or pass --yes if you control the whole subnet");
-            }
+        FirewallCommand::Allow(nodes) => {
             let plan = plan(nodes).await?;
             let message = plan.apply(&global.data_dir).await?;
             output::print_result(global.output, &json!({ "commands": plan.commands() }), &message)
