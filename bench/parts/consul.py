@@ -66,6 +66,7 @@ class Pontoon(Servers):
         self.cluster = Cluster(self.options, self.count, environment={"PONTOON_CLIENT_ADDR": "0.0.0.0"})
         self.cluster.__enter__()
         try:
+            self.cluster.on(self.cluster.names[0], "acl", "enable", "--default-policy", "allow")
             for name in self.cluster.names:
                 self.wait(name)
         except BaseException:

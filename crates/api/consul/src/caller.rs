@@ -2,9 +2,8 @@
 //!
 //! Without ACLs, Consul lets everybody who reaches its port do everything. On loopback that is
 //! every user of the machine. So changes of the cluster and its nodes are reserved for root there,
-//! and the kernel's table of connections tells whose connection it is. Other addresses are only
-//! served if the operator has opened them. `docs/decisions/0017-who-operates-by-consuls-port.md`
-//! has the reasons.
+//! and the kernel's table of connections tells whose connection it is. Other hosts are only
+//! served while ACLs are on. `docs/decisions/0017-who-operates-by-consuls-port.md` has the reasons.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
@@ -24,6 +23,8 @@ pub struct Caller {
     kind: CallerKind,
     /// The client's address for the audit log, if known.
     address: Option<IpAddr>,
+    /// Whether the client is refused while ACLs are off.
+    needs_acls: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -56,23 +57,27 @@ pub(crate) enum OperatorTarget<'w> {
 }
 
 impl Caller {
+    fn of(kind: CallerKind) -> Caller {
+        Caller { kind, address: None, needs_acls: false }
+    }
+
     /// A client at an address that the operator has opened to others. Restricting access to it is
     /// up to the operator.
     #[must_use]
     pub fn unrestricted() -> Caller {
-        Caller { kind: CallerKind::Unrestricted, address: None }
+        Caller::of(CallerKind::Unrestricted)
     }
 
     /// A client of an authenticated worker, which says whether the client is the worker's operator.
     pub(crate) fn forwarded(node: &str, is_operator: bool) -> Caller {
         let worker = Arc::new(ForwardingWorker { node: node.to_owned(), is_operator });
-        Caller { kind: CallerKind::Forwarded(worker), address: None }
+        Caller::of(CallerKind::Forwarded(worker))
     }
 
     /// A user of the cluster who does not operate it.
     #[must_use]
     pub fn user(name: &str) -> Caller {
-        Caller { kind: CallerKind::User(name.into()), address: None }
+        Caller::of(CallerKind::User(name.into()))
     }
 
     /// The name of such a user.
@@ -86,6 +91,14 @@ impl Caller {
         Caller { address: address.map(|address| address.to_canonical()), ..self }
     }
 
+    pub(crate) fn needing_acls(self, needs_acls: bool) -> Caller {
+        Caller { needs_acls, ..self }
+    }
+
+    pub(crate) fn needs_acls(&self) -> bool {
+        self.needs_acls
+    }
+
     pub(crate) fn address(&self) -> Option<IpAddr> {
         self.address
     }
@@ -97,7 +110,7 @@ impl Caller {
     pub fn local(stream: &TcpStream) -> io::Result<Caller> {
         let connection = LoopbackConnection::new(stream)?;
         let address = Some(connection.client().ip());
-        Ok(Caller { kind: CallerKind::Local(Arc::new(connection)), address: None }.at(address))
+        Ok(Caller::of(CallerKind::Local(Arc::new(connection))).at(address))
     }
 
     /// The worker that forwarded the request, if any.

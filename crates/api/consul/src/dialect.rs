@@ -7,6 +7,7 @@ mod cluster_catalog;
 mod definition_files;
 mod dns;
 mod endpoints;
+mod exposure;
 mod forward;
 mod leave;
 mod names;
@@ -16,7 +17,8 @@ mod probes;
 mod reload;
 mod requests;
 
-use std::net::{IpAddr, SocketAddr};
+use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -41,13 +43,13 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::acl::DefaultPolicy;
 use crate::cluster::VERSION;
 use crate::relay::Relay;
 use crate::{Caller, ConsulServer, ConsulSettings, WebInterface, delete_registrations};
 use cluster::ConsulCluster;
 use cluster_catalog::ClusterCatalogCache;
 use dns::ConsulDns;
+use exposure::Exposure;
 use forward::ManagerForwarder;
 use leave::Leaving;
 use names::DATACENTER;
@@ -66,6 +68,7 @@ const PORT_ADVICE: &str =
 /// Consul's API and DNS on this node, which are on by default.
 pub struct ConsulDialect {
     http: RetryingListener,
+    exposure: Exposure,
     dns: Arc<ConsulDns>,
     /// The files of `/ui`.
     dashboard: WebInterface,
@@ -203,7 +206,7 @@ impl Dialect for ConsulDialect {
     }
 
     fn exposure<'a>(&'a self, context: &'a DialectContext) -> BoxFuture<'a, Option<String>> {
-        Box::pin(async move { exposure_warning(self.http.address()?, context).await })
+        Box::pin(async move { self.exposure.warning(self.http.address()?, context).await })
     }
 }
 
@@ -227,15 +230,17 @@ impl CatalogApi for ConsulDialect {
 
 impl ConsulDialect {
     /// Creates the listeners, which are not open yet. DNS starts with the `cached` records of the
-    /// last run.
+    /// last run. If the `exception` file exists, other hosts can use the API without ACLs.
     pub fn new(
         options: &ConsulOptions,
         definitions_record: PathBuf,
+        exception: PathBuf,
         cached: &CachedDnsRecords,
         dashboard: WebInterface,
     ) -> Arc<Self> {
         Arc::new(Self {
             http: RetryingListener::new("Consul's API", PORT_ADVICE, options.api),
+            exposure: Exposure::new(options.api, exception),
             dns: Arc::new(ConsulDns::new(options.dns, cached)),
             dashboard,
             leaving: Leaving::default(),
@@ -275,7 +280,7 @@ impl ConsulDialect {
         let stop = context.stop.clone();
         let Some(listener) = self.http.open(listen::bind, &stop).await else { return };
         if let Some(address) = self.http.listen
-            && let Some(warning) = exposure_warning(address, &context).await
+            && let Some(warning) = self.exposure.warning(address, &context).await
         {
             tracing::warn!("{warning}");
         }
@@ -286,25 +291,23 @@ impl ConsulDialect {
             self.leaving.linger().await;
             close.cancel();
         };
+        let dialect = Arc::clone(&self);
         let serving =
             listen::serve_plain(listener, TOO_MANY_CONNECTIONS, close.clone(), move |stream| {
-                serve_connection(api.clone(), stream, is_exposed, dashboard)
+                let caller = dialect.exposure.caller(&stream, is_exposed);
+                serve_connection(api.clone(), stream, caller, dashboard)
             });
-        tokio::join!(serving, closing);
+        let watching = stop.run_until_cancelled(self.exposure.end_exception_with_acls(&context));
+        tokio::join!(serving, closing, watching);
     }
 }
 
-/// Serves a connection. If the API listens on loopback, the permissions depend on the local user.
-/// If it is exposed, clients have no user, and only ACLs restrict them.
 async fn serve_connection(
     api: ApiBackend,
     stream: TcpStream,
-    is_exposed: bool,
+    caller: io::Result<Caller>,
     dashboard: WebInterface,
 ) {
-    let unrestricted =
-        || Caller::unrestricted().at(stream.peer_addr().ok().map(|client| client.ip()));
-    let caller = if is_exposed { Ok(unrestricted()) } else { Caller::local(&stream) };
     match (caller, api) {
         (Ok(caller), ApiBackend::Server(server)) => {
             server.serve_with(stream, caller, dashboard).await
@@ -314,29 +317,6 @@ async fn serve_connection(
             tracing::debug!(%error, "a connection of a Consul client ended before it was served")
         }
     }
-}
-
-/// Warns of an address that other machines can reach.
-async fn exposure_warning(address: SocketAddr, context: &DialectContext) -> Option<String> {
-    if address.ip().is_loopback() {
-        return None;
-    }
-    let risk = match acl::default_policy(context).await {
-        Some(DefaultPolicy::Deny) => {
-            "has no TLS: anyone on the network path can read tokens and data"
-        }
-        Some(DefaultPolicy::Allow) => {
-            "allows everything that no policy denies: anyone who can reach it can read and write most data"
-        }
-        None => {
-            "has neither TLS nor access control (`pontoon acl enable`): anyone who can reach it can read and write all \
-             data, and make nodes leave"
-        }
-    };
-    Some(format!(
-        "Consul's API at {address} {risk}; omit --client-addr to serve it on 127.0.0.1:{CONSUL_PORT} only, or protect \
-         it with a firewall"
-    ))
 }
 
 /// Builds a record of the store for tests. It was created at this revision.

@@ -9,6 +9,8 @@ use crate::response::ApiResponse;
 
 /// Request header: the client is the worker's operator.
 pub(crate) const IS_OPERATOR: &str = "x-pontoon-may-operate";
+/// Request header: the client is refused while ACLs are off.
+pub(crate) const NEEDS_ACLS: &str = "x-pontoon-needs-acls";
 /// Request header: the client's address.
 pub(crate) const CLIENT: &str = "x-pontoon-client";
 /// Response header: the response comes from Consul's API.

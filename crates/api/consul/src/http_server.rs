@@ -102,7 +102,9 @@ impl ConsulServer {
         let is_operator = request.headers_mut().remove(forwarded::IS_OPERATOR).is_some();
         let address = request.headers_mut().remove(forwarded::CLIENT);
         let address = address.and_then(|address| address.to_str().ok()?.parse().ok());
-        let caller_policy = self.caller_policy(Caller::forwarded(node, is_operator).at(address));
+        let needs_acls = request.headers_mut().remove(forwarded::NEEDS_ACLS).is_some();
+        let caller = Caller::forwarded(node, is_operator).at(address).needing_acls(needs_acls);
+        let caller_policy = self.caller_policy(caller);
         let mut response = self.handle(request, caller_policy).await;
         forwarded::mark_response(response.headers_mut());
         response

@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::acl::AclResource;
 use crate::caller::Caller;
 use crate::error::ApiError;
-use crate::forwarded::{API_RESPONSE, CLIENT, IS_OPERATOR, LEAVE, RELOAD};
+use crate::forwarded::{API_RESPONSE, CLIENT, IS_OPERATOR, LEAVE, NEEDS_ACLS, RELOAD};
 use crate::http_server::{CONNECTION_LIMITS, WebInterface};
 use crate::path;
 use crate::permission::RouteAcl;
@@ -114,6 +114,9 @@ impl Relay {
         head.headers.remove(IS_OPERATOR);
         if is_operator {
             head.headers.insert(IS_OPERATOR, HeaderValue::from_static("true"));
+        }
+        if caller.needs_acls() {
+            head.headers.insert(NEEDS_ACLS, HeaderValue::from_static("true"));
         }
         head.headers.remove(CLIENT);
         let address = caller.address().and_then(|address| address.to_string().parse().ok());

@@ -119,6 +119,12 @@ impl ConsulServer {
         let acl_version = version_key.kvs.first().map_or(0, |kv| kv.mod_revision);
         // None while ACLs are disabled.
         let token_authz = self.inner.resolver.resolve(token.reveal()).await?;
+        if token_authz.is_none() && caller_policy.caller.needs_acls() {
+            let advice = "other hosts can only use this API while ACLs are on. Run `pontoon acl \
+                          enable` on a manager, with --default-policy allow if your clients \
+                          can't send tokens";
+            return Err(ApiError::DeniedBecause(advice.to_owned()));
+        }
         Ok(EndpointAuthorizer::new(
             token_authz.unwrap_or_else(manage_all),
             acl,

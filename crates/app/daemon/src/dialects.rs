@@ -23,6 +23,7 @@ use pontoon_manager::report::OwnAnnotation;
 use pontoon_store::DeleteRange;
 use serde_json::value::RawValue;
 
+use crate::access_exceptions::{self, OPEN_CONSUL_API};
 use crate::prometheus::Prometheus;
 
 /// Creates the dialects, and opens the ports of Kubernetes' and etcd's API. Consul and the
@@ -37,8 +38,13 @@ pub(crate) async fn open(
     cached: CachedDnsRecords,
     changes: &[Arc<RawValue>],
 ) -> Result<Dialects, ListenError> {
-    let consul =
-        ConsulDialect::new(&config.consul, config.definitions_file(), &cached, catalog_dashboard);
+    let consul = ConsulDialect::new(
+        &config.consul,
+        config.definitions_file(),
+        access_exceptions::file(&config.data_dir, OPEN_CONSUL_API),
+        &cached,
+        catalog_dashboard,
+    );
     let mut all: Vec<Arc<dyn Dialect>> = vec![consul.clone()];
     all.push(Arc::new(Prometheus));
     all.push(EtcdDialect::open(config.etcd, membership).await?);

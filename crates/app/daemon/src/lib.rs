@@ -1,5 +1,6 @@
 //! The daemon: the process, the node's membership in a cluster, and the wiring of all other crates.
 
+mod access_exceptions;
 mod admin;
 mod command;
 pub mod daemon;

@@ -10,8 +10,10 @@
 //!
 //! Each has its own file, with a before-and-after test.
 
+mod access_exceptions;
 mod container_logs;
 mod firewall_exceptions;
+mod last_binary;
 
 use std::io;
 use std::path::Path;
@@ -19,7 +21,8 @@ use std::path::Path;
 use crate::daemon::DaemonStartError;
 
 /// All migrations, in the order in which they run. Add new ones at the end.
-const MIGRATIONS: &[Migration] = &[container_logs::MIGRATION, firewall_exceptions::MIGRATION];
+const MIGRATIONS: &[Migration] =
+    &[container_logs::MIGRATION, firewall_exceptions::MIGRATION, access_exceptions::MIGRATION];
 
 struct Migration {
     /// What it does, for error messages, such as "convert the logs of pods".

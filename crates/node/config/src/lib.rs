@@ -126,8 +126,7 @@ pub struct DaemonConfig {
     pub ipv6_ports: bool,
     /// Whether Docker's usual socket, `/var/run/docker.sock`, is a link to this node's.
     pub docker_symlink: bool,
-    /// The name or number of the group that can use Docker's socket, or `none`. The default is
-    /// `docker`, if the host has that group.
+    /// The name or number of the group that can use Docker's socket, or `none`.
     pub docker_group: Option<String>,
     /// Whether this node, as the leading manager, moves pods to nodes that have joined or returned.
     pub rebalance: bool,

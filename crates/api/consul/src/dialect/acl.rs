@@ -49,14 +49,14 @@ pub(super) async fn stored_default_policy(store: &Store) -> Option<DefaultPolicy
     })
 }
 
-/// Like [`stored_default_policy`], but workers ask a manager. If none responds, this assumes
-/// `deny`: users get a warning that depends on the policy, and the one for `deny` is true for all
-/// policies.
-pub(super) async fn default_policy(context: &DialectContext) -> Option<DefaultPolicy> {
+/// Like [`stored_default_policy`], but workers ask a manager. Fails if none responds.
+pub(super) async fn default_policy(
+    context: &DialectContext,
+) -> Result<Option<DefaultPolicy>, RpcError> {
     if let Some(manager) = &context.manager {
-        return stored_default_policy(&manager.store).await;
+        return Ok(stored_default_policy(&manager.store).await);
     }
     let request = context.client.call(Method::GET, POLICY_PATH, &());
     let response = tokio::time::timeout(POLICY_TIMEOUT, request).await;
-    response.ok().and_then(Result::ok).unwrap_or(Some(DefaultPolicy::Deny))
+    response.map_err(|_| RpcError::unavailable("no manager responds"))?
 }

@@ -18,7 +18,8 @@ use tokio::sync::watch;
 use tokio::task::yield_now;
 
 use super::caller::{NOBODY, ROOT, request_as};
-use super::{ConsulFixture, fixture};
+use super::{ConsulFixture, fixture, fixture_with_acls};
+use crate::acl::DefaultPolicy;
 use crate::caller::Caller;
 use crate::cluster::{CheckStatus, StatusSource};
 use crate::probe::{CheckResult, ProbeSet};
@@ -59,8 +60,10 @@ impl ManagerUpstream for DirectUpstream {
 enum ClientAddr {
     /// On loopback: the clients are local users.
     Loopback,
-    /// On another address by `--client-addr`: all clients have full access.
+    /// On another address by `--client-addr`, with the exception: all clients have full access.
     Exposed,
+    /// The same without the exception.
+    NeedsAcls,
 }
 
 /// Serves Consul's port of the worker `two`. Also returns a flag that is set when the worker
@@ -80,6 +83,7 @@ async fn serve_worker(
             let caller = match client_addr {
                 ClientAddr::Loopback => Caller::local(&stream).unwrap(),
                 ClientAddr::Exposed => Caller::unrestricted(),
+                ClientAddr::NeedsAcls => Caller::unrestricted().needing_acls(true),
             };
             tokio::spawn(relay.clone().serve(stream, caller));
         }
@@ -192,6 +196,21 @@ async fn clients_of_an_exposed_worker_operate_only_that_node() {
         assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{request}: {response}");
     }
     assert!(has_left.load(Ordering::Relaxed));
+}
+
+#[tokio::test]
+async fn other_hosts_are_refused_while_acls_are_off() {
+    if !is_root() {
+        return;
+    }
+    let open = fixture_with_acls(DefaultPolicy::Allow).await;
+    for (fixture, expected) in [(fixture().await, "pontoon acl enable"), (open, "HTTP/1.1 200")] {
+        let (address, _) = serve_worker(&fixture, ClientAddr::NeedsAcls).await;
+        for request in ["PUT /v1/kv/a", "GET /v1/kv/a"] {
+            let response = request_as(NOBODY, address, request, "consul.example", "").await;
+            assert!(response.contains(expected), "{request}: {response}");
+        }
+    }
 }
 
 #[tokio::test]

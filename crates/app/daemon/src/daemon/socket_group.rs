@@ -1,4 +1,4 @@
-//! Opens Docker's socket to a group, as dockerd does. Its members have the power of root.
+//! Opens Docker's socket to the group that the owner has chosen. Its members have the power of root.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -7,8 +7,10 @@ use std::path::Path;
 
 use pontoon_config::DaemonConfig;
 
-/// The group of the socket by default, if the host has it.
-const DEFAULT: &str = "docker";
+use crate::access_exceptions::{self, DOCKER_GROUP};
+
+/// The group of the socket on a node with the exception.
+const EXCEPTED: &str = "docker";
 /// The value of `--docker-group` that leaves the socket to the user root.
 const NONE: &str = "none";
 const ROOT: u32 = 0;
@@ -16,32 +18,32 @@ const ROOT: u32 = 0;
 /// Gives the socket its group and mode.
 pub(super) fn apply(config: &DaemonConfig) -> io::Result<()> {
     let groups = fs::read_to_string("/etc/group").unwrap_or_default();
-    let group = choose(config.docker_group.as_deref(), &groups);
-    if is_unasked(config.docker_group.as_deref(), group) {
-        tracing::warn!(
-            "members of the group `docker` can act as root, and on a manager on all nodes; \
-             confirm that with `--docker-group docker`, or end it with `--docker-group none`"
-        );
-    }
-
+    let exception = access_exceptions::file(&config.data_dir, DOCKER_GROUP);
+    let group = choose(config.docker_group.as_deref(), &groups, &exception)?;
     group.map_or(Ok(()), |group| open_to(&config.docker_socket(), group))
 }
 
-/// Whether a group gets the power of root by default, as after an upgrade from 0.3.
-fn is_unasked(wanted: Option<&str>, group: Option<u32>) -> bool {
-    wanted.is_none() && group.is_some_and(|group| group != ROOT)
-}
-
 /// The ID of the socket's group, from the text of `/etc/group`; `None` if no group may use it.
-fn choose(wanted: Option<&str>, groups: &str) -> Option<u32> {
+/// Removes the `exception` file unless it decides.
+fn choose(wanted: Option<&str>, groups: &str, exception: &Path) -> io::Result<Option<u32>> {
     let find = |name: &str| {
         let rest = groups.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
         rest.split(':').nth(1)?.parse().ok()
     };
 
-    let Some(name) = wanted else { return Some(find(DEFAULT).unwrap_or(ROOT)) };
+    if exception.try_exists()? {
+        if let (None, Some(group)) = (wanted, find(EXCEPTED)) {
+            tracing::warn!(
+                "members of the group `docker` can act as root, and on a manager on all nodes; \
+                 confirm that with `--docker-group docker`, or end it with `--docker-group none`"
+            );
+            return Ok(Some(group));
+        }
+        fs::remove_file(exception)?;
+    }
+    let Some(name) = wanted else { return Ok(Some(ROOT)) };
     if name == NONE {
-        return None;
+        return Ok(None);
     }
     let group = find(name).or_else(|| name.parse().ok());
     if group.is_none() {
@@ -49,7 +51,7 @@ fn choose(wanted: Option<&str>, groups: &str) -> Option<u32> {
             "--docker-group: /etc/group has no {name:?}, so only root can use Docker's socket"
         );
     }
-    group
+    Ok(group)
 }
 
 fn open_to(socket: &Path, group: u32) -> io::Result<()> {
@@ -68,25 +70,35 @@ fn open_to(socket: &Path, group: u32) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_a_group_that_nobody_chose_gets_a_warning() {
-        assert!(is_unasked(None, Some(998)));
-        assert!(!is_unasked(Some("docker"), Some(998)));
-        assert!(!is_unasked(None, Some(ROOT)));
-    }
+    const GROUPS: &str = "root:x:0:\ndockerroot:x:7:\ndocker:x:998:ann\ndeploy:x:1001:\n";
 
     #[test]
-    fn the_group_is_docker_unless_the_option_names_another() {
-        let groups = "root:x:0:\ndockerroot:x:7:\ndocker:x:998:ann\ndeploy:x:1001:\n";
+    fn only_the_option_opens_the_socket_of_a_new_node() {
+        let dir = tempfile::tempdir().unwrap();
+        let exception = dir.path().join("missing");
         for (wanted, expected) in [
-            (None, Some(998)),
+            (None, Some(ROOT)),
+            (Some("docker"), Some(998)),
             (Some("deploy"), Some(1001)),
             (Some("4242"), Some(4242)),
             (Some("none"), None),
             (Some("missing"), None),
         ] {
-            assert_eq!(choose(wanted, groups), expected, "{wanted:?}");
+            assert_eq!(choose(wanted, GROUPS, &exception).unwrap(), expected, "{wanted:?}");
         }
-        assert_eq!(choose(None, "root:x:0:\n"), Some(ROOT));
+    }
+
+    #[test]
+    fn the_exception_lasts_until_the_option_is_set_or_the_group_is_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        let exception = dir.path().join("exception");
+        for (wanted, groups, expected) in [(Some("none"), GROUPS, None), (None, "", Some(ROOT))] {
+            fs::write(&exception, "").unwrap();
+            for _ in 0..2 {
+                assert_eq!(choose(None, GROUPS, &exception).unwrap(), Some(998));
+            }
+            assert_eq!(choose(wanted, groups, &exception).unwrap(), expected);
+            assert_eq!(choose(None, GROUPS, &exception).unwrap(), Some(ROOT));
+        }
     }
 }

@@ -2,34 +2,20 @@
 //! with exceptions. On such a node, the agent has to record what is in use before it applies any.
 //! It has to do so again after a rollback, during which further ports may have come into use.
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use pontoon_agent_network::Exceptions;
 use pontoon_config::membership_in;
 use pontoon_model::names::DOCKER_CONTAINERS_DIRECTORY;
-use serde::Deserialize;
 
-use super::Migration;
+use super::{Migration, last_binary};
 
 pub(super) const MIGRATION: Migration = Migration { action: "create the firewall exceptions", run };
 
-/// Each binary replaces this file at its first start. Those releases wrote no version into it.
-const LAST_BINARY: &str = "images/builtin.json";
-
-#[derive(Deserialize)]
-struct LastBinary {
-    version: Option<String>,
-}
-
-fn was_rolled_back(data_dir: &Path) -> bool {
-    let bytes = fs::read(data_dir.join(LAST_BINARY)).unwrap_or_default();
-    serde_json::from_slice::<LastBinary>(&bytes).is_ok_and(|last| last.version.is_none())
-}
-
 fn run(data_dir: &Path) -> io::Result<()> {
     if data_dir.join(Exceptions::FILE).try_exists()? {
-        if !was_rolled_back(data_dir) {
+        if !last_binary::was_older(data_dir) {
             return Ok(());
         }
         return Exceptions { awaits_capture: true, ..Exceptions::load(data_dir) }.write(data_dir);
@@ -42,6 +28,8 @@ fn run(data_dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn awaits_capture(data_dir: &Path) -> bool {
@@ -72,7 +60,7 @@ mod tests {
         for (last, expected) in
             [(r#"{"version": "1.0.0"}"#, false), ("damaged", false), ("{}", true)]
         {
-            fs::write(dir.path().join(LAST_BINARY), last).unwrap();
+            fs::write(dir.path().join(last_binary::FILE), last).unwrap();
             assert_eq!(awaits_capture(dir.path()), expected, "{last}");
         }
     }

@@ -90,7 +90,7 @@ pub(crate) struct DaemonOptions {
     #[arg(long, env = "PONTOON_DOCKER_SYMLINK", hide_env_values = true)]
     pub docker_symlink: bool,
     /// Name or ID of the group that can use the Docker socket, or `none`. Members of this group
-    /// effectively have root access. Defaults to `docker` if that group exists
+    /// effectively have root access. By default, only root can use the socket
     #[arg(long, value_name = "GROUP", env = "PONTOON_DOCKER_GROUP", hide_env_values = true)]
     pub docker_group: Option<String>,
     /// Don't rebalance running pods when a node joins or reconnects. Use this if restarts are
@@ -116,8 +116,8 @@ pub(crate) struct DaemonOptions {
     pub etcd: EtcdPort,
     #[command(flatten)]
     pub dashboard: DashboardPort,
-    /// Address for the Consul API to listen on. The API uses plain HTTP, and only requires
-    /// authentication if you enable ACLs
+    /// Address for the Consul API to listen on. The API uses plain HTTP. Other hosts can only use
+    /// it after `pontoon acl enable`
     #[arg(
         long,
         env = "PONTOON_CLIENT_ADDR",

@@ -450,8 +450,8 @@ pub(super) fn assert_dns_of_pods(world: &World) -> DbRecord {
     DbRecord { node_dns, address: db_ip.to_owned() }
 }
 
-/// With the option `--client-addr 0.0.0.0`, other machines can use Consul's API. While its port is
-/// taken, the node works without it. Etcd's plaintext API is only for root.
+/// With the option `--client-addr 0.0.0.0`, other machines can use Consul's API if ACLs are on. While
+/// its port is taken, the node works without it. Etcd's plaintext API is only for root.
 fn ports_of_consul_and_etcd_follow_their_options() {
     require("curl");
     let variables = [
@@ -470,12 +470,15 @@ fn ports_of_consul_and_etcd_follow_their_options() {
     assert!(world.json("a", &["status"])["consul"].is_null());
     drop(consul_itself);
     let address = text(&world.json("a", &["status"])["address"]);
-    wait_until("the API is served", || {
-        let result = curl(&world, "a", &[&format!("{address}:8500/v1/catalog/nodes")]);
-        result.out.contains(r#""Node":"a""#).then_some(())
-    });
+    let nodes = |host: &str| curl(&world, "a", &[&format!("{host}:8500/v1/catalog/nodes")]).out;
+    wait_until("the API is served", || nodes("127.0.0.1").contains(r#""Node":"a""#).then_some(()));
+    assert!(nodes(&address).contains("pontoon acl enable"));
+    world.pontoon("a", &["acl", "enable", "--default-policy", "allow"]).expect_ok();
+    assert!(nodes(&address).contains(r#""Node":"a""#));
+    world.pontoon("a", &["acl", "disable"]).expect_ok();
+    assert!(nodes(&address).contains("pontoon acl enable"));
     let status = world.json("a", &["status"]);
-    assert!(text(&status["warning"]).contains("neither TLS nor access control"), "{status}");
+    assert!(text(&status["warning"]).contains("refuses other hosts"), "{status}");
     assert_eq!(status["consul"], "http://0.0.0.0:8500");
     assert_plaintext_access(&world);
 }

@@ -30,6 +30,10 @@ fn a_browser_completes_the_journeys() {
     let Some(world) = machines_with_variable(&names, "PONTOON_CLIENT_ADDR", "0.0.0.0") else {
         return;
     };
+    // As on upgraded nodes, other hosts can use that port without ACLs.
+    for name in &names[..3] {
+        std::fs::write(world.data_dir(name).join("access-exceptions/open-consul-api"), "").unwrap();
+    }
     world.form_cluster(&names[..3]);
     // Chromium aborts its requests whenever an address of its network namespace changes, as other
     // tests do on the host. So it runs in that of a machine that is in no cluster.

@@ -108,6 +108,7 @@ fn start_engines() -> Option<Engines> {
     // By default, an engine drops what its host forwards, unless that was a router before.
     world.run_inside("a", &["sysctl", "-w", "net.ipv4.ip_forward=0"]).expect_ok();
     world.pontoon("a", &["init"]).expect_ok();
+    world.pontoon("a", &["acl", "enable", "--default-policy", "allow"]).expect_ok();
     let cluster_store = format!("consul://{}:8500", text(&world.json("a", &["status"])["address"]));
     wait_until("there is a leader", || {
         let leader = get(&world, "a", "status/leader");
