@@ -19,7 +19,6 @@ pub use build::{
     BUILDS_PATH, BuildOrder, BuildSummary, FromBuilder, FromClient, ListedEntry, ListedKind,
     STREAM_PROTOCOL,
 };
-pub use checkout::symlink_warning;
 pub use events::{BuildEvent, StepKind, StepOutcome};
 pub use frames::{decode, encode, framed};
 pub use guest::{BuildGuest, CheckImage};

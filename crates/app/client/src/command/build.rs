@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::Context;
 use pontoon_build_wire::{
     BUILDS_PATH, BuildOrder, BuildSummary, DockerLogins, LocalBuild, LocalProject, Mentions,
-    ProjectEvent, STREAM_PROTOCOL, order_build, symlink_warning,
+    ProjectEvent, STREAM_PROTOCOL, order_build,
 };
 use pontoon_dockerfile::{DOCKERFILE_BYTES_MAX, MAIN_CONTEXT};
 use pontoon_http::BoxedStream;
@@ -47,10 +47,6 @@ pub(super) async fn run(global: &Global, options: BuildOptions) -> anyhow::Resul
     let dockerfile = options.file.unwrap_or_else(|| directory.join("Dockerfile"));
     read_dockerfile(&dockerfile, &mut build)?;
     build.secrets = options.secret.into_iter().map(read_secret).collect::<anyhow::Result<_>>()?;
-
-    if let Some(warning) = symlink_warning(&directory) {
-        output::note(&format!("warning: {warning}"));
-    }
 
     let mut choice = options.cluster;
     choice.project = Some(directory);

@@ -1,7 +1,7 @@
 //! The client's side of the protocol. It reads files on the thread that polls it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use pontoon_http::BoxedStream;
 
 use super::directory::list;
 use super::{BuildOrder, BuildSummary, FromBuilder, FromClient, ListedKind};
-use crate::checkout::crlf_warning;
+use crate::checkout::{Checkout, crlf_warning};
 use crate::events::BuildEvent;
 use crate::frames::{Connection, decode, encode};
 use crate::logins::DockerLogins;
@@ -80,6 +80,8 @@ pub(crate) struct Client<'a> {
     report: &'a mut (dyn FnMut(BuildEvent) + Send),
     /// The paths of the last list. Only regular files have one, since a symlink may lead anywhere.
     listed: Vec<Option<PathBuf>>,
+    /// That of the last list.
+    checkout: Checkout,
     warnings: BTreeSet<String>,
 }
 
@@ -89,7 +91,14 @@ impl<'a> Client<'a> {
         build: &'a LocalBuild,
         report: &'a mut (dyn FnMut(BuildEvent) + Send),
     ) -> Self {
-        Self { connection, build, report, listed: Vec::new(), warnings: BTreeSet::new() }
+        Self {
+            connection,
+            build,
+            report,
+            listed: Vec::new(),
+            checkout: Checkout::default(),
+            warnings: BTreeSet::new(),
+        }
     }
 
     /// Acts on a message of the builder. Returns the image once it is built.
@@ -157,7 +166,8 @@ impl<'a> Client<'a> {
         let ignored = Patterns::of_ignore_file(&format!("{ignored}\n{hidden}"))
             .map_err(|why| format!(".dockerignore: {why}"))?;
 
-        let mut entries = list(directory, paths, &ignored)?;
+        self.checkout = Checkout::of(directory);
+        let mut entries = list(directory, paths, &ignored, &self.checkout)?;
         if self.build.confinement.is_some() {
             entries.retain(|(place, entry)| {
                 entry.kind == ListedKind::Directory || !is_git_config(place)
@@ -191,10 +201,11 @@ impl<'a> Client<'a> {
             let path = path.ok_or("the builder wants a file that was not listed")?;
             let failed = |error| format!("read {}: {error}", path.display());
 
-            let file = File::open(&path).map_err(failed)?;
+            let mut file = self.checkout.open(&path).map_err(failed)?;
             for chunk in 0_u64.. {
                 let mut data = Vec::new();
-                let length = (&file).take(CHUNK_BYTES).read_to_end(&mut data).map_err(failed)?;
+                let length =
+                    (&mut file).take(CHUNK_BYTES).read_to_end(&mut data).map_err(failed)?;
                 if chunk == 0
                     && let Some(warning) = crlf_warning(&path, &data)
                 {

@@ -9,6 +9,7 @@ use std::time::UNIX_EPOCH;
 use pontoon_dockerfile::{Patterns, Wildcard};
 
 use super::{ListedEntry, ListedKind};
+use crate::checkout::Checkout;
 use crate::platform;
 
 /// The entries that match these patterns, are above or below a match, and are not ignored; each
@@ -17,18 +18,18 @@ pub(super) fn list(
     root: &Path,
     paths: &BTreeSet<String>,
     ignored: &Patterns,
+    checkout: &Checkout,
 ) -> Result<Vec<(PathBuf, ListedEntry)>, String> {
     let parts = |path: &String| {
         path.split('/').filter(|part| !part.is_empty()).map(Wildcard::new).collect()
     };
     let wanted = paths.iter().map(parts).collect::<Result<_, _>>()?;
 
-    let mut lister = Lister { wanted, ignored, entries: Vec::new(), follows_link: false };
+    let mut lister = Lister { wanted, ignored, checkout, entries: Vec::new(), follows_link: false };
     lister.visit(root, b"")?;
     if lister.follows_link {
         // The link may lead anywhere in the directory.
-        lister =
-            Lister { wanted: vec![Vec::new()], ignored, entries: Vec::new(), follows_link: false };
+        lister = Lister { wanted: vec![Vec::new()], entries: Vec::new(), ..lister };
         lister.visit(root, b"")?;
     }
     Ok(lister.entries)
@@ -38,6 +39,7 @@ struct Lister<'a> {
     /// The parts of each pattern.
     wanted: Vec<Vec<Wildcard>>,
     ignored: &'a Patterns,
+    checkout: &'a Checkout,
     entries: Vec<(PathBuf, ListedEntry)>,
     /// Whether a pattern leads to or through a symlink.
     follows_link: bool,
@@ -60,7 +62,10 @@ impl Lister<'_> {
             }
 
             let entry = child.metadata().and_then(|metadata| entry_of(&place, &path, &metadata));
-            let Some(entry) = entry.map_err(|error| failed(&place, error))? else { continue };
+            let Some(mut entry) = entry.map_err(|error| failed(&place, error))? else { continue };
+            if let Some(kind) = self.checkout.listed_kind(&place).map_err(|e| failed(&place, e))? {
+                entry.kind = kind;
+            }
             let (is_directory, position) =
                 (entry.kind == ListedKind::Directory, self.entries.len());
             let is_on_pattern = path.split(|byte| *byte == b'/').count() <= longest;
@@ -129,7 +134,7 @@ mod tests {
             (&["src/link"], all),
         ] {
             let paths = paths.iter().map(|path| (*path).to_owned()).collect();
-            let listed = list(root.path(), &paths, &ignored).unwrap();
+            let listed = list(root.path(), &paths, &ignored, &Checkout::default()).unwrap();
             let listed: Vec<_> =
                 listed.iter().map(|(_, item)| String::from_utf8_lossy(&item.path)).collect();
             assert_eq!(listed.join(" "), expected, "{paths:?}");

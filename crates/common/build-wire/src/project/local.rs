@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind, Read};
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use pontoon_uploads::Manifest;
 use super::BuildFiles;
 use crate::build::BuildOrder;
 use crate::build::client::LocalBuild;
-use crate::checkout::{crlf_warning, symlink_warning};
+use crate::checkout::{Checkout, crlf_warning};
 use crate::listing::{FileDetails, describe_files, list_entries, list_files, list_names};
 use crate::logins::{DockerLogins, UserLogin};
 use crate::mentions::{COMPOSE_VARIABLES, HOME, Mentions, referred_variables};
@@ -30,6 +30,7 @@ type ContextCheck = Box<dyn FnMut(&str) -> io::Result<()> + Send + Sync>;
 #[derive(Default)]
 pub struct LocalProject {
     scope: ProjectScope,
+    checkout: Checkout,
     /// The paths that the manager has asked for while the scope was unconfined.
     requested: BTreeSet<String>,
     /// Those of them that services mount.
@@ -109,9 +110,7 @@ impl LocalProject {
 
     /// Changes what the next orders may read.
     pub fn set_scope(&mut self, scope: ProjectScope) {
-        if let Some(warning) = scope.directory.as_deref().and_then(symlink_warning) {
-            self.warn(&warning);
-        }
+        self.checkout = scope.directory.as_deref().map(Checkout::of).unwrap_or_default();
         self.scope = scope;
     }
 
@@ -178,7 +177,7 @@ impl LocalProject {
         }
     }
 
-    pub(super) fn read(&mut self, path: &str) -> io::Result<Vec<u8>> {
+    pub(crate) fn read(&mut self, path: &str) -> io::Result<Vec<u8>> {
         let place = self.locate(path)?;
         if let Some(content) = self.pipes.get(&place) {
             return Ok(content.clone());
@@ -194,8 +193,9 @@ impl LocalProject {
             ));
         }
 
+        self.checkout.check_symlinks(&place)?;
         let mut content = Vec::new();
-        File::open(&place)?.take(FILE_BYTES_MAX).read_to_end(&mut content)?;
+        self.checkout.open(&place)?.take(FILE_BYTES_MAX).read_to_end(&mut content)?;
         if !metadata.is_file() {
             self.pipes.insert(place.clone(), content.clone());
         }
@@ -260,7 +260,7 @@ impl LocalProject {
 
     /// The place of a path that is uploaded with all its files. Having been a build context, or a
     /// file that was read, doesn't allow that.
-    pub(super) fn locate_upload(&mut self, path: &str) -> io::Result<PathBuf> {
+    pub(crate) fn locate_upload(&mut self, path: &str) -> io::Result<PathBuf> {
         if self.is_confined()
             && !self.mounted.contains(path)
             && self.scope.exact_paths.contains(path)
@@ -269,7 +269,9 @@ impl LocalProject {
             scope.exact_paths.clear();
             return scope.locate(path);
         }
-        self.locate(path)
+        let place = self.locate(path)?;
+        self.checkout.check_symlinks(&place)?;
+        Ok(place)
     }
 
     pub(super) fn is_confined(&self) -> bool {
