@@ -32,6 +32,15 @@ impl Access {
         Ok(Self { home, web: Web::new(&request.ca, reach)?, ssh })
     }
 
+    /// The same clients without the request's login and key.
+    pub(crate) fn anonymous(request: &GitRequest, reach: Reach) -> Result<Self, Failure> {
+        let mut home = Location::parse(&request.url)?;
+        if let Location::Http(_, login) = &mut home {
+            *login = None;
+        }
+        Ok(Self { home, web: Web::new(&request.ca, reach)?, ssh: None })
+    }
+
     /// The login for a URL that is asked on behalf of a repository.
     pub(crate) fn login(&self, repository: &Location, url: &Url) -> Option<Login> {
         [repository, &self.home].into_iter().find_map(|location| match location {

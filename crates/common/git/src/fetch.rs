@@ -21,6 +21,8 @@ const SUBMODULES_MAX: usize = 100;
 const DEPTH_MAX: usize = 5;
 /// The most submodules that are named as not fetched.
 const SKIPPED_NAMED: usize = 20;
+const ANONYMOUSLY: &str =
+    " without credentials (previews only use their parent's with the option --submodules)";
 
 pub(crate) fn read(request: &GitRequest, reach: Reach) -> Result<GitCommit, Failure> {
     let access = Access::new(request, reach)?;
@@ -35,9 +37,12 @@ pub(crate) fn read(request: &GitRequest, reach: Reach) -> Result<GitCommit, Fail
         Ok(id)
     })?;
 
+    let anonymous =
+        request.has_anonymous_submodules.then(|| Access::anonymous(request, reach)).transpose()?;
     let mut fetch = Fetch {
         request,
         access: &access,
+        submodule_access: anonymous.as_ref().unwrap_or(&access),
         budget: Budget::default(),
         submodules: Vec::new(),
         skipped: Vec::new(),
@@ -46,7 +51,7 @@ pub(crate) fn read(request: &GitRequest, reach: Reach) -> Result<GitCommit, Fail
     if let Some(objects) = objects {
         subject = crate::subject(&objects.load(id, Kind::Commit)?);
         checkout::create_directory(&request.work_tree())?;
-        let location = access.home.clone();
+        let location = fetch.submodule_access.home.clone();
         fetch.write(
             &Repository { location, id, path: PathBuf::new(), depth: 0 },
             &moved,
@@ -62,6 +67,7 @@ pub(crate) fn read(request: &GitRequest, reach: Reach) -> Result<GitCommit, Fail
 /// A commit, and its empty directory in the work tree.
 #[derive(Clone)]
 struct Repository {
+    /// What the relative URLs of its submodules start from.
     location: Location,
     id: ObjectId,
     path: PathBuf,
@@ -71,6 +77,7 @@ struct Repository {
 struct Fetch<'r> {
     request: &'r GitRequest,
     access: &'r Access,
+    submodule_access: &'r Access,
     budget: Budget,
     /// Those that are fetched, and those that will be.
     submodules: Vec<Repository>,
@@ -83,7 +90,9 @@ impl Fetch<'_> {
         while let Some(submodule) = self.submodules.get(done).cloned() {
             self.read_submodule(&submodule).map_err(|error| {
                 let (path, location) = (submodule.path.display(), &submodule.location);
-                GitError::during(&format!("fetch the submodule {path} from {location}"), &error)
+                let how = if self.request.has_anonymous_submodules { ANONYMOUSLY } else { "" };
+                let what = format!("fetch the submodule {path} from {location}{how}");
+                GitError::during(&what, &error)
             })?;
             done += 1;
         }
@@ -92,7 +101,7 @@ impl Fetch<'_> {
 
     fn read_submodule(&mut self, submodule: &Repository) -> Result<(), Failure> {
         let mut objects = Objects::new(&self.request.directory)?;
-        let ((), moved) = remote::talk(self.access, &submodule.location, |server| {
+        let ((), moved) = remote::talk(self.submodule_access, &submodule.location, |server| {
             server.receive(submodule.id, &mut objects)
         })?;
         self.write(submodule, &moved, objects)
@@ -114,7 +123,7 @@ impl Fetch<'_> {
         let urls = settings::submodule_urls(&objects, gitmodules)?;
         for (path, id) in &found.submodules {
             let (url, path) = (urls.get(path), repository.path.join(path));
-            match url.filter(|_| !self.request.skips_submodules) {
+            match url {
                 Some(url) => self.add_submodule(repository, url, *id, &path).map_err(|error| {
                     GitError::during(&format!("the submodule {}", path.display()), &error)
                 })?,
@@ -128,7 +137,8 @@ impl Fetch<'_> {
         let wanted = lfs::Wanted::of(&objects, &found, &mut self.budget)?;
         // That frees its room on the disk.
         drop(objects);
-        wanted.fetch(self.access, moved, &root)
+        let access = if repository.depth == 0 { self.access } else { self.submodule_access };
+        wanted.fetch(access, moved, &root)
     }
 
     fn add_submodule(
@@ -145,7 +155,7 @@ impl Fetch<'_> {
             return Err(format!("submodules can be nested up to {DEPTH_MAX} deep").into());
         }
 
-        let location = self.access.usable(parent.location.join(url)?)?;
+        let location = self.submodule_access.usable(parent.location.join(url)?)?;
         let (path, depth) = (path.to_owned(), parent.depth + 1);
         self.submodules.push(Repository { location, id, path, depth });
         Ok(())

@@ -54,8 +54,9 @@ pub struct GitRequest {
     pub wants_files: bool,
     /// Whether to list the other branches.
     pub wants_branches: bool,
-    /// Whether to leave submodules out. They can name any repository that the credentials open.
-    pub skips_submodules: bool,
+    /// Whether to fetch submodules without the login and the key. A commit can name any repository
+    /// that those open.
+    pub has_anonymous_submodules: bool,
 }
 
 impl GitRequest {
@@ -71,7 +72,8 @@ pub struct GitCommit {
     pub id: String,
     /// The first line of its message, if the files were fetched.
     pub subject: String,
-    /// The paths of the submodules that are not fetched, which are empty directories.
+    /// The paths of the submodules that have no URL, or `update = none`. As in a clone, they are
+    /// empty directories.
     pub submodules: Vec<String>,
     /// What to pass as [`GitRequest::known_hosts`] from now on, if that was empty and SSH was used.
     pub host_key: String,

@@ -36,10 +36,23 @@ fn submodules_are_fetched_at_their_recorded_commits() {
         assert_eq!(fs::read_dir(fetched.root.parent().unwrap()).unwrap().count(), 1);
     }
     assert!(other.has_seen_no_login());
+}
 
+#[test]
+fn only_public_submodules_are_fetched_anonymously() {
+    let Some(world) = World::new(&[]) else { return };
+    let (forge, other) = (Forge::private(&world), Forge::start(&world));
+    world.sh(&format!("new lib; commit; new site; module a lib {}/lib; commit", other.url));
     let mut request = forge.request(&world, "site", &[&other]);
-    request.skips_submodules = true;
-    assert!(!world.read(&request).unwrap().root.join("vendor/lib/name").exists());
+    request.has_anonymous_submodules = true;
+    assert_eq!(world.read(&request).unwrap().text("a/name"), "lib");
+
+    for url in ["../lib".to_owned(), format!("{}/lib", forge.url)] {
+        world.sh(&format!("cd site; rm .gitmodules; module a lib {url}; commit"));
+        world.refuses(&request, &["submodule a", "--submodules", "needs credentials"]);
+    }
+    request.has_anonymous_submodules = false;
+    assert_eq!(world.read(&request).unwrap().text("a/name"), "lib");
 }
 
 #[test]

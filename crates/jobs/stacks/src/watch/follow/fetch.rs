@@ -57,8 +57,9 @@ async fn authorized_request(handle: &StackHandle, git: &GitSource) -> Result<Git
 
     let request = git_request(git, read_secret(handle, &followed).await?, status.host_key);
     let is_private = request.login.is_some() || !request.ssh_key.is_empty();
-    let skips_submodules = is_private && spec.previews.is_none_or(|settings| !settings.submodules);
-    Ok(GitRequest { skips_submodules, ..request })
+    let has_anonymous_submodules =
+        is_private && spec.previews.is_none_or(|settings| !settings.submodules);
+    Ok(GitRequest { has_anonymous_submodules, ..request })
 }
 
 async fn read_secret(
