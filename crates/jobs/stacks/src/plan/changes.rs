@@ -92,7 +92,8 @@ impl Transition<'_> {
         let (unshared, splits) = shared_paths::plan(self, &present, cache);
         let mut destructive_changes = conflicts::find(self, &before, &after, cache);
         destructive_changes.extend(splits);
-        destructive_changes.extend(source::takeover(self, &domains));
+        destructive_changes
+            .extend(source::takeover(self, &domains).or_else(|| source::dropped_options(self)));
         destructive_changes.extend(controls::second_writers(self, &before));
         // A `db` command has asked for its own confirmation.
         if !self.new.is_database_change() {
@@ -117,6 +118,7 @@ impl Transition<'_> {
         }
 
         destructive_changes.extend(databases::newly_published(desired, &before, cache));
+        destructive_changes.extend(databases::unusable_recovery(desired, &before));
         destructive_changes.extend(exposed_secrets::find(self, &before, cache));
         destructive_changes.extend(fixed_secrets::find(self, &before, cache));
         destructive_changes.extend(networks::changed_isolation(self, cache));

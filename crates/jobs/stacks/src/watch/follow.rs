@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use pontoon_backoff::Schedule;
-use pontoon_compose::ProjectOptions;
+use pontoon_compose::{ProjectOptions, has_compose_file};
 use pontoon_git::GitCommit;
 use pontoon_image::Digest;
 use pontoon_model::grant;
@@ -22,6 +22,7 @@ use pontoon_model::stack::StackName;
 use pontoon_model::stack_git::project_name;
 use pontoon_model::status::Status;
 use pontoon_stack_types::plan::ANNOTATION_ACCEPT;
+use pontoon_stack_types::requests::ONLY_FOR_APPS;
 use pontoon_stack_types::{
     GitSource, GitStatus, POLL_SECONDS_DEFAULT, ProjectOrigin, Stack, StackVersion,
 };
@@ -340,7 +341,10 @@ pub async fn build_commit(
 ) -> Result<StackVersion, String> {
     builder.note(&format!("fetched commit {}", commit.id));
     for path in &commit.submodules {
-        builder.note(&format!("warning: the submodule {path} is not fetched"));
+        builder.note(&format!(
+            "warning: the submodule {path} is empty, because .gitmodules has no URL for it or \
+             says `update = none`"
+        ));
     }
 
     let paths = |all: &[String]| all.iter().map(PathBuf::from).collect();
@@ -360,18 +364,28 @@ pub async fn build_commit(
     let is_compose_preview = earlier.preview.is_some() && earlier.app.is_none();
     let earlier = &mut StackVersion { app, build_args: git.build_args.clone(), ..earlier.clone() };
     let tree = &SourceTree::Confined(files.to_owned());
-    if !is_compose_preview {
-        ignore_development_file(tree, options, earlier, builder).await?;
+    let is_file_ignored =
+        !is_compose_preview && ignore_development_file(tree, options, earlier, builder).await?;
+
+    // Once the stack runs, its plan holds a commit that would drop the options.
+    let is_first = !earlier.has_source() && earlier.preview.is_none();
+    let app = earlier.app.as_ref().filter(|app| **app != Default::default());
+    let has_file = |options: &ProjectOptions, tree: &SourceTree| {
+        has_compose_file(options, tree).map_err(|why| why.to_string())
+    };
+    if is_first
+        && !is_file_ignored
+        && app.is_some_and(|app| !app.names_source())
+        && tree.load(options, has_file).await?
+    {
+        return Err(format!(
+            "{ONLY_FOR_APPS}. Then remove the saved options, as with `--reset host`. To ignore \
+             the Compose file instead, add --dockerfile"
+        ));
     }
     let version =
         Source { stack, tree, options, earlier, commit: &commit.id }.build(builder).await?;
 
-    if version.app.is_none() && earlier.app.as_ref().is_some_and(|app| *app != Default::default()) {
-        builder.note(
-            "warning: the commit has a Compose file, so that file is used instead of the options \
-             you passed to `pontoon deploy`",
-        );
-    }
     let origin = ProjectOrigin {
         project: project_name(&git.url, Path::new(&git.directory)),
         branch: if git.branch.is_empty() { "HEAD".to_owned() } else { git.branch.clone() },
@@ -379,4 +393,34 @@ pub async fn build_commit(
         ..ProjectOrigin::default()
     };
     Ok(StackVersion { message: commit.subject.clone(), origin: Some(origin), ..version })
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_build_wire::LocalBuild;
+    use pontoon_stack_types::AppSettings;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_first_commit_is_not_built_if_its_compose_file_would_replace_the_options() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = directory.path().canonicalize().unwrap();
+        std::fs::write(files.join("compose.yaml"), "services: {web: {build: .}}").unwrap();
+        std::fs::write(files.join("Dockerfile"), "FROM a").unwrap();
+
+        for (dockerfile, is_refused) in [("", true), ("Dockerfile", false)] {
+            let dockerfile = dockerfile.to_owned();
+            let app = AppSettings { replicas: Some(2), dockerfile, ..AppSettings::default() };
+            let git = GitSource { app: Some(app), ..GitSource::default() };
+            let stack = StackName::new("default", "shop");
+            let earlier = StackVersion::default();
+            let commit = GitCommit::default();
+            let mut build: Option<LocalBuild> = None;
+
+            let result = build_commit(&stack, &git, &earlier, &commit, &files, &mut build).await;
+            assert_eq!(result.unwrap_err().contains(ONLY_FOR_APPS), is_refused);
+            assert_eq!(build.is_none(), is_refused);
+        }
+    }
 }

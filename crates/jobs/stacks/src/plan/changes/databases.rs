@@ -1,4 +1,5 @@
-//! Stops a deployment that would newly publish a database that anybody can log in to.
+//! Stops a deployment that would newly publish a database that anybody can log in to, or that asks
+//! for point-in-time recovery in vain.
 
 mod passwords;
 #[cfg(test)]
@@ -13,6 +14,7 @@ use pontoon_database_engines::images::likely_engine;
 use pontoon_database_engines::{ENGINES, Engine};
 use pontoon_docker_types::app::{AppContainer, AppService};
 use pontoon_model::docker::SECRET_PART_PREFIX;
+use pontoon_stack_types::LABEL_PITR;
 use pontoon_stack_types::plan::DestructiveChange;
 
 use self::weakness::{ARGUMENTS, Weakness, weakness};
@@ -93,6 +95,31 @@ pub(super) fn open_ports(spec: &AppService) -> impl Iterator<Item = OpenPort> {
     published
         .map(|port| OpenPort { published: port.published_port, target: port.target_port })
         .chain(bound.map(|port| OpenPort { published: port.port, target: port.target }))
+}
+
+/// The services that newly ask for point-in-time recovery, and can't have it.
+pub(super) fn unusable_recovery(
+    desired: &DesiredStack,
+    before: &Specs<'_>,
+) -> Vec<DestructiveChange> {
+    // A PostgreSQL server has lost this label by now.
+    let asks = |spec: &AppService| {
+        spec.container.config.labels.get(LABEL_PITR).is_some_and(|value| value == "true")
+    };
+    let specs = desired.services.iter().map(|service| &service.spec).filter(|spec| asks(spec));
+    let new = specs.filter(|spec| !before.get(spec.name.as_str()).is_some_and(|old| asks(old)));
+    let change = |AppService { name, .. }: &AppService| {
+        let message = format!(
+            "{name} would have no point-in-time recovery, because it isn't a PostgreSQL server; \
+             remove the label {LABEL_PITR}. For a custom PostgreSQL image, add the label \
+             pontoon.io/backup-dump=postgres"
+        );
+        DestructiveChange::new(format!("pitr={name}"), message)
+    };
+    new.filter(|_| !desired.is_rollback && !desired.is_preview)
+        .map(change)
+        .take(LINES_MAX)
+        .collect()
 }
 
 pub(super) fn newly_published(

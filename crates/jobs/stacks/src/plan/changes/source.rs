@@ -6,7 +6,7 @@ use std::path::Path;
 use pontoon_model::stack::is_generated_recipe;
 use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
 use pontoon_stack_types::rollback::has_same_source;
-use pontoon_stack_types::{ProjectOrigin, StackVersion};
+use pontoon_stack_types::{AppSettings, ProjectOrigin, StackVersion};
 
 use super::Transition;
 use crate::shared::lines::{LINES_MAX, cut};
@@ -114,4 +114,19 @@ pub(super) fn takeover(
         return None;
     };
     Some(DestructiveChange::new(format!("stack={stack}"), message))
+}
+
+/// A pushed commit adds a Compose file, which would replace the options of `pontoon deploy`, such
+/// as the pre-deploy command.
+pub(super) fn dropped_options(transition: &Transition<'_>) -> Option<DestructiveChange> {
+    let (old, new) = (transition.old?, transition.new);
+    let has_options = old.app.as_ref().is_some_and(|app| *app != AppSettings::default());
+    let is_pushed = new.origin.as_ref()?.is_followed && transition.is_new_to_users();
+    let stack = &transition.desired.name.name;
+    let message = format!(
+        "the commit adds a Compose file, so {stack} would lose the options that you passed to \
+         `pontoon deploy`; check that the file has the same settings, or use --dockerfile"
+    );
+    (has_options && is_pushed && new.app.is_none())
+        .then(|| DestructiveChange::new(format!("stack={stack}"), message))
 }

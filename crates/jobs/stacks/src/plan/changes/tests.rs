@@ -13,7 +13,7 @@ use pontoon_model::node_state::LOST;
 use pontoon_model::resource::{INGRESSES, NODES, PERSISTENT_VOLUMES, PODS, SERVICES};
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::previews::Preview;
-use pontoon_stack_types::{Adjustment, ProjectOrigin, ProjectVolume};
+use pontoon_stack_types::{Adjustment, AppSettings, ProjectOrigin, ProjectVolume};
 use serde_json::json;
 
 use super::*;
@@ -165,6 +165,31 @@ fn a_takeover_needs_another_origin_and_a_lost_site() {
             "{new:?}"
         );
     }
+}
+
+#[test]
+fn a_commit_with_a_compose_file_waits_if_the_stack_has_options() {
+    let origin = ProjectOrigin { is_followed: true, ..ProjectOrigin::default() };
+    let commit = StackVersion { origin: Some(origin), ..version("web: {image: a}") };
+    let migrating = AppSettings { pre_deploy: "migrate".to_owned(), ..AppSettings::default() };
+    for (app, expected) in
+        [(Some(migrating), "stack=shop"), (Some(AppSettings::default()), ""), (None, "")]
+    {
+        let old = StackVersion { app, ..commit.clone() };
+        let plan = plan_in(&cache_with(&[&objects(&commit)]), Some(&old), &commit);
+        assert_eq!(destructive_changes(&plan), expected);
+    }
+}
+
+#[test]
+fn only_postgres_can_newly_ask_for_point_in_time_recovery() {
+    let asking = |image: &str| {
+        version(&format!("db: {{image: '{image}', labels: [pontoon.io/backup-pitr=true]}}"))
+    };
+    let first = |new: &StackVersion| destructive_changes(&plan_in(&cache_with(&[]), None, new));
+    assert_eq!(first(&asking("custom")), "pitr=shop_db");
+    assert_eq!(first(&asking("postgres:17")), "");
+    assert_eq!(destructive_changes(&plan(&asking("custom"), &asking("custom"))), "");
 }
 
 fn add_site(cache: &mut Cache, class: &str) {
