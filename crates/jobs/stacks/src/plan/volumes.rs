@@ -38,9 +38,13 @@ pub(crate) fn complete(
     cache: &Cache,
 ) -> Result<Vec<String>, String> {
     let (stack, mut notices) = (&desired.name, Vec::new());
+    let is_new_to_users = !(is_way_back || desired.is_rollback || desired.is_preview);
     for service in &mut desired.services {
         let present = present_spec(&stack.namespace, &service.spec.name, cache);
         let naming = Naming { stack, configs, present: present.as_ref(), is_way_back };
+        if is_new_to_users && let Some(why) = naming.refusal(service) {
+            return Err(why);
+        }
         let (spec, own_notices) = naming.apply(service);
         service.spec = spec;
         notices.extend(own_notices);

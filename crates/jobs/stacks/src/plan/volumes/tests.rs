@@ -102,10 +102,28 @@ fn unnamed_volumes_with_data_get_names() {
         ("default", "image: pg, volumes: [/a], labels: [pontoon.ephemeral-volumes=all]", ""),
         ("default", "image: pg, deploy: {mode: replicated-job}", ""),
         ("team", "image: pg", "/data"),
-        ("team", "image: pg, deploy: {replicas: 2}", ""),
+        ("team", "image: pg, scale: 2, labels: [pontoon.ephemeral-volumes=/data]", ""),
     ] {
         let stack = completed(stack_in(namespace, &format!("db: {{{fields}}}")), &cache_with(&[]));
         assert_eq!(unnamed_paths(&stack), expected, "{fields}");
+    }
+}
+
+#[test]
+fn replicas_outside_default_do_not_start_to_lose_files() {
+    let team = |fields: &str| stack_in("team", &format!("db: {{{fields}}}"));
+    let single = completed(team("image: pg"), &cache_with(&[]));
+    for (running, is_refused) in [
+        (None, true),
+        (Some(team("image: app, scale: 2")), true),
+        (Some(team("image: pg, scale: 3")), false),
+        (Some(team("image: unknown, scale: 2")), false),
+        (Some(single), false),
+    ] {
+        let cache = cache_with(&Vec::from_iter(&running));
+        let error = complete(&mut team("image: pg, scale: 2"), &configs(), false, &cache).err();
+        assert_eq!(error.is_some(), is_refused, "{error:?}");
+        assert!(error.is_none_or(|why| why.contains("db would lose its files at /data")));
     }
 }
 

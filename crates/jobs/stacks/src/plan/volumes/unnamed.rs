@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use pontoon_compose::DesiredService;
-use pontoon_docker_types::app::AppService;
+use pontoon_docker_types::app::{AppContainer, AppService};
 use pontoon_docker_types::spec::{
     DRIVER_DEFAULT_CLASS, DockerContainerSpec, SecretDirectory, TaskMount,
 };
@@ -95,6 +95,40 @@ impl Naming<'_> {
             }
         }
         (spec, notices)
+    }
+
+    /// Why a service must not start: its replicas would lose the files at a path, and nobody has
+    /// said that they may. A service that already runs in this way continues.
+    pub(super) fn refusal(&self, service: &DesiredService) -> Option<String> {
+        let spec = &service.spec;
+        let kept = self.present.map(Mounted::all).unwrap_or_default();
+        let is_job = spec.mode.replicated.is_none() && spec.mode.global.is_none();
+        if is_job || spec.mode.tasks_at_once() == Some(0) || self.can_keep(spec, &kept) {
+            return None;
+        }
+
+        let names = std::iter::once(&service.name).chain(&service.sidecars);
+        names.zip(spec.containers()).enumerate().find_map(|(position, (name, container))| {
+            let paths_of = |container: &AppContainer| {
+                let targets = targets(&container.config, &container.directories);
+                self.paths(name, &container.config, &targets, &kept, &mut Vec::new())
+            };
+            let mut paths = paths_of(container);
+            if let Some(running) = self.present.and_then(|spec| spec.containers().nth(position)) {
+                // An image that can't be read may declare any path.
+                self.configs.get(&running.config.image)?;
+                let known = paths_of(running);
+                paths.retain(|path, _| !known.contains_key(path));
+            }
+            // The plan asks before it drops a volume that exists.
+            let path = paths.into_keys().find(|path| kept.iter().all(|it| it.path() != *path))?;
+            Some(format!(
+                "each replica of {name} would lose its files at {path} when it's replaced, because \
+                 only the namespace {NAMESPACE_DEFAULT} keeps anonymous volumes for several \
+                 replicas. Mount a named volume there or run one replica; {}",
+                opt_out(&path)
+            ))
+        })
     }
 
     /// The paths of a container's unnamed volumes, each with its origin.
