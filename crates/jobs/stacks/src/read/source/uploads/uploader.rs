@@ -47,6 +47,12 @@ fn why_not_copied(path: &ProjectPath, project: Option<&Manifest>) -> String {
     format!("warning: {} {why}; services that mount it can only run on one node", path.shown())
 }
 
+/// Whether all of a volume's files come from its services, so that it misses nothing if the path in
+/// the project can't be read.
+fn is_only_data(is_written: bool, earlier: &ProjectVolume) -> bool {
+    is_written && earlier.size == 0
+}
+
 pub(super) struct Uploader<'u> {
     pub source: &'u Source<'u>,
     pub host: &'u StackHost,
@@ -70,7 +76,9 @@ impl Uploader<'_> {
         if starts_empty || (self.is_copied && claim == Ok(None)) {
             return Ok(ProjectVolume::default());
         }
-        let project = self.read_project(claim != Ok(None), note).await?;
+        let project = self
+            .read_project(claim != Ok(None) && is_only_data(self.path.is_written, earlier), note)
+            .await?;
         if self.path.is_spread {
             return check_spread(project.as_ref()).map(|()| earlier.clone());
         }
@@ -160,7 +168,7 @@ impl Uploader<'_> {
     /// `None` if there is nothing to upload.
     async fn read_project(
         &self,
-        has_volume: bool,
+        may_skip: bool,
         note: Note<'_>,
     ) -> Result<Option<Manifest>, String> {
         let Self { source, path, .. } = *self;
@@ -170,14 +178,14 @@ impl Uploader<'_> {
                 Err(error) if !self.overwrite.is_empty() => return Err(error.to_string()),
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
                 // A database that has run on the laptop leaves a directory that only it can read.
-                Err(error) if has_volume && error.kind() == ErrorKind::Other => {
-                    note(&format!("warning: {} was not uploaded: {error}", path.shown()));
+                Err(error) if may_skip && error.kind() == ErrorKind::Other => {
+                    note(&format!("{} keeps the data in its volume: {error}", path.shown()));
                     return Ok(None);
                 }
                 Err(error) if error.kind() == ErrorKind::Other => {
                     return Err(format!(
                         "{error}; fix this error, or mount an absolute path on the server \
-                         instead. To start with an empty volume, move the path out of the project"
+                         instead. To upload nothing to its volume, move the path out of the project"
                     ));
                 }
                 Err(error) => return Err(error.to_string()),
@@ -286,5 +294,18 @@ impl Uploader<'_> {
             sent = queued;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_path_is_only_skipped_if_it_has_never_supplied_files() {
+        let uploaded = ProjectVolume { size: 1, ..ProjectVolume::default() };
+        assert!(is_only_data(true, &ProjectVolume::default()));
+        assert!(!is_only_data(true, &uploaded));
+        assert!(!is_only_data(false, &ProjectVolume::default()));
     }
 }
