@@ -74,7 +74,9 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
         create_namespace(client, options.plan.dry_run).await?;
     }
 
-    let deployer = Deployer::new(client, options.plan, global.output);
+    let names = [&options.name, &options.preview, &options.template, &options.app.image];
+    let is_implied = names.iter().all(|name| name.is_none());
+    let deployer = Deployer::new(client, options.plan, global.output).implied(is_implied);
     let written = match (&options.repository.git, &options.template) {
         (Some(url), _) => git::follow(deployer, &options, url).await?,
         (None, Some(template)) => super::template::deploy(deployer, &options, template).await?,

@@ -7,6 +7,7 @@ mod data;
 pub(super) mod domain;
 pub(super) mod env;
 pub(super) mod grants;
+mod implied;
 pub(super) mod plan;
 pub(super) mod previews;
 pub(super) mod promote;
@@ -65,9 +66,10 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
         | StackCommand::Unfollow { stack }
         | StackCommand::Rm { stack } => Some(stack.clone()),
     };
+    let is_implied = name.is_none();
     let chosen = choose_stack(cluster, &options.namespace, name, NAME_ADVICE).await?;
     let client = StackClient { cluster, namespace: &chosen.namespace, name: &chosen.name };
-    let deployer = |plan: &PlanOptions| Deployer::new(client, *plan, output);
+    let deployer = |plan: &PlanOptions| Deployer::new(client, *plan, output).implied(is_implied);
     match &options.command {
         StackCommand::Ls { .. } => unreachable!("the list was printed above"),
         StackCommand::Show { .. } => show::stack(client, output).await,
@@ -255,6 +257,7 @@ async fn redeploy(deployer: Deployer<'_>) -> anyhow::Result<()> {
 
 pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyhow::Result<()> {
     let cluster = &DaemonClient::choose(global, &options.cluster).await?;
+    let is_implied = options.stack.is_none();
     let StackName { namespace, name } =
         choose_stack(cluster, &options.namespace, options.stack, NAME_ADVICE).await?;
     let client = StackClient { cluster, namespace: &namespace, name: &name };
@@ -300,7 +303,7 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
     output::note(&format!("rolling back to deployment {number}{until}"));
     note_reverted(&stack.spec.version, &target.spec.version);
 
-    let deployer = Deployer::new(client, options.plan, global.output);
+    let deployer = Deployer::new(client, options.plan, global.output).implied(is_implied);
     if let Some(migration) = migration {
         return data::roll_back(deployer, &history, target, &migration, options.exact).await;
     }

@@ -20,6 +20,7 @@ pub(super) struct ChosenStack {
     pub name: String,
     pub stack: Stack,
     pub output: OutputFormat,
+    is_implied: bool,
 }
 
 impl ChosenStack {
@@ -37,7 +38,8 @@ impl ChosenStack {
                  -A` to find your stack, then pass --stack NAME -n NAMESPACE"
             ),
         })?;
-        Ok(Self { cluster, namespace, name, stack, output: global.output })
+        let is_implied = choice.stack.is_none();
+        Ok(Self { cluster, namespace, name, stack, output: global.output, is_implied })
     }
 
     pub(super) fn client(&self) -> StackClient<'_> {
@@ -46,7 +48,7 @@ impl ChosenStack {
 
     pub(super) fn deployer(&self, options: PlanOptions) -> Deployer<'_> {
         self.cluster.announce();
-        Deployer::new(self.client(), options, self.output)
+        Deployer::new(self.client(), options, self.output).implied(self.is_implied)
     }
 
     /// The version of the last successful deployment, or an empty one.

@@ -11,6 +11,7 @@ use pontoon_stack_types::{ImageRequest, Stack, StackVersion};
 use serde_json::json;
 
 use super::client::StackClient;
+use super::implied;
 use crate::cli::{OutputFormat, PlanOptions};
 use crate::client::Whole;
 use crate::command::checkout;
@@ -27,6 +28,8 @@ pub(in crate::command) struct Deployer<'d> {
     pub client: StackClient<'d>,
     pub options: PlanOptions,
     pub output: OutputFormat,
+    /// Whether the stack's name comes from the directory.
+    is_implied: bool,
 }
 
 impl<'d> Deployer<'d> {
@@ -39,7 +42,12 @@ impl<'d> Deployer<'d> {
         if !options.verbose {
             output::summary::start();
         }
-        Self { client, options, output }
+        Self { client, options, output, is_implied: false }
+    }
+
+    /// Says whether the command line has left out the stack's name.
+    pub(in crate::command) fn implied(self, is_implied: bool) -> Self {
+        Self { is_implied, ..self }
     }
 
     /// Changes the stack if its plan allows that. `None` after a dry run.
@@ -95,7 +103,12 @@ impl<'d> Deployer<'d> {
         }
 
         self.show(plan.as_ref())?;
-        let accepted = self.consent(&plan.unwrap_or_default())?;
+        let mut plan = plan.unwrap_or_default();
+        // A script always means the same stack.
+        if self.is_implied && self.may_ask() && !self.options.yes && !checkout::is_ci() {
+            plan.questions.extend(implied::question(self.client).await?);
+        }
+        let accepted = self.consent(&plan)?;
         if self.options.dry_run {
             return Ok(None);
         }
@@ -129,12 +142,16 @@ impl<'d> Deployer<'d> {
         output::print_result(self.output, &result, &describe(name, plan))
     }
 
+    fn may_ask(&self) -> bool {
+        !self.options.dry_run && io::stdin().is_terminal() && io::stderr().is_terminal()
+    }
+
     /// Fails unless the user accepts the destructive changes and, on a terminal, the questions.
     /// Returns the IDs of the destructive changes.
     pub(in crate::command) fn consent(&self, plan: &DeploymentPlan) -> anyhow::Result<String> {
-        let (destructive_changes, PlanOptions { dry_run, yes, .. }) =
-            (&plan.destructive_changes, self.options);
-        let may_ask = !dry_run && io::stdin().is_terminal() && io::stderr().is_terminal();
+        let destructive_changes = &plan.destructive_changes;
+        let yes = self.options.yes;
+        let may_ask = self.may_ask();
         let is_refused = !(destructive_changes.is_empty() || yes || may_ask);
         if is_refused || destructive_changes.iter().any(|destructive| destructive.is_conflict) {
             bail!(

@@ -240,7 +240,7 @@ async fn update(deployer: Deployer<'_>, services: &BTreeSet<String>) -> anyhow::
 
 /// Has the leader build the stack's commit again, on the newest base images.
 async fn rebuild(deployer: Deployer<'_>, services: BTreeSet<String>) -> anyhow::Result<()> {
-    let Deployer { client, options, output } = deployer;
+    let Deployer { client, options, output, .. } = deployer;
     if options.dry_run {
         let result =
             json!({"namespace": client.namespace, "stack": client.name, "services": services});
