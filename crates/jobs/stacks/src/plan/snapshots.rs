@@ -14,20 +14,21 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::{Cache, Key};
-use pontoon_compose::{StackEvent, StackReporter};
+use pontoon_compose::{DesiredService, StackEvent, StackReporter};
 use pontoon_controllers::fencing::is_out_of_service;
 use pontoon_data_wire::ClaimName;
 use pontoon_model::docker;
+use pontoon_model::mounted_paths::normal_path;
 use pontoon_model::names::{ANNOTATION_PRE_DEPLOY_COPY, ANNOTATION_SNAPSHOT_OPT_OUTS};
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;
 use pontoon_model::volume_undo::{PAUSE_SECONDS, parse_pre_deploy_copy};
 use pontoon_model::volumes::{is_kept_by_node, only_node, volume_name};
 use pontoon_services::mounted::{Mounted, Storage};
-use pontoon_stack_types::StackDeployment;
 use pontoon_stack_types::plan::{
     DeploymentPlan, DestructiveChange, PlannedAction, PlannedChange, PlannedKind,
 };
+use pontoon_stack_types::{DataCopy, StackDeployment};
 use pontoon_units::format_size;
 use pontoon_volumes::{MigrationSet, MigrationSnapshots, shown_name};
 use tokio::time::{Instant, sleep};
@@ -55,7 +56,7 @@ pub(crate) struct Copies {
     /// The seconds for which the application of each claim may be paused.
     pauses: BTreeMap<ClaimName, u64>,
     pub sets: Vec<MigrationSet>,
-    /// The names of the volumes that get no copy, each with the reason.
+    /// The volumes and host paths that get no copy, each with the reason.
     skipped: BTreeSet<(String, String)>,
     /// Those of them that need none, or whose owner has opted out.
     exempt: BTreeSet<String>,
@@ -150,6 +151,9 @@ impl Copies {
         let global = global.flat_map(|service| Mounted::all(&service.spec));
         let global = BTreeSet::from_iter(global.map(|volume| volume.id()));
 
+        for service in &services {
+            copies.add_host_paths(service);
+        }
         let mounts = services.into_iter().flat_map(|service| Mounted::all(&service.spec));
         for volume in mounts.filter(holds_data) {
             let is_listed = opt_outs.contains(&volume.name());
@@ -168,6 +172,30 @@ impl Copies {
             }
         }
         copies
+    }
+
+    /// They don't stop a deployment, but a rollback with data must know that it leaves them out.
+    fn add_host_paths(&mut self, service: &DesiredService) {
+        let written = HostNeeds::of(&service.spec).written;
+        for mount in service.spec.mounts() {
+            if mount.is_bind() && written.contains(&mount.source) {
+                let path = normal_path(&mount.source);
+                self.exempt.insert(path.clone());
+                self.skipped.insert((path, "it is a host path".to_owned()));
+            }
+        }
+    }
+
+    /// Moves the volumes that weren't `made` to the skipped ones. Their archives have stood in.
+    pub(crate) fn skip_failed(&mut self, made: &[DataCopy]) {
+        let saved = BTreeSet::from_iter(made.iter().flat_map(|copy| &copy.volumes));
+        let names = &self.names;
+        self.sets.retain(|set| set.claims().all(|claim| saved.contains(&names[claim])));
+        for name in self.archived.keys().filter(|name| !saved.contains(name)) {
+            if self.skipped.iter().all(|(skipped, _)| skipped != name) {
+                self.skipped.insert((name.clone(), "its snapshot has failed".to_owned()));
+            }
+        }
     }
 
     fn add(

@@ -1,5 +1,7 @@
 //! The data in a rollback: offers the copies from before a migration, and restores them on request.
 
+mod unrestored;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail, ensure};
@@ -89,23 +91,6 @@ fn mismatch(history: &[StackDeployment], target: u32, migration: u32) -> Option<
              out --to, and Pontoon will pick the matching version"
         );
         DestructiveChange::new("data=mismatch".to_owned(), message)
-    })
-}
-
-/// The volumes that had no snapshot, and so would keep data from after the migration.
-fn left_newer(migration: &StackDeployment) -> Option<DestructiveChange> {
-    let restored = BTreeSet::from_iter(copies(migration).iter().flat_map(|copy| &copy.volumes));
-    let changes = migration.status.plan.iter().flat_map(|plan| &plan.changes);
-    let skipped = changes.filter(|it| it.action == PlannedAction::Skip).map(|it| &it.name);
-    let left = Vec::from_iter(skipped.filter(|name| !restored.contains(name)).map(String::as_str));
-    (!left.is_empty()).then(|| {
-        let message = format!(
-            "there is no snapshot of {} from before deployment {}, so that data would be newer \
-             than the restored volumes",
-            left.join(", "),
-            migration.spec.number
-        );
-        DestructiveChange::new("data=partial".to_owned(), message)
     })
 }
 
@@ -270,9 +255,10 @@ pub(super) async fn roll_back(
         stack.spec.restore_data = Some(restore.clone());
         Ok(())
     };
+    let left_out = unrestored::review(client, history, target.spec.number, migration).await;
     let amend = |plan: &mut DeploymentPlan| {
         add_restores(plan, migration);
-        plan.destructive_changes.extend(left_newer(migration));
+        plan.destructive_changes.extend(left_out);
         plan.destructive_changes.extend(mismatch(
             history,
             target.spec.number,
@@ -312,16 +298,6 @@ mod tests {
         assert_eq!(predecessor(&history, 5), Some(2));
         history[1].status.phase = DeploymentPhase::RolledBack;
         assert_eq!(predecessor(&history, 3), Some(1));
-    }
-
-    #[test]
-    fn a_restore_that_leaves_a_volume_out_needs_consent() {
-        let [mut migration, ..] = rolled_back();
-        assert_eq!(left_newer(&migration), None);
-
-        let changes = vec![PlannedChange::new(PlannedAction::Skip, PlannedKind::Copy, "files", "")];
-        migration.status.plan = Some(DeploymentPlan { changes, ..DeploymentPlan::default() });
-        assert!(left_newer(&migration).unwrap().message.contains("no snapshot of files"));
     }
 
     #[test]

@@ -39,7 +39,8 @@ impl Run<'_> {
             return Ok(());
         }
 
-        let copies = Copies::prepare(host, &scope, self.earlier, MEASURE_TIMEOUT, report).await?;
+        let mut copies =
+            Copies::prepare(host, &scope, self.earlier, MEASURE_TIMEOUT, report).await?;
         // Nobody watches a scheduled update, so a warning is not enough.
         let is_required = spec.is_scheduled() && !scope.upgraded.is_empty();
         if is_required && let Some(why) = copies.gap(&scope) {
@@ -51,7 +52,11 @@ impl Run<'_> {
         if made.is_empty() && desired.steps.is_empty() && !is_required {
             return Ok(());
         }
-        self.status.send_modify(|status| status.copies = Some(made));
+        copies.skip_failed(&made);
+        self.status.send_modify(|status| {
+            copies.add_to(status.plan.get_or_insert_default());
+            status.copies = Some(made);
+        });
         self.save().await.map_err(|status| format!("record the snapshots: {}", status.message))
     }
 }

@@ -80,6 +80,34 @@ fn a_volume_that_can_never_have_a_snapshot_needs_its_label_or_a_recorded_opt_out
     assert_eq!(refusal(&memory, &cluster(&json!({}))), None);
 }
 
+fn skipped(copies: &Copies) -> Vec<String> {
+    let mut plan = DeploymentPlan::default();
+    copies.add_to(&mut plan);
+    assert!(plan.destructive_changes.is_empty(), "{plan:?}");
+    let lines = plan.changes.into_iter().filter(|line| line.action == PlannedAction::Skip);
+    lines.map(|line| line.name).collect()
+}
+
+#[test]
+fn a_writable_host_path_is_listed_without_stopping_a_migration() {
+    let mounts = "['/srv/files:/a', '/srv/themes:/b:ro', '/var/run/docker.sock:/c']";
+    let service = format!("{{image: a, volumes: {mounts}, x-pre_deploy: {{command: migrate}}}}");
+    let desired = desired("default", "shop", &format!("services: {{web: {service}}}"));
+    let cache = cache_with(&[]);
+    let scope = SnapshotScope::new(&desired, &StackVersion::default(), &[], &cache);
+
+    assert_eq!(skipped(&Copies::wanted(&scope, Timestamp::UNIX_EPOCH, &cache)), ["/srv/files"]);
+}
+
+#[test]
+fn a_snapshot_that_an_archive_has_replaced_is_listed_as_skipped() {
+    let archived = ["shop_a", "shop_b"].map(|name| (name.to_owned(), "db".to_owned()));
+    let mut copies = Copies { archived: archived.into(), ..Copies::default() };
+    copies.skip_failed(&[DataCopy { volumes: vec!["shop_a".to_owned()], ..DataCopy::default() }]);
+
+    assert_eq!(skipped(&copies), ["shop_b"]);
+}
+
 #[test]
 fn only_a_current_archive_counts_as_a_snapshot() {
     let time = |second| Timestamp::from_second(second).unwrap();
