@@ -13,7 +13,7 @@ use pontoon_data_wire::download::{BackupFiles, DownloadRequest};
 use pontoon_restic::Repository;
 
 use crate::coordinator::VolumeCoordinator;
-use crate::restore::choice::{Moment, short_id};
+use crate::restore::choice::{Moment, RestoreScope, put_whole_sets_first, short_id};
 
 /// How long a person waits for a target that does not answer.
 pub(crate) const RETRY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
@@ -102,7 +102,9 @@ impl<'a> BackupReader<'a> {
     ) -> Result<VolumeBackup, RpcError> {
         let listing = self.list().await?;
         let shown = self.coordinator.shown(claim);
-        let (snapshot, volume) = choose(&listing.backups(moment), claim, &shown, moment)?;
+        let mut backups = listing.backups(moment);
+        put_whole_sets_first(&mut backups, RestoreScope::OneVolume);
+        let (snapshot, volume) = choose(&backups, claim, &shown, moment)?;
         Ok(listing.open(snapshot, volume))
     }
 }

@@ -30,7 +30,8 @@ use pontoon_units::format_size;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{read_repository, write_repository};
 use pontoon_volumes::restore::choice::{
-    Moment, choose_state, companions, history, notes_on_late_backups, short_id,
+    Moment, choose_state, companions, history, notes_on_late_backups, notes_on_newer_parts,
+    short_id,
 };
 use serde_json::{Value, json};
 
@@ -246,6 +247,7 @@ impl Download {
         };
         let mut plan = state::rewrite(&mut detached, &source, &keys, dialect_keys)?;
         plan.notes.extend(notes_on_late_backups(snapshots, &self.state, &companions));
+        plan.notes.extend(notes_on_newer_parts(&companions));
 
         let manager =
             crate::keep_only_manager(detached, node, (Some(address), internal), dialect_keys)?;

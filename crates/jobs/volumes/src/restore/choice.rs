@@ -24,13 +24,46 @@ pub fn history<'a>(all: &'a [TaggedSnapshot], host: &str, writer: &str) -> Vec<&
     let first = own.map(|it| it.snapshot.time).min().unwrap_or(Timestamp::MAX);
 
     found.retain(|it| it.tags.writer == writer || it.snapshot.time < first);
-    put_whole_sets_first(&mut found);
+    put_whole_sets_first(&mut found, RestoreScope::Everything);
     found
 }
 
-/// A snapshot is a part if its tag says so, or if its round has saved a volume of it with more
-/// others, as after a dump that was refused.
-fn put_whole_sets_first(snapshots: &mut [&TaggedSnapshot]) {
+/// What a restore takes from the backup of a set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreScope {
+    Everything,
+    /// The volumes, without the bind mounts.
+    Volumes,
+    OneVolume,
+}
+
+impl RestoreScope {
+    /// Whether a partial backup has all that a restore would take from the whole one before it.
+    fn is_covered_by(self, part: &TaggedSnapshot, all: &[&TaggedSnapshot]) -> bool {
+        let has = |volume: &SavedVolume| part.tags.volumes.iter().any(|it| it.uid == volume.uid);
+        let earlier = all.iter().filter(|whole| {
+            !whole.tags.is_partial
+                && whole.snapshot.time < part.snapshot.time
+                && whole.tags.volumes.iter().any(has)
+        });
+        let Some(whole) = earlier.max_by_key(|whole| whole.snapshot.time) else { return false };
+
+        let mut lacking = whole.tags.volumes.iter().filter(|volume| !has(volume));
+        let has_all = match self {
+            Self::Everything => false,
+            Self::Volumes => lacking.all(|volume| volume.bind_path().is_some()),
+            Self::OneVolume => true,
+        };
+        // The output of a hook is saved without the pause that its set needs.
+        has_all && (part.tags.is_consistent || !(whole.tags.is_consistent || whole.tags.is_dump))
+    }
+}
+
+/// Sorts the newest first, and parts of sets last. A snapshot is a part if its tag says so and it
+/// lacks something of the `scope`, or if its round has saved a volume of it with more others, as
+/// after a dump that was refused.
+pub fn put_whole_sets_first(snapshots: &mut [&TaggedSnapshot], scope: RestoreScope) {
+    let all = snapshots.to_vec();
     let mut largest: BTreeMap<(Timestamp, &str), usize> = BTreeMap::new();
     for TaggedSnapshot { tags, .. } in snapshots.iter().copied() {
         for volume in &tags.volumes {
@@ -39,11 +72,52 @@ fn put_whole_sets_first(snapshots: &mut [&TaggedSnapshot]) {
         }
     }
 
-    snapshots.sort_by_cached_key(|TaggedSnapshot { snapshot, tags }| {
+    snapshots.sort_by_cached_key(|saved| {
+        let TaggedSnapshot { snapshot, tags } = *saved;
         let mut counts = tags.volumes.iter().map(|volume| largest[&(tags.round, &*volume.uid)]);
-        let is_part = tags.is_partial || counts.any(|count| count > tags.volumes.len());
+        let is_part = match tags.is_partial {
+            true => !scope.is_covered_by(saved, &all),
+            false => counts.any(|count| count > tags.volumes.len()),
+        };
         (is_part, std::cmp::Reverse(snapshot.time))
     });
+}
+
+/// Names the newest partial backup of a volume that a restore of the data from `time` passes over.
+#[must_use]
+pub fn note_on_newer_part(
+    backups: &[&TaggedSnapshot],
+    uid: &str,
+    time: Timestamp,
+    moment: &Moment,
+) -> Option<String> {
+    let parts = backups.iter().filter(|saved| saved.tags.is_partial).filter_map(|saved| {
+        Some((&saved.snapshot, saved.tags.volumes.iter().find(|volume| volume.uid == uid)?))
+    });
+    let newer = parts.filter(|(part, _)| part.time > time && moment.admits(&part.id, part.time));
+    let (part, volume) = newer.max_by_key(|(part, _)| part.time)?;
+    Some(format!(
+        "{} has a newer backup from {:.0}, which was passed over because it is partial; to use \
+         it, run `pontoon volume restore {} -n {} --backup {}`",
+        volume.title(),
+        part.time,
+        volume.claim.name,
+        volume.claim.namespace,
+        short_id(&part.id)
+    ))
+}
+
+/// A note for each volume whose best backup among the `companions` isn't its newest.
+#[must_use]
+pub fn notes_on_newer_parts(companions: &[&TaggedSnapshot]) -> Vec<String> {
+    let mut best: BTreeMap<&str, Timestamp> = BTreeMap::new();
+    for saved in companions {
+        for volume in &saved.tags.volumes {
+            best.entry(&volume.uid).or_insert(saved.snapshot.time);
+        }
+    }
+    let note = |(uid, time)| note_on_newer_part(companions, uid, time, &Moment::Newest);
+    best.into_iter().filter_map(note).map(|note| format!("warning: {note}")).collect()
 }
 
 /// The snapshots from which the volumes and containers of a cluster's state come, the best first.
@@ -205,15 +279,60 @@ mod tests {
         }
     }
 
+    /// A name that begins with a slash is that of a bind mount.
+    fn with_volumes(second: i64, names: &[&str]) -> TaggedSnapshot {
+        let mut snapshot = saved(BackupKind::Volumes, "c/w", second);
+        let mut tags = snapshot.tags.to_strings();
+        for name in names {
+            let claim = name.trim_start_matches('/');
+            tags.push(format!("volume=n/{claim}/{claim}/{name}"));
+        }
+        snapshot.tags = BackupTags::parse(&tags).unwrap();
+        snapshot.tags.is_consistent = true;
+        snapshot
+    }
+
+    fn part(second: i64, names: &[&str]) -> TaggedSnapshot {
+        let mut snapshot = with_volumes(second, names);
+        snapshot.tags.is_partial = true;
+        snapshot
+    }
+
+    #[test]
+    fn a_partial_backup_counts_if_it_has_all_that_is_restored() {
+        let mut all = [
+            with_volumes(110, &["data", "log", "/photos"]),
+            part(210, &["data", "log"]),
+            part(310, &["data"]),
+            part(410, &["data"]),
+        ];
+        all[3].tags.is_consistent = false;
+
+        for (scope, expected) in [
+            (RestoreScope::Everything, 110),
+            (RestoreScope::Volumes, 210),
+            (RestoreScope::OneVolume, 310),
+        ] {
+            let mut past = history(&all, "c", "w");
+            put_whole_sets_first(&mut past, scope);
+            assert_eq!(past[0].snapshot.time, at(expected), "{scope:?}");
+        }
+    }
+
+    #[test]
+    fn a_newer_part_that_is_passed_over_is_named() {
+        let all = [with_volumes(110, &["data", "log"]), part(210, &["log"]), part(310, &["log"])];
+        let past = history(&all, "c", "w");
+        let notes = notes_on_newer_parts(&past);
+        assert!(matches!(&notes[..], [only] if only.ends_with("log -n n --backup 00000310`")));
+
+        let note = |second| note_on_newer_part(&past, "log", at(110), &Moment::Until(at(second)));
+        assert!(note(300).unwrap().contains("--backup 00000210"));
+        assert_eq!(note(200), None);
+    }
+
     #[test]
     fn a_whole_set_goes_before_newer_parts_of_it() {
-        let with_volumes = |second, names: &[&str]| {
-            let mut snapshot = saved(BackupKind::Volumes, "c/w", second);
-            let mut tags = snapshot.tags.to_strings();
-            tags.extend(names.iter().map(|name| format!("volume=n/{name}/{name}")));
-            snapshot.tags = BackupTags::parse(&tags).unwrap();
-            snapshot
-        };
         let mut all = [
             with_volumes(110, &["data", "log"]),
             with_volumes(120, &["log"]),

@@ -17,8 +17,10 @@ use super::{LostData, Source, Sources, Wanted, choose};
 use crate::backup_reader::BackupReader;
 use crate::coordinator::{ReportStep, VolumeCoordinator, location};
 use crate::lost_nodes::LostNodes;
-use crate::replace::{DataReplacement, DataSource, Destination};
-use crate::restore::choice::{Moment, short_id};
+use crate::replace::{DataReplacement, DataSource, Destination, joined};
+use crate::restore::choice::{
+    Moment, RestoreScope, note_on_newer_part, put_whole_sets_first, short_id,
+};
 use crate::snapshots::Snapshots;
 use crate::snapshots::choice::newest_former;
 
@@ -87,7 +89,10 @@ impl RestoreOptions {
             _ => candidates.listing = Some(BackupReader::new(volumes).list().await?),
         }
         let has_volume = volumes.has_volume(claim).await?;
-        let backups = candidates.backups(self.backup.as_ref().unwrap_or(&Moment::Newest));
+        let mut backups = candidates.backups(self.backup.as_ref().unwrap_or(&Moment::Newest));
+        let is_alone = only || self.new_name.is_some() || !has_volume;
+        let scope = if is_alone { RestoreScope::OneVolume } else { RestoreScope::Volumes };
+        put_whole_sets_first(&mut backups, scope);
         let sources = candidates.sources(&backups);
         // A volume without sources of its own may have replaced one with the same name.
         let source = choose(wanted, &sources).or_else(|_| choose(asked, &sources))?;
@@ -173,7 +178,13 @@ async fn lost_data(volumes: &VolumeCoordinator, claim: &ClaimName) -> Option<(Lo
 /// Names newer data that the user may have meant, but that the request passes over.
 fn note_on_newer(wanted: Wanted<'_>, chosen: &Source<'_>, sources: &Sources<'_>) -> Option<String> {
     match (wanted, chosen) {
-        (Wanted::Newest { .. }, _) => chosen.note_on_other_files(),
+        (Wanted::Newest { lost, .. }, _) => joined([
+            chosen.note_on_other_files(),
+            note_on_newer_part(sources.backups, &lost.uid, chosen.time(), &Moment::Newest),
+        ]),
+        (Wanted::Backup { moment, only_dumps: false, .. }, Source::Backup { volume, .. }) => {
+            note_on_newer_part(sources.backups, &volume.uid, chosen.time(), moment)
+        }
         (Wanted::Snapshot { claim, name: None, .. }, Source::Snapshot { copy, .. }) => {
             let former = newest_former(sources.nodes?, claim)?;
             (former.created > copy.created).then(|| {
