@@ -30,6 +30,7 @@ mod merge;
 mod names;
 mod networks;
 mod objects;
+mod password_hashes;
 mod pasted;
 mod project;
 mod reading;

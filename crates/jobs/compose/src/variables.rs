@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::password_hashes::split_hash;
+
 /// The maximum nesting of variables in defaults.
 const DEPTH_MAX: usize = 16;
 /// The longest string after the expansion.
@@ -109,6 +111,12 @@ impl<'v> Expander<'v> {
             if let Some(after) = after.strip_prefix('$') {
                 expanded.push('$');
                 rest = after;
+            } else if before.ends_with(':')
+                && let Some((hash, after)) = split_hash(after)
+            {
+                // Compose would drop parts of `USER:HASH`, and no password would match.
+                expanded.extend(["$", hash]);
+                rest = after;
             } else if let Some(after) = after.strip_prefix('{') {
                 let end = closing_brace(after)
                     .or_else(|| after.rfind('}'))
@@ -207,6 +215,26 @@ mod tests {
             "EMPTY" => Some(String::new()),
             _ => None,
         }
+    }
+
+    #[test]
+    fn an_htpasswd_entry_keeps_its_dollar_signs() {
+        for hash in [
+            format!("$2y$05${}", "A.".repeat(26) + "b"),
+            format!("$apr1$A/salt${}", "A".repeat(22)),
+            format!("$6$rounds=9000$salt${}", "b".repeat(86)),
+        ] {
+            let expected = format!("ann:{hash},a:{hash}");
+            for written in [hash.clone(), hash.replace('$', "$$")] {
+                let mut expander = Expander::new(&find);
+                assert_eq!(
+                    expander.expand(&format!("ann:{written},$A:{written}")).unwrap(),
+                    expected
+                );
+                assert!(expander.unset.is_empty());
+            }
+        }
+        assert_eq!(Expander::new(&find).expand("x:$1$A$A").unwrap(), "x:$1aa");
     }
 
     #[test]
