@@ -39,6 +39,8 @@ pub(in crate::build) struct SessionClient {
     uploaded: Option<Arc<BuildContext>>,
     /// The content of `DOCKERFILE.dockerignore`, which replaces that of the main context.
     ignored: Option<String>,
+    /// Whether the archive, or the Dockerfile's directory, has `DOCKERFILE.rego`.
+    pub has_policy_file: bool,
 }
 
 impl SessionClient {
@@ -59,6 +61,7 @@ impl SessionClient {
             options,
             uploaded: None,
             ignored: None,
+            has_policy_file: false,
         };
         if let Some(path) = &client.options.upload {
             let archive = client.session(CONTEXT).await?.upload(path).await?;
@@ -66,17 +69,18 @@ impl SessionClient {
         }
 
         let ignore_file = format!("{name}{IGNORE_FILE}");
+        let policy_file = format!("{name}.rego");
         let files = match client.uploaded.clone().filter(|_| !client.options.has_own_dockerfile) {
             Some(uploaded) => uploaded,
             None => {
-                client
-                    .few_files(
-                        DOCKERFILE,
-                        &[name.clone(), ignore_file.clone(), name.to_lowercase()],
-                    )
-                    .await?
+                let paths =
+                    [name.clone(), ignore_file.clone(), name.to_lowercase(), policy_file.clone()];
+                client.few_files(DOCKERFILE, &paths).await?
             }
         };
+        for files in client.uploaded.iter().chain([&files]) {
+            client.has_policy_file |= files.read_text(&policy_file)?.is_some();
+        }
         client.ignored = files.read_text(&ignore_file)?;
         Ok((client, files.read_dockerfile(&name)?.ok_or_else(|| missing_dockerfile(&name))?))
     }

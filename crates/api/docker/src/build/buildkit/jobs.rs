@@ -203,13 +203,9 @@ async fn build(
     let reporter = job.state().reporter.clone().ok_or_else(has_ended)?;
     let (mut build, contexts) =
         frontend::parse(&request.frontend, request.options).map_err(failure)?;
-    match (job.has_policy, &contexts.upload) {
-        (false, _) => {}
-        // buildx announces a policy for every archive, because it cannot inspect the archive.
-        (true, Some(_)) => {
-            reporter.warn("if the archive has a policy for sources, it is not applied").await
-        }
-        (true, None) => return Err(failure(unsupported("a policy for sources"))),
+    // buildx announces a policy for every archive, because it cannot inspect the archive.
+    if job.has_policy && contexts.upload.is_none() {
+        return Err(failure(unsupported("a policy for sources")));
     }
     build.allows_host_network = job.allows_host_network;
     for (name, graph) in request.inputs {
@@ -218,6 +214,9 @@ async fn build(
 
     let (client, dockerfile) =
         SessionClient::open(server, &job.session, contexts).await.map_err(failure)?;
+    if job.has_policy && client.has_policy_file {
+        return Err(failure(unsupported("a policy for sources")));
+    }
     build.dockerfile = dockerfile;
     server.builder.build(build, &client, &reporter).await.map_err(failure)
 }

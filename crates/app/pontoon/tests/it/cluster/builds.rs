@@ -240,6 +240,13 @@ fn contexts_come_from_archives_and_other_directories(cluster: &Cluster) {
         assert_eq!(cluster.shell("archive:1", "cat /größe"), "packed");
     }
 
+    let policy = [("Dockerfile.rego", "package docker\n")];
+    let mut command = cluster.client("sh", Protocol::BuildKit);
+    command.current_dir(cluster.context("policy", "FROM box:1", &policy));
+    command.args(["-c", "busybox tar -c . | docker build -"]);
+    let refusal = run_in_time(&command).expect_error();
+    assert!(refusal.contains("a policy for sources"), "{refusal}");
+
     let main = cluster.context("named", "FROM alias\nCOPY --from=more größe /more", &[]);
     let options = format!(
         "--build-context more={} --build-context alias=docker-image://box:1",
