@@ -27,7 +27,9 @@ use pontoon_manager::secrets_encryption::Encryption;
 use pontoon_manager::secrets_keys::SecretsKeys;
 use pontoon_manager::view::View;
 use pontoon_model::paths::{PathReport, PathStatuses};
+use pontoon_model::stack::StackName;
 use pontoon_model::tunnel::TunnelStatus;
+use pontoon_rbac::Identity;
 use pontoon_store::{Read, Store};
 use pontoon_volumes::VolumeCoordinator;
 use serde_json::Value;
@@ -70,6 +72,13 @@ pub trait RunningMember: Send + Sync {
 
     /// Ends the hold that follows the restore of a VM snapshot. Returns whether there was one.
     fn resume_deletions(&self) -> BoxFuture<'_, Result<bool, RpcError>>;
+
+    /// On a manager, fails unless the user may change the stack and holds its grants.
+    fn check_volume_access<'a>(
+        &'a self,
+        user: &'a Identity,
+        stack: &'a StackName,
+    ) -> BoxFuture<'a, Result<(), RpcError>>;
 
     /// What would stay on this server if it left now.
     fn remaining_data(&self) -> BoxFuture<'_, RemainingData>;

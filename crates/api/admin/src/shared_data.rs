@@ -3,6 +3,8 @@
 //!
 //! A namespace's name may have been another team's, so its users get nothing from before its start.
 
+mod stack_volumes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -48,12 +50,22 @@ pub(crate) async fn serve_backups(
             return Ok(json(&BackupList { snapshots }));
         }
         (&Method::POST, ["now"]) => {
-            let request = own_volumes(caller, body).await?;
+            let request = named_volumes(caller, body).await?;
+            for name in &request.volumes {
+                if is_only_deployer(caller, &request.namespace) {
+                    stack_volumes::require_own(daemon, caller, &request.namespace, name).await?;
+                } else {
+                    require_data(caller, &request.namespace, name)?;
+                }
+            }
             let turn = caller.take_turn("backups", 1)?;
             return backups::back_up(caller.manager, request, Some(turn));
         }
         (&Method::POST, ["verify"]) => {
-            let request = own_volumes(caller, body).await?;
+            let request = named_volumes(caller, body).await?;
+            for name in &request.volumes {
+                require_data(caller, &request.namespace, name)?;
+            }
             let turn = caller.take_common_turn("test restores")?;
             return backups::verify(caller.manager, request, Some(turn));
         }
@@ -85,6 +97,9 @@ pub(crate) async fn serve_volumes(
         {
             require_claim(caller, "get", namespace, name)?;
             require_own_copy(caller, namespace, name, query).await?;
+        }
+        (&Method::POST, [namespace, name, "restore"]) if is_only_deployer(caller, namespace) => {
+            stack_volumes::require_own_snapshot(daemon, caller, namespace, name, query).await?;
         }
         (&Method::POST, [namespace, name, "restore" | "check-copy"]) => {
             require_restore(caller, namespace, name, query).await?;
@@ -122,8 +137,15 @@ fn require_data(caller: Caller<'_>, namespace: &str, name: &str) -> Result<(), R
     caller.require("create", PODS, namespace)
 }
 
-/// Reads a request that names volumes, all of which must be the caller's.
-async fn own_volumes(caller: Caller<'_>, body: Body) -> Result<VolumeSelection, RpcError> {
+/// Whether the caller may change stacks, but can't mount any claim of the namespace.
+fn is_only_deployer(caller: Caller<'_>, namespace: &str) -> bool {
+    let mounts_claims = caller.may("update", PERSISTENT_VOLUME_CLAIMS, namespace)
+        && caller.may("create", PODS, namespace);
+    !mounts_claims && caller.may("update", STACKS, namespace)
+}
+
+/// Reads a request, which must name volumes.
+async fn named_volumes(caller: Caller<'_>, body: Body) -> Result<VolumeSelection, RpcError> {
     let request: VolumeSelection = read_json(body).await?;
     if request.volumes.is_empty() {
         return Err(RpcError::forbidden(format!(
@@ -132,8 +154,6 @@ async fn own_volumes(caller: Caller<'_>, body: Body) -> Result<VolumeSelection, 
             caller.user.user
         )));
     }
-
-    request.volumes.iter().try_for_each(|name| require_data(caller, &request.namespace, name))?;
     Ok(request)
 }
 

@@ -1,4 +1,4 @@
-//! Who may run `db` commands. The leader writes the stack for them, so admission never sees the user.
+//! Who may run `db` commands and restore a stack's volumes. Admission never sees these users.
 
 use pontoon_apiserver::{AdmissionRequest, ClientRequest, Operation};
 use pontoon_model::grant::Grants;
@@ -19,6 +19,28 @@ impl StackGuard {
         user: &Identity,
         name: &StackName,
         added: &Grants,
+    ) -> Result<(), Status> {
+        self.check_data_access(user, name, added, "use the databases of").await
+    }
+
+    /// The same check for the stack's volumes.
+    ///
+    /// # Errors
+    /// Says which role or grants the user lacks.
+    pub async fn check_volume_access(
+        &self,
+        user: &Identity,
+        name: &StackName,
+    ) -> Result<(), Status> {
+        self.check_data_access(user, name, &Grants::new(), "use the volumes of").await
+    }
+
+    async fn check_data_access(
+        &self,
+        user: &Identity,
+        name: &StackName,
+        added: &Grants,
+        action: &str,
     ) -> Result<(), Status> {
         let client = ClientRequest::default();
         let request = AdmissionRequest {
@@ -49,6 +71,6 @@ impl StackGuard {
             }
             Err(status) => return Err(status),
         }
-        caller.check_holds(name, &grants, "use the databases of")
+        caller.check_holds(name, &grants, action)
     }
 }

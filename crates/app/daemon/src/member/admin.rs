@@ -12,6 +12,7 @@ use pontoon_deletions::State;
 use pontoon_diagnosis::node::Conditions;
 use pontoon_local_volumes::RemainingData;
 use pontoon_model::paths::{PathReport, PathStatuses};
+use pontoon_model::stack::StackName;
 use pontoon_model::tunnel::TunnelStatus;
 use pontoon_rbac::{Identity, MASTERS};
 use pontoon_rewind::RewindRecords;
@@ -92,6 +93,16 @@ impl RunningMember for ClusterMember {
 
     fn outsiders(&self) -> BoxFuture<'_, Conditions> {
         Box::pin(ClusterMember::outsiders(self))
+    }
+
+    fn check_volume_access<'a>(
+        &'a self,
+        user: &'a Identity,
+        stack: &'a StackName,
+    ) -> BoxFuture<'a, Result<(), RpcError>> {
+        Box::pin(
+            async move { Ok(self.manager()?.stack_guard.check_volume_access(user, stack).await?) },
+        )
     }
 
     fn resume_deletions(&self) -> BoxFuture<'_, Result<bool, RpcError>> {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Cluster, QUICK};
+use super::{Cluster, QUICK, assert_refused};
 use crate::world::wait_until;
 
 /// A node keeps the files of `/empty` and `/seeded` in different places.
@@ -75,8 +75,19 @@ pub(super) fn a_rollback_can_undo_a_migration(cluster: &Cluster) {
     assert!(shown.contains(offered), "{shown}");
     assert_eq!(schema(), "old\nnew\n");
 
-    cluster.dev(Path::new("/"), offered).expect_ok();
+    let shown = cluster.dev(Path::new("/"), offered).expect_ok().err;
     assert_eq!(schema(), "old\n");
+
+    // A deployer can undo that, but only while she holds all the grants of the stack.
+    let undo = shown.split_once("7 days, run `pontoon ").and_then(|(_, it)| it.split_once('`'));
+    let (undo, _) = undo.expect(&shown);
+    let dev = |line: &str| cluster.dev(Path::new("/"), line);
+    dev(undo).expect_ok();
+    assert_refused(dev("volume restore accounts_rows --backup"), &["--copy", "`edit`"]);
+    assert_eq!(schema(), "old\nnew\n");
+    cluster.root("stack grant accounts host-path=/srv");
+    assert_refused(dev(undo), &["host-path=/srv"]);
+    cluster.root("stack revoke accounts host-path=/srv");
     cluster.remove("accounts");
 }
 
