@@ -5,6 +5,7 @@
 mod csi;
 mod floor;
 mod limiter;
+mod node_object;
 mod verdict;
 mod volumes;
 
@@ -14,39 +15,33 @@ use std::time::Instant;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeStatus, ObjectReference, Pod, PodStatus, Service};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use pontoon_apiserver::{DeleteOptions, Objects, WriteOptions, WrittenPart};
+use k8s_openapi::api::core::v1::{NodeStatus, ObjectReference, Pod, PodStatus, Service};
+use pontoon_apiserver::{DeleteOptions, Objects, WriteOptions};
 use pontoon_cache::Key;
 use pontoon_cluster::identity::NodeRole;
-use pontoon_cluster::node_labels;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::EventType;
-use pontoon_model::conditions;
 use pontoon_model::csi::NodeReport;
 use pontoon_model::host_networks;
 use pontoon_model::names::{
     ANNOTATION_ANY_PORT, ANNOTATION_FOREIGN_IMAGES, ANNOTATION_HOST_NETWORKS,
-    ANNOTATION_OWN_LABELS, ANNOTATION_PATH_OFFER, ANNOTATION_PATH_REPORT,
-    ANNOTATION_SERVES_COMPOSE, ANNOTATION_SERVES_CSI, ANNOTATION_SERVES_HANDOVERS,
-    ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
+    ANNOTATION_PATH_OFFER, ANNOTATION_PATH_REPORT, ANNOTATION_SERVES_COMPOSE,
+    ANNOTATION_SERVES_CSI, ANNOTATION_SERVES_HANDOVERS, ANNOTATION_SERVES_TRAFFIC,
+    ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
 };
-use pontoon_model::node_paths::CURRENT_MARK;
-use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::Object;
 use pontoon_model::paths::{OFFER_BYTES_MAX, REPORT_BYTES_MAX};
 use pontoon_model::replicated::CopyReport;
 use pontoon_model::status::Status;
 use pontoon_model::volumes::VolumeState;
-use pontoon_model::{load_balancer, node_images, quantity, resource};
+use pontoon_model::{load_balancer, node_images, resource};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::event_quota::EventQuota;
 use crate::events::{EventDetails, Recorder};
 use crate::view::View;
 pub use limiter::ReportLimiter;
-use verdict::{remove_verdict, with_verdict};
+use verdict::remove_verdict;
 
 /// How often a node's status is written if only its heartbeat times have changed.
 pub(crate) const HEARTBEAT_SECONDS: i64 = 60;
@@ -388,140 +383,6 @@ impl ReportHandler {
             Err(status) => Err(status),
         }
     }
-
-    /// Updates the Node object: labels, annotations and status. Creates it if it does not exist.
-    async fn apply_node_status(
-        &self,
-        reporter: Reporter<'_>,
-        status: &NodeStatus,
-        reported_labels: BTreeMap<String, String>,
-        reported_annotations: &BTreeMap<String, String>,
-    ) -> Result<(), Status> {
-        let node = reporter.name;
-        let labels = node_labels::node_object_labels(reported_labels, reporter.role);
-        let own_labels = own_labels_annotation(&labels, reported_annotations);
-        let key = Key::new(resource::NODES, None, node);
-        let cached = self.view.read().entry(&key).cloned();
-        let cached_node = cached.as_ref().and_then(|entry| entry.get::<Node>());
-        let (status, version) = with_verdict(status, cached_node.map(AsRef::as_ref));
-        let is_unchanged = cached_node.is_some_and(|cached| needs_no_write(cached, &status));
-        let existing = match cached {
-            Some(cached) => Some(cached.object.clone()),
-            None => self.stored_node(node).await?,
-        };
-        // The annotations to write. In a merge patch, null removes one.
-        let mut annotations = json!({ ANNOTATION_OWN_LABELS: own_labels });
-        let mut has_new_annotations = false;
-        for OwnAnnotation { key, accept } in self.annotations.iter().chain(&BUILT_IN) {
-            let current =
-                existing.as_ref().and_then(|existing| existing.meta.annotations.get(*key));
-            let accepted = reported_annotations.get(*key).and_then(|value| accept(value));
-            if current != accepted.as_ref() {
-                annotations[*key] = json!(accepted);
-                has_new_annotations = true;
-            }
-        }
-        // A full store must not refuse a new condition or report, and the node's heartbeat with it.
-        let (objects, options) = (self.objects.with_reserve(), WriteOptions::by(MANAGER_NODE));
-        let existing = match existing {
-            Some(existing) => existing,
-            None => {
-                let body = json!({
-                    "apiVersion": "v1", "kind": "Node",
-                    "metadata": {
-                        "name": node, "labels": labels, "annotations": annotations,
-                    },
-                    "status": status_for_other_nodes(&status),
-                });
-                match self.objects.create(resource::NODES, None, body, &options).await {
-                    Ok(created) => created,
-                    Err(status) if status.is_already_exists() => {
-                        self.objects.get(resource::NODES, None, node).await?
-                    }
-                    Err(status) => return Err(status),
-                }
-            }
-        };
-        let has_new_own_labels =
-            existing.meta.annotations.get(ANNOTATION_OWN_LABELS) != Some(&own_labels);
-        let label_patch = label_patch(&existing, &labels, reporter.role);
-        if has_new_annotations || has_new_own_labels || changes_labels(&existing, &label_patch) {
-            let meta = json!({ "labels": label_patch, "annotations": annotations });
-            let patch = pontoon_apiserver::Patch::Merge(json!({ "metadata": meta }));
-            objects.patch(resource::NODES, None, node, &patch, WrittenPart::None, &options).await?;
-        }
-        if is_unchanged {
-            return Ok(());
-        }
-        let status = with_transition_times(&status, existing.typed::<Node>().ok().as_ref());
-        let metadata = ObjectMeta {
-            name: Some(node.to_owned()),
-            resource_version: version,
-            ..ObjectMeta::default()
-        };
-        let body =
-            json!({ "apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status });
-        let updated = objects
-            .update(resource::NODES, None, node, body, WrittenPart::Status, &options)
-            .await?;
-        self.view.apply_written(updated);
-        Ok(())
-    }
-
-    /// The Node object in the store, if it exists.
-    async fn stored_node(&self, name: &str) -> Result<Option<Object>, Status> {
-        match self.objects.get(resource::NODES, None, name).await {
-            Ok(object) => Ok(Some(object)),
-            Err(status) if status.is_not_found() => Ok(None),
-            Err(status) => Err(status),
-        }
-    }
-}
-
-/// What other nodes read of a status. A new Node has it, so that they need not all get it again.
-fn status_for_other_nodes(status: &NodeStatus) -> NodeStatus {
-    let NodeStatus { addresses, daemon_endpoints, node_info, .. } = status.clone();
-    NodeStatus { addresses, daemon_endpoints, node_info, ..NodeStatus::default() }
-}
-
-fn own_labels_annotation(
-    labels: &BTreeMap<String, String>,
-    annotations: &BTreeMap<String, String>,
-) -> String {
-    let has_paths = annotations.contains_key(ANNOTATION_PATH_OFFER)
-        || annotations.contains_key(ANNOTATION_PATH_REPORT);
-    node_labels::own_labels_annotation(labels) + if has_paths { CURRENT_MARK } else { "" }
-}
-
-/// The merge patch that gives a Node object these labels. Null removes a label: that of another
-/// role, or one that the node has set before but no longer reports. The label of its own role is
-/// only added, so that it keeps the value that an administrator gave it.
-fn label_patch(existing: &Object, labels: &BTreeMap<String, String>, role: NodeRole) -> Value {
-    let mut patch = json!(labels);
-    let role_label = node_labels::role_label(role);
-    if existing.meta.labels.contains_key(role_label)
-        && let Some(patch) = patch.as_object_mut()
-    {
-        patch.remove(role_label);
-    }
-
-    let mut remove = |label: &str| {
-        if existing.meta.labels.contains_key(label) {
-            patch[label] = Value::Null;
-        }
-    };
-    node_labels::labels_of_other_roles(role).for_each(&mut remove);
-    let own_labels = existing.meta.annotations.get(ANNOTATION_OWN_LABELS).map(String::as_str);
-    node_labels::no_longer_reported(own_labels, labels).into_iter().for_each(remove);
-    patch
-}
-
-/// Whether a merge patch of the labels has any effect on the object.
-fn changes_labels(existing: &Object, label_patch: &Value) -> bool {
-    let is_applied = |(label, value): (&String, &Value)| {
-        existing.meta.labels.get(label).map(String::as_str) == value.as_str()
-    };
-    !label_patch.as_object().is_some_and(|patch| patch.iter().all(is_applied))
 }
 
 /// The object that an event is about, with only the fields that a node may set. `None` if it is
@@ -554,54 +415,6 @@ fn reported_subject(node: &str, regarding: ObjectReference) -> Option<ObjectRefe
         }),
         _ => None,
     }
-}
-
-/// Whether the reported status differs from that of the Node object only in its times, and the
-/// heartbeat in the object is recent enough.
-fn needs_no_write(node: &Node, reported: &NodeStatus) -> bool {
-    let Some(written) = &node.status else { return false };
-    let last_heartbeat = |status: &NodeStatus| {
-        let times =
-            status.conditions.iter().flatten().filter_map(|c| c.last_heartbeat_time.as_ref());
-        times.map(|time| time.0.as_second()).max()
-    };
-    let heartbeats = last_heartbeat(reported).zip(last_heartbeat(written));
-    // After the node's clock was set back, its heartbeats must not seem to stop.
-    if !heartbeats.is_some_and(|(new, old)| (0..HEARTBEAT_SECONDS).contains(&(new - old))) {
-        return false;
-    }
-    let (old, new) = (without_times(written), without_times(reported));
-    old == new || {
-        // The write would keep what others have added to the status, and store 2097152Ki as 2Gi.
-        let (old, mut new) = (json!({ "status": old }), json!({ "status": new }));
-        resource::NODES.strategy.prepare_for_status_update(&mut new, &old);
-        quantity::canonicalize(resource::NODES, &mut new, Some(&old));
-        new == old
-    }
-}
-
-/// The reported status with the times at which its conditions changed in the Node object. The node
-/// does not know that the leader has found it lost, nor what it reported before a restart.
-fn with_transition_times(reported: &NodeStatus, node: Option<&Node>) -> NodeStatus {
-    let written = node.map(Node::conditions).unwrap_or_default();
-    let mut status = reported.clone();
-    for new in status.conditions.iter_mut().flatten() {
-        let Some(old) = conditions::find(written, &new.type_) else {
-            continue;
-        };
-        let unchanged = old.last_transition_time.clone().filter(|_| old.status == new.status);
-        new.last_transition_time = unchanged.or_else(|| Some(Time(Timestamp::now())));
-    }
-    status
-}
-
-/// The status without the heartbeat and transition times.
-fn without_times(status: &NodeStatus) -> NodeStatus {
-    let mut status = status.clone();
-    for condition in status.conditions.iter_mut().flatten() {
-        (condition.last_heartbeat_time, condition.last_transition_time) = (None, None);
-    }
-    status
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! Tests: which pods a node may change, which objects its events may refer to, and how its labels
-//! are updated.
+//! Tests: which pods a node may change, and which objects its events may refer to.
 
 use pontoon_cache::ClusterSettings;
 use pontoon_cluster::testing;
 use pontoon_store::StoreConfig;
+use serde_json::{Value, json};
 
 use super::*;
 
@@ -70,72 +70,4 @@ fn events_are_about_the_node_itself_pods_or_services() {
     let accepted =
         json!({ "apiVersion": "v1", "kind": "Pod", "name": "p", "namespace": "n", "uid": "u" });
     assert_eq!(accepted_subject(pod), Some(accepted));
-}
-
-#[test]
-fn labels_that_a_node_no_longer_reports_are_removed() {
-    let existing = json!({"metadata": {"name": "here",
-        "labels": {"disk": "ssd", "zone": "a", "node-role.kubernetes.io/worker": "", "team": "x"},
-        "annotations": {ANNOTATION_OWN_LABELS: "disk,zone"}}});
-    let existing = Object::from_value(resource::NODES, existing, 1).unwrap();
-    let labels = |zone: &str| {
-        let reported = BTreeMap::from([("zone".to_owned(), zone.to_owned())]);
-        node_labels::node_object_labels(reported, NodeRole::Worker)
-    };
-    // The label `team` was set by an administrator, and is kept.
-    let patch = label_patch(&existing, &labels("b"), NodeRole::Worker);
-    assert_eq!(patch, json!({"disk": null, "zone": "b"}));
-    assert!(changes_labels(&existing, &patch));
-    let unchanged = json!({"zone": "a", "node-role.kubernetes.io/worker": ""});
-    assert!(!changes_labels(&existing, &unchanged));
-}
-
-#[test]
-fn a_role_label_keeps_its_value_while_the_node_has_the_role() {
-    let [manager, worker] = [NodeRole::Manager, NodeRole::Worker].map(node_labels::role_label);
-    let existing = json!({"metadata": {"name": "here", "labels": {manager: "true"}}});
-    let existing = Object::from_value(resource::NODES, existing, 1).unwrap();
-    let patch = |role: NodeRole| {
-        label_patch(&existing, &node_labels::node_object_labels(BTreeMap::new(), role), role)
-    };
-    assert!(!changes_labels(&existing, &patch(NodeRole::Manager)));
-    assert_eq!(patch(NodeRole::Worker), json!({manager: null, worker: ""}));
-}
-
-#[test]
-fn a_report_is_written_unless_only_its_times_are_new() {
-    let status = |heartbeat: &str, capacity: Value| {
-        let condition = json!({"type": "Ready", "status": "True", "lastHeartbeatTime": heartbeat});
-        json!({"conditions": [condition], "capacity": capacity, "allocatable": capacity})
-    };
-    let reported = status("2026-11-23T10:00:10Z", json!({"cpu": "2000m"}));
-    let reported: NodeStatus = serde_json::from_value(reported).unwrap();
-    let needs_no_write = |written: Value| {
-        let node = json!({"metadata": {"name": "here"}, "status": written});
-        needs_no_write(&serde_json::from_value(node).unwrap(), &reported)
-    };
-    let before = "2026-11-23T10:00:00Z";
-    assert!(needs_no_write(status(before, json!({"cpu": "2"}))));
-    assert!(!needs_no_write(status(before, json!({"cpu": "1"}))));
-    assert!(!needs_no_write(status("2026-11-23T09:00:00Z", json!({"cpu": "2"}))));
-    // An administrator has added a resource, which is not allocatable yet.
-    let mut extended = status(before, json!({"cpu": "2", "example.com/license": "3"}));
-    assert!(needs_no_write(extended.clone()));
-    extended["allocatable"] = json!({"cpu": "2"});
-    assert!(!needs_no_write(extended));
-}
-
-#[test]
-fn transition_times_are_those_of_the_node_object() {
-    let status = |ready: &str, time: &str| json!({"conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": time}]});
-    let (start, outage) = ("2020-01-01T00:00:00Z", "2021-01-01T00:00:00Z");
-    let reported: NodeStatus = serde_json::from_value(status("True", start)).unwrap();
-    let written = |ready: &str| {
-        let node = json!({"metadata": {}, "status": status(ready, outage)});
-        let node: Node = serde_json::from_value(node).unwrap();
-        let conditions = with_transition_times(&reported, Some(&node)).conditions.unwrap();
-        conditions[0].last_transition_time.clone().unwrap().0
-    };
-    assert_eq!(written("True"), outage.parse().unwrap());
-    assert!(written("Unknown") > outage.parse().unwrap());
 }
