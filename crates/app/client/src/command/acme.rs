@@ -28,6 +28,8 @@ use crate::output::{self, text};
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DISABLED: &str = "Automatic certificates are off. Run `pontoon acme enable` to turn them on.";
+/// The Secret that has the options while certificates are off. The leader doesn't read it.
+const DISABLED_OPTIONS: &str = "pontoon-acme-disabled";
 
 /// Runs a `pontoon acme` command.
 ///
@@ -41,13 +43,22 @@ pub(super) async fn run(
     let output = global.output;
     match options.command {
         AcmeCommand::Enable(options) => enable(client, output, *options).await,
-        AcmeCommand::Disable => {
-            delete(client, Config::NAME).await?;
-            output::print_result(output, &json!({"enabled": false}), DISABLED)
-        }
+        AcmeCommand::Disable => disable(client, output).await,
         AcmeCommand::Status => AcmeStatus::read(client).await?.print(output),
         AcmeCommand::Retry { host } => retry(client, output, host).await,
     }
+}
+
+async fn disable(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
+    if let Some(config) = options_in(client, Config::NAME).await? {
+        write(client, DISABLED_OPTIONS, &config).await?;
+    }
+    delete(client, Config::NAME).await?;
+    output::print_result(output, &json!({"enabled": false}), DISABLED)
+}
+
+async fn options_in(client: &DaemonClient, name: &str) -> anyhow::Result<Option<Config>> {
+    Ok(read::<Config>(client, name).await?.and_then(Config::last_accepted))
 }
 
 async fn enable(
@@ -55,7 +66,8 @@ async fn enable(
     output: OutputFormat,
     options: AcmeOptions,
 ) -> anyhow::Result<()> {
-    let saved = read::<Config>(client, Config::NAME).await?.and_then(Config::last_accepted);
+    let active = options_in(client, Config::NAME).await?;
+    let saved = active.clone().or(options_in(client, DISABLED_OPTIONS).await?);
     let config = options::merge(&options, saved.as_ref())?;
     let server = config.server.clone();
     if !options.accept_terms {
@@ -73,7 +85,7 @@ async fn enable(
     }
     check_rehearsal(client).await?;
 
-    let config = config.replacing(saved.clone());
+    let config = config.replacing(active);
     write(client, Config::NAME, &config).await?;
     let spinner = output::spinner(format!("registering at {server} …"));
     let registration = wait_for_account(client, &config).await;
@@ -82,6 +94,7 @@ async fn enable(
         undo(client, &config).await.with_context(|| format!("{error}; undo the change"))?;
         bail!("{error}; nothing was changed");
     }
+    delete(client, DISABLED_OPTIONS).await?;
     if let Some(saved) = &saved {
         options::of_config(&config).print_difference(&options::of_config(saved));
     }

@@ -343,6 +343,10 @@ fn a_refused_account_changes_nothing(sites: &Sites) {
     wait_until("nodes know the thumbprint", thumbprint);
     sites.world.pontoon("a", &["acme", "disable"]).expect_ok();
     wait_until("nodes forget it", || thumbprint().is_none().then_some(()));
+
+    sites.world.pontoon("a", &["acme", "enable", "--accept-terms"]).expect_ok();
+    assert_eq!(status()["account"], before["account"], "the CA and its options are kept");
+    sites.world.pontoon("a", &["acme", "disable"]).expect_ok();
 }
 
 fn the_leader_undoes_an_interrupted_enable(sites: &Sites) {
@@ -400,7 +404,8 @@ fn a_wildcard_is_certified_and_renewed(sites: &Sites) {
     sites.world.kubectl("a", &["delete", "ingress", "apps"]).expect_ok();
     wait_until("the Secrets are deleted", || {
         let all = sites.world.api_get("a", "/api/v1/secrets")?;
-        let is_account = |secret: &Value| secret["type"] == "pontoon.io/acme-account";
-        all["items"].as_array()?.iter().all(is_account).then_some(())
+        let kept = ["pontoon.io/acme-account", "pontoon.io/acme-config"];
+        let is_kept = |secret: &Value| kept.iter().any(|kind| secret["type"] == *kind);
+        all["items"].as_array()?.iter().all(is_kept).then_some(())
     });
 }

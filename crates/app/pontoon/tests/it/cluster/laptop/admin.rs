@@ -27,7 +27,7 @@ pub(super) fn server_commands_follow_the_roles(laptop: &Laptop) {
         ("user rm temp", "cluster-admin"),
         ("ui", "cluster-admin"),
         ("ui --sign-out-all", "cluster-admin"),
-        ("acme disable", "cannot delete"),
+        ("acme disable", "cannot get"),
     ] {
         let error = lead(line).expect_error();
         assert!(error.contains(reason), "{line}: {error}");
