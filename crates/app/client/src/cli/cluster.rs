@@ -56,9 +56,8 @@ pub struct LoginOptions {
     /// otherwise no role is added]
     #[arg(long, value_parser = plain_name, help_heading = "With SSH")]
     pub role: Option<String>,
-    /// Limit the role to this namespace, and make it the context's namespace [default: the whole
-    /// cluster]
-    #[arg(long, short, requires = "role", value_parser = plain_name, help_heading = "With SSH")]
+    /// The context's namespace. With SSH, it also limits --role to this namespace
+    #[arg(long, short, value_parser = plain_name)]
     pub namespace: Option<String>,
 }
 

@@ -31,7 +31,9 @@ pub(super) async fn run(output: OutputFormat, options: &LoginOptions) -> anyhow:
     let own_user = Contexts::change(path, |contexts| Ok(own_user(contexts)))?;
 
     let mut context = match link_in(options)? {
-        Some(link) => by_invitation(&link).await?,
+        Some(link) => {
+            ClusterContext { namespace: options.namespace.clone(), ..by_invitation(&link).await? }
+        }
         None => by_ssh(options, own_user).await?,
     };
     Contexts::change(path, |contexts| {
@@ -78,6 +80,10 @@ async fn by_ssh(
     options: &LoginOptions,
     own_user: Option<String>,
 ) -> anyhow::Result<ClusterContext> {
+    ensure!(
+        options.namespace.is_none() || options.role.is_some(),
+        "with SSH, --namespace limits a role, so pass --role too"
+    );
     let mut context = server::add_user(options, own_user).await?;
     if let Err(error) = find_route(&mut context).await {
         let Login { user, ssh, .. } = context.login.unwrap_or_default();

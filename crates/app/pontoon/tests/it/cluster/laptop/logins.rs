@@ -65,8 +65,9 @@ pub(super) fn an_invitation_works_through_the_dashboard(laptop: &Laptop) {
 
 pub(super) fn the_certificate_of_an_invitation_has_its_rights_and_ends_with_it(laptop: &Laptop) {
     let link = text(&on_manager(laptop, "ui --read-only --for 1h")["url"]);
-    let login = laptop.pontoon_as("joe", &format!("login {link} -o json")).expect_ok();
+    let login = laptop.pontoon_as("joe", &format!("login {link} -n team -o json")).expect_ok();
     let login: Value = serde_json::from_str(&login.out).unwrap();
+    assert_eq!(login["namespace"], "team");
     let users = on_manager(laptop, "user ls");
     let mut users = users["users"].as_array().unwrap().iter();
     let viewer = users.find(|user| user["name"] == "pontoon:viewer").unwrap();
@@ -74,8 +75,8 @@ pub(super) fn the_certificate_of_an_invitation_has_its_rights_and_ends_with_it(l
 
     // The laptop moves to a network from which only the API's port is open.
     laptop.close_port(6444);
-    laptop.pontoon_as("joe", "ps").expect_ok();
-    assert_refused(laptop, "joe", "deploy --image box:1 --name own", "pontoon:viewer");
+    laptop.pontoon_as("joe", "ps -n default").expect_ok();
+    assert_refused(laptop, "joe", "deploy --image box:1 --name own -n default", "pontoon:viewer");
 
     on_manager(laptop, "ui --sign-out-all");
     wait_for_revocation(laptop, "joe");
