@@ -22,6 +22,7 @@ import clocks
 import clusters
 import first_deploy
 import installs
+import live_workloads
 import neighbours
 import published_ports
 import replication
@@ -68,6 +69,7 @@ SCENARIOS: dict[str, Callable[[Lab], None]] = {
         published_ports.ports_firewalld,
         published_ports.ports_nftables,
         published_ports.ports_upgrade,
+        live_workloads.defaults_upgrade,
         first_deploy.deploy_ufw,
         first_deploy.deploy_firewalld,
         first_deploy.deploy_iptables,

@@ -131,17 +131,17 @@ def reaches(run_in_container: Callable[[str], str], node: Server, port: int) -> 
     return run_in_container(f"busybox sh -c '{wget} || echo closed'") == PAGE
 
 
-def start_cluster(lab: Lab, firewall: Firewall, binary: str) -> list[Server]:
+def start_cluster(lab: Lab, firewall: Firewall, binary: str, options: str = "") -> list[Server]:
     """Two dual-stack nodes behind the firewall. Each has a program at a closed port."""
     lab.down()
     first, second = servers = lab.up(2)
     for server in servers:
         server.sh(f"ip address add {ipv6_address(server)}/64 dev eth0 nodad; {firewall.enable}")
         server.sh('systemd-run sh -c "$(cat)"', stdin=SERVE.format(port=HOST_PORT))
-    first.sh(f"{binary} install --firewall allow")
+    first.sh(f"{binary} install --firewall allow {options}")
     first.sh("pontoon settings set ipv6-prefix=fd00:10::/64 ipv6-relay=true")
     first.sh(f"pontoon firewall allow --node {second.address}")
-    join(first, second, "worker", binary, "--firewall allow")
+    join(first, second, "worker", binary, f"--firewall allow {options}")
     wait_for_nodes(first, len(servers))
     return servers
 
