@@ -1,5 +1,6 @@
 //! PHP projects, which Apache serves: Laravel, Symfony and plain PHP, with or without Composer.
 
+mod access_rules;
 mod apache;
 mod composer;
 mod extensions;
@@ -44,6 +45,7 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     let version = composer.php_version(project, request.remembered)?;
     let framework = Framework::of(project, composer);
     let server = Server::of(request.web, document_root(project)?)?;
+    server.check_access_rules(project)?;
     let assets = Assets::find(project, request)?;
 
     let mut draft = Draft::new(&version);

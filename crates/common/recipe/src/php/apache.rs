@@ -1,14 +1,16 @@
 //! Configures Apache and PHP for production behind the proxy, without root.
 
+use super::access_rules::first_access_rule;
 use crate::command;
 use crate::draft::Draft;
-use crate::project::{RecipeResult, plain};
+use crate::project::{Project, RecipeResult, plain};
 
 const START: &str = "start-apache";
 /// Only Heroku has the first two, and the others are for development. Apache replaces them all.
 const REPLACED: [&str; 4] = ["heroku-php-apache2", "heroku-php-nginx", "artisan serve", "php -S"];
-/// The options of Heroku's servers that name a file.
-const CONFIG_OPTIONS: [&str; 5] = ["-C", "-c", "-F", "-f", "-i"];
+/// The options of Heroku's servers that name a file for the web server, and for PHP.
+const SERVER_OPTIONS: [&str; 2] = ["-C", "-c"];
+const PHP_OPTIONS: [&str; 3] = ["-F", "-f", "-i"];
 
 const PHP_SETTINGS: &str = r#"RUN cp "$PHP_INI_DIR/php.ini-production" "$PHP_INI_DIR/php.ini"
 COPY <<END $PHP_INI_DIR/conf.d/app.ini
@@ -50,8 +52,8 @@ pub(super) struct Server {
     pub command: String,
     /// Empty for the top directory. `None` if the Procfile starts another server.
     root: Option<String>,
-    /// A configuration file for one of Heroku's servers.
-    ignored_config: Option<String>,
+    /// The configuration files for one of Heroku's servers, each after its option.
+    ignored_configs: Vec<(String, String)>,
 }
 
 impl Server {
@@ -63,7 +65,7 @@ impl Server {
                  document root in a Procfile, as `web: heroku-php-apache2 DIRECTORY`",
             )?;
             let root = Some(root.to_owned());
-            return Ok(Self { command: START.to_owned(), root, ignored_config: None });
+            return Ok(Self { command: START.to_owned(), root, ignored_configs: Vec::new() });
         };
 
         let last = web.rsplit("&&").next().and_then(|rest| rest.rsplit(';').next());
@@ -72,7 +74,7 @@ impl Server {
             REPLACED.iter().find_map(|server| Some((*server, last.split_once(server)?.1)))
         else {
             command::check_for_production(web)?;
-            return Ok(Self { command: web.to_owned(), root: None, ignored_config: None });
+            return Ok(Self { command: web.to_owned(), root: None, ignored_configs: Vec::new() });
         };
 
         let words = Vec::from_iter(arguments.split_whitespace().take_while(|it| !it.contains('>')));
@@ -90,11 +92,32 @@ impl Server {
             "" | "." => "",
             root => plain(root)?,
         };
+        let configs = words
+            .windows(2)
+            .filter(|pair| SERVER_OPTIONS.contains(&pair[0]) || PHP_OPTIONS.contains(&pair[0]));
+        let configs =
+            configs.map(|pair| (pair[0].to_owned(), pair[1].trim_matches(['"', '\'']).to_owned()));
         Ok(Self {
             command: format!("{}{START}", &web[..web.len() - last.len()]),
             root: Some(root.to_owned()),
-            ignored_config: value_of(&CONFIG_OPTIONS).map(str::to_owned),
+            ignored_configs: configs.collect(),
         })
+    }
+
+    /// Refuses to publish what the Procfile's own server would keep from visitors.
+    pub(super) fn check_access_rules(&self, project: &Project<'_>) -> RecipeResult<()> {
+        let configs = self.ignored_configs.iter();
+        for (_, file) in configs.filter(|(option, _)| SERVER_OPTIONS.contains(&option.as_str())) {
+            let path = file.trim_start_matches("/app/").trim_start_matches("./");
+            let config = project.text(path)?;
+            if let Some(rule) = first_access_rule(&config) {
+                return Err(format!(
+                    "{file} restricts access with {rule:?}, but the generated image can't use \
+                     that file; move its rules to .htaccess, and remove it from the Procfile"
+                ));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn summary(&self) -> String {
@@ -107,7 +130,7 @@ impl Server {
 
     pub(super) fn configure(&self, draft: &mut Draft, has_composer: bool) {
         let Some(root) = &self.root else { return };
-        if let Some(file) = &self.ignored_config {
+        for (_, file) in &self.ignored_configs {
             draft.warn(format!(
                 "{file:?} in the Procfile is not used; put web server rules in .htaccess"
             ));

@@ -61,6 +61,34 @@ fn apache_replaces_the_servers_of_heroku_and_of_development() {
 }
 
 #[test]
+fn a_server_configuration_that_keeps_visitors_out_is_not_dropped() {
+    let procfile = ("Procfile", "web: heroku-php-nginx -i php.ini -C ./conf/a.conf public");
+    for rule in [
+        "location /admin { allow 10.0.0.1; deny all; }",
+        "location ~ \\.sql$ {\n  return 404;\n}",
+        "auth_basic \"Staff\";",
+        "include more.conf;",
+        "location /files { internal; }",
+        "location ~ /\\.ht { deny all; }\ndeny all;",
+        "<Location /admin>\n  Require ip 10.0.0.1\n</Location>",
+        "RewriteRule ^a{2}/ - [NC,F]",
+    ] {
+        assert_refused(&[INDEX, procfile, ("conf/a.conf", rule)], "a.conf restricts access");
+    }
+
+    let routing = "# deny all;\nlocation / { try_files $uri =404; include fastcgi_params; }\n\
+                   return 301 /a;\nRequire all granted\nRewriteRule ^ index.php [L]";
+    let usual = r"location ~ /\.(?!well-known).* { deny all; }
+                  location ~ ^/index\.php(/|$) {
+                      internal;
+                  }";
+    for config in [routing, usual] {
+        let files = [INDEX, procfile, ("conf/a.conf", config), ("php.ini", "include = a")];
+        assert_builds(&files, &["DocumentRoot /app/public"]);
+    }
+}
+
+#[test]
 fn symfony_names_the_variables_of_its_env_file_without_their_values() {
     let recipe = recipe(&[
         INDEX,
