@@ -28,6 +28,11 @@ enum Origin {
         dockerfile: String,
         ignored: String,
     },
+    /// The user's own Dockerfile still has the ignore list that was generated with it.
+    Edited {
+        dockerfile: String,
+        ignored: String,
+    },
     Generated(Recipe),
 }
 
@@ -104,6 +109,11 @@ impl Context<'_> {
                 self.check_none_is_meant(path, earlier)?;
                 self.generate(earlier, &wanted.inputs.volumes).map(Origin::Generated)
             }
+            Some(dockerfile) if wanted.build.inline_dockerfile.is_none() => {
+                let list = self.text(&path.with_added_extension("dockerignore"))?;
+                let list = list.filter(|list| list.contains(&private_lines(&[])));
+                Ok(list.map_or(Origin::User, |ignored| Origin::Edited { dockerfile, ignored }))
+            }
             _ => Ok(Origin::User),
         }
     }
@@ -179,6 +189,13 @@ impl Source<'_> {
 
         let (dockerfile, ignored, id) = match origin.await.map_err(failed)? {
             Origin::User => return Ok(RecipeId::default()),
+            Origin::Edited { dockerfile, ignored } => {
+                wanted.build.inline_dockerfile = Some(dockerfile);
+                // The user's later exceptions still win.
+                let lines = private_lines(&private);
+                wanted.build.ignored = Some(ignored.replacen(&private_lines(&[]), &lines, 1));
+                return Ok(RecipeId::default());
+            }
             Origin::Kept { dockerfile, ignored } => {
                 (dockerfile, ignored, RecipeId::named(RECIPE_KEPT))
             }
@@ -228,6 +245,11 @@ impl Source<'_> {
         build.secrets.insert(SECRET_VARIABLES.to_owned(), script.into_bytes());
         Ok(())
     }
+}
+
+/// The lines with which a generated ignore list ends, and those for these paths.
+fn private_lines(paths: &[String]) -> String {
+    pontoon_recipe::without_private_files("", paths)
 }
 
 /// Moves the context up from an app's directory, unless a Compose file has already done that.

@@ -79,6 +79,18 @@ async fn a_kept_dockerfile_gets_later_variables_and_no_private_files() {
 }
 
 #[tokio::test]
+async fn a_generated_ignore_list_hides_private_files_from_any_dockerfile() {
+    let generated = "**/.git\n**/.env*\n**/*.env\n!.env.public\n";
+    for (list, expected) in
+        [(generated, "**/.git\n**/.env*\n**/*.env\n/vars\n!.env.public\n"), ("tests\n", "tests\n")]
+    {
+        let files = [("Dockerfile", "FROM a"), ("Dockerfile.dockerignore", list)];
+        let build = order(&files, &StackVersion::default()).await.unwrap();
+        assert_eq!(build.ignored.unwrap(), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_compose_service_gives_only_its_own_settings() {
     let file = "services: {web: {build: {args: [B=1]}, environment: [C=2], ports: ['81:82'], \
                 volumes: ['data:/data']}, db: {image: a, secrets: [key]}}\n\
