@@ -182,6 +182,13 @@ impl BackupCoordinator {
         }
 
         let volumes = BackupVolumes::of(&self.volumes.view.read());
+        warnings.extend(settings.same_disk_node.as_ref().map(|node| {
+            format!(
+                "{} is on the same file system as the data of node {node}, so these backups don't \
+                 count as a second copy of that data",
+                settings.target
+            )
+        }));
         warnings.extend(volumes.unreachable.first().map(|(volume, why)| {
             let count = volumes.unreachable.len();
             format!(
