@@ -120,9 +120,9 @@ impl ConsulServer {
         // None while ACLs are disabled.
         let token_authz = self.inner.resolver.resolve(token.reveal()).await?;
         if token_authz.is_none() && caller_policy.caller.needs_acls() {
-            let advice = "other hosts can only use this API while ACLs are on. Run `pontoon acl \
-                          enable` on a manager, with --default-policy allow if your clients \
-                          can't send tokens";
+            let advice = "other hosts can reach this API (--client-addr), so it requires ACLs. Run \
+                          `pontoon acl enable` on a manager, with --default-policy allow if your \
+                          clients can't send tokens";
             return Err(ApiError::DeniedBecause(advice.to_owned()));
         }
         Ok(EndpointAuthorizer::new(

@@ -1,5 +1,5 @@
-//! Decides who may use the API on an address that other hosts can reach. They need ACLs to be on,
-//! unless the node has an exception because they used it without ACLs before an upgrade.
+//! Decides who may use the API on an address that other hosts can reach. Its clients need ACLs to
+//! be on, unless the node has an exception because it served them without ACLs before an upgrade.
 
 use std::fs;
 use std::io;
@@ -59,14 +59,12 @@ impl Exposure {
     /// # Errors
     /// When the connection has ended.
     pub(super) fn caller(&self, stream: &TcpStream, is_exposed: bool) -> io::Result<Caller> {
-        let client = stream.peer_addr()?.ip();
-        if self.has_exception() {
-            Ok(Caller::unrestricted().at(Some(client)))
-        } else if is_exposed && !client.to_canonical().is_loopback() {
-            Ok(Caller::unrestricted().at(Some(client)).needing_acls(true))
-        } else {
-            Caller::local(stream)
+        if !is_exposed {
+            return Caller::local(stream);
         }
+        // A client on loopback is no different here, because it may be a proxy for other hosts.
+        let caller = Caller::unrestricted().at(Some(stream.peer_addr()?.ip()));
+        Ok(caller.needing_acls(!self.has_exception()))
     }
 
     pub(super) async fn warning(
@@ -92,7 +90,7 @@ impl Exposure {
             }
             Ok(None) => {
                 return Some(format!(
-                    "Consul's API at {address} refuses other hosts until you run `pontoon acl enable`"
+                    "Consul's API at {address} refuses requests until you run `pontoon acl enable`"
                 ));
             }
         };

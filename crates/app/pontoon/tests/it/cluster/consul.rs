@@ -471,14 +471,15 @@ fn ports_of_consul_and_etcd_follow_their_options() {
     drop(consul_itself);
     let address = text(&world.json("a", &["status"])["address"]);
     let nodes = |host: &str| curl(&world, "a", &[&format!("{host}:8500/v1/catalog/nodes")]).out;
-    wait_until("the API is served", || nodes("127.0.0.1").contains(r#""Node":"a""#).then_some(()));
-    assert!(nodes(&address).contains("pontoon acl enable"));
+    wait_until("the API refuses", || nodes(&address).contains("pontoon acl enable").then_some(()));
     world.pontoon("a", &["acl", "enable", "--default-policy", "allow"]).expect_ok();
-    assert!(nodes(&address).contains(r#""Node":"a""#));
+    wait_until("the API is served", || nodes(&address).contains(r#""Node":"a""#).then_some(()));
+    let proxied = ["-H", "Host: consul.example", "127.0.0.1:8500/v1/catalog/nodes"];
+    assert!(curl(&world, "a", &proxied).out.contains(r#""Node":"a""#));
     world.pontoon("a", &["acl", "disable"]).expect_ok();
     assert!(nodes(&address).contains("pontoon acl enable"));
     let status = world.json("a", &["status"]);
-    assert!(text(&status["warning"]).contains("refuses other hosts"), "{status}");
+    assert!(text(&status["warning"]).contains("refuses requests"), "{status}");
     assert_eq!(status["consul"], "http://0.0.0.0:8500");
     assert_plaintext_access(&world);
 }
