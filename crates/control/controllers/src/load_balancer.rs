@@ -66,8 +66,8 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
             names.filter_map(|name| cache.get::<Service>(key.namespace.as_deref(), name));
         services.any(|service| is_served(service) && nodes::is_local(service))
     } else {
-        let has_pending =
-            || cache.related::<Service>(&Relation::Balanced).any(|one| Grant::of(one).is_none());
+        let waits = |one: &Service| Grant::of(one).is_none() || request::noticed(one).is_some();
+        let has_pending = || cache.related::<Service>(&Relation::Balanced).any(|one| waits(one));
         (key.is(resource::NAMESPACES) && key.name == NAMESPACE_SYSTEM)
             || METALLB.is_changed_by(change)
             || (sites::is_changed_by(change) && has_pending())
@@ -120,7 +120,11 @@ pub(crate) fn reconcile(now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
         let (decision, notice) = match decision {
             // The Service loses its address, and MetalLB may have the one that it requests.
             Err(_) if has_metallb && has_no_class(service) => (Err(left_to_metallb()), None),
-            decision => (decision.map(granted), request::notice(service, &allowed)),
+            decision => {
+                let is_on_nodes = matches!(decision, Ok((_, Placement::Nodes { .. })));
+                let left_out = || is_on_nodes.then(|| ports.notice(service)).flatten();
+                (decision.map(granted), request::notice(service, &allowed).or_else(left_out))
+            }
         };
         report(&mut plan, now, cache, service, decision, notice);
     }

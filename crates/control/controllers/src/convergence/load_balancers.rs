@@ -127,6 +127,13 @@ fn a_load_balancer_takes_no_port_from_live_sites_unless_it_insists() {
             assert!(state(&world, name).starts_with("192.0.2.1"), "{name}");
         }
 
+        let both = json!([{"name": "https", "port": 443}, {"name": "http", "port": 80}]);
+        world.patch(&service_key("older"), json!({"spec": {"ports": both}}));
+        world.settle(1);
+        let granted = condition(&read(&world, "older")).unwrap().message.clone();
+        assert!(granted.ends_with(" 443/TCP"), "it keeps its port: {granted}");
+        world.delete(&service_key("older"), Propagation::Background);
+
         if seed % 2 == 0 {
             let annotations = json!({ANNOTATION_ANY_PORT: "true"});
             world.patch(&service_key("web"), json!({"metadata": {"annotations": annotations}}));
