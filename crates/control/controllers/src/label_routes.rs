@@ -97,12 +97,16 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let mut wanted = Sites::default();
     if INGRESS_TRAEFIK_LABELS.is_on(cache.setting_annotations()) && names_traefik(workload) {
         let definers = |name: &str| neighbours.defining(name);
-        let shared = entry_points::of_workload(cache, workload);
+        let mut shared = entry_points::of_workload(cache, workload);
+        let skipped = entry_points::is_exempt(cache, workload).then(|| std::mem::take(&mut shared));
         let labels = entry_points::apply(&shared, traefik_labels(workload));
         let labels = traefik::complete(&key.name, labels, &definers);
         wanted = traefik::sites(&labels);
         if wanted.sites.iter().any(|site| site.options.contains_key(ANNOTATION_CLOSED)) {
             wanted.problems.extend(entry_points::problems(&shared, &labels));
+        }
+        if skipped.is_some_and(|skipped| skipped.may_restrict()) {
+            wanted.problems.push(entry_points::EXEMPT.to_owned());
         }
     }
 

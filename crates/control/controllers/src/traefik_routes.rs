@@ -41,7 +41,7 @@ use router::Translation;
 pub use warnings::{may_warn, warnings};
 
 const EXEMPT: &str = "this site was live before an upgrade, so the entry point middlewares in the \
-    HelmChartConfig kube-system/traefik don't apply to it. To apply them, recreate the object";
+    HelmChartConfig kube-system/traefik don't apply to it. To apply them, change that object";
 
 /// Whether the resource is one of Traefik's kinds, in either group.
 fn is_of_traefik(resource: &Resource) -> bool {
@@ -52,9 +52,20 @@ fn is_default(key: &Key, plural: &str) -> bool {
     is_of_traefik(key.resource) && key.resource.plural == plural && key.name == tls::DEFAULT
 }
 
+fn is_exempt_from_entry_points(cache: &Cache, created: Option<Timestamp>) -> bool {
+    existing_sites::is_exempt(cache, created)
+        && !chart_config::entry(cache).is_some_and(|rule| existing_sites::is_new_rule(cache, rule))
+}
+
+fn is_exempt_from_default_tls(cache: &Cache, created: Option<Timestamp>) -> bool {
+    let mut rules = lookup::all(cache, TLS_OPTIONS).filter(|(key, _)| key.name == tls::DEFAULT);
+    existing_sites::is_exempt(cache, created)
+        && !rules.any(|(_, rule)| existing_sites::is_new_rule(cache, rule))
+}
+
 /// The entry points of a source that was created at this time.
 fn entry_points(cache: &Cache, created: Option<Timestamp>) -> Result<EntryPoints, InvalidValues> {
-    if existing_sites::is_exempt(cache, created) {
+    if is_exempt_from_entry_points(cache, created) {
         return Ok(EntryPoints::default());
     }
     chart_config::entry_points(cache)
@@ -68,9 +79,9 @@ fn default_tls_problem(cache: &Cache) -> Option<String> {
 /// Whether Traefik's defaults change how an Ingress without a class is served. On k3s, it's
 /// Traefik's even without annotations.
 pub(crate) fn has_defaults_for(cache: &Cache, ingress: &Ingress) -> bool {
-    !existing_sites::is_exempt(cache, age(ingress).0)
-        && (default_tls_problem(cache).is_some()
-            || !chart_config::entry_points(cache).is_ok_and(|found| found.is_empty()))
+    let created = age(ingress).0;
+    (!is_exempt_from_default_tls(cache, created) && default_tls_problem(cache).is_some())
+        || !entry_points(cache, created).is_ok_and(|found| found.is_empty())
 }
 
 /// A closed copy of an Ingress, if the default TLSOption or an entry point restricts it. Nodes serve
@@ -161,7 +172,7 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
 fn translate(cache: &Cache, source: &Object) -> Translation {
     let mut lookup = Lookup::new(cache, source.meta.namespace.as_deref().unwrap_or_default());
     lookup.entry_points = entry_points(cache, source.meta.creation_timestamp);
-    if existing_sites::is_exempt(cache, source.meta.creation_timestamp)
+    if is_exempt_from_entry_points(cache, source.meta.creation_timestamp)
         && chart_config::entry_points(cache).is_ok_and(|found| found.may_restrict())
     {
         lookup.note(EXEMPT);

@@ -2,7 +2,7 @@
 //! another namespace's host. An upgrade must not close these sites, so it records them as exempt.
 
 use k8s_openapi::api::networking::v1::Ingress;
-use pontoon_controllers::existing_sites::{ANNOTATION, record};
+use pontoon_controllers::existing_sites::{ANNOTATION, REVISION_ANNOTATION, record};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::{INGRESSES, NAMESPACES};
 use pontoon_model::status::Status;
@@ -28,8 +28,10 @@ async fn run(context: &Context) -> Result<(), Status> {
     }
     let ingresses = context.list(INGRESSES).await?;
     let record = record(ingresses.iter().filter_map(|one| one.typed::<Ingress>().ok()));
+    let revision = objects.store().revision().to_string();
     let add_record = |namespace: &mut Value| {
         namespace["metadata"]["annotations"][ANNOTATION] = json!(record);
+        namespace["metadata"]["annotations"][REVISION_ANNOTATION] = json!(revision);
         Ok(())
     };
     context.rewrite(&system, add_record).await
@@ -61,6 +63,7 @@ mod tests {
 
             let system = store.get(NAMESPACES, "", NAMESPACE_SYSTEM).await;
             assert_eq!(system["metadata"]["annotations"][ANNOTATION], expected);
+            assert!(system["metadata"]["annotations"][REVISION_ANNOTATION].is_string());
         }
     }
 }

@@ -24,6 +24,8 @@ use crate::plan::{PatchedPart, PlanAction};
 
 /// On a namespace: a [`Record`] as JSON.
 const ANNOTATION: &str = "pontoon.io/traefik-entry-points";
+pub(super) const EXEMPT: &str = "these routes were live before an upgrade, so the middlewares and \
+    TLS options of Traefik's entry points don't protect them; to apply those, rename the routers";
 const ROUTERS: &str = "traefik.http.routers.";
 
 /// By the name of the Traefik service.
@@ -90,17 +92,19 @@ pub(super) fn remember(cache: &Cache, workload: &CachedObject) -> Option<PlanAct
     (new != old).then_some(PlanAction::Patch { key, sub: PatchedPart::Whole, patch })
 }
 
-/// What applies to the routers of a workload.
-pub(super) fn of_workload(cache: &Cache, workload: &CachedObject) -> EntryPoints {
-    let meta = workload.meta();
-    let ingresses = cache.dependents(&meta.uid).filter(|(key, _)| key.is(INGRESSES));
+/// Whether the workload's routes were live before an upgrade.
+pub(super) fn is_exempt(cache: &Cache, workload: &CachedObject) -> bool {
+    let ingresses = cache.dependents(&workload.meta().uid).filter(|(key, _)| key.is(INGRESSES));
     let live_since: Option<Timestamp> =
         ingresses.filter_map(|(_, entry)| entry.meta().creation_timestamp).min();
+    existing_sites::is_exempt(cache, live_since)
+}
+
+/// The entry points of the Traefik services in a workload's namespace.
+pub(super) fn of_workload(cache: &Cache, workload: &CachedObject) -> EntryPoints {
+    let namespace = workload.meta().namespace.as_deref();
+    let key = Key::new(NAMESPACES, None, namespace.unwrap_or_default());
     let mut all = EntryPoints::default();
-    if existing_sites::is_exempt(cache, live_since) {
-        return all;
-    }
-    let key = Key::new(NAMESPACES, None, meta.namespace.as_deref().unwrap_or_default());
     for entry_points in cache.entry(&key).into_iter().flat_map(|it| record(it).into_values()) {
         all.merge(entry_points);
     }

@@ -1,6 +1,8 @@
 //! Reads the entry points in the HelmChartConfig with which k3s configures its Traefik.
 
-use pontoon_cache::{Cache, Key};
+use std::sync::Arc;
+
+use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use serde::Deserialize;
 use serde_json::Value;
@@ -47,10 +49,13 @@ pub(super) fn is_key(key: &Key) -> bool {
         && (key.namespace(), key.name.as_str()) == (NAMESPACE_SYSTEM, NAME)
 }
 
+pub(super) fn entry(cache: &Cache) -> Option<&Arc<CachedObject>> {
+    let kind = cache.registry.custom(GROUP, PLURAL)?;
+    cache.entry(&Key::new(kind, Some(NAMESPACE_SYSTEM), NAME))
+}
+
 pub(super) fn entry_points(cache: &Cache) -> Result<EntryPoints, InvalidValues> {
-    let kind = cache.registry.custom(GROUP, PLURAL);
-    let entry = kind.and_then(|kind| cache.entry(&Key::new(kind, Some(NAMESPACE_SYSTEM), NAME)));
-    let spec = entry.and_then(|entry| Spec::deserialize(spec_of(&entry.object)).ok());
+    let spec = entry(cache).and_then(|entry| Spec::deserialize(spec_of(&entry.object)).ok());
     let text = spec.unwrap_or_default().values_content;
     let lowercase = text.to_ascii_lowercase();
     if !KEYWORDS.iter().any(|word| lowercase.contains(word)) {

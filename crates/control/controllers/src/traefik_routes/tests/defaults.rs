@@ -116,6 +116,33 @@ fn the_default_tls_option_closes_an_ingress_without_a_class() {
 }
 
 #[test]
+fn a_rule_from_after_the_upgrade_applies_to_older_sites() {
+    let add_rules: [fn(&mut World); 2] = [
+        |world| world.configure("kube-system", LAN),
+        |world| {
+            let spec = json!({"clientAuth": {"clientAuthType": "RequireAndVerifyClientCert"}});
+            world.apply(TLS_OPTIONS, ("default", "default"), spec);
+        },
+    ];
+    for add_rule in add_rules {
+        let mut world = World::new("");
+        let (key, body) = plain_ingress(None);
+        world.put(key, body);
+        add_rule(&mut world);
+        let annotations = json!({
+            existing_sites::ANNOTATION: CREATED,
+            existing_sites::REVISION_ANNOTATION: world.revision.to_string(),
+        });
+        let system = json!({"metadata": {"annotations": annotations}});
+        world.put(Key::new(NAMESPACES, None, "kube-system"), Some(system));
+        assert_eq!(world.routes(), ["app/web:80"]);
+
+        add_rule(&mut world);
+        assert_eq!(world.routes(), ["closed"]);
+    }
+}
+
+#[test]
 fn an_upgrade_closes_no_route() {
     for mut world in [World::new(""), World::with_sites_exempt_until(CREATED)] {
         world.configure("kube-system", LAN);
