@@ -158,7 +158,11 @@ impl Change<'_> {
         }
         let command = match self.old {
             Some(_) => format!("`pontoon stack grant {} {refused}`", self.name.argument()),
-            None => format!("`pontoon deploy --name {}` in the project", self.name.argument()),
+            None => format!(
+                "`pontoon deploy --name {}` in the project, or `pontoon stack grant` once the \
+                 stack exists",
+                self.name.argument()
+            ),
         };
         Err(format!(
             "the stack needs the grants {refused}; ask a user who has these permissions to run \
