@@ -174,7 +174,7 @@ def publish(lab: Lab, servers: list[Server]) -> str:
 def find_app(servers: list[Server]) -> tuple[Server, Callable[[int], bool]]:
     """The node of the stack's app, and a test of whether the app reaches a port of that node."""
     first = servers[0]
-    listing = first.sh("pontoon ps -o wide | grep shop_web")
+    listing = first.sh("pontoon ps -o wide | grep 'shop[_-]web'")
     node = next(one for one in servers if one.name in listing)
     return node, partial(reaches, lambda line: first.sh(f"pontoon exec shop_web -- {line}"), node)
 
