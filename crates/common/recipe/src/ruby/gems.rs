@@ -15,9 +15,26 @@ const RUBY: Language = Language {
 };
 /// Older Rails releases need libraries that Ruby 3.4 no longer loads by default.
 const RUBY_FOR_OLD_RAILS: &str = "3.3";
+/// The first release of each series whose image has Debian 12. On older ones, `apt-get update` fails.
+const FIRST_BUILDABLE: [[u32; 3]; 2] = [[3, 1, 4], [3, 2, 2]];
 /// Signs that a `Gemfile` reads other files of the project.
 const READS_FILES: [&str; 8] =
     ["path:", ":path", "gemspec", "eval", "File.", "Dir", "require_relative", "load "];
+
+/// The tag of an exact release.
+fn buildable_release(release: [u32; 3]) -> RecipeResult<String> {
+    let text = |[major, minor, patch]: [u32; 3]| format!("{major}.{minor}.{patch}");
+    let is_newer = |first: &[u32; 3]| first[..2] == release[..2] && *first > release;
+    match FIRST_BUILDABLE.into_iter().find(is_newer) {
+        Some(first) => Err(format!(
+            "the Gemfile requires Ruby {}, whose image has a Debian release that can no longer \
+             install packages; require Ruby {} or later",
+            text(release),
+            text(first)
+        )),
+        None => Ok(text(release)),
+    }
+}
 
 pub(super) struct Gems {
     /// The lines of the `Gemfile`, without comments and indentation.
@@ -97,7 +114,7 @@ impl Gems {
             false => range,
         };
         let tag = match numbers(exact.trim_start_matches(['=', ' ']))[..] {
-            [major, minor, patch] => format!("{major}.{minor}.{patch}"),
+            [major, minor, patch] => buildable_release([major, minor, patch])?,
             _ => series.clone(),
         };
         Ok(RubyVersion { series, tag })

@@ -46,12 +46,18 @@ fn the_image_has_the_release_that_the_gemfile_demands() {
         ("", "ruby-3.3.5", "ruby:3.3 "),
         ("ruby file: '.ruby-version'", "ruby-3.3.5\n", "ruby:3.3.5 "),
         ("ruby \"3.2.2\" # old", "", "ruby:3.2.2 "),
+        ("ruby '3.1.4'", "", "ruby:3.1.4 "),
+        ("ruby '3.3.0'", "", "ruby:3.3.0 "),
+        ("", "3.1.2", "ruby:3.1 "),
         ("ruby '~> 3.2.0'", "", "ruby:3.2 "),
         ("ruby '>= 3.1.0', '< 3.4'", "", "ruby:3.3 "),
     ] {
         assert_builds(&[RACK, ("Gemfile", gemfile), (".ruby-version", file)], &[image]);
     }
     assert_refused(&[RACK, ("Gemfile", "ruby '2.7.8'")], "from 3.1 on");
+    assert_refused(&[RACK, ("Gemfile", "ruby '3.1.3'")], "Ruby 3.1.4 or later");
+    let from_file = [RACK, ("Gemfile", "ruby file: '.ruby-version'"), (".ruby-version", "3.2.1")];
+    assert_refused(&from_file, "Ruby 3.2.2 or later");
 }
 
 #[test]
