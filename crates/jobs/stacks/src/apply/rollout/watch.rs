@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pontoon_cache::CacheChange;
-use pontoon_compose::{DependencyCondition, DesiredService, Lifetime, StackEvent};
+use pontoon_compose::{DependencyCondition, DesiredService, DesiredStack, Lifetime, StackEvent};
 use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_model::docker::{self, UpdateState, UpdateStatus};
 use pontoon_model::names::ANNOTATION_UPDATE_STATUS;
@@ -59,6 +59,22 @@ pub(super) fn tasks_of(account: &Account<'_>, service: &DesiredService) -> Vec<T
     let found = found.filter(|_| !service.spec.is_scheduled());
     let all = found.into_iter().flat_map(|found| tasks(&cache, &found));
     all.filter(|task| task.is_current).collect()
+}
+
+/// Why a deploy fails when `late` has used up its time.
+fn timed_out(
+    desired: &DesiredStack,
+    late: &DesiredService,
+    progress: &str,
+    timeout: Duration,
+) -> String {
+    let seconds = timeout.as_secs();
+    let what = if desired.steps.iter().any(|step| step.spec.name == late.spec.name) {
+        format!("the pre-deploy command for {} has not finished after {seconds} s", late.name)
+    } else {
+        format!("some services are still not running after {seconds} s: {progress}")
+    };
+    format!("{}: {what}. To wait longer, deploy with --timeout", late.place)
 }
 
 impl<'w> Watch<'w> {
@@ -177,11 +193,7 @@ impl<'w> Watch<'w> {
                 return Ok(());
             }
             if let Some((first, _)) = late.first().filter(|_| now >= deadline) {
-                let seconds = self.rollout.timeout.as_secs();
-                let why = format!(
-                    "{}: some services are still not running after {seconds} s: {waiting}",
-                    first.place
-                );
+                let why = timed_out(self.rollout.desired, first, &waiting, self.rollout.timeout);
                 return Err(self.explain(why).await);
             }
 
@@ -350,5 +362,28 @@ impl<'w> Watch<'w> {
         }));
         let disks = failure::disk_problems(&account.access.view.read(), &stuck);
         format!("{cause}{disks}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::read::needs::tests::desired;
+
+    #[test]
+    fn a_timeout_names_what_was_late_and_the_option() {
+        let file = "services: {web: {image: a, x-pre_deploy: {command: migrate}}}";
+        let shop = desired("default", "shop", file);
+        let why = |late| timed_out(&shop, late, "shop_web 0/1", Duration::from_secs(20));
+        for (late, expected) in [
+            (&shop.steps[0], "the pre-deploy command for web has not finished after 20 s"),
+            (&shop.services[0], "still not running after 20 s: shop_web 0/1"),
+        ] {
+            assert!(
+                why(late).contains(expected) && why(late).ends_with("--timeout"),
+                "{}",
+                why(late)
+            );
+        }
     }
 }
