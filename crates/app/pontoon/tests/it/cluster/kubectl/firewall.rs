@@ -37,7 +37,7 @@ pub(super) fn it_closes_a_host_port_unless_that_has_an_exception(kubectl: &Kubec
         let status = world.json_or_null("b", &["status"]);
         status["warning"].as_str()?.contains("pontoon firewall ports").then_some(status)
     });
-    let expected = "published port 18084/tcp, and containers can reach the host's port 18085/tcp,";
+    let expected = "published port 18084/tcp, and containers can reach the host's port 18085/tcp;";
     assert_contains(&text(&status["warning"]), expected);
     assert!(!status["problem"].to_string().contains("firewall"), "{status}");
     assert!(is_open());
