@@ -9,6 +9,7 @@ pub(crate) const SERVICES: Limit = Limit { most: 500, what: "services in a proje
 pub(crate) const OBJECTS: Limit = Limit { most: 1_000, what: "entries in this section" };
 pub(crate) const MOUNTS: Limit = Limit { most: 250, what: "entries in this list" };
 pub(crate) const PORTS: Limit = Limit { most: 5_000, what: "published ports in a project" };
+pub(crate) const HOOKS: Limit = Limit { most: 20, what: "commands in this list" };
 pub(crate) const WORDS: Limit = Limit { most: 1_000, what: "words in a command" };
 
 #[derive(Clone, Copy)]

@@ -35,7 +35,7 @@ pub use build::{BuildSource, ServiceBuild};
 pub(crate) use copies::{BOUND_FILE_MODE, CopiedDirectory, CopiedFile};
 pub(crate) use deploy::MONITOR;
 pub use places::ServicePlaces;
-use program::PreDeploy;
+pub(crate) use program::PreDeploy;
 pub use pull_policy::PullPolicy;
 pub(crate) use reach::{DEFAULT_NETWORK, NO_NETWORK, lone_network};
 
@@ -47,13 +47,9 @@ const NO_TUNING: &str = "use `deploy.resources`";
 const OWN_NAMESPACE: &str = "each replica always gets Linux namespaces of its own";
 
 /// Fields without which a service could not do its work, each with what to use instead.
-const REFUSED: [(&str, &str); 6] = [
+const REFUSED: [(&str, &str); 5] = [
     ("credential_spec", "only Windows has it"),
     ("models", "run the model as a service, and set its address in `environment`"),
-    (
-        "pre_start",
-        "run the command as a separate service, and wait for that service with `depends_on`",
-    ),
     ("provider", "create the provider's resource yourself, and set its address in `environment`"),
     ("use_api_socket", "mount /run/pontoon/docker.sock in `volumes`"),
     ("volumes_from", "mount the same named volumes"),
@@ -174,6 +170,9 @@ pub(crate) struct StackService {
     pub is_exclusive: bool,
     /// The service whose network it shares.
     pub host: Option<ServiceDependency>,
+    /// What each command of `pre_start` changes in the container.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pre_start: Vec<PreDeploy>,
     /// What `x-pre_deploy` changes in the container.
     pub pre_deploy: Option<PreDeploy>,
     /// The values that the specification leaves out, by the names of their variables.
@@ -284,6 +283,7 @@ fn read(
     if let Some(compose) = &mut draft.spec.container.compose {
         compose.default_port = draft.exposed_port;
     }
+    draft.pre_start = program::read_pre_start(&mut fields, &mut context)?;
     draft.pre_deploy = program::read_pre_deploy(&mut fields, &mut context)?;
     if scope.loader.kept.is_some() {
         draft.pull_policy = pull_policy::read(&mut fields, context.notices);

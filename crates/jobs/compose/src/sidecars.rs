@@ -168,6 +168,7 @@ fn field_of_host(sidecar: &StackService) -> Option<&'static str> {
         ("`platform` and `deploy.placement`", !is_default(&spec.placement)),
         ("`deploy.update_config`", spec.update_config.is_some()),
         ("`deploy.rollback_config`", spec.rollback_config.is_some()),
+        ("`pre_start`", !sidecar.pre_start.is_empty()),
         ("`x-pre_deploy`", sidecar.pre_deploy.is_some()),
     ];
     fields.into_iter().find(|(_, is_set)| *is_set).map(|(field, _)| field)

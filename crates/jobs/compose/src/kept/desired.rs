@@ -14,7 +14,7 @@ use pontoon_model::stack::StackName;
 use pontoon_stack_types::StackVersion;
 use serde_json::{Value, json};
 
-use super::prepare::{salted_name, step_of};
+use super::prepare::{salted_name, steps_of};
 use super::{directories, former, notices};
 use crate::app::App;
 use crate::databases::DatabaseService;
@@ -184,12 +184,15 @@ impl DesiredStack {
 
         let services =
             Vec::from_iter(stack.services.iter().map(|service| with_sidecars(&stack, service)));
-        let step = |service: &StackService| {
-            let step = step_of(&stack, service, inputs.number)?;
-            Some(DesiredService { name: service.name.clone(), ..with_sidecars(&stack, &step) })
+        let own_steps = |service: &StackService| {
+            let named = |step: &StackService| DesiredService {
+                name: service.name.clone(),
+                ..with_sidecars(&stack, step)
+            };
+            Vec::from_iter(steps_of(&stack, service, inputs.number).iter().map(named))
         };
         let steps = stack.services.iter().filter(|_| inputs.former_images.is_none());
-        let steps = steps.filter_map(step).collect();
+        let steps = steps.flat_map(own_steps).collect();
         notices.extend(notices::about(version, &services));
         let declared = stack.declared.iter().filter(|service| !stack.is_sidecar(service));
         let declared = declared.map(|service| stack.full_name(service)).collect();

@@ -16,7 +16,7 @@ use crate::contents::AppContent;
 use crate::lifetime::Lifetime;
 use crate::names::{SERVICE_LABEL, content_name};
 use crate::objects::STACK_LABEL;
-use crate::service::{DependencyCondition, ServiceDependency, StackService};
+use crate::service::{DependencyCondition, PreDeploy, ServiceDependency, StackService};
 
 /// Whether a service runs to its end once, as a migration does.
 fn runs_once(service: &StackService) -> bool {
@@ -83,11 +83,23 @@ pub(super) fn salted_name(name: &str, salt: &str, content: &Value) -> String {
     content_name(&format!("{name}-{digits}"))
 }
 
-/// The job that runs a service's `x-pre_deploy`, with its image, variables, files and networks.
-pub(super) fn step_of(stack: &App, service: &StackService, number: u32) -> Option<StackService> {
-    let changes = service.pre_deploy.as_ref()?;
+/// The jobs that run a service's `pre_start`, and then its `x-pre_deploy`.
+pub(super) fn steps_of(stack: &App, service: &StackService, number: u32) -> Vec<StackService> {
     let name = format!("{}-step-{number}", service.name);
+    let hooks = service.pre_start.iter().zip(1_u32..);
+    let hooks = hooks.map(|(changes, position)| (format!("{name}-{position}"), changes));
+    let all = hooks.chain(service.pre_deploy.iter().map(|changes| (name.clone(), changes)));
+    all.map(|(name, changes)| step(stack, service, name, changes, number)).collect()
+}
 
+/// A job with the service's image, variables, files and networks.
+fn step(
+    stack: &App,
+    service: &StackService,
+    name: String,
+    changes: &PreDeploy,
+    number: u32,
+) -> StackService {
     let original = &service.spec;
 
     let mut container =
@@ -104,6 +116,9 @@ pub(super) fn step_of(stack: &App, service: &StackService, number: u32) -> Optio
     }
     if let Some(user) = &changes.user {
         config.user.clone_from(user);
+    }
+    if let Some(directory) = &changes.directory {
+        config.dir.clone_from(directory);
     }
 
     let mut labels = config.labels.clone();
@@ -139,5 +154,5 @@ pub(super) fn step_of(stack: &App, service: &StackService, number: u32) -> Optio
         ..needed.clone()
     };
     let dependencies = service.dependencies.iter().map(awaited).collect();
-    Some(StackService { name, spec, dependencies, lifetime: Lifetime::Ends, ..service.clone() })
+    StackService { name, spec, dependencies, lifetime: Lifetime::Ends, ..service.clone() }
 }

@@ -33,6 +33,8 @@ pub(crate) struct PreDeploy {
     pub entrypoint: Option<Vec<String>>,
     pub arguments: Vec<String>,
     pub user: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<String>,
 }
 
 /// Reads the fields about the program.
@@ -128,7 +130,40 @@ pub(super) fn read_pre_deploy(
     fields.refuse_others(
         "is not supported; a pre-deploy command only accepts `command`, `entrypoint` and `user`",
     )?;
-    Ok(Some(PreDeploy { entrypoint, arguments, user }))
+    Ok(Some(PreDeploy { entrypoint, arguments, user, directory: None }))
+}
+
+/// Reads `pre_start`. As in Compose, a command gets the image's entrypoint, user and directory, and
+/// not those of its service.
+pub(super) fn read_pre_start(
+    fields: &mut FieldReader<'_>,
+    context: &mut ServiceContext<'_>,
+) -> ComposeResult<Vec<PreDeploy>> {
+    let Some(field) = fields.take("pre_start") else { return Ok(Vec::new()) };
+    if context.scope.loader.kept.is_none() {
+        return Err(field.error("is not supported here: only `pontoon deploy` runs it"));
+    }
+    let hooks = field.items()?;
+    limits::HOOKS.check(context.scope.loader, &field, hooks.len())?;
+
+    let mut read = |hook: &ComposeField<'_>| {
+        let mut fields = hook.reader()?;
+        let (entrypoint, arguments) = read_command(&mut fields, context)?;
+        let user = fields.value("user", ComposeField::text)?;
+        let directory = fields.value("working_dir", ComposeField::text)?;
+        fields.skip_value("per_replica", "false");
+        fields.skip_value("privileged", "false");
+        fields.refuse_others(
+            "is not supported; run the command as a separate service, and wait for that service \
+             with `depends_on`",
+        )?;
+        if arguments.is_empty() {
+            return Err(hook.error("needs the field `command`"));
+        }
+        let entrypoint = Some(entrypoint);
+        Ok(PreDeploy { entrypoint, arguments, user: Some(user), directory: Some(directory) })
+    };
+    hooks.iter().map(&mut read).collect()
 }
 
 /// Reads `entrypoint` and `command`.

@@ -186,3 +186,39 @@ configs: {app: {content: '${PASSWORD}'}}",
     let names = BTreeSet::from_iter(files.iter().map(|file| json!(file)["SecretName"].to_string()));
     assert_eq!(names.len(), 2, "{names:?}");
 }
+
+#[test]
+fn pre_start_commands_run_in_order_with_the_defaults_of_the_image() {
+    let stack = desired(
+        "services: {web: {image: a, entrypoint: [serve], user: app, working_dir: /app,
+           x-pre_deploy: {command: [third]},
+           pre_start: [{command: [first], per_replica: false},
+                       {command: second a, user: root, working_dir: /data}]}}",
+    );
+    let describe = |step: &DesiredService| {
+        let config = &step.spec.container.config;
+        let words = [config.command.clone(), config.args.clone()].concat().join(" ");
+        format!("{}: {words} as {:?} in {:?}", step.spec.name, config.user, config.dir)
+    };
+    let expected = [
+        r#"shop_web-step-0-1: first as "" in """#,
+        r#"shop_web-step-0-2: second a as "root" in "/data""#,
+        r#"shop_web-step-0: serve third as "app" in "/app""#,
+    ];
+    assert_eq!(Vec::from_iter(stack.steps.iter().map(describe)), expected);
+}
+
+#[test]
+fn what_a_pre_start_command_cannot_have_is_refused_by_name() {
+    for (hook, expected) in [
+        ("{command: a, image: b}", "image"),
+        ("{command: a, privileged: true}", "privileged"),
+        ("{command: a, per_replica: true}", "per_replica"),
+        ("{command: a, environment: [A=b]}", "environment"),
+        ("{user: root}", "needs the field `command`"),
+    ] {
+        let file = format!("services: {{web: {{image: a, pre_start: [{hook}]}}}}");
+        let error = desired_in("default", &version(&file, VALUE)).unwrap_err().to_string();
+        assert!(error.contains("pre_start") && error.contains(expected), "{error}");
+    }
+}

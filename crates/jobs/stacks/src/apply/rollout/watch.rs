@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pontoon_cache::CacheChange;
-use pontoon_compose::{DependencyCondition, DesiredService, DesiredStack, Lifetime, StackEvent};
+use pontoon_compose::{DependencyCondition, DesiredService, Lifetime, StackEvent};
 use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_model::docker::{self, UpdateState, UpdateStatus};
 use pontoon_model::names::ANNOTATION_UPDATE_STATUS;
@@ -62,14 +62,9 @@ pub(super) fn tasks_of(account: &Account<'_>, service: &DesiredService) -> Vec<T
 }
 
 /// Why a deploy fails when `late` has used up its time.
-fn timed_out(
-    desired: &DesiredStack,
-    late: &DesiredService,
-    progress: &str,
-    timeout: Duration,
-) -> String {
+fn timed_out(late: &DesiredService, progress: &str, timeout: Duration) -> String {
     let seconds = timeout.as_secs();
-    let what = if desired.steps.iter().any(|step| step.spec.name == late.spec.name) {
+    let what = if late.spec.is_step() {
         format!("the pre-deploy command for {} has not finished after {seconds} s", late.name)
     } else {
         format!("some services are still not running after {seconds} s: {progress}")
@@ -193,7 +188,7 @@ impl<'w> Watch<'w> {
                 return Ok(());
             }
             if let Some((first, _)) = late.first().filter(|_| now >= deadline) {
-                let why = timed_out(self.rollout.desired, first, &waiting, self.rollout.timeout);
+                let why = timed_out(first, &waiting, self.rollout.timeout);
                 return Err(self.explain(why).await);
             }
 
@@ -374,7 +369,7 @@ mod tests {
     fn a_timeout_names_what_was_late_and_the_option() {
         let file = "services: {web: {image: a, x-pre_deploy: {command: migrate}}}";
         let shop = desired("default", "shop", file);
-        let why = |late| timed_out(&shop, late, "shop_web 0/1", Duration::from_secs(20));
+        let why = |late| timed_out(late, "shop_web 0/1", Duration::from_secs(20));
         for (late, expected) in [
             (&shop.steps[0], "the pre-deploy command for web has not finished after 20 s"),
             (&shop.services[0], "still not running after 20 s: shop_web 0/1"),

@@ -96,6 +96,7 @@ services:
     depends_on: [db]
     environment: [FROM_SHELL, FROM_FILE]
     volumes: ["./banner:/www/banner:ro"]
+    pre_start: [{command: [echo, first hook]}, {command: [sh, -c, "echo hook of $$(id -u)"], user: "9"}]
     x-pre_deploy:
       command: [sh, -c, "echo migrating $$FROM_SHELL $$FROM_FILE; nc db 5432 </dev/null && ! grep bad /www/index.html"]
   helper:
@@ -127,7 +128,8 @@ pub(super) fn a_compose_file_has_steps_sidecars_and_files(cluster: &Cluster) {
     };
 
     let shown = dev("deploy").expect_ok().err;
-    assert!(shown.contains("migrating shell file"), "{shown}");
+    let positions = ["first hook", "hook of 9", "migrating shell file"].map(|it| shown.find(it));
+    assert!(positions[0].is_some() && positions.is_sorted(), "{shown}");
     cluster.wait_for_page("https://shop.test/banner", "sale");
     let (db, web) = (pods("shop-db"), pods("shop-web"));
     assert_eq!(cluster.kubectl(&format!("exec {} -- wget -qO- 127.0.0.1:9000", web[0])), "sale");
