@@ -133,8 +133,7 @@ pub(super) fn read_pre_deploy(
     Ok(Some(PreDeploy { entrypoint, arguments, user, directory: None }))
 }
 
-/// Reads `pre_start`. As in Compose, a command gets the image's entrypoint, user and directory, and
-/// not those of its service.
+/// Reads `pre_start`. As in Compose, a command inherits what it doesn't set from its service.
 pub(super) fn read_pre_start(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
@@ -148,20 +147,20 @@ pub(super) fn read_pre_start(
 
     let mut read = |hook: &ComposeField<'_>| {
         let mut fields = hook.reader()?;
-        let (entrypoint, arguments) = read_command(&mut fields, context)?;
-        let user = fields.value("user", ComposeField::text)?;
-        let directory = fields.value("working_dir", ComposeField::text)?;
+        let (program, arguments) = read_command(&mut fields, context)?;
+        let user = fields.read("user", ComposeField::text)?;
+        let directory = fields.read("working_dir", ComposeField::text)?;
         fields.skip_value("per_replica", "false");
         fields.skip_value("privileged", "false");
         fields.refuse_others(
             "is not supported; run the command as a separate service, and wait for that service \
              with `depends_on`",
         )?;
-        if arguments.is_empty() {
+        if program.is_empty() && arguments.is_empty() {
             return Err(hook.error("needs the field `command`"));
         }
-        let entrypoint = Some(entrypoint);
-        Ok(PreDeploy { entrypoint, arguments, user: Some(user), directory: Some(directory) })
+        let entrypoint = Some(program).filter(|words| !words.is_empty());
+        Ok(PreDeploy { entrypoint, arguments, user, directory })
     };
     hooks.iter().map(&mut read).collect()
 }

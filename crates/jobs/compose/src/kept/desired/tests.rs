@@ -188,7 +188,7 @@ configs: {app: {content: '${PASSWORD}'}}",
 }
 
 #[test]
-fn pre_start_commands_run_in_order_with_the_defaults_of_the_image() {
+fn pre_start_commands_run_in_order_and_inherit_from_their_service() {
     let stack = desired(
         "services: {web: {image: a, entrypoint: [serve], user: app, working_dir: /app,
            x-pre_deploy: {command: [third]},
@@ -201,8 +201,8 @@ fn pre_start_commands_run_in_order_with_the_defaults_of_the_image() {
         format!("{}: {words} as {:?} in {:?}", step.spec.name, config.user, config.dir)
     };
     let expected = [
-        r#"shop_web-step-0-1: first as "" in """#,
-        r#"shop_web-step-0-2: second a as "root" in "/data""#,
+        r#"shop_web-step-0-1: serve first as "app" in "/app""#,
+        r#"shop_web-step-0-2: serve second a as "root" in "/data""#,
         r#"shop_web-step-0: serve third as "app" in "/app""#,
     ];
     assert_eq!(Vec::from_iter(stack.steps.iter().map(describe)), expected);
