@@ -97,6 +97,10 @@ ensure_login() {
         GRANT $mark TO $account;
         GRANT ALL ON $pattern.* TO $account;
         ALTER USER $account IDENTIFIED BY $(literal "$password") ACCOUNT UNLOCK"
+    if [ "$database" = app ] && [[ $1 == app_[ab] ]]; then
+        # Rails creates further databases, such as app_cache.
+        sql --execute "GRANT ALL ON $(identifier 'app\_%').* TO $account"
+    fi
 }
 
 list_logins() {
