@@ -104,6 +104,7 @@ impl StackGuard {
         )?;
         self.admit_previews(&caller, old.as_ref(), &mut new).await?;
         let restored = self.restore_variables(&caller, old.as_ref(), &mut new).await?;
+        new.spec.version.adopt_generated_variables();
 
         let history = match old.as_ref().filter(|old| plan::is_deployment(Some(old), &new)) {
             Some(old) => read_history(&self.objects, old).await?,

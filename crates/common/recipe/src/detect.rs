@@ -3,6 +3,8 @@
 use crate::draft::Draft;
 use crate::project::{self, Project, ProjectDirectory, RecipeResult};
 use crate::request::{RecipeId, Request, Revision, SECOND_REVISION};
+use crate::secret_key::SecretKey;
+use crate::storage::Storage;
 use crate::variables::NeededVariables;
 use crate::{command, go, ignore, node, packages, php, procfile, python, ruby, site};
 
@@ -90,6 +92,9 @@ pub struct Recipe {
     /// The files with variables that the program will not find in its image.
     pub env_files: Vec<String>,
     pub needed_variables: Vec<NeededVariables>,
+    pub storage: Storage,
+    /// `None` if the app needs no key, or has a source for it in its files.
+    pub secret_key: Option<SecretKey>,
 }
 
 /// The parts of the name of the last build's recipe.
@@ -120,15 +125,11 @@ pub(crate) fn other_language(names: &[String]) -> Option<(&'static str, &str)> {
 }
 
 /// Generates a Dockerfile. `earlier` is the last build's recipe, or the default if there was
-/// none. The paths of the service's `volumes` affect only the warnings.
+/// none.
 ///
 /// # Errors
 /// Why the project needs a change, or a Dockerfile of its own.
-pub fn generate(
-    files: &dyn ProjectDirectory,
-    earlier: &RecipeId,
-    volumes: &[String],
-) -> Result<Recipe, String> {
+pub fn generate(files: &dyn ProjectDirectory, earlier: &RecipeId) -> Result<Recipe, String> {
     let project = &Project::open(files)?;
     let earlier = Earlier::parse(earlier);
     let web = procfile::web_command(project)?;
@@ -137,7 +138,7 @@ pub fn generate(
     let is_same_kind = kind.name() == earlier.kind;
 
     let remembered = if is_same_kind { earlier.version } else { "" };
-    let first = Request { remembered, web, volumes, packages: &[], revision: Revision::First };
+    let first = Request { remembered, web, packages: &[], revision: Revision::First };
     let plain_web = web.map(command::without_buildpack_wrappers);
     let latest = packages::read_aptfile(project).and_then(|packages| {
         let web = plain_web.as_deref();
@@ -170,7 +171,7 @@ pub fn generate(
         warnings
             .push(format!("the project's files change its build from {earlier_name} to {name}"));
     }
-    warnings.extend(general_warnings(project, kind, &draft, volumes));
+    warnings.extend(general_warnings(project, kind, &draft));
 
     let env_files = ENV_FILES.into_iter().filter(|file| kind != Kind::Static && project.has(file));
     let own = match &draft.workspace_ignored {
@@ -188,15 +189,12 @@ pub fn generate(
         warnings: [warnings, draft.warnings].concat(),
         env_files: env_files.map(str::to_owned).collect(),
         needed_variables: draft.needed_variables,
+        storage: draft.storage,
+        secret_key: draft.secret_key,
     })
 }
 
-fn general_warnings(
-    project: &Project<'_>,
-    kind: Kind,
-    draft: &Draft,
-    volumes: &[String],
-) -> Vec<String> {
+fn general_warnings(project: &Project<'_>, kind: Kind, draft: &Draft) -> Vec<String> {
     let mut warnings = Vec::new();
     for other in Kind::all_in(&project.names) {
         let is_used =
@@ -209,11 +207,6 @@ fn general_warnings(
     let aptfile = project.find(&["Aptfile"]).filter(|_| kind == Kind::Static);
     if let Some(file) = project.find(&OTHER_BUILDERS).or(aptfile) {
         warnings.push(format!("{file} is not used; `pontoon dockerfile` shows how this is built"));
-    }
-    if draft.uses_sqlite && volumes.is_empty() {
-        let warning = "the project uses SQLite without a volume, so each deployment or restart \
-                       loses its data; add --volume data:/data, and keep the database there";
-        warnings.push(warning.to_owned());
     }
     warnings
 }

@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::inputs::{
-    ARGUMENT_CONTEXT, ARGUMENT_PORT, ARGUMENT_VARIABLES_HASH, ARGUMENT_VOLUMES, SECRET_VARIABLES,
+    ARGUMENT_CONTEXT, ARGUMENT_DRIVER, ARGUMENT_PORT, ARGUMENT_VARIABLES_HASH, ARGUMENT_VOLUMES,
+    SECRET_VARIABLES,
 };
 use crate::project::Project;
+use crate::secret_key::SecretKey;
+use crate::storage::Storage;
 use crate::variables::NeededVariables;
 
 const HEADER: &str = "\
@@ -24,7 +27,8 @@ pub(crate) struct Draft {
     pub summary: String,
     pub warnings: Vec<String>,
     pub ignored: Vec<String>,
-    pub uses_sqlite: bool,
+    pub storage: Storage,
+    pub secret_key: Option<SecretKey>,
     /// Whether the build of another language uses `package.json`.
     pub has_node: bool,
     pub needed_variables: Vec<NeededVariables>,
@@ -112,6 +116,23 @@ impl Draft {
         }
     }
 
+    /// Declares the argument that names the database driver which the stack needs.
+    pub(crate) fn ask_for_driver(&mut self) {
+        self.add(format!("ARG {ARGUMENT_DRIVER}"));
+    }
+
+    /// Installs the Debian package of the driver that the stack needs, if it is among these.
+    pub(crate) fn install_driver_package(&mut self, packages: &[(&str, &str)]) {
+        if !packages.is_empty() {
+            let install = "apt-get update && apt-get install -y --no-install-recommends";
+            let commands = packages.iter().map(|(driver, package)| {
+                (*driver, format!("{install} {package} && rm -rf /var/lib/apt/lists/*"))
+            });
+            self.ask_for_driver();
+            self.add(format!("RUN {}", by_driver(commands)));
+        }
+    }
+
     /// Playwright chooses the browser's version and libraries, so the app must be in the image.
     pub(crate) fn install_playwright_browser(&mut self) {
         self.add("ENV PLAYWRIGHT_BROWSERS_PATH=/opt/playwright");
@@ -150,4 +171,10 @@ impl Draft {
         let quoted = Vec::from_iter(words.iter().map(|word| Value::from(*word).to_string()));
         self.add(format!("{instruction} [{}]", quoted.join(", ")));
     }
+}
+
+/// A shell command that runs the command for the driver that the stack needs, if there is one.
+pub(crate) fn by_driver<'d>(commands: impl IntoIterator<Item = (&'d str, String)>) -> String {
+    let arms = commands.into_iter().map(|(driver, it)| format!("        {driver}) {it} ;; \\\n"));
+    format!("case ${ARGUMENT_DRIVER} in \\\n{}    esac", String::from_iter(arms))
 }

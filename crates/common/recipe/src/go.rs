@@ -5,6 +5,7 @@ use crate::draft::Draft;
 use crate::node::Assets;
 use crate::project::{Project, RecipeResult, plain};
 use crate::request::Request;
+use crate::storage::Storage;
 use crate::version::numbers;
 
 const DEFAULT_MINOR: u32 = 26;
@@ -42,7 +43,9 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     let package = &main.package;
     draft.summary =
         format!("Go {version}{}; runs the package {package}", Assets::summary(assets.as_ref()));
-    draft.uses_sqlite = module.contains("sqlite");
+    if module.lines().any(|line| line.contains("sqlite") && !line.contains("// indirect")) {
+        draft.storage = Storage::unknown_sqlite(None);
+    }
 
     assets.iter().for_each(|assets| assets.add_stage(&mut draft));
     draft.build_stage(&format!("golang:{version}"));

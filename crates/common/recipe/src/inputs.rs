@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 
 use crate::node::WORKSPACE_DEPTH_MAX;
+use crate::storage::{DatabaseMode, driver};
 
 /// The port on which the program is to listen.
 pub const ARGUMENT_PORT: &str = "PONTOON_PORT";
 pub(crate) const ARGUMENT_VOLUMES: &str = "PONTOON_VOLUMES";
+/// `postgres` or `mysql`, if the image is to connect the app to such a server.
+pub(crate) const ARGUMENT_DRIVER: &str = "PONTOON_DRIVER";
 /// The build context, relative to the Dockerfile, such as `../..` for an app in a workspace.
 pub(crate) const ARGUMENT_CONTEXT: &str = "PONTOON_CONTEXT";
 /// Secrets are not part of a step's cache key, so this argument has to change with the variables.
@@ -26,6 +29,8 @@ pub struct BuildInputs {
     pub port: Option<u16>,
     /// The paths at which volumes are mounted.
     pub volumes: Vec<String>,
+    /// The paths of all writable mounts that outlast a container, including host paths.
+    pub mounts: Vec<String>,
     pub variables: BTreeMap<String, String>,
 }
 
@@ -56,6 +61,10 @@ impl BuildInputs {
         }
         if !self.volumes.is_empty() {
             arguments.insert(ARGUMENT_VOLUMES.to_owned(), self.volumes.join(":"));
+        }
+        let uses_server = DatabaseMode::of(&self.variables) == Some(DatabaseMode::Server);
+        if let Some(driver) = driver(&self.variables).filter(|_| uses_server) {
+            arguments.insert(ARGUMENT_DRIVER.to_owned(), driver.to_owned());
         }
         arguments
     }

@@ -19,8 +19,10 @@ mod project;
 mod python;
 mod request;
 mod ruby;
+mod secret_key;
 mod site;
 mod starter;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod variables;
@@ -37,5 +39,10 @@ pub use procfile::{
 };
 pub use project::{Ancestor, ProjectDirectory};
 pub use request::RecipeId;
+pub use secret_key::{KeyFormat, SecretKey};
 pub use starter::{Starter, starter};
+pub use storage::{
+    DATA_VOLUME, DatabaseMode, Storage, StorageError, StoragePlan, StorageRequest,
+    VARIABLE_DATABASE,
+};
 pub use variables::NeededVariables;

@@ -17,6 +17,7 @@ use crate::draft::Draft;
 use crate::packages::{self, PackageTable};
 use crate::project::{Project, RecipeResult};
 use crate::request::Request;
+use crate::storage::Storage;
 use crate::version::Language;
 use crate::{command, ignore, site};
 
@@ -240,9 +241,11 @@ fn add_runtime(
         }
         Output::Server(start) => {
             draft.summary = format!("{found}; runs `{start}`");
-            draft.uses_sqlite =
-                app.manifest.runtime_dependency(&["sqlite3", "better-sqlite3"]).is_some()
-                    || app.project.text("prisma/schema.prisma")?.contains("\"sqlite\"");
+            if app.manifest.runtime_dependency(&["sqlite3", "better-sqlite3"]).is_some()
+                || app.project.text("prisma/schema.prisma")?.contains("\"sqlite\"")
+            {
+                draft.storage = Storage::unknown_sqlite(None);
+            }
             // It may have the token of a registry.
             if root.has(".npmrc") {
                 draft.add("RUN rm -f .npmrc");

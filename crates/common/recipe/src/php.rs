@@ -5,10 +5,12 @@ mod apache;
 mod composer;
 mod extensions;
 mod framework;
+mod laravel;
 
 use self::apache::Server;
 use self::composer::Composer;
 use self::framework::Framework;
+pub(crate) use self::laravel::apply_variables as apply_laravel_variables;
 use crate::command;
 use crate::draft::Draft;
 use crate::node::Assets;
@@ -62,7 +64,7 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     draft.build_stage("base");
     assets.iter().for_each(|assets| assets.set_up(&mut draft));
     composer.copy_source(&mut draft);
-    framework.prepare(&mut draft, project, request)?;
+    framework.prepare(&mut draft, project)?;
     composer.install(&mut draft);
     assets.iter().for_each(|assets| assets.build(&mut draft));
     framework.build(&mut draft, composer);
@@ -70,7 +72,8 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
 
     draft.stage("base");
     draft.add_user();
-    server.configure(&mut draft, composer.exists);
+    let wrapper = framework.connect(&mut draft, project)?;
+    server.configure(&mut draft, composer.exists, wrapper);
     let migration = framework.migration(project, composer)?;
     let start = match (request.web, &migration) {
         (None, Some(migration)) => format!("{} && {}", migration.at_start, server.command),

@@ -6,7 +6,7 @@ mod django;
 mod runners;
 
 use self::dependencies::Dependencies;
-use self::django::Django;
+use self::django::{Django, MIGRATE_AT_START};
 pub(crate) use self::runners::without_runners;
 use crate::command;
 use crate::draft::Draft;
@@ -14,6 +14,7 @@ use crate::node::Assets;
 use crate::packages::{self, PackageTable};
 use crate::project::{Project, RecipeResult};
 use crate::request::{Request, Revision};
+use crate::storage::Sqlite;
 use crate::version::Language;
 
 const PORT: u16 = 8000;
@@ -112,11 +113,12 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     dependencies.set_up(&mut draft);
     draft.add("RUN python -m venv /opt/venv");
     draft.add(&environment);
+    django.iter().for_each(|django| django.install_driver(&mut draft, dependencies));
     dependencies.install(&mut draft, &added);
     assets.iter().for_each(|assets| assets.build(&mut draft));
     if let Some(django) = &django {
         django.build(&mut draft);
-        django.warn(&mut draft, request.volumes);
+        django.describe(&mut draft);
     }
     let keeps_packages = django.as_ref().is_some_and(Django::reads_node_modules);
     assets.iter().for_each(|assets| assets.clean_up(&mut draft, keeps_packages));
@@ -125,6 +127,14 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     if let Some(django) = &django {
         django.configure_runtime(&mut draft);
     }
+    let start = match django.filter(Django::has_database) {
+        Some(_) if request.web.is_none() => format!("{MIGRATE_AT_START} && {start}"),
+        Some(_) => {
+            draft.warn_about_migrations(project, "python manage.py migrate");
+            start
+        }
+        None => start,
+    };
     command::start(&mut draft, &start);
     Ok(draft)
 }
@@ -148,6 +158,9 @@ fn add_runtime(
     needed.push(command::INIT);
     draft.stage(&format!("python:{}-slim", draft.version));
     draft.install_packages(&request.packages_with(&needed));
+    if draft.storage.sqlite == Sqlite::Default && !dependencies.has("mysqlclient") {
+        draft.install_driver_package(&[("mysql", "libmariadb3")]);
+    }
     draft.add_user();
     draft.add("COPY --from=build /opt/venv /opt/venv");
     draft.copy_application(command::port(start).unwrap_or(PORT));

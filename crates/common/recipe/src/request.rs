@@ -1,7 +1,7 @@
 //! The inputs of a build that all recipes share, and the revisions of the recipes.
 //!
-//! Upgrading Pontoon must not change the image of an unchanged project. Revision 2 adds steps to
-//! projects that already built without them, such as installing an `Aptfile`. So a stack that was
+//! Upgrading Pontoon must not change what an unchanged project is built from. Revision 2 adds steps
+//! to projects that already built without them, such as installing an `Aptfile`. So a stack that was
 //! built by revision 1 stays there for as long as revision 2 would give it another Dockerfile.
 
 /// The [revision](RecipeId::revision) that stands for [`Revision::Second`].
@@ -36,8 +36,6 @@ pub(crate) struct Request<'r> {
     pub remembered: &'r str,
     /// The Procfile's `web` command.
     pub web: Option<&'r str>,
-    /// The paths of the service's volumes.
-    pub volumes: &'r [String],
     /// The Debian packages in the project's `Aptfile`.
     pub packages: &'r [String],
     pub revision: Revision,
@@ -51,11 +49,5 @@ impl Request<'_> {
     /// The project's own packages, followed by those that the recipe needs.
     pub(crate) fn packages_with<'p>(&'p self, needed: &[&'p str]) -> Vec<&'p str> {
         self.packages.iter().map(String::as_str).chain(needed.iter().copied()).collect()
-    }
-
-    /// Whether a file or directory is on a volume.
-    pub(crate) fn is_on_volume(&self, path: &str) -> bool {
-        let path = format!("{path}/");
-        self.volumes.iter().any(|at| path.starts_with(&format!("{}/", at.trim_end_matches('/'))))
     }
 }

@@ -1,5 +1,6 @@
 //! Projects with a `Gemfile`: Rails, other Rack apps such as Sinatra, and Jekyll sites.
 
+mod database;
 mod gems;
 mod rails;
 
@@ -12,6 +13,7 @@ use crate::packages::{self, PackageTable};
 use crate::project::{Project, RecipeResult};
 use crate::request::Request;
 use crate::site;
+use crate::storage::Storage;
 
 const PORT: u16 = 3000;
 const ENVIRONMENT: &str = "\
@@ -90,7 +92,8 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     draft.install_packages(&request.packages_with(&needed));
     assets.iter().for_each(|assets| assets.set_up(&mut draft));
     draft.add(ENVIRONMENT);
-    gems.install(&mut draft, request.web.is_none() && !is_site);
+    let drivers = rails.as_ref().map(Rails::missing_drivers).unwrap_or_default();
+    gems.install(&mut draft, request.web.is_none() && !is_site, &drivers);
     if project.has("bin/") {
         draft.add("# Scripts from Windows lack the executable bit and have other line endings.");
         draft.add(r"RUN find bin -type f -exec chmod +x {} + \");
@@ -114,13 +117,17 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
 
     let start = start_command(&mut draft, project, request, rails.as_ref())?;
     let framework = if rails.is_some() { "Rails" } else { "Bundler" };
-    draft.summary = format!("{found} with {framework}{assets}; runs `{start}`");
-    draft.uses_sqlite = rails.is_none() && gems.has_in_production("sqlite3");
+    let databases = rails.as_ref().map(Rails::summary).unwrap_or_default();
+    draft.summary = format!("{found} with {framework}{assets}; runs `{start}`{databases}");
+    if rails.is_none() && gems.has_in_production("sqlite3") {
+        draft.storage = Storage::unknown_sqlite(None);
+    }
 
     let mut needed = packages::needed(RUNTIME_PACKAGES, |gem| gems.has(gem));
     needed.extend(node.into_iter().chain(["tzdata", command::INIT]));
     draft.stage(&format!("ruby:{}-slim", version.tag));
     draft.install_packages(&request.packages_with(&needed));
+    draft.install_driver_package(&Vec::from_iter(drivers.iter().map(|it| (it.name, it.package))));
     draft.add_user();
     draft.add("COPY --from=build /usr/local/bundle /usr/local/bundle");
     draft.copy_application(command::port(&start).unwrap_or(PORT));

@@ -3,9 +3,9 @@
 mod assets;
 mod fuzz;
 mod node;
-mod php;
-mod python;
-mod ruby;
+pub(crate) mod php;
+pub(crate) mod python;
+pub(crate) mod ruby;
 mod workspace;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use crate::{
     without_private_files,
 };
 
-type Files<'f> = &'f [(&'f str, &'f str)];
+pub(crate) type Files<'f> = &'f [(&'f str, &'f str)];
 
 const PAGE: (&str, &str) = ("index.html", "hello");
 const SERVER: (&str, &str) = ("package.json", r#"{"scripts": {"start": "node a.js"}}"#);
@@ -44,8 +44,8 @@ impl ProjectDirectory for Files<'_> {
     }
 }
 
-fn recipe(files: Files<'_>) -> Recipe {
-    let recipe = generate(&files, &RecipeId::default(), &[]).unwrap();
+pub(crate) fn recipe(files: Files<'_>) -> Recipe {
+    let recipe = generate(&files, &RecipeId::default()).unwrap();
     assert_valid(&recipe.dockerfile);
     recipe
 }
@@ -78,7 +78,7 @@ fn assert_builds(files: Files<'_>, parts: &[&str]) {
 
 #[track_caller]
 fn assert_refused(files: Files<'_>, reason: &str) {
-    let error = generate(&files, &RecipeId::default(), &[]).unwrap_err();
+    let error = generate(&files, &RecipeId::default()).unwrap_err();
     assert!(error.contains(reason), "{error}");
 }
 
@@ -138,7 +138,7 @@ fn an_aptfile_has_only_package_names() {
 
 #[test]
 fn a_stack_of_revision_1_keeps_its_dockerfile() {
-    let next = |files: Files<'_>, earlier: &RecipeId| generate(&files, earlier, &[]).unwrap();
+    let next = |files: Files<'_>, earlier: &RecipeId| generate(&files, earlier).unwrap();
     let first = RecipeId::named("node 24");
     for aptfile in ["ffmpeg", "https://a.example/a.deb"] {
         let kept = next(&[SERVER, ("Aptfile", aptfile)], &first);
@@ -153,9 +153,8 @@ fn a_stack_of_revision_1_keeps_its_dockerfile() {
 
 #[test]
 fn the_kind_and_the_version_stay_until_the_project_rules_them_out() {
-    let name = |files: Files<'_>, earlier| {
-        generate(&files, &RecipeId::named(earlier), &[]).unwrap().id.name
-    };
+    let name =
+        |files: Files<'_>, earlier| generate(&files, &RecipeId::named(earlier)).unwrap().id.name;
     assert_eq!(name(&[SERVER], ""), "node 24");
     assert_eq!(name(&[SERVER, ("requirements.txt", ""), ("Gemfile", "")], "node 22"), "node 22");
     assert_eq!(name(&[SERVER, (".nvmrc", "v26.1.0\r\n")], "node 22"), "node 26");

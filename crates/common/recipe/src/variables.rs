@@ -1,10 +1,15 @@
-//! Environment variables without which an app won't start, and what to tell the user about them.
+//! Environment variables that an app depends on, and what to tell the user about them.
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NeededVariables {
     /// The advice names the variable to set.
     AnyOf {
         names: &'static [&'static str],
+        advice: String,
+    },
+    /// The image only protects the app while this variable isn't set.
+    Unset {
+        name: &'static str,
         advice: String,
     },
     AllOf {
@@ -24,6 +29,7 @@ impl NeededVariables {
             Self::AnyOf { names, advice } => {
                 (!names.iter().any(|name| is_set(name))).then(|| advice.clone())
             }
+            Self::Unset { name, advice } => is_set(name).then(|| advice.clone()),
             Self::AllOf { names, advice } => {
                 let missing = names.iter().map(String::as_str).filter(|name| !is_set(name));
                 let missing = Vec::from_iter(missing).join(", ");

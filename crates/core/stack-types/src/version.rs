@@ -64,6 +64,10 @@ pub struct StackVersion {
     /// The stack's own variables. They take precedence, and later versions inherit them.
     #[serde(skip_serializing_if = "is_default")]
     pub variables: BTreeMap<String, String>,
+    /// The variables that its build has made up, such as a secret key. They are never stored here:
+    /// the write of the stack [moves them](Self::adopt_generated_variables).
+    #[serde(skip_serializing_if = "is_default")]
+    pub generated_variables: BTreeMap<String, String>,
     #[serde(rename = "extendsEnvFile")]
     pub previous_release_flag: AlwaysTrue,
     /// The stack's own sites by their host names, besides those in its files. Later versions
@@ -117,6 +121,16 @@ impl StackVersion {
     pub fn has_source(&self) -> bool {
         !(self.files.is_empty() && self.binary_files.is_empty() && self.builds.is_empty())
             || self.app.as_ref().is_some_and(|app| !app.image.is_empty())
+    }
+
+    /// Makes the generated variables the stack's own, unless it has got other values meanwhile.
+    pub fn adopt_generated_variables(&mut self) {
+        for (name, generated) in std::mem::take(&mut self.generated_variables) {
+            let value = self.variables.entry(name).or_default();
+            if value.is_empty() {
+                *value = generated;
+            }
+        }
     }
 
     /// Whether a `db` command has asked for it.

@@ -39,6 +39,7 @@ fn inputs_of(service: &StackService) -> BuildInputs {
     let config = &service.spec.container.config;
     let variables = config.env.iter().filter_map(|line| line.split_once('='));
     let volumes = config.mounts.iter().filter(|mount| mount.is_volume());
+    let kept = config.mounts.iter().filter(|it| !it.read_only && (it.is_volume() || it.is_bind()));
     let published = match &service.spec.endpoint.ports[..] {
         [only] => Some(only.target_port),
         _ => None,
@@ -47,6 +48,7 @@ fn inputs_of(service: &StackService) -> BuildInputs {
     BuildInputs {
         port: routed.or(published).or(service.exposed_port),
         volumes: volumes.map(|mount| mount.target.clone()).collect(),
+        mounts: kept.map(|mount| mount.target.clone()).collect(),
         variables: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
     }
 }

@@ -128,7 +128,8 @@ impl Server {
         }
     }
 
-    pub(super) fn configure(&self, draft: &mut Draft, has_composer: bool) {
+    /// `wrapper` is a program that runs Apache.
+    pub(super) fn configure(&self, draft: &mut Draft, has_composer: bool, wrapper: Option<&str>) {
         let Some(root) = &self.root else { return };
         for (_, file) in &self.ignored_configs {
             draft.warn(format!(
@@ -161,6 +162,10 @@ DocumentRoot /app/{root}
 END",
             rules.join("\n")
         ));
-        draft.add(format!("COPY --chmod=755 <<'END' /usr/local/bin/{START}\n{START_SCRIPT}\nEND"));
+        let script = match wrapper {
+            Some(wrapper) => START_SCRIPT.replace("\napache2-", &format!("\n{wrapper} apache2-")),
+            None => START_SCRIPT.to_owned(),
+        };
+        draft.add(format!("COPY --chmod=755 <<'END' /usr/local/bin/{START}\n{script}\nEND"));
     }
 }

@@ -1,32 +1,13 @@
 //! What Laravel and Symfony need in production: writable directories, keys, logs and migrations.
 
 use super::composer::Composer;
+use super::laravel::{Laravel, WITH_DATABASE};
 use crate::draft::Draft;
 use crate::project::{Project, RecipeResult};
-use crate::request::Request;
 use crate::variables::NeededVariables;
 
 /// How many of the variables in Symfony's `.env` are checked.
 const VARIABLES_MAX: usize = 100;
-/// What running the app leaves on the user's computer. Nested `.gitignore` files list most of it.
-const LARAVEL_LOCAL: [&str; 7] = [
-    "bootstrap/cache/*.php",
-    "database/database.sqlite*",
-    "public/hot",
-    "public/storage",
-    "storage/app/database.sqlite*",
-    "storage/framework",
-    "storage/logs",
-];
-const LARAVEL_DIRECTORIES: &str = r"RUN mkdir -p bootstrap/cache database storage/logs \
-        storage/app/public storage/framework/cache/data storage/framework/sessions \
-        storage/framework/views \
-    && ln -s ../storage/app/public public/storage";
-/// One volume then keeps both the database and the uploads.
-const LARAVEL_SQLITE: &str = r"RUN touch storage/app/database.sqlite \
-    && ln -s ../storage/app/database.sqlite database/database.sqlite";
-const LARAVEL_MIGRATE: &str = "php artisan migrate --force";
-const LARAVEL_DATABASE: &[&str] = &["DB_CONNECTION", "DB_HOST", "DB_URL", "DATABASE_URL"];
 const SYMFONY_MIGRATE: &str =
     "php bin/console doctrine:migrations:migrate --no-interaction --allow-no-migration";
 /// Packages, and the commands that build their assets, in order.
@@ -96,14 +77,9 @@ impl Framework {
     }
 
     /// Adds what Composer's scripts need to start the app.
-    pub(super) fn prepare(
-        self,
-        draft: &mut Draft,
-        project: &Project<'_>,
-        request: &Request<'_>,
-    ) -> RecipeResult<()> {
+    pub(super) fn prepare(self, draft: &mut Draft, project: &Project<'_>) -> RecipeResult<()> {
         match self {
-            Self::Laravel => prepare_laravel(draft, project, request),
+            Self::Laravel => Laravel::read(project)?.prepare(draft, project),
             Self::Symfony => prepare_symfony(draft, project),
             Self::None => Ok(()),
         }
@@ -117,6 +93,19 @@ impl Framework {
         }
     }
 
+    /// Connects the app to its database. Returns the program that must start its server, if any.
+    pub(super) fn connect(
+        self,
+        draft: &mut Draft,
+        project: &Project<'_>,
+    ) -> RecipeResult<Option<&'static str>> {
+        if self != Self::Laravel {
+            return Ok(None);
+        }
+        Laravel::read(project)?.connect(draft);
+        Ok(Some(WITH_DATABASE))
+    }
+
     pub(super) fn migration(
         self,
         project: &Project<'_>,
@@ -124,51 +113,13 @@ impl Framework {
     ) -> RecipeResult<Option<Migration>> {
         let always = |command: &'static str| Migration { command, at_start: command.to_owned() };
         Ok(match self {
-            Self::Laravel if !project.inside("database/migrations")?.has("*.php") => None,
-            Self::Laravel if defaults_to_sqlite(project)? => Some(always(LARAVEL_MIGRATE)),
-            // Older apps come with migrations, but many pages work without a database.
-            Self::Laravel => {
-                let variables = LARAVEL_DATABASE.join("$");
-                let at_start = format!("([ -z \"${variables}\" ] || {LARAVEL_MIGRATE})");
-                Some(Migration { command: LARAVEL_MIGRATE, at_start })
-            }
+            Self::Laravel => Laravel::read(project)?.migration(project)?,
             Self::Symfony => (composer.has("doctrine/doctrine-migrations-bundle")
                 && project.inside("migrations")?.has("*.php"))
             .then(|| always(SYMFONY_MIGRATE)),
             Self::None => None,
         })
     }
-}
-
-/// Since Laravel 11, an app without this file gets SQLite.
-fn defaults_to_sqlite(project: &Project<'_>) -> RecipeResult<bool> {
-    let config = project.text("config/database.php")?.replace('"', "'").replace(' ', "");
-    Ok(config.is_empty() || config.contains("'DB_CONNECTION','sqlite'"))
-}
-
-fn prepare_laravel(
-    draft: &mut Draft,
-    project: &Project<'_>,
-    request: &Request<'_>,
-) -> RecipeResult<()> {
-    draft.ignored.extend(LARAVEL_LOCAL.map(str::to_owned));
-    draft.add(LARAVEL_DIRECTORIES);
-    draft.add(LARAVEL_SQLITE);
-
-    let advice = "Laravel returns 500 without a key; add \
-                  --env APP_KEY=base64:$(openssl rand -base64 32)";
-    draft.needed_variables.push(NeededVariables::any_of(&["APP_KEY"], advice));
-    if !defaults_to_sqlite(project)? {
-        let advice = "Laravel has no database; set DB_CONNECTION, DB_HOST, DB_DATABASE, \
-                      DB_USERNAME and DB_PASSWORD with --env";
-        draft.needed_variables.push(NeededVariables::any_of(LARAVEL_DATABASE, advice));
-    } else if !request.is_on_volume("/app/storage/app") {
-        let advice = "each deploy or restart loses the SQLite database and uploads; to keep them, \
-                      add --volume data:/app/storage/app";
-        let server = &["DB_HOST", "DB_URL", "DATABASE_URL"];
-        draft.needed_variables.push(NeededVariables::any_of(server, advice));
-    }
-    Ok(())
 }
 
 /// Symfony keeps its defaults in `.env`, and fails without that file. No image gets the file.

@@ -3,6 +3,7 @@
 use super::dependencies::Dependencies;
 use crate::draft::Draft;
 use crate::project::{Project, RecipeResult, plain};
+use crate::storage::Storage;
 
 const DIRECTORIES: [&str; 3] = ["", "app/", "src/"];
 const MODULES: [&str; 7] = ["__init__", "api", "app", "asgi", "main", "server", "wsgi"];
@@ -71,7 +72,10 @@ fn applications(
     let (has_fastapi, has_flask) = (dependencies.has("fastapi"), dependencies.has("flask"));
     let (mut found, mut factories) = (Vec::new(), Vec::new());
     for (module, source) in modules {
-        draft.uses_sqlite |= source.contains("sqlite");
+        let mut code = source.lines().filter(|line| !line.trim_start().starts_with('#'));
+        if code.any(|line| line.contains("sqlite")) {
+            draft.storage = Storage::unknown_sqlite(Some(source));
+        }
         for (name, function) in source.lines().filter_map(assigned_call) {
             let application = format!("{module}:{name}");
             let command = match (function, has_fastapi, has_flask) {

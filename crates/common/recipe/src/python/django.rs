@@ -1,10 +1,15 @@
-//! Django. A new project refuses every host name and serves no static files, so the image gets
-//! settings that extend the project's own. They fill in only what those leave open.
+//! Django. A new project is set up for development, so the image gets [settings] that extend the
+//! project's own.
 
+mod settings;
+
+use self::settings::KEY_VARIABLE;
 use super::application;
 use super::dependencies::Dependencies;
-use crate::draft::Draft;
+use crate::draft::{Draft, by_driver};
 use crate::project::{Project, RecipeResult, literal, plain};
+use crate::secret_key::{KeyFormat, SecretKey};
+use crate::storage::{Framework, SERVER_VARIABLES, Sqlite, Storage, Uploads};
 use crate::variables::NeededVariables;
 use crate::version::numbers;
 
@@ -12,23 +17,14 @@ const VARIABLE: &str = "DJANGO_SETTINGS_MODULE";
 const MODULE: &str = "pontoon_settings";
 /// How many subdirectories are searched for `manage.py` or `wsgi.py`.
 const DIRECTORIES_MAX: usize = 32;
-const ANY_HOST: &str = r#"
-# The proxy forwards only the host names of this service.
-ALLOWED_HOSTS = globals().get("ALLOWED_HOSTS") or ["*"]
-"#;
-const ADDED_SETTINGS: &str = r#"
-STATIC_ROOT = globals().get("STATIC_ROOT") or "/app/staticfiles"
-MIDDLEWARE = list(globals().get("MIDDLEWARE", []))
-if globals().get("STATIC_URL") and "whitenoise" not in str(MIDDLEWARE).lower():
-    position = 1 if "SecurityMiddleware" in str(MIDDLEWARE[:1]) else 0
-    MIDDLEWARE.insert(position, "whitenoise.middleware.WhiteNoiseMiddleware")
-
-# Only a volume outlasts the container.
-for database in globals().get("DATABASES", {}).values():
-    path = os.path.abspath(database.get("NAME") or "")
-    if path == "/app/db.sqlite3" and os.path.ismount("/data") and not os.path.exists(path):
-        database["NAME"] = "/data/db.sqlite3"
-"#;
+/// An app without the variable runs its migrations in its own way.
+pub(super) const MIGRATE_AT_START: &str =
+    r#"([ -z "$PONTOON_DATABASE" ] || python manage.py migrate --noinput)"#;
+/// How Django's manual publishes uploads, without whitespace.
+const MEDIA_ROUTE: &str = "static(settings.MEDIA_URL,document_root=settings.MEDIA_ROOT";
+/// Signs that the settings read `DATABASE_URL`.
+const URL_READERS: [&str; 4] = ["DATABASE_URL", "dj_database_url", ".db(", ".db_url("];
+const OBJECT_STORAGES: [&str; 2] = ["storages.backends", "cloudinary_storage"];
 
 pub(super) struct Django {
     /// The directory of `manage.py`. It is empty, or ends with `/`.
@@ -41,6 +37,9 @@ pub(super) struct Django {
     settings_module: String,
     /// The source of the settings without comment lines, as far as it was found.
     settings: String,
+    /// The code of the root URLconf, without whitespace.
+    urls: String,
+    has_file_fields: bool,
 }
 
 impl Django {
@@ -78,22 +77,53 @@ impl Django {
             source.push('\n');
         }
 
-        let code = source.lines().filter(|line| !line.trim_start().starts_with('#'));
-        Ok(Some(Self {
+        let mut django = Self {
             directory: format!("{directory}/").trim_start_matches('/').to_owned(),
             package: package.replace('/', "."),
             has_asgi: project.inside(package.trim_end_matches('/'))?.has("asgi.py"),
             has_wsgi: !wsgi.is_empty(),
             settings_module: module.to_owned(),
-            settings: Vec::from_iter(code).join("\n"),
-        }))
+            settings: without_comments(&source),
+            urls: String::new(),
+            has_file_fields: has_file_fields(project)?,
+        };
+        if let Some(Ok(urls)) = django.value("ROOT_URLCONF").and_then(literal).map(plain) {
+            let source = project.text(&format!("{}.py", urls.replace('.', "/")))?;
+            django.urls = without_comments(&source).split_whitespace().collect();
+        }
+        Ok(Some(django))
     }
 
     /// The series of Django that has generated the project.
-    pub(super) fn requirement(&self) -> Option<String> {
+    fn series(&self) -> Option<[u32; 2]> {
         let (_, rest) = self.settings.split_once("startproject' using Django ")?;
-        let [major, minor, ..] = numbers(rest.lines().next()?)[..] else { return None };
-        Some(format!("Django=={major}.{minor}.*"))
+        numbers(rest.lines().next()?).first_chunk().copied()
+    }
+
+    pub(super) fn requirement(&self) -> Option<String> {
+        self.series().map(|[major, minor]| format!("Django=={major}.{minor}.*"))
+    }
+
+    pub(super) fn has_database(&self) -> bool {
+        self.value("DATABASES").is_some_and(|code| code != "{}")
+    }
+
+    /// Only a project with the default database may lack the driver for a server.
+    pub(super) fn install_driver(&self, draft: &mut Draft, dependencies: &Dependencies) {
+        let has_any = |names: &[&str]| names.iter().any(|name| dependencies.has(name));
+        let mut drivers = Vec::new();
+        if !has_any(&["psycopg", "psycopg2", "psycopg2-binary"]) {
+            let is_recent = self.series().is_some_and(|series| series >= [4, 2]);
+            let package = if is_recent { "'psycopg[binary]'" } else { "psycopg2-binary" };
+            drivers.push(("postgres", format!("pip install --no-cache-dir {package}")));
+        }
+        if !has_any(&["mysqlclient"]) {
+            drivers.push(("mysql", "pip install --no-cache-dir mysqlclient".to_owned()));
+        }
+        if self.sqlite() == Sqlite::Default && !drivers.is_empty() {
+            draft.ask_for_driver();
+            draft.run_with_variables(&by_driver(drivers));
+        }
     }
 
     pub(super) fn start(&self, dependencies: &Dependencies) -> RecipeResult<String> {
@@ -123,10 +153,11 @@ impl Django {
             return;
         }
 
-        draft.add(format!("COPY <<'END' {directory}{}{MODULE}.py", package.replace('.', "/")));
-        let hosts = if self.lacks_hosts() { ANY_HOST } else { "" };
-        let added = ADDED_SETTINGS.replace("/app/db", &format!("/app/{directory}db"));
-        draft.add(format!("import os\n\nfrom {settings_module} import *\n{hosts}{added}END"));
+        let path = format!("{directory}{}", package.replace('.', "/"));
+        let source = settings::settings(settings_module, directory, self.lacks_hosts());
+        draft.add(format!("COPY <<'END' {path}{MODULE}.py\n{source}END"));
+        let source = settings::urls(self.publishes_media());
+        draft.add(format!("COPY <<'END' {path}pontoon_urls.py\n{source}END"));
         self.select_settings(draft);
 
         if self.settings.contains("contrib.staticfiles") || self.value("INSTALLED_APPS").is_none() {
@@ -148,45 +179,96 @@ impl Django {
         }
     }
 
-    pub(super) fn warn(&self, draft: &mut Draft, volumes: &[String]) {
+    /// Records what the app needs from its stack, and warns about the rest.
+    pub(super) fn describe(&self, draft: &mut Draft) {
         let module = &self.settings_module;
         if module.is_empty() {
             let advice = format!("Django has no settings; add --env {VARIABLE}=MODULE");
             draft.needed_variables.push(NeededVariables::any_of(&[VARIABLE], &advice));
             return;
         }
-        if self.value("DEBUG") == Some("True") && !self.is_conditional("DEBUG") {
-            draft.warn(format!(
-                "{module} has DEBUG = True, so error pages show your code and settings to every \
-                 visitor; set it to False"
-            ));
-        }
-        if self
-            .value("SECRET_KEY")
-            .is_some_and(|code| code.trim_start_matches(['"', '\'']).starts_with("django-insecure"))
-        {
-            draft.warn(format!(
+        draft.storage = self.storage();
+        draft.secret_key = self.secret_key();
+        if draft.secret_key.as_ref().is_some_and(|key| key.variable == KEY_VARIABLE) {
+            let advice = format!(
                 "{module} has the SECRET_KEY for development; read a new key from a variable"
-            ));
+            );
+            draft.needed_variables.push(NeededVariables::any_of(&[KEY_VARIABLE], &advice));
+        }
+        if self.value("DEBUG") == Some("True") && !self.is_conditional("DEBUG") {
+            let advice = format!(
+                "{VARIABLE} replaces Pontoon's settings, and {module} has DEBUG = True; unless \
+                 your module turns it off, error pages show your code and settings to every visitor"
+            );
+            draft.needed_variables.push(NeededVariables::Unset { name: VARIABLE, advice });
+        }
+        let has_media_route = self.urls.contains("static(") && self.urls.contains("MEDIA_");
+        if has_media_route && !self.publishes_media() && self.value("DEBUG") != Some("False") {
+            draft.warn("static() serves no uploads, because DEBUG is off; add a view for them");
         }
         if self.lacks_hosts() && !self.is_conditional("ALLOWED_HOSTS") {
             draft.warn(format!(
                 "{module} has no ALLOWED_HOSTS, so the image accepts any name that reaches it"
             ));
         }
+    }
 
-        let is_default =
-            ["'db.sqlite3'", "\"db.sqlite3\""].iter().any(|name| self.settings.contains(name));
-        draft.uses_sqlite = !is_default && self.settings.contains("sqlite");
-        if is_default && !volumes.iter().any(|path| path.trim_end_matches('/') == "/data") {
-            draft.warn(
-                "db.sqlite3 starts empty, and each deployment or restart loses its data; to keep it, \
-                 add --volume data:/data --pre-deploy 'python manage.py migrate'",
-            );
+    fn publishes_media(&self) -> bool {
+        [")", ",)"].iter().any(|end| self.urls.contains(&format!("{MEDIA_ROUTE}{end}")))
+    }
+
+    fn mentions(&self, words: &[&str]) -> bool {
+        words.iter().any(|word| self.settings.contains(word))
+    }
+
+    fn sqlite(&self) -> Sqlite {
+        match self.mentions(&["'db.sqlite3'", "\"db.sqlite3\"", "/db.sqlite3"]) {
+            true if self.mentions(&["spatialite"]) => Sqlite::Configured,
+            true => Sqlite::Default,
+            false if self.mentions(&["sqlite"]) => Sqlite::Elsewhere,
+            false => Sqlite::Unused,
         }
-        if self.value("MEDIA_ROOT").is_some() && volumes.is_empty() {
-            draft.warn("each deployment loses the uploads in MEDIA_ROOT; mount a --volume there");
+    }
+
+    fn storage(&self) -> Storage {
+        let uploads = match (self.mentions(&["MEDIA_ROOT"]), self.mentions(&OBJECT_STORAGES)) {
+            (true, true) => Uploads::WithoutBucket,
+            (true, false) => Uploads::OnDisk,
+            (false, false) if self.has_file_fields => Uploads::OnDisk,
+            (false, _) => Uploads::None,
+        };
+        Storage {
+            framework: Some(Framework::Django),
+            sqlite: self.sqlite(),
+            uploads,
+            reads_url: self.mentions(&URL_READERS),
+            has_own_settings: false,
+            server_variables: SERVER_VARIABLES
+                .into_iter()
+                .filter(|it| self.mentions(&[it]))
+                .collect(),
         }
+    }
+
+    /// The variable that the settings read, or else the one that replaces the key for development.
+    fn secret_key(&self) -> Option<SecretKey> {
+        let code = self.value("SECRET_KEY")?;
+        if code.trim_start_matches(['"', '\'']).starts_with("django-insecure") {
+            let key = SecretKey::new(KEY_VARIABLE, KeyFormat::Hex, &[VARIABLE]);
+            return Some(SecretKey { replaces_own_key: true, ..key });
+        }
+
+        // The arguments may be on the next line.
+        let settings = format!("\n{}", self.settings);
+        let (_, rest) = settings.rsplit_once("\nSECRET_KEY =")?;
+        let (function, arguments) = rest.split_once(['(', '['])?;
+        let name = literal(arguments)?;
+        let is_variable = ["env", "config"].iter().any(|word| function.contains(word))
+            && !function.contains('\n')
+            && name.contains("KEY")
+            && name.chars().all(|c| c.is_ascii_uppercase() || c == '_');
+        (is_variable && !self.is_conditional("SECRET_KEY"))
+            .then(|| SecretKey::new(name, KeyFormat::Hex, &[&format!("{name}_FILE")]))
     }
 
     fn lacks_hosts(&self) -> bool {
@@ -207,6 +289,21 @@ impl Django {
             code.split('#').next().map(str::trim)
         })
     }
+}
+
+fn without_comments(source: &str) -> String {
+    Vec::from_iter(source.lines().filter(|line| !line.trim_start().starts_with('#'))).join("\n")
+}
+
+/// Whether the models of a top-level app take uploads.
+fn has_file_fields(project: &Project<'_>) -> RecipeResult<bool> {
+    for directory in subdirectories(project) {
+        let models = project.inside(directory)?.text("models.py")?;
+        if models.contains("FileField(") || models.contains("ImageField(") {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The directory that has a settings module and `wsgi.py`. It is empty, or ends with `/`.

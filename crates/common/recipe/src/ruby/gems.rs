@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::draft::Draft;
+use crate::draft::{Draft, by_driver};
 use crate::project::{Project, RecipeResult, literal};
 use crate::version::{Language, numbers};
 
@@ -45,6 +45,15 @@ pub(super) struct Gems {
     locked: BTreeMap<String, Vec<u32>>,
     locked_ruby: String,
     needs_source: bool,
+}
+
+/// A database driver that is added if the stack needs it.
+pub(super) struct Driver {
+    /// As the build's argument names it.
+    pub name: &'static str,
+    pub gem: &'static str,
+    /// The Debian package that it needs at run time.
+    pub package: &'static str,
 }
 
 pub(super) struct RubyVersion {
@@ -120,29 +129,39 @@ impl Gems {
         Ok(RubyVersion { series, tag })
     }
 
-    pub(super) fn install(&self, draft: &mut Draft, needs_puma: bool) {
+    pub(super) fn install(&self, draft: &mut Draft, needs_puma: bool, drivers: &[Driver]) {
         if self.locked.is_empty() {
             draft.warn(
                 "without Gemfile.lock, builds may get different gems; `bundle install` makes one",
             );
         }
 
-        let install = "bundle install && rm -rf /usr/local/bundle/cache";
+        let mut install = "bundle install && rm -rf /usr/local/bundle/cache".to_owned();
+        if !drivers.is_empty() {
+            let commands = drivers.iter().map(|driver| (driver.name, add_gem(driver.gem)));
+            install = format!("{} && {install}", by_driver(commands));
+            draft.ask_for_driver();
+        }
         if needs_puma && !self.has_in_production("puma") {
             draft.add("COPY . ./");
             draft.add("# The Gemfile has no Puma for production.");
-            draft.add(r#"RUN sed -i '/^\s*gem[ (]*.puma[^-_a-z]/d' Gemfile \"#);
-            draft.add(r#"    && printf '\ngem "puma"\n' >> Gemfile"#);
-            draft.run_with_variables(install);
+            draft.add(format!("RUN {}", add_gem("puma")));
+            draft.run_with_variables(&install);
         } else if self.needs_source {
-            draft.install(None, install);
+            draft.install(None, &install);
         } else {
             let manifests = "Gemfile Gemfile.lock .ruby-version* .tool-versions* mise.toml*";
-            draft.install(Some(manifests), &format!("{install} && cp Gemfile.lock /tmp/"));
-            draft.add("# Bundler may have added this platform to the lockfile.");
-            draft.add("RUN mv /tmp/Gemfile.lock .");
+            draft.install(Some(manifests), &format!("{install} && cp Gemfile Gemfile.lock /tmp/"));
+            draft.add("# The installation may have added a driver, or this platform.");
+            draft.add("RUN mv /tmp/Gemfile /tmp/Gemfile.lock .");
         }
     }
+}
+
+/// A shell command that adds a gem to the `Gemfile`, and removes it from any group.
+fn add_gem(gem: &str) -> String {
+    let remove = format!(r"sed -i '/^\s*gem[ (]*.{gem}[^-_a-z]/d' Gemfile");
+    format!(r#"{remove} && printf '\ngem "{gem}"\n' >> Gemfile"#)
 }
 
 fn gem_name(line: &str) -> Option<&str> {

@@ -33,10 +33,7 @@ fn go_embeds_a_front_end_that_is_built_first() {
     let files = [MODULE, ("main.go", MAIN), ("ui/package.json", BUILD)];
     assert_builds(&files, &["cd ui && npm run build", "go build"]);
     assert!(
-        !generate(&&files[..], &RecipeId::named("go 1.26"), &[])
-            .unwrap()
-            .dockerfile
-            .contains("npm")
+        !generate(&&files[..], &RecipeId::named("go 1.26")).unwrap().dockerfile.contains("npm")
     );
 }
 

@@ -42,8 +42,8 @@ fn recipes(input: &[u8]) -> bool {
     let input = String::from_utf8_lossy(input);
     let files: Files<'_> = &split_files(&input);
 
-    let Ok(first) = generate(&files, &RecipeId::default(), &[]) else { return false };
-    let second = generate(&files, &first.id, &["/data".to_owned()]).unwrap();
+    let Ok(first) = generate(&files, &RecipeId::default()) else { return false };
+    let second = generate(&files, &first.id).unwrap();
     assert_eq!(second.dockerfile, recipe(files).dockerfile, "the next build differs");
     true
 }

@@ -1,9 +1,11 @@
 //! PHP projects.
 
+use std::process::Command;
+
 use super::{Files, assert_builds, assert_refused, ignores, recipe, warnings};
 
 const INDEX: (&str, &str) = ("public/index.php", "");
-pub(super) const LARAVEL: Files<'_> = &[
+pub(crate) const LARAVEL: Files<'_> = &[
     INDEX,
     ("artisan", ""),
     ("composer.json", r#"{"require": {"php": "^7.4|^8.2", "ext-redis": "*", "ext-json": "*"}}"#),
@@ -24,10 +26,38 @@ fn laravel_gets_its_extensions_assets_and_migrations() {
         ["public/hot", "bootstrap/cache/config.php"].iter().all(|it| ignores(&recipe.ignored, it))
     );
     assert!(warnings(&recipe, &[]).contains("--env APP_KEY=base64:"));
-    assert!(
-        warnings(&recipe, &["APP_KEY", "DB_CONNECTION"]).contains("--volume data:/app/storage/app")
-    );
     assert!(!warnings(&recipe, &["APP_KEY", "DB_URL"]).contains("--"));
+}
+
+/// Runs the image's wrapper, and returns the connection and the URL that Laravel would get.
+fn laravel_database(variables: &[(&str, &str)]) -> Option<String> {
+    let dockerfile = recipe(LARAVEL).dockerfile;
+    let (_, rest) = dockerfile.split_once("/with-database\n").unwrap();
+    let (script, _) = rest.split_once("\nEND").unwrap();
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", script, "wrapper", "/bin/sh", "-c", "echo $DB_CONNECTION $DB_URL"]);
+    let output = shell.env_clear().envs(variables.iter().copied()).output().unwrap();
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+#[test]
+fn laravel_gets_the_database_unless_it_has_another() {
+    let server = ("PONTOON_DATABASE", "server");
+    let url = ("DATABASE_URL", "postgresql://a/b");
+    for (variables, expected) in [
+        (&[server, url][..], Some("pgsql postgresql://a/b")),
+        (&[server, url, ("DB_CONNECTION", "pgsql")], Some("pgsql postgresql://a/b")),
+        (&[server, ("DATABASE_URL", "mysql://a/b")], Some("mysql mysql://a/b")),
+        (&[server, url, ("DB_URL", "mysql://own")], Some("mysql://own")),
+        (&[server, url, ("DB_CONNECTION", "pgsql"), ("DB_HOST", "own")], Some("pgsql")),
+        (&[server, url, ("DB_CONNECTION", "mysql")], Some("mysql")),
+        (&[("PONTOON_DATABASE", "sqlite"), url], Some("")),
+        (&[url], Some("")),
+        (&[server], None),
+    ] {
+        assert_eq!(laravel_database(variables).as_deref(), expected, "{variables:?}");
+    }
+    assert_builds(LARAVEL, &["/usr/local/bin/php\n", "with-database apache2-foreground &"]);
 }
 
 #[test]

@@ -1,10 +1,9 @@
 //! Ruby projects.
 
 use super::{Files, assert_builds, assert_refused, ignores, recipe, warnings};
-use crate::{RecipeId, generate};
 
 const RACK: (&str, &str) = ("config.ru", "");
-pub(super) const RAILS: Files<'_> = &[
+pub(crate) const RAILS: Files<'_> = &[
     RACK,
     ("Gemfile", "gem 'rails'\ngem \"puma\", '>= 5'\ngem 'propshaft'\ngem 'sqlite3'"),
     ("Gemfile.lock", "GEM\n  specs:\n    ruby-vips (2.2.0)\nPLATFORMS\n  arm64-darwin"),
@@ -26,18 +25,30 @@ fn rails_compiles_assets_and_prepares_its_database() {
 
 #[test]
 fn rails_says_what_to_set_until_it_is_set() {
-    let new = warnings(&recipe(RAILS), &[]);
-    assert!(new.contains("--env SECRET_KEY_BASE=") && new.contains("--volume data:/app/storage"));
-    let ready = generate(&RAILS, &RecipeId::default(), &["/app/storage".to_owned()]).unwrap();
-    assert_eq!(warnings(&ready, &["RAILS_MASTER_KEY"]), "");
+    assert!(warnings(&recipe(RAILS), &[]).contains("--env SECRET_KEY_BASE="));
+    assert_eq!(warnings(&recipe(RAILS), &["RAILS_MASTER_KEY"]), "");
 
     let ignored = recipe(&[RAILS, &[(".gitignore", "/config/database.yml")]].concat());
-    assert!(warnings(&ignored, &[]).contains("--env DATABASE_URL="));
+    assert!(warnings(&ignored, &[]).contains("pontoon db add"));
 
     let more = [("config/database.yml", "production:\n  url: a"), ("Procfile", "web: puma")];
     let heroku = recipe(&[RAILS, &more].concat());
-    assert!(warnings(&heroku, &[]).contains("DATABASE_URL") && !heroku.dockerfile.contains("db:"));
+    assert!(warnings(&heroku, &[]).contains("db add") && !heroku.dockerfile.contains("db:prepare"));
     assert!(warnings(&heroku, &[]).contains("`release: bundle exec rake db:prepare`"));
+}
+
+#[test]
+fn rails_gets_the_driver_that_it_lacks_and_a_key_unless_it_has_one() {
+    let parts = ["ARG PONTOON_DRIVER", "postgres) sed", "bundle install", "pontoon_database.rb"];
+    assert_builds(RAILS, &[&parts[..], &["precompile", "-slim", "postgresql-client"]].concat());
+    let with_pg = recipe(&[RAILS, &[("Gemfile", "gem 'puma'\ngem 'sqlite3'\ngem 'pg'")]].concat());
+    assert!(!with_pg.dockerfile.contains("postgres) "));
+
+    let key = recipe(RAILS).secret_key.unwrap();
+    assert!(key.is_missing(&[].into()));
+    assert!(!key.is_missing(&[("RAILS_MASTER_KEY".to_owned(), "a".to_owned())].into()));
+    let own = ("config/environments/production.rb", "config.require_master_key = true");
+    assert_eq!(recipe(&[RAILS, &[own]].concat()).secret_key, None);
 }
 
 #[test]

@@ -79,14 +79,14 @@ fn pnpm_lists_its_packages_in_either_style() {
 
 #[test]
 fn an_app_is_built_from_the_root_of_its_own_workspace_only() {
-    let recipe = generate(&Web(WORKSPACE), &RecipeId::default(), &[]).unwrap();
+    let recipe = generate(&Web(WORKSPACE), &RecipeId::default()).unwrap();
     assert_valid(&recipe.dockerfile);
     assert_eq!(context_levels(&recipe.dockerfile), 2);
     assert!(ignores(&recipe.ignored, "apps/web/local") && !ignores(&recipe.ignored, "local"));
 
     let levels = |file, earlier| {
         let files = [WORKSPACE, &[file]].concat();
-        context_levels(&generate(&Web(&files), &RecipeId::named(earlier), &[]).unwrap().dockerfile)
+        context_levels(&generate(&Web(&files), &RecipeId::named(earlier)).unwrap().dockerfile)
     };
     assert_eq!(levels(("package.json", r#"{"workspaces": ["packages/*"]}"#), ""), 0);
     assert_eq!(levels(("package.json", "broken"), ""), 0);

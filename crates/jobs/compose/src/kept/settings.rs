@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use pontoon_recipe::{DATA_VOLUME, DatabaseMode};
 use pontoon_stack_types::{AppSettings, StackVersion};
 use serde_json::{Value, json};
 
 use super::processes::services;
+use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};
 use crate::files::{ENV_FILE, ProjectFiles};
 use crate::project::ProjectOptions;
@@ -87,6 +89,17 @@ fn source(app: &AppSettings) -> Value {
     json!({"build": Value::from_iter(fields.into_iter().filter(|(_, value)| !value.is_empty()))})
 }
 
+impl App {
+    /// Whether an app's only volume is the one that its recipe has added for uploads. Unlike a
+    /// database file, those can be shared by replicas.
+    #[must_use]
+    pub fn has_only_uploads(version: &StackVersion) -> bool {
+        let volumes = Vec::from_iter(version.app.iter().flat_map(|app| app.volumes.values()));
+        let has_server = DatabaseMode::of(&version.variables) == Some(DatabaseMode::Server);
+        has_server && volumes == [DATA_VOLUME]
+    }
+}
+
 fn service(app: &AppSettings, version: &StackVersion) -> ComposeResult<Value> {
     let mut service = source(app);
     if !app.volumes.is_empty() {
@@ -99,6 +112,11 @@ fn service(app: &AppSettings, version: &StackVersion) -> ComposeResult<Value> {
     }
     if let Some(replicas) = app.replicas {
         service["deploy"] = json!({"replicas": replicas});
+    }
+    if App::has_only_uploads(version) {
+        for config in ["update_config", "rollback_config"] {
+            service["deploy"][config] = json!({"order": "start-first", "parallelism": 0});
+        }
     }
 
     let exposed = version.builds.get(APP_SERVICE).map(|built| &built.ports);
@@ -133,7 +151,27 @@ mod tests {
     use pontoon_model::stack::StackName;
 
     use super::*;
+    use crate::kept::{DeploymentInputs, DesiredStack};
     use crate::load_kept;
+
+    #[test]
+    fn replicas_only_overlap_on_a_volume_of_uploads() {
+        for (volume, mode, order) in [
+            (DATA_VOLUME, "server", "start-first"),
+            (DATA_VOLUME, "sqlite", "stop-first"),
+            ("index", "server", "stop-first"),
+        ] {
+            let volumes = [("/data".to_owned(), volume.to_owned())].into();
+            let version = StackVersion {
+                app: Some(AppSettings { image: "a".to_owned(), volumes, ..AppSettings::default() }),
+                variables: [("PONTOON_DATABASE".to_owned(), mode.to_owned())].into(),
+                ..StackVersion::default()
+            };
+            let name = StackName::new("default", "shop");
+            let stack = DesiredStack::of(&name, &version, &DeploymentInputs::default()).unwrap();
+            assert_eq!(stack.services[0].spec.update_config.as_ref().unwrap().order, order);
+        }
+    }
 
     #[test]
     fn arguments_replace_the_images_command_and_stay_literal() {

@@ -7,6 +7,7 @@ pub(crate) mod generated;
 mod processes;
 mod procfile;
 pub(crate) mod shared;
+mod storage;
 pub(crate) mod uploads;
 
 use std::collections::BTreeMap;
@@ -22,8 +23,8 @@ use pontoon_model::stack::{StackName, build_prefix};
 use pontoon_recipe::{ARGUMENT_PORT, private_patterns};
 use pontoon_stack_types::{ServiceImage, StackVersion, VARIABLE_COMMIT};
 
-use self::embedded::embedded_values;
 use self::processes::ProcessChoice;
+use self::procfile::CompletedBuild;
 use self::shared::{FinishedBuilds, retag};
 use crate::read::host::DataOptions;
 use crate::read::reader::StackReader;
@@ -178,11 +179,12 @@ impl Source<'_> {
     ) -> Result<StackVersion, String> {
         let (builds, paths, mut version) = self.read_with_volumes(builder).await?;
         self.commit.clone_into(&mut version.commit);
-        let choice = match version.app.as_ref().filter(|_| !builds.is_empty()) {
+        let settings = version.app.clone();
+        let choice = match settings.as_ref().filter(|_| !builds.is_empty()) {
             Some(settings) => Some(self.choose_processes(settings, builder).await?),
             None => None,
         };
-        version.builds = self.build_images(builds, choice.as_ref(), builder).await?;
+        version.builds = self.build_images(builds, choice.as_ref(), &mut version, builder).await?;
 
         let desired =
             StackReader::desired(self.stack, &version, DeploymentInputs::default()).await?;
@@ -200,6 +202,7 @@ impl Source<'_> {
         &self,
         builds: Vec<ImageBuild>,
         choice: Option<&ProcessChoice<'_>>,
+        version: &mut StackVersion,
         builder: &mut (dyn SourceBuilder + Send),
     ) -> Result<BTreeMap<String, ServiceImage>, String> {
         let mut images = BTreeMap::new();
@@ -210,10 +213,8 @@ impl Source<'_> {
         for mut wanted in builds {
             let service = &wanted.service.clone();
             builder.note(&format!("building {service}"));
-            let declared = wanted.clone();
-            let (recipe, processes) = self.complete_app(&mut wanted, choice, builder).await?;
-            let embedded =
-                Some(embedded_values(&declared, &self.earlier.build_args, !recipe.name.is_empty()));
+            let CompletedBuild { recipe, processes, embedded } =
+                self.complete_app(&mut wanted, choice, version, builder).await?;
             wanted
                 .build
                 .notices
@@ -263,7 +264,7 @@ impl Source<'_> {
                     commit,
                     recipe: recipe.name,
                     recipe_revision: recipe.revision,
-                    embedded,
+                    embedded: Some(embedded),
                     base_images,
                     processes,
                 },
@@ -316,7 +317,8 @@ impl Source<'_> {
 
         let mut contexts = Vec::new();
         for mut wanted in builds.await.unwrap_or_default() {
-            if self.complete(&mut wanted, &mut |_| ()).await.is_ok()
+            if let Ok(origin) = self.origin(&wanted).await
+                && self.complete(&mut wanted, origin, &mut |_| ()).is_ok()
                 && let Ok(build) = self.prepare(wanted).await
             {
                 contexts.extend(build.directories.into_values());

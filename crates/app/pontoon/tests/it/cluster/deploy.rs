@@ -46,6 +46,7 @@ scenario!(three_managers: set_up => [
     directory::a_compose_file_has_steps_sidecars_and_files,
     compose::a_migration_runs_from_a_copied_directory,
     generated::a_static_site_publishes_no_private_file,
+    generated::a_new_app_keeps_its_files_and_its_key,
     directory::a_deployer_gets_no_more_than_the_role,
     volumes::data_is_shared_and_outlives_its_task,
     volumes::a_rollback_can_undo_a_migration,

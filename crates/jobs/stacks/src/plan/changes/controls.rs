@@ -1,6 +1,6 @@
 //! What a plan says about `scale`, `restart` and `maintenance`.
 
-use pontoon_compose::DesiredService;
+use pontoon_compose::{App, DesiredService};
 use pontoon_services::database_files;
 use pontoon_services::mounted::SLOT;
 use pontoon_stack_types::Adjustment;
@@ -54,6 +54,9 @@ pub(super) fn second_writers(
     let Some(Adjustment::Scale(counts)) = &transition.new.controls.adjustment else {
         return shared_databases(transition, before);
     };
+    if App::has_only_uploads(transition.new) {
+        return Vec::new();
+    }
     let change = |service: &DesiredService| {
         let name = &service.spec.name;
         let count = *counts.get(&service.name)?;

@@ -11,7 +11,7 @@ use pontoon_image::Digest;
 use pontoon_model::stack::{RECIPE_KEPT, is_generated_recipe};
 use pontoon_recipe::{
     ARGUMENT_VARIABLES_HASH, Ancestor, PROCFILE, ProjectDirectory, Recipe, RecipeId,
-    SECRET_VARIABLES,
+    SECRET_VARIABLES, VARIABLE_DATABASE,
 };
 
 use super::Source;
@@ -21,12 +21,14 @@ use crate::read::source_tree::SourceTree;
 pub type Generated = Recipe;
 
 /// Where the Dockerfile of a build comes from.
-enum Origin {
+pub(super) enum Origin {
     User,
     /// The project has a Dockerfile that was generated, and perhaps edited.
     Kept {
         dockerfile: String,
         ignored: String,
+        /// What would be generated now, if the Dockerfile still places the app's data like that.
+        recipe: Option<Recipe>,
     },
     /// The user's own Dockerfile still has the ignore list that was generated with it.
     Edited {
@@ -34,6 +36,17 @@ enum Origin {
         ignored: String,
     },
     Generated(Recipe),
+}
+
+impl Origin {
+    /// The recipe that says what the app needs from its stack.
+    pub(super) fn recipe(&self) -> Option<&Recipe> {
+        match self {
+            Self::Generated(recipe) => Some(recipe),
+            Self::Kept { recipe, .. } => recipe.as_ref(),
+            Self::User | Self::Edited { .. } => None,
+        }
+    }
 }
 
 pub(crate) struct Context<'c> {
@@ -68,9 +81,9 @@ impl ProjectDirectory for Context<'_> {
 }
 
 impl Context<'_> {
-    fn generate(&self, earlier: Option<&RecipeId>, volumes: &[String]) -> Result<Recipe, String> {
+    fn generate(&self, earlier: Option<&RecipeId>) -> Result<Recipe, String> {
         let earlier = earlier.filter(|recipe| is_generated_recipe(&recipe.name)).cloned();
-        pontoon_recipe::generate(self, &earlier.unwrap_or_default(), volumes).map_err(|why| {
+        pontoon_recipe::generate(self, &earlier.unwrap_or_default()).map_err(|why| {
             format!(
                 "cannot generate a Dockerfile: {why}. To get a Dockerfile that you can edit, run \
                  `pontoon dockerfile --starter --write`"
@@ -103,11 +116,13 @@ impl Context<'_> {
 
         match dockerfile {
             Some(dockerfile) if pontoon_recipe::takes_inputs(&dockerfile) => {
-                Ok(Origin::Kept { dockerfile, ignored: self.ignore_list(path)? })
+                let places_data = dockerfile.contains(VARIABLE_DATABASE);
+                let recipe = places_data.then(|| self.generate(None).ok()).flatten();
+                Ok(Origin::Kept { dockerfile, ignored: self.ignore_list(path)?, recipe })
             }
             None if is_default && self.tree.context(self.directory).is_ok() => {
                 self.check_none_is_meant(path, earlier)?;
-                self.generate(earlier, &wanted.inputs.volumes).map(Origin::Generated)
+                self.generate(earlier).map(Origin::Generated)
             }
             Some(dockerfile) if wanted.build.inline_dockerfile.is_none() => {
                 let list = self.text(&path.with_added_extension("dockerignore"))?;
@@ -160,34 +175,38 @@ impl Source<'_> {
     /// Why the project needs a change, or a Dockerfile of its own.
     pub async fn generate(&self) -> Result<Generated, String> {
         let earlier = self.earlier_recipe(APP_SERVICE);
-        let volumes = self.earlier.app.iter().flat_map(|app| app.volumes.keys().cloned());
-        let volumes = Vec::from_iter(volumes);
         let settings = self.earlier.app.clone().unwrap_or_default();
         let worker = self.read_procfile(&settings).await?.sole_worker().map(str::to_owned);
         self.with_files(move |options, tree| {
             Context { tree, directory: &options.directory, web_command: worker.as_deref() }
-                .generate(earlier.as_ref(), &volumes)
+                .generate(earlier.as_ref())
         })
         .await
     }
 
-    /// Completes a build, unless its Dockerfile is the user's own. Returns the recipe to remember.
-    pub(crate) async fn complete(
-        &self,
-        wanted: &mut ImageBuild,
-        note: &mut (dyn FnMut(&str) + Send),
-    ) -> Result<RecipeId, String> {
-        let service = wanted.service.clone();
-        let failed = |why: String| format!("build {service}: {why}");
-        let (build, earlier) = (wanted.clone(), self.earlier_recipe(&service));
+    pub(super) async fn origin(&self, wanted: &ImageBuild) -> Result<Origin, String> {
+        let build = wanted.clone();
+        let earlier = self.earlier_recipe(&wanted.service);
         let origin = self.with_files(move |_, tree| {
             let web_command = build.worker_command.as_deref();
             Context { tree, directory: &build.build.context, web_command }
                 .origin(&build, earlier.as_ref())
         });
+        origin.await.map_err(|why| format!("build {}: {why}", wanted.service))
+    }
+
+    /// Completes a build, unless its Dockerfile is the user's own. Returns the recipe to remember.
+    pub(super) fn complete(
+        &self,
+        wanted: &mut ImageBuild,
+        origin: Origin,
+        note: &mut (dyn FnMut(&str) + Send),
+    ) -> Result<RecipeId, String> {
+        let service = wanted.service.clone();
+        let failed = |why: String| format!("build {service}: {why}");
         let private = wanted.private_paths();
 
-        let (dockerfile, ignored, id) = match origin.await.map_err(failed)? {
+        let (dockerfile, ignored, id) = match origin {
             Origin::User => return Ok(RecipeId::default()),
             Origin::Edited { dockerfile, ignored } => {
                 wanted.build.inline_dockerfile = Some(dockerfile);
@@ -196,7 +215,7 @@ impl Source<'_> {
                 wanted.build.ignored = Some(ignored.replacen(&private_lines(&[]), &lines, 1));
                 return Ok(RecipeId::default());
             }
-            Origin::Kept { dockerfile, ignored } => {
+            Origin::Kept { dockerfile, ignored, .. } => {
                 (dockerfile, ignored, RecipeId::named(RECIPE_KEPT))
             }
             Origin::Generated(recipe) => {

@@ -1,13 +1,23 @@
 //! Reads the Procfile of an app that is about to be built.
 
+use std::collections::BTreeMap;
+
 use pontoon_compose::ImageBuild;
 use pontoon_recipe::{Procfile, RecipeId};
-use pontoon_stack_types::{AppProcesses, AppSettings, Stack};
+use pontoon_stack_types::{AppProcesses, AppSettings, Stack, StackVersion};
 
+use super::embedded::embedded_values;
 use super::generated::Context;
 use super::processes::ProcessChoice;
 use super::{Source, SourceBuilder};
 use crate::read::source_tree::SourceTree;
+
+/// What a version stores with the image of a build.
+pub(super) struct CompletedBuild {
+    pub recipe: RecipeId,
+    pub processes: Option<AppProcesses>,
+    pub embedded: BTreeMap<String, String>,
+}
 
 impl Source<'_> {
     /// Assumes that a stack with an earlier web service serves requests.
@@ -55,19 +65,33 @@ impl Source<'_> {
         Ok(choice)
     }
 
-    /// Like [`Self::complete`]. For an app, it also returns the processes to store with the build.
+    /// Like [`Self::complete`], and adds to the `version` what the build's recipe needs.
     pub(super) async fn complete_app(
         &self,
         wanted: &mut ImageBuild,
         choice: Option<&ProcessChoice<'_>>,
+        version: &mut StackVersion,
         builder: &mut (dyn SourceBuilder + Send),
-    ) -> Result<(RecipeId, Option<AppProcesses>), String> {
+    ) -> Result<CompletedBuild, String> {
         wanted.worker_command = choice.and_then(ProcessChoice::sole_worker).map(str::to_owned);
-        let recipe = self.complete(wanted, &mut |text| builder.note(text)).await?;
-        let Some(choice) = choice else { return Ok((recipe, None)) };
+        let origin = self.origin(wanted).await?;
+        if let Some(recipe) = origin.recipe() {
+            let additions = self.provide_for(recipe, wanted, version, builder).await;
+            let additions = additions.map_err(|why| format!("{}: {why}", wanted.service))?;
+            additions.add_to_build(&mut wanted.inputs);
+            additions.add_to_version(version);
+        }
 
+        let declared = wanted.clone();
+        let recipe = self.complete(wanted, origin, &mut |text| builder.note(text))?;
+        let embedded =
+            embedded_values(&declared, &self.earlier.build_args, !recipe.name.is_empty());
         let build = &mut wanted.build;
-        let processes = choice.resolve(build.inline_dockerfile.as_deref(), &mut build.notices);
-        Ok((recipe, processes.map_err(|error| error.to_string())?))
+        let processes = match choice {
+            Some(choice) => choice.resolve(build.inline_dockerfile.as_deref(), &mut build.notices),
+            None => Ok(None),
+        };
+        let processes = processes.map_err(|error| error.to_string())?;
+        Ok(CompletedBuild { recipe, processes, embedded })
     }
 }

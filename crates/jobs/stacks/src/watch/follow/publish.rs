@@ -98,6 +98,7 @@ impl Publication<'_> {
     fn version_after(&self, present: &StackVersion) -> StackVersion {
         let mut version =
             StackVersion { stopped: present.stopped, ..self.version.inheriting(present) };
+        version.adopt_generated_variables();
         if !present.format.is_swarm() {
             // The stack may have been migrated during the build.
             version.format = present.format;

@@ -32,3 +32,51 @@ pub(super) fn a_static_site_publishes_no_private_file(cluster: &Cluster) {
     });
     cluster.remove("leaflet");
 }
+
+/// An image whose tools do nothing, except for what the generated Dockerfile needs to start.
+const PYTHON_STUB: &str = r#"FROM box:1
+RUN mkdir -p /opt/venv && for name in apt-get pip python useradd; do \
+    rm -f /bin/$name && echo '#!/bin/sh' > /bin/$name && chmod +x /bin/$name; done
+COPY --chmod=755 <<'END' /bin/install
+#!/bin/sh
+shift 5
+mkdir -p "$@" && chown 1000:1000 "$@"
+END
+COPY --chmod=755 <<'END' /bin/tini
+#!/bin/sh
+shift
+exec "$@"
+END
+"#;
+
+pub(super) fn a_new_app_keeps_its_files_and_its_key(cluster: &Cluster) {
+    let stub = cluster.write("python", &[("Dockerfile", PYTHON_STUB)]);
+    cluster.root(&format!("build --tag python:3.13 --tag python:3.13-slim {}", stub.display()));
+    let files = [
+        ("manage.py", "import django\nsetdefault('DJANGO_SETTINGS_MODULE', 'settings')"),
+        ("settings.py", "SECRET_KEY = 'django-insecure-a'\nNAME = 'db.sqlite3'"),
+        ("requirements.txt", "Django"),
+        ("Procfile", "web: httpd -f -p $PORT -h /data"),
+    ];
+    let directory = cluster.write("guestbook", &files);
+    let deploy = "deploy --host guestbook.example.com --stop-grace-period 1s";
+    let key = || {
+        let task = cluster.task("default", "guestbook_web");
+        cluster.kubectl(&format!("exec {task} -- sh -c 'echo $PONTOON_DJANGO_KEY'"))
+    };
+
+    cluster.dev(&directory, deploy).expect_ok();
+    let version = &cluster.stack("guestbook")["spec"]["version"];
+    assert_eq!(version["variables"]["PONTOON_DATABASE"], "sqlite");
+    assert!(version["generatedVariables"].is_null());
+    let first_key = key();
+    assert_eq!(first_key.trim().len(), 128);
+    let task = cluster.task("default", "guestbook_web");
+    cluster.kubectl(&format!("exec {task} -- sh -c 'printf row > /data/index.html'"));
+
+    cluster.dev(&directory, &format!("{deploy} --env A=1 --reset dockerfile")).expect_ok();
+    cluster.wait_for_page("https://guestbook.example.com/", "row 200");
+    assert_ne!(cluster.task("default", "guestbook_web"), task);
+    assert_eq!(key(), first_key);
+    cluster.remove("guestbook");
+}

@@ -1,0 +1,166 @@
+//! Gives an app what its recipe needs from the stack: a database, a volume and a secret key. They
+//! become ordinary variables and volumes of the version.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use pontoon_cache::Cache;
+use pontoon_compose::ImageBuild;
+use pontoon_controllers::volumes::records_named;
+use pontoon_docker_types::names::object_name;
+use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::stack::StackName;
+use pontoon_recipe::{
+    BuildInputs, DATA_VOLUME, DatabaseMode, KeyFormat, Recipe, StorageRequest, VARIABLE_DATABASE,
+};
+use pontoon_stack_types::{DatabaseEngine, Stack, StackVersion};
+use ring::rand::{SecureRandom, SystemRandom};
+
+use super::{Source, SourceBuilder};
+use crate::read::databases::retained;
+use crate::read::host::StackHost;
+
+const DATABASE_URL: &str = "DATABASE_URL";
+
+/// What a build adds to its version.
+#[derive(Debug, Default)]
+pub(super) struct Additions {
+    variables: BTreeMap<String, String>,
+    /// The path of [`DATA_VOLUME`].
+    volume: Option<&'static str>,
+}
+
+impl Additions {
+    pub(super) fn add_to_build(&self, inputs: &mut BuildInputs) {
+        inputs.variables.extend(self.variables.clone());
+        if let Some(path) = self.volume {
+            inputs.volumes.push(path.to_owned());
+            // The next build gets them in this order.
+            inputs.volumes.sort();
+        }
+    }
+
+    pub(super) fn add_to_version(self, version: &mut StackVersion) {
+        if let Some((app, path)) = version.app.as_mut().zip(self.volume) {
+            app.volumes.insert(path.to_owned(), DATA_VOLUME.to_owned());
+        }
+        version.variables.extend(self.variables.clone());
+        version.generated_variables.extend(self.variables);
+    }
+}
+
+impl Source<'_> {
+    /// `version` is the one that is being made.
+    pub(super) async fn provide_for(
+        &self,
+        recipe: &Recipe,
+        wanted: &mut ImageBuild,
+        version: &StackVersion,
+        builder: &mut (dyn SourceBuilder + Send),
+    ) -> Result<Additions, String> {
+        let mut is_first_deploy = !self.earlier.has_source() && self.earlier.origin.is_none();
+        let mut may_have_data = false;
+        let mut has_former_database = false;
+        if let Some(directory) = recipe.storage.directory().filter(|_| is_first_deploy) {
+            let host = builder.data_options().host;
+            let stack = self.present_stack(&host.view.read());
+            // A client that resets the builds sends an earlier version without a source.
+            is_first_deploy = !stack.spec.version.has_source();
+            may_have_data = self.may_have_data(directory, version, &host.view.read());
+            if let Some(url) = former_database_url(&host, &stack).await? {
+                has_former_database = true;
+                wanted.inputs.variables.insert(DATABASE_URL.to_owned(), url.to_owned());
+            }
+        }
+
+        let request = StorageRequest {
+            inputs: &wanted.inputs,
+            is_first_deploy,
+            has_compose_file: version.app.is_none(),
+            is_preview: version.preview.is_some(),
+            may_have_data,
+        };
+        let plan = recipe.storage.plan(&request).map_err(|error| error.to_string())?;
+        plan.notes.iter().for_each(|note| builder.note(note));
+        wanted.build.notices.extend(plan.warnings);
+
+        let mut variables = BTreeMap::new();
+        if let Some(mode) = plan.mode {
+            variables.insert(VARIABLE_DATABASE.to_owned(), mode.name().to_owned());
+        }
+        // A new key would end an existing app's sessions, and lock its encrypted data.
+        let is_returning = version.preview.is_none() && (may_have_data || has_former_database);
+        let key = recipe.secret_key.as_ref().filter(|key| {
+            is_first_deploy && version.app.is_some() && !(is_returning && key.replaces_own_key)
+        });
+        if let Some(key) = key.filter(|key| key.is_missing(&wanted.inputs.variables)) {
+            builder.note(&format!("generated a secret key in the variable {}", key.variable));
+            variables.insert(key.variable.clone(), new_key(key.format)?);
+        }
+        Ok(Additions { variables, volume: plan.volume })
+    }
+
+    /// An empty stack with this name if none exists.
+    fn present_stack(&self, cache: &Cache) -> Stack {
+        let StackName { namespace, name } = self.stack;
+        let found = cache.get::<Stack>(Some(namespace), name);
+        let mut stack = found.map(|stack| Stack::clone(stack)).unwrap_or_default();
+        stack.metadata.namespace = Some(namespace.clone());
+        stack.metadata.name = Some(name.clone());
+        stack
+    }
+
+    /// Whether a new app would start on a volume that a removed stack has left, or on a copy of
+    /// its parent's SQLite database.
+    fn may_have_data(&self, directory: &str, version: &StackVersion, cache: &Cache) -> bool {
+        let namespace = &self.stack.namespace;
+        if let Some(preview) = &version.preview {
+            let parent = cache.get::<Stack>(Some(namespace), &preview.parent);
+            return parent.map(|parent| &parent.spec.version).is_some_and(|parent| {
+                DatabaseMode::of(&parent.variables) == Some(DatabaseMode::Sqlite)
+            });
+        }
+
+        let mut volumes = version.app.iter().flat_map(|app| &app.volumes);
+        let own = volumes.find(|(path, _)| Path::new(directory).starts_with(path));
+        let name = format!("{}_{}", self.stack.name, own.map_or(DATA_VOLUME, |(_, name)| name));
+        match namespace == NAMESPACE_DEFAULT {
+            true => !records_named(cache, &name).is_empty(),
+            false => {
+                cache.get::<PersistentVolumeClaim>(Some(namespace), &object_name(&name)).is_some()
+            }
+        }
+    }
+}
+
+/// A URL without a login for the database that a removed stack has left. The stack only gets that
+/// database back when it is written, which is after its build.
+async fn former_database_url(
+    host: &StackHost,
+    stack: &Stack,
+) -> Result<Option<&'static str>, String> {
+    if stack.status.current > 0 {
+        return Ok(None);
+    }
+    let retained = retained::read(&host.objects, &host.view, stack, &[]).await;
+    let retained = retained.map_err(|status| status.message)?.unwrap_or_default();
+    let mut records = retained.controls.databases.values();
+    let record = records.find(|it| it.added.as_ref().is_some_and(|it| it.variable == DATABASE_URL));
+    Ok(match record.map(|record| record.engine) {
+        Some(DatabaseEngine::Postgres) => Some("postgresql://localhost/app"),
+        Some(DatabaseEngine::Mariadb) => Some("mysql://localhost/app"),
+        Some(DatabaseEngine::Redis | DatabaseEngine::Valkey) | None => None,
+    })
+}
+
+fn new_key(format: KeyFormat) -> Result<String, String> {
+    let mut bytes = [0_u8; 64];
+    SystemRandom::new().fill(&mut bytes).map_err(|_| "the system has no random numbers")?;
+    Ok(match format {
+        KeyFormat::Hex => bytes.map(|byte| format!("{byte:02x}")).concat(),
+        KeyFormat::Laravel => format!("base64:{}", STANDARD.encode(&bytes[..32])),
+    })
+}
