@@ -90,6 +90,7 @@ trust_extensions() {
 }
 
 # ensure_login USER keep|replace. In an added database, the superuser gives `app` to its own role.
+# An import may have created the user's role, without any rights.
 ensure_login() {
     local password owner
     IFS= read -r password
@@ -111,12 +112,17 @@ ensure_login() {
 
     with_password "$password" --set user="$1" --set mode="$2" --set owner="$owner" \
         --set mark="$mark" <<< "
-        SELECT count(*) = 0 AS is_new, count(*) FILTER (WHERE rolcanlogin) = 0 AS is_disabled
+        SELECT count(*) = 0 AS is_missing, count(*) FILTER (WHERE rolcanlogin) = 0 AS is_disabled,
+                count(*) FILTER (WHERE rolcanlogin OR shobj_description(oid, 'pg_authid') = :'mark') = 0
+                    AS is_new
             FROM pg_roles WHERE rolname = :'user' \\gset
         SELECT :'is_disabled' OR :'mode' = 'replace' AS needs_password \\gset
         BEGIN;
+        \\if :is_missing
+            CREATE ROLE :\"user\";
+        \\endif
         \\if :is_new
-            CREATE ROLE :\"user\" IN ROLE :\"owner\";
+            GRANT :\"owner\" TO :\"user\";
             ALTER ROLE :\"user\" SET role = :'owner';
             COMMENT ON ROLE :\"user\" IS :'mark';
         \\endif

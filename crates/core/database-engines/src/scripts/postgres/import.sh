@@ -2,15 +2,32 @@
 # Replaces the main database with a dump from any server.
 
 # Adapts the output of pg_dump to this server, and fails if it is incomplete. The comment before
-# each object says what it is, so table data passes unchanged. Owners and grants only apply if the
-# role exists here, and the database's owner gets the other TimescaleDB jobs. Other SQL passes as it
-# is.
+# each object says what it is, so table data passes unchanged. Other SQL passes as it is.
+#
+# The roles in policies and grants are created if they are missing. An object or a TimescaleDB job only
+# keeps its owner if that role exists here for another reason, and otherwise goes to the database's
+# owner.
 adapt='
 BEGIN { FS = OFS = "\t" }
 function fail(message) { print message > "/dev/stderr"; failed = 1; exit 78 }
 function attempt(condition) {
     print "DO $pontoon$BEGIN IF " condition " THEN " line \
         " END IF; EXCEPTION WHEN OTHERS THEN NULL; END$pontoon$;"
+}
+function create_roles(  rest, word, is_role) {
+    rest = line
+    while (match(rest, /("[^"]*"|[^ "])+/)) {
+        word = substr(rest, RSTART, RLENGTH); rest = substr(rest, RSTART + RLENGTH)
+        if (is_role) {
+            is_role = word ~ /,$/; sub(/[,;]$/, "", word)
+            if (word != "PUBLIC" && !seen[word]++)
+                print "DO $pontoon$DECLARE quoted text := $role$" word "$role$; was_owner boolean := " \
+                    (word in owners ? "true; " : "false; ") ENVIRON["CREATE_ROLE"] "$pontoon$;"
+            if (!is_role) return
+        }
+        else if (word == "USING" || word == "WITH") return
+        else is_role = word == "TO"
+    }
 }
 copying && job_owner && $0 !~ /^\\\./ && !index("\n" ENVIRON["ROLES"] "\n", "\n" $job_owner "\n") {
     $job_owner = ENVIRON["OWNER"]
@@ -45,9 +62,12 @@ type == "EVENT TRIGGER" && line ~ /^(CREATE EVENT TRIGGER| +WHEN) / { held = hel
 held != "" { skips = line ~ / "?_heroku"?\./; if (!skips) printf "%s", held; held = ""; if (skips) next }
 is_dump && line ~ /^ALTER [A-Z ]+ .* OWNER TO .*;$/ {
     role = line; sub(/.* OWNER TO /, "", role); sub(/;$/, "", role)
-    attempt("(SELECT NOT rolsuper FROM pg_roles WHERE oid = to_regrole($role$" role "$role$))")
+    owners[role] = 1
+    attempt("to_regrole($role$" role "$role$) IN (" ENVIRON["OWN_ROLES"] ")")
     next
 }
+type == "POLICY" && line ~ /^CREATE POLICY / { create_roles() }
+type ~ /ACL$/ && line ~ /^(GRANT|ALTER DEFAULT) .*;$/ { create_roles() }
 type ~ /ACL$/ && line ~ /^(GRANT|REVOKE|ALTER DEFAULT) .*;$/ { attempt("true"); next }
 { print }
 line !~ /^[ \t]*(--.*)?$/ { last = line }
@@ -56,6 +76,27 @@ END {
     if (copying || (is_dump ? !is_complete : last !~ /;[ \t]*(--.*)?$|^\\|\*\/$/))
         fail("the dump is incomplete: it ends in the middle")
 }'
+
+role_mark='Created by a Pontoon import'
+# The roles that may own objects.
+own_roles="SELECT oid::regrole FROM pg_roles
+    WHERE NOT rolsuper AND shobj_description(oid, 'pg_authid') IS DISTINCT FROM '$role_mark'"
+
+# The rest of a block that has declared `quoted` and `was_owner`. The app can switch to a created role,
+# but doesn't inherit from it, because the role's policies would then apply to the app. The exception is
+# a former owner, whose place the app takes. A generated login must become a member of the app instead.
+create_role="created name := (parse_ident(quoted))[1]; app name := current_user;
+BEGIN
+    SET LOCAL ROLE NONE;
+    IF to_regrole(quoted) IS NULL AND created !~ '^pg_' THEN
+        EXECUTE format('CREATE ROLE %I; COMMENT ON ROLE %1\$I IS %L', created, '$role_mark');
+    END IF;
+    IF shobj_description(to_regrole(quoted), 'pg_authid') IS DISTINCT FROM '$role_mark' THEN RETURN; END IF;
+    IF created ~ '^app(_.*)?_[ab]\$' OR pg_has_role(created, app, 'MEMBER') THEN RETURN; END IF;
+    IF to_regrole('pontoon_imported') IS NULL THEN CREATE ROLE pontoon_imported NOINHERIT; END IF;
+    EXECUTE format('GRANT pontoon_imported TO %I; GRANT %I TO pontoon_imported', app, created);
+    IF was_owner THEN EXECUTE format('GRANT %I TO %I', created, app); END IF;
+END"
 
 to_sql() {
     sniff
@@ -104,9 +145,9 @@ import_dump() {
     role=${owner//\\/\\\\}
 
     watch_space "$PGDATA" stop_load
-    ROLES=$(sql --command 'SELECT oid::regrole FROM pg_roles WHERE NOT rolsuper')
+    ROLES=$(sql --command "$own_roles")
     OWNER=$(sql --set owner="$owner" <<< "SELECT quote_ident(:'owner')")
-    export ROLES OWNER
+    export ROLES OWNER OWN_ROLES=$own_roles CREATE_ROLE=$create_role
     decompress | to_sql | LC_ALL=C awk -v can_restrict="$can_restrict" "$adapt" |
         PGDATABASE=$database load_sql "-c role=${role// /\\ }"
 

@@ -31,6 +31,20 @@ ALTER TABLE a OWNER TO b;
 \.
 
 --
+-- Name: boats crew; Type: POLICY; Schema: public; Owner: u4f2
+--
+
+CREATE POLICY crew ON public.boats TO u4f2, analyst USING (true);
+
+--
+-- Name: boats hidden; Type: POLICY; Schema: public; Owner: u4f2
+--
+
+CREATE POLICY hidden ON public.boats AS RESTRICTIVE TO analyst USING (false);
+ALTER TABLE public.boats ENABLE ROW LEVEL SECURITY;
+ALTER TABLE public.boats FORCE ROW LEVEL SECURITY;
+
+--
 -- Name: TABLE boats; Type: ACL; Schema: public; Owner: u4f2
 --
 
@@ -58,6 +72,11 @@ pub(super) fn a_foreign_dump_replaces_the_data_only_if_it_is_complete(shop: &Sho
 
     import("foreign.sql", FOREIGN_DUMP.as_bytes()).expect_ok();
     assert_eq!(sql("select current_user, name from boats"), "app|ALTER TABLE a OWNER TO b;");
+    assert_eq!(sql("select tableowner from pg_tables where tablename = 'boats'"), "app");
+    assert_eq!(sql("set role analyst; select count(*) from boats"), "0");
+    let privileged = "select string_agg(rolname, ' ' order by rolname) from pg_roles \
+                      where rolsuper or rolcanlogin or rolcreaterole or rolbypassrls";
+    assert_eq!(sql(privileged), "app_a postgres");
     assert_eq!(sql("select rolsuper from pg_roles where rolname = 'app'"), "f");
 
     shop.pontoon(&format!("db export --stack shop --file {}", shop.path("shop.dump"))).expect_ok();
