@@ -7,6 +7,8 @@ use crate::{DatabaseEngine, ENGINES, Engine};
 
 /// These publish images with the official names, but with other variables and paths.
 const OTHER_LAYOUTS: [&str; 3] = ["bitnami", "linuxserver", "chainguard"];
+/// How many minor versions of PostGIS an upgrade tries. There is about one each year.
+const POSTGIS_RELEASES: u32 = 10;
 
 /// Why `pontoon db` can't use an image.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -118,6 +120,33 @@ pub fn retag(image: &str, version: &str) -> String {
     format!("{repository}:{}", parts.join("-"))
 }
 
+/// The images that [`retag`] could mean, in the order to try them. A tag such as `17-3.5` also has
+/// the version of PostGIS, and a new PostgreSQL is only published with later versions of that.
+#[must_use]
+pub fn upgrade_candidates(image: &str, version: &str) -> Vec<String> {
+    let first = retag(image, version);
+    let mut candidates = vec![first.clone()];
+    let (repository, tag) = split(&first);
+    let parts = Vec::from_iter(tag.unwrap_or_default().splitn(3, '-'));
+    let is_number = version.chars().all(|c| c.is_ascii_digit() || c == '.');
+    if let [server, postgis, variant @ ..] = &parts[..]
+        && is_number
+        && repository.rsplit('/').next() == Some("postgis")
+        && let Some((major, minor)) = postgis.split_once('.')
+        && let (Ok(major), Some(minor)) = (major.parse::<u16>(), leading_number(minor))
+    {
+        // The first one drops a patch version.
+        let same_major = minor..minor.saturating_add(POSTGIS_RELEASES);
+        let same_major = same_major.map(|minor| format!("{major}.{minor}"));
+        let next_major = (0..2).map(|minor| format!("{}.{minor}", u32::from(major) + 1));
+        let variant = String::from_iter(variant.iter().flat_map(|variant| ["-", variant]));
+        let later = same_major.chain(next_major);
+        candidates.extend(later.map(|postgis| format!("{repository}:{server}-{postgis}{variant}")));
+        candidates.dedup();
+    }
+    candidates
+}
+
 /// The engine and the image for the argument of `db add`, such as `postgres:17` or `redis`.
 ///
 /// # Errors
@@ -209,6 +238,23 @@ mod tests {
             ("postgres:17", "postgis/postgis:18-3.6", "postgis/postgis:18-3.6"),
         ] {
             assert_eq!(retag(image, version), expected);
+        }
+    }
+
+    #[test]
+    fn only_postgis_has_later_candidates() {
+        let candidates = upgrade_candidates("postgis/postgis:17-3.5-alpine@sha256:00", "18");
+        let tags = Vec::from_iter(candidates.iter().map(|image| split(image).1.unwrap()));
+        assert_eq!(tags[..2], ["18-3.5-alpine", "18-3.6-alpine"]);
+        assert!(tags.contains(&"18-4.0-alpine"));
+        assert_eq!(upgrade_candidates("a/postgis:17-3.5.2", "18")[1], "a/postgis:18-3.5");
+
+        for (image, version) in [
+            ("postgis/postgis:17-3.5", "18-3.5"),
+            ("postgis/postgis:17-master", "18"),
+            ("postgres:17-3.5", "18"),
+        ] {
+            assert_eq!(upgrade_candidates(image, version), [retag(image, version)]);
         }
     }
 

@@ -11,8 +11,9 @@ use std::time::Duration;
 use pontoon_admin_types::databases::{DatabaseAction, DatabaseRequest};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::DatabaseService;
+use pontoon_database_engines::images::upgrade_candidates;
 use pontoon_model::stack::StackName;
-use pontoon_stacks::databases::{DatabaseError, read};
+use pontoon_stacks::databases::{DatabaseError, first_available, read};
 use pontoon_stacks::off_runtime;
 use tokio::time::timeout;
 
@@ -69,7 +70,8 @@ impl DatabaseHost {
 
         let node_is_off = request.node_is_off;
         let is_undo = matches!(request.action, DatabaseAction::Undo);
-        let (user, request) = (user.to_owned(), request.clone());
+        let user = user.to_owned();
+        let request = Box::pin(self.with_available_tag(&state, request)).await?;
         // Checking a name or a variable reads the stack's files.
         let planned = off_runtime(move || {
             let name = request.database.as_deref();
@@ -96,6 +98,34 @@ impl DatabaseHost {
             plan.loss.get_or_insert_default().push_str(&warning);
         }
         Ok(plan)
+    }
+
+    /// Replaces the version of an upgrade with an image, if that version could mean several tags.
+    async fn with_available_tag(
+        &self,
+        state: &StackState,
+        request: &DatabaseRequest,
+    ) -> Result<DatabaseRequest, RpcError> {
+        let mut request = request.clone();
+        let planner = Planner { state, source: state, user: "", name: request.database.as_deref() };
+        let database = planner.postgres("").ok().cloned();
+        let (DatabaseAction::Upgrade { version }, Some(database)) = (&mut request.action, database)
+        else {
+            return Ok(request);
+        };
+        let images = upgrade_candidates(&database.data.image, version);
+        if let [first, _, ..] = &images[..] {
+            let namespace = &state.name.namespace;
+            let found =
+                first_available(&self.stacks, namespace, &database.full_name, &images).await;
+            *version = found.cloned().ok_or_else(|| {
+                RpcError::conflict(format!(
+                    "found neither {first} nor a tag with a later PostGIS; pass the full name of \
+                     the new image instead of {version}"
+                ))
+            })?;
+        }
+        Ok(request)
     }
 
     /// Without its record, an operation would have no lock, and nobody would resume it.

@@ -194,7 +194,12 @@ fn a_deployer_manages_the_databases_of_their_stacks(shop: &Shop) {
     let db = |line: &str| shop.db_as_deployer(line);
     let answer = db("connect postgres --stack shop -- -qAtc 'select 42'").expect_ok().out;
     assert_eq!(answer.trim(), "42");
-    db("add postgres:17 --stack blog").expect_ok();
+    for tag in ["17-3.5", "18-3.6"] {
+        shop.pontoon(&format!("image tag postgres:17 postgis/postgis:{tag}")).expect_ok();
+    }
+    db("add postgis/postgis:17-3.5 --stack blog").expect_ok();
+    let question = db("upgrade 18 --stack blog").expect_error();
+    assert!(question.contains("to postgis/postgis:18-3.6."), "{question}");
 
     let attach = "attach shop --stack blog --variable SHOP_URL";
     shop.pontoon("stack grant shop host-path=/srv").expect_ok();

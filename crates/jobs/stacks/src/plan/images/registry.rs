@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use pontoon_cache::{Cache, Key};
 use pontoon_compose::DesiredStack;
@@ -72,11 +74,17 @@ pub(crate) struct Registries<'r> {
 
 impl<'r> Registries<'r> {
     pub(crate) fn new(host: &'r StackHost, desired: &DesiredStack) -> Self {
+        let services = desired.services.iter().map(|service| service.spec.name.as_str());
+        Self::of_services(host, &desired.name.namespace, &Vec::from_iter(services))
+    }
+
+    /// With the credentials of the services that have these names in Docker.
+    fn of_services(host: &'r StackHost, namespace: &str, services: &[&str]) -> Self {
         let registries = &host.images.images().registries;
-        let mut keychain = keychain(desired, &host.view.read());
+        let mut keychain = keychain(namespace, services, &host.view.read());
         keychain.extend(registries.keychain.clone());
         let config = RegistryConfig { keychain, ..(**registries).clone() };
-        Self { host, config, namespace: desired.name.namespace.clone() }
+        Self { host, config, namespace: namespace.to_owned() }
     }
 
     fn store(&self) -> &ImageStore {
@@ -182,6 +190,29 @@ impl<'r> Registries<'r> {
     }
 }
 
+/// The first of these images that a service could run. `None` if their registry has none of them. If
+/// it doesn't tell, the deployment reports why.
+pub async fn first_available<'i>(
+    host: &StackHost,
+    namespace: &str,
+    service: &str,
+    images: &'i [String],
+) -> Option<&'i String> {
+    let registries = Registries::of_services(host, namespace, &[service]);
+    let deadline = Instant::now() + LOOKUP_TIMEOUT;
+    let lookups = Vec::from_iter(images.iter().map(|it| registries.resolve(it, deadline).boxed()));
+    let mut unknown = None;
+    for (image, lookup) in images.iter().zip(join_all(lookups).await) {
+        match lookup {
+            Lookup::Found { .. } | Lookup::Loaded => return Some(image),
+            Lookup::Refused(_) => {}
+            // A later one may have been loaded into the cluster.
+            Lookup::Denied(_) | Lookup::Unknown(_) => unknown = unknown.or(Some(image)),
+        }
+    }
+    unknown
+}
+
 async fn within(deadline: Instant, lookup: impl Future<Output = Lookup>) -> Lookup {
     let lookup = timeout_at(deadline.min(Instant::now() + LOOKUP_TIMEOUT), lookup).await;
     lookup.unwrap_or_else(|_| Lookup::Unknown("the registry is not responding".to_owned()))
@@ -197,14 +228,12 @@ fn docker_platform(platform: &ImagePlatform) -> DockerPlatform {
 }
 
 /// The logins that the stack's tasks would pull with.
-fn keychain(desired: &DesiredStack, cache: &Cache) -> Keychain {
-    let namespace = desired.name.namespace.as_str();
+fn keychain(namespace: &str, services: &[&str], cache: &Cache) -> Keychain {
     let entry = |resource, name: &str| cache.entry(&Key::new(resource, Some(namespace), name));
     let account = entry(SERVICE_ACCOUNTS, "default")
         .and_then(|entry| entry.object.typed::<ServiceAccount>().ok());
     let of_account = account.and_then(|account| account.image_pull_secrets).into_iter().flatten();
-    let of_services =
-        desired.services.iter().map(|service| registry_secret(&object_name(&service.spec.name)));
+    let of_services = services.iter().map(|service| registry_secret(&object_name(service)));
 
     let mut keychain = logins::keychain(cache, namespace);
     for name in of_account.map(|secret| secret.name).chain(of_services) {
