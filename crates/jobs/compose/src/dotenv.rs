@@ -16,6 +16,8 @@ pub(crate) struct VariableFile {
     pub variables: BTreeMap<String, String>,
     /// Variables that are used in values, but not set.
     pub unset: BTreeSet<String>,
+    /// See [`Expander::fallbacks`].
+    pub fallbacks: BTreeMap<String, String>,
     /// The size of the last value, until the budget has it.
     uncounted_bytes: usize,
     /// Whether text after a closing quote is an error, rather than ignored.
@@ -117,6 +119,7 @@ fn statement<'t>(
             let earlier = &file.variables;
             let known = |name: &str| find(name).or_else(|| earlier.get(name).cloned());
             let mut expander = Expander::new(&known);
+            expander.fallbacks = &file.fallbacks;
             let text = expander.expand(&text)?;
             file.unset.append(&mut expander.unset);
             text

@@ -231,6 +231,7 @@ impl<'l> FileLoader<'l> {
         let find = |name: &str| variables.get(name).map(str::to_owned);
         let mut expander = Expander::new(&find);
         expander.fills_unset = *fills_unset_variables;
+        expander.fallbacks = &variables.fallbacks;
         node.map_texts("", &mut |text| {
             let expanded = expander.expand(text)?;
             budget.spend(expanded.len().saturating_sub(text.len()))?;
@@ -252,6 +253,7 @@ impl<'l> FileLoader<'l> {
         self.private_files.borrow_mut().insert(normal(path));
         let other = |name: &str| others.get(name).cloned().flatten();
         let find = |name: &str| self.variables.get(name).map(str::to_owned).or_else(|| other(name));
+        read.fallbacks.clone_from(&self.variables.fallbacks);
         let parsed = read.parse(&self.text(path)?, format, &find, &self.budget);
         parsed
             .map_err(|(line, why)| ComposeError::new(format!("{}:{line}: {why}", self.shown(path))))

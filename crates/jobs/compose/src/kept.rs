@@ -531,6 +531,7 @@ fn load_with(
 
     let files = app.as_ref().map_or(files, |app| app as &dyn ProjectFiles);
     let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
+    loader.variables.fallbacks = databases::url_parts(name, version);
     loader.kept = Some(KeptProject {
         name: name.clone(),
         reading,

@@ -26,6 +26,8 @@ pub(crate) struct ComposeVariables {
     /// The names that were looked up, also in clones, and whether each had a value.
     read: Rc<RefCell<BTreeMap<String, bool>>>,
     pub lookups: Option<VariableLookups>,
+    /// See [`Expander::fallbacks`].
+    pub fallbacks: BTreeMap<String, String>,
 }
 
 impl ComposeVariables {
@@ -84,11 +86,14 @@ pub(crate) struct Expander<'v> {
     pub has_used_value: bool,
     /// Whether unset variables expand to [`PLACEHOLDER`] instead, even if they are required.
     pub fills_unset: bool,
+    /// The values for variables that would otherwise expand to nothing: even a default comes first.
+    pub fallbacks: &'v BTreeMap<String, String>,
 }
 
 impl<'v> Expander<'v> {
     pub(crate) fn new(find: &'v dyn Fn(&str) -> Option<String>) -> Self {
-        Self { find, unset: BTreeSet::new(), has_used_value: false, fills_unset: false }
+        let fallbacks = const { &BTreeMap::new() };
+        Self { find, unset: BTreeSet::new(), has_used_value: false, fills_unset: false, fallbacks }
     }
 
     /// Expands the variables in a string.
@@ -151,11 +156,18 @@ impl<'v> Expander<'v> {
         };
         let value = (self.find)(name).filter(|value| counts_empty || !value.is_empty());
         let mut signs = operation.chars();
+        let has_fallback = self.fallbacks.contains_key(name);
         match (signs.next(), value) {
             (None, _) if counts_empty => Ok(self.value(name)),
             (Some('-' | '?'), Some(value)) => {
                 self.has_used_value |= !value.is_empty();
                 Ok(value)
+            }
+            (Some(sign @ ('-' | '?')), None)
+                if has_fallback && (sign == '?' || operation == "-") =>
+            {
+                self.has_used_value = true;
+                Ok(self.fallbacks[name].clone())
             }
             (Some('-'), None) => self.expand_at(signs.as_str(), depth + 1),
             (Some('+'), Some(_)) => self.expand_at(signs.as_str(), depth + 1),
@@ -171,7 +183,8 @@ impl<'v> Expander<'v> {
     }
 
     fn value(&mut self, name: &str) -> String {
-        let value = (self.find)(name).or_else(|| self.fills_unset.then(|| PLACEHOLDER.to_owned()));
+        let value = (self.find)(name).or_else(|| self.fallbacks.get(name).cloned());
+        let value = value.or_else(|| self.fills_unset.then(|| PLACEHOLDER.to_owned()));
         if value.is_none() {
             self.unset.insert(name.to_owned());
         }

@@ -2,6 +2,7 @@
 
 mod data;
 mod lost_nodes;
+mod password_copies;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -90,6 +91,7 @@ impl DatabaseHost {
         if let Turn::Taken(other) = plan.operation.turn("", &unfinished) {
             return Err(busy(other));
         }
+        self.check_password_copies(&state, &plan.operation)?;
         plan.off_node = self.check_nodes(&state, &plan.operation, node_is_off)?;
         if plan.operation.removes_database() {
             Box::pin(self.check_detached(stack, &plan.operation.database.service)).await?;

@@ -46,15 +46,40 @@ pub(super) fn host(stack: &str, service: &str) -> String {
     dns_name(&format!("{stack}-{service}").replace('_', "-"))
 }
 
-fn url(engine: DatabaseEngine, login: &DatabaseLogin, host: &str, database: &str) -> String {
-    let credentials = format!("{}:{}", encode(&login.user), encode(&login.password.0));
-    let server = format!("{credentials}@{host}:{}", engine.port());
-    let database = encode(database);
-    match engine {
-        // Some drivers require TLS by default.
-        DatabaseEngine::Postgres => format!("postgresql://{server}/{database}?sslmode=disable"),
-        DatabaseEngine::Mariadb => format!("mysql://{server}/{database}"),
-        DatabaseEngine::Redis | DatabaseEngine::Valkey => format!("redis://{server}/0"),
+/// How a stack's services reach a database.
+struct Connection<'c> {
+    engine: DatabaseEngine,
+    login: &'c DatabaseLogin,
+    host: String,
+    database: &'c str,
+}
+
+impl Connection<'_> {
+    fn url(&self) -> String {
+        let Self { engine, login, host, database } = self;
+        let credentials = format!("{}:{}", encode(&login.user), encode(&login.password.0));
+        let server = format!("{credentials}@{host}:{}", engine.port());
+        let database = encode(database);
+        match engine {
+            // Some drivers require TLS by default.
+            DatabaseEngine::Postgres => format!("postgresql://{server}/{database}?sslmode=disable"),
+            DatabaseEngine::Mariadb => format!("mysql://{server}/{database}"),
+            DatabaseEngine::Redis | DatabaseEngine::Valkey => format!("redis://{server}/0"),
+        }
+    }
+
+    fn parts(self) -> [(&'static str, String); 5] {
+        let database = match self.engine {
+            DatabaseEngine::Postgres | DatabaseEngine::Mariadb => self.database,
+            DatabaseEngine::Redis | DatabaseEngine::Valkey => "0",
+        };
+        [
+            ("HOST", self.host),
+            ("PORT", self.engine.port().to_string()),
+            ("USER", self.login.user.clone()),
+            ("PASSWORD", self.login.password.0.clone()),
+            ("NAME", database.to_owned()),
+        ]
     }
 }
 
@@ -63,20 +88,49 @@ fn attachments(version: &StackVersion) -> impl Iterator<Item = (&String, &Attach
     version.controls.attached.iter().filter(|_| version.preview.is_none())
 }
 
-/// By variable.
-fn urls(stack: &str, version: &StackVersion) -> BTreeMap<String, String> {
-    let mut urls = BTreeMap::new();
+/// By the variable that has the URL.
+fn connections<'v>(stack: &str, version: &'v StackVersion) -> BTreeMap<&'v str, Connection<'v>> {
+    let mut connections = BTreeMap::new();
     for (variable, attached) in attachments(version) {
+        let AttachedDatabase { engine, login, name, .. } = attached;
         let host = host(&attached.stack, &attached.service);
-        urls.insert(variable.clone(), url(attached.engine, &attached.login, &host, &attached.name));
+        let connection = Connection { engine: *engine, login, host, database: name };
+        connections.insert(variable.as_str(), connection);
     }
     for (name, record) in &version.controls.databases {
-        if let Some(added) = &record.added {
-            let url = url(record.engine, &added.login, &host(stack, name), ADDED_DATABASE_NAME);
-            urls.insert(added.variable.clone(), url);
-        }
+        let Some(added) = &record.added else { continue };
+        let connection = Connection {
+            engine: record.engine,
+            login: &added.login,
+            host: host(stack, name),
+            database: ADDED_DATABASE_NAME,
+        };
+        connections.insert(added.variable.as_str(), connection);
     }
-    urls
+    connections
+}
+
+/// By variable.
+fn urls(stack: &str, version: &StackVersion) -> BTreeMap<String, String> {
+    let connections = connections(stack, version).into_iter();
+    connections.map(|(variable, connection)| (variable.to_owned(), connection.url())).collect()
+}
+
+/// The variable with a part of a URL, such as `DATABASE_HOST` for `DATABASE_URL`.
+#[must_use]
+pub fn part_variable(url_variable: &str, part: &str) -> String {
+    format!("{}_{part}", url_variable.strip_suffix("_URL").unwrap_or(url_variable))
+}
+
+/// The parts of the URLs, by variable. Files often use these names for another database, so they only
+/// fill in what would be empty. No service gets them unless its file asks.
+pub(crate) fn url_parts(stack: &StackName, version: &StackVersion) -> BTreeMap<String, String> {
+    let mut parts = BTreeMap::new();
+    for (variable, connection) in connections(&stack.name, version) {
+        parts
+            .extend(connection.parts().map(|(part, value)| (part_variable(variable, part), value)));
+    }
+    parts
 }
 
 /// The variables with which a version's files are read.

@@ -356,3 +356,23 @@ fn a_restored_copy_starts_when_it_is_complete() {
         assert_eq!(service(&stack, "postgres-copy").spec.mode.tasks_at_once(), Some(replicas));
     }
 }
+
+#[test]
+fn the_parts_of_a_url_only_fill_in_what_would_be_empty() {
+    let web = "web: {image: a, env_file: app.env, environment: {
+        A: '${DATABASE_USER}@${DATABASE_HOST:?}:${DATABASE_PORT:-}/$DATABASE_NAME',
+        B: '${DATABASE_HOST:-own} ${REDIS_HOST} ${REDIS_PORT}', DATABASE_PASSWORD: null}}";
+    let mut version = with_added(with_added(version(web), "postgres:17"), "redis");
+    version.files.insert(".env".to_owned(), "REDIS_HOST=mine".to_owned());
+    version.files.insert("app.env".to_owned(), "C=${DATABASE_PASSWORD}".to_owned());
+
+    let app = App::resolve(&shop(), &version).unwrap();
+
+    let web = app.services.iter().find(|service| service.name == "web").unwrap();
+    let value = |name| settings::variable(web, name);
+    assert_eq!(value("A").unwrap(), "app_a@shop-postgres:5432/app");
+    assert_eq!(value("B").unwrap(), "own mine 6379");
+    assert_eq!([value("C").unwrap(), value("DATABASE_PASSWORD").unwrap()], ["login-secret"; 2]);
+    assert_eq!(value("DATABASE_HOST"), None);
+    assert!(!format!("{:?}", web.spec).contains("login-secret"));
+}

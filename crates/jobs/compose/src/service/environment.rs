@@ -29,7 +29,8 @@ pub(super) fn read_environment(
     }
 
     for (name, value) in all.iter_mut().filter(|(_, value)| value.is_none()) {
-        *value = loader.variables.get(name).map(str::to_owned);
+        let fallback = || loader.variables.fallbacks.get(name).cloned();
+        *value = loader.variables.get(name).map(str::to_owned).or_else(fallback);
         let spent = loader.budget.spend(value.as_ref().map_or(0, String::len));
         spent.map_err(|why| ComposeError::new(format!("the variable {name}: {why}")))?;
         templates.insert(name.clone(), "");

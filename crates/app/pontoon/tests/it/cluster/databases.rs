@@ -28,6 +28,8 @@ services:
         while sleep 0.2; do
           psql "$$DATABASE_URL" -qAtc 'insert into orders default values returning id' || echo failed
         done >> "$$PGDATA/writes"
+    environment: {PARTS: "host=$DATABASE_HOST port=$DATABASE_PORT dbname=$DATABASE_NAME
+      user=$DATABASE_USER password=$DATABASE_PASSWORD"}
     volumes: ["log:/var/lib/postgresql/data"]
     deploy: {update_config: {monitor: 1ms}}
 volumes: {log: {}}
@@ -41,6 +43,7 @@ services:
     deploy: {update_config: {monitor: 1ms}}
 volumes: {data: {}}
 "#;
+const IDLE: &str = "services: {app: {image: 'client:1', deploy: {replicas: 0}}}";
 
 scenario!(with_an_app_that_writes: set_up => [
     a_rotation_fails_no_write,
@@ -159,6 +162,12 @@ fn a_rotation_fails_no_write(shop: &Shop) {
     let with_old_url = || shop.exec("shop_web", &format!("psql '{}' -c select", old_url.trim()));
     let started = shop.sql("select pg_postmaster_start_time()");
     with_old_url().expect_ok();
+    let copy =
+        format!("deploy {} --name copy -e URL={}", shop.project("copy", IDLE), old_url.trim());
+    shop.pontoon(&copy).expect_ok();
+    let error = shop.pontoon("db rotate --stack shop").expect_error();
+    assert!(error.contains("lock out the stack copy") && error.contains("variable URL"), "{error}");
+    shop.pontoon("stack rm copy").expect_ok();
     let since = shop.wait_for_a_write().len();
 
     shop.pontoon("db rotate --stack shop").expect_ok();
@@ -170,7 +179,7 @@ fn a_rotation_fails_no_write(shop: &Shop) {
     assert!(error.contains("password authentication failed"), "{error}");
     // The new login can migrate what the old one has created.
     let migration = "alter table orders add note text; create extension pg_stat_statements";
-    shop.exec("shop_web", &format!("psql \"$DATABASE_URL\" -c '{migration}'")).expect_ok();
+    shop.exec("shop_web", &format!("psql \"$PARTS\" -c '{migration}'")).expect_ok();
 }
 
 fn a_changed_variable_changes_the_password(shop: &Shop) {
