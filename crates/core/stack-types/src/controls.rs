@@ -86,9 +86,22 @@ pub struct StackControls {
     /// an earlier release has given both keeps both.
     #[serde(skip_serializing_if = "is_default")]
     pub closes_picked_port: bool,
+    /// The databases in the stack's files that a failed first deploy has left running. If there are
+    /// any, the version runs only databases, so that `db` commands don't start the app. The next
+    /// deploy doesn't inherit this.
+    #[serde(skip_serializing_if = "is_default")]
+    pub databases_without_app: BTreeSet<String>,
     /// Set if this is the only difference from the previous version.
     #[serde(skip_serializing_if = "is_default")]
     pub adjustment: Option<Adjustment>,
+}
+
+impl StackControls {
+    /// Whether the version has an app, but runs only [its databases](Self::databases_without_app).
+    #[must_use]
+    pub fn leaves_out_app(&self) -> bool {
+        !self.databases_without_app.is_empty()
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,7 +13,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_database_engines::images::{self, major_version};
 use pontoon_model::stack::StackName;
@@ -31,6 +31,7 @@ use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};
 use crate::names::dns_name;
 use crate::service::StackService;
+use crate::sidecars;
 
 /// Why a `db` command can't use a name or a variable.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -172,10 +173,24 @@ impl App {
         for service in self.services.iter_mut().filter(|service| service.is_generated) {
             service.spec.labels.insert(LABEL_ADDED_DATABASE.to_owned(), "true".to_owned());
         }
-        if !version.controls.databases.is_empty() {
+        let controls = &version.controls;
+        if controls.leaves_out_app() {
+            self.keep_only_databases(&controls.databases_without_app);
+        }
+        if !controls.databases.is_empty() || controls.leaves_out_app() {
             data::drop_unused_paths(self);
         }
         Ok(())
+    }
+
+    /// Keeps these databases, the added ones and the copies. The other services stay declared, so a
+    /// deployment neither changes nor removes them.
+    fn keep_only_databases(&mut self, names: &BTreeSet<String>) {
+        self.databases.retain(|database| database.is_added() || names.contains(&database.name));
+        self.services.retain(|service| service.is_generated || names.contains(&service.name));
+        let kept = self.services.iter().flat_map(|service| sidecars::of(service, &self.sidecars));
+        let kept = BTreeSet::from_iter(kept.map(|sidecar| sidecar.name.clone()));
+        self.sidecars.retain(|sidecar| kept.contains(&sidecar.name));
     }
 
     /// Applies a record to its service, and returns the service of the copy.

@@ -1,4 +1,4 @@
-//! A stack's databases, as its last successful deployment has left them.
+//! A stack's databases, as its deployments have left them.
 
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::DatabaseService;
@@ -11,7 +11,7 @@ use crate::DatabaseHost;
 #[derive(Clone, Default)]
 pub(crate) struct StackState {
     pub name: StackName,
-    /// Empty if no deployment has succeeded.
+    /// See [`StackDatabases::version`].
     pub version: StackVersion,
     pub databases: Vec<DatabaseService>,
     /// See [`StackDatabases::switch_failure`].

@@ -376,3 +376,16 @@ fn the_parts_of_a_url_only_fill_in_what_would_be_empty() {
     assert_eq!(value("DATABASE_HOST"), None);
     assert!(!format!("{:?}", web.spec).contains("login-secret"));
 }
+
+#[test]
+fn a_version_without_its_app_runs_only_databases_and_removes_nothing() {
+    let services = format!("web: {{image: a}}, cache: {{image: redis}}, {OWN_DATABASE}");
+    let mut version = with_added(version(&services), "mariadb");
+    version.controls.databases_without_app.insert("db".to_owned());
+
+    let desired = DesiredStack::of(&shop(), &version, &DeploymentInputs::default()).unwrap();
+
+    assert_eq!(Vec::from_iter(desired.services.iter().map(|it| &it.name)), ["mariadb", "db"]);
+    assert_eq!(desired.databases.len(), 2);
+    assert!(desired.declared.contains("shop_web") && desired.declared.contains("shop_cache"));
+}

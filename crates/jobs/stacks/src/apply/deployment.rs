@@ -283,7 +283,8 @@ impl Run<'_> {
             let present = present_specs(&desired, &host.view.read());
             uploads::number(&mut desired, &present, Some(failed));
         }
-        if version.has_only_databases() {
+        if version.has_only_databases() || version.controls.leaves_out_app() {
+            desired.steps.clear();
             let all = Vec::from_iter(self.earlier.iter().chain([self.deployment]));
             keep_undeployed(&mut desired, &all, &host.view.read());
         }

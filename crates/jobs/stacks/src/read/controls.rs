@@ -48,6 +48,7 @@ pub async fn inherit_controls(
     version.controls = StackControls {
         databases: std::mem::take(&mut version.controls.databases),
         closes_picked_port: closes_picked_port(version, last),
+        databases_without_app: [].into(),
         adjustment: None,
         ..last.map(|last| last.controls.clone()).unwrap_or_default()
     };

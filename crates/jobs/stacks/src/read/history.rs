@@ -25,7 +25,10 @@ pub(crate) fn is_wanted(stack: &Stack, deployment: &DeploymentSpec) -> bool {
 
 /// The newest deployment that has succeeded with an app, rather than with only databases.
 pub(crate) fn current_app(history: &[StackDeployment]) -> Option<&StackDeployment> {
-    current(history).filter(|current| !current.spec.version.has_only_databases())
+    current(history).filter(|current| {
+        let version = &current.spec.version;
+        !version.has_only_databases() && !version.controls.leaves_out_app()
+    })
 }
 
 /// The names of the services that these deployments have left.
@@ -44,6 +47,7 @@ pub(crate) fn origin<'h>(
     history.iter().find(|deployment| {
         Some(deployment.spec.number) == number
             && deployment.status.phase == DeploymentPhase::Succeeded
+            && !deployment.spec.version.controls.leaves_out_app()
             && has_same_source(&deployment.spec.version, version)
     })
 }

@@ -61,9 +61,8 @@ impl DatabaseChange<'_> {
         let mut has_reported = false;
         loop {
             let Some((stack, history)) = self.load().await? else { return Ok(None) };
-            let found = StackDatabases::new(stack, &history);
-            if !found.is_pending {
-                return Ok(Some(found));
+            if !StackDatabases::is_pending(&stack, &history) {
+                return Ok(Some(StackDatabases::running(self.host, stack, &history).await));
             }
             if !std::mem::replace(&mut has_reported, true) {
                 (self.report)(format!("waiting for the deploy of {} to finish", self.stack.name));
@@ -109,7 +108,8 @@ impl DatabaseChange<'_> {
                 return Err(DatabaseError::Deleted(self.stack.name.clone()));
             }
             let found = found.unwrap_or_else(|| self.new_stack());
-            let is_first = found.number.is_none();
+            let is_unproven = found.is_unproven;
+            let is_first = found.number.is_none() && !is_unproven;
             let Some(mut stack) = self.edited(found, edit)? else { return Ok(()) };
             if is_first {
                 self.add_retained(&mut stack).await?;
@@ -129,8 +129,8 @@ impl DatabaseChange<'_> {
                 Err(status) if !is_transient(&status) => return Err(status.into()),
                 // A write without a response may have been stored.
                 _ => match self.await_request(&stack.spec.request).await? {
-                    Outcome::Succeeded => return Ok(()),
-                    Outcome::Replaced => {}
+                    Outcome::Succeeded if !is_unproven => return Ok(()),
+                    Outcome::Succeeded | Outcome::Replaced => {}
                 },
             }
             sleep(backoff.next_delay()).await;
@@ -156,7 +156,8 @@ impl DatabaseChange<'_> {
         StackDatabases::new(stack, &[])
     }
 
-    /// The stack that asks for the change. `None` if there is nothing to change.
+    /// The stack that asks for the change. `None` if there is nothing to change. The databases of a
+    /// failed first deploy are first deployed unchanged, so that the change can be rolled back.
     fn edited(
         &self,
         found: StackDatabases,
@@ -178,12 +179,16 @@ impl DatabaseChange<'_> {
                 return Err(DatabaseError::InUse { database: database.clone(), stack });
             }
         }
+        if found.is_unproven {
+            version.controls = before;
+        }
         version.controls.adjustment = Some(Adjustment::Database(self.command.to_owned()));
 
         let StackDatabases { mut stack, number, .. } = found;
         let spec = &mut stack.spec;
         spec.request = format!("db-{}", Uuid::new_v4().simple());
-        spec.rollback_to = number.filter(|_| version.has_source());
+        spec.rollback_to =
+            number.filter(|_| version.has_source() && !version.controls.leaves_out_app());
         spec.restore_data = None;
         spec.images = Some(ImageRequest::keep(&spec.request));
         spec.version = version;
@@ -247,8 +252,8 @@ fn is_transient(status: &Status) -> bool {
     (502..=504).contains(&status.code)
 }
 
-/// The version that a change starts from. Until an app has run, that is the stack's settings
-/// without the app, so that the next deploy still inherits them.
+/// The version that a change starts from. Until anything from its files has run, that is the stack's
+/// settings without the app, so that the next deploy still inherits them.
 fn base_version(found: &StackDatabases) -> StackVersion {
     let asked = &found.stack.spec.version;
     if found.version.has_source() {

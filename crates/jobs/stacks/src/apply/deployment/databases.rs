@@ -103,7 +103,8 @@ impl Run<'_> {
 
     /// Undoes a failed `db add` on a stack that has no version to roll back to. The volume stays.
     pub(super) async fn remove_first_database(&self, report: &StackReporter<'_>) {
-        let databases = self.deployment.spec.version.controls.databases.keys();
+        let controls = &self.deployment.spec.version.controls;
+        let databases = controls.databases.keys().filter(|_| !controls.leaves_out_app());
         for name in databases.filter(|_| self.deployment.is_database_change()) {
             let name = service_name(&self.handle.name.name, name);
             if let Err(why) = cleanup::remove_service(&self.account(), &name, report).await {

@@ -30,7 +30,7 @@ enum Verdict {
 pub(super) fn check(transition: &Transition<'_>) -> Findings {
     let mut findings = Findings::default();
     let old = transition.old.filter(|old| !transition.is_rollback && !old.has_only_databases());
-    let Some(old) = old else { return findings };
+    let Some(old) = old.filter(|old| !old.controls.leaves_out_app()) else { return findings };
     // A version with invalid files fails with its own error.
     let changes = env_file_changes(&transition.desired.name, old, transition.new);
 

@@ -7,7 +7,7 @@ use pontoon_cache::{Cache, Key};
 use pontoon_compose::databases::DatabaseService;
 use pontoon_diagnosis::stack::{read_only_databases, rejected_logins, restarted_databases};
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::StackName;
+use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_model::status::Status;
 use pontoon_stack_types::{LoginState, Stack, StackDeployment, StackVersion};
 
@@ -17,12 +17,16 @@ use crate::read::history;
 use crate::read::host::StackHost;
 use crate::read::store::read_history;
 use crate::shared::blocking::off_runtime;
+use crate::shared::workloads::{own_name, workloads_of};
 
 pub struct StackDatabases {
     pub stack: Stack,
-    /// That of the last deployment that has succeeded. Empty if there is none.
+    /// That of the last deployment that has succeeded, or of a first deploy that has started
+    /// databases without succeeding. Empty if there is neither.
     pub version: StackVersion,
-    /// The number of that deployment.
+    /// Whether the version is that of such a first deploy.
+    pub(crate) is_unproven: bool,
+    /// The number of the last deployment that has succeeded.
     pub number: Option<u32>,
     /// Whether a deployment is running or about to.
     pub is_pending: bool,
@@ -34,7 +38,20 @@ pub struct StackDatabases {
 /// # Errors
 /// When the store cannot be read.
 pub async fn read(host: &StackHost, name: &StackName) -> Result<Option<StackDatabases>, Status> {
-    Ok(load(host, name).await?.map(|(stack, history)| StackDatabases::new(stack, &history)))
+    let Some((stack, history)) = load(host, name).await? else { return Ok(None) };
+    Ok(Some(StackDatabases::running(host, stack, &history).await))
+}
+
+/// The newest deploy, if no app has run yet and no `db` command has succeeded since.
+fn unproven_deploy(history: &[StackDeployment]) -> Option<&StackDeployment> {
+    if history::current_app(history).is_some() {
+        return None;
+    }
+    let mut newest =
+        history.iter().rev().take_while(|it| it.status.phase != DeploymentPhase::Succeeded);
+    let deploy = newest.find(|it| !it.is_adjustment())?;
+    let version = &deploy.spec.version;
+    (version.has_source() && version.preview.is_none()).then_some(deploy)
 }
 
 pub(crate) async fn load(
@@ -87,11 +104,43 @@ impl StackDatabases {
         let current = history::current(history).map(|current| &current.spec);
         Self {
             version: current.map(|current| current.version.clone()).unwrap_or_default(),
+            is_unproven: false,
             number: current.map(|current| current.number),
             is_pending: Self::is_pending(&stack, history),
             current: history::current(history).cloned(),
             stack,
         }
+    }
+
+    /// Like [`Self::new`], but also finds the databases that a first deploy has started. An app
+    /// often can't start until its data has been imported into one of those.
+    pub(crate) async fn running(
+        host: &StackHost,
+        stack: Stack,
+        history: &[StackDeployment],
+    ) -> Self {
+        let found = Self::new(stack, history);
+        let Some(deploy) = unproven_deploy(history) else { return found };
+        let mut databases = list(deploy).await.unwrap_or_default();
+        {
+            let cache = host.view.read();
+            let name = found.stack.full_name();
+            let present = BTreeSet::from_iter(workloads_of(&name, &cache).map(|it| own_name(it)));
+            databases.retain(|database| present.contains(database.full_name.as_str()));
+        }
+        let is_known = |database: &DatabaseService| {
+            database.is_added() && found.version.controls.databases.contains_key(&database.name)
+        };
+        if databases.iter().all(is_known) {
+            return found;
+        }
+
+        let mut deploy = deploy.clone();
+        let names = databases.into_iter().map(|database| database.name);
+        deploy.spec.version.controls.databases_without_app = names.collect();
+        deploy.status.cause.clear();
+        let version = deploy.spec.version.clone();
+        Self { version, is_unproven: true, current: Some(deploy), ..found }
     }
 
     /// What has failed in the last deployment, if that was a switch that stays in effect anyway.
@@ -100,10 +149,10 @@ impl StackDatabases {
         Some(self.current.as_ref()?.status.cause.as_str()).filter(|cause| !cause.is_empty())
     }
 
-    /// The databases that the last successful deployment runs.
+    /// The databases that the version runs.
     ///
     /// # Errors
-    /// If that deployment can't be read.
+    /// If its deployment can't be read.
     pub async fn services(&self) -> Result<Vec<DatabaseService>, String> {
         match &self.current {
             Some(current) => list(current).await,
@@ -140,11 +189,43 @@ impl StackDatabases {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_stack_types::LoginStatus;
+    use pontoon_stack_types::{Adjustment, LoginStatus};
     use serde_json::json;
 
     use super::*;
     use crate::read::needs::tests::{cache_with, insert};
+
+    #[test]
+    fn a_deploy_is_unproven_until_an_app_or_a_later_command_succeeds() {
+        // A deploy, a `db` command before it, or one after it. A capital letter has failed.
+        for (letters, expected) in [
+            ("D", Some(0)),
+            ("bDD", Some(2)),
+            ("DA", Some(0)),
+            ("Da", None),
+            ("DaD", Some(2)),
+            ("dD", None),
+            ("bB", None),
+        ] {
+            let deployment = |(number, letter): (u32, char)| {
+                let mut one = StackDeployment::default();
+                one.spec.number = number;
+                let version = &mut one.spec.version;
+                let kind = letter.to_ascii_lowercase();
+                version.files.extend((kind != 'b').then(|| ("compose.yaml".into(), String::new())));
+                version.controls.databases_without_app.extend((kind == 'a').then(|| "db".into()));
+                version.controls.adjustment =
+                    (kind != 'd').then(|| Adjustment::Database("import".to_owned()));
+                one.status.phase = match letter.is_lowercase() {
+                    true => DeploymentPhase::Succeeded,
+                    false => DeploymentPhase::Failed,
+                };
+                one
+            };
+            let history = Vec::from_iter((0..).zip(letters.chars()).map(deployment));
+            assert_eq!(unproven_deploy(&history).map(|it| it.spec.number), expected, "{letters}");
+        }
+    }
 
     #[test]
     fn only_an_attached_stack_blocks_a_removal() {

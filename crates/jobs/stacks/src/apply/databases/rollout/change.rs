@@ -20,8 +20,10 @@ pub(crate) fn keep_undeployed(
     deployments: &[&StackDeployment],
     cache: &Cache,
 ) {
-    let records = deployments.iter().flat_map(|it| it.spec.version.controls.databases.keys());
-    let services = records.flat_map(|name| [name.clone(), copy_name(name)]);
+    let records = deployments.iter().flat_map(|it| &it.spec.version.controls.databases);
+    let services = records.flat_map(|(name, record)| {
+        record.added.as_ref().map(|_| name.clone()).into_iter().chain([copy_name(name)])
+    });
     let databases = BTreeSet::from_iter(services.map(|it| service_name(&desired.name.name, &it)));
     let present = workloads_of(&desired.name, cache).map(|workload| own_name(workload).to_owned());
     let others = Vec::from_iter(present.filter(|name| !databases.contains(name)));
