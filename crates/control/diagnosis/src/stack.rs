@@ -84,7 +84,26 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
     if !read_only.is_empty() {
         all.push(lasting(AppCause::DatabaseReadOnly(read_only.join(". "))));
     }
+    let stale = Vec::from_iter(stale_indexes(stack).map(|(_, text)| text));
+    if !stale.is_empty() {
+        all.push(lasting(AppCause::StaleIndexes(stale.join(". "))));
+    }
     all
+}
+
+/// The servers whose indexes have another sort order than their image, each with a description.
+pub fn stale_indexes(stack: &Stack) -> impl Iterator<Item = (&str, String)> {
+    let servers = stack.status.servers.iter();
+    servers.filter(|(_, server)| !server.stale_indexes.is_empty()).map(|(service, server)| {
+        let text = format!(
+            "The database {service} has indexes in {} that another image has sorted, so queries can \
+             miss rows and unique keys can get duplicates. To rebuild them, run `pontoon restart \
+             {service} --stack {}`. If that doesn't help, its log says why",
+            server.stale_indexes.join(", "),
+            stack.full_name().argument()
+        );
+        (service.as_str(), text)
+    })
 }
 
 /// The databases whose read-only mode can't be ended, each with a description.
@@ -241,7 +260,8 @@ mod tests {
         for (name, second, exit_code) in [("db", 10, None), ("redis", 20, Some(137))] {
             let at = Timestamp::from_second(second).unwrap();
             let restart = Some(ServerRestart { at, exit_code });
-            stack.status.servers.insert(name.to_owned(), ServerStatus { instance: None, restart });
+            let server = ServerStatus { restart, ..ServerStatus::default() };
+            stack.status.servers.insert(name.to_owned(), server);
         }
 
         let found = findings(&stack);

@@ -103,6 +103,15 @@ pub fn replay_command(arguments: &[&str]) -> Vec<String> {
     bash(script!("postgres/replay"), &[&["replay"][..], arguments].concat())
 }
 
+/// The text of a program that runs in place of `postgres`, from a directory in `PATH`. See
+/// `start.sh`. `image` must differ for each image.
+#[must_use]
+pub fn postgres_wrapper(image: &str) -> String {
+    let image = image.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let functions = join(&[script!("postgres/collation", "postgres/start")]);
+    format!("#!/bin/bash\n{functions}\npontoon_image=image-{image}\nstart_server \"$@\"\n")
+}
+
 fn bash(script: &str, arguments: &[&str]) -> Vec<String> {
     [&["bash", "-c", script][..], arguments].concat().into_iter().map(str::to_owned).collect()
 }
@@ -135,7 +144,7 @@ fn functions(engine: DatabaseEngine, script: Script) -> String {
 
 fn postgres(script: Script) -> &'static str {
     match script {
-        Script::Admin => script!("postgres/admin"),
+        Script::Admin => script!("postgres/collation", "postgres/admin"),
         Script::Client => script!("postgres/client"),
         Script::Import => script!("sniff", "space", "postgres/load", "postgres/import"),
         Script::Copy => script!("space", "postgres/load", "postgres/server", "postgres/copy"),

@@ -1,4 +1,4 @@
-//! What a stack remembers about its database servers, to report when one restarts by itself.
+//! What a stack remembers about its database servers, to report their problems.
 
 use jiff::Timestamp;
 use pontoon_database_engines::PostgresInstance;
@@ -13,6 +13,9 @@ pub struct ServerStatus {
     /// The last restart that nobody has asked for, while it is recent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<ServerRestart>,
+    /// The databases on a PostgreSQL server whose indexes have another sort order than its image.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stale_indexes: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

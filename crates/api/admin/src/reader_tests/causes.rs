@@ -108,6 +108,7 @@ fn of_apps() -> impl Iterator<Item = AppCause> {
         AppCause::PasswordRejected(text()),
         AppCause::DatabaseRestarted(text()),
         AppCause::DatabaseReadOnly(text()),
+        AppCause::StaleIndexes(text()),
     ])
 }
 

@@ -54,6 +54,8 @@ pub enum AppCause {
     DatabaseRestarted(String),
     /// The read-only mode of an upgrade can't be ended. The text says why.
     DatabaseReadOnly(String),
+    /// A PostgreSQL server sorts text differently from its indexes. The text says how to fix that.
+    StaleIndexes(String),
 }
 
 impl AppCause {
@@ -94,7 +96,8 @@ impl AppCause {
             ),
             Self::PasswordRejected(text)
             | Self::DatabaseRestarted(text)
-            | Self::DatabaseReadOnly(text) => text.clone(),
+            | Self::DatabaseReadOnly(text)
+            | Self::StaleIndexes(text) => text.clone(),
             Self::AutoscalerFailed(why) => {
                 format!("The autoscaler cannot scale: {}", clause(why))
             }

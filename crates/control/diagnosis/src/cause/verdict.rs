@@ -51,7 +51,7 @@ pub enum Topic {
     Paths,
     /// Whether they need a third node for that.
     Relays,
-    /// The files in the data directory.
+    /// The files in the data directory of a node or a database.
     Files,
     /// The stored credentials for image registries.
     Registry,
@@ -86,6 +86,7 @@ impl Cause {
             ) => Topic::Deployment,
             Self::App(AppCause::DatabaseRestarted(_)) => Topic::Processes,
             Self::App(AppCause::DatabaseReadOnly(_)) => Topic::Volumes,
+            Self::App(AppCause::StaleIndexes(_)) => Topic::Files,
             _ => Topic::Health,
         }
     }
@@ -188,6 +189,7 @@ fn of_app(cause: &AppCause) -> &'static str {
         AppCause::PasswordRejected(_) => "Wrong password",
         AppCause::DatabaseRestarted(_) => "Database restarted",
         AppCause::DatabaseReadOnly(_) => "Database read-only",
+        AppCause::StaleIndexes(_) => "Stale indexes",
     }
 }
 

@@ -3,6 +3,7 @@
 mod displaced;
 mod exclusive;
 mod failure;
+mod indexes;
 mod objects;
 mod probation;
 mod progress;

@@ -1,7 +1,7 @@
 //! Notices when a database restarts by itself, and keeps that in the stack's status for a while.
 //!
 //! A pod's status shows that a server has exited. But PostgreSQL also restarts within its container
-//! when one of its processes crashes.
+//! when one of its processes crashes. Each new PostgreSQL server is also checked for stale indexes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_compose::databases::DatabaseService;
-use pontoon_data_wire::database::DatabaseServer;
+use pontoon_data_wire::database::{DatabaseServer, EngineError};
 use pontoon_model::task_runs;
 use pontoon_stack_types::{PostgresInstance, ServerRestart, ServerStatus};
 use serde_json::{Map, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::apply::handle::StackHandle;
 use crate::read::databases::server::RunningServer;
@@ -22,6 +22,10 @@ use crate::read::databases::state::read;
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// A new server is checked sooner, because a crash before its first check goes unnoticed.
 const START_INTERVAL: Duration = Duration::from_secs(5);
+/// How often stale indexes are checked again, because a user may rebuild them by hand.
+const STALE_INTERVAL: Duration = Duration::from_mins(5);
+/// The most databases with stale indexes that the status names.
+const STALE_DATABASES_MAX: usize = 10;
 /// How long a restart is a problem.
 const REPORTED_FOR: SignedDuration = SignedDuration::from_hours(1);
 /// The reasons of a container that ended with its node. The node has its own alert for that.
@@ -34,6 +38,12 @@ struct Observation {
     last_exit: Option<ServerRestart>,
 }
 
+/// The last check of a server's indexes.
+struct IndexCheck {
+    instance: PostgresInstance,
+    at: Instant,
+}
+
 /// Never returns. The reconciler ends it before each deployment.
 pub(crate) async fn watch_restarts(handle: &StackHandle) {
     let Some(running) = handle.retry(|| read(&handle.host, &handle.name)).await else {
@@ -42,6 +52,7 @@ pub(crate) async fn watch_restarts(handle: &StackHandle) {
     let services = running.services().await.unwrap_or_default();
     let mut known = running.stack.status.servers;
 
+    let mut index_checks: BTreeMap<&str, IndexCheck> = BTreeMap::new();
     let mut interval = START_INTERVAL;
     while !(services.is_empty() && known.is_empty()) {
         sleep(interval).await;
@@ -51,7 +62,18 @@ pub(crate) async fn watch_restarts(handle: &StackHandle) {
         for service in &services {
             let observation = observe(handle, service).await;
             let before = known.get(&service.name).cloned().unwrap_or_default();
-            let status = next_status(&before, observation, Timestamp::now());
+            let mut status = next_status(&before, observation, Timestamp::now());
+            let is_due = |instance: &PostgresInstance| {
+                index_checks.get(service.name.as_str()).is_none_or(|last| {
+                    last.instance != *instance
+                        || (!status.stale_indexes.is_empty() && last.at.elapsed() >= STALE_INTERVAL)
+                })
+            };
+            if let Some(instance) = observation.instance.filter(is_due)
+                && check_indexes(handle, service, &mut status).await
+            {
+                index_checks.insert(&service.name, IndexCheck { instance, at: Instant::now() });
+            }
             if status != ServerStatus::default() {
                 servers.insert(service.name.clone(), status);
             }
@@ -76,6 +98,31 @@ async fn observe(handle: &StackHandle, service: &DatabaseService) -> Observation
     Observation { instance, last_exit: last_exit(&pod) }
 }
 
+/// Returns false if the server should be asked again soon.
+async fn check_indexes(
+    handle: &StackHandle,
+    service: &DatabaseService,
+    status: &mut ServerStatus,
+) -> bool {
+    let running = RunningServer::find(&handle.name, &service.name, &handle.host.view.read());
+    let dialer = &handle.host.volumes.dialer;
+    let server = running.and_then(|it| DatabaseServer::new(dialer, service.engine, &it.pod).ok());
+    let Some(server) = server else { return false };
+    match server.databases_with_stale_indexes().await {
+        Ok(mut databases) => {
+            databases.sort();
+            databases.truncate(STALE_DATABASES_MAX);
+            status.stale_indexes = databases;
+        }
+        Err(EngineError::NotReady { .. } | EngineError::Unreachable { .. }) => return false,
+        Err(error) => {
+            let (stack, database) = (handle.name.label(), &service.name);
+            tracing::info!(stack, database, %error, "cannot check the sort order of a database");
+        }
+    }
+    true
+}
+
 /// The exit after which the pod's container was started again.
 fn last_exit(pod: &Pod) -> Option<ServerRestart> {
     let present = task_runs::present(pod);
@@ -95,6 +142,7 @@ fn next_status(known: &ServerStatus, observation: Observation, now: Timestamp) -
     ServerStatus {
         instance: observation.instance.or(known.instance),
         restart: restart.filter(|restart| now.duration_since(restart.at) < REPORTED_FOR),
+        stale_indexes: known.stale_indexes.clone(),
     }
 }
 
@@ -103,8 +151,10 @@ fn merge_patch(
     old: &BTreeMap<String, ServerStatus>,
     new: &BTreeMap<String, ServerStatus>,
 ) -> Map<String, serde_json::Value> {
-    let value =
-        |server: &ServerStatus| json!({"instance": server.instance, "restart": server.restart});
+    let value = |server: &ServerStatus| {
+        let stale = Some(&server.stale_indexes).filter(|names| !names.is_empty());
+        json!({"instance": server.instance, "restart": server.restart, "staleIndexes": stale})
+    };
     old.keys()
         .chain(new.keys())
         .map(|name| (name.clone(), json!(new.get(name).map(value))))

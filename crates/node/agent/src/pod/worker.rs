@@ -23,6 +23,7 @@ mod named_volumes;
 mod networks;
 mod next_task;
 mod pod_events;
+mod postgres;
 mod probes;
 mod project_files;
 mod pulls;

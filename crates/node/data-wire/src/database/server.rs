@@ -138,6 +138,38 @@ impl DatabaseServer {
         Ok(parse_instance(&self.call(call).await?))
     }
 
+    /// Whether PostgreSQL's start is still checking or rebuilding its indexes. False once it accepts
+    /// connections.
+    ///
+    /// # Errors
+    /// If it does neither.
+    pub async fn is_checking_indexes(&self) -> Result<bool, EngineError> {
+        let call = Call::new(Script::Admin, "is_checking_indexes", "check its start");
+        Ok(self.engine == DatabaseEngine::Postgres && self.call(call).await? == "t")
+    }
+
+    /// The databases whose indexes were built with another sort order than PostgreSQL has now. This
+    /// also records the sort order in the data, if that lacks it.
+    ///
+    /// # Errors
+    /// If the server doesn't respond.
+    pub async fn databases_with_stale_indexes(&self) -> Result<Vec<String>, EngineError> {
+        if self.engine != DatabaseEngine::Postgres {
+            return Ok(Vec::new());
+        }
+        self.lines(Call::new(Script::Admin, "stale_databases", "check the sort order")).await
+    }
+
+    /// Makes PostgreSQL's next start rebuild [those indexes](Self::databases_with_stale_indexes).
+    ///
+    /// # Errors
+    /// If the container isn't running.
+    pub async fn request_rebuild(&self) -> Result<(), EngineError> {
+        self.call(Call::new(Script::Admin, "request_rebuild", "ask for new indexes"))
+            .await
+            .map(drop)
+    }
+
     /// The number of tables in the main database, or of keys for Redis and Valkey.
     ///
     /// # Errors

@@ -187,6 +187,7 @@ impl Instance<'_> {
             "table_count" => usize::from(!self.rows.0.is_empty()).to_string(),
             "major_version" => self.directory.major.to_string(),
             "print_main_database" => "app".to_owned(),
+            "is_checking_indexes" => boolean(false),
             "is_read_only" => boolean(self.server.is_standby),
             "check_login" if password == Some(input) => "accepted".to_owned(),
             "check_login" => "rejected".to_owned(),
@@ -199,7 +200,9 @@ impl Instance<'_> {
             }
             // The database has no extensions, settings or other databases.
             "find_obstacles" | "used_modules" | "available_modules" | "other_databases"
-            | "dump_settings" | "load_settings" | "end_sessions" => String::new(),
+            | "dump_settings" | "load_settings" | "end_sessions" | "stale_databases" => {
+                String::new()
+            }
             function => self.change(function, argument, input).map(|()| String::new())?,
         })
     }

@@ -3,6 +3,7 @@
 mod engines;
 mod first_deploy;
 mod lost_data;
+mod sort_order;
 mod supervision;
 mod transfer;
 
@@ -51,6 +52,7 @@ scenario!(with_an_app_that_writes: set_up => [
     a_changed_variable_changes_the_password,
     a_deployer_manages_the_databases_of_their_stacks,
     first_deploy::a_failed_first_deploy_can_get_its_data,
+    sort_order::another_sort_order_never_gets_the_old_indexes,
     transfer::a_foreign_dump_replaces_the_data_only_if_it_is_complete,
     a_restore_has_exactly_the_earlier_rows,
     lost_data::a_replay_keeps_the_volumes_other_files (after a_restore_has_exactly_the_earlier_rows),

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# Sizes, databases and logins.
+# Sizes, databases, indexes and logins.
 
 # Marks the roles that `ensure_login` has created.
 mark='Login managed by Pontoon'
@@ -35,6 +35,31 @@ other_databases() {
         WHERE NOT datistemplate AND datname <> :'name' AND (datname <> 'postgres' OR :'is_used')
         ORDER BY 1"
 }
+
+# Prints `t` while the server's start checks its indexes, and `f` once it accepts connections.
+is_checking_indexes() {
+    if [ -e "$PGDATA/$collation_output" ] && ! (find_server) 2> /dev/null; then
+        echo t
+    else
+        find_server
+        echo f
+    fi
+}
+
+# Prints the databases that have indexes with another sort order. A database without a record gets
+# one, so that a later image can tell what has changed.
+stale_databases() {
+    local query update=''
+    connect
+    query=$(collation_query "$PGDATA" "$(c_library)")
+    if [ "$(sql --command 'SELECT pg_is_in_recovery()')" = f ]; then
+        update=", updated AS ($write_record AND is_missing AND NOT has_new_libc)"
+    fi
+    PGOPTIONS="$PGOPTIONS -c synchronous_commit=local" each_database sql --command \
+        "$query $update SELECT quote_ident(current_database()) FROM stale_indexes LIMIT 1"
+}
+
+request_rebuild() { touch "$PGDATA/$rebuild_request"; }
 
 # check_login USER ADDRESS. The image trusts the loopback address, so this uses the pod's.
 check_login() {

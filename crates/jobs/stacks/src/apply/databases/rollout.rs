@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use pontoon_backoff::Schedule;
 use pontoon_cache::Cache;
-use pontoon_compose::StackEvent;
 use pontoon_compose::databases::{DatabaseService, copy_name, service_name};
+use pontoon_compose::{DesiredService, StackEvent};
+use pontoon_data_wire::database::DatabaseServer;
 use pontoon_docker_types::app::AppService;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::{
-    Adjustment, DatabaseData, LoginState, StackControls, StackDeployment, StackVersion,
+    Adjustment, DatabaseData, DatabaseEngine, LoginState, Stack, StackControls, StackDeployment,
+    StackVersion,
 };
 use tokio::time::{Instant, sleep};
 
@@ -110,7 +112,8 @@ impl DatabaseRollout<'_> {
         attached.map(|attached| attached.stack.clone()).collect()
     }
 
-    /// Starts the databases that have new passwords or other data, and makes their logins work.
+    /// Starts the databases that have new passwords, other data or another image, and makes their
+    /// logins work.
     pub(crate) async fn prepare(&self) -> Result<(), String> {
         let services = &self.rollout.desired.databases;
         if !services.is_empty() {
@@ -258,6 +261,27 @@ impl DatabaseRollout<'_> {
         true
     }
 
+    /// Whether a user restarts a database that has stale indexes.
+    fn restarts_stale(&self, database: &str) -> bool {
+        let is_restart =
+            |it: &Adjustment| matches!(it, Adjustment::Restart(_)) && it.affects(database);
+        let cache = self.rollout.account.host.view.read();
+        let stack = cache.get::<Stack>(Some(&self.name().namespace), &self.name().name);
+        let is_stale = stack.is_some_and(|stack| {
+            stack.status.servers.get(database).is_some_and(|it| !it.stale_indexes.is_empty())
+        });
+        is_stale && !self.is_rollback && self.adjustment().is_some_and(is_restart)
+    }
+
+    /// The service of a PostgreSQL server that gets another image, which may sort text differently.
+    fn with_new_image(&self, database: &DatabaseService) -> Option<&DesiredService> {
+        let wanted = self.rollout.desired.services.iter().find(|it| it.name == database.name)?;
+        let cache = self.rollout.account.host.view.read();
+        let present = present_spec(&self.name().namespace, &database.full_name, &cache)?;
+        let is_new = present.container.config.image != wanted.spec.container.config.image;
+        (is_new && database.engine == DatabaseEngine::Postgres).then_some(wanted)
+    }
+
     async fn prepare_database(
         &self,
         logins: &mut Logins<'_>,
@@ -277,7 +301,17 @@ impl DatabaseRollout<'_> {
         };
         let is_starting =
             running.is_none() && self.adjustment().is_none() && wanted.iter().any(may_be_restored);
-        if new.is_empty() && !is_switched && !is_starting {
+        if let Some(running) = running.as_ref().filter(|_| self.restarts_stale(name)) {
+            let dialer = &self.rollout.account.host.volumes.dialer;
+            let server = DatabaseServer::new(dialer, service.engine, &running.pod);
+            // The server may be restarted because it hangs.
+            if let Err(error) = async { server?.request_rebuild().await }.await {
+                self.report(StackEvent::Notice(format!("{name} keeps its stale indexes: {error}")));
+            }
+        }
+        let with_new_image = self.with_new_image(service);
+        let checks_logins = !new.is_empty() || is_switched || is_starting;
+        if !checks_logins && with_new_image.is_none() {
             return Ok(());
         }
 
@@ -288,6 +322,12 @@ impl DatabaseRollout<'_> {
             self.set_all(logins, &new).await?;
         }
         self.rollout.start(name).await?;
+        if let Some(desired) = with_new_image {
+            Box::pin(self.rollout.wait_for_indexes(desired)).await?;
+        }
+        if !checks_logins {
+            return Ok(());
+        }
         if !is_early {
             self.set_all(logins, &new).await?;
         }

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::Namespace;
 use pontoon_cache::{Cache, Key};
 use pontoon_compose::databases::DatabaseService;
-use pontoon_diagnosis::stack::{read_only_databases, rejected_logins, restarted_databases};
+use pontoon_diagnosis::stack::{
+    read_only_databases, rejected_logins, restarted_databases, stale_indexes,
+};
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_model::status::Status;
@@ -171,7 +173,9 @@ impl StackDatabases {
         let read_only = read_only_databases(&self.stack).filter(|(name, _)| *name == database);
         let rejected = rejected_logins(&self.stack).filter(|it| it.database == database);
         let restarted = restarted_databases(&self.stack).filter(|it| it.database == database);
-        let problems = read_only.map(|(_, text)| text).chain(rejected.map(|it| it.to_string()));
+        let stale = stale_indexes(&self.stack).filter(|(name, _)| *name == database);
+        let problems = read_only.chain(stale).map(|(_, text)| text);
+        let problems = problems.chain(rejected.map(|it| it.to_string()));
         problems.chain(restarted.map(|it| it.to_string())).collect()
     }
 

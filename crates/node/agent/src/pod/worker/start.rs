@@ -182,6 +182,7 @@ impl PodWorker {
             builder.prepare_container(name)?;
         if spec.docker.is_some() {
             builder.use_docker_root(name, &mut spec)?;
+            builder.wrap_postgres(name, &mut spec)?;
         }
         spec = with_devices(&self.shared, &self.recorder, &self.pod, name, spec).await?;
         let copies = self.build_copies(name, sandbox_pid, &mut sub_paths).await?;
