@@ -6,11 +6,12 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use pontoon_admin_types::databases::DatabaseOutcome;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_compose::App;
 use pontoon_compose::databases::{data_for, new_volume};
 use pontoon_model::grant::Grants;
 use pontoon_model::stack::StackName;
 use pontoon_operations::{OperationRun, StoredOperation};
-use pontoon_stack_types::{DatabaseEngine, StackControls, StackDatabase};
+use pontoon_stack_types::{DatabaseEngine, Stack, StackControls, StackDatabase};
 use pontoon_stacks::databases::{DatabaseChange, new_added};
 use tokio::time::sleep;
 
@@ -218,10 +219,17 @@ impl Attempt<'_> {
         };
         Box::pin(self.in_stack(&self.stack).apply_or_create(&add, &Grants::new())).await?;
 
-        Ok(format!(
+        let added = format!(
             "Added {service} ({image}) to {}. The stack's services get its URL in {variable}.",
             self.stack.name
-        ))
+        );
+        let StackName { namespace, name } = &self.stack;
+        let stack = self.host.stacks.view.read().get::<Stack>(Some(namespace), name).cloned();
+        let advice = stack.and_then(|stack| App::sqlite_advice(&stack.spec.version));
+        Ok(match advice.filter(|_| variable == "DATABASE_URL") {
+            Some(advice) => format!("{added} {advice}"),
+            None => added,
+        })
     }
 
     async fn remove(&self) -> Result<String, RpcError> {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use pontoon_docker_types::spec::DRIVER_DEFAULT_CLASS;
-use pontoon_recipe::{DatabaseMode, VARIABLE_DATABASE};
 use pontoon_stack_types::StackVersion;
 
 use super::desired::DesiredService;
@@ -11,24 +10,7 @@ use super::desired::DesiredService;
 pub(super) fn about(version: &StackVersion, services: &[DesiredService]) -> Vec<String> {
     let mut notices = if version.preview.is_some() { Vec::new() } else { unsized_claims(services) };
     notices.extend(port_beside_domain(version, services));
-    notices.extend(unused_database(version));
     notices
-}
-
-/// Whoever adds a database expects the app to use it. A deploy gets this warning from its recipe.
-fn unused_database(version: &StackVersion) -> Option<String> {
-    let controls = &version.controls;
-    let added = controls.databases.values().filter_map(|record| record.added.as_ref());
-    let mut variables = added.map(|added| &added.variable).chain(controls.attached.keys());
-    let is_unused = version.is_database_change()
-        && DatabaseMode::of(&version.variables) == Some(DatabaseMode::Sqlite)
-        && variables.any(|name| name == "DATABASE_URL");
-    is_unused.then(|| {
-        format!(
-            "the app keeps using SQLite; to switch to DATABASE_URL without your SQLite data, run \
-             `pontoon deploy --env {VARIABLE_DATABASE}=server`"
-        )
-    })
 }
 
 /// An earlier release has left the picked port open, and somebody may be using it.

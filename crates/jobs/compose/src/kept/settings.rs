@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use pontoon_recipe::{DATA_VOLUME, DatabaseMode};
+use pontoon_recipe::{DATA_VOLUME, DatabaseMode, VARIABLE_DATABASE};
 use pontoon_stack_types::{AppSettings, StackVersion};
 use serde_json::{Value, json};
 
@@ -90,6 +90,17 @@ fn source(app: &AppSettings) -> Value {
 }
 
 impl App {
+    /// What to tell whoever gives a database to an app that stays on SQLite.
+    #[must_use]
+    pub fn sqlite_advice(version: &StackVersion) -> Option<String> {
+        (DatabaseMode::of(&version.variables) == Some(DatabaseMode::Sqlite)).then(|| {
+            format!(
+                "The app keeps using SQLite. To switch without your SQLite data, run `pontoon \
+                 deploy --env {VARIABLE_DATABASE}=server`."
+            )
+        })
+    }
+
     /// Whether an app's only volume is the one that its recipe has added for uploads. Unlike a
     /// database file, those can be shared by replicas.
     #[must_use]
