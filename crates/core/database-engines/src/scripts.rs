@@ -145,10 +145,16 @@ fn functions(engine: DatabaseEngine, script: Script) -> String {
 fn postgres(script: Script) -> &'static str {
     match script {
         Script::Admin => script!("postgres/collation", "postgres/admin"),
-        Script::Client => script!("postgres/client"),
+        Script::Client => script!("wait", "postgres/client"),
         Script::Import => script!("sniff", "space", "postgres/load", "postgres/import"),
-        Script::Copy => script!("space", "postgres/load", "postgres/server", "postgres/copy"),
-        Script::Upgrade => script!("postgres/upgrade"),
+        Script::Copy => script!(
+            "space",
+            "postgres/load",
+            "postgres/server",
+            "postgres/obstacle",
+            "postgres/copy"
+        ),
+        Script::Upgrade => script!("postgres/obstacle", "postgres/upgrade"),
         Script::Restore => script!("postgres/load", "postgres/server", "restore"),
     }
 }
@@ -156,7 +162,7 @@ fn postgres(script: Script) -> &'static str {
 fn mariadb(script: Script) -> &'static str {
     match script {
         Script::Admin | Script::Copy | Script::Upgrade => script!("mariadb/admin"),
-        Script::Client => script!("mariadb/client"),
+        Script::Client => script!("wait", "mariadb/client"),
         Script::Import => script!("sniff", "space", "mariadb/load", "mariadb/import"),
         Script::Restore => script!("mariadb/load", "mariadb/server", "restore"),
     }
@@ -165,7 +171,7 @@ fn mariadb(script: Script) -> &'static str {
 fn redis(script: Script) -> &'static str {
     match script {
         Script::Admin | Script::Copy | Script::Upgrade | Script::Restore => script!("redis/admin"),
-        Script::Client => script!("redis/client"),
+        Script::Client => script!("wait", "redis/client"),
         Script::Import => script!("sniff", "space", "redis/import"),
     }
 }

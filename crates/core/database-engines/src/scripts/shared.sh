@@ -10,17 +10,6 @@ not_ready() {
     exit 75
 }
 
-# wait_for_start COMMAND: waits up to 30 seconds while the command ends with `not_ready`.
-wait_for_start() {
-    deadline=
-    while [ "$( ("$1") < /dev/null > /dev/null 2>&1 || echo $?)" = 75 ]; do
-        [ -n "$deadline" ] || echo "waiting for the database to start" >&2
-        deadline=${deadline:-$(($(date +%s) + 30))}
-        [ "$(date +%s)" -lt "$deadline" ] || not_ready
-        sleep 1
-    done
-}
-
 admin_rejected() {
     echo "the database rejects the administrator password in its environment" >&2
     exit 77
