@@ -134,3 +134,32 @@ fn each_tool_has_its_function() {
         }
     }
 }
+
+/// Starts each image in turn on the same data, and prints how. `IMAGE!` can't rebuild the indexes.
+const MOCK_STARTS: &str = r#"
+    directory=$(mktemp -d)
+    trap 'rm -r "$directory"' EXIT
+    echo 17 > "$directory/PG_VERSION"
+    postgres() { echo "$directory"; }
+    c_library() { echo "$pontoon_image"; }
+    rebuild_statements() { :; }
+    run_single() { : > "$data/$collation_output"; [ "$start" = "$pontoon_image" ]; }
+    for start in $1; do
+        pontoon_image=${start%!} read_only=
+        (prepare_data; echo "serves${read_only:+ reads}") || echo refuses
+    done
+"#;
+
+#[test]
+fn only_a_new_image_is_refused_when_the_indexes_cannot_be_rebuilt() {
+    for (starts, expected) in [
+        ("a b! a", "serves,refuses,serves"),
+        ("a b a!", "serves,serves,serves reads"),
+        ("a b c!", "serves,serves,refuses"),
+        ("a b c a!", "serves,serves,serves,refuses"),
+    ] {
+        let output = run(&[script!("postgres/collation", "postgres/start"), MOCK_STARTS], starts);
+        let found = String::from_utf8(output.stdout).unwrap();
+        assert_eq!(Vec::from_iter(found.lines()).join(","), expected, "{starts}");
+    }
+}

@@ -8,6 +8,7 @@
 
 # Its first line has the C library of the last start, for databases without a record. Its second line is
 # `checked IMAGE`, which spares that image a second check, or `trying IMAGE` until a check has ended.
+# Its third line has the last two images that have served the data. They always start again.
 collation_cache=pontoon-collation
 # Asks the next start to rebuild the indexes that were already stale.
 rebuild_request=pontoon-rebuild

@@ -101,7 +101,9 @@ after_failure() {
 }
 
 # write_cache LIBRARY STATE: a full disk must not keep the server from starting, which frees space.
-write_cache() { printf '%s\n' "$@" > "$data/$collation_cache" || true; }
+write_cache() { printf '%s\n' "$1" "$2" "$served" > "$data/$collation_cache" || true; }
+
+note_served() { [ "${served%% *}" = "$pontoon_image" ] || served="$pontoon_image ${served%% *}"; }
 
 # check_databases OPTION...: the names are in hex, because they can contain any character.
 check_databases() {
@@ -116,6 +118,7 @@ check_databases() {
         printf -v name %b "$name"
         run_single "$name" "$statements" "$@" || after_failure
     done
+    note_served
     [ -n "$read_only" ] || write_cache "$library" "checked $pontoon_image"
 }
 
@@ -134,19 +137,25 @@ restore_files() {
 }
 
 prepare_data() {
-    local data last state is_requested=false was_tried=false is_way_back=false
+    local data last state served is_requested=false was_tried=false is_way_back=false
     data=$(postgres -C data_directory "$@" 2> /dev/null) && [ -s "$data/PG_VERSION" ] || return 0
     restore_files
     if rm "$data/$rebuild_request" 2> /dev/null; then is_requested=true; fi
     last=$(last_library "$data")
     state=$(sed -n 2p "$data/$collation_cache" 2> /dev/null || true)
+    served=$(sed -n 3p "$data/$collation_cache" 2> /dev/null || true)
+    if [[ " $served " == *" $pontoon_image "* ]]; then is_way_back=true; fi
     case $state in
-        "checked $pontoon_image") "$is_requested" || return 0 ;;
+        "checked $pontoon_image")
+            "$is_requested" || return 0
+            is_way_back=false
+            ;;
         "trying $pontoon_image") was_tried=true ;;
         trying*) was_tried=true is_way_back=true ;;
     esac
     if is_recovering "$@"; then
-        write_cache "$last"
+        note_served
+        write_cache "$last" ''
         return
     fi
 
