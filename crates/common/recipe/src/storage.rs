@@ -279,8 +279,8 @@ impl Planner<'_> {
             }
             if !has_compose_file {
                 let keeps_sqlite = match is_default && self.has_url() {
-                    // An app that reads the URL itself may have used either.
-                    true if may_have_data && self.storage.reads_url && !self.request.is_preview => {
+                    // The volume may only have uploads.
+                    true if may_have_data && !self.request.is_preview => {
                         return Err(StorageError::TwoDatabases);
                     }
                     true => may_have_data,

@@ -25,7 +25,7 @@ use pontoon_stack_types::{
 pub use self::added::{ADDED_DATABASE_NAME, check_name};
 pub use self::clients::{check_variable, default_variable, network_name, part_variable};
 pub(crate) use self::clients::{digest_of_urls, url_parts, variables_with_urls};
-pub use self::data::{data_for, new_volume, volume_name};
+pub use self::data::{data_for, is_database_volume, new_volume, volume_name};
 use self::settings::ServerSettings;
 use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};

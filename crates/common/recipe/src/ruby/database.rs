@@ -34,6 +34,8 @@ const COMPLETION: &str = r##"module PontoonDatabase
     def url = ENV["DATABASE_URL"].to_s
     def family(text) = text.to_s.sub("trilogy", "mysql")[/\A(postgres|mysql)/]
 
+    def mounted?(path) = path.exist? && path.stat.dev != Rails.root.stat.dev
+
     def for_sqlite(name, entry, entries)
       if mode == "server" && entries.values.all? { |other| other["adapter"] == "sqlite3" }
         raise "PONTOON_DATABASE is server, but DATABASE_URL has no database" unless family(url)
@@ -42,7 +44,8 @@ const COMPLETION: &str = r##"module PontoonDatabase
       return {} unless mode == "sqlite" || mode == "temporary"
 
       default = name == "primary" ? "production" : "production_#{name}"
-      file = (entry["database"] || "db/#{default}.sqlite3").to_s.sub(%r{\Adb/}, "storage/")
+      file = (entry["database"] || "db/#{default}.sqlite3").to_s
+      file = file.sub(%r{\Adb/}, "storage/") unless mounted?(Rails.root.join(file).dirname)
       # An entry with a URL ignores DATABASE_URL.
       mode == "sqlite" && family(url) ? { "url" => "sqlite3:#{file}" } : { "database" => file }
     end

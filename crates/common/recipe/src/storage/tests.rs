@@ -83,8 +83,9 @@ fn an_app_with_sqlite_data_is_never_switched() {
     }
 
     let returning = Stack { may_have_data: true, ..Stack::with(&[URL]) };
-    assert_eq!([returning.gets(&DJANGO).0, returning.gets(LARAVEL).0], [Some(KeepsSqlite); 2]);
-    assert_eq!(returning.plan(RAILS), Err(StorageError::TwoDatabases));
+    for (files, _) in FRAMEWORKS {
+        assert_eq!(returning.plan(files), Err(StorageError::TwoDatabases));
+    }
     assert_eq!(Stack { is_preview: true, ..returning }.gets(RAILS).0, Some(KeepsSqlite));
 }
 

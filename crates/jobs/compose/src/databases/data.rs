@@ -38,6 +38,13 @@ pub fn new_volume(service: &str, unique: &str) -> String {
     format!("{service}-data-{}", HEXLOWER.encode(&digest[..3]))
 }
 
+/// Whether [`new_volume`] may have made this name.
+#[must_use]
+pub fn is_database_volume(volume: &str) -> bool {
+    let digits = volume.rsplit_once("-data-").map(|(_, digits)| digits).unwrap_or_default();
+    digits.len() == 6 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
 /// A new volume, mounted where the official image expects it.
 #[must_use]
 pub fn data_for(engine: DatabaseEngine, image: &str, volume: &str) -> DatabaseData {

@@ -6,11 +6,14 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_compose::ImageBuild;
+use pontoon_compose::databases::is_database_volume;
 use pontoon_controllers::volumes::records_named;
 use pontoon_docker_types::names::object_name;
+use pontoon_model::docker::docker_name;
+use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::stack::StackName;
 use pontoon_recipe::{
@@ -64,12 +67,14 @@ impl Source<'_> {
         let mut is_first_deploy = !self.earlier.has_source() && self.earlier.origin.is_none();
         let mut may_have_data = false;
         let mut has_former_database = false;
+        let mut left_volume = None;
         if let Some(directory) = recipe.storage.directory().filter(|_| is_first_deploy) {
             let host = builder.data_options().host;
             let stack = self.present_stack(&host.view.read());
             // A client that resets the builds sends an earlier version without a source.
             is_first_deploy = !stack.spec.version.has_source();
             may_have_data = self.may_have_data(directory, version, &host.view.read());
+            left_volume = self.left_volume(version, &host.view.read());
             if let Some(url) = former_database_url(&host, &stack).await? {
                 has_former_database = true;
                 wanted.inputs.variables.insert(DATABASE_URL.to_owned(), url.to_owned());
@@ -84,6 +89,16 @@ impl Source<'_> {
             may_have_data,
         };
         let plan = recipe.storage.plan(&request).map_err(|error| error.to_string())?;
+        if let Some((path, name)) = plan.volume.zip(left_volume)
+            && is_first_deploy
+            && !may_have_data
+        {
+            return Err(format!(
+                "a removed stack has left the volume {name}, which may have this app's data; to use \
+                 it, add --volume {name}:{path}. To start on a new volume, add --volume \
+                 {DATA_VOLUME}:{path}"
+            ));
+        }
         plan.notes.iter().for_each(|note| builder.note(note));
         wanted.build.notices.extend(plan.warnings);
 
@@ -111,6 +126,25 @@ impl Source<'_> {
         stack.metadata.namespace = Some(namespace.clone());
         stack.metadata.name = Some(name.clone());
         stack
+    }
+
+    /// A volume with this stack's prefix that a new app wouldn't mount, without that prefix.
+    fn left_volume(&self, version: &StackVersion, cache: &Cache) -> Option<String> {
+        let StackName { namespace, name } = self.stack;
+        let mounted = &version.app.as_ref().filter(|_| version.preview.is_none())?.volumes;
+        let records =
+            cache.list::<PersistentVolume>(None).filter(|_| namespace == NAMESPACE_DEFAULT);
+        let claims = cache.list::<PersistentVolumeClaim>(Some(namespace)).map(|claim| {
+            let meta = &claim.metadata;
+            docker_name(meta.name.as_deref().unwrap_or_default(), meta.annotations.as_ref())
+        });
+
+        let all = records.filter_map(|volume| recorded_name(volume)).chain(claims);
+        let own = all.filter_map(|volume| volume.strip_prefix(name.as_str())?.strip_prefix('_'));
+        let is_used = |volume: &str| mounted.values().any(|mounted| mounted == volume);
+        own.filter(|volume| !is_used(volume) && !is_database_volume(volume))
+            .min()
+            .map(str::to_owned)
     }
 
     /// Whether a new app would start on a volume that a removed stack has left, or on a copy of
