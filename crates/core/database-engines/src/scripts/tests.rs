@@ -152,13 +152,15 @@ const MOCK_STARTS: &str = r#"
 
 #[test]
 fn only_a_new_image_is_refused_when_the_indexes_cannot_be_rebuilt() {
+    let collation = include_str!("postgres/collation.sh");
+    let start = include_str!("postgres/start.sh");
     for (starts, expected) in [
         ("a b! a", "serves,refuses,serves"),
         ("a b a!", "serves,serves,serves reads"),
         ("a b c!", "serves,serves,refuses"),
         ("a b c a!", "serves,serves,serves,refuses"),
     ] {
-        let output = run(&[script!("postgres/collation", "postgres/start"), MOCK_STARTS], starts);
+        let output = run(&[collation, start, MOCK_STARTS], starts);
         let found = String::from_utf8(output.stdout).unwrap();
         assert_eq!(Vec::from_iter(found.lines()).join(","), expected, "{starts}");
     }
