@@ -80,11 +80,11 @@ pub(super) fn a_new_app_keeps_its_files_and_its_key(cluster: &Cluster) {
     assert_eq!(key(), first_key);
     cluster.remove("guestbook");
 
-    let deploy = "deploy --name diary --host diary.example.com --stop-grace-period 1s";
+    let deploy = "deploy --name memoir --host memoir.example.com --stop-grace-period 1s";
     cluster.dev(&directory, &format!("{deploy} --volume rows:/data")).expect_ok();
-    cluster.remove("diary");
+    cluster.remove("memoir");
     let error = cluster.dev(&directory, deploy).expect_error();
     assert!(error.contains("to use it, add --volume rows:/data"), "{error}");
     cluster.dev(&directory, &format!("{deploy} --volume app-data:/data")).expect_ok();
-    cluster.remove("diary");
+    cluster.remove("memoir");
 }
