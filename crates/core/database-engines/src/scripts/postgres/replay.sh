@@ -98,7 +98,7 @@ replay() {
     [ "$(control 'Database cluster state')" = 'shut down' ] || fail
     [ ! -e "$work/postgresql.auto.conf" ] || mv "$work/postgresql.auto.conf" .
     # The WAL may have indexes that another image has built, so the next start must check them.
-    [ ! -e pontoon-collation ] || sed -i 1q pontoon-collation
+    [ ! -e pontoon-collation ] || sed -i '2,$d' pontoon-collation
     rm -f backup_label.old tablespace_map.old postmaster.opts
 }
 
