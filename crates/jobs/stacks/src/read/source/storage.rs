@@ -86,7 +86,8 @@ impl Source<'_> {
             is_first_deploy,
             has_compose_file: version.app.is_none(),
             is_preview: version.preview.is_some(),
-            may_have_data,
+            // On a server, the app may need no volume, so the check below wouldn't stop it.
+            may_have_data: may_have_data || left_volume.is_some(),
         };
         let plan = recipe.storage.plan(&request).map_err(|error| error.to_string())?;
         if let Some((path, name)) = plan.volume.zip(left_volume)
