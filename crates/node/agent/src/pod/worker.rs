@@ -31,6 +31,7 @@ mod registration;
 mod resize;
 mod run_files;
 mod sandbox;
+mod saved_record;
 mod shutdown;
 mod start;
 mod stop;
@@ -54,7 +55,7 @@ use pontoon_mounts::{PodDirs, PodVolumes};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::{Instrument, info_span, warn};
+use tracing::{Instrument, info_span};
 
 use super::plan::{PodAction, plan};
 use super::record::{PodRecord, container_id};
@@ -374,6 +375,10 @@ impl PodWorker {
             let networks_at = self.update_networks().await;
             self.relays.sync(&self.pod, &self.state);
             let plan = plan(self.shared.now(), &self.pod, &self.state);
+            // Docker's clients hear that their change is made as soon as the snapshot has it.
+            if self.has_unsaved_docker_settings() {
+                self.save_record();
+            }
             self.report_status();
             // The record need not be current while there are actions. But the exits of containers
             // must be saved before the sandbox is removed, because only the sandbox has them.
@@ -521,27 +526,6 @@ impl PodWorker {
             let status = Box::new(status);
             let PodId { namespace, name, uid } = self.id.clone();
             self.shared.report(&self.pod, Report::PodStatus { namespace, name, uid, status });
-        }
-    }
-
-    /// Writes the pod record if it changed.
-    fn save_record(&mut self) {
-        // The record keeps the state before a shutdown, so that the pod resumes after the reboot.
-        if self.state.shutdown.is_some() {
-            return;
-        }
-        // A pod that only waits for its images needs no record yet.
-        if self.saved_record.is_none() && self.state.is_starting() {
-            return;
-        }
-        let status = self.reported_status.clone();
-        let record = PodRecord { pod: self.pod.clone(), state: self.state.clone() };
-        if self.saved_record.as_ref().is_some_and(|saved| !record.differs_from(saved)) {
-            return;
-        }
-        match record.write(&self.dirs.data, status) {
-            Ok(()) => self.saved_record = Some(record),
-            Err(error) => warn!(%error, "cannot write a pod record"),
         }
     }
 

@@ -264,7 +264,7 @@ pub(super) fn run_removed(engine: &Engine, container: &Arc<DockerContainer>, pod
 }
 
 /// Whether the container has a restart policy.
-fn has_policy(record: &ContainerRecord) -> bool {
+pub(super) fn has_policy(record: &ContainerRecord) -> bool {
     !["", "no"].contains(&record.request.host().restart_policy.name.as_str()) && !record.is_removed
 }
 

@@ -115,8 +115,8 @@ async fn write(
 ) -> DockerResult<()> {
     record.request = Arc::new(request);
     reconnect(engine, &container.id, &record).await?;
-    container.change(|newest| newest.request = record.request);
-    Ok(())
+    container.note(|newest| newest.request = record.request);
+    container.save().await
 }
 
 /// Gives the present run, if there is one, the name and the networks in this record.

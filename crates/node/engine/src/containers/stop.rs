@@ -10,6 +10,7 @@ use pontoon_model::names::ANNOTATION_RESTART;
 use pontoon_model::signal::{self, SIGKILL, SIGTERM};
 use tokio::sync::broadcast::error::RecvError;
 
+use super::follow::has_policy;
 use super::found::{FoundContainer, key_of_run, running_key};
 use super::pod::restart_policy;
 use super::record::{ContainerRecord, RunPhase};
@@ -45,7 +46,18 @@ pub async fn stop(
         // The container may be waiting for a manager, to be started again.
         container.change_if(|record| !std::mem::replace(&mut record.run.stopped_by_user, true));
     }
+    save_stop(container).await;
     Ok(was_running)
+}
+
+/// Keeps the restart policy of a container from undoing a user's stop after a crash. This can't
+/// fail, because users stop containers to get out of a full disk.
+async fn save_stop(container: &Arc<DockerContainer>) {
+    if container.read(has_policy)
+        && let Err(error) = container.save().await
+    {
+        tracing::warn!(%error, "a stopped container may start again");
+    }
 }
 
 /// Stops a container until the data of its volume is restored. It stays, even with `--rm`.
@@ -198,13 +210,16 @@ pub async fn kill(engine: &Engine, found: &FoundContainer, signal: i32) -> Docke
         && container.read(is_kept_alive)
     {
         if signal == SIGKILL {
-            return end(engine, container, None, Some(SIGKILL)).await.map(drop);
+            end(engine, container, None, Some(SIGKILL)).await?;
+            save_stop(container).await;
+            return Ok(());
         }
         if let Some(pod) = container.read(|record| record.run.pod.clone()) {
             container.change(|record| record.run.stopped_by_user = true);
             record_kill(engine, found, signal);
             let grace = Duration::from_secs(UNLIMITED_GRACE.into());
             engine.agent().await?.local_runs().delete(&pod.name, grace);
+            save_stop(container).await;
             return Ok(());
         }
     }

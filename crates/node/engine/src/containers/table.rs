@@ -74,6 +74,22 @@ impl DockerContainer {
         self.record.send_modify(change);
     }
 
+    /// Waits until the record is on the disk. Call it before a client hears that its change is
+    /// made, or a crash could undo the change.
+    ///
+    /// # Errors
+    /// 500 if the record cannot be written.
+    pub(crate) async fn save(self: &Arc<Self>) -> DockerResult<()> {
+        let container = Arc::clone(self);
+        let written = tokio::task::spawn_blocking(move || container.write()).await;
+        written.map_err(DockerError::internal)?.map_err(|error| {
+            DockerError::internal(format!(
+                "cannot save the container {}, so a restart of the daemon may undo this change: {error}",
+                self.id
+            ))
+        })
+    }
+
     /// Changes the record in memory, and writes it in the background.
     pub(crate) fn change(self: &Arc<Self>, change: impl FnOnce(&mut ContainerRecord)) {
         self.change_if(|record| {
@@ -321,14 +337,14 @@ impl ContainerTable {
         Ok(container)
     }
 
-    /// Gives a container another name.
+    /// Gives a container another name in memory. The caller saves the record.
     ///
     /// # Errors
     /// 409 if the name is taken.
     pub(crate) fn rename(&self, container: &Arc<DockerContainer>, name: &str) -> DockerResult<()> {
         let containers = self.lock();
         check_name(&containers, name, &container.id)?;
-        container.change(|record| name.clone_into(&mut record.name));
+        container.note(|record| name.clone_into(&mut record.name));
         Ok(())
     }
 
@@ -411,11 +427,14 @@ fn check_name(
 
 #[cfg(test)]
 pub(super) mod tests {
-    use futures::FutureExt;
+    use futures::{FutureExt, TryFutureExt};
     use jiff::Timestamp;
+    use serde_json::{Value, json};
 
     use super::*;
-    use crate::containers::{FoundContainer, remove};
+    use crate::containers::{
+        ContainerRequest, FoundContainer, leave, remove, rename, stop, update,
+    };
     use crate::tests::engine_without_agent;
 
     pub(in crate::containers) fn record(name: &str) -> ContainerRecord {
@@ -447,6 +466,44 @@ pub(super) mod tests {
         }
         removal.await.unwrap();
         assert!(ContainerTable::open(dir.path().to_owned()).all().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_change_waits_until_a_restart_cannot_undo_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = engine_without_agent(dir.path());
+        let request = Arc::new(ContainerRequest {
+            host: json!({"RestartPolicy": {"Name": "unless-stopped"}}),
+            endpoints: [("back".to_owned(), Value::Null)].into(),
+            ..ContainerRequest::default()
+        });
+        let record = ContainerRecord { request, ..record("web") };
+        let container = engine.containers.add("0a".repeat(32), record, |_| Ok(())).await.unwrap();
+        let found = FoundContainer::Own(Arc::clone(&container));
+        let settings = container.record().request.host();
+        let add_setting = |host: &mut Value| {
+            host["CpuShares"] = json!(2);
+            Ok(settings)
+        };
+
+        let changes = [
+            ("rename", rename(&engine, &container, "api").boxed_local()),
+            ("update", update(&engine, &container, add_setting).map_ok(drop).boxed_local()),
+            ("disconnect", leave(&engine, &container, "back", None).boxed_local()),
+            ("stop", stop(&engine, &found, None, None).map_ok(drop).boxed_local()),
+        ];
+        for (name, mut change) in changes {
+            let before = container.record();
+            {
+                let _slow_write = container.writing.lock();
+                assert!((&mut change).now_or_never().is_none(), "{name}");
+            }
+            change.await.unwrap();
+            let stored = fs::read(container.directory.path().join(RECORD)).unwrap();
+            let stored: ContainerRecord = serde_json::from_slice(&stored).unwrap();
+            assert_ne!(stored, before, "{name}");
+            assert_eq!(stored, container.record(), "{name}");
+        }
     }
 
     #[tokio::test]

@@ -50,7 +50,8 @@ pub async fn update(
         }
     }
 
-    container.change(|record| record.request = Arc::new(request));
+    container.note(|record| record.request = Arc::new(request));
+    container.save().await?;
     record_event(engine, &FoundContainer::Own(Arc::clone(container)), "update", &[]);
     Ok(is_applied)
 }
@@ -72,7 +73,7 @@ fn change_limits(pod: &mut Pod, resources: &ContainerResources) -> DockerResult<
 /// Gives a container another name, also in its networks.
 ///
 /// # Errors
-/// 409 if the name is taken.
+/// 409 if the name is taken, and 500 if the new name cannot be saved.
 pub async fn rename(
     engine: &Engine,
     container: &Arc<DockerContainer>,
@@ -80,6 +81,7 @@ pub async fn rename(
 ) -> DockerResult<()> {
     let old = container.read(|record| format!("/{}", record.name));
     engine.containers.rename(container, name)?;
+    let saved = container.save().await;
 
     let _guard = container.actions.lock().await;
     // The next run has the new name in any case.
@@ -88,5 +90,5 @@ pub async fn rename(
     }
     let found = FoundContainer::Own(Arc::clone(container));
     record_event(engine, &found, "rename", &[("oldName", &old)]);
-    Ok(())
+    saved
 }
