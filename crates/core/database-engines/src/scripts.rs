@@ -1,6 +1,8 @@
 //! Builds the commands that run the scripts. A command joins a few files, and calls one function.
 //! Every command that loads a dump has its engine's loader.
 
+mod compressed;
+
 use crate::{DatabaseEngine, DumpPreset};
 
 macro_rules! script {
@@ -42,6 +44,15 @@ pub enum Script {
 /// The command for `exec`. It reads the password from the container's environment.
 #[must_use]
 pub fn tool_command(engine: DatabaseEngine, tool: Tool) -> Vec<String> {
+    let mut command = plain_tool_command(engine, tool);
+    // The client sends the command in a URL, and only this one is near the limit.
+    if (engine, tool) == (DatabaseEngine::Postgres, Tool::Import) {
+        command[2] = compressed::compress(&command[2]);
+    }
+    command
+}
+
+fn plain_tool_command(engine: DatabaseEngine, tool: Tool) -> Vec<String> {
     let (script, function) = match tool {
         Tool::Connect => (Script::Client, "open_client"),
         Tool::Export => (Script::Client, "export_dump"),
@@ -104,11 +115,11 @@ pub fn replay_command(arguments: &[&str]) -> Vec<String> {
 }
 
 /// The text of a program that runs in place of `postgres`, from a directory in `PATH`. See
-/// `start.sh`. `image` must differ for each image.
+/// `start.sh` and `tls.sh`. `image` must differ for each image.
 #[must_use]
 pub fn postgres_wrapper(image: &str) -> String {
     let image = image.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-    let functions = join(&[script!("postgres/collation", "postgres/start")]);
+    let functions = join(&[script!("postgres/collation", "postgres/tls", "postgres/start")]);
     format!("#!/bin/bash\n{functions}\npontoon_image=image-{image}\nstart_server \"$@\"\n")
 }
 

@@ -129,7 +129,7 @@ fn a_load_is_stopped_when_the_disk_is_almost_full() {
 fn each_tool_has_its_function() {
     for engine in DatabaseEngine::ALL {
         for tool in [Tool::Connect, Tool::Export, Tool::Import] {
-            let command = tool_command(engine, tool);
+            let command = plain_tool_command(engine, tool);
             assert!(command[2].contains(&format!("\n{}() {{", command[4])), "{engine}");
         }
     }
@@ -163,5 +163,35 @@ fn only_a_new_image_is_refused_when_the_indexes_cannot_be_rebuilt() {
         let output = run(&[collation, start, MOCK_STARTS], starts);
         let found = String::from_utf8(output.stdout).unwrap();
         assert_eq!(Vec::from_iter(found.lines()).join(","), expected, "{starts}");
+    }
+}
+
+/// Prints the server's options, and the mode of its key. `$1` changes the settings and the files.
+const MOCK_TLS: &str = r#"
+    cd "$(mktemp -d)"
+    trap 'rm -r "$PWD"' EXIT
+    mkdir tls
+    touch tls.pem
+    ssl=off ssl_cert_file=server.crt data_directory=. tls_options=()
+    postgres() { echo "${!2}"; }
+    eval "$1"
+    prepare_tls .
+    echo "${tls_options[@]}" $(stat -c %a tls/*)
+"#;
+
+#[test]
+fn the_nodes_certificate_is_used_unless_the_server_has_its_own() {
+    let ours = "--ssl=on --ssl-cert-file=./tls/server.pem --ssl-key-file=./tls/server.pem 600";
+    for (change, expected) in [
+        ("", ours),
+        ("ssl=on", ours),
+        ("touch server.crt", ours),
+        ("ssl=on; touch server.crt", ""),
+        ("ssl=on ssl_cert_file=/run/secrets/own", ""),
+        ("rm tls.pem", ""),
+    ] {
+        let output = run(&[include_str!("postgres/tls.sh"), MOCK_TLS], change);
+        assert!(output.status.success(), "{change}");
+        assert_eq!(String::from_utf8(output.stdout).unwrap().trim(), expected, "{change}");
     }
 }

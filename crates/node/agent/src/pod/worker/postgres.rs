@@ -1,4 +1,5 @@
-//! Keeps a stack's PostgreSQL server from using indexes that another image has sorted.
+//! Keeps a stack's PostgreSQL server from using indexes that another image has sorted, and gives it
+//! a certificate if it asks for TLS.
 //!
 //! The container gets a [wrapper](postgres_wrapper) for `postgres` at the front of its `PATH`. Every
 //! start passes here, whether a deploy, a rollback or a restore has brought the image and the data
@@ -11,6 +12,7 @@ use std::os::unix::fs::PermissionsExt;
 use pontoon_container::{ContainerSpec, Mount, MountKind};
 use pontoon_database_engines::scripts::postgres_wrapper;
 use pontoon_model::stack::StackReplica;
+use rcgen::{CertificateParams, DnType, KeyPair, PKCS_ECDSA_P256_SHA256};
 
 use super::container_spec::SpecBuilder;
 use crate::container::program::ImageDefaults;
@@ -19,6 +21,10 @@ use crate::pod::unhealthy::has_writable_data;
 
 /// The wrapper's directory in the container.
 const DIRECTORY: &str = "/.pontoon";
+/// With the value `on`, the server offers TLS. The service of an added database sets it.
+const TLS_VARIABLE: &str = "PONTOON_POSTGRES_TLS";
+/// The size of the tmpfs for the server's copy of its key.
+const KEY_DIRECTORY_BYTES: u64 = 1 << 20;
 
 impl SpecBuilder<'_> {
     /// Does nothing to other containers.
@@ -35,14 +41,40 @@ impl SpecBuilder<'_> {
             return Ok(());
         };
 
-        let source = self.files.dirs.data.join(format!("{name}.postgres"));
-        fs::write(&source, postgres_wrapper(&image.id))?;
-        fs::set_permissions(&source, Permissions::from_mode(0o755))?;
         *path = format!("{DIRECTORY}:{path}");
-        let target = format!("{DIRECTORY}/postgres");
-        spec.mounts.push(Mount { target, kind: MountKind::Bind { source }, read_only: true });
+        spec.mounts.push(self.provide(name, "postgres", &postgres_wrapper(&image.id), 0o755)?);
+
+        let tls = spec.env.iter().rfind(|(name, _)| name == TLS_VARIABLE);
+        if tls.is_some_and(|(_, value)| value == "on") {
+            let pem = new_certificate().map_err(io::Error::other)?;
+            // Any user in the container may run the server. On the node, only root gets to the file.
+            spec.mounts.push(self.provide(name, "tls.pem", &pem, 0o644)?);
+            spec.mounts.push(Mount {
+                target: format!("{DIRECTORY}/tls"),
+                kind: MountKind::Tmpfs { size_bytes: Some(KEY_DIRECTORY_BYTES), mode: 0o1777 },
+                read_only: false,
+            });
+        }
         Ok(())
     }
+
+    /// Writes a file to the pod's directory, and returns its mount in the wrapper's directory.
+    fn provide(&self, container: &str, file: &str, text: &str, mode: u32) -> io::Result<Mount> {
+        let source = self.files.dirs.data.join(format!("{container}.{file}"));
+        fs::write(&source, text)?;
+        fs::set_permissions(&source, Permissions::from_mode(mode))?;
+        let target = format!("{DIRECTORY}/{file}");
+        Ok(Mount { target, kind: MountKind::Bind { source }, read_only: true })
+    }
+}
+
+/// A self-signed certificate and its key, as PEM. Each start gets a new pair, so the cluster stores
+/// no key. It's valid until the year 4096, rcgen's default, so a running server never needs another.
+fn new_certificate() -> Result<String, rcgen::Error> {
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+    let mut parameters = CertificateParams::new(["pontoon.invalid".to_owned()])?;
+    parameters.distinguished_name.push(DnType::CommonName, "Pontoon database");
+    Ok(parameters.self_signed(&key)?.pem() + key.serialize_pem().as_str())
 }
 
 /// The official image sets these variables, and so does every image that extends it.
