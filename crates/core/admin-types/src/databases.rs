@@ -25,7 +25,7 @@ pub struct DatabaseSummary {
     pub stack: String,
     /// The name of its service.
     pub name: String,
-    /// `postgres`, `mariadb`, `redis` or `valkey`.
+    /// `postgres`, `mariadb`, `mysql`, `redis` or `valkey`.
     pub engine: String,
     pub image: String,
     /// Whether `db add` has created it.

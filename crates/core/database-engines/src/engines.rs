@@ -126,7 +126,7 @@ pub(crate) const MARIADB: Engine = Engine {
     ..DEFAULTS
 };
 
-const MYSQL: Engine = Engine {
+pub(crate) const MYSQL: Engine = Engine {
     name: "mysql",
     title: "MySQL",
     other_images: &["percona", "percona-server"],

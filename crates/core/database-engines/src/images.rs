@@ -16,7 +16,8 @@ pub enum ImageError {
     #[error("{0:?} is not a valid image name")]
     InvalidImage(String),
     #[error(
-        "can't tell which database {0} is; use postgres, mariadb, redis or valkey, or set --engine"
+        "can't tell which database {0} is; use postgres, mariadb, mysql, redis or valkey, or set \
+         --engine"
     )]
     UnknownEngine(String),
     #[error("{image} is an image of {found}, not of {wanted}")]
@@ -161,6 +162,7 @@ pub fn resolve_image(
     let image = match (text, split(text).0) {
         ("postgres" | "postgresql", _) => "postgres:18".to_owned(),
         ("mariadb", _) => "mariadb:11.8".to_owned(),
+        ("mysql", _) => "mysql:8.4".to_owned(),
         ("redis", _) => "redis:8.2".to_owned(),
         ("valkey", _) => "valkey/valkey:8.1".to_owned(),
         (_, "postgresql") => text.replacen("postgresql", "postgres", 1),
@@ -181,6 +183,13 @@ pub fn resolve_image(
     Ok((engine, image))
 }
 
+/// Whether one image is MariaDB and the other MySQL. Their versions can't be compared.
+fn are_forks(images: [&str; 2]) -> bool {
+    let engines = images.map(engine_of_image);
+    engines.contains(&Some(DatabaseEngine::Mariadb))
+        && engines.contains(&Some(DatabaseEngine::Mysql))
+}
+
 /// The image in the stack's files if that can open the data, and otherwise the recorded one.
 #[must_use]
 pub fn choose<'i>(engine: DatabaseEngine, declared: &'i str, recorded: &'i str) -> &'i str {
@@ -190,14 +199,14 @@ pub fn choose<'i>(engine: DatabaseEngine, declared: &'i str, recorded: &'i str) 
         // The other engines open older files, but not newer ones.
         _ => (own_major, own_minor.unwrap_or(u32::MAX)) >= (major, minor.unwrap_or(u32::MAX)),
     });
-    if fits { declared } else { recorded }
+    if fits && !are_forks([declared, recorded]) { declared } else { recorded }
 }
 
 /// Says why a service doesn't run the image in the stack's files.
 #[must_use]
 pub fn explain_choice(service: &str, declared: &str, running: &str) -> String {
     let advice = match major_version(declared) {
-        Some(major) if Some(major) > major_version(running) => {
+        Some(major) if Some(major) > major_version(running) && !are_forks([declared, running]) => {
             format!("to upgrade, run `pontoon db upgrade {major} {service}`")
         }
         _ => format!("change the image to {running}"),
@@ -263,6 +272,7 @@ mod tests {
         let resolved = |text| resolve_image(text, None).map_err(|error| error.to_string());
         assert_eq!(resolved("valkey:9").unwrap().1, "valkey/valkey:9");
         assert_eq!(resolved("postgres").unwrap().1, "postgres:18");
+        assert_eq!(resolved("mysql").unwrap(), (DatabaseEngine::Mysql, "mysql:8.4".to_owned()));
         for (text, expected) in [
             ("postgres:latest", "no major version"),
             ("bitnami/redis:8", "--engine"),
@@ -277,5 +287,6 @@ mod tests {
         let chosen = |declared| choose(DatabaseEngine::Mariadb, declared, "mariadb:11.8");
         assert_eq!(chosen("mariadb:11.4"), "mariadb:11.8");
         assert_eq!(chosen("mariadb:12"), "mariadb:12");
+        assert_eq!(chosen("mysql:26.10"), "mariadb:11.8");
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engines::{Engine, MARIADB, POSTGRES, REDIS, VALKEY};
+use crate::engines::{Engine, MARIADB, MYSQL, POSTGRES, REDIS, VALKEY};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -12,12 +12,15 @@ pub enum DatabaseEngine {
     #[default]
     Postgres,
     Mariadb,
+    /// Managers before protocol version 11 can't read this.
+    Mysql,
     Redis,
     Valkey,
 }
 
 impl DatabaseEngine {
-    pub const ALL: [Self; 4] = [Self::Postgres, Self::Mariadb, Self::Redis, Self::Valkey];
+    pub const ALL: [Self; 5] =
+        [Self::Postgres, Self::Mariadb, Self::Mysql, Self::Redis, Self::Valkey];
 
     /// Its entry in [the list](crate::ENGINES).
     #[must_use]
@@ -25,6 +28,7 @@ impl DatabaseEngine {
         match self {
             Self::Postgres => &POSTGRES,
             Self::Mariadb => &MARIADB,
+            Self::Mysql => &MYSQL,
             Self::Redis => &REDIS,
             Self::Valkey => &VALKEY,
         }

@@ -129,7 +129,7 @@ fn bash(script: &str, arguments: &[&str]) -> Vec<String> {
 
 fn command(engine: DatabaseEngine, script: Script, setup: &str, function: &str) -> Vec<String> {
     let shell = match engine {
-        DatabaseEngine::Postgres | DatabaseEngine::Mariadb => "bash",
+        DatabaseEngine::Postgres | DatabaseEngine::Mariadb | DatabaseEngine::Mysql => "bash",
         // The Alpine variants of these have no bash.
         DatabaseEngine::Redis | DatabaseEngine::Valkey => "sh",
     };
@@ -147,7 +147,9 @@ fn join(parts: &[&str]) -> String {
 fn functions(engine: DatabaseEngine, script: Script) -> String {
     let files = match engine {
         DatabaseEngine::Postgres => [script!("postgres/common"), postgres(script)],
-        DatabaseEngine::Mariadb => [script!("mariadb/common"), mariadb(script)],
+        DatabaseEngine::Mariadb | DatabaseEngine::Mysql => {
+            [script!("mariadb/common"), mariadb(script)]
+        }
         DatabaseEngine::Redis | DatabaseEngine::Valkey => [script!("redis/common"), redis(script)],
     };
     files.concat()
@@ -170,6 +172,7 @@ fn postgres(script: Script) -> &'static str {
     }
 }
 
+/// These also work with MySQL. They ask the server which of the two it is.
 fn mariadb(script: Script) -> &'static str {
     match script {
         Script::Admin | Script::Copy | Script::Upgrade => script!("mariadb/admin"),

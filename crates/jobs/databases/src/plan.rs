@@ -14,6 +14,7 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::DatabaseService;
 use pontoon_database_engines::images::upgrade_candidates;
 use pontoon_model::stack::StackName;
+use pontoon_stack_types::DatabaseEngine;
 use pontoon_stacks::databases::{DatabaseError, first_available, read};
 use pontoon_stacks::off_runtime;
 use tokio::time::timeout;
@@ -27,6 +28,8 @@ use crate::{DatabaseHost, volumes};
 const TEXT_BYTES_MAX: usize = 512;
 /// How long a server may take to list its databases.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The first protocol version in which all managers can read [`DatabaseEngine::Mysql`].
+const MYSQL_PROTOCOL: u32 = 11;
 
 #[derive(Debug)]
 pub struct Plan {
@@ -88,6 +91,7 @@ impl DatabaseHost {
             running.map_or_else(|| RpcError::conflict(why), |(_, other)| busy(other))
         })?;
 
+        check_mysql(&state, &plan.operation, self.store().protocol())?;
         if let Turn::Taken(other) = plan.operation.turn("", &unfinished) {
             return Err(busy(other));
         }
@@ -169,6 +173,30 @@ impl DatabaseHost {
             format!(" The new server won't have these other databases: {}.", others.join(", "))
         })
     }
+}
+
+/// An older manager couldn't read the operation, or the stack with the database's record.
+fn check_mysql(
+    state: &StackState,
+    operation: &DatabaseOperation,
+    protocol: u32,
+) -> Result<(), RpcError> {
+    let stored = match &operation.change {
+        Change::Add { engine, .. } => Some(*engine),
+        // These store no engine, or are about a database that `db add` has already created.
+        Change::ResetPassword
+        | Change::Attach { .. }
+        | Change::Detach { .. }
+        | Change::Rotate { .. } => None,
+        _ => state.database(&operation.database.service).ok().map(|database| database.engine),
+    };
+    if stored == Some(DatabaseEngine::Mysql) && protocol < MYSQL_PROTOCOL {
+        return refuse(
+            "this command works with MySQL one hour after all managers are upgraded; see the \
+             protocol version in `pontoon status`",
+        );
+    }
+    Ok(())
 }
 
 fn check_lengths(request: &DatabaseRequest) -> Result<(), RpcError> {

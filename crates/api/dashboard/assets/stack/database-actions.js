@@ -15,7 +15,7 @@ import { prose } from '../parts/pieces.js';
 /** @import { OpenStack } from './change.js' */
 /** `words` follow `pontoon db`. @typedef {Omit<Action, 'run' | 'command'> & {words: () => string, request: () => DatabaseRequest}} DatabaseForm */
 
-const ENGINES = [['postgres', 'PostgreSQL'], ['mariadb', 'MariaDB'], ['redis', 'Redis'], ['valkey', 'Valkey']];
+const ENGINES = [['postgres', 'PostgreSQL'], ['mariadb', 'MariaDB'], ['mysql', 'MySQL'], ['redis', 'Redis'], ['valkey', 'Valkey']];
 const TIME_PATTERN = '\\d{4}-\\d\\d-\\d\\d \\d\\d:\\d\\d(:\\d\\d)?';
 
 /** @param {OpenStack} open @param {DatabaseForm} form @returns {Action} */

@@ -40,7 +40,7 @@ export function stackDatabases(open) {
   if (!value) return awaited(error);
   const target = { ...open, reload };
   const advice = value.databases.length ? 'Deploys and rollbacks never remove a database that you add here.'
-    : 'No databases. Add PostgreSQL, MariaDB, Redis or Valkey, and your app gets its URL in an environment variable.';
+    : 'No databases. Add PostgreSQL, MariaDB, MySQL, Redis or Valkey, and your app gets its URL in an environment variable.';
   return html`${value.databases.map((database) => databaseSection(target, database))}
     ${section(value.databases.length ? 'More databases' : 'Databases', note(advice),
       open.mayEdit ? [actionButton(add(target), value.databases.length ? '' : 'primary'), actionButton(attach(target))] : undefined)}`;

@@ -160,7 +160,7 @@ pub struct DbListing {
 
 #[derive(Args)]
 pub struct NewDatabase {
-    /// postgres, mariadb, redis or valkey, with an optional tag. For another image, add --engine
+    /// postgres, mariadb, mysql, redis or valkey, with an optional tag. For another image, add --engine
     #[arg(value_parser = values::image)]
     pub image: String,
     /// Service name, which is also the hostname [default: the engine's name]

@@ -14,7 +14,7 @@ use crate::error::{ComposeError, ComposeResult};
 use crate::kept::load_as;
 use crate::reading::{Reading, VariableValues};
 
-/// The name of the app's database on an added PostgreSQL or MariaDB server.
+/// The name of the app's database on an added PostgreSQL, MariaDB or MySQL server.
 pub const ADDED_DATABASE_NAME: &str = "app";
 /// The name of the generated file in messages.
 const FILE: &str = "database";
@@ -91,9 +91,11 @@ pub(super) fn add_services(app: &mut App, context: &RenderContext<'_>) -> Compos
         let generated = load_as(context.stack, &version, reading)?;
         for mut service in generated.services {
             let mut options = data::default_options(context);
-            // A copy of the parent's files would have the parent's root password, and MariaDB has
-            // no login that works without it.
-            if record.engine == DatabaseEngine::Mariadb && context.version.preview.is_some() {
+            // A copy of the parent's files would have the parent's root password, and these engines
+            // have no login that works without it.
+            let needs_password =
+                matches!(record.engine, DatabaseEngine::Mariadb | DatabaseEngine::Mysql);
+            if needs_password && context.version.preview.is_some() {
                 options.labels.insert(LABEL_PREVIEW_COPY.to_owned(), "false".to_owned());
             }
             let mut mounts = service.spec.container.config.mounts.iter_mut();
@@ -123,6 +125,7 @@ fn generated_version(
     let (mut service, password_variable) = match engine {
         DatabaseEngine::Postgres => (postgres(), "POSTGRES_PASSWORD"),
         DatabaseEngine::Mariadb => (mariadb(), "MARIADB_ROOT_PASSWORD"),
+        DatabaseEngine::Mysql => (mysql(), "MYSQL_ROOT_PASSWORD"),
         DatabaseEngine::Redis | DatabaseEngine::Valkey => (redis(engine), "REDIS_PASSWORD"),
     };
     service["image"] = json!(data.image);
@@ -168,6 +171,18 @@ fn mariadb() -> Value {
         "environment": {"MARIADB_DATABASE": ADDED_DATABASE_NAME, "MARIADB_AUTO_UPGRADE": "1"},
         "labels": {ANNOTATION_BACKUP_DUMP: "mariadb"},
         "healthcheck": {"test": ["CMD", "healthcheck.sh", "--connect", "--innodb_initialized"]},
+    })
+}
+
+fn mysql() -> Value {
+    json!({
+        // Nothing reads the binary log. It would keep every write for 30 days, and would only let
+        // root create triggers and functions.
+        "command": ["mysqld", "--skip-log-bin"],
+        "environment": {"MYSQL_DATABASE": ADDED_DATABASE_NAME},
+        "labels": {ANNOTATION_BACKUP_DUMP: "mysql"},
+        // Over TCP, which the image's temporary server doesn't use. A rejected login also passes.
+        "healthcheck": {"test": ["CMD", "mysqladmin", "ping", "--host=127.0.0.1"]},
     })
 }
 

@@ -29,7 +29,9 @@ const VARIABLE_BYTES_MAX: usize = 64;
 #[must_use]
 pub fn default_variable(engine: DatabaseEngine) -> &'static str {
     match engine {
-        DatabaseEngine::Postgres | DatabaseEngine::Mariadb => "DATABASE_URL",
+        DatabaseEngine::Postgres | DatabaseEngine::Mariadb | DatabaseEngine::Mysql => {
+            "DATABASE_URL"
+        }
         DatabaseEngine::Redis | DatabaseEngine::Valkey => "REDIS_URL",
     }
 }
@@ -63,14 +65,18 @@ impl Connection<'_> {
         match engine {
             // Some drivers require TLS by default.
             DatabaseEngine::Postgres => format!("postgresql://{server}/{database}?sslmode=disable"),
-            DatabaseEngine::Mariadb => format!("mysql://{server}/{database}"),
+            DatabaseEngine::Mariadb | DatabaseEngine::Mysql => {
+                format!("mysql://{server}/{database}")
+            }
             DatabaseEngine::Redis | DatabaseEngine::Valkey => format!("redis://{server}/0"),
         }
     }
 
     fn parts(self) -> [(&'static str, String); 5] {
         let database = match self.engine {
-            DatabaseEngine::Postgres | DatabaseEngine::Mariadb => self.database,
+            DatabaseEngine::Postgres | DatabaseEngine::Mariadb | DatabaseEngine::Mysql => {
+                self.database
+            }
             DatabaseEngine::Redis | DatabaseEngine::Valkey => "0",
         };
         [
@@ -198,7 +204,10 @@ pub(super) fn connect(app: &mut App, context: &RenderContext<'_>) {
         ));
     }
 
-    let servers = BTreeSet::from_iter(app.databases.iter().map(|database| database.name.clone()));
+    // A MySQL in the stack's files may be running with the URLs, and losing them would restart it.
+    let servers =
+        app.databases.iter().filter(|it| it.is_added() || it.engine != DatabaseEngine::Mysql);
+    let servers = BTreeSet::from_iter(servers.map(|database| database.name.clone()));
     for service in app.services.iter_mut().chain(&mut app.sidecars) {
         for (name, url) in &urls {
             match (variable(service, name), servers.contains(&service.name)) {

@@ -56,7 +56,7 @@ pub fn data_for(engine: DatabaseEngine, image: &str, volume: &str) -> DatabaseDa
             (POSTGRES_OLD_DIRECTORY, POSTGRES_OLD_DIRECTORY.to_owned())
         }
         (DatabaseEngine::Postgres, None) => (POSTGRES_HOME, String::new()),
-        (DatabaseEngine::Mariadb, _) => ("/var/lib/mysql", String::new()),
+        (DatabaseEngine::Mariadb | DatabaseEngine::Mysql, _) => ("/var/lib/mysql", String::new()),
         (DatabaseEngine::Redis | DatabaseEngine::Valkey, _) => ("/data", String::new()),
     };
     DatabaseData {

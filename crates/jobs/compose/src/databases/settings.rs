@@ -17,6 +17,16 @@ use crate::service::StackService;
 const ESCAPED_BRACES: &str = "{{\"{{\"}}";
 const PASSWORD_OPTION: &str = "--requirepass";
 
+const ROOT_PASSWORD: [&str; 2] = ["MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD"];
+const USER: [&str; 2] = ["MARIADB_USER", "MYSQL_USER"];
+const PASSWORD: [&str; 2] = ["MARIADB_PASSWORD", "MYSQL_PASSWORD"];
+const DATABASE: [&str; 2] = ["MARIADB_DATABASE", "MYSQL_DATABASE"];
+
+/// MariaDB's image reads both variables of a pair, and MySQL's only the second.
+fn read_by(engine: DatabaseEngine, pair: &'static [&'static str; 2]) -> &'static [&'static str] {
+    if engine == DatabaseEngine::Mysql { &pair[1..] } else { pair.as_slice() }
+}
+
 /// The engine of a service that runs a database server.
 pub(super) fn recognize(
     service: &StackService,
@@ -35,9 +45,18 @@ pub(super) fn recognize(
     let preset = preset.and_then(|name| DumpPreset::named(name.trim())).map(|preset| preset.name);
     let by_label = DatabaseEngine::ALL.into_iter().find(|engine| preset == Some(engine.name()));
     let by_image = engine_of_image(service.image());
-    // Whatever a later file changes, the service must keep the volume that it has switched to.
+    // The preset for MySQL also dumps MariaDB.
+    let by_label = by_label.filter(|engine| {
+        *engine != DatabaseEngine::Mysql || by_image != Some(DatabaseEngine::Mariadb)
+    });
+    // Whatever a later file changes, the service must keep the volume that it has switched to. A
+    // MySQL with the label for MariaDB is recorded as MariaDB.
     let has_switched = record.is_some_and(|record| record.data.is_some());
-    if has_switched && by_image.or(by_label).is_none_or(|engine| Some(engine) == recorded) {
+    let is_recorded = |engine: DatabaseEngine| {
+        Some(engine) == recorded
+            || (engine == DatabaseEngine::Mysql && recorded == Some(DatabaseEngine::Mariadb))
+    };
+    if has_switched && by_image.or(by_label).is_none_or(is_recorded) {
         return recorded;
     }
     by_label.or(by_image.filter(|engine| runs_server(service, *engine)))
@@ -130,7 +149,7 @@ impl ServerSettings<'_> {
             DatabaseEngine::Postgres => {
                 self.value(&["POSTGRES_USER"]).unwrap_or_else(|| "postgres".to_owned())
             }
-            DatabaseEngine::Mariadb => "root".to_owned(),
+            DatabaseEngine::Mariadb | DatabaseEngine::Mysql => "root".to_owned(),
             DatabaseEngine::Redis | DatabaseEngine::Valkey => "default".to_owned(),
         }
     }
@@ -139,7 +158,7 @@ impl ServerSettings<'_> {
         let user = self.admin_name(engine);
         let password = match engine {
             DatabaseEngine::Redis | DatabaseEngine::Valkey => self.redis_password().map(Password),
-            DatabaseEngine::Postgres | DatabaseEngine::Mariadb => {
+            DatabaseEngine::Postgres | DatabaseEngine::Mariadb | DatabaseEngine::Mysql => {
                 let mut logins = self.users(engine).into_iter().map(|user| user.login);
                 logins.find(|login| login.user == user).map(|login| login.password)
             }
@@ -157,10 +176,10 @@ impl ServerSettings<'_> {
         let admin = Some(self.admin_name(engine));
         match engine {
             DatabaseEngine::Postgres => Vec::from_iter(user(admin, &["POSTGRES_PASSWORD"])),
-            DatabaseEngine::Mariadb => {
-                let root = user(admin, &["MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD"]);
-                let name = self.value(&["MARIADB_USER", "MYSQL_USER"]).filter(|it| it != "root");
-                let own = user(name, &["MARIADB_PASSWORD", "MYSQL_PASSWORD"]);
+            DatabaseEngine::Mariadb | DatabaseEngine::Mysql => {
+                let root = user(admin, read_by(engine, &ROOT_PASSWORD));
+                let name = self.value(read_by(engine, &USER)).filter(|it| it != "root");
+                let own = user(name, read_by(engine, &PASSWORD));
                 root.into_iter().chain(own).collect()
             }
             DatabaseEngine::Redis | DatabaseEngine::Valkey => Vec::new(),
@@ -172,8 +191,8 @@ impl ServerSettings<'_> {
             DatabaseEngine::Postgres => {
                 self.value(&["POSTGRES_DB"]).unwrap_or_else(|| self.admin_name(engine))
             }
-            DatabaseEngine::Mariadb => {
-                self.value(&["MARIADB_DATABASE", "MYSQL_DATABASE"]).unwrap_or_default()
+            DatabaseEngine::Mariadb | DatabaseEngine::Mysql => {
+                self.value(read_by(engine, &DATABASE)).unwrap_or_default()
             }
             DatabaseEngine::Redis | DatabaseEngine::Valkey => String::new(),
         }

@@ -226,6 +226,39 @@ fn scale_and_restart_mean_the_app() {
 }
 
 #[test]
+fn mysql_only_has_its_own_variables_and_a_label_does_not_change_the_engine() {
+    let variables = "environment: {MYSQL_ROOT_PASSWORD: own, MARIADB_ROOT_PASSWORD: other}";
+    let label = "labels: {pontoon.io/backup-dump: mysql}";
+    for (settings, engine, password) in [
+        ("image: 'mysql:8.4'".to_owned(), DatabaseEngine::Mysql, "own"),
+        (format!("image: custom, {label}"), DatabaseEngine::Mysql, "own"),
+        (format!("image: mariadb, {label}"), DatabaseEngine::Mariadb, "other"),
+    ] {
+        let found = list(&shop(), &version(&format!("db: {{{settings}, {variables}}}"))).unwrap();
+        assert_eq!((found[0].engine, found[0].admin.password.0.as_str()), (engine, password));
+    }
+}
+
+#[test]
+fn recognizing_mysql_does_not_change_its_service() {
+    let rendered = |image: &str| {
+        let stack = render(&with_added(version(&format!("db: {{image: '{image}'}}")), "redis"));
+        json!(service(&stack, "db").spec).to_string().replace(image, "IMAGE")
+    };
+    assert_eq!(rendered("mysql:8.4"), rendered("unknown:8.4"));
+}
+
+#[test]
+fn a_mysql_that_is_recorded_as_mariadb_keeps_its_volume() {
+    let mut version = version("db: {image: 'mysql:8.4', volumes: ['data:/var/lib/mysql']}");
+    let stored = record(&mut version, "db");
+    stored.engine = DatabaseEngine::Mariadb;
+    stored.data = Some(data_for(DatabaseEngine::Mariadb, "mysql:8.4", "new"));
+
+    assert_eq!(mounts(service(&render(&version), "db")), "shop_new:/var/lib/mysql");
+}
+
+#[test]
 fn only_servers_are_databases_and_their_users_are_known() {
     let mut version = version("");
     let file = "

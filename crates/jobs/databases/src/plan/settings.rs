@@ -20,7 +20,7 @@ pub(super) fn invalid(error: impl std::error::Error) -> RpcError {
 fn parse_engine(name: &str) -> Result<DatabaseEngine, RpcError> {
     DatabaseEngine::ALL.into_iter().find(|engine| engine.name() == name).ok_or_else(|| {
         RpcError::conflict(format!(
-            "unknown engine {name:?}; use postgres, mariadb, redis or valkey"
+            "unknown engine {name:?}; use postgres, mariadb, mysql, redis or valkey"
         ))
     })
 }
@@ -38,11 +38,6 @@ impl<'p> Planner<'p> {
     ) -> Result<Plan, RpcError> {
         let StackState { name: stack, version, databases, .. } = self.state;
         let engine = engine.map(parse_engine).transpose()?;
-        if engine.is_none() && (image == "mysql" || image.starts_with("mysql:")) {
-            return refuse(
-                "`db add` doesn't support MySQL; most MySQL apps work with `pontoon db add mariadb`",
-            );
-        }
         let (engine, image) = resolve_image(image, engine).map_err(invalid)?;
         let service = self.name.unwrap_or(engine.name());
         let variable = variable.unwrap_or(default_variable(engine));

@@ -69,6 +69,23 @@ fn an_upgrade_finds_the_only_postgres_and_only_goes_forward() {
 }
 
 #[test]
+fn nothing_stores_mysql_before_all_managers_can_read_it() {
+    let state = stack("shop", &[("db", DatabaseEngine::Mysql, "mysql:8.4")]);
+    let add =
+        |image: &str| DatabaseAction::Add { image: image.to_owned(), engine: None, variable: None };
+    for (action, is_stored) in [
+        (add("mysql"), true),
+        (DatabaseAction::BeginImport, true),
+        (add("mariadb"), false),
+        (DatabaseAction::ResetPassword, false),
+    ] {
+        let operation = plan(&state, None, &action).unwrap().operation;
+        assert_eq!(check_mysql(&state, &operation, 10).is_err(), is_stored, "{operation:?}");
+        assert!(check_mysql(&state, &operation, 11).is_ok());
+    }
+}
+
+#[test]
 fn a_restore_needs_a_confirmation_only_to_replace_a_copy() {
     let restore = DatabaseAction::Restore { time: None };
     assert_eq!(plan(&shop("shop"), None, &restore).unwrap().loss, None);

@@ -176,7 +176,7 @@ impl DatabaseChange<'_> {
         let check = move || check_variable(&stack, &version, &name).map_err(|why| why.to_string());
         off_runtime(check).await.map_err(DatabaseError::Invalid)?;
 
-        let has_name = matches!(engine, DatabaseEngine::Postgres | DatabaseEngine::Mariadb);
+        let has_name = !matches!(engine, DatabaseEngine::Redis | DatabaseEngine::Valkey);
         let attachment = AttachedDatabase {
             stack: owner.to_owned(),
             service: database.to_owned(),

@@ -186,7 +186,7 @@ async fn former_database_url(
     let record = records.find(|it| it.added.as_ref().is_some_and(|it| it.variable == DATABASE_URL));
     Ok(match record.map(|record| record.engine) {
         Some(DatabaseEngine::Postgres) => Some("postgresql://localhost/app"),
-        Some(DatabaseEngine::Mariadb) => Some("mysql://localhost/app"),
+        Some(DatabaseEngine::Mariadb | DatabaseEngine::Mysql) => Some("mysql://localhost/app"),
         Some(DatabaseEngine::Redis | DatabaseEngine::Valkey) | None => None,
     })
 }
