@@ -3,6 +3,7 @@
 
 pub(crate) mod action;
 pub(crate) mod counts;
+pub(crate) mod first_response;
 mod grpc;
 pub(crate) mod health;
 mod http;

@@ -23,6 +23,7 @@ use pontoon_stack_types::{
 };
 use serde_json::json;
 use tokio::sync::{OnceCell, watch};
+use tokio::time::Instant;
 
 use crate::apply::account::Account;
 use crate::apply::data_restore::SnapshotRestorer;
@@ -405,6 +406,7 @@ impl Run<'_> {
         let has_plain_revisions = history::current(self.earlier).is_none()
             || cleanup::moves_variables(&desired, &host.view.read());
         Box::pin(self.prove_takeover(&desired, report)).await?;
+        let began = Instant::now();
         Box::pin(self.databases(&account, &desired, report).update_services()).await?;
         let old = history::current(self.earlier).map(|good| &good.spec.version);
         match verify(host, &desired, old).await {
@@ -415,7 +417,7 @@ impl Run<'_> {
             result => result?,
         }
         let services = self.running(&desired);
-        self.check_sites(&services, report).await?;
+        self.check_sites(&services, began, report).await?;
         if controls.maintenance && controls.adjustment.is_none() {
             let text = "maintenance mode is on, so no test request was sent to the new version";
             report(StackEvent::Notice(text.to_owned()));

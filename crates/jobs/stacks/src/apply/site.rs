@@ -7,6 +7,7 @@ mod rule;
 mod visitors;
 
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::time::Duration;
 
 use http::StatusCode;
@@ -23,7 +24,7 @@ use pontoon_services::named;
 use pontoon_stack_types::{
     Adjustment, DeploymentSpec, SiteStatuses, StackControls, StackDeployment,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::health_path::predates_path;
 use self::request::Target;
@@ -32,7 +33,10 @@ use crate::read::host::StackHost;
 use crate::shared::workloads::spec_of;
 
 const PAUSE: Duration = Duration::from_millis(250);
-/// How long a site may stay silent while its tasks run, as when its application warms up.
+/// After this time without a response, the progress names the site.
+const PROGRESS_DELAY: Duration = Duration::from_secs(1);
+/// How long a site may return the errors of an app that is starting. It also gets this long to
+/// respond if the rollout has used up the deployment's time.
 const SITE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The same for an error of the application itself, which its users get meanwhile.
 const TIMEOUT_WITH_ERROR: Duration = Duration::from_secs(2);
@@ -188,6 +192,8 @@ enum Obstacle {
     Fault(String),
     /// It will hardly pass.
     Error(String),
+    /// There was no response by the deadline.
+    Late,
     /// It proves nothing about the version: a manager may not reach a public address.
     Unknown(String),
 }
@@ -197,6 +203,9 @@ pub(crate) struct SiteCheck<'c> {
     pub host: &'c StackHost,
     pub before: &'c SiteStatuses,
     pub has_compose_file: bool,
+    /// When the rollout began. The sites get what it has left of the `timeout`.
+    pub began: Instant,
+    pub timeout: Duration,
     pub report: &'c StackReporter<'c>,
 }
 
@@ -232,14 +241,22 @@ impl SiteCheck<'_> {
         warmed_up: &mut Option<Timestamp>,
     ) -> Result<Option<StatusCode>, String> {
         let site = format!("the site {}", target.name);
-        let began = Instant::now();
+        let mut first_obstacle = None;
         let mut first_error = None;
         loop {
             let obstacle = match self.probe(service, target, check).await {
                 Ok(status) => return Ok(status),
                 Err(obstacle) => obstacle,
             };
+            let began = *first_obstacle.get_or_insert_with(Instant::now);
             let progress = match obstacle {
+                Obstacle::Late => {
+                    let seconds = self.timeout.as_secs();
+                    return Err(format!(
+                        "{site} has not responded after {seconds} s. To wait longer, deploy with \
+                         --timeout"
+                    ));
+                }
                 Obstacle::Fault(why) if began.elapsed() >= SITE_TIMEOUT => {
                     return Err(format!("{site} {why}"));
                 }
@@ -265,6 +282,21 @@ impl SiteCheck<'_> {
         }
     }
 
+    /// The status of one response. `None` if there was none within the `limit`.
+    async fn request(
+        &self,
+        service: &RunningService,
+        target: &Target,
+        limit: Duration,
+    ) -> Result<Option<StatusCode>, Obstacle> {
+        let mut response = pin!(target.request(self.host, service, limit));
+        if let Ok(status) = timeout(PROGRESS_DELAY, response.as_mut()).await {
+            return status;
+        }
+        (self.report)(StackEvent::Waiting(format!("the site {} has not responded", target.name)));
+        response.await
+    }
+
     /// Sends one request. Returns the status if it is the app's.
     async fn probe(
         &self,
@@ -272,12 +304,11 @@ impl SiteCheck<'_> {
         target: &Target,
         check: Check,
     ) -> Result<Option<StatusCode>, Obstacle> {
-        let Some(after) = target.request(self.host, service).await? else {
-            if check == Check::Reachability || service.expected != Expected::WorkingApp {
-                return Ok(None);
-            }
-            let seconds = SITE_TIMEOUT.as_secs();
-            return Err(Obstacle::Fault(format!("did not respond within {seconds} s")));
+        let must_respond = check != Check::Reachability && service.expected == Expected::WorkingApp;
+        let left = self.timeout.saturating_sub(self.began.elapsed());
+        let limit = if must_respond { left.max(SITE_TIMEOUT) } else { SITE_TIMEOUT };
+        let Some(after) = self.request(service, target, limit).await? else {
+            return if must_respond { Err(Obstacle::Late) } else { Ok(None) };
         };
 
         if let Expected::Maintenance(is_on) = service.expected {

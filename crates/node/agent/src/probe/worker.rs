@@ -7,14 +7,17 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Container, Probe, TCPSocketAction};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pontoon_probe::ThresholdCounter;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::action::{ActionError, ProbeAction, ProbeTarget};
+use super::first_response::{FirstRequest, FirstResponse};
 use super::timing::{ProbeKind, Timing};
 
 /// How long a program gets to open a port that it may never open.
 const EXPECTED_PORT_TIMEOUT: Duration = Duration::from_secs(30);
 const EXPECTED_PORT_PAUSE: Duration = Duration::from_millis(100);
+/// How often an event says that a replica has not sent its first response.
+const SILENCE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The result of one run of a probe.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,19 +38,20 @@ pub(crate) async fn run_probes<F: Future<Output = ()>>(
     container: &Container,
     target: &ProbeTarget,
     started: bool,
+    first_response: Option<FirstResponse>,
     report: impl Fn(ProbeResult) -> F,
 ) {
     if let Some(probe) = container.startup_probe.as_ref().filter(|_| !started) {
-        repeat(container, probe, ProbeKind::Startup, target, &report).await;
+        repeat(container, probe, ProbeKind::Startup, target, None, &report).await;
     }
-    let run = async |probe: &Option<Probe>, kind| {
+    let run = async |probe: &Option<Probe>, kind, first_response: Option<FirstResponse>| {
         if let Some(probe) = probe {
-            repeat(container, probe, kind, target, &report).await;
+            repeat(container, probe, kind, target, first_response, &report).await;
         }
     };
     tokio::join!(
-        run(&container.liveness_probe, ProbeKind::Liveness),
-        run(&container.readiness_probe, ProbeKind::Readiness),
+        run(&container.liveness_probe, ProbeKind::Liveness, None),
+        run(&container.readiness_probe, ProbeKind::Readiness, first_response),
     );
 }
 
@@ -61,13 +65,30 @@ pub(crate) async fn await_port(
     let probe = Probe { tcp_socket: Some(socket), ..Probe::default() };
     let action = ProbeAction::of_probe(container, &probe, target.addresses);
 
-    let (began, timeout) = (Instant::now(), Timing::of(&probe).timeout);
-    while began.elapsed() < EXPECTED_PORT_TIMEOUT && action.run(target, timeout).await.is_err() {
+    let (began, limit) = (Instant::now(), Timing::of(&probe).timeout);
+    while began.elapsed() < EXPECTED_PORT_TIMEOUT && action.run(target, limit).await.is_err() {
         sleep(EXPECTED_PORT_PAUSE).await;
     }
 
     let duration = began.elapsed();
     ProbeResult { kind: ProbeKind::Readiness, healthy: Some(true), problem: None, duration }
+}
+
+/// Waits for the first response, and meanwhile reports why the container isn't ready.
+async fn await_response<F: Future<Output = ()>>(
+    request: FirstRequest,
+    report: &impl Fn(ProbeResult) -> F,
+) -> Result<(), ActionError> {
+    let mut response = pin!(request.send());
+    loop {
+        if let Ok(outcome) = timeout(SILENCE_INTERVAL, response.as_mut()).await {
+            return outcome;
+        }
+        let why = "the app accepts connections, but has not responded to an HTTP request yet";
+        let problem = Some(ActionError::Failed(why.to_owned()));
+        let kind = ProbeKind::Readiness;
+        report(ProbeResult { kind, healthy: None, problem, duration: SILENCE_INTERVAL }).await;
+    }
 }
 
 /// Runs a probe periodically. Returns only for a startup probe, when it has succeeded.
@@ -76,6 +97,7 @@ async fn repeat<F: Future<Output = ()>>(
     probe: &Probe,
     kind: ProbeKind,
     target: &ProbeTarget,
+    mut first_response: Option<FirstResponse>,
     report: &impl Fn(ProbeResult) -> F,
 ) {
     let timing = Timing::of(probe);
@@ -84,12 +106,19 @@ async fn repeat<F: Future<Output = ()>>(
     sleep(timing.delay).await;
     loop {
         let began = Instant::now();
-        let outcome = target.unless_paused(pin!(action.run(target, timing.timeout))).await;
+        let request = first_response.as_ref().and_then(|first| first.request_for(&action));
+        let outcome = match request {
+            Some(request) => Some(Box::pin(await_response(request, report)).await),
+            None => target.unless_paused(pin!(action.run(target, timing.timeout))).await,
+        };
         let Some(outcome) = outcome else {
             sleep(timing.period).await;
             continue;
         };
         let is_healthy = outcome.is_ok();
+        if is_healthy {
+            first_response = None;
+        }
         // As in Kubernetes, a probe that could not be run does not count.
         let is_known = !matches!(outcome, Err(ActionError::NotRun(_)));
         let is_conclusive =

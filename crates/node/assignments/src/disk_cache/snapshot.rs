@@ -13,7 +13,7 @@ use pontoon_model::dns_service::is_built_in;
 use pontoon_model::load_balancer;
 use pontoon_model::names::{
     ANNOTATION_ALIASES, ANNOTATION_ATTACHMENTS, ANNOTATION_CLIENT_ADDRESS, ANNOTATION_DOCKER_NAME,
-    ANNOTATION_NETWORKS,
+    ANNOTATION_NETWORKS, LABEL_FROM_LABELS,
 };
 use pontoon_model::tunnel::TunnelPeers;
 use pontoon_routes::gateway::Served;
@@ -169,8 +169,12 @@ pub(super) fn cached_node(node: &Node) -> Node {
 pub(super) fn cached_service(service: &Service) -> Service {
     Service {
         metadata: ObjectMeta {
-            // A label tells the built-in `kube-dns` from a user's.
-            labels: service.metadata.labels.clone().filter(|_| is_built_in(service)),
+            // Labels tell the built-in `kube-dns` and the backends of domains from a user's.
+            labels: service
+                .metadata
+                .labels
+                .clone()
+                .filter(|labels| is_built_in(service) || labels.contains_key(LABEL_FROM_LABELS)),
             ..object_name(&service.metadata)
         },
         spec: service.spec.clone(),

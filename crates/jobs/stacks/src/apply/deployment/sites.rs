@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use pontoon_compose::{DesiredStack, StackReporter};
 use pontoon_model::ingress_label::Scheme;
+use tokio::time::Instant;
 
 use super::Run;
 use crate::apply::site::{self, RunningService, SiteCheck, baseline};
@@ -48,17 +49,20 @@ impl Run<'_> {
         self.save().await.map_err(|status| format!("record the sites: {}", status.message))
     }
 
+    /// The sites share the time limit with the rollout, which `began` before.
     pub(super) async fn check_sites(
         &self,
         services: &[RunningService],
+        began: Instant,
         report: &StackReporter<'_>,
     ) -> Result<(), String> {
         let before = &self.status.borrow().sites_before.clone().unwrap_or_default();
         let has_compose_file = self.deployment.spec.version.app.is_none();
-        let check = SiteCheck { host: &self.handle.host, before, has_compose_file, report };
+        let (host, timeout) = (&self.handle.host, self.timeout);
+        let check = SiteCheck { host, before, has_compose_file, began, timeout, report };
         let checked = check.run(services).await?;
-        if let Some(began) = &self.deployment.metadata.creation_timestamp {
-            check.check_visitors(&self.handle.name, services, began.0, checked.warmed_up).await?;
+        if let Some(created) = &self.deployment.metadata.creation_timestamp {
+            check.check_visitors(&self.handle.name, services, created.0, checked.warmed_up).await?;
         }
         self.status.send_modify(|status| status.sites_after = checked.statuses);
         Ok(())

@@ -31,11 +31,19 @@ pub(super) async fn describe(
 ) -> String {
     let (error, seconds) = (&task.status.error, timeout.as_secs());
     let port = service.spec.options.ready_port.filter(|port| *port != 0);
+    let needs_response = |port: u16| {
+        service.spec.routes.iter().any(|route| route.port == port)
+            && !service.spec.has_health_check()
+    };
     let mut what = match (has_failed(&task.status), port) {
         (true, _) if error.ends_with(UNHEALTHY_SUFFIX) => {
             "failed its health check; if it starts slowly, set `start_period`".to_owned()
         }
         (true, _) => format!("failed: {}", error.trim_start_matches("task: ")),
+        (false, Some(port)) if needs_response(port) => format!(
+            "is not ready after {seconds} s: it must accept connections at 0.0.0.0:{port}, and \
+             respond to an HTTP request, or pass its image's health check if it has one"
+        ),
         (false, Some(port)) => format!(
             "is not ready after {seconds} s: it must accept connections at 0.0.0.0:{port}, and \
              pass its health check if it has one"

@@ -28,6 +28,7 @@ use crate::shared::workloads::{present_specs, spec_of};
 const LOOK_PAUSE: Duration = Duration::from_millis(25);
 /// How long one rollout waits in all for services that others name in a plain `depends_on`.
 const HEAD_START: Duration = Duration::from_secs(30);
+const WAIT_LONGER: &str = "To wait longer, deploy with --timeout";
 
 /// The services of one rollout, and their state before it.
 pub(super) struct Watch<'w> {
@@ -69,7 +70,7 @@ fn timed_out(late: &DesiredService, progress: &str, timeout: Duration) -> String
     } else {
         format!("some services are still not running after {seconds} s: {progress}")
     };
-    format!("{}: {what}. To wait longer, deploy with --timeout", late.place)
+    format!("{}: {what}. {WAIT_LONGER}", late.place)
 }
 
 impl<'w> Watch<'w> {
@@ -189,7 +190,11 @@ impl<'w> Watch<'w> {
             }
             if let Some((first, _)) = late.first().filter(|_| now >= deadline) {
                 let why = timed_out(first, &waiting, self.rollout.timeout);
-                return Err(self.explain(why).await);
+                let mut cause = self.explain(why).await;
+                if !cause.contains(WAIT_LONGER) {
+                    cause += &format!("\n{WAIT_LONGER}.");
+                }
+                return Err(cause);
             }
 
             let unhealthy_at = Box::pin(self.check_health(now)).await?;

@@ -70,7 +70,8 @@ pub(crate) async fn measure(
                 statuses.remove(&target.name);
                 continue;
             }
-            let request = async move { (target.request(host, service).await, target.name) };
+            let request =
+                async move { (target.request(host, service, TIMEOUT).await, target.name) };
             requests.push(request.boxed());
         }
     }

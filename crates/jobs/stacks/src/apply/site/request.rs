@@ -14,7 +14,7 @@ use pontoon_model::ingress_problem::{self, ProblemKind};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Obstacle, PAUSE, RunningService, SITE_TIMEOUT};
+use super::{Obstacle, PAUSE, RunningService};
 use crate::plan::changes::conflicts::CONFLICTS;
 use crate::read::host::StackHost;
 
@@ -55,11 +55,12 @@ impl Target {
         Self::new(address.to_string(), path, Entrance::Port(address))
     }
 
-    /// The status of the response, or `None` if there was none within [`SITE_TIMEOUT`].
+    /// The status of the response, or `None` if there was none within the `limit`.
     pub(super) async fn request(
         &self,
         host: &StackHost,
         service: &RunningService,
+        limit: Duration,
     ) -> Result<Option<StatusCode>, Obstacle> {
         let address = self.address(host, service)?;
         let ip = address.ip();
@@ -67,7 +68,7 @@ impl Target {
         let stream = timeout(CONNECT_TIMEOUT, self.connect(address)).await;
         let stream = stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let stream = stream.map_err(|why| Obstacle::Unknown(format!("reach {ip}: {why}")))?;
-        let status = timeout(SITE_TIMEOUT, self.get(stream)).await.ok().transpose();
+        let status = timeout(limit, self.get(stream)).await.ok().transpose();
         status.map_err(|why| Obstacle::Unknown(format!("send a request to {ip}: {why}")))
     }
 

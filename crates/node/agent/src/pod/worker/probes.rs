@@ -6,7 +6,7 @@ use futures::FutureExt;
 use futures::future::{OptionFuture, join};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::pod_spec::{
-    all_containers, containers, docker_settings, uses_host_network,
+    all_containers, containers, docker_settings, is_task, uses_host_network,
 };
 use pontoon_model::docker::{ComposeSettings, Hook};
 use tokio_util::task::AbortOnDropHandle;
@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{PodEvent, PodWorker};
 use crate::pod::record::container_id;
 use crate::probe::action::{ProbeAction, ProbeAddresses, ProbeTarget};
+use crate::probe::first_response::FirstResponse;
 use crate::probe::listeners::redirect_listeners;
 use crate::probe::worker::{await_port, run_probes};
 
@@ -69,6 +70,7 @@ impl PodWorker {
             container_state.ready = container.readiness_probe.is_none() && port.is_none();
         }
         let started = container_state.started;
+        let first_response = self.first_response(name);
         let is_compose = crate::pod::compose::settings(&pod, name).is_some();
         let own = self.networks.addresses_in_hosts(&self.state);
         let address = self.state.ip.filter(|address| is_compose && !own.contains(address));
@@ -87,13 +89,26 @@ impl PodWorker {
             };
             match port {
                 Some(port) => report(await_port(&container, port, &target).await).await,
-                None if has_probes => run_probes(&container, &target, started, report).await,
+                None if has_probes => {
+                    run_probes(&container, &target, started, first_response, report).await
+                }
                 None => {}
             }
         };
         let task = tokio::spawn(join(probing, OptionFuture::from(redirecting)).map(drop).boxed());
         let tasks = self.tasks.entry(name.to_owned()).or_default();
         tasks.probes = Some(AbortOnDropHandle::new(task));
+    }
+
+    /// `None` for a container that was ready under an earlier daemon, or has its own health check.
+    fn first_response(&self, name: &str) -> Option<FirstResponse> {
+        let is_needed = is_task(&self.pod)
+            && !self.state.container(name).ready
+            && self.health_command(name).is_none();
+        is_needed.then(|| FirstResponse {
+            pod: self.pod.clone(),
+            assignments: self.shared.assignments.clone(),
+        })
     }
 
     /// The commands in `post_start` or `pre_stop` of a Compose file, if there are any.

@@ -23,6 +23,17 @@ tar -chf "$0" --exclude __pycache__ --exclude 'config-*' --exclude sitecustomize
     cluster.root(&format!("image import {} python:3.13-slim", archive.display()));
 }
 
+/// Makes the example listen before it has loaded. A visitor who arrives too early gets an error.
+const SLOW_START: &str = r#"    is_loaded = False
+
+    def do_GET(self) -> None:
+        if self.path == "/robots.txt" and self.headers["Host"] == "greeter.test":
+            __import__("time").sleep(2)
+            Greeter.is_loaded = True
+        if not Greeter.is_loaded:
+            return self.send_error(500)
+"#;
+
 pub(super) fn the_example_is_shipped_changed_and_rolled_back(cluster: &Cluster) {
     load_python(cluster);
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../examples/greeter");
@@ -41,7 +52,9 @@ pub(super) fn the_example_is_shipped_changed_and_rolled_back(cluster: &Cluster) 
 
     cluster.without_a_failed_request(url, || {
         dev("env set --stack greeter GREETING=A$$hoy").expect_ok();
-        cluster.write("greeter", &[("app.py", &source.replace("world", "sailor"))]);
+        let slow = source.replace("    def do_GET(self) -> None:\n", SLOW_START);
+        assert_ne!(slow, source);
+        cluster.write("greeter", &[("app.py", &slow.replace("world", "sailor"))]);
         dev("deploy").expect_ok();
         cluster.wait_for_page(url, "A$$hoy, sailor");
 
