@@ -34,8 +34,8 @@ pub use build::{BuildOptions, SecretSource};
 use clap::{Args, Subcommand, ValueEnum};
 pub use cluster::{ClusterChoice, ClusterCommand, ContextCommand, LoginOptions};
 pub use db::{
-    Consent, DatabaseChange, DatabaseChoice, DatabaseSource, DbCommand, DbListing, NewDatabase,
-    PitrState, RestoreTime,
+    Consent, DatabaseChange, DatabaseChoice, DatabaseSettings, DatabaseSource, DbCommand,
+    DbListing, NewDatabase, PitrState, RestoreTime,
 };
 pub use deploy::{
     AppOptions, DeployOptions, DockerfileOptions, GitOptions, KeptOption, PlanOptions,

@@ -6,6 +6,8 @@
 //! | `POST databases/change?namespace=&stack=` | [`DatabaseRequest`] | Lines of [`DatabaseReport`] |
 //! | `POST databases/command?namespace=&stack=` | [`CommandRequest`] | [`DatabaseCommand`] |
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +47,10 @@ pub struct DatabaseSummary {
     /// What `db undo` would return to, such as `postgres:17, before the upgrade at 14:02`.
     pub undo: Option<String>,
     pub problems: Vec<String>,
+    /// The memory limit of an added database.
+    pub memory_bytes: Option<u64>,
+    /// The server settings of an added database, including the defaults for its limit.
+    pub settings: BTreeMap<String, String>,
 }
 
 /// The times to which a database can be restored.
@@ -111,6 +117,12 @@ pub enum DatabaseAction {
     ResetPassword,
     Pitr {
         is_enabled: bool,
+    },
+    /// Changes an added database. `memory` is a size such as `2g`, or `0` for no limit.
+    Set {
+        memory: Option<String>,
+        settings: BTreeMap<String, String>,
+        unset: Vec<String>,
     },
     /// `version` is a tag such as `18`, or a whole image name.
     Upgrade {

@@ -57,6 +57,28 @@ pub struct StackDatabase {
     /// Whether point-in-time recovery is on. `None` leaves that to [`LABEL_PITR`].
     #[serde(skip_serializing_if = "is_default")]
     pub pitr: Option<bool>,
+    /// What `db set` has chosen for an added database.
+    #[serde(skip_serializing_if = "is_default")]
+    pub config: DatabaseConfig,
+    /// The [defaults](Self::REVISION) that an added database has. It only gets newer ones when a user
+    /// restarts it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub revision: u32,
+}
+
+impl StackDatabase {
+    /// The defaults of a new database. Since revision 1, PostgreSQL offers TLS.
+    pub const REVISION: u32 = 1;
+}
+
+/// The memory limit and the server settings of an added database.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatabaseConfig {
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub settings: BTreeMap<String, String>,
 }
 
 /// The settings of a database that `db add` has created.

@@ -35,8 +35,8 @@ pub use checkout::Checkout;
 pub use commit::CommitDetails;
 pub use controls::{ANNOTATION_ADJUST, Adjustment, ServiceScale, StackControls};
 pub use database::{
-    AddedDatabase, AttachedDatabase, COPY_SUFFIX, CopyOrigin, DatabaseCopy, DatabaseData,
-    LABEL_ADDED_DATABASE, LABEL_ARCHIVED, LABEL_PITR, PreviousData, StackDatabase,
+    AddedDatabase, AttachedDatabase, COPY_SUFFIX, CopyOrigin, DatabaseConfig, DatabaseCopy,
+    DatabaseData, LABEL_ADDED_DATABASE, LABEL_ARCHIVED, LABEL_PITR, PreviousData, StackDatabase,
     archived_service,
 };
 pub use deployment::{

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::contents::{AppContent, read_content};
-use crate::databases::DatabaseService;
+use crate::databases::{DatabaseOverride, DatabaseService};
 use crate::env_usage::EnvFileUse;
 use crate::error::{ComposeError, ComposeResult, collect_all, plain_message};
 use crate::fields::{ComposeField, EXTENSION};
@@ -73,6 +73,9 @@ pub struct App {
     /// The env files that a kept stack has read, relative to its working directory.
     #[serde(skip)]
     pub(crate) env_files: BTreeMap<PathBuf, EnvFileUse>,
+    /// What the files change in the added databases, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) database_overrides: BTreeMap<String, DatabaseOverride>,
     /// Empty until [`Self::add_databases`] has applied the stack's controls.
     #[serde(skip)]
     pub(crate) databases: Vec<DatabaseService>,

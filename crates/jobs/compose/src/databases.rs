@@ -7,8 +7,11 @@
 
 mod added;
 mod clients;
+mod config;
 mod copy;
 mod data;
+mod overrides;
+mod rules;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -18,14 +21,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use pontoon_database_engines::images::{self, major_version};
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::{
-    COPY_SUFFIX, DatabaseData, DatabaseEngine, DatabaseLogin, LABEL_ADDED_DATABASE, LABEL_ARCHIVED,
-    LABEL_PITR, StackControls, StackDatabase, StackVersion,
+    COPY_SUFFIX, DatabaseConfig, DatabaseData, DatabaseEngine, DatabaseLogin, LABEL_ADDED_DATABASE,
+    LABEL_ARCHIVED, LABEL_PITR, StackControls, StackDatabase, StackVersion,
 };
 
 pub use self::added::{ADDED_DATABASE_NAME, check_name};
 pub use self::clients::{check_variable, default_variable, network_name, part_variable};
 pub(crate) use self::clients::{digest_of_urls, url_parts, variables_with_urls};
+pub use self::config::{data_limit, edit_config};
 pub use self::data::{data_for, is_database_volume, new_volume, volume_name};
+pub(crate) use self::overrides::{DatabaseOverride, added_names, take_overrides};
+pub use self::rules::ConfigError;
 use self::settings::ServerSettings;
 use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};
@@ -80,6 +86,8 @@ pub struct DatabaseService {
     pub database: String,
     /// Why it can't get a copy, and so can't be restored, upgraded or replaced.
     pub obstacle: Option<String>,
+    /// What an added database runs with, including the defaults for its memory limit.
+    pub config: DatabaseConfig,
 }
 
 /// A user that a database's environment variables create.
@@ -149,7 +157,9 @@ impl App {
         version: &StackVersion,
     ) -> ComposeResult<()> {
         let context = RenderContext { stack, version };
-        added::add_services(self, &context)?;
+        let unused = self.unused_overrides(version);
+        self.notices.extend(unused);
+        let mut configs = added::add_services(self, &context)?;
 
         let mut services = std::mem::take(&mut self.services);
         let mut copies = Vec::new();
@@ -165,6 +175,9 @@ impl App {
             copies.extend(self.add_database(service, engine, record, &context)?);
         }
         self.services = services;
+        for database in &mut self.databases {
+            database.config = configs.remove(&database.name).unwrap_or_default();
+        }
 
         clients::connect(self, &context);
         for copy in copies {
@@ -233,6 +246,7 @@ impl App {
             users: settings.users(engine),
             database: settings.database(engine),
             obstacle: copy::obstacle(service, has_namesake),
+            config: DatabaseConfig::default(),
         };
         self.databases.push(database);
         Ok(copy)

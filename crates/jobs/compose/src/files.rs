@@ -128,6 +128,8 @@ pub(crate) struct KeptProject {
     pub anchor: PathBuf,
     /// The paths that are volumes already.
     pub volumes: BTreeMap<String, ProjectVolume>,
+    /// The names of the databases from `db add`.
+    pub added_databases: BTreeSet<String>,
     /// The working directory.
     pub directory: PathBuf,
     /// The stack's own variables.

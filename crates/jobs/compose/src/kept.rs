@@ -139,6 +139,7 @@ pub fn snapshot(
     let reading = Reading::of_project(kept_copies(name, earlier));
     let (mut stack, variables) = load_with(name, options.clone(), &recorder, &version, reading)?;
     env_files::check_none_is_lost(&stack, earlier)?;
+    stack.check_overrides(&version)?;
     let record = |path: &ProjectPath| {
         (path.key.clone(), earlier.project_volumes.get(&path.key).cloned().unwrap_or_default())
     };
@@ -539,6 +540,7 @@ fn load_with(
         is_preview: version.preview.is_some(),
         anchor: normal(&preview_files::anchor(&options.directory, &options.files)),
         volumes: version.project_volumes.clone(),
+        added_databases: databases::added_names(version),
         directory: options.directory.clone(),
         variables,
         replaced_files: RefCell::default(),

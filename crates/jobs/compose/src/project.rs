@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::app::{App, translate};
+use crate::databases::take_overrides;
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::ComposeField;
 use crate::files::{ENV_FILE, FileLoader, ProjectFiles, STDIN, normal};
@@ -69,9 +70,12 @@ pub(crate) fn load_by(options: &ProjectOptions, loader: &mut FileLoader<'_>) -> 
     loader.fills_unset_variables = options.fills_unset_variables;
     let ProjectSource { roots, name } = open(options, loader)?;
     loader.variables.set(VARIABLE_NAME, &name);
-    let root = include::combine(roots, loader)?;
+    let mut root = include::combine(roots, loader)?;
+    let overrides = loader.kept.as_ref().map(|it| take_overrides(&mut root, &it.added_databases));
+    let overrides = overrides.transpose()?.unwrap_or_default();
     let profiles = profiles(options, loader);
     let mut stack = translate(&root, &name, loader, &profiles)?;
+    stack.database_overrides = overrides;
     let unset = loader.unset.iter().map(|name| unset_notice(name));
     let notices = loader.notices.iter().cloned().chain(unset);
     stack.notices = notices.chain(std::mem::take(&mut stack.notices)).collect();

@@ -1,5 +1,6 @@
 //! The commands of `pontoon db`. The README of this crate says how a database's data is replaced.
 
+mod config;
 mod list;
 mod operation;
 mod plan;

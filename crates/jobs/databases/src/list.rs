@@ -120,6 +120,8 @@ impl DatabaseHost {
             }),
             undo: record.previous.map(|previous| text::previous(&previous, database)),
             problems,
+            memory_bytes: database.config.memory_bytes,
+            settings: database.config.settings.clone(),
         }
     }
 

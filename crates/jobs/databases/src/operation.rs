@@ -6,7 +6,7 @@ use std::fmt;
 use jiff::Timestamp;
 use pontoon_model::grant::Grants;
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::{COPY_SUFFIX, DatabaseEngine};
+use pontoon_stack_types::{COPY_SUFFIX, DatabaseConfig, DatabaseEngine};
 use pontoon_stacks::databases::attachment_grants;
 use serde::{Deserialize, Serialize};
 
@@ -63,6 +63,17 @@ pub(crate) enum Change {
     ResetPassword,
     Pitr {
         is_enabled: bool,
+    },
+    /// It doesn't restart the server if that already has these values, such as from the files.
+    Configure {
+        old: DatabaseConfig,
+        new: DatabaseConfig,
+        restarts: bool,
+    },
+    /// Another image on the same volume.
+    Image {
+        old: String,
+        new: String,
     },
     DiscardUndo {
         switched_at: Timestamp,
@@ -149,6 +160,8 @@ impl DatabaseOperation {
             Change::ResetPassword => return format!("reset-password {service}"),
             Change::Pitr { is_enabled: true } => return format!("pitr on {service}"),
             Change::Pitr { is_enabled: false } => return format!("pitr off {service}"),
+            Change::Configure { .. } => return format!("set {service}"),
+            Change::Image { new, .. } => return format!("upgrade {new} {service}"),
             Change::DiscardUndo { .. } => return format!("undo --discard {service}"),
             Change::Data(change) => change,
         };

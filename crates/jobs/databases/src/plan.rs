@@ -1,5 +1,6 @@
 //! Turns a request into an operation, and says what that would lose. Nothing here changes anything.
 
+mod config;
 mod data;
 mod lost_nodes;
 mod password_copies;
@@ -38,6 +39,8 @@ pub struct Plan {
     pub loss: Option<String>,
     /// The database's node, if it must be [declared off](DatabaseHost::declare_off) first.
     pub off_node: Option<String>,
+    /// The size above which the server would reject writes afterward, if that changes.
+    data_limit: Option<u64>,
 }
 
 /// The pure part of the checks.
@@ -97,6 +100,7 @@ impl DatabaseHost {
         }
         self.check_password_copies(&state, &plan.operation)?;
         plan.off_node = self.check_nodes(&state, &plan.operation, node_is_off)?;
+        Box::pin(self.check_data_fits(&state, &plan)).await?;
         if plan.operation.removes_database() {
             Box::pin(self.check_detached(stack, &plan.operation.database.service)).await?;
         }
@@ -208,6 +212,9 @@ fn check_lengths(request: &DatabaseRequest) -> Result<(), RpcError> {
         | DatabaseAction::Clone { stack, database: other } => vec![Some(stack), other.as_ref()],
         DatabaseAction::Upgrade { version: text }
         | DatabaseAction::FinishImport { operation: text } => vec![Some(text)],
+        DatabaseAction::Set { memory, settings, unset } => {
+            memory.iter().chain(settings.keys()).chain(unset).map(Some).collect()
+        }
         _ => Vec::new(),
     };
     let mut texts = texts.into_iter().flatten().chain(&request.database);
@@ -237,6 +244,9 @@ impl Planner<'_> {
             DatabaseAction::Rotate => self.rotate(),
             DatabaseAction::ResetPassword => self.reset_password(),
             DatabaseAction::Pitr { is_enabled } => self.pitr(*is_enabled),
+            DatabaseAction::Set { memory, settings, unset } => {
+                self.configure(memory.as_deref(), settings, unset)
+            }
             DatabaseAction::Upgrade { version } => self.upgrade(version),
             DatabaseAction::Restore { time } => self.restore(*time),
             DatabaseAction::Clone { database, .. } => self.clone_data(database.as_deref()),
@@ -259,7 +269,7 @@ impl Planner<'_> {
             earliest_restore: None,
             discards: Vec::new(),
         };
-        Plan { operation, loss: None, off_node: None }
+        Plan { operation, loss: None, off_node: None, data_limit: None }
     }
 
     fn change_own(&self, database: &DatabaseService, change: Change) -> Plan {

@@ -172,6 +172,10 @@ impl Attempt<'_> {
                 Ok(format!("{} now accepts the stack's passwords.", database.service))
             }
             Change::Pitr { is_enabled } => Box::pin(self.set_pitr(*is_enabled)).await,
+            Change::Configure { old, new, restarts } => {
+                Box::pin(self.configure(old, new, *restarts)).await
+            }
+            Change::Image { old, new } => Box::pin(self.change_image(old, new)).await,
             Change::DiscardUndo { switched_at } => Box::pin(self.discard_undo(*switched_at)).await,
             Change::Data(change) => Box::pin(self.replace(change)).await,
         }
@@ -203,6 +207,7 @@ impl Attempt<'_> {
             engine,
             added: Some(new_added(variable)),
             data: Some(data_for(engine, image, &new_volume(service, &self.run.id))),
+            revision: StackDatabase::REVISION,
             ..StackDatabase::default()
         };
         self.report(format!("starting {service} with the image {image}"));

@@ -5,7 +5,7 @@ mod time;
 use std::path::PathBuf;
 
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use pontoon_stack_types::DatabaseEngine;
 
 pub use self::time::RestoreTime;
@@ -24,6 +24,11 @@ pub enum DbCommand {
         after_help = "Examples:\n  pontoon db add postgres:17          your app gets DATABASE_URL\n  pontoon db add redis                your app gets REDIS_URL\n  pontoon db add postgres:17 --name reports --variable REPORTS_URL\n  pontoon db add registry.example.com/my-postgres:17 --engine postgres\n\nYou can add a database before the first deploy. Deploys and rollbacks never remove it."
     )]
     Add(NewDatabase),
+    /// Set the memory limit or server settings of a database that you added
+    #[command(
+        after_help = "Examples:\n  pontoon db set --memory 2g          also sizes the server's caches\n  pontoon db set postgres shared_preload_libraries=pg_stat_statements\n  pontoon db set redis maxmemory-policy=allkeys-lru\n  pontoon db set --unset max_connections\n\nThe database restarts. If it rejects a setting, it goes back to the previous settings."
+    )]
+    Set(DatabaseSettings),
     /// Open the database's own client, such as psql
     #[command(
         after_help = "Examples:\n  pontoon db connect\n  pontoon db connect postgres -- -c 'select count(*) from orders'\n  pontoon db connect postgres-copy    checks a restored copy"
@@ -109,9 +114,9 @@ pub enum DbCommand {
         #[command(flatten)]
         change: DatabaseChange,
     },
-    /// Upgrade PostgreSQL to a new major version
+    /// Upgrade a database to a new version or another image
     #[command(
-        after_help = "Examples:\n  pontoon db upgrade 18\n  pontoon db upgrade pgvector/pgvector:pg18 reports\n\nThe database is read-only during the upgrade. The old volume is kept for `pontoon db undo`."
+        after_help = "Examples:\n  pontoon db upgrade 18\n  pontoon db upgrade pgvector/pgvector:pg18 reports\n  pontoon db upgrade 8.4 redis\n\nPostgreSQL is read-only during the upgrade, and its old volume is kept for `pontoon db undo`.\nOther databases get a snapshot, and restart on their volume."
     )]
     Upgrade {
         /// Image tag, such as 18, or a full image name
@@ -172,6 +177,25 @@ pub struct NewDatabase {
     /// Official image that your image is based on
     #[arg(long, value_parser = PossibleValuesParser::new(DatabaseEngine::ALL.map(DatabaseEngine::name)))]
     pub engine: Option<String>,
+}
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("changes").required(true).multiple(true).args(["words", "memory", "unset"])))]
+pub struct DatabaseSettings {
+    /// Server settings to change. If the stack has several databases, put the database's name first
+    #[arg(value_name = "NAME=VALUE", value_parser = NonEmptyStringValueParser::new())]
+    pub words: Vec<String>,
+    /// Memory limit, such as 2g, or 0 to remove it
+    #[arg(long, value_name = "SIZE")]
+    pub memory: Option<String>,
+    /// Setting to remove. You can repeat this option
+    #[arg(long, value_name = "NAME")]
+    pub unset: Vec<String>,
+    /// Show what would change, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub consent: Consent,
 }
 
 #[derive(Args)]

@@ -3,6 +3,7 @@
 mod client;
 mod dump_end;
 mod list;
+mod settings;
 mod tools;
 
 use std::process::ExitCode;
@@ -86,6 +87,9 @@ async fn dispatch(client: &DatabaseClient, command: DbCommand) -> anyhow::Result
         }
         DbCommand::Import { file, change } => {
             return tools::import(client, &file, change).await.map(|()| ExitCode::SUCCESS);
+        }
+        DbCommand::Set(options) => {
+            return settings::set(client, options).await.map(|()| ExitCode::SUCCESS);
         }
         DbCommand::Add(NewDatabase { image, name, variable, engine }) => {
             ensure_namespace(client).await?;

@@ -1,14 +1,20 @@
 //! The services that `db add` creates. Each is a generated Compose file, so it gets the same checks
 //! and semantics as the stack's own services.
 //!
-//! A change to these definitions restarts every added database at its stack's next deploy.
+//! A change to these definitions restarts every added database at its stack's next deploy. Make a new
+//! default depend on the record's [revision](StackDatabase::revision) instead.
+
+use std::collections::BTreeMap;
 
 use pontoon_model::names::ANNOTATION_BACKUP_DUMP;
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::{AddedDatabase, COPY_SUFFIX, DatabaseData, DatabaseEngine, StackVersion};
+use pontoon_stack_types::{
+    AddedDatabase, COPY_SUFFIX, DatabaseConfig, DatabaseData, DatabaseEngine, StackDatabase,
+    StackVersion,
+};
 use serde_json::{Value, json};
 
-use super::{DatabaseSpecError, RenderContext, clients, copy_name, data};
+use super::{DatabaseSpecError, RenderContext, clients, config, copy_name, data};
 use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};
 use crate::kept::load_as;
@@ -70,8 +76,12 @@ pub(super) fn load_if_deployable(
     crate::load_kept(stack, version).map_err(|why| DatabaseSpecError::InvalidFiles(why.to_string()))
 }
 
-/// Puts the added databases before the app's own services.
-pub(super) fn add_services(app: &mut App, context: &RenderContext<'_>) -> ComposeResult<()> {
+/// Puts the added databases before the app's own services, and returns what each runs with.
+pub(super) fn add_services(
+    app: &mut App,
+    context: &RenderContext<'_>,
+) -> ComposeResult<BTreeMap<String, DatabaseConfig>> {
+    let mut configs = BTreeMap::new();
     for (name, record) in context.version.controls.databases.iter().rev() {
         let Some(added) = &record.added else { continue };
         let data =
@@ -81,11 +91,18 @@ pub(super) fn add_services(app: &mut App, context: &RenderContext<'_>) -> Compos
         if !app.declared.insert(name.clone()) {
             return Err(ComposeError::new(format!(
                 "the stack has a database named {name} from `pontoon db add`, so no other service \
-                 can have that name; rename your service"
+                 can have that name; rename your service. To change that database instead, leave out \
+                 `image`, and choose its version with `pontoon db upgrade`"
             )));
         }
 
-        let version = generated_version(name, record.engine, added, data, context);
+        let file = app.database_overrides.get(name).cloned().unwrap_or_default();
+        let resolved = config::resolve(record, &file, &mut app.notices)
+            .map_err(|why| ComposeError::new(format!("the database {name}: {why}")))?;
+        let adjust = |service: &mut Value| config::apply(service, record, &file, &resolved);
+        let version = generated_version(name, record, added, data, context, adjust);
+        configs.insert(name.clone(), resolved);
+
         let mut reading = Reading::of_version(&version, VariableValues::InSecrets);
         reading.has_swarm_form = app.has_swarm_form;
         let generated = load_as(context.stack, &version, reading)?;
@@ -111,17 +128,19 @@ pub(super) fn add_services(app: &mut App, context: &RenderContext<'_>) -> Compos
             }
         }
     }
-    Ok(())
+    Ok(configs)
 }
 
 /// A version with only this database.
 fn generated_version(
     name: &str,
-    engine: DatabaseEngine,
+    record: &StackDatabase,
     added: &AddedDatabase,
     data: &DatabaseData,
     context: &RenderContext<'_>,
+    adjust: impl FnOnce(&mut Value),
 ) -> StackVersion {
+    let engine = record.engine;
     let (mut service, password_variable) = match engine {
         DatabaseEngine::Postgres => (postgres(), "POSTGRES_PASSWORD"),
         DatabaseEngine::Mariadb => (mariadb(), "MARIADB_ROOT_PASSWORD"),
@@ -140,6 +159,7 @@ fn generated_version(
     for (field, time) in [("interval", "10s"), ("start_interval", "1s"), ("start_period", "1h")] {
         service["healthcheck"][field] = json!(time);
     }
+    adjust(&mut service);
 
     let mut file = json!({});
     file["services"][name] = service;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pontoon_stack_types::{Adjustment, ServiceScale, StackControls};
+use pontoon_stack_types::{Adjustment, ServiceScale, StackControls, StackDatabase};
 
 use crate::app::App;
 use crate::lifetime::Lifetime;
@@ -142,6 +142,9 @@ impl App {
         for name in &resolved {
             let count = controls.restarts.entry(name.clone()).or_default();
             *count = count.wrapping_add(1);
+            if let Some(record) = controls.databases.get_mut(name).filter(|it| it.added.is_some()) {
+                record.revision = StackDatabase::REVISION;
+            }
         }
         Ok(Adjustment::Restart(if names.is_empty() { BTreeSet::new() } else { resolved }))
     }

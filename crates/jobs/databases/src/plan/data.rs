@@ -67,7 +67,14 @@ impl<'p> Planner<'p> {
     }
 
     pub(super) fn upgrade(&self, version: &str) -> Result<Plan, RpcError> {
-        let database = self.postgres("`db upgrade`")?;
+        // Without a name, it means the stack's PostgreSQL database if there is one.
+        let is_postgres = |database: &DatabaseService| database.engine == DatabaseEngine::Postgres;
+        let has_postgres = self.state.databases.iter().any(is_postgres);
+        let fits = |database: &DatabaseService| !has_postgres || is_postgres(database);
+        let database = self.state.choose(self.name, "database", fits)?;
+        if !is_postgres(database) {
+            return self.change_image(database, version);
+        }
         let name = &database.name;
         let current = &database.data.image;
         let wanted = retag(current, version);

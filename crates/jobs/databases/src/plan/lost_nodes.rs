@@ -23,6 +23,8 @@ fn need_of(change: &Change) -> Need {
         Change::Attach { .. }
         | Change::Rotate { .. }
         | Change::ResetPassword
+        | Change::Configure { .. }
+        | Change::Image { .. }
         | Change::Data(DataChange::Fill { source: DataSource::Upgrade { .. }, .. }) => {
             Need::Running
         }

@@ -60,7 +60,7 @@ fn an_upgrade_finds_the_only_postgres_and_only_goes_forward() {
         (None, "16", "is newer than"),
         (None, "latest", "no major version"),
         (None, "redis:8", "not of PostgreSQL"),
-        (Some("cache"), "9", "needs PostgreSQL"),
+        (Some("cache"), "9", "change its image there"),
         (Some("web"), "18", "has no database \"web\""),
     ] {
         let error = plan(&state, name, &upgrade(version)).unwrap_err();

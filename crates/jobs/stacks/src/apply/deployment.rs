@@ -362,7 +362,6 @@ impl Run<'_> {
         let starting = Box::pin(self.begin_takeover(&desired, report)).await?;
         match desired.is_preview {
             true => self.provide_volumes(&desired, report).await?,
-            false if self.deployment.is_database_change() => {}
             false => self.copy_volumes(&desired, report).await?,
         }
 

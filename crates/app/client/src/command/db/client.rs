@@ -106,6 +106,19 @@ impl DatabaseClient {
         }
     }
 
+    /// What a change would do. Only for an action that always needs a confirmation.
+    pub(super) async fn describe(
+        &self,
+        database: Option<String>,
+        action: DatabaseAction,
+    ) -> anyhow::Result<String> {
+        let request = DatabaseRequest { database, action, is_confirmed: false, node_is_off: false };
+        match self.submit(&request).await? {
+            DatabaseReport::Confirm(text) => Ok(text),
+            report => outcome(report).map(|outcome| outcome.message),
+        }
+    }
+
     pub(super) async fn change_confirmed(
         &self,
         database: Option<String>,
@@ -172,9 +185,12 @@ async fn follow(mut body: Incoming) -> anyhow::Result<DatabaseReport> {
     bail!("lost the connection to the manager; {MAY_FINISH}")
 }
 
+pub(super) fn may_ask() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
 async fn confirm(loss: &str, consent: Consent) -> anyhow::Result<()> {
-    let may_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
-    ensure!(consent.yes || may_ask, "{loss}\nNothing has changed. To continue, add --yes.");
+    ensure!(consent.yes || may_ask(), "{loss}\nNothing has changed. To continue, add --yes.");
     output::note(&format!("warning: {loss}"));
     if consent.yes {
         return Ok(());

@@ -98,6 +98,13 @@ fn notes(name: &str, database: &DatabaseSummary, zone: &TimeZone) -> Vec<String>
     for earlier in recovery.windows.iter().rev().skip(1) {
         notes.push(format!("{name} has an earlier recovery window: {}", window(earlier, zone)));
     }
+    if let Some(limit) = database.memory_bytes {
+        notes.push(format!("{name} has a memory limit of {}", format_size(limit)));
+    }
+    if !database.settings.is_empty() {
+        let settings = database.settings.iter().map(|(name, value)| format!("{name}={value}"));
+        notes.push(format!("{name} runs with {}", Vec::from_iter(settings).join(" ")));
+    }
     if let Some(undo) = &database.undo {
         notes.push(format!("`pontoon db undo` returns {name} to {undo}"));
     }

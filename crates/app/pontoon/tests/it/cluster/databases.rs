@@ -3,6 +3,7 @@
 mod engines;
 mod first_deploy;
 mod lost_data;
+mod settings;
 mod sort_order;
 mod supervision;
 mod transfer;
@@ -59,6 +60,8 @@ scenario!(with_an_app_that_writes: set_up => [
     an_upgrade_loses_no_write,
     engines::mariadb_rotates_and_imports,
     engines::redis_rotates_and_imports,
+    settings::redis_keeps_its_limit_in_an_upgrade (after engines::redis_rotates_and_imports),
+    settings::a_bad_setting_is_rolled_back,
     supervision::a_hook_leaves_a_background_process,
     supervision::a_crash_is_a_problem,
 ]);

@@ -36,6 +36,11 @@ impl<'s> SnapshotScope<'s> {
                     || old.is_some_and(|old| has_other_base(name, old, version))
             })
         };
+        if version.is_database_change() {
+            let retagged = old.map(|old| retagged_databases(old, version)).unwrap_or_default();
+            let services = desired.services.iter().filter(|it| retagged.contains(&&it.name));
+            return Self { desired, upgraded: services.collect() };
+        }
         let services = desired.services.iter().filter(|_| !desired.is_rollback);
         let with_data = services.filter(|service| has_data(desired, service, &service.spec));
         Self { desired, upgraded: with_data.filter(is_upgraded).collect() }
@@ -54,6 +59,17 @@ impl<'s> SnapshotScope<'s> {
             false => self.upgraded.clone(),
         }
     }
+}
+
+/// The added databases that get another image on the same volume.
+fn retagged_databases<'v>(old: &StackVersion, new: &'v StackVersion) -> Vec<&'v String> {
+    let added = new.controls.databases.iter().filter(|(_, record)| record.added.is_some());
+    let retagged = added.filter(|(name, record)| {
+        let before = old.controls.databases.get(*name).and_then(|it| it.data.as_ref());
+        let data = before.zip(record.data.as_ref());
+        data.is_some_and(|(old, new)| old.volume == new.volume && old.image != new.image)
+    });
+    retagged.map(|(name, _)| name).collect()
 }
 
 /// Whether an update of a service with this specification can change data.

@@ -1,6 +1,6 @@
 //! What a deployment takes from earlier ones, so that only `db` commands change databases. Pure.
 
-use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
+use pontoon_stack_types::{Adjustment, Stack, StackDeployment, StackVersion};
 
 use crate::read::history;
 
@@ -31,6 +31,13 @@ pub(crate) fn corrected(
     let mut corrected = stack.clone();
     let running = history::current(history).map(|it| &it.spec.version);
     databases(&mut corrected.spec.version, running.or(retained));
+    // A restart gives a database the newest defaults.
+    let asked = &stack.spec.version.controls;
+    if matches!(asked.adjustment, Some(Adjustment::Restart(_))) {
+        for (name, record) in &mut corrected.spec.version.controls.databases {
+            record.revision = asked.databases.get(name).map_or(record.revision, |it| it.revision);
+        }
+    }
     (corrected.spec.version.controls != stack.spec.version.controls).then_some(corrected)
 }
 
@@ -82,6 +89,18 @@ mod tests {
         let stack = corrected(&Stack::default(), &history, Some(&version("kept"))).unwrap();
 
         assert_eq!(stack.spec.version, version("kept"));
+    }
+
+    #[test]
+    fn only_a_restart_brings_new_defaults() {
+        let history = [deployment(version("data"), DeploymentPhase::Succeeded)];
+        let mut stack = Stack::default();
+        stack.spec.version = version("data");
+        stack.spec.version.controls.databases.get_mut("db").unwrap().revision = 1;
+        assert!(corrected(&stack, &history, None).is_some());
+
+        stack.spec.version.controls.adjustment = Some(Adjustment::Restart([].into()));
+        assert!(corrected(&stack, &history, None).is_none());
     }
 
     #[test]

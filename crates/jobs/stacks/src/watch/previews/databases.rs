@@ -61,6 +61,8 @@ pub(super) fn add_missing(preview: &mut Stack, parent: &Stack) -> bool {
             engine: record.engine,
             added: Some(new_added(&added.variable)),
             data: Some(DatabaseData { volume, ..data.clone() }),
+            config: record.config.clone(),
+            revision: StackDatabase::REVISION,
             ..StackDatabase::default()
         };
         controls.databases.insert(name.clone(), own);
@@ -89,7 +91,7 @@ mod tests {
     use pontoon_compose::databases::data_for;
     use pontoon_model::stack::DeploymentPhase;
     use pontoon_stack_types::previews::Preview;
-    use pontoon_stack_types::{AttachedDatabase, DatabaseCopy, DatabaseEngine};
+    use pontoon_stack_types::{AttachedDatabase, DatabaseConfig, DatabaseCopy, DatabaseEngine};
     use serde_json::json;
 
     use super::*;
@@ -101,6 +103,7 @@ mod tests {
             added: Some(added.clone()),
             data: Some(data_for(DatabaseEngine::Postgres, "postgres:17", "postgres-data")),
             copy: Some(DatabaseCopy::default()),
+            config: DatabaseConfig { memory_bytes: Some(1 << 30), ..DatabaseConfig::default() },
             ..StackDatabase::default()
         };
         let mut parent = Stack::default();
@@ -115,6 +118,7 @@ mod tests {
         let version = &preview.spec.version;
         let own = &version.controls.databases["postgres"];
         assert_eq!(own.data.as_ref().unwrap().image, "postgres:17");
+        assert_eq!(own.config.memory_bytes, Some(1 << 30));
         assert!(own.copy.is_none() && version.controls.attached.is_empty());
         for password in [&added.admin_password, &added.login.password] {
             assert!(!json!(version).to_string().contains(&password.0));

@@ -5,11 +5,13 @@ use super::Shop;
 pub(super) fn mariadb_rotates_and_imports(shop: &Shop) {
     let sql = |statements: &str| shop.connect("mariadb", "mariadb", &["-Ne", statements]);
     add_and_rotate(shop, "mariadb", "11.8");
+    shop.pontoon("db set max-connections=42 --memory 512m --stack mariadb").expect_ok();
     assert_eq!(sql("show grants for app_b").matches("ALL PRIVILEGES ON `app`").count(), 1);
 
     sql("create table boats as select 'punt' as name; create view names as select * from boats");
     export_change_and_import(shop, "mariadb", || sql("delete from boats"));
     assert_eq!(sql("select * from names"), "punt");
+    assert_eq!(sql("select @@max_connections"), "42");
 }
 
 pub(super) fn redis_rotates_and_imports(shop: &Shop) {

@@ -56,7 +56,12 @@ impl DatabaseRollout<'_> {
             let before = old.databases.get(&database.name).and_then(|it| it.copy.as_ref());
             database.copy.clone().filter(|_| record.copy.as_ref() != before)
         };
-        let copies = Vec::from_iter(databases.iter().filter_map(copy));
+        let mut awaited = Vec::from_iter(databases.iter().filter_map(copy));
+        let has_new_config = |name: &String| {
+            let records = old.databases.get(name).zip(new.databases.get(name));
+            records.is_some_and(|(old, new)| old.config != new.config)
+        };
+        awaited.extend(databases.iter().map(|it| it.name.clone()).filter(has_new_config));
         let is_server = |service: &DesiredService| {
             let name = &service.name;
             databases.iter().any(|it| it.name == *name || it.copy.as_ref() == Some(name))
@@ -64,7 +69,7 @@ impl DatabaseRollout<'_> {
         let has_new_urls = url_users(old) != url_users(new);
 
         let is_client = |service: &DesiredService| has_new_urls && !is_server(service);
-        self.rollout.update(&is_client, &|service| copies.contains(&service.name)).await?;
+        self.rollout.update(&is_client, &|service| awaited.contains(&service.name)).await?;
         for service in databases.iter().filter(|_| !self.is_rollback) {
             self.create_copy_logins(service, old).await?;
         }
