@@ -1,4 +1,4 @@
-//! Runs the tools of PostgreSQL, MariaDB, Redis and Valkey in a database's pod, from a manager.
+//! Runs the tools of a database engine in its pod, from a manager.
 //!
 //! Each method of a [`DatabaseServer`] is a function in one of the engine's scripts, which run with
 //! `exec` in the official images. Passwords travel on standard input. A method can be repeated

@@ -195,3 +195,46 @@ fn the_nodes_certificate_is_used_unless_the_server_has_its_own() {
         assert_eq!(String::from_utf8(output.stdout).unwrap().trim(), expected, "{change}");
     }
 }
+
+/// Prints the SQL that a function sends to a server of this version, which has root on two hosts.
+fn sent_to(version: &str, script: Script, call: &str, input: &str) -> String {
+    let mock = r#"
+        client=mysql login=(--user=root) MYSQL_DATABASE=app
+        connect() { :; }
+        sql() { [[ $* != *'SELECT host'* ]] || printf '%s\n' % localhost; }
+        secret_sql() { cat; }
+        load_sql() { cat; }
+        watch_space() { :; }
+    "#;
+    let call = format!("version={version}\nprintf %s \"$1\" | {call}");
+    let output = run(&[&functions(DatabaseEngine::Mysql, script), mock, &call], input);
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn each_host_gets_the_password_in_the_syntax_of_the_server() {
+    for (version, value) in [
+        ("8.4.2", "'it''s'"),
+        ("5.7.44", "PASSWORD('it''s')"),
+        ("10.3.39-MariaDB", "PASSWORD('it''s')"),
+    ] {
+        let statement = |host| format!("SET PASSWORD FOR 'root'@'{host}' = {value};\n");
+        let sent = sent_to(version, Script::Admin, "set_password root", "it's\n");
+        assert_eq!(sent, ["%", "localhost"].map(statement).concat());
+    }
+}
+
+#[test]
+fn an_import_into_mysql_drops_gtids_and_a_removed_mode_but_keeps_rows() {
+    let gtids = "SET @@GLOBAL.GTID_PURGED=/*!80000 '+'*/ 'a:1,\nb:1';\n";
+    let row = "INSERT INTO `t` VALUES ('NO_AUTO_CREATE_USER,');\n";
+    let mode = |modes: &str| format!("/*!50003 SET sql_mode = '{modes}' */ ;\n");
+    let old = mode("ANSI_QUOTES,NO_AUTO_CREATE_USER");
+    let dump = format!("{gtids}{row}{old}");
+
+    for (version, expected) in [("9.6.0", mode("ANSI_QUOTES")), ("10.3.39-MariaDB", old)] {
+        let sent = sent_to(version, Script::Import, "import_dump", &dump);
+        assert_eq!(sent, format!("{row}{expected}"));
+    }
+}

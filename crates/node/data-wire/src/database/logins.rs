@@ -51,14 +51,6 @@ impl DatabaseServer {
         self.call_with_login(call, login, mode).await.map(drop)
     }
 
-    /// The enabled logins that [`Self::ensure_login`] has created.
-    ///
-    /// # Errors
-    /// If the server doesn't respond.
-    pub async fn logins(&self) -> Result<Vec<String>, EngineError> {
-        self.lines(Call::new(Script::Admin, "list_logins", "list the logins")).await
-    }
-
     /// Rejects new sessions of a login, if it exists. Open sessions continue.
     ///
     /// # Errors

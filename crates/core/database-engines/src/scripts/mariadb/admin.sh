@@ -1,12 +1,11 @@
 # shellcheck shell=bash disable=SC2154
 # Sizes, databases and logins.
 
-# The logins that `ensure_login` has created have this role, which has no privileges.
-mark=pontoon_login
-
 data_size() {
     connect
-    sql --execute "SELECT COALESCE(SUM(data_length + index_length), 0)
+    # MySQL would otherwise cache the sizes for a day.
+    sql --execute "/*!80003 SET information_schema_stats_expiry = 0 */;
+        SELECT COALESCE(SUM(data_length + index_length), 0)
         FROM information_schema.tables WHERE table_schema NOT IN ($system)"
 }
 
@@ -36,16 +35,21 @@ other_databases() {
 
 # check_login USER ADDRESS. Root may only have an account for the socket.
 check_login() {
-    local password why
+    local password why options=(--user="$1" --host="$2")
     IFS= read -r password
+    # Without TLS, MySQL's default authentication needs the server's key.
+    if [[ $("$client" --help) == *get-server-public-key* ]]; then
+        options+=(--get-server-public-key)
+    fi
     if [ "$1" = root ]; then
         if try_login root "$password"; then why=; fi
-    elif why=$(MYSQL_PWD=$password "$client" --user="$1" --host="$2" --execute 'DO 1' 2>&1); then
+    elif why=$(MYSQL_PWD=$password "$client" "${options[@]}" --execute 'DO 1' 2>&1); then
         why=
     fi
     case $why in
         '') echo accepted ;;
-        *'ERROR 1045'* | *'ERROR 1130'* | *'ERROR 1698'* | *'ERROR 4151'*) echo rejected ;;
+        *'ERROR 1045'* | *'ERROR 1130'* | *'ERROR 1698'*) echo rejected ;;
+        *'ERROR 3118'* | *'ERROR 3955'* | *'ERROR 4151'*) echo rejected ;;
         *'ERROR 2002'* | *'ERROR 2003'*) not_ready ;;
         *) echo "$why" >&2 && exit 1 ;;
     esac
@@ -59,20 +63,27 @@ set_password() {
     local password hosts host
     IFS= read -r password
     connect
+    password=$(literal "$password")
+    # MySQL 8 has removed this function.
+    if ! is_mysql || [[ $version == 5.* ]]; then password="PASSWORD($password)"; fi
     if ! hosts=$(sql --execute "SELECT host FROM mysql.user
         WHERE user = $(literal "$1")" 2> /dev/null); then
         [ "${login[0]}" = "--user=$1" ] || admin_rejected
-        secret_sql <<< "SET PASSWORD = PASSWORD($(literal "$password"))"
+        secret_sql <<< "SET PASSWORD = $password"
         return
     fi
     [ -n "$hosts" ] || refuse "the database has no user $1"
     while IFS= read -r host; do
-        echo "SET PASSWORD FOR $(literal "$1")@$(literal "$host") = PASSWORD($(literal "$password"));"
+        echo "SET PASSWORD FOR $(literal "$1")@$(literal "$host") = $password;"
     done <<< "$hosts" | secret_sql
 }
 
-# The condition for an account in mysql.global_priv that can log in.
-enabled="COALESCE(JSON_EXTRACT(priv, '\$.account_locked'), 'false') = 'false'"
+# count_enabled USER: 1 if the account exists and isn't locked.
+count_enabled() {
+    local enabled="global_priv WHERE COALESCE(JSON_EXTRACT(priv, '\$.account_locked'), 'false') = 'false'"
+    if is_mysql; then enabled="user WHERE account_locked = 'N'"; fi
+    sql --execute "SELECT COUNT(*) FROM mysql.$enabled AND user = $(literal "$1") AND host = '%'"
+}
 
 # ensure_login USER keep|replace. The account stays locked until it is complete.
 ensure_login() {
@@ -81,8 +92,7 @@ ensure_login() {
     connect
     find_database
     account="$(literal "$1")@'%'"
-    count=$(sql --execute "SELECT COUNT(*) FROM mysql.global_priv
-        WHERE user = $(literal "$1") AND host = '%' AND $enabled")
+    count=$(count_enabled "$1")
     if [ "$count" != 0 ] && [ "$2" = keep ]; then return; fi
 
     # In a grant, these characters are wildcards.
@@ -92,21 +102,13 @@ ensure_login() {
         # Imported views and routines run as this account.
         sql --execute "CREATE USER IF NOT EXISTS app@'%' ACCOUNT LOCK; GRANT ALL ON $pattern.* TO app@'%'"
     fi
-    secret_sql <<< "CREATE ROLE IF NOT EXISTS $mark;
-        CREATE USER IF NOT EXISTS $account ACCOUNT LOCK;
-        GRANT $mark TO $account;
+    secret_sql <<< "CREATE USER IF NOT EXISTS $account ACCOUNT LOCK;
         GRANT ALL ON $pattern.* TO $account;
         ALTER USER $account IDENTIFIED BY $(literal "$password") ACCOUNT UNLOCK"
     if [ "$database" = app ] && [[ $1 == app_[ab] ]]; then
         # Rails creates further databases, such as app_cache.
         sql --execute "GRANT ALL ON $(identifier 'app\_%').* TO $account"
     fi
-}
-
-list_logins() {
-    connect
-    sql --execute "SELECT user FROM mysql.global_priv JOIN mysql.roles_mapping USING (user, host)
-        WHERE role = '$mark' AND admin_option = 'N' AND $enabled ORDER BY 1"
 }
 
 # disable_login USER. The account remains, because views and triggers run as their creator.
@@ -118,17 +120,25 @@ disable_login() {
 # end_sessions USER
 end_sessions() {
     connect
-    sql --execute "KILL CONNECTION USER $(literal "$1")"
+    kill_sessions "user = $(literal "$1")"
 }
 
-# The password of the health check's account is in a file on each volume. Without root, the copy
-# keeps the accounts from its environment.
+# Without root, the copy keeps the accounts from its environment.
 dump_accounts() {
+    local options tables=(db tables_priv columns_priv procs_priv)
     connect
     [ "${login[0]}" = --user=root ] || return 0
+    if is_mysql; then
+        options=(--set-gtid-purged=OFF --no-tablespaces --skip-triggers)
+        tables+=(user proxies_priv)
+        [[ $version == 5.* ]] || tables+=(global_grants role_edges default_roles password_history)
+    else
+        # The password of the health check's account is in a file on each volume.
+        options=(--where="user NOT IN ('healthcheck', 'mariadb.sys')")
+        tables+=(global_priv roles_mapping)
+    fi
     "$dumper" "${login[@]}" --no-create-info --replace --skip-lock-tables --skip-add-locks \
-        --skip-disable-keys --where="user NOT IN ('healthcheck', 'mariadb.sys')" \
-        mysql global_priv db tables_priv columns_priv procs_priv roles_mapping
+        --skip-disable-keys "${options[@]}" mysql "${tables[@]}"
     echo 'FLUSH PRIVILEGES;'
 }
 

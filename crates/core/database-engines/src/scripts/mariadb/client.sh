@@ -4,7 +4,7 @@
 open_client() {
     wait_for_start connect
     connect
-    database=$(setting MARIADB_DATABASE MYSQL_DATABASE)
+    database=$(image_setting DATABASE)
     exec "$client" "${login[@]}" ${database:+"--database=$database"} "$@"
 }
 
@@ -16,6 +16,8 @@ export_dump() {
         WHERE CONCAT(table_type) = 'SYSTEM VERSIONED'")" != 0 ]; then
         options+=(--dump-history)
     fi
+    # To read its position in the log, MySQL would lock all tables.
+    if is_mysql; then options+=(--set-gtid-purged=OFF); fi
     exec "$dumper" "${login[@]}" "${options[@]}" -- "$database"
 }
 

@@ -9,6 +9,10 @@ load_sql() {
             sql --execute 'SET GLOBAL event_scheduler = OFF'
         fi
         sql --execute 'SET GLOBAL max_allowed_packet = 1073741824'
+        # With a binary log, the server would reject functions that aren't deterministic.
+        if [ "$(sql --execute 'SELECT @@log_bin')" = 1 ]; then
+            sql --execute 'SET GLOBAL log_bin_trust_function_creators = 1' 2> /dev/null || true
+        fi
     fi
     run_client --binary-mode --comments "$@" > /dev/null
 }

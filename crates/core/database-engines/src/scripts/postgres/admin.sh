@@ -157,12 +157,6 @@ ensure_login() {
         COMMIT"
 }
 
-list_logins() {
-    connect
-    sql --set mark="$mark" <<< "SELECT rolname FROM pg_roles
-        WHERE rolcanlogin AND shobj_description(oid, 'pg_authid') = :'mark' ORDER BY 1"
-}
-
 # disable_login USER
 disable_login() {
     connect

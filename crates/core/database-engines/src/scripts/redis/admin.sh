@@ -72,11 +72,6 @@ ensure_login() {
 # Accounts have no comments, so the rules identify ours.
 enabled_logins() { "$cli" acl list | awk '$3 == "on" && / -acl/ && / -slaveof/ { print $2 }'; }
 
-list_logins() {
-    connect
-    enabled_logins
-}
-
 # disable_login USER
 disable_login() {
     connect_to_edit
