@@ -135,6 +135,14 @@ impl Shop {
         self.world.pontoon("a", &["exec", service, "--", "sh", "-c", script])
     }
 
+    /// Asserts that a client that requires TLS connects, and that the key is outside of the volume.
+    #[track_caller]
+    fn assert_offers_tls(&self) {
+        self.exec("shop_web", "psql \"$PARTS sslmode=require\" -c select").expect_ok();
+        let key = self.sql("set role none; show ssl_key_file");
+        assert!(key.starts_with("/.pontoon/"), "{key}");
+    }
+
     /// The lines of the app's log.
     fn writes(&self) -> Vec<String> {
         let log = wait_until("the app runs", || {
@@ -169,6 +177,7 @@ fn a_rotation_fails_no_write(shop: &Shop) {
     let with_old_url = || shop.exec("shop_web", &format!("psql '{}' -c select", old_url.trim()));
     let started = shop.sql("select pg_postmaster_start_time()");
     with_old_url().expect_ok();
+    shop.assert_offers_tls();
     let copy =
         format!("deploy {} --name copy -e URL={}", shop.project("copy", IDLE), old_url.trim());
     shop.pontoon(&copy).expect_ok();
@@ -253,6 +262,7 @@ fn a_restore_has_exactly_the_earlier_rows(shop: &Shop) {
     shop.db_as_deployer("switch --stack shop --yes").expect_ok();
     assert_eq!(shop.sql(NOTES), "early");
     shop.wait_for_a_write();
+    shop.assert_offers_tls();
 }
 
 fn an_upgrade_loses_no_write(shop: &Shop) {
@@ -271,6 +281,7 @@ fn an_upgrade_loses_no_write(shop: &Shop) {
     shop.pontoon("db upgrade 18 --stack shop --yes").expect_ok();
     shop.assert_no_write_is_lost(since);
     assert_eq!(shop.sql(STATE), "18|9MB|large");
+    shop.assert_offers_tls();
 
     // A new stack with this name gets the upgraded database, and can still undo the upgrade. It
     // also ends a read-only mode that no upgrade owns.
