@@ -2,7 +2,7 @@
 //!
 //! An app's first deploy chooses its database, and records that in [`VARIABLE_DATABASE`]. The image
 //! follows that variable, so a database that is added later never replaces one that has data.
-//! Without the variable, an app gets neither a connection nor a volume.
+//! Without the variable, its recipe gives an app neither a connection nor a volume.
 
 #[cfg(test)]
 mod tests;
@@ -131,6 +131,14 @@ pub struct StorageRequest<'r> {
     pub is_preview: bool,
     /// Whether the volume at [`Storage::directory`] may start with a SQLite database.
     pub may_have_data: bool,
+}
+
+impl StorageRequest<'_> {
+    /// Whether it's an existing app that has its data in its container. The deployment that
+    /// replaces that container moves the data to a volume.
+    pub(crate) fn gets_its_files_moved(&self, mode: Option<DatabaseMode>) -> bool {
+        mode.is_none() && !self.is_first_deploy && !self.is_preview
+    }
 }
 
 /// What to add to a stack.
@@ -359,6 +367,9 @@ impl Planner<'_> {
 
     fn check_losses(&mut self) -> Result<(), StorageError> {
         let request = self.request;
+        if request.gets_its_files_moved(self.mode) {
+            return Ok(());
+        }
         let directory = self.storage.directory().unwrap_or("/data");
         let advice = |mode: DatabaseMode| match request.has_compose_file {
             true => format!("mount a volume at {directory}"),

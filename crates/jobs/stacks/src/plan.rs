@@ -2,6 +2,7 @@
 //! nodes, and changes none of the stack's objects.
 
 pub(crate) mod changes;
+pub(crate) mod container_files;
 pub(crate) mod database_rollback;
 pub(crate) mod deferred;
 pub(crate) mod deleted_volumes;

@@ -1,6 +1,7 @@
 //! The node's HTTP API for pods and their logs, commands and ports, like that of kubelet. The
 //! caller authenticates and authorizes the client.
 
+mod app_files;
 mod command;
 mod listeners;
 mod metrics;
@@ -48,6 +49,7 @@ pub async fn handle<B>(agent: &Agent, request: Request<B>) -> Response<Body> {
         }
         ["pods"] => pods(agent),
         ["listeners"] => listeners::list(agent).await,
+        ["app-files", uid] => app_files::list(agent, uid).await,
         ["metrics"] => metrics::kubelet(agent).await,
         ["metrics", "cadvisor"] => metrics::cadvisor(agent).await,
         ["metrics", "probes"] => metrics::probes(agent),

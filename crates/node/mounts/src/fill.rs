@@ -231,7 +231,7 @@ impl Drop for FillLock {
 }
 
 /// Opens a directory; `None` if nothing or something else has this name.
-fn open_below(directory: impl AsFd, name: impl Arg) -> io::Result<Option<OwnedFd>> {
+pub(crate) fn open_below(directory: impl AsFd, name: impl Arg) -> io::Result<Option<OwnedFd>> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     match openat(directory, name, flags, Mode::empty()) {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
@@ -240,7 +240,9 @@ fn open_below(directory: impl AsFd, name: impl Arg) -> io::Result<Option<OwnedFd
 }
 
 /// The names in a directory, which can have any number of them.
-fn names(directory: &OwnedFd) -> io::Result<impl Iterator<Item = io::Result<CString>> + use<>> {
+pub(crate) fn names(
+    directory: &OwnedFd,
+) -> io::Result<impl Iterator<Item = io::Result<CString>> + use<>> {
     let name = |entry: rustix::io::Result<DirEntry>| -> io::Result<CString> {
         Ok(entry?.file_name().to_owned())
     };

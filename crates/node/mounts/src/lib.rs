@@ -6,6 +6,7 @@
 //! [`VolumeManager`].
 
 mod anonymous;
+pub mod app_files;
 mod atomic_writer;
 pub mod copies;
 pub mod deleted;

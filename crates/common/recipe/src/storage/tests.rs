@@ -90,15 +90,13 @@ fn an_app_with_sqlite_data_is_never_switched() {
 }
 
 #[test]
-fn an_app_without_the_variable_gets_only_warnings() {
+fn an_app_without_the_variable_is_left_to_its_deployment() {
     let plain = Stack { exists: true, ..Stack::default() };
     let with_url = Stack { variables: &[URL], ..plain };
-    for (files, directory) in FRAMEWORKS {
+    for (files, _) in FRAMEWORKS {
         assert_eq!([plain.gets(files), with_url.gets(files)], [(None, None); 2]);
-        assert!(plain.warnings(files).contains("loses the SQLite database"));
-        assert_eq!(Stack { mounts: &[directory], ..plain }.warnings(files), "");
+        assert_eq!(plain.warnings(files), "");
     }
-    assert!(with_url.warnings(LARAVEL).contains("loses the SQLite database"));
     assert!(with_url.warnings(&DJANGO).contains("not the database in DATABASE_URL"));
     assert_eq!(with_url.warnings(RAILS), "", "Rails reads the URL itself");
 }
@@ -171,9 +169,7 @@ fn a_first_deploy_stops_if_data_would_be_lost_at_an_unknown_path() {
     let flask = [("requirements.txt", "flask"), ("app.py", "app = Flask('a')\nb = 'sqlite:///c'")];
     assert!(Stack::with(&[URL]).is_stopped(&flask));
 
-    for stack in
-        [Stack { exists: true, ..new }, Stack { is_preview: true, ..new }, Stack::with(&[URL])]
-    {
+    for stack in [Stack { is_preview: true, ..new }, Stack::with(&[URL])] {
         assert!(stack.warnings(NODE).contains("loses the SQLite database"));
     }
     assert_eq!(Stack { mounts: &["/db"], ..new }.plan(NODE), Ok(StoragePlan::default()));

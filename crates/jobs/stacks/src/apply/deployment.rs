@@ -39,7 +39,7 @@ use crate::plan::deleted_volumes::undelete_warnings;
 use crate::plan::hosts::Survey;
 use crate::plan::images::choice::KnownImages;
 use crate::plan::images::{self, Pinning, Purpose};
-use crate::plan::{deferred, dependents, lost_nodes, runs, uploads};
+use crate::plan::{container_files, deferred, dependents, lost_nodes, runs, uploads};
 use crate::read::drift;
 use crate::read::history::{self, data_rollback};
 use crate::read::needs::{Scope, advice};
@@ -275,6 +275,7 @@ impl Run<'_> {
             desired.notices.iter().for_each(|notice| report(StackEvent::Notice(notice.clone())));
         }
         let is_way_back = self.status.borrow().phase == DeploymentPhase::RollingBack;
+        container_files::keep(&mut desired, version, &host.view.read())?;
         self.pin(&mut desired, has_run.then_some(deployment), is_way_back, report).await?;
         let restored = deployment.status.services.as_deref().filter(|_| is_way_back);
         let notices =
@@ -294,6 +295,10 @@ impl Run<'_> {
             runs::leave_out_ended(&mut desired, adjustment, &host.view.read());
         }
         dependents::follow_dependencies(&mut desired, &host.view.read());
+        if !is_way_back {
+            let moves = container_files::move_to_volumes(host, &mut desired, version, self.earlier);
+            Box::pin(moves).await?.into_iter().for_each(|text| report(StackEvent::Notice(text)));
+        }
         Ok(Arc::new(desired))
     }
 

@@ -2,7 +2,8 @@
 //! into the volumes of the next tasks.
 //!
 //! A task runs like that if its image couldn't be read during the deployment, if its volumes were
-//! labelled as ephemeral, or if `docker stack deploy` created its service.
+//! labelled as ephemeral, or if `docker stack deploy` created its service. The data that an app has
+//! [in its container](crate::plan::container_files) is saved in the same way.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +25,12 @@ use pontoon_model::pod_state::PodExt;
 use pontoon_model::replicated::is_replicated_class;
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS};
 use pontoon_model::stack_volumes::Handover;
+use pontoon_mounts::app_files::{ANNOTATION_MOVED_FILES, MovedFiles};
 use pontoon_services::mounted::{Mounted, Storage, tasks};
 use serde_json::json;
 
 use crate::apply::account::Account;
+use crate::plan::container_files::{moved_files, volume_at};
 use crate::plan::volumes::unsaved::inherits;
 
 /// How long a node may take to make the volume of a claim, and how often the view is read.
@@ -41,6 +44,7 @@ pub(crate) async fn hand_over(
     service: &DesiredService,
 ) -> Result<(), String> {
     let namespace = &desired.name.namespace;
+    let moved = moved_files(&service.spec);
     let tasks = {
         let cache = account.host.view.read();
         let mut heirs = Mounted::all(&service.spec);
@@ -52,14 +56,20 @@ pub(crate) async fn hand_over(
     for (pod, volumes) in tasks {
         let mut handovers = Vec::new();
         for volume in volumes {
-            handovers.extend(prepare(account, &pod, volume).await.map_err(failure)?);
+            let is_required = moved.as_ref().is_some_and(|moved| is_for(moved, &volume));
+            handovers.extend(prepare(account, &pod, volume, is_required).await.map_err(failure)?);
         }
-        annotate(account, &pod, &handovers).await.map_err(failure)?;
+        annotate(account, &pod, &handovers, moved.as_ref()).await.map_err(failure)?;
     }
     Ok(())
 }
 
-/// The tasks that have run without some of these volumes, each with those that it lacks.
+fn is_for(moved: &MovedFiles, volume: &Mounted) -> bool {
+    volume.container == 0 && volume.path() == moved.directory
+}
+
+/// The tasks that have run without some of these volumes, each with those that it lacks. The volume
+/// for an app's files is only for a task that has run before their move.
 fn tasks_lacking(
     namespace: &str,
     spec: &AppService,
@@ -72,23 +82,34 @@ fn tasks_lacking(
         let mut lacking = volumes.to_vec();
         lacking
             .retain(|volume| settings.volumes.values().all(|own| own.name != volume.mount.source));
+        if let Some(moved) = moved_files(spec) {
+            lacking.retain(|volume| !is_for(&moved, volume));
+            if MovedFiles::of(&settings.labels).as_ref() != Some(&moved) {
+                lacking.extend(volume_at(spec, &moved.directory));
+            }
+        }
         (has_run(&pod) && !lacking.is_empty()).then_some((pod, lacking))
     };
     tasks(namespace, spec, cache).into_iter().filter_map(with_lacking).collect()
 }
 
-/// `None` if the volume is not for this task.
+/// `None` if the volume is not for this task, unless the handover `is_required`.
 async fn prepare(
     account: &Account<'_>,
     pod: &Pod,
     volume: Mounted,
+    is_required: bool,
 ) -> Result<Option<Handover>, String> {
     let slot = pod.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_SLOT));
     let slot = slot.map_or("1", String::as_str);
     let is_claim = volume.storage() == Storage::Claim;
     let node = pod.node_name().unwrap_or_default();
-    if is_claim && (slot != "1" || !provide_claim(account, &volume, node).await?) {
-        return Ok(None);
+    let is_for_task = slot == "1" || is_required;
+    if is_claim && !(is_for_task && provide_claim(account, &volume, node).await?) {
+        return match is_required {
+            true => Err(format!("the volume {} is not on the node {node}", volume.name())),
+            false => Ok(None),
+        };
     }
 
     let name = volume.name_in(slot);
@@ -147,10 +168,18 @@ fn local_class(cache: &Cache) -> Option<String> {
     class?.metadata.name.clone()
 }
 
-async fn annotate(account: &Account<'_>, pod: &Pod, handovers: &[Handover]) -> Result<(), String> {
+async fn annotate(
+    account: &Account<'_>,
+    pod: &Pod,
+    handovers: &[Handover],
+    moved: Option<&MovedFiles>,
+) -> Result<(), String> {
     let (namespace, name) = (pod.metadata.namespace.as_deref(), pod.metadata.name.as_deref());
     let name = name.unwrap_or_default();
-    let annotations = json!({ANNOTATION_HANDOVERS: text(&handovers)});
+    let annotations = json!({
+        ANNOTATION_HANDOVERS: text(&handovers),
+        ANNOTATION_MOVED_FILES: moved.map(text),
+    });
     let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
 
     let (objects, options) = (&account.access.objects, WriteOptions::by("docker"));

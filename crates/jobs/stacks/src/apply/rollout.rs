@@ -4,6 +4,7 @@ mod displaced;
 mod exclusive;
 mod failure;
 mod indexes;
+mod moved_files;
 mod objects;
 mod probation;
 mod progress;
@@ -168,6 +169,7 @@ impl Rollout<'_> {
 
         self.make_way(service).await?;
         handover::hand_over(self.account, self.desired, service).await?;
+        Box::pin(self.wait_for_moved_files(service)).await?;
         let written = self.account.write(verb, "service", name, || self.attempt(service)).await;
         let is_changed = written.map_err(|why| service.place.explain(&why))?;
         if is_changed {

@@ -19,7 +19,7 @@ mod swarm_services;
 #[cfg(test)]
 mod tests;
 mod upgrades;
-mod variables;
+pub(crate) mod variables;
 
 use std::collections::BTreeMap;
 

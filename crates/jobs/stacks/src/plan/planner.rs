@@ -19,7 +19,9 @@ use crate::plan::images::{self, PLAN_TIMEOUT, Pinning, Purpose};
 use crate::plan::snapshots::Copies;
 use crate::plan::snapshots::scope::SnapshotScope;
 use crate::plan::takeover::AbandonedCopy;
-use crate::plan::{database_rollback, deferred, dependents, lost_nodes, recorded_volumes, runs};
+use crate::plan::{
+    container_files, database_rollback, deferred, dependents, lost_nodes, recorded_volumes, runs,
+};
 use crate::read::host::StackHost;
 use crate::read::reader::StackReader;
 use crate::read::{history, takeover};
@@ -47,7 +49,7 @@ impl Planner<'_> {
     /// neither.
     ///
     /// # Errors
-    /// If the files are invalid, or a registry refuses an image.
+    /// If the files are invalid, a registry refuses an image, or a container's data would be lost.
     pub async fn plan(&self, host: Option<&StackHost>) -> Result<Forecast, String> {
         let Self { stack, history, .. } = *self;
         let (name, version) = (stack.full_name(), &stack.spec.version);
@@ -60,6 +62,7 @@ impl Planner<'_> {
         };
 
         let mut desired = StackReader::next(stack, history, inputs).await?;
+        container_files::keep(&mut desired, version, &self.reader.view.read())?;
         let of_files = std::mem::take(&mut desired.notices);
         let warnings = Mutex::new(Vec::new());
         let report = |event| {
@@ -76,15 +79,7 @@ impl Planner<'_> {
                 }
             };
             let known = &KnownImages::new(origin, history);
-            let annotations = stack.metadata.annotations.as_ref();
-            let required = annotations.and_then(|all| all.get(ANNOTATION_REQUIRED_REGISTRIES));
-            let pinning = Pinning {
-                request,
-                known,
-                purpose: Purpose::Plan,
-                required_registries: required.map_or("", String::as_str),
-                has_compose_file: version.app.is_none(),
-            };
+            let pinning = self.pinning(request, known);
             digests = images::pin(host, &mut desired, pinning, &report).await?.digests;
         }
         let notices = deferred::choose_forms(&mut desired, &[], &self.reader.view.read());
@@ -94,6 +89,11 @@ impl Planner<'_> {
             runs::leave_out_ended(&mut desired, adjustment, &self.reader.view.read());
         }
         dependents::follow_dependencies(&mut desired, &self.reader.view.read());
+        if let Some(host) = host {
+            let moves = container_files::move_to_volumes(host, &mut desired, version, history);
+            let moves = Box::pin(moves).await?;
+            warnings.lock().extend(moves);
+        }
 
         let desired = Arc::new(desired);
         if desired.is_preview {
@@ -115,6 +115,18 @@ impl Planner<'_> {
 
         let warnings = [plan.questions.clone(), limited(warnings.into_inner(), of_files)].concat();
         Ok(Forecast { plan: DeploymentPlan { warnings, ..plan }, digests })
+    }
+
+    fn pinning<'a>(&'a self, request: &'a ImageRequest, known: &'a KnownImages) -> Pinning<'a> {
+        let annotations = self.stack.metadata.annotations.as_ref();
+        let required = annotations.and_then(|all| all.get(ANNOTATION_REQUIRED_REGISTRIES));
+        Pinning {
+            request,
+            known,
+            purpose: Purpose::Plan,
+            required_registries: required.map_or("", String::as_str),
+            has_compose_file: self.stack.spec.version.app.is_none(),
+        }
     }
 
     /// Why the pre-deploy commands would have no snapshot, as far as the view shows that.

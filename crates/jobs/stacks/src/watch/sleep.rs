@@ -30,6 +30,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::nodes::WakeSignals;
 use self::transition::Transition;
 use crate::apply::handle::StackHandle;
+use crate::plan::container_files;
 use crate::plan::images::choice::KnownImages;
 use crate::plan::images::{self, Pinning, Purpose};
 use crate::read::reader::StackReader;
@@ -250,6 +251,7 @@ impl<'v> IdleWatcher<'v> {
         }
         let completed = self.completed.get_or_try_init(|| self.complete(stack).boxed()).await?;
         obstacles::check(completed, &host.view.read())?;
+        container_files::check_sleep(host, completed, &stack.spec.version).boxed().await?;
 
         let idle = nodes::idle_time(host, name).await?;
         Ok(idle.min(self.state.used_at.lock().elapsed()))

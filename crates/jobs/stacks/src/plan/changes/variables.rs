@@ -45,7 +45,7 @@ fn of_stack(version: &StackVersion) -> BTreeMap<String, &String> {
 }
 
 /// The values of each variable in the containers of a service.
-fn of_service(
+pub(crate) fn of_service(
     spec: &AppService,
     desired: &DesiredStack,
     cache: &Cache,

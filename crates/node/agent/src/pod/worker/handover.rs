@@ -1,6 +1,7 @@
 //! Saves the files in a task's anonymous volumes and in its image's `VOLUME`s before its sandbox is
 //! removed, if a stack has given the next task a lasting volume there. The pod stays `Running`
-//! until then, so that the next task waits.
+//! until then, so that the next task waits. The same goes for the data that an app has
+//! [in its container](pontoon_mounts::app_files).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use pontoon_model::docker_volumes::{VolumeLabels, recorded_name};
 use pontoon_model::names::{ANNOTATION_HANDOVERS, NAMESPACE_DEFAULT};
 use pontoon_model::stack_volumes::Handover;
 use pontoon_model::volumes::{absolute_path, is_provisioned_here, only_node};
+use pontoon_mounts::app_files::{ANNOTATION_MOVED_FILES, MovedFiles};
 use pontoon_mounts::{LeftFiles, NamedVolumes};
 use tokio::task::spawn_blocking;
 
@@ -23,6 +25,33 @@ use crate::pod::state::SANDBOX_BACKOFF;
 
 /// How long the next task is held up for the record that leads it to a new volume.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(60);
+/// In the directory of a pod whose app's files are in their volume. The next task may be using them.
+const FILES_MOVED: &str = "files-moved";
+
+/// What a handover takes from an ended container.
+enum Source {
+    Volume(LeftFiles),
+    App { files: MovedFiles, root: PathBuf, was_mounted: bool, marker: PathBuf },
+}
+
+impl Source {
+    /// A claim's directory has a quota, so no other directory may replace it.
+    async fn save_in(self, target: PathBuf, is_claim: bool) -> io::Result<()> {
+        match self {
+            Self::Volume(files) if is_claim => files.copy_to(target).await,
+            Self::Volume(files) => files.move_to(target).await,
+            Self::App { files, root, was_mounted, marker } => {
+                let copy = move || {
+                    if !marker.exists() {
+                        files.copy(&root, &target, was_mounted)?;
+                    }
+                    std::fs::write(marker, "")
+                };
+                spawn_blocking(copy).await?
+            }
+        }
+    }
+}
 
 impl PodWorker {
     /// The handovers that are still to be done.
@@ -48,18 +77,20 @@ impl PodWorker {
     }
 
     async fn hand_over(&self, handover: &Handover) -> io::Result<()> {
-        let Some(files) = self.left_files(handover) else { return Ok(()) };
+        let source = self.app_files(handover);
+        let source = source.or_else(|| self.left_files(handover).map(Source::Volume));
+        let Some(source) = source else { return Ok(()) };
         // Only pods in the default namespace can have Docker's volumes.
         if handover.is_claim || self.id.namespace != NAMESPACE_DEFAULT {
             let directory = self.claim_directory(&handover.volume);
             let directory = directory.ok_or_else(|| io::Error::other("it is not on this node"))?;
-            return files.copy_to(directory).await;
+            return source.save_in(directory, true).await;
         }
 
         let named = NamedVolumes::new(&self.shared.config.data_dir);
         let Handover { volume: name, labels, .. } = handover.clone();
         let ensure = move || named.ensure(&name, &VolumeLabels::new(), &labels);
-        files.move_to(spawn_blocking(ensure).await??.path).await?;
+        source.save_in(spawn_blocking(ensure).await??.path, false).await?;
         NamedVolumes::note_change();
 
         let is_record = |volume: &PersistentVolume| recorded_name(volume) == Some(&handover.volume);
@@ -67,6 +98,29 @@ impl PodWorker {
         let recorded = assignments.wait_for(|all| all.volumes.values().any(|pv| is_record(pv)));
         drop(tokio::time::timeout(RECORD_TIMEOUT, recorded).await);
         Ok(())
+    }
+
+    /// `None` unless the handover is for an app's files, and its container still exists.
+    fn app_files(&self, handover: &Handover) -> Option<Source> {
+        let annotations = self.pod.metadata.annotations.as_ref();
+        let files: MovedFiles = docker::annotation(annotations, ANNOTATION_MOVED_FILES)?;
+        let is_for_files = handover.container == 0 && handover.path == files.directory;
+        let container = containers(&self.pod).first().filter(|_| is_for_files)?;
+
+        let id = container_id(&container.name, self.state.container(&container.name).restarts);
+        let root = Some(self.sandbox.as_ref()?.rootfs_path(&id)).filter(|root| root.is_dir())?;
+        let mut mounts = container.volume_mounts.iter().flatten();
+        let was_mounted = mounts.any(|mount| absolute_path(&mount.mount_path) == files.directory);
+        Some(Source::App { files, root, was_mounted, marker: self.dirs.data.join(FILES_MOVED) })
+    }
+
+    /// Leads a container that hasn't started to the files that an earlier task has handed over.
+    pub(super) async fn link_moved_files(&self, name: &str, root: PathBuf) -> io::Result<()> {
+        let is_first = containers(&self.pod).first().is_some_and(|first| first.name == name);
+        let settings = docker_settings(&self.pod).filter(|_| is_first);
+        let Some(files) = settings.and_then(|it| MovedFiles::of(&it.labels)) else { return Ok(()) };
+        let linked = spawn_blocking(move || files.link(&root)).await?;
+        linked.map_err(|error| io::Error::other(format!("cannot link the app's files: {error}")))
     }
 
     /// `None` unless the path is a volume that ends with the task.

@@ -219,6 +219,10 @@ impl PodWorker {
             let text = format!("cannot copy the image's files to a new volume: {error}");
             return Err(io::Error::other(text).into());
         }
+        if let Err(error) = self.link_moved_files(name, sandbox.rootfs_path(&id)).await {
+            sandbox.delete(&id).await.map_err(ContainerStartError::Create)?;
+            return Err(error.into());
+        }
         let message = format!("Created container: {name}");
         self.recorder.normal(&self.pod, Some(name), "Created", message);
         Ok((sandbox, id))

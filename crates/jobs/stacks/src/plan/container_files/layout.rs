@@ -1,0 +1,364 @@
+//! Chooses the volume for an app's files and their names in it, and adds both to a service. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_cache::Cache;
+use pontoon_compose::{APP_SERVICE, DesiredService, DesiredStack};
+use pontoon_docker_types::app::AppService;
+use pontoon_docker_types::names::{object_name, text};
+use pontoon_docker_types::spec::{DRIVER_DEFAULT_CLASS, TaskMount};
+use pontoon_model::names::{
+    LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK, LABEL_EXACT_DEVICE, NAMESPACE_DEFAULT,
+};
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::volumes::absolute_path;
+use pontoon_mounts::app_files::{
+    ANNOTATION_MOVED_FILES, AppFiles, AppFramework, LABEL_MOVED_FILES, MovedFiles,
+};
+use pontoon_recipe::{DATA_VOLUME, DatabaseMode, VARIABLE_DATABASE};
+use pontoon_services::mounted::{Mounted, Storage};
+use pontoon_stack_types::StackVersion;
+
+use super::{Candidate, opt_out, restart_advice, successor};
+use crate::plan::changes::variables::of_service;
+use crate::shared::lines::list;
+use crate::shared::workloads::present_spec;
+
+/// Where the volume is mounted unless the app's framework has a place for it.
+const OWN_DIRECTORY: &str = "/app-data";
+/// How much of a path is in its name in the volume.
+const NAME_MAX: usize = 200;
+
+pub(crate) fn moved_files(spec: &AppService) -> Option<MovedFiles> {
+    MovedFiles::of(&spec.container.config.labels)
+}
+
+/// The named volume that a service's first container has at a path.
+pub(crate) fn volume_at(spec: &AppService, path: &str) -> Option<Mounted> {
+    Mounted::all(spec).into_iter().find(|volume| volume.container == 0 && volume.path() == path)
+}
+
+fn targets(spec: &AppService) -> Vec<String> {
+    spec.container.config.mounts.iter().map(|mount| absolute_path(&mount.target)).collect()
+}
+
+fn is_within(path: &str, directory: &str) -> bool {
+    Path::new(path).starts_with(directory)
+}
+
+pub(super) fn variable(
+    spec: &AppService,
+    name: &str,
+    desired: &DesiredStack,
+    cache: &Cache,
+) -> Option<String> {
+    of_service(spec, desired, cache).remove(name)?.pop_last()
+}
+
+/// A Compose service doesn't get its stack's variables, but either place counts.
+pub(super) fn mode_of(
+    spec: &AppService,
+    desired: &DesiredStack,
+    version: &StackVersion,
+    cache: &Cache,
+) -> Option<DatabaseMode> {
+    let own = variable(spec, VARIABLE_DATABASE, desired, cache);
+    let own = BTreeMap::from_iter(own.map(|value| (VARIABLE_DATABASE.to_owned(), value)));
+    DatabaseMode::of(&own).or_else(|| DatabaseMode::of(&version.variables))
+}
+
+fn is_handing_over(pod: &Pod) -> bool {
+    pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(ANNOTATION_MOVED_FILES))
+}
+
+/// Lets the services and their pre-deploy commands keep the files that were moved earlier.
+///
+/// # Errors
+/// If a mount would hide the files.
+pub(crate) fn keep(
+    desired: &mut DesiredStack,
+    version: &StackVersion,
+    cache: &Cache,
+) -> Result<(), String> {
+    desired.change_forms(|form| {
+        (0..form.services.len()).try_for_each(|position| keep_in(form, position, version, cache))
+    })
+}
+
+fn keep_in(
+    desired: &mut DesiredStack,
+    position: usize,
+    version: &StackVersion,
+    cache: &Cache,
+) -> Result<(), String> {
+    let (namespace, new) = (&desired.name.namespace, &desired.services[position].spec);
+    let Some(old) = present_spec(namespace, &new.name, cache) else { return Ok(()) };
+    let Some(moved) = moved_files(&old) else { return Ok(()) };
+    let Some(volume) = volume_at(&old, &moved.directory) else { return Ok(()) };
+
+    let mode = mode_of(new, desired, version, cache);
+    let may_drop = matches!(mode, Some(DatabaseMode::Server | DatabaseMode::Temporary));
+    if may_drop && !desired.is_rollback && !targets(new).contains(&moved.directory) {
+        // The plan asks before it leaves the volume behind.
+        return Ok(());
+    }
+    if let Some(target) = mount_over_link(new, &moved) {
+        return Err(format!(
+            "the mount at {target} would hide files that {} keeps in the volume {}; remove that \
+             mount. {}",
+            new.name,
+            volume.name(),
+            opt_out()
+        ));
+    }
+
+    let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), object_name(&new.name))]);
+    let is_moving = cache.pods_labelled(namespace, &labels).any(|pod| is_handing_over(pod));
+    let uses_sqlite = !moved.databases.is_empty() && mode != Some(DatabaseMode::Server);
+
+    let service = &mut desired.services[position];
+    add(&mut service.spec, &moved, &volume);
+    if is_moving || uses_sqlite {
+        stop_first(&mut service.spec);
+    }
+    for step in desired.steps.iter_mut().filter(|step| step.name == service.name) {
+        add(&mut step.spec, &moved, &volume);
+    }
+    Ok(())
+}
+
+fn mount_over_link(spec: &AppService, moved: &MovedFiles) -> Option<String> {
+    let overlaps = |target: &String| {
+        moved.links.keys().any(|path| is_within(path, target) || is_within(target, path))
+    };
+    targets(spec).into_iter().find(overlaps)
+}
+
+fn add(spec: &mut AppService, moved: &MovedFiles, volume: &Mounted) {
+    if !targets(spec).contains(&moved.directory) {
+        spec.container.config.mounts.push(volume.mount.clone());
+    }
+    spec.container.config.labels.insert(LABEL_MOVED_FILES.to_owned(), text(moved));
+}
+
+fn stop_first(spec: &mut AppService) {
+    for config in [&mut spec.update_config, &mut spec.rollback_config].into_iter().flatten() {
+        "stop-first".clone_into(&mut config.order);
+        config.parallelism = config.parallelism.max(1);
+    }
+}
+
+/// Gives a service the volume for these files of its replica. Returns a notice.
+pub(super) fn add_move(
+    desired: &mut DesiredStack,
+    version: &StackVersion,
+    old: &Candidate,
+    files: &AppFiles,
+    cache: &Cache,
+) -> Result<String, String> {
+    let (name, paths) = (&old.spec.name, list(files.paths()));
+    let refuse =
+        |why: String| format!("{name} has {paths} in its container, but {why}. {}", opt_out());
+    let Some(new) = successor(desired, &old.spec) else {
+        return Err(refuse(format!("would be removed; {}", restart_advice(desired))));
+    };
+
+    let moved = arrange(&old.spec, &new.spec, files);
+    let volume = volume_at(&new.spec, &moved.directory);
+    let volume = volume.unwrap_or_else(|| new_volume(desired, new, version, &moved.directory));
+    let planned = Move { desired, old, new, moved: &moved, volume: &volume };
+    if let Some(why) = planned.obstacle(files).or_else(|| planned.unfit_volume(cache)) {
+        return Err(refuse(why));
+    }
+
+    for service in desired.services.iter_mut().filter(|service| service.spec.name == *name) {
+        add(&mut service.spec, &moved, &volume);
+        stop_first(&mut service.spec);
+        // A rollback by the service itself would return to a task without the files.
+        let config = service.spec.update_config.as_mut();
+        if let Some(config) = config.filter(|config| config.failure_action == "rollback") {
+            config.failure_action.clear();
+        }
+    }
+    Ok(format!(
+        "{name} has {paths} in its container, so it stops while these files move to the volume {}. \
+         From then on, it stays on its node",
+        volume.name()
+    ))
+}
+
+/// Whether a node can write a container's files into this volume.
+fn can_receive(volume: &Mounted) -> bool {
+    let mount = &volume.mount;
+    volume.storage() != Storage::Elsewhere
+        && mount.storage_class().is_none_or(|class| class == DRIVER_DEFAULT_CLASS)
+        && !mount.read_only
+        && !mount.source.contains("{{")
+        && mount.volume_options.subpath.is_empty()
+}
+
+/// A volume that the user has mounted over all the files is meant for them.
+fn choose_directory(new: &AppService, files: &AppFiles) -> String {
+    let is_usable = |path: &str| volume_at(new, path).is_some_and(|volume| can_receive(&volume));
+    let has_all = |target: &String| files.paths().all(|path| is_within(path, target));
+    let targets = targets(new);
+    if let Some(target) = targets.iter().find(|target| has_all(target) && is_usable(target)) {
+        return target.clone();
+    }
+    let is_free = |path: &str| !targets.iter().any(|target| is_within(path, target));
+    let directory = files.framework.map(AppFramework::directory);
+    directory.filter(|path| is_usable(path) || is_free(path)).unwrap_or(OWN_DIRECTORY).to_owned()
+}
+
+fn is_plain(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "-_.".contains(c)
+}
+
+fn arrange(old: &AppService, new: &AppService, files: &AppFiles) -> MovedFiles {
+    let mut moved = moved_files(new).unwrap_or_else(|| MovedFiles {
+        directory: choose_directory(new, files),
+        ..MovedFiles::default()
+    });
+    moved.number = moved.number.wrapping_add(1);
+    moved.framework = files.framework;
+    moved.databases.extend(files.databases.iter().cloned());
+
+    let is_new_volume = !targets(old).contains(&moved.directory);
+    for path in files.uploads.iter().chain(&files.databases) {
+        let mut covered = moved.links.keys().chain([&moved.directory]);
+        if covered.any(|parent| is_within(path, parent)) {
+            continue;
+        }
+        let is_taken = |name: &str| {
+            moved.links.values().any(|other| other == name)
+                || files.databases.contains(&format!("{}/{name}", moved.directory))
+        };
+        let safe = |c: char| if is_plain(c) { c } else { '-' };
+        let flat = String::from_iter(path.chars().skip(1).take(NAME_MAX).map(safe));
+        let numbered = (2..=u32::MAX).map(|number| format!("{flat}.{number}"));
+        let usual = usual_name(path, files, is_new_volume).map(str::to_owned);
+        let mut names = usual.into_iter().chain([flat.clone()]).chain(numbered);
+        let name = names.find(|name| !is_taken(name)).unwrap_or_default();
+        moved.links.insert(path.clone(), name);
+    }
+    moved
+}
+
+/// The name under which an image looks for a file once the app has [`VARIABLE_DATABASE`].
+fn usual_name<'p>(path: &'p str, files: &AppFiles, is_new_volume: bool) -> Option<&'p str> {
+    let (directory, name) = path.rsplit_once('/')?;
+    match files.framework? {
+        AppFramework::Django if files.uploads.contains(path) => {
+            (is_new_volume && name.starts_with("media")).then_some("media")
+        }
+        AppFramework::Django => (name == "db.sqlite3").then_some(name),
+        AppFramework::Rails if directory == "/app/db" && files.databases.contains(path) => {
+            (name.chars().all(is_plain) && !name.starts_with('.')).then_some(name)
+        }
+        AppFramework::Rails | AppFramework::Laravel => None,
+    }
+}
+
+/// The volume that a recipe would add. Other services have had files of their own, and keep them.
+fn new_volume(
+    desired: &DesiredStack,
+    service: &DesiredService,
+    version: &StackVersion,
+    path: &str,
+) -> Mounted {
+    let stack = &desired.name;
+    let name = match service.name == APP_SERVICE && version.app.is_some() {
+        true => format!("{}_{DATA_VOLUME}", stack.name),
+        false => format!("{}_{DATA_VOLUME}-{}", stack.name, service.name),
+    };
+    let mut mount = TaskMount::volume(&name, path);
+    let options = &mut mount.volume_options;
+    options.labels.insert(LABEL_DOCKER_STACK.to_owned(), stack.label());
+    if stack.namespace == NAMESPACE_DEFAULT {
+        options.labels.insert(LABEL_EXACT_DEVICE.to_owned(), "true".to_owned());
+    } else {
+        DRIVER_DEFAULT_CLASS.clone_into(&mut options.driver_config.name);
+    }
+    Mounted { container: 0, mount }
+}
+
+struct Move<'m> {
+    desired: &'m DesiredStack,
+    old: &'m Candidate,
+    new: &'m DesiredService,
+    moved: &'m MovedFiles,
+    volume: &'m Mounted,
+}
+
+impl Move<'_> {
+    fn obstacle(&self, files: &AppFiles) -> Option<String> {
+        let Self { desired, old, new, moved, .. } = *self;
+        if old.tasks.len() > 1 {
+            return Some(format!(
+                "each of its replicas has its own files; first run `pontoon scale {}=1 --stack {}`, \
+                 which keeps the files of one replica",
+                new.name,
+                desired.name.argument()
+            ));
+        }
+        if new.spec.mode.tasks_at_once().is_none_or(|count| count > 1)
+            || new.spec.options.autoscale.is_some()
+        {
+            return Some("only one replica can take the files over; first deploy with one".into());
+        }
+        if files.lacks_space {
+            return Some("its node has too little disk space for a copy; free some first".into());
+        }
+        if !files.databases.is_empty() && desired.steps.iter().any(|step| step.name == new.name) {
+            let advice = restart_advice(desired);
+            return Some(format!("its pre-deploy command can't reach that database; {advice}"));
+        }
+
+        let before = targets(&old.spec);
+        let is_new_inside = |target: &String| {
+            *target != moved.directory
+                && is_within(target, &moved.directory)
+                && !before.contains(target)
+        };
+        let inside = || targets(&new.spec).into_iter().find(is_new_inside);
+        let target = mount_over_link(&new.spec, moved).or_else(inside)?;
+        Some(format!("the mount at {target} would hide files; deploy without that mount"))
+    }
+
+    fn unfit_volume(&self, cache: &Cache) -> Option<String> {
+        let Self { desired, old, new, moved, volume } = *self;
+        let (namespace, name) = (&desired.name.namespace, volume.name());
+        let task = old.tasks.first()?;
+        let nodes = volume.nodes(namespace, cache);
+        let is_elsewhere =
+            |nodes: &BTreeSet<String>| task.node_name().is_none_or(|node| !nodes.contains(node));
+        if !can_receive(volume) || nodes.as_ref().is_some_and(is_elsewhere) {
+            return Some(format!(
+                "the volume {name} isn't a directory on its node; mount another at {}",
+                moved.directory
+            ));
+        }
+        if volume_at(&old.spec, &moved.directory).is_some_and(|own| own.id() == volume.id()) {
+            return None;
+        }
+
+        let mut all = desired.services.iter().chain(&desired.steps);
+        let is_other_user = |user: &DesiredService| {
+            user.spec.name != new.spec.name
+                && Mounted::by_id([&user.spec]).contains_key(&volume.id())
+        };
+        if all.any(is_other_user) {
+            let advice = restart_advice(desired);
+            return Some(format!("something else would open the volume {name} first; {advice}"));
+        }
+        // An earlier attempt may have created the volume.
+        (!volume.is_empty(namespace, cache) && !is_handing_over(task)).then(|| {
+            format!(
+                "the volume {name} may have other data; mount a new volume at {}",
+                moved.directory
+            )
+        })
+    }
+}

@@ -1,0 +1,92 @@
+//! The SQLite databases and uploads that an app with a generated image has written to its container.
+//!
+//! A manager asks the node for these [`AppFiles`] before it replaces the container, and gives the
+//! service a volume. The node copies the files once the container has ended. Later containers get
+//! a symlink at each former path, so every version of the app finds its data, including an old one.
+
+mod find;
+#[cfg(test)]
+mod tests;
+mod transfer;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The container label with a service's [`MovedFiles`].
+pub const LABEL_MOVED_FILES: &str = "pontoon.moved-files";
+/// The [`MovedFiles`] of the next task, on a pod that has to hand its files over.
+pub const ANNOTATION_MOVED_FILES: &str = "pontoon.io/moved-files";
+/// In the node API. It's followed by a pod's uid, and the response is [`AppFiles`].
+pub const APP_FILES_PATH: &str = "/app-files/";
+
+/// Where a generated image has the app.
+const APP_DIRECTORY: &str = "/app";
+/// The files that SQLite keeps beside a database. The first two have parts of its content.
+const SQLITE_SUFFIXES: [&str; 3] = ["-wal", "-journal", "-shm"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum AppFramework {
+    Django,
+    Laravel,
+    Rails,
+}
+
+impl AppFramework {
+    /// Where `pontoon_recipe` mounts the volume of a new app.
+    #[must_use]
+    pub fn directory(self) -> &'static str {
+        match self {
+            Self::Django => "/data",
+            Self::Laravel => "/app/storage/app",
+            Self::Rails => "/app/storage",
+        }
+    }
+}
+
+/// The data in a container that differs from its image. All paths are absolute.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AppFiles {
+    pub framework: Option<AppFramework>,
+    pub databases: BTreeSet<String>,
+    /// Directories.
+    pub uploads: BTreeSet<String>,
+    /// Whether a copy may not fit on the node's disk.
+    pub lacks_space: bool,
+}
+
+impl AppFiles {
+    pub fn paths(&self) -> impl Iterator<Item = &String> {
+        self.databases.iter().chain(&self.uploads)
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.databases.is_empty() && self.uploads.is_empty()
+    }
+}
+
+/// Where a service's volume has the files that were in its container.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MovedFiles {
+    /// Where the volume is mounted. What the container had there is at the top of the volume.
+    pub directory: String,
+    /// The names in the volume of the files and directories that were elsewhere, by their paths.
+    pub links: BTreeMap<String, String>,
+    /// The paths of the SQLite databases, whether they are linked or not.
+    pub databases: BTreeSet<String>,
+    pub framework: Option<AppFramework>,
+    /// Counts the moves. A task with another number still has files to hand over.
+    pub number: u32,
+}
+
+impl MovedFiles {
+    /// From the labels of a container.
+    #[must_use]
+    pub fn of(labels: &BTreeMap<String, String>) -> Option<Self> {
+        serde_json::from_str(labels.get(LABEL_MOVED_FILES)?).ok()
+    }
+}
