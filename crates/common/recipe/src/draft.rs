@@ -18,7 +18,7 @@ const HEADER: &str = "\
 # service's variables as a secret. The files to leave out are in Dockerfile.dockerignore.
 ";
 /// The user and group of programs. Node's image has them already.
-const OWNER: u32 = 1000;
+pub(crate) const OWNER: u32 = 1000;
 
 #[derive(Default)]
 pub(crate) struct Draft {
@@ -69,6 +69,17 @@ impl Draft {
             self.warn(format!(
                 "the Procfile runs no migrations; unless you use --pre-deploy, add the line \
                  `release: {command}`"
+            ));
+        }
+    }
+
+    /// For a migration tool that no recipe runs. `commands` are those that build and start the app.
+    pub(crate) fn suggest_migrations(&mut self, project: &Project<'_>, commands: &str, line: &str) {
+        let commands = project.text("Procfile").unwrap_or_default() + commands;
+        if !["release", "migrat", "upgrade", "push", ".sh"].iter().any(|it| commands.contains(it)) {
+            self.warn(format!(
+                "nothing runs the app's migrations; unless you use --pre-deploy, add the line \
+                 `release: {line}` to a Procfile"
             ));
         }
     }

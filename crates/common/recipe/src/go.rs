@@ -44,7 +44,7 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     draft.summary =
         format!("Go {version}{}; runs the package {package}", Assets::summary(assets.as_ref()));
     if module.lines().any(|line| line.contains("sqlite") && !line.contains("// indirect")) {
-        draft.storage = Storage::unknown_sqlite(None);
+        draft.storage = Storage::unknown_sqlite();
     }
 
     assets.iter().for_each(|assets| assets.add_stage(&mut draft));

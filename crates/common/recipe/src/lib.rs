@@ -5,6 +5,7 @@
 //! the project and the language's version alone. A stack's port, volumes and variables reach it as
 //! [`BuildInputs`], so a Dockerfile that the user keeps follows later changes of those, too.
 
+mod app_data;
 mod command;
 mod detect;
 mod draft;
@@ -28,6 +29,7 @@ mod tests;
 mod variables;
 mod version;
 
+pub use app_data::UPLOAD_VOLUME_PREFIX;
 pub use detect::{Recipe, generate, is_project};
 pub use ignore::{default_ignore_list, private_patterns, without_private_files};
 pub use inputs::{

@@ -1,6 +1,7 @@
 //! Projects with a `package.json`, which run on Node or Bun.
 
 mod assets;
+mod data;
 mod framework;
 mod manifest;
 mod nx;
@@ -17,7 +18,6 @@ use crate::draft::Draft;
 use crate::packages::{self, PackageTable};
 use crate::project::{Project, RecipeResult};
 use crate::request::Request;
-use crate::storage::Storage;
 use crate::version::Language;
 use crate::{command, ignore, site};
 
@@ -217,7 +217,7 @@ fn build(
         commands.iter().for_each(|command| draft.run_with_variables(command));
     }
 
-    add_runtime(&mut draft, root, &tool, app, request, &found)?;
+    add_runtime(&mut draft, root, &tool, app, request, &found);
     Ok(draft)
 }
 
@@ -229,7 +229,7 @@ fn add_runtime(
     app: &App<'_>,
     request: &Request<'_>,
     found: &str,
-) -> RecipeResult<()> {
+) {
     match &app.output {
         Output::Files { directory, fallback } => {
             let directory = app.path(directory);
@@ -241,11 +241,6 @@ fn add_runtime(
         }
         Output::Server(start) => {
             draft.summary = format!("{found}; runs `{start}`");
-            if app.manifest.runtime_dependency(&["sqlite3", "better-sqlite3"]).is_some()
-                || app.project.text("prisma/schema.prisma")?.contains("\"sqlite\"")
-            {
-                draft.storage = Storage::unknown_sqlite(None);
-            }
             // It may have the token of a registry.
             if root.has(".npmrc") {
                 draft.add("RUN rm -f .npmrc");
@@ -256,7 +251,6 @@ fn add_runtime(
             add_server(draft, tool, app, request, start);
         }
     }
-    Ok(())
 }
 
 /// The development dependencies stay, since scripts that migrate or seed a database use them.
@@ -288,5 +282,6 @@ fn add_server(draft: &mut Draft, tool: &Tool, app: &App<'_>, request: &Request<'
     if has("playwright") {
         draft.install_playwright_browser();
     }
-    command::start(draft, start);
+    let start = data::provide(draft, app, start);
+    command::start(draft, &start);
 }

@@ -4,10 +4,12 @@ mod application;
 mod dependencies;
 mod django;
 mod runners;
+mod sqlalchemy;
 
 use self::dependencies::Dependencies;
 use self::django::{Django, MIGRATE_AT_START};
 pub(crate) use self::runners::without_runners;
+use self::sqlalchemy::PythonData;
 use crate::command;
 use crate::draft::Draft;
 use crate::node::Assets;
@@ -58,9 +60,7 @@ const LOADED_ON_IMPORT: [&str; 5] =
 
 /// Whether Python serves the app, in a project that also has a Node server.
 pub(crate) fn has_app(project: &Project<'_>, web: Option<&str>) -> bool {
-    let finds_app = |dependencies: Dependencies| {
-        application::start(project, &dependencies, &mut Draft::default()).is_ok()
-    };
+    let finds_app = |dependencies: Dependencies| application::start(project, &dependencies).is_ok();
     web.is_none()
         && (project.has("manage.py")
             || Dependencies::read(project, Revision::Second, None).is_ok_and(finds_app))
@@ -80,7 +80,7 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     let start = match (request.web, &django) {
         (Some(web), _) => without_runners(web).map_err(|error| error.to_string())?,
         (None, Some(django)) => django.start(dependencies)?,
-        (None, None) => application::start(project, dependencies, &mut draft).or_else(|error| {
+        (None, None) => application::start(project, dependencies).or_else(|error| {
             django = Django::find_in_subdirectory(project)?;
             django.as_ref().ok_or(error)?.start(dependencies)
         })?,
@@ -89,12 +89,9 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     let (tool, with_assets) = (dependencies.tool_name(), Assets::summary(assets.as_ref()));
     draft.summary = format!("Python {version} with {tool}{with_assets}; runs `{start}`");
 
-    let mut added = vec!["gunicorn", "uvicorn"];
-    added.retain(|server| command::runs(&start, server));
-    if request.web.is_none() && added == ["uvicorn"] && django.is_some() {
-        added.push("websockets");
-    }
-    added.extend(django.as_ref().map(|_| "whitenoise"));
+    let data =
+        django.is_none().then(|| PythonData::find(project, dependencies, &start, &mut draft));
+    let mut added = servers(request, &start, django.is_some());
     added.retain(|package| !dependencies.has(package));
 
     let sources = if project.has("src/") { " PYTHONPATH=/app/src" } else { "" };
@@ -115,6 +112,7 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     draft.add(&environment);
     django.iter().for_each(|django| django.install_driver(&mut draft, dependencies));
     dependencies.install(&mut draft, &added);
+    data.iter().for_each(|data| data.connect(&mut draft));
     assets.iter().for_each(|assets| assets.build(&mut draft));
     if let Some(django) = &django {
         django.build(&mut draft);
@@ -127,6 +125,7 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     if let Some(django) = &django {
         django.configure_runtime(&mut draft);
     }
+    data.iter().for_each(|data| data.configure_runtime(&mut draft));
     let start = match django.filter(Django::has_database) {
         Some(_) if request.web.is_none() => format!("{MIGRATE_AT_START} && {start}"),
         Some(_) => {
@@ -137,6 +136,17 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     };
     command::start(&mut draft, &start);
     Ok(draft)
+}
+
+/// The packages that serve the app and its static files.
+fn servers(request: &Request<'_>, start: &str, is_django: bool) -> Vec<&'static str> {
+    let mut servers = vec!["gunicorn", "uvicorn"];
+    servers.retain(|server| command::runs(start, server));
+    if request.web.is_none() && servers == ["uvicorn"] && is_django {
+        servers.push("websockets");
+    }
+    servers.extend(is_django.then_some("whitenoise"));
+    servers
 }
 
 fn libraries(request: &Request<'_>, has: impl Fn(&str) -> bool) -> Vec<&'static str> {
@@ -158,7 +168,9 @@ fn add_runtime(
     needed.push(command::INIT);
     draft.stage(&format!("python:{}-slim", draft.version));
     draft.install_packages(&request.packages_with(&needed));
-    if draft.storage.sqlite == Sqlite::Default && !dependencies.has("mysqlclient") {
+    let gets_driver = draft.storage.sqlite == Sqlite::Default
+        || draft.storage.app_data.as_ref().is_some_and(|data| data.needs_driver);
+    if gets_driver && !dependencies.has("mysqlclient") {
         draft.install_driver_package(&[("mysql", "libmariadb3")]);
     }
     draft.add_user();

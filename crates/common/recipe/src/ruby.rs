@@ -120,7 +120,7 @@ pub(crate) fn draft(project: &Project<'_>, request: &Request<'_>) -> RecipeResul
     let databases = rails.as_ref().map(Rails::summary).unwrap_or_default();
     draft.summary = format!("{found} with {framework}{assets}; runs `{start}`{databases}");
     if rails.is_none() && gems.has_in_production("sqlite3") {
-        draft.storage = Storage::unknown_sqlite(None);
+        draft.storage = Storage::unknown_sqlite();
     }
 
     let mut needed = packages::needed(RUNTIME_PACKAGES, |gem| gems.has(gem));

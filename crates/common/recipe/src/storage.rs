@@ -5,11 +5,12 @@
 //! Without the variable, its recipe gives an app neither a connection nor a volume.
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use crate::app_data::{self, AppData};
 use crate::inputs::BuildInputs;
 use crate::php;
 
@@ -117,6 +118,14 @@ pub struct Storage {
     pub(crate) has_own_settings: bool,
     /// The variables with which the project itself chooses a server instead of SQLite.
     pub(crate) server_variables: Vec<&'static str>,
+    /// What the code of an app without a [`Framework`] says. It replaces the other fields.
+    pub(crate) app_data: Option<AppData>,
+}
+
+impl From<AppData> for Storage {
+    fn from(data: AppData) -> Self {
+        Self { app_data: (!data.is_empty()).then_some(data), ..Self::default() }
+    }
 }
 
 /// The service that is about to be built.
@@ -148,6 +157,8 @@ pub struct StoragePlan {
     pub mode: Option<DatabaseMode>,
     /// The path for [`DATA_VOLUME`].
     pub volume: Option<&'static str>,
+    /// The names of further volumes, by their paths.
+    pub upload_volumes: BTreeMap<String, String>,
     pub notes: Vec<String>,
     pub warnings: Vec<String>,
 }
@@ -181,16 +192,16 @@ pub enum StorageError {
 }
 
 impl Storage {
-    /// For a project without a known framework. `source` is the code that mentions SQLite, if known.
-    pub(crate) fn unknown_sqlite(source: Option<&str>) -> Self {
-        let reads = |code: &str| ["env", "settings"].iter().any(|word| code.contains(word));
-        Self { sqlite: Sqlite::Elsewhere, reads_url: source.is_none_or(reads), ..Self::default() }
+    /// For a project that has a SQLite driver, and whose code isn't read.
+    pub(crate) fn unknown_sqlite() -> Self {
+        Self { sqlite: Sqlite::Elsewhere, reads_url: true, ..Self::default() }
     }
 
-    /// Where the image keeps SQLite files and uploads. `None` without a known framework.
+    /// Where the image keeps SQLite files and uploads. `None` if it has no such place.
     #[must_use]
     pub fn directory(&self) -> Option<&'static str> {
-        self.framework.map(Framework::directory)
+        let of_code = self.app_data.as_ref().map(|_| app_data::DIRECTORY);
+        self.framework.map(Framework::directory).or(of_code)
     }
 
     /// Decides what the service gets.
@@ -202,6 +213,9 @@ impl Storage {
         let mode = DatabaseMode::of(variables);
         if mode.is_none() && value(variables, VARIABLE_DATABASE).is_some() {
             return Err(StorageError::InvalidMode);
+        }
+        if let Some(data) = &self.app_data {
+            return data.plan(request, mode);
         }
         let storage = self.with_variables(variables);
         let mut planner = Planner { storage, request, mode, plan: StoragePlan::default() };

@@ -1,9 +1,7 @@
 //! Finds the application of a project that uses FastAPI, Flask or a similar framework.
 
 use super::dependencies::Dependencies;
-use crate::draft::Draft;
 use crate::project::{Project, RecipeResult, plain};
-use crate::storage::Storage;
 
 const DIRECTORIES: [&str; 3] = ["", "app/", "src/"];
 const MODULES: [&str; 7] = ["__init__", "api", "app", "asgi", "main", "server", "wsgi"];
@@ -22,20 +20,16 @@ pub(super) fn uvicorn(application: &str) -> String {
 }
 
 /// The command that starts the project's only application.
-pub(super) fn start(
-    project: &Project<'_>,
-    dependencies: &Dependencies,
-    draft: &mut Draft,
-) -> RecipeResult<String> {
+pub(super) fn start(project: &Project<'_>, dependencies: &Dependencies) -> RecipeResult<String> {
     if let Some(entrypoint) = dependencies.setting("/tool/fastapi/entrypoint") {
         return plain(entrypoint).map(uvicorn);
     }
 
     let usual = modules(project, &DIRECTORIES.map(str::to_owned))?;
-    let mut found = applications(&usual, dependencies, draft, false);
+    let mut found = applications(&usual, dependencies, false);
     if found.is_empty() {
         let all = [usual, other_modules(project)?].concat();
-        found = applications(&all, dependencies, draft, true);
+        found = applications(&all, dependencies, true);
     }
     if found.is_empty()
         && let Some(file) = project.find(&STREAMLIT_FILES).filter(|_| dependencies.has("streamlit"))
@@ -66,16 +60,11 @@ type Found = (String, String);
 fn applications(
     modules: &[Module],
     dependencies: &Dependencies,
-    draft: &mut Draft,
     any_framework: bool,
 ) -> Vec<Found> {
     let (has_fastapi, has_flask) = (dependencies.has("fastapi"), dependencies.has("flask"));
     let (mut found, mut factories) = (Vec::new(), Vec::new());
     for (module, source) in modules {
-        let mut code = source.lines().filter(|line| !line.trim_start().starts_with('#'));
-        if code.any(|line| line.contains("sqlite")) {
-            draft.storage = Storage::unknown_sqlite(Some(source));
-        }
         for (name, function) in source.lines().filter_map(assigned_call) {
             let application = format!("{module}:{name}");
             let command = match (function, has_fastapi, has_flask) {

@@ -247,6 +247,7 @@ impl Django {
                 .into_iter()
                 .filter(|it| self.mentions(&[it]))
                 .collect(),
+            app_data: None,
         }
     }
 

@@ -9,14 +9,14 @@ use crate::tests::{Files, recipe};
 
 const FRAMEWORKS: [(Files<'_>, &str); 3] =
     [(&DJANGO, "/data"), (LARAVEL, "/app/storage/app"), (RAILS, "/app/storage")];
-const URL: (&str, &str) = ("DATABASE_URL", "postgresql://app@shop-postgres/app");
+pub(crate) const URL: (&str, &str) = ("DATABASE_URL", "postgresql://app@shop-postgres/app");
 const NODE: Files<'_> = &[(
     "package.json",
     r#"{"scripts": {"start": "node a.js"}, "dependencies": {"better-sqlite3": "12"}}"#,
 )];
 
 #[derive(Clone, Copy, Default)]
-struct Stack<'s> {
+pub(crate) struct Stack<'s> {
     variables: &'s [(&'s str, &'s str)],
     mounts: &'s [&'s str],
     exists: bool,
@@ -26,11 +26,27 @@ struct Stack<'s> {
 }
 
 impl<'s> Stack<'s> {
-    fn with(variables: &'s [(&'s str, &'s str)]) -> Self {
+    pub(crate) fn with(variables: &'s [(&'s str, &'s str)]) -> Self {
         Self { variables, ..Self::default() }
     }
 
-    fn plan(self, files: Files<'_>) -> Result<StoragePlan, StorageError> {
+    pub(crate) fn mounted(self, mounts: &'s [&'s str]) -> Self {
+        Self { mounts, ..self }
+    }
+
+    pub(crate) fn existing(self) -> Self {
+        Self { exists: true, ..self }
+    }
+
+    pub(crate) fn returning(self) -> Self {
+        Self { may_have_data: true, ..self }
+    }
+
+    pub(crate) fn in_compose_file(self) -> Self {
+        Self { has_compose_file: true, ..self }
+    }
+
+    pub(crate) fn plan(self, files: Files<'_>) -> Result<StoragePlan, StorageError> {
         let variables = self.variables.iter().map(|(name, it)| (name.to_string(), it.to_string()));
         let inputs = BuildInputs {
             variables: variables.collect(),
@@ -47,17 +63,17 @@ impl<'s> Stack<'s> {
     }
 
     #[track_caller]
-    fn gets(self, files: Files<'_>) -> (Option<DatabaseMode>, Option<&'static str>) {
+    pub(crate) fn gets(self, files: Files<'_>) -> (Option<DatabaseMode>, Option<&'static str>) {
         let plan = self.plan(files).unwrap();
         (plan.mode, plan.volume)
     }
 
     #[track_caller]
-    fn warnings(self, files: Files<'_>) -> String {
+    pub(crate) fn warnings(self, files: Files<'_>) -> String {
         self.plan(files).unwrap().warnings.concat()
     }
 
-    fn is_stopped(self, files: Files<'_>) -> bool {
+    pub(crate) fn is_stopped(self, files: Files<'_>) -> bool {
         matches!(self.plan(files), Err(StorageError::DataLoss(_)))
     }
 }
@@ -166,7 +182,7 @@ fn a_first_deploy_stops_if_data_would_be_lost_at_an_unknown_path() {
     assert!(Stack::with(&[("DATABASE_URL", "file:./dev.db")]).is_stopped(NODE));
     assert!(Stack::with(&[("DB_DATABASE", "/srv/a.sqlite")]).is_stopped(LARAVEL));
     assert!(Stack::with(&[("DJANGO_SETTINGS_MODULE", "shop.settings")]).is_stopped(&DJANGO));
-    let flask = [("requirements.txt", "flask"), ("app.py", "app = Flask('a')\nb = 'sqlite:///c'")];
+    let flask = [("requirements.txt", "flask"), ("app.py", "app = Flask('a')\nb = 'sqlite:' + c")];
     assert!(Stack::with(&[URL]).is_stopped(&flask));
 
     for stack in [Stack { is_preview: true, ..new }, Stack::with(&[URL])] {

@@ -26,6 +26,17 @@ const SEEDS: &[Files<'_>] = &[
     ],
     &[SERVER, ("Aptfile", "ffmpeg # a\n"), ("bun.lock", ""), ("package-lock.json", "")],
     &[("package.json", r#"{"workspaces": ["apps/*"]}"#), ("apps/web/package.json", SERVER.1)],
+    &[
+        SERVER,
+        ("a.js", "const a = `${__dirname}/b`\nmulter({dest: a})\nnew sqlite3.Database(a + 'c')"),
+    ],
+    &[
+        ("requirements.txt", "Flask-SQLAlchemy"),
+        (
+            "app.py",
+            "app = Flask()\nA = os.getenv('B', Path(__file__).parent / 'c')\nf'sqlite:///{A}'",
+        ),
+    ],
     super::ruby::RAILS,
     super::php::LARAVEL,
     &[("index.php", ""), ("Procfile", "web: heroku-php-nginx -C a.conf web/")],

@@ -3,7 +3,6 @@
 use serde_json::json;
 
 use super::{PAGE, SERVER, assert_builds, assert_refused, recipe};
-use crate::Storage;
 
 fn manifest(build: &str, start: &str, dependency: &str) -> String {
     let scripts = json!({"build": build, "start": start, "serve": "node b.js", "preserve": "a"});
@@ -19,7 +18,7 @@ fn only_the_build_depends_on_the_source_and_the_variables() {
 
     let prisma = [SERVER, ("prisma/schema.prisma", r#"provider = "sqlite""#)];
     assert_builds(&prisma, &["COPY . ./", "npm install"]);
-    assert_eq!(recipe(&prisma).storage, Storage::unknown_sqlite(None));
+    assert!(recipe(&prisma).storage.app_data.is_some());
 }
 
 #[test]

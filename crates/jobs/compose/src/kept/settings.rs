@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use pontoon_recipe::{DATA_VOLUME, DatabaseMode, VARIABLE_DATABASE};
+use pontoon_recipe::{DATA_VOLUME, DatabaseMode, UPLOAD_VOLUME_PREFIX, VARIABLE_DATABASE};
 use pontoon_stack_types::{AppSettings, StackVersion};
 use serde_json::{Value, json};
 
@@ -101,13 +101,15 @@ impl App {
         })
     }
 
-    /// Whether an app's only volume is the one that its recipe has added for uploads. Unlike a
+    /// Whether an app only has the volumes that its recipe has added for uploads. Unlike a
     /// database file, those can be shared by replicas.
     #[must_use]
     pub fn has_only_uploads(version: &StackVersion) -> bool {
         let volumes = Vec::from_iter(version.app.iter().flat_map(|app| app.volumes.values()));
         let has_server = DatabaseMode::of(&version.variables) == Some(DatabaseMode::Server);
-        has_server && volumes == [DATA_VOLUME]
+        let is_added =
+            |name: &&String| *name == DATA_VOLUME || name.starts_with(UPLOAD_VOLUME_PREFIX);
+        has_server && !volumes.is_empty() && volumes.iter().all(is_added)
     }
 }
 
@@ -170,6 +172,7 @@ mod tests {
         for (volume, mode, order) in [
             (DATA_VOLUME, "server", "start-first"),
             (DATA_VOLUME, "sqlite", "stop-first"),
+            ("app-files-uploads", "server", "start-first"),
             ("index", "server", "stop-first"),
         ] {
             let volumes = [("/data".to_owned(), volume.to_owned())].into();

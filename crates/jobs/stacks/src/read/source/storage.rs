@@ -17,7 +17,8 @@ use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::stack::StackName;
 use pontoon_recipe::{
-    BuildInputs, DATA_VOLUME, DatabaseMode, KeyFormat, Recipe, StorageRequest, VARIABLE_DATABASE,
+    BuildInputs, DATA_VOLUME, DatabaseMode, KeyFormat, Recipe, StorageRequest,
+    UPLOAD_VOLUME_PREFIX, VARIABLE_DATABASE,
 };
 use pontoon_stack_types::{DatabaseEngine, Stack, StackVersion};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -32,23 +33,23 @@ const DATABASE_URL: &str = "DATABASE_URL";
 #[derive(Debug, Default)]
 pub(super) struct Additions {
     variables: BTreeMap<String, String>,
-    /// The path of [`DATA_VOLUME`].
-    volume: Option<&'static str>,
+    /// The names of volumes, by their paths.
+    volumes: BTreeMap<String, String>,
 }
 
 impl Additions {
     pub(super) fn add_to_build(&self, inputs: &mut BuildInputs) {
         inputs.variables.extend(self.variables.clone());
-        if let Some(path) = self.volume {
-            inputs.volumes.push(path.to_owned());
+        if !self.volumes.is_empty() {
+            inputs.volumes.extend(self.volumes.keys().cloned());
             // The next build gets them in this order.
             inputs.volumes.sort();
         }
     }
 
     pub(super) fn add_to_version(self, version: &mut StackVersion) {
-        if let Some((app, path)) = version.app.as_mut().zip(self.volume) {
-            app.volumes.insert(path.to_owned(), DATA_VOLUME.to_owned());
+        if let Some(app) = &mut version.app {
+            app.volumes.extend(self.volumes);
         }
         version.variables.extend(self.variables.clone());
         version.generated_variables.extend(self.variables);
@@ -116,7 +117,9 @@ impl Source<'_> {
             builder.note(&format!("generated a secret key in the variable {}", key.variable));
             variables.insert(key.variable.clone(), new_key(key.format)?);
         }
-        Ok(Additions { variables, volume: plan.volume })
+        let mut volumes = plan.upload_volumes;
+        volumes.extend(plan.volume.map(|path| (path.to_owned(), DATA_VOLUME.to_owned())));
+        Ok(Additions { variables, volumes })
     }
 
     /// An empty stack with this name if none exists.
@@ -144,6 +147,7 @@ impl Source<'_> {
         let own = all.filter_map(|volume| volume.strip_prefix(name.as_str())?.strip_prefix('_'));
         let is_used = |volume: &str| mounted.values().any(|mounted| mounted == volume);
         own.filter(|volume| !is_used(volume) && !is_database_volume(volume))
+            .filter(|volume| !volume.starts_with(UPLOAD_VOLUME_PREFIX))
             .min()
             .map(str::to_owned)
     }

@@ -90,4 +90,28 @@ pub(super) fn a_new_app_keeps_its_files_and_its_key(cluster: &Cluster) {
     assert!(error.contains("its data is either in SQLite or in DATABASE_URL"), "{error}");
     cluster.dev(&directory, &format!("{deploy} --volume app-data:/data")).expect_ok();
     cluster.remove("memoir");
+
+    a_flask_app_keeps_the_files_that_its_code_names(cluster);
+}
+
+fn a_flask_app_keeps_the_files_that_its_code_names(cluster: &Cluster) {
+    let code = "app = Flask(__name__)\nurl = 'sqlite:///rows.db'\n\
+                request.files['a'].save(os.path.join('uploads', name))";
+    let files = [
+        ("app.py", code),
+        ("requirements.txt", "Flask-SQLAlchemy"),
+        ("Procfile", "web: httpd -f -p $PORT"),
+    ];
+    let directory = cluster.write("scrapbook", &files);
+    let exec = |script: &str| {
+        let task = cluster.task("default", "scrapbook_web");
+        cluster.kubectl(&format!("exec {task} -- sh -c '{script}'"))
+    };
+
+    let deploy = "deploy --host scrapbook.example.com --stop-grace-period 1s";
+    cluster.dev(&directory, deploy).expect_ok();
+    exec("printf row > instance/rows.db && printf photo > uploads/a && touch lost");
+    cluster.dev(&directory, &format!("{deploy} --env A=1")).expect_ok();
+    assert_eq!(exec("test ! -e lost && cat instance/rows.db uploads/a").trim(), "rowphoto");
+    cluster.remove("scrapbook");
 }
