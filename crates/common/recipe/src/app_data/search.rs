@@ -126,7 +126,7 @@ fn absolute(code: &Code<'_>, path: &str) -> Option<String> {
     };
     let base = match path.starts_with('/') {
         true => "",
-        false => Some(code.layout.directory).filter(|_| code.stays_in_directory)?,
+        false => code.stays_in_directory.then_some(code.layout.directory)?,
     };
 
     let mut parts = Vec::new();
