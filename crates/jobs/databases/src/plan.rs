@@ -95,6 +95,7 @@ impl DatabaseHost {
         })?;
 
         check_mysql(&state, &plan.operation, self.store().protocol())?;
+        config::check_protocol(&plan.operation.change, self.store().protocol())?;
         if let Turn::Taken(other) = plan.operation.turn("", &unfinished) {
             return Err(busy(other));
         }

@@ -18,6 +18,22 @@ use crate::DatabaseHost;
 use crate::operation::Change;
 use crate::state::StackState;
 
+/// The first protocol version whose managers know these commands.
+const CONFIG_PROTOCOL: u32 = 11;
+
+/// An older manager couldn't resume the operation, and would restart the server without its settings.
+pub(super) fn check_protocol(change: &Change, protocol: u32) -> Result<(), RpcError> {
+    if matches!(change, Change::Configure { .. } | Change::Image { .. })
+        && protocol < CONFIG_PROTOCOL
+    {
+        return refuse(
+            "this command works one hour after all managers are upgraded; see the protocol version \
+             in `pontoon status`",
+        );
+    }
+    Ok(())
+}
+
 impl Planner<'_> {
     pub(super) fn configure(
         &self,

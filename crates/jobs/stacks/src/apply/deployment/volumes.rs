@@ -41,8 +41,9 @@ impl Run<'_> {
 
         let mut copies =
             Copies::prepare(host, &scope, self.earlier, MEASURE_TIMEOUT, report).await?;
-        // Nobody watches a scheduled update, so a warning is not enough.
-        let is_required = spec.is_scheduled() && !scope.upgraded.is_empty();
+        // Nobody watches a scheduled update, so a warning is not enough. `db upgrade` has promised one.
+        let is_required = (spec.is_scheduled() || spec.version.is_database_change())
+            && !scope.upgraded.is_empty();
         if is_required && let Some(why) = copies.gap(&scope) {
             return Err(why);
         }

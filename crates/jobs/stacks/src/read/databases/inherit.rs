@@ -35,7 +35,8 @@ pub(crate) fn corrected(
     let asked = &stack.spec.version.controls;
     if matches!(asked.adjustment, Some(Adjustment::Restart(_))) {
         for (name, record) in &mut corrected.spec.version.controls.databases {
-            record.revision = asked.databases.get(name).map_or(record.revision, |it| it.revision);
+            let revision = asked.databases.get(name).map_or(0, |it| it.revision);
+            record.revision = record.revision.max(revision);
         }
     }
     (corrected.spec.version.controls != stack.spec.version.controls).then_some(corrected)
