@@ -53,6 +53,8 @@ pub struct AppFiles {
     pub databases: BTreeSet<String>,
     /// Directories.
     pub uploads: BTreeSet<String>,
+    /// At least the size of the data.
+    pub bytes: u64,
     /// Whether a copy may not fit on the node's disk.
     pub lacks_space: bool,
 }

@@ -16,6 +16,7 @@ use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_docker_types::app::AppService;
 use pontoon_model::docker_volumes::has_run;
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::pod_state::PodExt;
 use pontoon_mounts::app_files::{APP_FILES_PATH, AppFiles};
 use pontoon_recipe::{DatabaseMode, VARIABLE_DATABASE};
@@ -113,6 +114,7 @@ fn candidates(
         }
         // Such an image already puts the data where it's kept.
         let is_placed = match mode_of(&spec, desired, running, cache) {
+            _ if moved_files(&spec).is_some() => false,
             Some(DatabaseMode::Server) => true,
             Some(DatabaseMode::Sqlite) => spec.mounts().next().is_some(),
             Some(DatabaseMode::Temporary) | None => false,
@@ -123,6 +125,13 @@ fn candidates(
         }
         let mut tasks = tasks(&desired.name.namespace, &spec, cache);
         tasks.retain(|task| has_run(task));
+        // One failed node must not block a service that runs elsewhere. Its files couldn't be moved.
+        let is_up = |task: &Arc<Pod>| {
+            task.node_name().and_then(|node| cache.node(node)).is_some_and(|node| node.is_ready())
+        };
+        if tasks.iter().any(is_up) {
+            tasks.retain(is_up);
+        }
         Some(Candidate { spec, tasks })
     };
     present_specs(desired, cache).into_iter().filter_map(candidate).collect()

@@ -30,6 +30,8 @@ const SCRATCH_DIRECTORIES: [&str; 9] = [
     "tmp",
     "vendor",
 ];
+/// A start command may build images into these.
+const OUTPUT_DIRECTORIES: [&str; 5] = ["assets", "build", "dist", "out", "static_root"];
 /// The most paths that a service's label may list.
 const PATHS_MAX: usize = 100;
 /// How many entries of the app's directory are searched for `manage.py`.
@@ -51,14 +53,13 @@ impl AppFiles {
         let framework = framework(&OwnedFd::from(File::open(root)?));
 
         let mut found = Self { framework, ..Self::default() };
-        let mut bytes = 0_u64;
         for file in walk_files(app) {
             let (entry, handle) = file?;
             // An empty file may be only a mount point.
             if !matches!(entry.kind, EntryKind::File { size: 1.. }) {
                 continue;
             }
-            bytes = bytes.saturating_add(entry.allocated);
+            found.bytes = found.bytes.saturating_add(entry.allocated);
             let path = format!("{APP_DIRECTORY}/{}", String::from_utf8_lossy(&entry.path));
 
             if is_database(&path, &handle)? {
@@ -78,7 +79,7 @@ impl AppFiles {
                 )));
             }
         }
-        found.lacks_space = bytes > free;
+        found.lacks_space = found.bytes > free;
         Ok(found)
     }
 }
@@ -106,6 +107,10 @@ fn framework(root: &OwnedFd) -> Option<AppFramework> {
 
 fn is_scratch(path: &str) -> bool {
     path.split('/').any(|name| SCRATCH_DIRECTORIES.contains(&name))
+}
+
+fn is_output(path: &str) -> bool {
+    path.split('/').any(|name| OUTPUT_DIRECTORIES.contains(&name))
 }
 
 fn is_database(path: &str, handle: &OwnedFd) -> io::Result<bool> {
@@ -143,11 +148,16 @@ fn upload_directory<'p>(
         parent.rsplit('/').next().is_some_and(|name| UPLOAD_DIRECTORIES.contains(&name))
     };
     if let Some(directory) = parents().find(is_for_uploads) {
-        return Some(directory).filter(|directory| !is_scratch(directory));
+        let is_built = directory.ends_with("/media") && is_output(directory);
+        return (!is_scratch(directory) && !is_built).then_some(directory);
     }
 
     let extension = path.rsplit_once('.')?.1.to_ascii_lowercase();
-    if !UPLOAD_EXTENSIONS.contains(&extension.as_str()) || is_scratch(path) {
+    if !UPLOAD_EXTENSIONS.contains(&extension.as_str())
+        || is_scratch(path)
+        || is_output(path)
+        || path.contains("/static/")
+    {
         return None;
     }
     parents().find(|parent| layers.iter().all(|layer| in_layer(layer, parent).is_none()))

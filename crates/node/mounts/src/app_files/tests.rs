@@ -34,6 +34,8 @@ fn only_what_the_app_has_written_is_data() {
     let scratch = [
         ("app/media/__pycache__/a.pyc", "code"),
         ("app/staticfiles/media/a.css", "style"),
+        ("app/static/admin/a.png", "icon"),
+        ("app/build/static/media/a.png", "icon"),
         ("app/tmp/a.sqlite3", DATABASE),
         ("app/notes.db", "not a SQLite database"),
         ("app/cities.db-shm", "index"),

@@ -74,10 +74,12 @@ for _alias, _database in globals().get("DATABASES", {}).items():
         _database["NAME"] = "/data/db.sqlite3"
 
 _media = pathlib.Path(os.path.abspath(globals().get("MEDIA_ROOT") or ""))
-if _mode and _has_volume and not _is_kept(_media):
+_has_code = _media in pathlib.Path(__file__).parents or _media == pathlib.Path.cwd()
+# Uploads that were moved out of the code's directory are behind symlinks there.
+_is_linked = _has_code and os.path.lexists("/.pontoon-linked")
+if _mode and _has_volume and not _is_kept(_media) and not _is_linked:
     MEDIA_ROOT = "/data/media"
     # The project's own files are the first uploads, unless the directory has its code.
-    _has_code = _media in pathlib.Path(__file__).parents or _media == pathlib.Path.cwd()
     if _media.is_dir() and not _has_code and not os.path.exists(MEDIA_ROOT):
         with tempfile.TemporaryDirectory(dir="/data") as _copy:
             shutil.copytree(_media, _copy + "/media")

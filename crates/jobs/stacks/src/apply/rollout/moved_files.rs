@@ -10,11 +10,14 @@ use pontoon_model::docker::{self, ContainerSettings};
 use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_SERVICE};
 use pontoon_model::pod_state::PodExt;
 use pontoon_mounts::app_files::MovedFiles;
+use tokio::time::Instant;
 
 use super::Rollout;
 use crate::plan::container_files::moved_files;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// After this long, a user may wonder whether the copy is stuck.
+const NOTICE_DELAY: Duration = Duration::from_secs(20);
 
 impl Rollout<'_> {
     /// Follows the handover, and can be repeated. It has no timeout, because a copy takes as long as
@@ -35,7 +38,15 @@ impl Rollout<'_> {
         written.await.map_err(|why| service.place.explain(&why))?;
 
         (self.report)(StackEvent::Waiting(format!("the node {node} moves the files of {name}")));
+        let mut notice_at = Some(Instant::now() + NOTICE_DELAY);
         while self.node_with_files(service).is_some() {
+            if notice_at.take_if(|time| *time <= Instant::now()).is_some() {
+                (self.report)(StackEvent::Notice(format!(
+                    "{name} stays stopped until the node {node} has copied its files. If that \
+                     node is down or full, the copy continues once you've fixed that; see \
+                     `pontoon problems`, and `kubectl get events` for errors"
+                )));
+            }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         (self.report)(StackEvent::Done(format!("moved the files of {name} to a volume")));

@@ -167,7 +167,8 @@ pub(super) fn add_move(
 
     let moved = arrange(&old.spec, &new.spec, files);
     let volume = volume_at(&new.spec, &moved.directory);
-    let volume = volume.unwrap_or_else(|| new_volume(desired, new, version, &moved.directory));
+    let volume =
+        volume.unwrap_or_else(|| new_volume(desired, new, version, &moved.directory, files.bytes));
     let planned = Move { desired, old, new, moved: &moved, volume: &volume };
     if let Some(why) = planned.obstacle(files).or_else(|| planned.unfit_volume(cache)) {
         return Err(refuse(why));
@@ -267,6 +268,7 @@ fn new_volume(
     service: &DesiredService,
     version: &StackVersion,
     path: &str,
+    bytes: u64,
 ) -> Mounted {
     let stack = &desired.name;
     let name = match service.name == APP_SERVICE && version.app.is_some() {
@@ -280,6 +282,11 @@ fn new_volume(
         options.labels.insert(LABEL_EXACT_DEVICE.to_owned(), "true".to_owned());
     } else {
         DRIVER_DEFAULT_CLASS.clone_into(&mut options.driver_config.name);
+        // The default is 1 GiB, and the data needs room to grow.
+        let size = bytes.saturating_mul(2).div_ceil(1 << 30);
+        if size > 1 {
+            options.driver_config.options.insert("size".to_owned(), format!("{size}Gi"));
+        }
     }
     Mounted { container: 0, mount }
 }
@@ -295,7 +302,7 @@ struct Move<'m> {
 impl Move<'_> {
     fn obstacle(&self, files: &AppFiles) -> Option<String> {
         let Self { desired, old, new, moved, .. } = *self;
-        if old.tasks.len() > 1 {
+        if old.tasks.len() > 1 || old.spec.mode.tasks_at_once().is_some_and(|count| count > 1) {
             return Some(format!(
                 "each of its replicas has its own files; first run `pontoon scale {}=1 --stack {}`, \
                  which keeps the files of one replica",

@@ -17,7 +17,7 @@ fn stack(fields: &str) -> DesiredStack {
 
 fn files(framework: Option<AppFramework>, databases: &[&str], uploads: &[&str]) -> AppFiles {
     let set = |paths: &[&str]| paths.iter().map(ToString::to_string).collect();
-    AppFiles { framework, databases: set(databases), uploads: set(uploads), lacks_space: false }
+    AppFiles { framework, databases: set(databases), uploads: set(uploads), ..AppFiles::default() }
 }
 
 fn django() -> AppFiles {
