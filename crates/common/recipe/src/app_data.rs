@@ -82,7 +82,7 @@ impl AppData {
         self.databases.is_empty() && self.uploads.is_empty() && !self.needs_driver
     }
 
-    pub(crate) fn reads_url(&self) -> bool {
+    fn reads_url(&self) -> bool {
         self.variables.contains(DATABASE_URL)
     }
 

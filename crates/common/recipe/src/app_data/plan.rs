@@ -7,7 +7,7 @@ use super::expression::without_scheme;
 use super::{AppData, DATABASE_URL, DIRECTORY, Place, UPLOAD_VOLUME_PREFIX};
 use crate::storage::{
     DATA_VOLUME, DatabaseMode, SERVER_VARIABLES, StorageError, StoragePlan, StorageRequest,
-    VARIABLE_DATABASE, driver, value,
+    VARIABLE_DATABASE, Variables, driver, value,
 };
 
 const SERVER_SCHEMES: [&str; 6] = ["postgres", "mysql", "mariadb", "mssql", "oracle", "cockroach"];
@@ -38,7 +38,8 @@ impl AppData {
         request: &StorageRequest<'_>,
         mode: Option<DatabaseMode>,
     ) -> Result<StoragePlan, StorageError> {
-        let mut planner = Planner { data: self, request, mode, plan: StoragePlan::default() };
+        let data = &self.with_variables(&request.inputs.variables);
+        let mut planner = Planner { data, request, mode, plan: StoragePlan::default() };
         if mode == Some(DatabaseMode::Temporary) {
             return Ok(planner.plan);
         }
@@ -54,6 +55,24 @@ impl AppData {
         planner.check_databases()?;
         planner.check_uploads()?;
         Ok(planner.plan)
+    }
+
+    /// A variable that the app reads may name a SQLite file of which its code says nothing.
+    fn with_variables(&self, variables: &Variables) -> Self {
+        let mut data = self.clone();
+        let is_sqlite = |url: &str| url.starts_with("sqlite") && url.contains(':');
+        for name in self.variables.iter().filter(|it| value(variables, it).is_some_and(is_sqlite)) {
+            let variable = Some(name.clone());
+            let is_replaced = |place: &&mut Place| {
+                place.variable == variable
+                    || place.variable.is_none() && place.is_url && place.alternatives.contains(name)
+            };
+            match data.databases.iter_mut().find(is_replaced) {
+                Some(place) => place.variable = variable,
+                None => data.databases.push(Place { variable, ..Place::default() }),
+            }
+        }
+        data
     }
 }
 

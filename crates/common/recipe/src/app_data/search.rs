@@ -17,6 +17,8 @@ const RECEIVERS: [&str; 7] =
     ["request.files", "UploadFile", "FileField(", "req.file", "formData", "FormData", "parseBody("];
 const SCRIPT_WRITERS: [&str; 5] =
     ["writeFile(", "writeFileSync(", "createWriteStream(", ".mv(", "Bun.write("];
+/// The build fills these, although the project lacks them.
+const BUILT: [&str; 6] = [".next", ".output", "build", "dist", "node_modules", "out"];
 
 /// A place in a source file.
 #[derive(Clone, Copy)]
@@ -212,7 +214,9 @@ fn is_only_for_uploads(code: &Code<'_>, directory: &str) -> bool {
     let names = code.project.names_in(inside).unwrap_or_default();
     let name = inside.rsplit('/').next().unwrap_or(inside).to_lowercase();
     let has_code = code.files.iter().any(|it| it.path.starts_with(&format!("{inside}/")));
+    let is_built = BUILT.iter().any(|it| inside == *it) || inside.starts_with("node_modules/");
     !has_code
+        && !is_built
         && (name.contains("upload")
             || name == "media"
             || names.iter().all(|it| it.starts_with('.')))

@@ -141,6 +141,7 @@ fn a_computed_path_stops_the_first_deploy() {
     }
     // A volume would hide the project's own files.
     assert!(Stack::default().is_stopped(&project("js", "multer({dest: 'public'})")));
+    assert!(Stack::default().is_stopped(&project("js", "multer({dest: 'dist'})")));
 
     let later = Stack::with(&[(VARIABLE_DATABASE, "sqlite")]).mounted(&["/app-data"]).existing();
     assert!(later.is_stopped(&project("py", "sqlite3.connect(path())")));
@@ -157,6 +158,11 @@ fn a_variable_must_lead_into_a_volume() {
     );
 
     assert!(Stack::with(&[("DATABASE_URL", "file:./a.db")]).mounted(&["/db"]).is_stopped(&files));
+    let url = Stack::with(&[("A", "sqlite:///b.db")]);
+    assert!(url.is_stopped(&project("py", "create_engine(os.environ['A'])")));
+    assert!(url.is_stopped(&project("py", "a = 'sqlite:///a.db'\nb = os.getenv('A', a)")));
+    assert!(!url.is_stopped(&project("py", "a = 'sqlite:///b.db'\nb = os.getenv('A', a)")));
+
     let kept = Stack::with(&[("DATABASE_URL", "file:/db/a.db")]).mounted(&["/db"]);
     assert_eq!(kept.plan(&files), Ok(StoragePlan::default()));
 }

@@ -17,7 +17,15 @@ const DRIVERS: [&str; 8] = [
     "pg-promise",
     "postgres",
 ];
-/// A database that was added later lacks the app's data.
+/// A database that was added later lacks the app's data, so Node hides it from every command.
+const HIDE_URL: &str = r#"COPY <<'END' /opt/pontoon-data.cjs
+const { env } = process;
+if (env.PONTOON_DATABASE === "sqlite" && /^(postgres|mysql)/.test(env.DATABASE_URL)) {
+  delete env.DATABASE_URL;
+}
+END
+ENV NODE_OPTIONS=--require=/opt/pontoon-data.cjs"#;
+/// The same for a web process that runs on Bun, or has its own `NODE_OPTIONS`.
 const KEEP_SQLITE: &str = "case $PONTOON_DATABASE:$DATABASE_URL in sqlite:postgres*|sqlite:mysql*) \
                            unset DATABASE_URL ;; esac";
 
@@ -46,10 +54,11 @@ pub(super) fn provide(draft: &mut Draft, app: &App<'_>, start: &str) -> String {
             command,
         );
     }
-    let start = match data.has_fallback() {
-        true => format!("{KEEP_SQLITE} && {start}"),
-        false => start.to_owned(),
-    };
+    let mut start = start.to_owned();
+    if data.has_fallback() {
+        draft.add(HIDE_URL);
+        start = format!("{KEEP_SQLITE} && {start}");
+    }
     draft.storage = data.into();
     start
 }

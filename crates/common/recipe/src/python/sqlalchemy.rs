@@ -60,8 +60,8 @@ impl PythonData {
         };
         let code = Code::read(project, layout);
         let mut data = AppData::find(&code, code.mentions(&["import sqlite3", "from sqlite3 "]));
-        data.needs_driver = has_any(&TOOLKITS) && data.reads_url();
-        data.can_connect = has_any(&TOOLKITS) || has_any(&DRIVERS);
+        data.needs_driver = has_any(&TOOLKITS);
+        data.can_connect = data.needs_driver || has_any(&DRIVERS);
         draft.storage = data.clone().into();
 
         if ["FastAPI(", "Starlette("].iter().any(|app| code.calls_with(app, "debug=True")) {
