@@ -228,8 +228,7 @@ fn arrange(old: &AppService, new: &AppService, files: &AppFiles) -> MovedFiles {
 
     let is_new_volume = !targets(old).contains(&moved.directory);
     for path in files.uploads.iter().chain(&files.databases) {
-        let mut covered = moved.links.keys().chain([&moved.directory]);
-        if covered.any(|parent| is_within(path, parent)) {
+        if moved.links.keys().chain([&moved.directory]).any(|parent| is_within(path, parent)) {
             continue;
         }
         let is_taken = |name: &str| {
