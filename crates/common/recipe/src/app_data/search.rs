@@ -214,7 +214,7 @@ fn is_only_for_uploads(code: &Code<'_>, directory: &str) -> bool {
     let names = code.project.names_in(inside).unwrap_or_default();
     let name = inside.rsplit('/').next().unwrap_or(inside).to_lowercase();
     let has_code = code.files.iter().any(|it| it.path.starts_with(&format!("{inside}/")));
-    let is_built = BUILT.iter().any(|it| inside == *it) || inside.starts_with("node_modules/");
+    let is_built = BUILT.contains(&inside) || inside.starts_with("node_modules/");
     !has_code
         && !is_built
         && (name.contains("upload")
