@@ -293,7 +293,7 @@ impl SiteCheck<'_> {
         if let Ok(status) = timeout(PROGRESS_DELAY, response.as_mut()).await {
             return status;
         }
-        (self.report)(StackEvent::Waiting(format!("the site {} has not responded", target.name)));
+        (self.report)(StackEvent::Waiting(format!("a response from {}", target.name)));
         response.await
     }
 

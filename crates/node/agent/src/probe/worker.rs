@@ -17,7 +17,7 @@ use super::timing::{ProbeKind, Timing};
 const EXPECTED_PORT_TIMEOUT: Duration = Duration::from_secs(30);
 const EXPECTED_PORT_PAUSE: Duration = Duration::from_millis(100);
 /// How often an event says that a replica has not sent its first response.
-const SILENCE_INTERVAL: Duration = Duration::from_secs(20);
+const SILENCE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The result of one run of a probe.
 #[derive(Clone, Debug, PartialEq)]
