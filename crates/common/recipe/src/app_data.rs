@@ -82,8 +82,8 @@ impl AppData {
         self.databases.is_empty() && self.uploads.is_empty() && !self.needs_driver
     }
 
-    fn reads_url(&self) -> bool {
-        self.variables.contains(DATABASE_URL)
+    pub(crate) fn reads(&self, variable: &str) -> bool {
+        self.variables.contains(variable)
     }
 
     /// Whether the app only uses its SQLite file while `DATABASE_URL` is unset.

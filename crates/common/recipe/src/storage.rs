@@ -245,7 +245,7 @@ impl Storage {
             }
         }
         let url = value(variables, "DATABASE_URL").unwrap_or_default();
-        if storage.reads_url && self.framework.is_some() && url.starts_with("sqlite") {
+        if (storage.reads_url || self.framework.is_none()) && url.starts_with("sqlite") {
             storage.sqlite = Sqlite::Elsewhere;
         }
         if self.server_variables.iter().any(is_set) {

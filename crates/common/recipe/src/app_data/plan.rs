@@ -139,7 +139,7 @@ impl Planner<'_> {
     /// `None` for an app that needs nothing from its stack.
     fn first_mode(&self) -> Result<Option<DatabaseMode>, StorageError> {
         let data = self.data;
-        let connects = self.has_url() && data.can_connect && data.reads_url();
+        let connects = self.has_url() && data.can_connect && data.reads(DATABASE_URL);
         let uses_file = |place: &Place| place.is_exact && self.need(place) != Need::Unused;
 
         if connects && data.has_fallback() && self.request.may_have_data {
@@ -205,7 +205,7 @@ impl Planner<'_> {
             ));
         } else if self.has_url()
             && self.mode == Some(DatabaseMode::Sqlite)
-            && !(self.data.reads_url() && self.data.can_connect)
+            && !(self.data.reads(DATABASE_URL) && self.data.can_connect)
         {
             let warning = "the app's own code selects SQLite, so it doesn't use the database in \
                            DATABASE_URL";

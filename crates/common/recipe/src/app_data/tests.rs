@@ -71,6 +71,13 @@ fn flask_has_an_instance_folder() {
 }
 
 #[test]
+fn flask_only_gets_a_key_that_it_reads() {
+    let config = [("config.py", "SECRET_KEY = os.environ.get('SECRET_KEY') or 'dev'")];
+    assert_eq!(recipe(&[FLASK, &config].concat()).secret_key.unwrap().variable, "SECRET_KEY");
+    assert_eq!(recipe(FLASK).secret_key, None);
+}
+
+#[test]
 fn uploads_get_a_volume_at_their_directory() {
     for (extension, source, path) in [
         ("js", MULTER, "/app/uploads"),

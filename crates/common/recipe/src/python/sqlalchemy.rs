@@ -4,6 +4,7 @@ use super::dependencies::Dependencies;
 use crate::app_data::{AppData, Code, Layout};
 use crate::draft::{Draft, by_driver};
 use crate::project::Project;
+use crate::secret_key::{KeyFormat, SecretKey};
 
 const TOOLKITS: [&str; 3] = ["sqlalchemy", "flask-sqlalchemy", "sqlmodel"];
 const DRIVERS: [&str; 8] = [
@@ -63,6 +64,11 @@ impl PythonData {
         data.needs_driver = has_any(&TOOLKITS);
         data.can_connect = data.needs_driver || has_any(&DRIVERS);
         draft.storage = data.clone().into();
+        // Only for an app with data does the stack know whether it has run before.
+        if code.mentions(&["Flask("]) && data.reads("SECRET_KEY") && !data.is_empty() {
+            let key = SecretKey::new("SECRET_KEY", KeyFormat::Hex, &["SECRET_KEY_FILE"]);
+            draft.secret_key = Some(SecretKey { replaces_own_key: true, ..key });
+        }
 
         if ["FastAPI(", "Starlette("].iter().any(|app| code.calls_with(app, "debug=True")) {
             draft.warn("the app has debug=True, so error pages show your code to every visitor");

@@ -182,6 +182,7 @@ fn a_first_deploy_stops_if_data_would_be_lost_at_an_unknown_path() {
     assert!(Stack::with(&[("DATABASE_URL", "file:./dev.db")]).is_stopped(NODE));
     assert!(Stack::with(&[("DB_DATABASE", "/srv/a.sqlite")]).is_stopped(LARAVEL));
     assert!(Stack::with(&[("DJANGO_SETTINGS_MODULE", "shop.settings")]).is_stopped(&DJANGO));
+    assert!(Stack::with(&[("DATABASE_URL", "sqlite:///a.db")]).is_stopped(&[("index.php", "")]));
     let flask = [("requirements.txt", "flask"), ("app.py", "app = Flask('a')\nb = 'sqlite:' + c")];
     assert!(Stack::with(&[URL]).is_stopped(&flask));
 
