@@ -76,7 +76,10 @@ for _alias, _database in globals().get("DATABASES", {}).items():
 _media = pathlib.Path(os.path.abspath(globals().get("MEDIA_ROOT") or ""))
 _has_code = _media in pathlib.Path(__file__).parents or _media == pathlib.Path.cwd()
 # Uploads that were moved out of the code's directory are behind symlinks there.
-_is_linked = _has_code and os.path.lexists("/.pontoon-linked")
+_is_linked = _has_code and os.path.lexists("/.pontoon-linked") and any(
+    it.is_symlink() and it.is_dir() and os.readlink(it).startswith("/data/")
+    for it in [*_media.glob("*"), *_media.glob("*/*")]
+)
 if _mode and _has_volume and not _is_kept(_media) and not _is_linked:
     MEDIA_ROOT = "/data/media"
     # The project's own files are the first uploads, unless the directory has its code.

@@ -85,7 +85,9 @@ pub(super) fn a_new_app_keeps_its_files_and_its_key(cluster: &Cluster) {
     cluster.remove("memoir");
     let error = cluster.dev(&directory, deploy).expect_error();
     assert!(error.contains("to use it, add --volume rows:/data"), "{error}");
-    let with_server = format!("{deploy} --env DATABASE_URL=postgres://db/app");
+    // Otherwise, the variable that the removed stack has left says where the data is.
+    let with_server =
+        format!("{deploy} --env DATABASE_URL=postgres://db/app --env PONTOON_DATABASE=");
     let error = cluster.dev(&directory, &with_server).expect_error();
     assert!(error.contains("its data is either in SQLite or in DATABASE_URL"), "{error}");
     cluster.dev(&directory, &format!("{deploy} --volume app-data:/data")).expect_ok();
