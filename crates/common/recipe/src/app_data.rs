@@ -102,7 +102,7 @@ impl AppData {
         let paths = Vec::from_iter(paths).join(" ");
         draft.add(format!(
             r#"# Keeps SQLite in the volume {DIRECTORY}, which {VARIABLE_DATABASE} turns on.
-USER root
+USER 0:0
 RUN case :${ARGUMENT_VOLUMES}: in *:{DIRECTORY}:*) \
     for file in {paths}; do \
         kept={DIRECTORY}/$(echo "${{file#/}}" | tr / -); \

@@ -63,8 +63,7 @@ scenario!(three_managers: set_up => [
     plans::options_stay_and_a_refusal_changes_nothing,
     plans::only_the_newest_commit_that_changes_something_is_deployed,
     directory::a_new_leader_finishes_a_deployment,
-    container_files::an_existing_apps_files_move_to_a_volume
-        (after generated::a_new_app_keeps_its_files_and_its_key),
+    container_files::an_existing_apps_files_move_to_a_volume,
     variables::values_arrive_unchanged_and_only_in_secrets,
     variables::the_audit_log_names_the_person_and_the_stack
         (after variables::values_arrive_unchanged_and_only_in_secrets),

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::generated::build_python_stub;
 use super::{Cluster, NODES, assert_refused};
 use crate::world::{CommandOutput, wait_until};
 
@@ -70,6 +71,7 @@ impl<'a> App<'a> {
 }
 
 pub(super) fn an_existing_apps_files_move_to_a_volume(cluster: &Cluster) {
+    build_python_stub(cluster);
     let app = App::deploy(cluster, "default", "ledgerbook");
     assert!(!app.has_volume(), "it has no data yet");
     app.exec("sh write");

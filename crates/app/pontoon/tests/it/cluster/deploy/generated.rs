@@ -49,9 +49,13 @@ exec "$@"
 END
 "#;
 
-pub(super) fn a_new_app_keeps_its_files_and_its_key(cluster: &Cluster) {
+pub(super) fn build_python_stub(cluster: &Cluster) {
     let stub = cluster.write("python", &[("Dockerfile", PYTHON_STUB)]);
     cluster.root(&format!("build --tag python:3.13 --tag python:3.13-slim {}", stub.display()));
+}
+
+pub(super) fn a_new_app_keeps_its_files_and_its_key(cluster: &Cluster) {
+    build_python_stub(cluster);
     let files = [
         ("manage.py", "import django\nsetdefault('DJANGO_SETTINGS_MODULE', 'settings')"),
         ("settings.py", "SECRET_KEY = 'django-insecure-a'\nNAME = 'db.sqlite3'"),
