@@ -77,7 +77,10 @@ pub(super) fn an_existing_apps_files_move_to_a_volume(cluster: &Cluster) {
     app.exec("sh write");
     let task = app.task();
 
-    assert_refused(app.build("--replicas 2"), &["/app/db.sqlite3", "first deploy with one"]);
+    assert_refused(
+        app.build("--replicas 2 --env A=1"),
+        &["/app/db.sqlite3", "first deploy with one"],
+    );
     let plan = app.build("--env A=1 --dry-run").expect_ok();
     assert!((plan.out + &plan.err).contains("move to the volume ledgerbook_app-data"));
     assert_eq!(app.task(), task);
