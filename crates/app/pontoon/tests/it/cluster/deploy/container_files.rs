@@ -32,7 +32,8 @@ impl<'a> App<'a> {
             ("manage.py", "import django\nsetdefault('DJANGO_SETTINGS_MODULE', 'settings')"),
             ("settings.py", "NAME = 'db.sqlite3'"),
             ("requirements.txt", "Django"),
-            ("Procfile", "web: sh start"),
+            // With `sh`, only the real tini would pass the stop signal on.
+            ("Procfile", "web: ash start"),
             ("index.html", "hello"),
             ("start", START),
             ("write", WRITE),
