@@ -103,7 +103,7 @@ impl Attempt<'_> {
         &self.operation.database.service
     }
 
-    fn in_stack<'c>(&'c self, stack: &'c StackName) -> DatabaseChange<'c> {
+    pub(crate) fn in_stack<'c>(&'c self, stack: &'c StackName) -> DatabaseChange<'c> {
         DatabaseChange {
             host: &self.host.stacks,
             stack,
