@@ -41,6 +41,7 @@ pub use procfile::{
 };
 pub use project::{Ancestor, ProjectDirectory};
 pub use request::RecipeId;
+pub use ruby::is_rails_dockerfile;
 pub use secret_key::{KeyFormat, SecretKey};
 pub use starter::{Starter, starter};
 pub use storage::{

@@ -2,9 +2,11 @@
 
 mod database;
 mod gems;
+mod own_dockerfile;
 mod rails;
 
 use self::gems::Gems;
+pub use self::own_dockerfile::is_rails_dockerfile;
 use self::rails::Rails;
 use crate::command::{self, runs};
 use crate::draft::Draft;

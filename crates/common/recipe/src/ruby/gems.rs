@@ -159,7 +159,7 @@ impl Gems {
 }
 
 /// A shell command that adds a gem to the `Gemfile`, and removes it from any group.
-fn add_gem(gem: &str) -> String {
+pub(super) fn add_gem(gem: &str) -> String {
     let remove = format!(r"sed -i '/^\s*gem[ (]*.{gem}[^-_a-z]/d' Gemfile");
     format!(r#"{remove} && printf '\ngem "{gem}"\n' >> Gemfile"#)
 }

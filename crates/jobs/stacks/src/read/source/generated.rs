@@ -35,6 +35,8 @@ pub(super) enum Origin {
         dockerfile: String,
         ignored: String,
     },
+    /// The Dockerfile is from `rails new`. The recipe only tells which data the app has.
+    Rails(Recipe),
     Generated(Recipe),
 }
 
@@ -44,7 +46,7 @@ impl Origin {
         match self {
             Self::Generated(recipe) => Some(recipe),
             Self::Kept { recipe, .. } => recipe.as_ref(),
-            Self::User | Self::Edited { .. } => None,
+            Self::User | Self::Rails(_) | Self::Edited { .. } => None,
         }
     }
 }
@@ -126,8 +128,13 @@ impl Context<'_> {
             }
             Some(dockerfile) if wanted.build.inline_dockerfile.is_none() => {
                 let list = self.text(&path.with_added_extension("dockerignore"))?;
-                let list = list.filter(|list| list.contains(&private_lines(&[])));
-                Ok(list.map_or(Origin::User, |ignored| Origin::Edited { dockerfile, ignored }))
+                Ok(match list.filter(|list| list.contains(&private_lines(&[]))) {
+                    Some(ignored) => Origin::Edited { dockerfile, ignored },
+                    None if pontoon_recipe::is_rails_dockerfile(&dockerfile) => {
+                        self.generate(None).map_or(Origin::User, Origin::Rails)
+                    }
+                    None => Origin::User,
+                })
             }
             _ => Ok(Origin::User),
         }
@@ -207,7 +214,7 @@ impl Source<'_> {
         let private = wanted.private_paths();
 
         let (dockerfile, ignored, id) = match origin {
-            Origin::User => return Ok(RecipeId::default()),
+            Origin::User | Origin::Rails(_) => return Ok(RecipeId::default()),
             Origin::Edited { dockerfile, ignored } => {
                 wanted.build.inline_dockerfile = Some(dockerfile);
                 // The user's later exceptions still win.

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use pontoon_compose::ImageBuild;
-use pontoon_recipe::{Procfile, RecipeId};
+use pontoon_recipe::{Procfile, RecipeId, StorageRequest};
 use pontoon_stack_types::{AppProcesses, AppSettings, Stack, StackVersion};
 
 use super::embedded::embedded_values;
-use super::generated::Context;
+use super::generated::{Context, Origin};
 use super::processes::ProcessChoice;
 use super::{Source, SourceBuilder};
 use crate::read::source_tree::SourceTree;
@@ -75,6 +75,17 @@ impl Source<'_> {
     ) -> Result<CompletedBuild, String> {
         wanted.worker_command = choice.and_then(ProcessChoice::sole_worker).map(str::to_owned);
         let origin = self.origin(wanted).await?;
+        if let Origin::Rails(recipe) = &origin {
+            let warnings = recipe.check_rails_dockerfile(&StorageRequest {
+                inputs: &wanted.inputs,
+                is_first_deploy: !self.earlier.has_source() && self.earlier.origin.is_none(),
+                has_compose_file: version.app.is_none(),
+                is_preview: version.preview.is_some(),
+                may_have_data: false,
+            });
+            let warnings = warnings.map_err(|why| format!("{}: {why}", wanted.service))?;
+            wanted.build.notices.extend(warnings);
+        }
         if let Some(recipe) = origin.recipe() {
             let additions = self.provide_for(recipe, wanted, version, builder).await;
             let additions = additions.map_err(|why| format!("{}: {why}", wanted.service))?;
