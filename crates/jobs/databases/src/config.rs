@@ -16,7 +16,7 @@ impl Attempt<'_> {
         restarts: bool,
     ) -> Result<String, RpcError> {
         let service = self.service();
-        self.deploy(&|controls| {
+        let edit = |controls: &mut StackControls| -> Result<(), RpcError> {
             let record = controls.databases.get_mut(service);
             let record =
                 record.filter(|it| it.config == *old || it.config == *new).ok_or(Outdated)?;
@@ -25,9 +25,16 @@ impl Attempt<'_> {
                 record.revision = StackDatabase::REVISION;
             }
             Ok(())
-        })
-        .await?;
-        Ok(format!("{service} runs with these settings. To see all of them, run `pontoon db ls`."))
+        };
+        match Box::pin(self.in_stack(&self.stack).apply(&edit)).await {
+            Ok(()) => Ok(format!(
+                "{service} runs with these settings. To see all of them, run `pontoon db ls`."
+            )),
+            Err(error @ DatabaseError::Failed { .. }) => Err(RpcError::conflict(format!(
+                "{error}\nThe change was undone, so {service} keeps its previous settings."
+            ))),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// The deployment takes the snapshot.

@@ -35,7 +35,9 @@ pub fn edit_config(
     unset: &[String],
 ) -> Result<(), ConfigError> {
     if let Some(text) = memory {
-        let bytes = size(text).ok_or_else(|| ConfigError::InvalidSize(text.to_owned()))?;
+        // Also as Kubernetes writes it: `1Gi`.
+        let bytes = size(text.strip_suffix('i').unwrap_or(text));
+        let bytes = bytes.ok_or_else(|| ConfigError::InvalidSize(text.to_owned()))?;
         config.memory_bytes = Some(bytes).filter(|bytes| *bytes > 0);
     }
     for name in unset {

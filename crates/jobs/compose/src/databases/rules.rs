@@ -153,6 +153,10 @@ pub(super) fn check(
         {
             return Err(ConfigError::InvalidValue(name.clone()));
         }
+        if ["memory", "mem_limit"].contains(&name.as_str()) {
+            let why = "the memory limit isn't a server setting; use `pontoon db set --memory SIZE`";
+            return Err(ConfigError::Refused { name: name.clone(), why });
+        }
         check_rules(engine, name, value)?;
     }
     Ok(())

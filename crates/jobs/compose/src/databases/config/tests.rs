@@ -51,7 +51,7 @@ fn arguments(version: &StackVersion) -> String {
 fn a_limit_chooses_defaults_that_settings_replace() {
     for (image, words, expected) in [
         ("postgres", "2g", "-c maintenance_work_mem=128MB -c shared_buffers=512MB"),
-        ("postgres", "2g Shared-Buffers=1GB", "-c shared_buffers=1GB"),
+        ("postgres", "2Gi Shared-Buffers=1GB", "-c shared_buffers=1GB"),
         ("postgres", "work_mem=8MB", "postgres -c work_mem=8MB"),
         ("timescale/timescaledb:2.2.0-pg17", "shared_preload_libraries=a", "=timescaledb,a"),
         ("mariadb", "1g sql-mode=", "--innodb_buffer_pool_size=512M --sql_mode="),
@@ -92,6 +92,7 @@ fn unsafe_settings_are_refused() {
         ("postgres", "archive_mode=on", "can't set archive_mode"),
         ("postgres", "max_wal_senders=0", "at least 4"),
         ("postgres", "1g shared_buffers=2GB", "less than the memory limit"),
+        ("postgres", "memory=1g", "--memory"),
         ("postgres", "512", "at least 128m"),
         ("postgres", "-D=/tmp", "not the name of a setting"),
         ("mariadb", "loose-skip-grant-tables=1", "accepts logins"),
