@@ -116,6 +116,8 @@ pub struct Storage {
     pub(crate) reads_url: bool,
     /// Whether a variable replaces the settings through which the image places Django's data.
     pub(crate) has_own_settings: bool,
+    /// Whether the image is built from the Dockerfile of `rails new`, which has its own paths.
+    pub(crate) has_rails_dockerfile: bool,
     /// The variables with which the project itself chooses a server instead of SQLite.
     pub(crate) server_variables: Vec<&'static str>,
     /// What the code of an app without a [`Framework`] says. It replaces the other fields.
@@ -200,6 +202,9 @@ impl Storage {
     /// Where the image keeps SQLite files and uploads. `None` if it has no such place.
     #[must_use]
     pub fn directory(&self) -> Option<&'static str> {
+        if self.has_rails_dockerfile {
+            return Some("/rails/storage");
+        }
         let of_code = self.app_data.as_ref().map(|_| app_data::DIRECTORY);
         self.framework.map(Framework::directory).or(of_code)
     }
@@ -381,7 +386,8 @@ impl Planner<'_> {
 
     fn check_losses(&mut self) -> Result<(), StorageError> {
         let request = self.request;
-        if request.gets_its_files_moved(self.mode) {
+        // Files only move out of generated images.
+        if request.gets_its_files_moved(self.mode) && !self.storage.has_rails_dockerfile {
             return Ok(());
         }
         let directory = self.storage.directory().unwrap_or("/data");

@@ -242,12 +242,11 @@ impl Django {
             sqlite: self.sqlite(),
             uploads,
             reads_url: self.mentions(&URL_READERS),
-            has_own_settings: false,
             server_variables: SERVER_VARIABLES
                 .into_iter()
                 .filter(|it| self.mentions(&[it]))
                 .collect(),
-            app_data: None,
+            ..Storage::default()
         }
     }
 

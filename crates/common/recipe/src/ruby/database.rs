@@ -137,8 +137,13 @@ fn values<'t>(text: &'t str, key: &'t str) -> impl Iterator<Item = &'t str> {
     values.map(|value| value.trim().trim_matches(['"', '\'']))
 }
 
-/// Lets every command that loads the app complete its databases.
+/// The steps that let every command that loads the app complete its databases.
+pub(super) fn completion() -> [String; 2] {
+    let require =
+        r#"RUN printf '\nrequire_relative "pontoon_database"\n' >> config/application.rb"#;
+    [format!("COPY <<'END' config/pontoon_database.rb\n{COMPLETION}END"), require.to_owned()]
+}
+
 pub(super) fn add_completion(draft: &mut Draft) {
-    draft.add(format!("COPY <<'END' config/pontoon_database.rb\n{COMPLETION}END"));
-    draft.add(r#"RUN printf '\nrequire_relative "pontoon_database"\n' >> config/application.rb"#);
+    completion().into_iter().for_each(|step| draft.add(step));
 }

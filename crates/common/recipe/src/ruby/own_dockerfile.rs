@@ -1,79 +1,133 @@
-//! Checks a Rails app that has the Dockerfile from `rails new`. That image relies on Kamal for its
-//! volume, and gets nothing that a generated one does.
+//! Completes the Dockerfile from `rails new`. It relies on Kamal for its volume and its key, and
+//! only connects the primary database to `DATABASE_URL`.
 
-use std::path::Path;
-
+use super::database::completion;
 use super::gems::add_gem;
 use crate::detect::Recipe;
-use crate::storage::{self, DatabaseMode, Framework, Sqlite, StorageRequest, Uploads};
+use crate::storage::{self, DatabaseMode, Framework, Variables};
 
-const STORAGE: &str = "/rails/storage";
-const LOSS: &str = "with Rails's own Dockerfile, each deploy or restart loses";
-const GENERATE: &str = "delete the Dockerfile, so that Pontoon generates one and sets up the \
-                        database, a volume and a secret key";
+const WORKDIR: &str = "WORKDIR /rails";
 
 /// Whether `rails new` has written this Dockerfile. The user may have edited it.
 #[must_use]
 pub fn is_rails_dockerfile(dockerfile: &str) -> bool {
-    dockerfile.lines().any(|line| line.trim() == "WORKDIR /rails")
+    dockerfile.lines().any(|line| line.trim() == WORKDIR)
 }
 
 impl Recipe {
-    /// The warnings for a project that is built with Rails's Dockerfile instead of this recipe.
-    ///
-    /// # Errors
-    /// If a first deploy couldn't connect to its database, or would start to lose data.
-    pub fn check_rails_dockerfile(
-        &self,
-        request: &StorageRequest<'_>,
-    ) -> Result<Vec<String>, String> {
-        let variables = &request.inputs.variables;
-        if self.storage.framework != Some(Framework::Rails)
-            || DatabaseMode::of(variables) == Some(DatabaseMode::Temporary)
-            || request.is_preview
-            || request.has_compose_file
-        {
-            return Ok(Vec::new());
-        }
-
-        let gem = storage::driver(variables).map(|it| if it == "mysql" { "mysql2" } else { "pg" });
-        // The recipe adds exactly the drivers that the Gemfile lacks.
-        let missing = gem.filter(|gem| self.dockerfile.contains(&add_gem(gem)));
-        if let Some(gem) = missing.filter(|_| request.is_first_deploy) {
-            return Err(format!(
-                "Rails's own Dockerfile installs no driver for DATABASE_URL; {GENERATE}. To keep \
-                 the Dockerfile, run `bundle add {gem}`"
-            ));
-        }
-
-        let advice = format!("add --volume storage:{STORAGE}");
-        match (self.lost_data(request), request.is_first_deploy) {
-            (Some(data), true) => Err(format!(
-                "{LOSS} {data}; {GENERATE}. To keep the Dockerfile, {advice} --env \
-                 RAILS_MASTER_KEY=$(cat config/master.key). If you don't need that data, set the \
-                 variable {}=temporary",
-                storage::VARIABLE_DATABASE
-            )),
-            (Some(data), false) => {
-                Ok(vec![format!("{LOSS} {data}; to keep future data, {advice}")])
-            }
-            (None, true) => {
-                let is_set = |name: &str| variables.contains_key(name);
-                Ok(self.needed_variables.iter().filter_map(|it| it.warning(is_set)).collect())
-            }
-            (None, false) => Ok(Vec::new()),
-        }
+    /// This recipe for a project that is built with Rails's Dockerfile. `None` if it isn't a Rails
+    /// app.
+    #[must_use]
+    pub fn with_rails_dockerfile(mut self) -> Option<Self> {
+        self.storage.has_rails_dockerfile = true;
+        (self.storage.framework == Some(Framework::Rails)).then_some(self)
     }
 
-    fn lost_data(&self, request: &StorageRequest<'_>) -> Option<&'static str> {
-        let mut mounts = request.inputs.mounts.iter().map(Path::new);
-        if mounts.any(|mount| mount.starts_with("/rails")) {
-            return None;
+    /// Adds the steps that connect the app's databases. `None` if the Dockerfile stays as it is,
+    /// as for an app without a [`DatabaseMode`].
+    ///
+    /// # Errors
+    /// If the app lacks a driver that needs a compiler, which the image's last stage doesn't have.
+    pub fn complete_rails_dockerfile(
+        &self,
+        dockerfile: &str,
+        variables: &Variables,
+    ) -> Result<Option<String>, String> {
+        let (mode, completion) = (DatabaseMode::of(variables), completion());
+        // The generated Dockerfile has exactly the steps and drivers that the project lacks.
+        if mode.is_none() || !self.dockerfile.contains(&completion[0]) {
+            return Ok(None);
         }
-        let has_url = storage::value(&request.inputs.variables, "DATABASE_URL").is_some();
-        if self.storage.sqlite == Sqlite::Default && !has_url {
-            return Some("the SQLite database and any uploads");
+        let lacks = |gem| self.dockerfile.contains(&add_gem(gem));
+
+        let mut steps = vec![dockerfile.trim_end().to_owned(), "USER 0:0".to_owned()];
+        let directory = last_instruction(dockerfile, "WORKDIR").filter(|line| *line != WORKDIR);
+        steps.push(WORKDIR.to_owned());
+        match storage::driver(variables).filter(|_| mode == Some(DatabaseMode::Server)) {
+            // This gem comes compiled, with its own libpq.
+            Some("postgres") if lacks("pg") => steps.push(format!(
+                "RUN {} && BUNDLE_DEPLOYMENT=false BUNDLE_FROZEN=false bundle install",
+                add_gem("pg")
+            )),
+            Some("mysql") if lacks("mysql2") => {
+                return Err("the app has no driver for the MySQL database in DATABASE_URL; run \
+                            `bundle add trilogy`"
+                    .to_owned());
+            }
+            _ => {}
         }
-        (self.storage.uploads == Uploads::OnDisk).then_some("the uploads")
+        steps.extend(completion);
+        steps.extend(directory.map(str::to_owned));
+        steps.extend(last_instruction(dockerfile, "USER").map(str::to_owned));
+        Ok(Some(steps.join("\n") + "\n"))
+    }
+}
+
+/// The last line of the Dockerfile with this instruction.
+fn last_instruction<'d>(dockerfile: &'d str, name: &str) -> Option<&'d str> {
+    let has_name = |line: &&str| {
+        line.split_once(char::is_whitespace)
+            .is_some_and(|(word, _)| word.eq_ignore_ascii_case(name))
+    };
+    dockerfile.lines().map(str::trim).rfind(has_name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::inputs::BuildInputs;
+    use crate::storage::StorageRequest;
+    use crate::tests::python::DJANGO;
+    use crate::tests::recipe;
+    use crate::tests::ruby::RAILS;
+
+    const DOCKERFILE: &str =
+        "FROM ruby AS base\nWORKDIR /rails\nFROM base\nUSER 1000:1000\nCMD [\"./bin/thrust\"]\n";
+
+    fn complete(gemfile: &str, mode: &str, url: &str) -> Result<Option<String>, String> {
+        let recipe = recipe(&[RAILS, &[("Gemfile", gemfile)]].concat());
+        let variables = [(storage::VARIABLE_DATABASE, mode), ("DATABASE_URL", url)];
+        let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        recipe.complete_rails_dockerfile(DOCKERFILE, &variables.into())
+    }
+
+    #[test]
+    fn the_app_gets_its_databases_and_keeps_its_user() {
+        let (sqlite, url) = ("gem 'rails'\ngem 'sqlite3'", "postgresql://db/app");
+        for (gemfile, mode, adds_driver) in [
+            (sqlite, "server", true),
+            (sqlite, "sqlite", false),
+            ("gem 'rails'\ngem 'sqlite3'\ngem 'pg'", "server", false),
+        ] {
+            let text = complete(gemfile, mode, url).unwrap().unwrap();
+            assert!(text.starts_with(DOCKERFILE) && text.ends_with("\nUSER 1000:1000\n"), "{text}");
+            assert!(text.contains("config/pontoon_database.rb"), "{text}");
+            assert_eq!(text.contains("bundle install"), adds_driver, "{text}");
+        }
+
+        assert_eq!(complete(sqlite, "", url), Ok(None), "an existing app's image doesn't change");
+        let error = complete(sqlite, "server", "mysql://db/app").unwrap_err();
+        assert!(error.contains("bundle add trilogy"), "{error}");
+    }
+
+    #[test]
+    fn a_new_app_gets_a_volume_and_an_existing_one_a_warning() {
+        assert_eq!(recipe(&DJANGO).with_rails_dockerfile(), None);
+        let storage = recipe(RAILS).with_rails_dockerfile().unwrap().storage;
+        let inputs = &BuildInputs::default();
+        let plan = |is_first_deploy| {
+            let request = StorageRequest {
+                inputs,
+                is_first_deploy,
+                has_compose_file: false,
+                is_preview: false,
+                may_have_data: false,
+            };
+            storage.plan(&request).unwrap()
+        };
+
+        assert_eq!(plan(true).volume, Some("/rails/storage"));
+        assert_eq!(plan(false).volume, None);
+        assert!(plan(false).warnings.concat().contains("loses the SQLite database"));
     }
 }

@@ -35,8 +35,13 @@ pub(super) enum Origin {
         dockerfile: String,
         ignored: String,
     },
-    /// The Dockerfile is from `rails new`. The recipe only tells which data the app has.
-    Rails(Recipe),
+    /// The Dockerfile is from `rails new`, and perhaps edited.
+    Rails {
+        dockerfile: String,
+        /// The list beside it.
+        ignored: Option<String>,
+        recipe: Recipe,
+    },
     Generated(Recipe),
 }
 
@@ -44,9 +49,9 @@ impl Origin {
     /// The recipe that says what the app needs from its stack.
     pub(super) fn recipe(&self) -> Option<&Recipe> {
         match self {
-            Self::Generated(recipe) => Some(recipe),
+            Self::Generated(recipe) | Self::Rails { recipe, .. } => Some(recipe),
             Self::Kept { recipe, .. } => recipe.as_ref(),
-            Self::User | Self::Rails(_) | Self::Edited { .. } => None,
+            Self::User | Self::Edited { .. } => None,
         }
     }
 }
@@ -128,12 +133,17 @@ impl Context<'_> {
             }
             Some(dockerfile) if wanted.build.inline_dockerfile.is_none() => {
                 let list = self.text(&path.with_added_extension("dockerignore"))?;
-                Ok(match list.filter(|list| list.contains(&private_lines(&[]))) {
-                    Some(ignored) => Origin::Edited { dockerfile, ignored },
-                    None if pontoon_recipe::is_rails_dockerfile(&dockerfile) => {
-                        self.generate(None).map_or(Origin::User, Origin::Rails)
+                Ok(match list {
+                    Some(ignored) if ignored.contains(&private_lines(&[])) => {
+                        Origin::Edited { dockerfile, ignored }
                     }
-                    None => Origin::User,
+                    ignored if pontoon_recipe::is_rails_dockerfile(&dockerfile) => {
+                        match self.generate(None).ok().and_then(Recipe::with_rails_dockerfile) {
+                            Some(recipe) => Origin::Rails { dockerfile, ignored, recipe },
+                            None => Origin::User,
+                        }
+                    }
+                    _ => Origin::User,
                 })
             }
             _ => Ok(Origin::User),
@@ -214,7 +224,17 @@ impl Source<'_> {
         let private = wanted.private_paths();
 
         let (dockerfile, ignored, id) = match origin {
-            Origin::User | Origin::Rails(_) => return Ok(RecipeId::default()),
+            Origin::User => return Ok(RecipeId::default()),
+            Origin::Rails { dockerfile, ignored, recipe } => {
+                let completed =
+                    recipe.complete_rails_dockerfile(&dockerfile, &wanted.inputs.variables);
+                if let Some(completed) = completed.map_err(failed)? {
+                    note("found Rails's Dockerfile; adding steps that connect its databases");
+                    (wanted.build.inline_dockerfile, wanted.build.ignored) =
+                        (Some(completed), ignored);
+                }
+                return Ok(RecipeId::default());
+            }
             Origin::Edited { dockerfile, ignored } => {
                 wanted.build.inline_dockerfile = Some(dockerfile);
                 // The user's later exceptions still win.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use pontoon_compose::ImageBuild;
-use pontoon_recipe::{Procfile, RecipeId, StorageRequest};
+use pontoon_recipe::{Procfile, RecipeId};
 use pontoon_stack_types::{AppProcesses, AppSettings, Stack, StackVersion};
 
 use super::embedded::embedded_values;
@@ -74,18 +74,12 @@ impl Source<'_> {
         builder: &mut (dyn SourceBuilder + Send),
     ) -> Result<CompletedBuild, String> {
         wanted.worker_command = choice.and_then(ProcessChoice::sole_worker).map(str::to_owned);
-        let origin = self.origin(wanted).await?;
-        if let Origin::Rails(recipe) = &origin {
-            let warnings = recipe.check_rails_dockerfile(&StorageRequest {
-                inputs: &wanted.inputs,
-                is_first_deploy: !self.earlier.has_source() && self.earlier.origin.is_none(),
-                has_compose_file: version.app.is_none(),
-                is_preview: version.preview.is_some(),
-                may_have_data: false,
-            });
-            let warnings = warnings.map_err(|why| format!("{}: {why}", wanted.service))?;
-            wanted.build.notices.extend(warnings);
-        }
+        let origin = match self.origin(wanted).await? {
+            // A Compose file says itself what its services get.
+            Origin::Rails { .. } if version.app.is_none() => Origin::User,
+            origin => origin,
+        };
+        let is_generated = !matches!(origin, Origin::Rails { .. });
         if let Some(recipe) = origin.recipe() {
             let additions = self.provide_for(recipe, wanted, version, builder).await;
             let additions = additions.map_err(|why| format!("{}: {why}", wanted.service))?;
@@ -98,8 +92,9 @@ impl Source<'_> {
         let embedded =
             embedded_values(&declared, &self.earlier.build_args, !recipe.name.is_empty());
         let build = &mut wanted.build;
+        let generated = build.inline_dockerfile.as_deref().filter(|_| is_generated);
         let processes = match choice {
-            Some(choice) => choice.resolve(build.inline_dockerfile.as_deref(), &mut build.notices),
+            Some(choice) => choice.resolve(generated, &mut build.notices),
             None => Ok(None),
         };
         let processes = processes.map_err(|error| error.to_string())?;

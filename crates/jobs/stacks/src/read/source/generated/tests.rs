@@ -140,31 +140,22 @@ async fn a_file_that_is_missing_by_mistake_is_not_replaced() {
 }
 
 #[tokio::test]
-async fn a_first_deploy_stops_if_the_dockerfile_of_rails_would_lose_data() {
-    let rails = |gemfile| {
-        [
-            ("Dockerfile", "FROM ruby\nWORKDIR /rails\n"),
-            ("Gemfile", gemfile),
-            ("config.ru", ""),
-            ("config/application.rb", "require 'rails/all'\nclass A < Rails::Application; end"),
-            ("config/database.yml", "production:\n  adapter: sqlite3\n  database: storage/a"),
-        ]
-    };
-    let files = rails("gem 'sqlite3'");
-    let with = |name: &str, value: &str| StackVersion {
-        variables: [(name.to_owned(), value.to_owned())].into(),
-        ..StackVersion::default()
-    };
+async fn the_dockerfile_of_rails_is_completed_for_an_app_with_a_database_mode() {
+    let dockerfile = "FROM ruby\nWORKDIR /rails\n";
+    let files = [
+        ("Dockerfile", dockerfile),
+        ("Dockerfile.dockerignore", "config/master.key"),
+        ("Gemfile", "gem 'sqlite3'"),
+        ("config.ru", ""),
+        ("config/application.rb", "require 'rails/all'\nclass A < Rails::Application; end"),
+        ("config/database.yml", "production:\n  adapter: sqlite3\n  database: storage/a"),
+    ];
+    let build = order(&files, &built_by("")).await.unwrap();
+    assert_eq!(build.order.dockerfile, dockerfile);
 
-    let error = order(&files, &StackVersion::default()).await.err().unwrap();
-    assert!(error.contains("loses the SQLite database"), "{error}");
-    assert!(error.contains("delete the Dockerfile"), "{error}");
-
-    let server = with("DATABASE_URL", "postgresql://db/app");
-    let error = order(&files, &server).await.err().unwrap();
-    assert!(error.contains("`bundle add pg`"), "{error}");
-    order(&rails("gem 'sqlite3'\ngem 'pg'"), &server).await.unwrap();
-
-    let build = order(&files, &with(VARIABLE_DATABASE, "temporary")).await.unwrap();
-    assert_eq!(build.order.dockerfile, files[0].1);
+    let variables = [(VARIABLE_DATABASE.to_owned(), "sqlite".to_owned())].into();
+    let build = order(&files, &StackVersion { variables, ..built_by("") }).await.unwrap();
+    let added = build.order.dockerfile.strip_prefix(dockerfile).unwrap();
+    assert!(added.contains("config/pontoon_database.rb"), "{added}");
+    assert_eq!(build.ignored.as_deref(), Some("config/master.key"));
 }
