@@ -15,6 +15,7 @@ use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_controllers::volumes::{MountState, RecordedVolume, VolumeUser, nodes_meeting};
 use pontoon_docker_types::app::AppService;
 use pontoon_model::names::ANNOTATION_RECORDED_VOLUMES;
+use pontoon_mounts::app_files::MovedFiles;
 use pontoon_services::mounted::constraints;
 use pontoon_stack_types::Stack;
 use pontoon_stack_types::plan::{DeploymentPlan, DestructiveChange};
@@ -95,8 +96,13 @@ impl Remounting {
         recorded: &[RecordedVolume],
         desired: &DesiredStack,
     ) -> Vec<RecordedVolume> {
-        let has_run = |service: &DesiredService| {
-            desired.is_rollback && !service.runs_once() && !service.spec.is_scheduled()
+        let has_run = |service: &DesiredService, path: &str| {
+            // A restart or a rollback may add the volume for the files in a container.
+            let moved = MovedFiles::of(&service.spec.container.config.labels);
+            desired.is_rollback
+                && !service.runs_once()
+                && !service.spec.is_scheduled()
+                && moved.is_none_or(|moved| moved.directory != path)
         };
         let is_in_record = |mount: &RecordedVolume| {
             desired.databases.iter().any(|database| {
@@ -111,7 +117,7 @@ impl Remounting {
             mount.user.is_first()
                 && self.present_mount(mount).is_none()
                 && !recorded.iter().any(|volume| have_same_name(volume, mount))
-                && (users.any(has_run) || is_in_record(mount))
+                && (users.any(|user| has_run(user, &mount.path)) || is_in_record(mount))
         });
         mounts.dedup_by(|a, b| have_same_name(a, b));
         mounts

@@ -104,7 +104,10 @@ pub(super) fn an_existing_apps_files_move_to_a_volume(cluster: &Cluster) {
 fn a_new_leader_finishes_the_move(cluster: &Cluster) {
     cluster.kubectl("create namespace heirlooms");
     let app = App::deploy(cluster, "heirlooms", "album");
+    app.exec("sh -c 'mkdir media && printf logo > media/logo.png'");
+    app.run("restart").expect_ok();
     app.run("env set LINGER=3").expect_ok();
+    // The database follows the uploads into their volume.
     app.exec("sh write");
     let task = app.task();
 
@@ -119,8 +122,9 @@ fn a_new_leader_finishes_the_move(cluster: &Cluster) {
     wait_until("the deployment has succeeded", || {
         let path = "/apis/pontoon.io/v1/namespaces/heirlooms/stacks/album";
         let status = &cluster.world.api_get("a", path)?["status"];
-        (status["current"] == 4).then_some(())
+        (status["current"] == 5).then_some(())
     });
     assert_eq!(app.exec("sh read"), "rowphoto+");
+    assert_eq!(app.exec("cat media/logo.png"), "logo");
     app.pontoon("stack rm album").expect_ok();
 }
