@@ -6,12 +6,11 @@ use super::gems::add_gem;
 use crate::detect::Recipe;
 use crate::storage::{self, DatabaseMode, Framework, Variables};
 
-const WORKDIR: &str = "WORKDIR /rails";
-
 /// Whether `rails new` has written this Dockerfile. The user may have edited it.
 #[must_use]
 pub fn is_rails_dockerfile(dockerfile: &str) -> bool {
-    dockerfile.lines().any(|line| line.trim() == WORKDIR)
+    dockerfile.lines().rfind(|line| is_instruction(line, "WORKDIR")).map(str::trim)
+        == Some("WORKDIR /rails")
 }
 
 impl Recipe {
@@ -40,9 +39,11 @@ impl Recipe {
         }
         let lacks = |gem| self.dockerfile.contains(&add_gem(gem));
 
-        let mut steps = vec![dockerfile.trim_end().to_owned(), "USER 0:0".to_owned()];
-        let directory = last_instruction(dockerfile, "WORKDIR").filter(|line| *line != WORKDIR);
-        steps.push(WORKDIR.to_owned());
+        let mut last_stage =
+            dockerfile.lines().rev().take_while(|line| !is_instruction(line, "FROM"));
+        let user = last_stage.find(|line| is_instruction(line, "USER"));
+        let mut steps = vec![dockerfile.trim_end().to_owned()];
+        steps.extend(user.map(|_| "USER 0:0".to_owned()));
         match storage::driver(variables).filter(|_| mode == Some(DatabaseMode::Server)) {
             // This gem comes compiled, with its own libpq.
             Some("postgres") if lacks("pg") => steps.push(format!(
@@ -57,19 +58,13 @@ impl Recipe {
             _ => {}
         }
         steps.extend(completion);
-        steps.extend(directory.map(str::to_owned));
-        steps.extend(last_instruction(dockerfile, "USER").map(str::to_owned));
+        steps.extend(user.map(str::to_owned));
         Ok(Some(steps.join("\n") + "\n"))
     }
 }
 
-/// The last line of the Dockerfile with this instruction.
-fn last_instruction<'d>(dockerfile: &'d str, name: &str) -> Option<&'d str> {
-    let has_name = |line: &&str| {
-        line.split_once(char::is_whitespace)
-            .is_some_and(|(word, _)| word.eq_ignore_ascii_case(name))
-    };
-    dockerfile.lines().map(str::trim).rfind(has_name)
+fn is_instruction(line: &str, name: &str) -> bool {
+    line.split_whitespace().next().is_some_and(|word| word.eq_ignore_ascii_case(name))
 }
 
 #[cfg(test)]
@@ -104,6 +99,11 @@ mod tests {
             assert!(text.contains("config/pontoon_database.rb"), "{text}");
             assert_eq!(text.contains("bundle install"), adds_driver, "{text}");
         }
+
+        let variables = [(storage::VARIABLE_DATABASE.to_owned(), "sqlite".to_owned())].into();
+        let inherited = "FROM a\nUSER builder\nFROM b\nWORKDIR /rails\n";
+        let text = recipe(RAILS).complete_rails_dockerfile(inherited, &variables).unwrap().unwrap();
+        assert_eq!(text.matches("USER").count(), 1, "the base image chooses the user: {text}");
 
         assert_eq!(complete(sqlite, "", url), Ok(None), "an existing app's image doesn't change");
         let error = complete(sqlite, "server", "mysql://db/app").unwrap_err();

@@ -10,7 +10,7 @@ use pontoon_compose::{APP_SERVICE, ImageBuild, ProjectFiles};
 use pontoon_image::Digest;
 use pontoon_model::stack::{RECIPE_KEPT, is_generated_recipe};
 use pontoon_recipe::{
-    ARGUMENT_VARIABLES_HASH, Ancestor, PROCFILE, ProjectDirectory, Recipe, RecipeId,
+    ARGUMENT_VARIABLES_HASH, Ancestor, DatabaseMode, PROCFILE, ProjectDirectory, Recipe, RecipeId,
     SECRET_VARIABLES, VARIABLE_DATABASE,
 };
 
@@ -42,6 +42,8 @@ pub(super) enum Origin {
         ignored: Option<String>,
         recipe: Recipe,
     },
+    /// The Dockerfile is from `rails new`, but the recipe can't read the project, for this reason.
+    UnreadRails(String),
     Generated(Recipe),
 }
 
@@ -51,7 +53,7 @@ impl Origin {
         match self {
             Self::Generated(recipe) | Self::Rails { recipe, .. } => Some(recipe),
             Self::Kept { recipe, .. } => recipe.as_ref(),
-            Self::User | Self::Edited { .. } => None,
+            Self::User | Self::UnreadRails(_) | Self::Edited { .. } => None,
         }
     }
 }
@@ -138,9 +140,11 @@ impl Context<'_> {
                         Origin::Edited { dockerfile, ignored }
                     }
                     ignored if pontoon_recipe::is_rails_dockerfile(&dockerfile) => {
-                        match self.generate(None).ok().and_then(Recipe::with_rails_dockerfile) {
-                            Some(recipe) => Origin::Rails { dockerfile, ignored, recipe },
-                            None => Origin::User,
+                        let recipe = pontoon_recipe::generate(self, &RecipeId::default());
+                        match recipe.map(Recipe::with_rails_dockerfile) {
+                            Ok(Some(recipe)) => Origin::Rails { dockerfile, ignored, recipe },
+                            Ok(None) => Origin::User,
+                            Err(why) => Origin::UnreadRails(why.to_string()),
                         }
                     }
                     _ => Origin::User,
@@ -225,6 +229,11 @@ impl Source<'_> {
 
         let (dockerfile, ignored, id) = match origin {
             Origin::User => return Ok(RecipeId::default()),
+            Origin::UnreadRails(why) => {
+                return skip_rails_steps(wanted, &why)
+                    .map(|()| RecipeId::default())
+                    .map_err(failed);
+            }
             Origin::Rails { dockerfile, ignored, recipe } => {
                 let completed =
                     recipe.complete_rails_dockerfile(&dockerfile, &wanted.inputs.variables);
@@ -291,6 +300,19 @@ impl Source<'_> {
         build.secrets.insert(SECRET_VARIABLES.to_owned(), script.into_bytes());
         Ok(())
     }
+}
+
+/// Warns that Rails's Dockerfile is built as it is. Fails if the app depends on the added steps,
+/// because it could start on another database without them.
+fn skip_rails_steps(wanted: &mut ImageBuild, why: &str) -> Result<(), String> {
+    let problem =
+        format!("cannot give Rails's Dockerfile a database, a volume and a secret key: {why}");
+    match DatabaseMode::of(&wanted.inputs.variables) {
+        Some(DatabaseMode::Server | DatabaseMode::Sqlite) => return Err(problem),
+        Some(DatabaseMode::Temporary) => {}
+        None => wanted.build.notices.push(problem),
+    }
+    Ok(())
 }
 
 /// The lines with which a generated ignore list ends, and those for these paths.

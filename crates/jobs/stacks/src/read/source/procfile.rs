@@ -76,7 +76,7 @@ impl Source<'_> {
         wanted.worker_command = choice.and_then(ProcessChoice::sole_worker).map(str::to_owned);
         let origin = match self.origin(wanted).await? {
             // A Compose file says itself what its services get.
-            Origin::Rails { .. } if version.app.is_none() => Origin::User,
+            Origin::Rails { .. } | Origin::UnreadRails(_) if version.app.is_none() => Origin::User,
             origin => origin,
         };
         let is_generated = !matches!(origin, Origin::Rails { .. });

@@ -154,7 +154,10 @@ async fn the_dockerfile_of_rails_is_completed_for_an_app_with_a_database_mode() 
     assert_eq!(build.order.dockerfile, dockerfile);
 
     let variables = [(VARIABLE_DATABASE.to_owned(), "sqlite".to_owned())].into();
-    let build = order(&files, &StackVersion { variables, ..built_by("") }).await.unwrap();
+    let earlier = StackVersion { variables, ..built_by("") };
+    let error = order(&files[..1], &earlier).await.err().unwrap();
+    assert!(error.contains("cannot give Rails's Dockerfile a database"), "{error}");
+    let build = order(&files, &earlier).await.unwrap();
     let added = build.order.dockerfile.strip_prefix(dockerfile).unwrap();
     assert!(added.contains("config/pontoon_database.rb"), "{added}");
     assert_eq!(build.ignored.as_deref(), Some("config/master.key"));
