@@ -37,7 +37,7 @@ impl Rollout<'_> {
         let written = self.account.write("update", "service", name, || self.attempt(&stopped));
         written.await.map_err(|why| service.place.explain(&why))?;
 
-        (self.report)(StackEvent::Waiting(format!("the node {node} moves the files of {name}")));
+        (self.report)(StackEvent::Waiting(format!("the node {node} to move the files of {name}")));
         let mut notice_at = Some(Instant::now() + NOTICE_DELAY);
         while self.node_with_files(service).is_some() {
             if notice_at.take_if(|time| *time <= Instant::now()).is_some() {
