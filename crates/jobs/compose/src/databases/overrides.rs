@@ -62,9 +62,11 @@ pub(crate) fn take_overrides(
             only.place
         )));
     }
+    let unlisted = Vec::from_iter(added.iter().filter(|name| !services.contains_key(*name)));
     for (name, service) in services {
         if let Some(needed) = fields_mut(service).and_then(|it| it.get_mut("depends_on")) {
             drop_dependencies(name, needed, &overrides)?;
+            check_dependencies(name, needed, &unlisted)?;
         }
     }
     Ok(overrides)
@@ -99,6 +101,24 @@ fn drop_dependencies(
     Ok(())
 }
 
+/// A client's first look at the files doesn't know the added databases, so it couldn't accept these.
+fn check_dependencies(service: &str, needed: &YamlNode, added: &[&String]) -> ComposeResult<()> {
+    let field = ComposeField::new(format!("services.{service}.depends_on"), needed);
+    let listed = field.texts().unwrap_or_default();
+    let is_required = |entry: ComposeField<'_>| {
+        entry.child("required").is_none_or(|required| required.flag().unwrap_or(true))
+    };
+    match added
+        .iter()
+        .find(|name| listed.contains(name) || field.child(name).is_some_and(is_required))
+    {
+        Some(name) => Err(field.error(format!(
+            "remove {name}; every service already waits for the databases from `pontoon db add`"
+        ))),
+        None => Ok(()),
+    }
+}
+
 fn read(service: &ComposeField<'_>) -> ComposeResult<DatabaseOverride> {
     let mut fields = service.reader()?;
     let mut deploy: FieldReader<'_> = fields.value("deploy", ComposeField::reader)?;
@@ -120,6 +140,11 @@ fn read(service: &ComposeField<'_>) -> ComposeResult<DatabaseOverride> {
     if let Some(field) = limits.take("cpus").or(fields.take("cpus")) {
         field.cpus()?;
         found.fields.insert("cpus".to_owned(), field.text()?);
+    }
+    // Other extensions are ignored, which would hide a misspelling.
+    let is_misspelled = |name: &str| name.starts_with("x-s") && name != "x-settings";
+    if let Some((_, field)) = service.entries()?.iter().find(|(name, _)| is_misspelled(name)) {
+        return Err(field.error(OTHER_FIELD));
     }
     for rest in [fields, deploy, resources, limits, reserved] {
         rest.refuse_others(OTHER_FIELD)?;
