@@ -31,7 +31,7 @@ use crate::plan::volumes::groups;
 use crate::read::history;
 use crate::read::host::StackHost;
 use crate::shared::lines::list;
-use crate::shared::workloads::{own_name, present_spec, spec_of, workloads_of};
+use crate::shared::workloads::{present_spec, present_specs};
 
 /// How long a node may take to search a container.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -134,11 +134,7 @@ fn candidates(
         }
         Some(Candidate { spec, tasks })
     };
-    // Outside `default`, the name that is read from a workload begins with its namespace.
-    let specs = workloads_of(&desired.name, cache).filter_map(|workload| {
-        Some(AppService { name: own_name(workload).to_owned(), ..spec_of(workload, cache)? })
-    });
-    specs.filter_map(candidate).collect()
+    present_specs(desired, cache).into_iter().filter_map(candidate).collect()
 }
 
 fn successor<'d>(desired: &'d DesiredStack, old: &AppService) -> Option<&'d DesiredService> {

@@ -33,9 +33,11 @@ pub(crate) fn own_name(entry: &CachedObject) -> &str {
     docker_name(&entry.meta().name, Some(&entry.meta().annotations))
 }
 
-/// The specification that a workload has now, without the ports of its Service.
+/// The specification that a workload has now, without the ports of its Service. It has its
+/// [`own_name`], as a desired service does.
 pub(crate) fn spec_of(workload: &CachedObject, cache: &Cache) -> Option<AppService> {
-    AppService::read(workload, None, cache)
+    let spec = AppService::read(workload, None, cache)?;
+    Some(AppService { name: own_name(workload).to_owned(), ..spec })
 }
 
 pub(crate) fn spec_with_ports(found: &FoundService, cache: &Cache) -> Option<AppService> {

@@ -4,6 +4,7 @@
 use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack};
 use pontoon_docker_types::app::AppService;
+use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_services::mounted::{Mounted, Storage, tasks};
 
 use super::ImageConfigs;
@@ -23,13 +24,17 @@ pub(crate) fn check(
             None => desired.declared.contains(&old.name),
         };
         if let Some(volume) = unsaved(desired, old, configs, cache).iter().find(|it| !is_kept(it)) {
+            // Docker's clients see the namespace as a prefix.
+            let name = match desired.name.namespace.as_str() {
+                NAMESPACE_DEFAULT => old.name.clone(),
+                namespace => format!("{namespace}_{}", old.name),
+            };
             return Err(format!(
                 "the data of {name} at {} would be erased; first run `pontoon stack redeploy {}` \
                  without this change, to move the data to a persistent volume. If you don't need \
                  the data, run `docker service rm {name}` instead",
                 volume.path(),
                 desired.name.argument(),
-                name = old.name,
             ));
         }
     }
