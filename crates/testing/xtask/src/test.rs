@@ -20,7 +20,7 @@ use crate::packages::Package;
 use crate::programs::TestProgram;
 use crate::report::Report;
 use crate::threads::side_by_side;
-use crate::workspace::{Workspace, share_build_with_ci};
+use crate::workspace::Workspace;
 use crate::{packages, programs, size, tools};
 
 /// Which tests to run.
@@ -136,7 +136,6 @@ fn run_units(
     }
     if !with_examples.is_empty() {
         let mut cargo = runner.command("cargo")?;
-        share_build_with_ci(&mut cargo);
         cargo.args(packages::cargo_test(with_examples));
         cargo.args(["--doc", "--no-fail-fast", "--"]).args(args);
         commands.push(("doc tests", cargo));

@@ -81,11 +81,13 @@ impl Workspace {
     /// A command that runs in the root of the workspace. Cargo has the same settings in all of
     /// them, also if a script starts it.
     pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut command = command::new(&program);
-        if program.as_ref() == "cargo" {
-            share_build_with_ci(&mut command);
-        }
+        let mut command = command::new(program);
         command.current_dir(&self.root).env("CARGO_TARGET_DIR", self.build_dir.target());
+
+        // Cargo turns this off in CI, and would then build every crate of the workspace again.
+        if env::var_os("CI").is_some() {
+            command.env("CARGO_INCREMENTAL", "1");
+        }
 
         // Tests start the binary thousands of times. At a fixed address it has nothing to relocate.
         let fixed_address = "-C relocation-model=static";
@@ -111,12 +113,6 @@ impl Workspace {
         }
         Ok(())
     }
-}
-
-/// With `CI` set, Cargo turns incremental compilation off, and so builds every crate of the
-/// workspace a second time.
-pub(crate) fn share_build_with_ci(cargo: &mut Command) {
-    cargo.env_remove("CI");
 }
 
 /// The directory that all checkouts share. Anything in it can be removed between two tasks.
