@@ -63,7 +63,6 @@ scenario!(three_managers: set_up => [
     plans::options_stay_and_a_refusal_changes_nothing,
     plans::only_the_newest_commit_that_changes_something_is_deployed,
     directory::a_new_leader_finishes_a_deployment,
-    container_files::an_existing_apps_files_move_to_a_volume,
     variables::values_arrive_unchanged_and_only_in_secrets,
     variables::the_audit_log_names_the_person_and_the_stack
         (after variables::values_arrive_unchanged_and_only_in_secrets),
@@ -81,6 +80,7 @@ scenario!(three_managers: set_up => [
     guests::a_project_has_limits,
     guests::a_deployers_variables_choose_no_file_of_root,
     guests::grants_do_not_lift_pod_security,
+    container_files::an_existing_apps_files_move_to_a_volume,
 ]);
 
 /// A site whose port opens late, and which serves the file `page`.

@@ -95,7 +95,7 @@ pub(super) fn an_existing_apps_files_move_to_a_volume(cluster: &Cluster) {
     assert_eq!(app.exec("cat /data/db.sqlite3-wal /data/media/faces/a.png"), "++photo");
     app.pontoon("rollback ledgerbook --to 2").expect_ok();
     assert_eq!(app.exec("sh read"), "rowphoto+++");
-    cluster.remove("ledgerbook");
+    app.pontoon("stack rm ledgerbook").expect_ok();
 
     a_new_leader_finishes_the_move(cluster);
 }
