@@ -26,7 +26,7 @@ pub enum DbCommand {
     Add(NewDatabase),
     /// Set the memory limit or server settings of a database that you added
     #[command(
-        after_help = "Examples:\n  pontoon db set --memory 2g          also sizes the server's caches\n  pontoon db set postgres shared_preload_libraries=pg_stat_statements\n  pontoon db set redis maxmemory-policy=allkeys-lru\n  pontoon db set --unset max_connections\n\nThe database restarts. If it rejects a setting, it goes back to the previous settings."
+        after_help = "Examples:\n  pontoon db set --memory 2g          also sizes the server's caches\n  pontoon db set postgres shared_preload_libraries=pg_stat_statements\n  pontoon db set redis maxmemory-policy=allkeys-lru\n  pontoon db set --unset max_connections\n\nThis restarts the database. If a setting is invalid, Pontoon restores the previous settings."
     )]
     Set(DatabaseSettings),
     /// Open the database's own client, such as psql
