@@ -92,8 +92,9 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
 }
 
 /// The servers whose indexes have another sort order than their image, each with a description.
+/// [`read_only_databases`] has those that are read-only for that reason.
 pub fn stale_indexes(stack: &Stack) -> impl Iterator<Item = (&str, String)> {
-    let servers = stack.status.servers.iter();
+    let servers = stack.status.servers.iter().filter(|(_, server)| !server.read_only);
     servers.filter(|(_, server)| !server.stale_indexes.is_empty()).map(|(service, server)| {
         let text = format!(
             "The database {service} has indexes in {} that another image has sorted, so queries can \
@@ -106,16 +107,40 @@ pub fn stale_indexes(stack: &Stack) -> impl Iterator<Item = (&str, String)> {
     })
 }
 
-/// The databases whose read-only mode can't be ended, each with a description.
+/// The databases that should accept writes but don't, each with a description.
 pub fn read_only_databases(stack: &Stack) -> impl Iterator<Item = (&str, String)> {
-    stack.status.read_only.iter().map(|(database, why)| {
+    let upgraded = stack.status.read_only.iter().map(|(database, why)| {
         let text = format!(
             "The database {database} is still read-only from an upgrade: {}. Pontoon keeps trying \
              to allow writes",
             why.lines().next().unwrap_or_default()
         );
         (database.as_str(), text)
-    })
+    });
+    let failed = stack.status.servers.iter().filter(|(_, server)| server.read_only);
+    upgraded
+        .chain(failed.map(|(name, _)| (name.as_str(), failed_rebuild(&stack.full_name(), name))))
+}
+
+/// Describes a server that is read-only because it couldn't rebuild its indexes, and the fix.
+#[must_use]
+pub fn failed_rebuild(stack: &StackName, database: &str) -> String {
+    format!(
+        "The database {database} is read-only, because it couldn't rebuild its indexes for this \
+         image, and queries can miss rows. Fix the error in `{}`, then run `pontoon restart \
+         {database} --stack {}`. To change rows for that, first run `SET \
+         default_transaction_read_only = off` in your session",
+        logs_command(stack, database, ""),
+        stack.argument()
+    )
+}
+
+fn logs_command(stack: &StackName, service: &str, options: &str) -> String {
+    let command = format!("pontoon logs {}_{service}{options}", stack.name);
+    match stack.namespace.as_str() {
+        "default" => command,
+        namespace => format!("{command} -n {namespace}"),
+    }
 }
 
 /// A password that a stack has, and its database doesn't accept.
@@ -168,13 +193,10 @@ impl fmt::Display for RestartedDatabase<'_> {
         write!(
             f,
             ". The server restarted at {:.0}, which closed all connections. To find the cause, run \
-             `pontoon logs {}_{database} --since 2h",
-            restart.at, stack.name
-        )?;
-        match stack.namespace.as_str() {
-            "default" => f.write_str("`"),
-            namespace => write!(f, " -n {namespace}`"),
-        }
+             `{}`",
+            restart.at,
+            logs_command(stack, database, " --since 2h")
+        )
     }
 }
 
@@ -284,6 +306,23 @@ mod tests {
             text.contains("db is still read-only from an upgrade: the disk is full."),
             "{text}"
         );
+    }
+
+    #[test]
+    fn a_failed_index_rebuild_is_one_problem_that_names_the_mode_and_the_fix() {
+        let mut stack = Stack::default();
+        stack.metadata.name = Some("shop".to_owned());
+        stack.metadata.namespace = Some("default".to_owned());
+        let stale_indexes = vec!["app".to_owned()];
+        let server = ServerStatus { stale_indexes, read_only: true, ..ServerStatus::default() };
+        stack.status.servers.insert("db".to_owned(), server);
+
+        let found = findings(&stack);
+
+        assert_eq!(found.len(), 1);
+        let text = found[0].cause.sentence();
+        assert!(text.starts_with("The database db is read-only"), "{text}");
+        assert!(text.contains("`pontoon logs shop_db`, then run `pontoon restart db"), "{text}");
     }
 
     #[test]

@@ -16,6 +16,9 @@ pub struct ServerStatus {
     /// The databases on a PostgreSQL server whose indexes have another sort order than its image.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stale_indexes: Vec<String>,
+    /// Whether PostgreSQL has started read-only, because it couldn't rebuild its indexes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

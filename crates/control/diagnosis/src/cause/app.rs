@@ -52,7 +52,7 @@ pub enum AppCause {
     PasswordRejected(String),
     /// A database has restarted by itself. The text says how, and where to look.
     DatabaseRestarted(String),
-    /// The read-only mode of an upgrade can't be ended. The text says why.
+    /// An upgrade or a failed index rebuild has left a database read-only. The text says which.
     DatabaseReadOnly(String),
     /// A PostgreSQL server sorts text differently from its indexes. The text says how to fix that.
     StaleIndexes(String),

@@ -166,6 +166,30 @@ fn only_a_new_image_is_refused_when_the_indexes_cannot_be_rebuilt() {
     }
 }
 
+/// `$1` has the server's last option, and the state of its check.
+const MOCK_STARTED: &str = r#"
+    PGDATA=$(mktemp -d)
+    trap 'rm -r "$PGDATA"' EXIT
+    find_server() { :; }
+    echo "/usr/bin/postgres \"--ssl=on\" \"${1% *}\"" > "$PGDATA/postmaster.opts"
+    printf 'musl\n%s a\na b\n' "${1#* }" > "$PGDATA/$collation_cache"
+    has_failed_rebuild
+"#;
+
+#[test]
+fn a_failed_rebuild_is_told_from_a_server_that_its_user_has_made_read_only() {
+    let option = "--default-transaction-read-only=on";
+    assert!(include_str!("postgres/start.sh").contains(&format!("read_only={option}\n")));
+
+    let admin = functions(DatabaseEngine::Postgres, Script::Admin);
+    for (last, state, expected) in
+        [(option, "trying", "t\n"), (option, "checked", "f\n"), ("--port=5432", "trying", "f\n")]
+    {
+        let output = run(&[&admin, MOCK_STARTED], &format!("{last} {state}"));
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), expected, "{last} {state}");
+    }
+}
+
 /// Prints the server's options, and the mode of its key. `$1` changes the settings and the files.
 const MOCK_TLS: &str = r#"
     cd "$(mktemp -d)"

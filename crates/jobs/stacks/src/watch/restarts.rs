@@ -108,7 +108,13 @@ async fn check_indexes(
     let dialer = &handle.host.volumes.dialer;
     let server = running.and_then(|it| DatabaseServer::new(dialer, service.engine, &it.pod).ok());
     let Some(server) = server else { return false };
-    match server.databases_with_stale_indexes().await {
+    let check = async {
+        let stale = server.databases_with_stale_indexes().await;
+        status.read_only = server.has_failed_rebuild().await?;
+        stale
+    };
+    let stale = check.await;
+    match stale {
         Ok(mut databases) => {
             databases.sort();
             databases.truncate(STALE_DATABASES_MAX);
@@ -142,7 +148,7 @@ fn next_status(known: &ServerStatus, observation: Observation, now: Timestamp) -
     ServerStatus {
         instance: observation.instance.or(known.instance),
         restart: restart.filter(|restart| now.duration_since(restart.at) < REPORTED_FOR),
-        stale_indexes: known.stale_indexes.clone(),
+        ..known.clone()
     }
 }
 
@@ -153,7 +159,12 @@ fn merge_patch(
 ) -> Map<String, serde_json::Value> {
     let value = |server: &ServerStatus| {
         let stale = Some(&server.stale_indexes).filter(|names| !names.is_empty());
-        json!({"instance": server.instance, "restart": server.restart, "staleIndexes": stale})
+        json!({
+            "instance": server.instance,
+            "restart": server.restart,
+            "staleIndexes": stale,
+            "readOnly": server.read_only.then_some(true),
+        })
     };
     old.keys()
         .chain(new.keys())

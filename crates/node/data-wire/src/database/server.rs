@@ -148,6 +148,15 @@ impl DatabaseServer {
         Ok(self.engine == DatabaseEngine::Postgres && self.call(call).await? == "t")
     }
 
+    /// Whether PostgreSQL has started read-only, because it couldn't rebuild its indexes.
+    ///
+    /// # Errors
+    /// If the container isn't running, or the server is still starting.
+    pub async fn has_failed_rebuild(&self) -> Result<bool, EngineError> {
+        let call = Call::new(Script::Admin, "has_failed_rebuild", "check its mode");
+        Ok(self.engine == DatabaseEngine::Postgres && self.call(call).await? == "t")
+    }
+
     /// The databases whose indexes were built with another sort order than PostgreSQL has now. This
     /// also records the sort order in the data, if that lacks it.
     ///

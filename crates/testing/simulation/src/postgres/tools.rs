@@ -176,6 +176,7 @@ impl Instance<'_> {
             "is_read_only" if owner.is_none() => return Ok(boolean(false)),
             "make_writable" if !is_owner => return Ok(String::new()),
             "free_bytes" => return Ok((1_u64 << 40).to_string()),
+            "has_failed_rebuild" => return Ok(boolean(false)),
             "print_instance" => return Ok(format!("{}\n1 1", self.server.started.as_second())),
             _ => self.connect()?,
         }

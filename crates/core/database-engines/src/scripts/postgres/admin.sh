@@ -46,6 +46,18 @@ is_checking_indexes() {
     fi
 }
 
+# Prints `t` if `start.sh` has made the server read-only. Its option is the last one, and leaves the
+# check unfinished. The options are those of the previous start until the server accepts connections.
+has_failed_rebuild() {
+    if grep -qs '"--default-transaction-read-only=on"$' "$PGDATA/postmaster.opts" &&
+        ! grep -qs '^checked ' "$PGDATA/$collation_cache"; then
+        find_server
+        echo t
+    else
+        echo f
+    fi
+}
+
 # Prints the databases that have indexes with another sort order. A database without a record gets
 # one, so that a later image can tell what has changed.
 stale_databases() {

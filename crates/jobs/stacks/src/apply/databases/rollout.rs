@@ -3,6 +3,7 @@
 
 pub(crate) mod change;
 mod finish;
+mod read_only;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -324,6 +325,10 @@ impl DatabaseRollout<'_> {
         self.rollout.start(name).await?;
         if let Some(desired) = with_new_image {
             Box::pin(self.rollout.wait_for_indexes(desired)).await?;
+            // Reads are better than nothing if the previous image didn't run either.
+            if is_early && !self.is_rollback {
+                self.require_writable(service).await?;
+            }
         }
         if !checks_logins {
             return Ok(());

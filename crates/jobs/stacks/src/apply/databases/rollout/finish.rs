@@ -10,8 +10,8 @@ use crate::apply::databases::logins::{Login, Logins};
 use crate::read::databases::{DatabaseError, server};
 
 impl DatabaseRollout<'_> {
-    /// Disables the logins that the version has replaced, and warns about rejected passwords. What
-    /// fails here is tried again by the reconciler of the database's stack.
+    /// Disables the logins that the version has replaced, and warns about rejected passwords and
+    /// read-only servers. What fails here is tried again by the reconciler of the database's stack.
     pub(crate) async fn finish(&self) {
         let mut result = Ok(());
         let had_databases = self.replaced.is_some_and(|it| !it.controls.databases.is_empty());
@@ -29,6 +29,7 @@ impl DatabaseRollout<'_> {
         if let Err(error) = result {
             self.report(StackEvent::Notice(format!("could not update the logins: {error}")));
         }
+        self.report_read_only().await;
     }
 
     async fn finish_own(&self) -> Result<(), DatabaseError> {
