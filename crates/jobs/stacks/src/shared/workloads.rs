@@ -40,6 +40,8 @@ pub(crate) fn spec_of(workload: &CachedObject, cache: &Cache) -> Option<AppServi
     Some(AppService { name: own_name(workload).to_owned(), ..spec })
 }
 
+/// Unlike [`spec_of`], it has the name that Docker's clients see, which begins with the namespace
+/// outside `default`. Updates and the stored digests of services need that name.
 pub(crate) fn spec_with_ports(found: &FoundService, cache: &Cache) -> Option<AppService> {
     AppService::read(&found.workload, found.service(), cache)
 }
@@ -53,7 +55,16 @@ pub(crate) fn specs_of(stack: &StackName, cache: &Cache) -> Vec<AppService> {
     workloads_of(stack, cache).filter_map(|workload| spec_of(workload, cache)).collect()
 }
 
-/// The same without those jobs.
+/// Like [`specs_of`], but complete enough to write the services back.
+pub(crate) fn specs_with_ports(stack: &StackName, cache: &Cache) -> Vec<AppService> {
+    let read = |workload: &Arc<CachedObject>| {
+        let spec = spec_with_ports(&FoundService::of(cache, workload), cache)?;
+        Some(AppService { name: own_name(workload).to_owned(), ..spec })
+    };
+    workloads_of(stack, cache).filter_map(read).collect()
+}
+
+/// Like [`specs_of`], but without the jobs of pre-deploy commands.
 pub(crate) fn present_specs(desired: &DesiredStack, cache: &Cache) -> Vec<AppService> {
     let mut specs = specs_of(&desired.name, cache);
     specs.retain(|spec| !spec.is_step());

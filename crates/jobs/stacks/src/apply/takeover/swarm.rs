@@ -19,7 +19,7 @@ use crate::apply::cleanup;
 use crate::apply::handover::hand_over;
 use crate::plan::takeover::closed::close;
 use crate::read::takeover::swarm::is_project_volume;
-use crate::shared::workloads::{spec_with_ports, workloads_of};
+use crate::shared::workloads::specs_with_ports;
 
 /// Gives a service the anonymous volumes that the stack has named, because they have its data now.
 fn with_named_volumes(mut service: AppService, from: &AppService) -> AppService {
@@ -37,13 +37,6 @@ impl Handoff<'_> {
     fn original_services(&self) -> Result<Vec<AppService>, String> {
         let read = |text: &String| serde_json::from_str(text).map_err(|why| why.to_string());
         self.takeover.services.values().map(read).collect()
-    }
-
-    fn present_services(&self) -> Vec<AppService> {
-        let cache = self.host().view.read();
-        let workloads = workloads_of(self.account.stack, &cache);
-        let found = workloads.map(|workload| pontoon_services::FoundService::of(&cache, workload));
-        found.filter_map(|it| spec_with_ports(&it, &cache)).collect()
     }
 
     async fn apply(&self, service: &AppService) -> Result<(), String> {
@@ -109,7 +102,7 @@ impl Handoff<'_> {
 
     /// Removes the added services, and gives the others their original settings.
     pub(super) async fn restore_services(&self, timeout: Duration) -> Result<(), String> {
-        let present = self.present_services();
+        let present = specs_with_ports(self.account.stack, &self.host().view.read());
         for service in &present {
             let has_copy = service.mounts().any(is_project_volume);
             if !self.takeover.services.contains_key(&service.name) {

@@ -397,18 +397,3 @@ fn a_switch_keeps_the_old_volume_and_stops_no_later_deploy() {
     let deploy = plan(&switched, &edited);
     assert_eq!((destructive_changes(&deploy), lines(&deploy)), (String::new(), String::new()));
 }
-
-#[test]
-fn a_running_service_has_the_name_of_its_successor_in_every_namespace() {
-    for namespace in ["default", "team"] {
-        let stack = |service: &str| {
-            let file = format!("{{services: {{db: {service}}}, volumes: {{data: {{}}}}}}");
-            desired(namespace, "shop", &file)
-        };
-        let old = stack("{image: a, volumes: ['data:/data']}");
-        let present = workloads::present_specs(&old, &cache_with(&[&old]));
-        let new = stack("{image: b}");
-
-        assert_eq!(present[0].name, new.services[0].spec.name, "{namespace}");
-    }
-}

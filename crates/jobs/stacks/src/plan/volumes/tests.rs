@@ -7,13 +7,14 @@ use pontoon_model::names::{
     ANNOTATION_PROVISIONED_BY, LABEL_DOCKER_SERVICE, LABEL_HOSTNAME, LABEL_LEAVE_VOLUMES,
     LABEL_VOLUME_GROUP, PROVISIONER_DOCKER,
 };
-use pontoon_model::resource::{NODES, PERSISTENT_VOLUMES, PODS};
+use pontoon_model::resource::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS};
 use pontoon_services::left_data;
 use pontoon_services::mounted::Mounted;
 use serde_json::json;
 
 use super::*;
 use crate::read::needs::tests::{cache_with, desired, insert, with_swarm_form};
+use crate::shared::workloads::specs_with_ports;
 
 /// The volume for `/data` of the service `db`. If this name changes, an upgrade loses the data.
 const UNNAMED: &str = "shop_db-data-8c18e7-1";
@@ -125,6 +126,21 @@ fn replicas_outside_default_do_not_start_to_lose_files() {
         assert_eq!(error.is_some(), is_refused, "{error:?}");
         assert!(error.is_none_or(|why| why.contains("db would lose its files at /data")));
     }
+}
+
+#[test]
+fn a_dropped_volume_is_found_outside_default() {
+    let team = |fields: &str| stack_in("team", &format!("db: {{{fields}}}"));
+    let running = team("image: a, volumes: ['x:/data']");
+    let mut cache = cache_with(&[&running]);
+    let metadata = json!({"name": object_name("shop_x"), "namespace": "team"});
+    let claim = json!({"metadata": metadata, "spec": {"volumeName": "disk"}});
+    insert(&mut cache, PERSISTENT_VOLUME_CLAIMS, claim);
+
+    // With another image, the service can't be mistaken for a renamed one.
+    assert_eq!(endangered(&team("image: b"), &cache), "shop_x");
+    assert_eq!(endangered(&team("image: b, volumes: ['x:/data']"), &cache), "");
+    assert_eq!(specs_with_ports(&running.name, &cache)[0].name, "shop_db");
 }
 
 #[test]

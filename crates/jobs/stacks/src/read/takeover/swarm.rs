@@ -14,7 +14,7 @@ use pontoon_services::mounted::tasks;
 use pontoon_stack_types::Takeover;
 use serde_json::json;
 
-use crate::shared::workloads::present_specs;
+use crate::shared::workloads::specs_with_ports;
 
 pub(crate) fn is_project_volume(mount: &TaskMount) -> bool {
     mount.volume_options.labels.contains_key(LABEL_PROJECT_PATH)
@@ -58,7 +58,9 @@ pub(crate) fn find(
     paths: &[ProjectPath],
     cache: &Cache,
 ) -> Result<Option<Takeover>, String> {
-    let present = present_specs(desired, cache);
+    // A failed takeover writes these back.
+    let mut present = specs_with_ports(&desired.name, cache);
+    present.retain(|spec| !spec.is_step());
     let containers = originals(desired, &present, paths);
     let writers = present.iter().filter(|old| {
         let own = containers.iter().filter(|container| container.name == old.name);
@@ -77,4 +79,35 @@ pub(crate) fn find(
     }
     let services = present.iter().map(|old| (old.name.clone(), json!(old).to_string())).collect();
     Ok(Some(Takeover { node, containers, services, ..Takeover::default() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_docker_types::names::object_name;
+    use pontoon_model::names::LABEL_DOCKER_SERVICE;
+    use pontoon_model::resource::PODS;
+
+    use super::*;
+    use crate::read::needs::tests::{cache_with, insert, with_swarm_form};
+
+    #[test]
+    fn the_originals_keep_their_published_ports() {
+        let file = "services: {app: {image: a, ports: ['8080:80'], volumes: ['/srv/data:/data']}}";
+        let mut stack = with_swarm_form(file);
+        let mut cache = cache_with(&[&stack]);
+        let labels = json!({LABEL_DOCKER_SERVICE: object_name("shop_app")});
+        let task = json!({
+            "metadata": {"name": "task", "namespace": "default", "labels": labels},
+            "spec": {"nodeName": "a", "containers": []},
+            "status": {"phase": "Running"},
+        });
+        insert(&mut cache, PODS, task);
+        let mount = &mut stack.services[0].spec.container.config.mounts[0];
+        mount.volume_options.labels.insert(LABEL_PROJECT_PATH.to_owned(), "data".to_owned());
+
+        let takeover = find(&stack, &[], &cache).unwrap().unwrap();
+        let original: AppService = serde_json::from_str(&takeover.services["shop_app"]).unwrap();
+        let ports = original.endpoint.ports.iter().map(|port| port.published_port);
+        assert_eq!(Vec::from_iter(ports), [8080]);
+    }
 }
