@@ -4,12 +4,14 @@
 //! follows that variable, so a database that is added later never replaces one that has data.
 //! Without the variable, its recipe gives an app neither a connection nor a volume.
 
+mod sqlite_file;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use self::sqlite_file::SqliteFile;
 use crate::app_data::{self, AppData};
 use crate::inputs::BuildInputs;
 use crate::php;
@@ -384,6 +386,21 @@ impl Planner<'_> {
         self.plan.notes.push(format!("the volume {DATA_VOLUME} keeps {note}"));
     }
 
+    fn describe_lost_file(&self, file: Option<&SqliteFile>) -> String {
+        if let Some(file) = file.filter(|_| !self.request.inputs.mounts.is_empty()) {
+            return format!(
+                "the SQLite database, because {} is outside the app's volumes; set {} to an \
+                 absolute path in a volume, or mount a volume at the file's directory",
+                file.paths[0], file.variable
+            );
+        }
+        let mount = match self.request.has_compose_file {
+            true => "mount a volume",
+            false => "add --volume db:/db",
+        };
+        format!("the SQLite database; {mount}, and keep the database there")
+    }
+
     fn check_losses(&mut self) -> Result<(), StorageError> {
         let request = self.request;
         // Files only move out of generated images.
@@ -395,22 +412,22 @@ impl Planner<'_> {
             true => format!("mount a volume at {directory}"),
             false => format!("add --env {VARIABLE_DATABASE}={}", mode.name()),
         };
-        let is_unknown = self.storage.sqlite == Sqlite::Elsewhere
-            && self.mode != Some(DatabaseMode::Server)
-            && request.inputs.mounts.is_empty();
+        let is_elsewhere =
+            self.storage.sqlite == Sqlite::Elsewhere && self.mode != Some(DatabaseMode::Server);
+        let file =
+            SqliteFile::of(&self.storage, &request.inputs.variables).filter(|_| is_elsewhere);
+        let is_kept = match &file {
+            Some(file) => file.paths.iter().any(|path| self.is_mounted(path)),
+            // Any mount may be for a file whose path is unknown.
+            None => !request.inputs.mounts.is_empty(),
+        };
+        let is_lost = is_elsewhere && !is_kept;
 
         let (loss, is_certain) = if self.lacks_sqlite_volume() {
             let advice = advice(DatabaseMode::Sqlite);
             (format!("the SQLite database and any uploads; to keep future data, {advice}"), true)
-        } else if is_unknown && (self.uses_sqlite() || self.storage.framework.is_none()) {
-            let mount = match request.has_compose_file {
-                true => "mount a volume",
-                false => "add --volume db:/db",
-            };
-            (
-                format!("the SQLite database; {mount}, and keep the database there"),
-                self.uses_sqlite(),
-            )
+        } else if is_lost && (self.uses_sqlite() || self.storage.framework.is_none()) {
+            (self.describe_lost_file(file.as_ref()), self.uses_sqlite())
         } else if self.lacks_upload_volume() && self.storage.uploads != Uploads::Possible {
             let advice = match self.storage.framework {
                 Some(Framework::Django)

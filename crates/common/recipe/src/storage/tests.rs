@@ -198,6 +198,36 @@ fn a_first_deploy_stops_if_data_would_be_lost_at_an_unknown_path() {
 }
 
 #[test]
+fn only_a_volume_with_the_file_in_the_url_keeps_a_sqlite_database() {
+    let php: Files<'_> = &[("index.php", "")];
+    for (files, variable, url, mount) in [
+        (php, "DATABASE_URL", "sqlite:///%kernel.project_dir%/data/x.sqlite", "/app/data"),
+        (
+            php,
+            "DATABASE_URL",
+            "sqlite:///%kernel.project_dir%/var/%kernel.environment%",
+            "/app/var",
+        ),
+        (php, "DATABASE_URL", "sqlite:////db/x.sqlite?cache=/files/a", "/db"),
+        (php, "DATABASE_URL", "sqlite:////files/../db/x.sqlite", "/db"),
+        (php, "DATABASE_URL", "sqlite:///db/x.sqlite", "/app/db"),
+        (php, "DATABASE_URL", "sqlite3:///db/x.sqlite", "/db"),
+        (php, "DATABASE_URL", "sqlite:./db/x.sqlite", "/app/db"),
+        (LARAVEL, "DB_URL", "sqlite:////db/x.sqlite", "/db"),
+        (LARAVEL, "DB_DATABASE", "/db/x.sqlite", "/db"),
+    ] {
+        let variables = [(variable, url)];
+        let stack = Stack::with(&variables);
+        assert_eq!(stack.mounted(&[mount]).warnings(files), "", "{url}");
+        let error = stack.mounted(&["/files"]).plan(files).unwrap_err().to_string();
+        assert!(error.contains(&format!("outside the app's volumes; set {variable}")), "{error}");
+    }
+
+    let unknown = Stack::with(&[("DATABASE_URL", "sqlite:///%app.data%/x.sqlite")]);
+    assert!(unknown.is_stopped(php) && !unknown.mounted(&["/files"]).is_stopped(php));
+}
+
+#[test]
 fn a_compose_file_must_say_where_the_data_goes() {
     let compose = Stack { has_compose_file: true, ..Stack::default() };
     for (files, directory) in FRAMEWORKS {
