@@ -13,6 +13,8 @@ const TERMS_MAX: usize = 100;
 /// Functions whose result is the same path as their argument.
 const CONVERSIONS: [&str; 8] =
     ["absolute", "abspath", "as_posix", "fileURLToPath", "normpath", "realpath", "resolve", "str"];
+/// The built-in modules of Node.js whose functions are understood.
+const NODE_MODULES: [&str; 3] = ["path", "process", "url"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Value {
@@ -103,6 +105,21 @@ impl<'p> Parser<'p> {
         name
     }
 
+    /// A name with dots, in which `require('path').join` is the same as `path.join`.
+    fn qualified_name(&mut self) -> String {
+        let name = self.name(true);
+        let call = self.rest.strip_prefix('(').filter(|_| name == "require");
+        let Some((argument, rest)) = call.and_then(|it| it.split_once(").")) else {
+            return name.to_owned();
+        };
+        let module = argument.trim().trim_matches(['"', '\'', '`']).trim_start_matches("node:");
+        if !NODE_MODULES.contains(&module) {
+            return name.to_owned();
+        }
+        self.rest = rest;
+        format!("{module}.{}", self.name(true))
+    }
+
     fn expression(&mut self) -> Value {
         let mut value = self.sum();
         while self.eat(&["||", "??", "or "]) {
@@ -134,7 +151,7 @@ impl<'p> Parser<'p> {
         }
 
         self.rest = self.rest.trim_start_matches([' ', '\t', '\n', '\\']);
-        let name = self.name(true);
+        let name = &self.qualified_name();
         let mut value = match self.rest.chars().next() {
             Some(quote @ ('"' | '\'' | '`')) => self.string(quote, name == "f"),
             Some('(') => self.call(name),

@@ -46,6 +46,8 @@ fn a_sqlite_file_that_the_code_names_gets_the_volume() {
         ),
         ("js", "require('better-sqlite3')\nnew Database('a.db', {})", "/app/a.db"),
         ("js", "new sqlite3.Database(path.join(__dirname, '..', '/db/a.db'))", "/app/db/a.db"),
+        ("js", "new sqlite3.Database(require('path').join(__dirname, '../a.db'))", "/app/a.db"),
+        ("js", "a = require(\"node:path\").resolve('a.db')\nnew sqlite3.Database(a)", "/app/a.db"),
         ("js", "import 'node:sqlite'\nnew DatabaseSync(process.env.DB ?? `./a.db`)", "/app/a.db"),
         ("js", "new Sequelize({dialect: 'sqlite', storage: 'a.sqlite'})", "/app/a.sqlite"),
         ("js", "import 'drizzle-orm/libsql'\ndrizzle('file:a.db')", "/app/a.db"),
