@@ -89,6 +89,8 @@ pub struct Recipe {
     /// One line that says what was found.
     pub summary: String,
     pub warnings: Vec<String>,
+    /// Says that nothing in the project runs its migrations, which a pre-deploy command may do.
+    pub migration_warning: Option<String>,
     /// The files with variables that the program will not find in its image.
     pub env_files: Vec<String>,
     pub needed_variables: Vec<NeededVariables>,
@@ -187,6 +189,7 @@ pub fn generate(files: &dyn ProjectDirectory, earlier: &RecipeId) -> Result<Reci
         ignored: ignore::without_private_files(&ignore::with(&own, &draft.ignored), &[]),
         summary: draft.summary,
         warnings: [warnings, draft.warnings].concat(),
+        migration_warning: draft.migration_warning,
         env_files: env_files.map(str::to_owned).collect(),
         needed_variables: draft.needed_variables,
         storage: draft.storage,

@@ -26,6 +26,7 @@ pub(crate) struct Draft {
     pub version: String,
     pub summary: String,
     pub warnings: Vec<String>,
+    pub migration_warning: Option<String>,
     pub ignored: Vec<String>,
     pub storage: Storage,
     pub secret_key: Option<SecretKey>,
@@ -66,9 +67,9 @@ impl Draft {
     pub(crate) fn warn_about_migrations(&mut self, project: &Project<'_>, command: &str) {
         let procfile = project.text("Procfile").unwrap_or_default();
         if !["release", "migrate", "db:prepare"].iter().any(|word| procfile.contains(word)) {
-            self.warn(format!(
-                "the Procfile runs no migrations; unless you use --pre-deploy, add the line \
-                 `release: {command}`"
+            self.migration_warning = Some(format!(
+                "the Procfile runs no migrations; add the line `release: {command}`, or use \
+                 --pre-deploy"
             ));
         }
     }
@@ -77,9 +78,9 @@ impl Draft {
     pub(crate) fn suggest_migrations(&mut self, project: &Project<'_>, commands: &str, line: &str) {
         let commands = project.text("Procfile").unwrap_or_default() + commands;
         if !["release", "migrat", "upgrade", "push", ".sh"].iter().any(|it| commands.contains(it)) {
-            self.warn(format!(
-                "nothing runs the app's migrations; unless you use --pre-deploy, add the line \
-                 `release: {line}` to a Procfile"
+            self.migration_warning = Some(format!(
+                "nothing runs the app's migrations; add the line `release: {line}` to a Procfile, \
+                 or use --pre-deploy"
             ));
         }
     }

@@ -65,7 +65,7 @@ fn assert_valid(dockerfile: &str) {
 fn warnings(recipe: &Recipe, variables: &[&str]) -> String {
     let needed = recipe.needed_variables.iter();
     let missing = needed.filter_map(|it| it.warning(|name| variables.contains(&name)));
-    recipe.warnings.iter().cloned().chain(missing).collect()
+    recipe.warnings.iter().chain(&recipe.migration_warning).cloned().chain(missing).collect()
 }
 
 /// Asserts that the Dockerfile has these parts in this order.

@@ -23,6 +23,8 @@ pub struct ImageBuild {
     pub private_files: BTreeSet<PathBuf>,
     /// For an app with only workers, what a generated Dockerfile runs instead of a web server.
     pub worker_command: Option<String>,
+    /// Whether a command runs before one of the project's services starts, as migrations do.
+    pub has_pre_deploy: bool,
 }
 
 impl ImageBuild {
@@ -145,12 +147,17 @@ impl App {
         }
 
         let private_files = self.private_files.clone();
+        let has_pre_deploy = self.containers().any(|other| {
+            (other.dockerfile == service.dockerfile || other.image() == service.image())
+                && (other.pre_deploy.is_some() || !other.pre_start.is_empty())
+        });
         builds.push(ImageBuild {
             service: service.name.clone(),
             image: service.image().to_owned(),
             build,
             inputs: inputs_of(service),
             worker_command: None,
+            has_pre_deploy,
             private_files,
         });
         Ok(())

@@ -215,8 +215,10 @@ fn an_existing_app_or_a_compose_file_gets_no_volume() {
 #[test]
 fn debug_pages_and_missing_migrations_are_reported() {
     let debug = [FASTAPI[0], ("main.py", "a = FastAPI(debug=True)"), ("alembic.ini", "")];
-    let warnings = recipe(&debug).warnings.concat();
-    assert!(warnings.contains("debug=True") && warnings.contains("release: alembic upgrade head"));
+    let found = recipe(&debug);
+    assert!(found.warnings.concat().contains("debug=True"));
+    assert!(found.migration_warning.unwrap().contains("release: alembic upgrade head"));
     let released = [FASTAPI[0], FASTAPI[1], debug[2], ("Procfile", "release: ./prepare")];
-    assert_eq!(recipe(&released).warnings, [""; 0]);
+    let found = recipe(&released);
+    assert_eq!((found.warnings.len(), found.migration_warning), (0, None));
 }

@@ -257,6 +257,9 @@ impl Source<'_> {
             Origin::Generated(recipe) => {
                 note(&format!("no Dockerfile: found {}", recipe.summary));
                 wanted.build.notices.extend(recipe.warnings);
+                if !wanted.has_pre_deploy {
+                    wanted.build.notices.extend(recipe.migration_warning);
+                }
                 let is_set = |name: &str| wanted.inputs.variables.contains_key(name);
                 let missing = recipe.needed_variables.iter().filter_map(|it| it.warning(is_set));
                 wanted.build.notices.extend(missing);

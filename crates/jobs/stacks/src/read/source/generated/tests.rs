@@ -5,7 +5,7 @@ use pontoon_build_wire::{BuildSummary, LocalBuild};
 use pontoon_compose::ProjectOptions;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::previews::Preview;
-use pontoon_stack_types::{ServiceImage, StackVersion};
+use pontoon_stack_types::{AppSettings, ServiceImage, StackVersion};
 
 use super::*;
 use crate::read::host;
@@ -28,6 +28,16 @@ impl SourceBuilder for Option<LocalBuild> {
 }
 
 async fn order(files: &[(&str, &str)], earlier: &StackVersion) -> Result<LocalBuild, String> {
+    let mut build: Option<LocalBuild> = None;
+    let error = fail_build(files, earlier, &mut build).await;
+    build.ok_or(error)
+}
+
+async fn fail_build(
+    files: &[(&str, &str)],
+    earlier: &StackVersion,
+    builder: &mut (dyn SourceBuilder + Send),
+) -> String {
     let directory = tempfile::tempdir().unwrap();
     for (name, text) in [("vars", "A=file")].iter().chain(files) {
         let path = directory.path().join(name);
@@ -39,9 +49,7 @@ async fn order(files: &[(&str, &str)], earlier: &StackVersion) -> Result<LocalBu
     let env_files = vec!["./vars".into()];
     let options = &ProjectOptions { directory: "/".into(), env_files, ..ProjectOptions::default() };
     let stack = &StackName::new("default", "shop");
-    let mut build: Option<LocalBuild> = None;
-    let result = Source { stack, tree, options, earlier, commit: "" }.build(&mut build).await;
-    build.ok_or(result.unwrap_err())
+    Source { stack, tree, options, earlier, commit: "" }.build(builder).await.unwrap_err()
 }
 
 fn built_by(recipe: &str) -> StackVersion {
@@ -87,6 +95,33 @@ async fn a_generated_ignore_list_hides_private_files_from_any_dockerfile() {
         let files = [("Dockerfile", "FROM a"), ("Dockerfile.dockerignore", list)];
         let build = order(&files, &StackVersion::default()).await.unwrap();
         assert_eq!(build.ignored.unwrap(), expected);
+    }
+}
+
+/// Keeps the notes, and fails the first build.
+impl SourceBuilder for Vec<String> {
+    fn note(&mut self, text: &str) {
+        self.push(text.to_owned());
+    }
+
+    fn data_options(&self) -> host::DataOptions {
+        panic!("uploads come after the builds")
+    }
+
+    fn build(&mut self, _: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
+        Box::pin(async { Err(String::new()) })
+    }
+}
+
+#[tokio::test]
+async fn a_pre_deploy_command_may_run_the_migrations() {
+    let app = [("requirements.txt", "fastapi"), ("main.py", "a = FastAPI()"), ("alembic.ini", "")];
+    for (pre_deploy, is_warned) in [("", true), ("alembic upgrade head", false)] {
+        let settings = AppSettings { pre_deploy: pre_deploy.to_owned(), ..AppSettings::default() };
+        let earlier = StackVersion { app: Some(settings), ..StackVersion::default() };
+        let mut notes = Vec::<String>::new();
+        fail_build(&app, &earlier, &mut notes).await;
+        assert_eq!(notes.concat().contains("migrations"), is_warned, "{notes:?}");
     }
 }
 
