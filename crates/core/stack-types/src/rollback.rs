@@ -58,16 +58,26 @@ pub fn before_adjustments(history: &[StackDeployment]) -> &[StackDeployment] {
     last.map_or(history, |position| &history[..=position])
 }
 
+/// Whether a rollback only cancels a scale or a failed `db` command. The code is not at fault.
+fn only_cancels(history: &[StackDeployment]) -> bool {
+    let Some(last) = history.last() else { return false };
+    match (&last.spec.version.controls.adjustment, last.status.phase) {
+        (Some(Adjustment::Scale(_)), phase) => phase != DeploymentPhase::Succeeded,
+        (Some(Adjustment::Database(_)), DeploymentPhase::Failed | DeploymentPhase::RolledBack) => {
+            true
+        }
+        _ => false,
+    }
+}
+
 /// Where a rollback leads by default. After a failure that is the last good deployment. Otherwise it
 /// is the last good one with another version before it, so that each rollback goes further back.
 /// Unless the rollback is exact, what it would leave to the stack makes no other version.
 #[must_use]
 pub fn rollback_target(history: &[StackDeployment], is_exact: bool) -> Option<&StackDeployment> {
-    let last = history.last()?;
-    let is_scale = matches!(last.spec.version.controls.adjustment, Some(Adjustment::Scale(_)));
-    if is_scale && last.status.phase != DeploymentPhase::Succeeded {
-        // This only cancels the scale: the code is not at fault.
-        return current_release(history);
+    if only_cancels(history) {
+        let databases = current(history).filter(|it| it.spec.version.has_only_databases());
+        return current_release(history).or(databases);
     }
 
     let history = before_adjustments(history);
@@ -117,6 +127,7 @@ pub fn has_only_lasting_changes(history: &[StackDeployment]) -> bool {
     let (old, new) = (&before.spec.version, &last.spec.version);
 
     last.status.phase == DeploymentPhase::Succeeded
+        && !only_cancels(history)
         && has_same_source(old, new)
         && (&old.variables, &before.status.images) == (&new.variables, &last.status.images)
         && (&old.domains, &old.app) != (&new.domains, &new.app)
@@ -202,6 +213,30 @@ mod tests {
                 rollback_target(&history(letters), false).map(|deployment| deployment.spec.number);
             assert_eq!(target, expected, "{letters}");
         }
+    }
+
+    #[test]
+    fn a_rollback_after_a_failed_db_command_keeps_the_running_version() {
+        // The deployments from this position on are `db` commands.
+        for (letters, first, expected) in
+            [("aA", 1, 1), ("abB", 2, 2), ("abbB", 2, 2), ("abb", 2, 1), ("aaA", 0, 2)]
+        {
+            let mut history = history(letters);
+            for deployment in &mut history[first..] {
+                let adjustment = Adjustment::Database("set db".to_owned());
+                deployment.spec.version.controls.adjustment = Some(adjustment);
+            }
+            assert_eq!(
+                rollback_target(&history, false).unwrap().spec.number,
+                expected,
+                "{letters}"
+            );
+        }
+
+        let mut history = history("aaA");
+        history[1].spec.version.domains.insert("shop.test".to_owned(), Default::default());
+        history[2].spec.version.controls.adjustment = Some(Adjustment::Database("set".to_owned()));
+        assert!(!has_only_lasting_changes(&history));
     }
 
     #[test]

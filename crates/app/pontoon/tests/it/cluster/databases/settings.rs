@@ -25,6 +25,9 @@ pub(super) fn a_bad_setting_is_rolled_back(shop: &Shop) {
     let error = set("postgres work_mem=plenty").expect_error();
     assert!(error.contains(r#"invalid value for parameter "work_mem""#), "{error}");
     assert_eq!(sql(STATE), "64MB|7MB|t");
+    // This clears the failure, although the stack has no earlier version.
+    shop.pontoon("rollback tuned").expect_ok();
+    assert_eq!(sql(STATE), "64MB|7MB|t");
     shop.pontoon("stack rm tuned").expect_ok();
 }
 
