@@ -204,6 +204,8 @@ pub(super) fn connect(app: &mut App, context: &RenderContext<'_>) {
         ));
     }
 
+    app.notices.extend(literal_references(context));
+
     // A MySQL in the stack's files may be running with the URLs, and losing them would restart it.
     let servers =
         app.databases.iter().filter(|it| it.is_added() || it.engine != DatabaseEngine::Mysql);
@@ -228,6 +230,29 @@ pub(super) fn connect(app: &mut App, context: &RenderContext<'_>) {
         }
     }
     join_networks(app, &servers, context);
+}
+
+/// A message for each of the stack's variables that expects a database's value to be filled in.
+fn literal_references(context: &RenderContext<'_>) -> Vec<String> {
+    let mut known = url_parts(context.stack, context.version);
+    known.extend(urls(&context.stack.name, context.version));
+    let message = |(name, value): (&String, &String)| {
+        let found = referenced_names(value).find(|it| known.contains_key(*it))?;
+        Some(format!(
+            "the value of {name} has ${{{found}}} as plain text, because --env and `pontoon env \
+             set` fill in nothing; set {name} in a file for --env-file or in your Compose file \
+             instead, and remove it with `pontoon env unset {name}`"
+        ))
+    };
+    context.version.variables.iter().filter_map(message).collect()
+}
+
+/// The names in `$NAME` and `${NAME}`.
+fn referenced_names(value: &str) -> impl Iterator<Item = &str> {
+    value.split('$').skip(1).filter_map(|rest| {
+        let rest = rest.strip_prefix('{').unwrap_or(rest);
+        rest.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next()
+    })
 }
 
 fn is_on(service: &StackService, network: &str) -> bool {

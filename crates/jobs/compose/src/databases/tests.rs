@@ -106,6 +106,26 @@ fn each_engine_runs_before_the_first_deploy() {
 }
 
 #[test]
+fn a_variable_that_refers_to_a_database_stays_text_with_a_warning() {
+    for (value, is_warned) in [
+        ("${DATABASE_HOST}:5432", true),
+        ("secret$DATABASE_URL", true),
+        ("${DATABASE_HOSTS}$", false),
+        ("DATABASE_HOST", false),
+    ] {
+        let app = AppSettings { image: "wordpress".to_owned(), ..AppSettings::default() };
+        let variables = [("DB_HOST".to_owned(), value.to_owned())].into();
+        let version = StackVersion { app: Some(app), variables, ..StackVersion::default() };
+        let stack = render(&with_added(version, "postgres"));
+
+        assert_eq!(variable(&stack, service(&stack, "web"), "DB_HOST").unwrap(), value);
+        let notices = stack.notices.concat();
+        assert_eq!(notices.contains("set DB_HOST in a file for --env-file"), is_warned, "{value}");
+        assert!(!notices.contains("secret"), "{notices}");
+    }
+}
+
+#[test]
 fn an_app_and_its_pre_deploy_command_get_the_url_and_wait_for_the_database() {
     let app = AppSettings {
         image: "app".to_owned(),
