@@ -10,6 +10,7 @@ mod clients;
 mod config;
 mod copy;
 mod data;
+mod dependencies;
 mod overrides;
 mod rules;
 mod settings;
@@ -30,6 +31,7 @@ pub use self::clients::{check_variable, default_variable, network_name, part_var
 pub(crate) use self::clients::{digest_of_urls, url_parts, variables_with_urls};
 pub use self::config::{data_limit, edit_config};
 pub use self::data::{data_for, is_database_volume, new_volume, volume_name};
+pub(crate) use self::dependencies::drop_dependencies;
 pub(crate) use self::overrides::{DatabaseOverride, added_names, take_overrides};
 pub use self::rules::ConfigError;
 use self::settings::ServerSettings;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::app::{App, translate};
-use crate::databases::take_overrides;
+use crate::databases::{drop_dependencies, take_overrides};
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::ComposeField;
 use crate::files::{ENV_FILE, FileLoader, ProjectFiles, STDIN, normal};
@@ -73,6 +73,7 @@ pub(crate) fn load_by(options: &ProjectOptions, loader: &mut FileLoader<'_>) -> 
     let mut root = include::combine(roots, loader)?;
     let overrides = loader.kept.as_ref().map(|it| take_overrides(&mut root, &it.added_databases));
     let overrides = overrides.transpose()?.unwrap_or_default();
+    drop_dependencies(&mut root, &overrides, loader)?;
     let profiles = profiles(options, loader);
     let mut stack = translate(&root, &name, loader, &profiles)?;
     stack.database_overrides = overrides;

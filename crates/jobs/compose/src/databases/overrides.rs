@@ -62,60 +62,13 @@ pub(crate) fn take_overrides(
             only.place
         )));
     }
-    let unlisted = Vec::from_iter(added.iter().filter(|name| !services.contains_key(*name)));
-    for (name, service) in services {
-        if let Some(needed) = fields_mut(service).and_then(|it| it.get_mut("depends_on")) {
-            drop_dependencies(name, needed, &overrides)?;
-            check_dependencies(name, needed, &unlisted)?;
-        }
-    }
     Ok(overrides)
 }
 
-fn fields_mut(node: &mut YamlNode) -> Option<&mut YamlMap> {
+pub(super) fn fields_mut(node: &mut YamlNode) -> Option<&mut YamlMap> {
     match &mut node.value {
         YamlValue::Map(map) => Some(map),
         _ => None,
-    }
-}
-
-/// Every service waits for the added databases anyway.
-fn drop_dependencies(
-    service: &str,
-    needed: &mut YamlNode,
-    overrides: &BTreeMap<String, DatabaseOverride>,
-) -> ComposeResult<()> {
-    let field = ComposeField::new(format!("services.{service}.depends_on"), needed);
-    for restart in overrides.keys().filter_map(|name| field.child(name)?.child("restart")) {
-        if restart.flag()? {
-            return Err(restart.error("is not supported for a database from `pontoon db add`"));
-        }
-    }
-    match &mut needed.value {
-        YamlValue::Map(map) => map.retain(|name, _| !overrides.contains_key(name)),
-        YamlValue::List(items) => {
-            items.retain(|item| item.text().is_none_or(|name| !overrides.contains_key(name)));
-        }
-        YamlValue::Null | YamlValue::Text(_) => {}
-    }
-    Ok(())
-}
-
-/// A client's first look at the files doesn't know the added databases, so it couldn't accept these.
-fn check_dependencies(service: &str, needed: &YamlNode, added: &[&String]) -> ComposeResult<()> {
-    let field = ComposeField::new(format!("services.{service}.depends_on"), needed);
-    let listed = field.texts().unwrap_or_default();
-    let is_required = |entry: ComposeField<'_>| {
-        entry.child("required").is_none_or(|required| required.flag().unwrap_or(true))
-    };
-    match added
-        .iter()
-        .find(|name| listed.contains(name) || field.child(name).is_some_and(is_required))
-    {
-        Some(name) => Err(field.error(format!(
-            "remove {name}; every service already waits for the databases from `pontoon db add`"
-        ))),
-        None => Ok(()),
     }
 }
 

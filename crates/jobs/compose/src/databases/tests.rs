@@ -9,7 +9,9 @@ use pontoon_stack_types::{
 use serde_json::json;
 
 use super::*;
-use crate::{DependencyCondition, DeploymentInputs, DesiredService, DesiredStack, load_kept};
+use crate::{
+    DependencyCondition, DeploymentInputs, DesiredService, DesiredStack, ProjectOptions, load_kept,
+};
 
 const URL: &str = "postgresql://app_a:login-secret@shop-postgres:5432/app?sslmode=disable";
 const OWN_DATABASE: &str = "db: {image: 'postgres:17', volumes: ['data:/var/lib/postgresql/data']}";
@@ -122,6 +124,28 @@ fn a_variable_that_refers_to_a_database_stays_text_with_a_warning() {
         let notices = stack.notices.concat();
         assert_eq!(notices.contains("set DB_HOST in a file for --env-file"), is_warned, "{value}");
         assert!(!notices.contains("secret"), "{notices}");
+    }
+}
+
+#[test]
+fn a_service_can_depend_on_an_added_database() {
+    let options = ProjectOptions { directory: "/".into(), ..ProjectOptions::default() };
+    let empty = StackVersion::default();
+    let with_database = with_added(empty.clone(), "postgres");
+    for needed in ["[postgres]", "{postgres: {condition: service_healthy}}"] {
+        let files = version(&format!("web: {{image: a, depends_on: {needed}}}"));
+        crate::scan(&shop(), &options, &files, &empty).unwrap();
+        let (_, mut stored) = crate::snapshot(&shop(), &options, &files, &with_database).unwrap();
+
+        let stack = render(&stored);
+        let [only] = &service(&stack, "web").dependencies[..] else { panic!("{needed}") };
+        assert_eq!((&*only.service, only.condition), ("postgres", DependencyCondition::Healthy));
+        assert!(!stack.notices.concat().contains("depends_on"));
+
+        stored.controls.databases.clear();
+        assert!(render(&stored).notices.concat().contains("no such service or database"));
+        let error = crate::snapshot(&shop(), &options, &files, &empty).err().unwrap().to_string();
+        assert!(error.contains("depends on postgres, which is not declared"), "{error}");
     }
 }
 

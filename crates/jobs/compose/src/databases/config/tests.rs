@@ -129,7 +129,7 @@ fn a_file_cannot_replace_the_database_and_outlasts_it() {
         ("db: {command: postgres}", "services.db.command: can't be set"),
         ("db: {image: 'postgres:16'}", "pontoon db upgrade"),
         ("db: {cpus: 1, x-setings: {a: 1}}", "x-setings: can't be set"),
-        ("web: {image: a, depends_on: [db]}", "remove db; every service already waits"),
+        ("web: {image: a, depends_on: {db: {restart: true}}}", "not supported"),
         ("db: {x-settings: {port: 1}}", "can't set port"),
         ("db: {cpus: 1}, web: {image: a, depends_on: {db: {restart: true}}}", "not supported"),
     ] {
