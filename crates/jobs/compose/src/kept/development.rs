@@ -6,7 +6,7 @@ use std::path::Path;
 
 use pontoon_stack_types::StackVersion;
 
-use super::{DOCKERFILES, had_compose_file, names_compose_file};
+use super::project_kind::{DOCKERFILES, had_compose_file, names_compose_file};
 use crate::files::ProjectFiles;
 use crate::project::{self, DEFAULT_FILES, ProjectOptions};
 use crate::yaml::YamlNode;
@@ -113,6 +113,7 @@ mod tests {
 
     use super::*;
     use crate::files::tests::FilesInMemory;
+    use crate::kept::project_kind::is_app;
 
     const DATABASE: &str =
         "services: {db: {image: 'postgres:${V:?}'}, mail: {image: axllent/mailpit}}";
@@ -177,9 +178,9 @@ mod tests {
         let app = AppSettings { ignores_compose_file: true, ..AppSettings::default() };
         let earlier = StackVersion { app: Some(app), ..StackVersion::default() };
         assert!(ignored_compose_file(&options(), &files, &earlier).is_some());
-        assert!(super::super::is_app(&options(), &files, &earlier).unwrap());
+        assert!(is_app(&options(), &files, &earlier).unwrap());
 
         let named = ProjectOptions { files: vec!["compose.yaml".into()], ..options() };
-        assert!(!super::super::is_app(&named, &files, &earlier).unwrap());
+        assert!(!is_app(&named, &files, &earlier).unwrap());
     }
 }
