@@ -5,55 +5,50 @@
 pub(crate) mod dns;
 mod ipv6;
 mod loopback;
+mod lost_nodes;
 mod overlay;
 mod proxies;
+mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr, SocketAddrV4};
+use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdSet;
 use ipnet::{IpNet, Ipv4Net};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
 use pontoon_agent_state::{
-    Assignments, NodeEvent, ObjectKey, ProblemKind, Problems, Report, ReportQueue, same_objects,
+    Assignments, ObjectKey, ProblemKind, Problems, ReportQueue, same_objects,
 };
 use pontoon_backoff::Schedule;
 use pontoon_discovery::dns::ClusterZone;
 use pontoon_discovery::services::ServiceIndex;
 use pontoon_ip_family::IpFamily;
-use pontoon_model::conditions::ConditionExt;
-use pontoon_model::node_state::NodeExt;
-use pontoon_model::node_state::internal_address;
 use pontoon_model::rehearsal::Outlet;
 use pontoon_model::settings::ROUND_ROBIN_SERVICES;
-use pontoon_network::{
-    HostPortForward, HostRoute, PortGroup, ServiceRules, ServiceTable, TransportProtocol,
-};
+use pontoon_network::{HostPortForward, HostRoute, ServiceRules, ServiceTable, TransportProtocol};
 use pontoon_paths::Choices;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
 
 use crate::config::NetworkConfig;
 use crate::cures::unreachable_nodes;
 use crate::external_access::AccessScope;
-use crate::host_ports::{PodPort, PodPorts};
+use crate::host_ports::PodPorts;
 use crate::network::{NodeNetwork, ProxyPortSet};
 use crate::networks::NodeNetworks;
 use crate::node_set::{NodeSet, any_node_differs};
 use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::pool_holder::{self, HeldAddresses};
-use crate::published_ports::{PortOwners, PublishedPorts, port_holders};
-use crate::routing;
+use crate::published_ports::{PortOwners, PublishedPorts};
 use crate::service_ports::ServicePorts;
-use crate::topology::{node_addresses, own_range, pod_range};
-use dns::{DNS_PORT, dns_redirects, serve_kube_dns};
+use crate::topology::{node_addresses, own_range};
 use ipv6::AppliedIpv6;
+pub(crate) use lost_nodes::{is_lost, lost_ranges};
 use overlay::AppliedOverlay;
+pub(crate) use table::host_port;
 
 /// Changes within this interval are applied together.
 const BATCH_DELAY: Duration = Duration::from_millis(3);
@@ -305,126 +300,6 @@ impl ServiceUpdater {
         self.problems.set(ProblemKind::Ipv6, self.network.ipv6.problem());
         Ok(())
     }
-
-    /// Resets the connections through Services to pods on lost nodes. Otherwise their clients would
-    /// wait until they time out. Pods that only terminate finish their connections.
-    async fn reset_connections(
-        &self,
-        assignments: &Assignments,
-        applied: &mut AppliedState,
-    ) -> Result<(), PodNetworkError> {
-        let unreachable =
-            lost_ranges(&mut applied.lost_ranges, assignments, &self.config.node_name);
-        if applied.unreachable != unreachable {
-            let ranges = unreachable.iter().copied().map(IpNet::V4).collect();
-            let reset = self.service_rules.set_unreachable(ranges).await?;
-            debug!(?unreachable, reset, "the lost nodes have changed");
-            applied.unreachable = unreachable;
-        }
-        Ok(())
-    }
-
-    /// Writes the service table if it has changed. With `resync`, also restores a table that
-    /// another program has changed.
-    async fn sync_table(
-        &self,
-        table: Arc<ServiceTable>,
-        applied: &mut AppliedState,
-        resync: bool,
-    ) -> Result<(), PodNetworkError> {
-        let is_new = applied.table.as_ref() != Some(&table);
-        if !is_new && !resync {
-            return Ok(());
-        }
-        self.network.admission.publish(PortGroup::Services, &table).await;
-        let synced = self.service_rules.sync(table.clone()).await?;
-        if is_new {
-            for name in &synced.not_served {
-                warn!(name, "a service is not served: its address or port is invalid or in use");
-            }
-            debug!(changes = synced.changes, "service table updated");
-        } else if synced.changes > 0 {
-            warn!("another program removed the nftables table of the services; restored it");
-        }
-        applied.table = Some(table);
-        self.network.route_loopback().await
-    }
-
-    /// The service table for the applied service ports and these host ports. With `resync`, also
-    /// finds out again which ports programs of the host use.
-    async fn service_table(
-        &self,
-        pod_ports: &PodPorts,
-        applied: &mut AppliedState,
-        resync: bool,
-    ) -> Result<ServiceTable, PodNetworkError> {
-        // Those of bridge networks have a table of their own.
-        let is_of_pod = |port: &&PodPort| self.config.cluster_cidr.contains(&port.pod_ip);
-        let host_ports: BTreeSet<_> =
-            pod_ports.values().flatten().filter(is_of_pod).map(host_port).collect();
-        if resync || applied.applied_ports != *pod_ports {
-            applied.kept_ports = None;
-            applied.applied_ports.clone_from(pod_ports);
-        }
-        applied.host_ports = host_ports;
-        let kept_ports = match &applied.kept_ports {
-            Some(kept_ports) => kept_ports.clone(),
-            None => {
-                self.update_published_ports(pod_ports, applied).await;
-                let host_ports = applied.host_ports.iter().map(|port| (port.protocol, port.port));
-                let host_ports: BTreeSet<_> = host_ports.collect();
-                let service_ports = &applied.service_ports;
-                let is_published = |port: &_| {
-                    (host_ports.contains(port) || service_ports.is_node_port(port))
-                        && !applied.published_ports.is_claimed(port)
-                };
-                self.network.kept_ports(is_published).await?
-            }
-        };
-        applied.kept_ports = Some(kept_ports.clone());
-        let mut services = applied.published_ports.served(&applied.service_ports.by_key);
-        if let Some((address, _)) = &applied.dns {
-            serve_kube_dns(&mut services, &applied.services, *address);
-            if address.port() != DNS_PORT {
-                services.extend(dns_redirects(*address));
-            }
-        }
-        let refused = routing::refused_range(self.config.service_cidr, &applied.route_conflicts);
-        Ok(ServiceTable {
-            cluster_cidr: self.config.cluster_cidr.into(),
-            service_cidr: Some(refused),
-            round_robin_max: applied.round_robin_max(),
-            services,
-            host_ports: applied.host_ports.clone(),
-            kept_ports: &kept_ports | &applied.loopback_ports,
-        })
-    }
-
-    /// Finds the node ports that programs of the host or pods have, and reports them.
-    async fn update_published_ports(&self, pod_ports: &PodPorts, applied: &mut AppliedState) {
-        // A port belongs to one Service in both families.
-        let services = &applied.service_ports.on_node().union(applied.ipv6.ports.on_node());
-        let network: &NodeNetwork = &self.network;
-        let assignments = applied.computed_from.as_deref();
-        let pods = assignments.map(|all| port_holders(pod_ports, all)).unwrap_or_default();
-        let new = applied.published_ports.update(network, services, &pods).await;
-        self.problems.set(ProblemKind::PublishedPorts, applied.published_ports.problem());
-        let owners = applied.published_ports.owners();
-        self.published.send_if_modified(|old| std::mem::replace(old, owners.clone()) != *owners);
-        for port in new {
-            let regarding = applied.reference(&(port.service.namespace, port.service.name));
-            let (message, at) = (port.message, Timestamp::now());
-            let event = NodeEvent {
-                regarding,
-                warning: true,
-                reason: "PortInUse".into(),
-                message,
-                cause: None,
-                at,
-            };
-            self.report_queue.put(Report::Event(Box::new(event)));
-        }
-    }
 }
 
 impl AppliedState {
@@ -568,35 +443,6 @@ fn same_pod_addresses(a: &Assignments, b: &Assignments) -> bool {
     a.pods.keys().eq(b.pods.keys())
         && a.pods.values().zip(b.pods.values()).all(same_pod)
         && !any_node_differs(&a.nodes, &b.nodes, ClusterZone::pod_ranges)
-}
-
-/// The addresses of the lost nodes and the ranges of their pods. `name` is the name of this node,
-/// which is not lost for itself.
-pub(crate) fn lost_ranges(
-    known: &mut NodeSet<Ipv4Net>,
-    assignments: &Assignments,
-    name: &str,
-) -> OrdSet<Ipv4Net> {
-    known.update(&assignments.nodes, |other, node| {
-        let ranges = || [internal_address(node).map(Ipv4Net::from), pod_range(node)];
-        (other != name && is_lost(node)).then(ranges).into_iter().flatten().flatten()
-    })
-}
-
-/// Whether the managers have found that the whole machine does not respond. If only its daemon is
-/// down, `Ready` is `False`, and the pods keep running.
-pub(crate) fn is_lost(node: &Node) -> bool {
-    node.ready_condition().is_some_and(ConditionExt::is_unknown)
-}
-
-/// A pod's host port as the service table has it.
-pub(crate) fn host_port(port: &PodPort) -> HostPortForward {
-    HostPortForward {
-        host_ip: port.host_ip.map(IpAddr::V4),
-        protocol: port.protocol,
-        port: port.host_port,
-        target: SocketAddr::from((port.pod_ip, port.pod_port)),
-    }
 }
 
 #[cfg(test)]

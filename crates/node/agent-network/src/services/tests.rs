@@ -3,6 +3,7 @@
 use super::*;
 use crate::firewall::FirewallReconciler;
 use crate::networks::tests::FakeKernel;
+use pontoon_agent_state::Report;
 use pontoon_model::names::ANNOTATION_CLIENT_ADDRESS;
 use pontoon_network::{Netns, Network};
 use pontoon_test_support::{find_program, is_root};
