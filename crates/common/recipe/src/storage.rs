@@ -403,8 +403,7 @@ impl Planner<'_> {
 
     fn check_losses(&mut self) -> Result<(), StorageError> {
         let request = self.request;
-        // Files only move out of generated images.
-        if request.gets_its_files_moved(self.mode) && !self.storage.has_rails_dockerfile {
+        if request.gets_its_files_moved(self.mode) {
             return Ok(());
         }
         let directory = self.storage.directory().unwrap_or("/data");

@@ -1,10 +1,11 @@
-//! The SQLite databases and uploads that an app with a generated image has written to its container.
+//! The SQLite databases and uploads that an app has written to its container.
 //!
 //! A manager asks the node for these [`AppFiles`] before it replaces the container, and gives the
 //! service a volume. The node copies the files once the container has ended. Later containers get
 //! a symlink at each former path, so every version of the app finds its data, including an old one.
 
 mod find;
+mod places;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -13,15 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::find::AppContainer;
+
 /// The container label with a service's [`MovedFiles`].
 pub const LABEL_MOVED_FILES: &str = "pontoon.moved-files";
 /// The [`MovedFiles`] of the next task, on a pod that has to hand its files over.
 pub const ANNOTATION_MOVED_FILES: &str = "pontoon.io/moved-files";
 /// In the node API. It's followed by a pod's uid, and the response is [`AppFiles`].
 pub const APP_FILES_PATH: &str = "/app-files/";
+/// Where the volume is mounted unless the app has a place for it.
+pub const OWN_DIRECTORY: &str = "/app-data";
 
-/// Where a generated image has the app.
-const APP_DIRECTORY: &str = "/app";
 /// The files that SQLite keeps beside a database. The first two have parts of its content.
 const SQLITE_SUFFIXES: [&str; 3] = ["-wal", "-journal", "-shm"];
 
@@ -34,13 +37,14 @@ pub enum AppFramework {
 }
 
 impl AppFramework {
-    /// Where `pontoon_recipe` mounts the volume of a new app.
+    /// Where `pontoon_recipe` mounts the volume of a new app that is in the directory `app`.
     #[must_use]
-    pub fn directory(self) -> &'static str {
+    pub fn directory(self, app: &str) -> String {
+        let app = app.trim_end_matches('/');
         match self {
-            Self::Django => "/data",
-            Self::Laravel => "/app/storage/app",
-            Self::Rails => "/app/storage",
+            Self::Django => "/data".to_owned(),
+            Self::Laravel => format!("{app}/storage/app"),
+            Self::Rails => format!("{app}/storage"),
         }
     }
 }
@@ -49,14 +53,18 @@ impl AppFramework {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AppFiles {
+    /// The container's working directory.
+    pub app: String,
     pub framework: Option<AppFramework>,
     pub databases: BTreeSet<String>,
     /// Directories.
     pub uploads: BTreeSet<String>,
-    /// At least the size of the data.
+    /// Roughly the size of the data.
     pub bytes: u64,
     /// Whether a copy may not fit on the node's disk.
     pub lacks_space: bool,
+    /// Whether there are more paths than a service can keep. Only some are listed then.
+    pub has_too_many: bool,
 }
 
 impl AppFiles {
@@ -80,7 +88,10 @@ pub struct MovedFiles {
     pub links: BTreeMap<String, String>,
     /// The paths of the SQLite databases, whether they are linked or not.
     pub databases: BTreeSet<String>,
+    /// `None` unless a recipe has adapted the image to it.
     pub framework: Option<AppFramework>,
+    /// Whether the app wrote the files although it had a database server, which can't replace them.
+    pub is_beside_server: bool,
     /// Counts the moves. A task with another number still has files to hand over.
     pub number: u32,
 }

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_app_gets_a_volume_and_an_existing_one_a_warning() {
+    fn only_a_new_app_gets_a_volume_from_its_build() {
         assert_eq!(recipe(&DJANGO).with_rails_dockerfile(), None);
         let storage = recipe(RAILS).with_rails_dockerfile().unwrap().storage;
         let inputs = &BuildInputs::default();
@@ -127,7 +127,6 @@ mod tests {
         };
 
         assert_eq!(plan(true).volume, Some("/rails/storage"));
-        assert_eq!(plan(false).volume, None);
-        assert!(plan(false).warnings.concat().contains("loses the SQLite database"));
+        assert_eq!(plan(false), storage::StoragePlan::default(), "the deployment moves its files");
     }
 }

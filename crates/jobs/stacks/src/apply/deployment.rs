@@ -39,6 +39,7 @@ use crate::plan::deleted_volumes::undelete_warnings;
 use crate::plan::hosts::Survey;
 use crate::plan::images::choice::KnownImages;
 use crate::plan::images::{self, Pinning, Purpose};
+use crate::plan::volumes::ImageConfigs;
 use crate::plan::{container_files, deferred, dependents, lost_nodes, runs, uploads};
 use crate::read::drift;
 use crate::read::history::{self, data_rollback};
@@ -276,7 +277,8 @@ impl Run<'_> {
         }
         let is_way_back = self.status.borrow().phase == DeploymentPhase::RollingBack;
         container_files::keep(&mut desired, version, &host.view.read())?;
-        self.pin(&mut desired, has_run.then_some(deployment), is_way_back, report).await?;
+        let configs =
+            self.pin(&mut desired, has_run.then_some(deployment), is_way_back, report).await?;
         let restored = deployment.status.services.as_deref().filter(|_| is_way_back);
         let notices =
             deferred::choose_forms(&mut desired, restored.unwrap_or_default(), &host.view.read());
@@ -296,7 +298,13 @@ impl Run<'_> {
         }
         dependents::follow_dependencies(&mut desired, &host.view.read());
         if !is_way_back {
-            let moves = container_files::move_to_volumes(host, &mut desired, version, self.earlier);
+            let moves = container_files::move_to_volumes(
+                host,
+                &mut desired,
+                version,
+                self.earlier,
+                &configs,
+            );
             Box::pin(moves).await?.into_iter().for_each(|text| report(StackEvent::Notice(text)));
         }
         Ok(Arc::new(desired))
@@ -309,7 +317,7 @@ impl Run<'_> {
         origin: Option<&StackDeployment>,
         is_way_back: bool,
         report: &StackReporter<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<ImageConfigs, String> {
         // A new leader keeps what the last one has resolved.
         let resumed = Some(self.deployment).filter(|own| !own.status.pins.is_empty());
         let origin = if is_way_back { origin } else { resumed.or(origin) };
@@ -330,7 +338,7 @@ impl Run<'_> {
         if !is_way_back {
             self.status.send_modify(|status| status.pins = pinned.pins);
         }
-        Ok(())
+        Ok(pinned.configs)
     }
 
     /// The objects that this deployment is to bring about.

@@ -1,16 +1,21 @@
-//! Saves the SQLite databases and uploads that an app with a generated image has in its container.
+//! Saves the SQLite databases and uploads that an app with a built image has in its container.
 //!
 //! A deployment that would end such a container [moves](move_to_volumes) the files to a volume, or
 //! is refused. The volume belongs to the running service rather than to a version, so later
 //! deployments and rollbacks [keep] it. See [`pontoon_mounts::app_files`] for the node's part.
+//!
+//! A service of a Compose file only gets a volume that its file names.
 
 mod layout;
+mod obstacles;
+mod search;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
+use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::Cache;
 use pontoon_compose::{DesiredService, DesiredStack};
@@ -18,58 +23,70 @@ use pontoon_docker_types::app::AppService;
 use pontoon_model::docker_volumes::has_run;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::pod_state::PodExt;
-use pontoon_mounts::app_files::{APP_FILES_PATH, AppFiles};
+use pontoon_mounts::app_files::OWN_DIRECTORY;
 use pontoon_recipe::{DatabaseMode, VARIABLE_DATABASE};
 use pontoon_services::mounted::tasks;
 use pontoon_services::{UpdateEffect, effect, named};
 use pontoon_stack_types::{StackDeployment, StackVersion};
-use tokio::time::{Instant, sleep};
 
+use self::layout::{is_handing_over, mode_of, targets, variable};
 pub(crate) use self::layout::{keep, moved_files, volume_at};
-use self::layout::{mode_of, variable};
-use crate::plan::volumes::groups;
+use self::search::{Finding, expects_database};
+use crate::plan::changes::variables::of_service;
+use crate::plan::volumes::{ImageConfigs, groups};
 use crate::read::history;
 use crate::read::host::StackHost;
 use crate::shared::lines::list;
 use crate::shared::workloads::{present_spec, present_specs};
 
-/// How long a node may take to search a container.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
-/// For how long a node is asked again, because its daemon may be restarting.
-const RETRY_TIME: Duration = Duration::from_secs(5);
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// The recipes whose images have no program of the user's, and the name for no recipe.
-const WITHOUT_DATA: [&str; 2] = ["static", ""];
+/// The recipe whose images have no program of the user's.
+const RECIPE_STATIC: &str = "static";
 
 /// A running service whose containers may have data.
 struct Candidate {
     spec: AppService,
     tasks: Vec<Arc<Pod>>,
+    /// Whether its Dockerfile was generated.
+    has_recipe: bool,
+    mode: Option<DatabaseMode>,
 }
 
 /// Gives a volume to each service whose data would end with its container. The images must be
 /// pinned. Returns notices.
 ///
 /// # Errors
-/// If data would be lost, or a node can't tell. The message has the next step.
+/// If data would be lost that a later deployment could save. The message has the next step.
 pub(crate) async fn move_to_volumes(
     host: &StackHost,
     desired: &mut DesiredStack,
     version: &StackVersion,
     history: &[StackDeployment],
+    configs: &ImageConfigs,
 ) -> Result<Vec<String>, String> {
     let Some(running) = history::current(history) else { return Ok(Vec::new()) };
     let mut ending = candidates(desired, &running.spec.version, version, &host.view.read());
     ending.retain(|candidate| is_ending(desired, &candidate.spec, &host.view.read()));
 
-    let mut notices = Vec::new();
+    let mut searches = Vec::new();
     for candidate in &ending {
-        if let Some(files) = candidate.files(host).await? {
-            notices.push(layout::add_move(desired, version, candidate, &files, &host.view.read())?);
-        }
+        searches.push(candidate.search(host));
     }
-    if !notices.is_empty() {
-        groups::label(desired);
+    let findings = join_all(searches).await;
+
+    let mut notices = Vec::new();
+    for (candidate, finding) in ending.iter().zip(findings) {
+        let cache = &host.view.read();
+        match finding {
+            Finding::Nothing => {}
+            Finding::Files(files) => {
+                notices.push(layout::add_move(desired, version, candidate, files, cache)?);
+                groups::label(desired);
+            }
+            Finding::Unknown(unchecked) => {
+                let is_expected = candidate.expects_data(desired, configs, cache);
+                notices.extend(unchecked.allow(&candidate.spec.name, is_expected)?);
+            }
+        }
     }
     for service in &desired.services {
         check_database(desired, service, version, &host.view.read())?;
@@ -85,13 +102,16 @@ pub(crate) async fn check_sleep(
 ) -> Result<(), String> {
     let all = candidates(desired, version, version, &host.view.read());
     for candidate in &all {
-        if let Some(files) = candidate.files(host).await? {
-            return Err(format!(
-                "{} would lose {}; {}",
-                candidate.spec.name,
-                list(files.paths()),
-                restart_advice(desired)
-            ));
+        let name = &candidate.spec.name;
+        match candidate.search(host).await {
+            Finding::Nothing => {}
+            Finding::Files(files) => {
+                let advice = move_advice(desired, version);
+                return Err(format!("{name} would lose {}; {advice}", list(files.paths())));
+            }
+            Finding::Unknown(unchecked) => {
+                return Err(format!("the node {} can't check {name} for data", unchecked.node));
+            }
         }
     }
     Ok(())
@@ -109,18 +129,11 @@ fn candidates(
     let prefix = format!("{}_", desired.name.name);
     let candidate = |spec: AppService| {
         let (_, build) = running.build_of(spec.name.strip_prefix(&prefix)?)?;
-        if spec.is_job() || WITHOUT_DATA.contains(&build.recipe.as_str()) {
-            return None;
-        }
-        // Such an image already puts the data where it's kept.
-        let is_placed = match mode_of(&spec, desired, running, cache) {
-            _ if moved_files(&spec).is_some() => false,
-            Some(DatabaseMode::Server) => true,
-            Some(DatabaseMode::Sqlite) => spec.mounts().next().is_some(),
-            Some(DatabaseMode::Temporary) | None => false,
-        };
         let new = successor(desired, &spec).map_or(&spec, |new| &new.spec);
-        if is_placed || mode_of(new, desired, version, cache) == Some(DatabaseMode::Temporary) {
+        if spec.is_job()
+            || build.recipe == RECIPE_STATIC
+            || mode_of(new, desired, version, cache) == Some(DatabaseMode::Temporary)
+        {
             return None;
         }
         let mut tasks = tasks(&desired.name.namespace, &spec, cache);
@@ -132,7 +145,8 @@ fn candidates(
         if tasks.iter().any(is_up) {
             tasks.retain(is_up);
         }
-        Some(Candidate { spec, tasks })
+        let mode = mode_of(&spec, desired, running, cache);
+        Some(Candidate { spec, tasks, has_recipe: !build.recipe.is_empty(), mode })
     };
     present_specs(desired, cache).into_iter().filter_map(candidate).collect()
 }
@@ -150,39 +164,25 @@ fn is_ending(desired: &DesiredStack, old: &AppService, cache: &Cache) -> bool {
 }
 
 impl Candidate {
-    /// The data of the first replica that has any.
-    async fn files(&self, host: &StackHost) -> Result<Option<AppFiles>, String> {
-        for task in &self.tasks {
-            let files = self.files_of(host, task).await?;
-            if !files.is_empty() {
-                return Ok(Some(files));
-            }
+    /// Whether there is a reason to expect data in a container that couldn't be searched.
+    fn expects_data(&self, desired: &DesiredStack, configs: &ImageConfigs, cache: &Cache) -> bool {
+        // An earlier attempt has found some.
+        if self.tasks.iter().any(|task| is_handing_over(task)) {
+            return true;
         }
-        Ok(None)
-    }
+        if moved_files(&self.spec).is_some() || self.mode == Some(DatabaseMode::Server) {
+            return false;
+        }
 
-    async fn files_of(&self, host: &StackHost, task: &Pod) -> Result<AppFiles, String> {
-        let node = task.node_name().unwrap_or_default();
-        let path = format!("{APP_FILES_PATH}{}", task.metadata.uid.as_deref().unwrap_or_default());
-        let deadline = Instant::now() + RETRY_TIME;
-        let problem = loop {
-            match host.volumes.dialer.get(node, &path, SEARCH_TIMEOUT).await {
-                Ok(files) => return Ok(files),
-                Err(error) if error.status == http::StatusCode::NOT_FOUND.as_u16() => {
-                    break "it runs an earlier release; upgrade that node first".to_owned();
-                }
-                Err(error) if Instant::now() >= deadline => {
-                    break format!("{}; see `pontoon status`, and try again", error.message);
-                }
-                Err(_) => sleep(RETRY_PAUSE).await,
-            }
-        };
-        Err(format!(
-            "{} may have SQLite files or uploads in its container, but the node {node} can't \
-             check that: {problem}. {}",
-            self.spec.name,
-            opt_out()
-        ))
+        let image = configs.get(&self.spec.container.config.image);
+        let lines = image.into_iter().flat_map(|image| &image.env);
+        let pairs = lines.filter_map(|line| line.split_once('='));
+        let mut variables =
+            BTreeMap::from_iter(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        for (name, mut values) in of_service(&self.spec, desired, cache) {
+            variables.extend(values.pop_last().map(|value| (name, value)));
+        }
+        expects_database(&variables, &targets(&self.spec))
     }
 }
 
@@ -215,7 +215,14 @@ fn check_database(
     ))
 }
 
-fn restart_advice(desired: &DesiredStack) -> String {
+/// How to move the files without any other change.
+fn move_advice(desired: &DesiredStack, version: &StackVersion) -> String {
+    if version.app.is_none() {
+        return format!(
+            "first deploy the service with a new volume at {OWN_DIRECTORY} that only it uses, and \
+             without a pre-deploy command"
+        );
+    }
     let stack = desired.name.argument();
     format!("first run `pontoon restart --stack {stack}`, which moves the files to a volume")
 }

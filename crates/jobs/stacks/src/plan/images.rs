@@ -61,6 +61,8 @@ pub(crate) struct Pinned {
     pub pins: BTreeMap<String, PinnedImage>,
     /// The digest of each tag that was resolved.
     pub digests: BTreeMap<String, String>,
+    /// Those that could be read, including the images that are replaced.
+    pub configs: ImageConfigs,
 }
 
 /// Pins the images of the services and steps, and completes their volumes. An image that has run
@@ -130,7 +132,7 @@ pub(crate) async fn pin(
         pins.entry(service.clone()).or_insert_with(|| pin.clone());
     }
     facts.record(&mut pins);
-    Ok(Pinned { pins, digests: found_digests(lookups) })
+    Ok(Pinned { pins, digests: found_digests(lookups), configs: facts.configs })
 }
 
 impl Pinning<'_> {

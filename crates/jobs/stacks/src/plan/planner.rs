@@ -12,6 +12,7 @@ use pontoon_stack_types::plan::{DeploymentPlan, DestructiveChange};
 use pontoon_stack_types::{ImageRequest, Stack, StackDeployment, StackVersion};
 
 use crate::plan::changes::Transition;
+use crate::plan::container_files::move_to_volumes;
 use crate::plan::deleted_volumes::undelete_warnings;
 use crate::plan::hosts::Survey;
 use crate::plan::images::choice::KnownImages;
@@ -71,6 +72,7 @@ impl Planner<'_> {
             }
         };
         let mut digests = BTreeMap::new();
+        let mut configs = BTreeMap::new();
         if let Some(host) = host {
             let request = &match origin {
                 Some(_) => ImageRequest::default(),
@@ -80,7 +82,8 @@ impl Planner<'_> {
             };
             let known = &KnownImages::new(origin, history);
             let pinning = self.pinning(request, known);
-            digests = images::pin(host, &mut desired, pinning, &report).await?.digests;
+            images::Pinned { digests, configs, .. } =
+                images::pin(host, &mut desired, pinning, &report).await?;
         }
         let notices = deferred::choose_forms(&mut desired, &[], &self.reader.view.read());
         warnings.lock().extend(notices);
@@ -90,7 +93,7 @@ impl Planner<'_> {
         }
         dependents::follow_dependencies(&mut desired, &self.reader.view.read());
         if let Some(host) = host {
-            let moves = container_files::move_to_volumes(host, &mut desired, version, history);
+            let moves = move_to_volumes(host, &mut desired, version, history, &configs);
             let moves = Box::pin(moves).await?;
             warnings.lock().extend(moves);
         }

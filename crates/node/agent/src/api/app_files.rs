@@ -5,8 +5,9 @@ use std::io;
 use http::{Response, StatusCode};
 use pontoon_agent_state::pod_spec::containers;
 use pontoon_http::{Body, full};
+use pontoon_model::volumes::absolute_path;
 use pontoon_mounts::PodDirs;
-use pontoon_mounts::app_files::AppFiles;
+use pontoon_mounts::app_files::{AppContainer, AppFiles};
 use serde_json::json;
 
 use super::{refuse, respond};
@@ -35,19 +36,32 @@ async fn find(agent: &Agent, uid: &str) -> io::Result<AppFiles> {
     };
 
     let name = &container.name;
-    let id = container_id(name, snapshot.containers.get(name).map_or(0, |it| it.restarts));
+    let state = snapshot.containers.get(name).cloned().unwrap_or_default();
+    let id = container_id(name, state.restarts);
     let config = agent.config();
     let kept = KeptFiles::new(&PodDirs::new(&config.data_dir, &config.run_dir, uid), name);
     let writable = [sandbox.layer_path(&id), Some(kept.layer())];
     let root = sandbox.rootfs_path(&id);
     let layers = snapshot.layers.clone();
-    let free = agent.facts().disk_available_bytes;
+    let free_bytes = agent.facts().disk_available_bytes;
+    let own_directory = container.working_dir.clone().filter(|path| !path.is_empty());
+    let working_directory = own_directory.unwrap_or(state.image_directory);
+    let mounts = container.volume_mounts.iter().flatten().map(|mount| &mount.mount_path);
+    let volumes = mounts.chain(&state.image_volumes).map(|path| absolute_path(path)).collect();
 
     let find = move || {
         let mut uppers = writable.into_iter().flatten().map(|layer| layer.join("upper"));
-        match uppers.find(|upper| upper.is_dir()) {
-            Some(upper) => AppFiles::find(&upper, &layers, &root, free),
-            None => Ok(AppFiles::default()),
+        let Some(upper) = uppers.find(|upper| upper.is_dir()) else {
+            return Ok(AppFiles::default());
+        };
+        // A kept layer has no root filesystem between two runs, and can't be copied then.
+        let is_mounted = root.is_dir();
+        let root = if is_mounted { root } else { upper.clone() };
+        let container =
+            AppContainer { upper, layers, root, working_directory, volumes, free_bytes };
+        match AppFiles::find(&container)? {
+            files if is_mounted || files.is_empty() => Ok(files),
+            _ => Err(io::Error::other("the container is about to restart")),
         }
     };
     tokio::task::spawn_blocking(find).await?

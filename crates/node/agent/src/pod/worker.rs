@@ -110,6 +110,9 @@ pub(crate) struct ContainerSnapshot {
     /// The state of Docker's health check in the last run, if the container has one.
     pub health: Option<Arc<ContainerHealth>>,
     pub start_failure: Option<StartFailure>,
+    /// The working directory and the volumes in its image's config.
+    pub image_directory: String,
+    pub image_volumes: Vec<String>,
 }
 
 /// The agent's handle of a pod worker. Dropping it aborts the worker, and its containers keep
@@ -509,9 +512,16 @@ impl PodWorker {
         let containers = self.state.containers.iter().map(|(name, container_state)| {
             let restarts = container_state.restarts;
             let running_id = container_state.is_running().then(|| container_id(name, restarts));
-            let health = self.health.get(name).cloned();
-            let start_failure = container_state.start_failure.clone();
-            (name.clone(), ContainerSnapshot { restarts, running_id, health, start_failure })
+            let image = self.state.images.get(name).map(|image| &image.defaults);
+            let snapshot = ContainerSnapshot {
+                restarts,
+                running_id,
+                health: self.health.get(name).cloned(),
+                start_failure: container_state.start_failure.clone(),
+                image_directory: image.map(|it| it.working_dir.clone()).unwrap_or_default(),
+                image_volumes: image.map(|it| it.volumes.clone()).unwrap_or_default(),
+            };
+            (name.clone(), snapshot)
         });
         *self.snapshot.lock() = Some(PodSnapshot {
             pod: self.pod.clone(),

@@ -1,92 +1,246 @@
 //! Finds an app's data in the writable layer of its container, which may be running.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::{self, ErrorKind, Read};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use pontoon_tree::{
-    Confinement, EntryKind, TreeEntry, describe_handle, open_handle, open_in, path_of, walk_files,
-};
+use pontoon_tree::{Confinement, TreeEntry, describe_handle, open_handle, open_in, path_of};
 use rustix::fs::{OFlags, fstat};
 use rustix::io::Errno;
 
-use super::{APP_DIRECTORY, AppFiles, AppFramework, SQLITE_SUFFIXES};
+use super::places::{self, BROWSER_FILES, is_within};
+use super::{AppFiles, AppFramework, SQLITE_SUFFIXES};
 
 const SQLITE_HEADER: &[u8; 16] = b"SQLite format 3\0";
-const UPLOAD_DIRECTORIES: [&str; 4] = ["media", "mediafiles", "upload", "uploads"];
-/// These make a file an upload, too, if the app has created its directory.
-const UPLOAD_EXTENSIONS: [&str; 12] =
-    ["docx", "gif", "heic", "jpeg", "jpg", "mp3", "mp4", "pdf", "png", "webp", "xlsx", "zip"];
-/// What an app writes below these directories can be made again.
-const SCRATCH_DIRECTORIES: [&str; 9] = [
-    ".cache",
-    ".next",
-    ".venv",
-    "cache",
-    "framework",
-    "node_modules",
-    "staticfiles",
-    "tmp",
-    "vendor",
-];
-/// A start command may build images into these.
-const OUTPUT_DIRECTORIES: [&str; 5] = ["assets", "build", "dist", "out", "static_root"];
-/// The most paths that a service's label may list.
+/// The most paths that a service's label may list, and the most that a search collects.
 const PATHS_MAX: usize = 100;
-/// How many entries of the app's directory are searched for `manage.py`.
-const SUBDIRECTORIES_MAX: usize = 1000;
+const FOUND_MAX: usize = 100_000;
+/// How many entries of a directory are searched for `manage.py`, or for code.
+const ENTRIES_MAX: usize = 1000;
+const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
+const HANDLE: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW);
+
+/// A container to search.
+pub struct AppContainer {
+    /// The writable layer.
+    pub upper: PathBuf,
+    /// Those of the image.
+    pub layers: Vec<PathBuf>,
+    /// Has all layers.
+    pub root: PathBuf,
+    pub working_directory: String,
+    /// The paths of its mounts and its image's volumes, which are kept or dropped in other ways.
+    pub volumes: Vec<String>,
+    /// The free space on the node's disk.
+    pub free_bytes: u64,
+}
+
+struct Search<'s> {
+    container: &'s AppContainer,
+    upper: OwnedFd,
+    found: AppFiles,
+}
 
 impl AppFiles {
-    /// `upper` is the writable layer, `layers` are those of the image, and `root` has them all.
     /// Blocking.
     ///
     /// # Errors
-    /// If the layer can't be read, or has too many databases.
-    pub fn find(upper: &Path, layers: &[PathBuf], root: &Path, free: u64) -> io::Result<Self> {
-        let upper = OwnedFd::from(File::open(upper)?);
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY;
-        let app = match open_in(&upper, APP_DIRECTORY, flags, Confinement::NoSymlinks) {
-            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(Self::default()),
-            app => app?,
-        };
-        let framework = framework(&OwnedFd::from(File::open(root)?));
+    /// If the layer can't be read.
+    pub fn find(container: &AppContainer) -> io::Result<Self> {
+        let root = OwnedFd::from(File::open(&container.root)?);
+        let app = resolve(&root, &container.working_directory).unwrap_or_else(|| "/".to_owned());
+        let found = Self { framework: framework(&root, &app), app, ..Self::default() };
+        let mut search = Search { container, upper: File::open(&container.upper)?.into(), found };
 
-        let mut found = Self { framework, ..Self::default() };
-        for file in walk_files(app) {
-            let (entry, handle) = file?;
-            // An empty file may be only a mount point.
-            if !matches!(entry.kind, EntryKind::File { size: 1.. }) {
-                continue;
-            }
-            found.bytes = found.bytes.saturating_add(entry.allocated);
-            let path = format!("{APP_DIRECTORY}/{}", String::from_utf8_lossy(&entry.path));
-
-            if is_database(&path, &handle)? {
-                // Opening a database is enough to copy it to the writable layer.
-                if !is_shipped(&path, &entry, layers) || has_log(&upper, &path) {
-                    found.databases.insert(path);
-                }
-            } else if let Some(directory) = upload_directory(framework, &path, layers)
-                && !found.uploads.contains(directory)
-                && !is_shipped(&path, &entry, layers)
-            {
-                found.uploads.insert(directory.to_owned());
-            }
-            if found.databases.len() + found.uploads.len() > PATHS_MAX {
-                return Err(io::Error::other(format!(
-                    "it has data at more than {PATHS_MAX} paths"
-                )));
-            }
+        let mut queue = vec!["/".to_owned()];
+        while let Some(directory) = queue.pop().filter(|_| search.found.count() < FOUND_MAX) {
+            queue.extend(search.visit(&directory)?);
         }
-        found.lacks_space = found.bytes > free;
+        if search.found.count() > PATHS_MAX {
+            search.group_databases();
+        }
+
+        let mut found = search.found;
+        found.lacks_space = found.bytes > container.free_bytes;
+        found.has_too_many = found.count() > PATHS_MAX;
+        for paths in [&mut found.databases, &mut found.uploads] {
+            *paths = std::mem::take(paths).into_iter().take(PATHS_MAX).collect();
+        }
         Ok(found)
+    }
+
+    fn count(&self) -> usize {
+        self.databases.len() + self.uploads.len()
     }
 }
 
-fn framework(root: &OwnedFd) -> Option<AppFramework> {
+impl Search<'_> {
+    /// Looks at the files in a directory, and returns the subdirectories that may have data.
+    fn visit(&mut self, path: &str) -> io::Result<Vec<String>> {
+        let directory = match open_in(&self.upper, path, DIRECTORY, Confinement::NoSymlinks) {
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NAMETOOLONG) => {
+                return Ok(Vec::new());
+            }
+            directory => directory?,
+        };
+        let has = |name: &&str| open_in(&directory, *name, HANDLE, Confinement::Strict).is_ok();
+        if BROWSER_FILES.iter().any(has) && !is_within(&self.found.app, path) {
+            return Ok(Vec::new());
+        }
+
+        let mut subdirectories = Vec::new();
+        for entry in fs::read_dir(path_of(&directory))? {
+            let entry = entry?;
+            let path = Path::new(path).join(entry.file_name()).to_string_lossy().into_owned();
+            let metadata = match entry.metadata() {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                metadata => metadata?,
+            };
+            if self.container.volumes.contains(&path) {
+                continue;
+            }
+            if metadata.is_dir() && !self.is_scratch(&path) {
+                subdirectories.push(path);
+            } else if metadata.is_file() && metadata.len() > 0 {
+                // An empty file may be only a mount point.
+                self.add_file(path, metadata.len())?;
+            }
+        }
+        Ok(subdirectories)
+    }
+
+    /// A cache among the uploads moves with them, so its size counts.
+    fn is_scratch(&self, directory: &str) -> bool {
+        let app = &self.found.app;
+        places::is_scratch(directory, app)
+            && places::named_for_uploads(&places::parents_in(directory, app)).is_none()
+    }
+
+    fn add_file(&mut self, path: String, size: u64) -> io::Result<()> {
+        let is_in_uploads = self.is_in_uploads(&path);
+        let mut bytes = if is_in_uploads { size } else { 0 };
+        if places::may_be_database(&path, size) && self.is_database(&path)? {
+            // Opening a database is enough to copy it to the writable layer.
+            let log = self.log_size(&path);
+            if log > 0 || !self.is_shipped(&path) {
+                bytes = size.saturating_add(log);
+                self.found.databases.insert(path);
+            }
+        } else if !is_in_uploads
+            && let Some(directory) = self.upload_directory(&path)
+            && !self.is_shipped(&path)
+        {
+            bytes = size;
+            self.found.uploads.insert(directory);
+        }
+        self.found.bytes = self.found.bytes.saturating_add(bytes);
+        Ok(())
+    }
+
+    fn is_in_uploads(&self, path: &str) -> bool {
+        path.match_indices('/').any(|(end, _)| self.found.uploads.contains(&path[..end]))
+    }
+
+    fn is_database(&self, path: &str) -> io::Result<bool> {
+        let handle = match open_in(&self.upper, path, HANDLE, Confinement::NoSymlinks) {
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NAMETOOLONG) => {
+                return Ok(false);
+            }
+            handle => handle?,
+        };
+        let Some(mut file) = open_handle(&handle, OFlags::RDONLY)? else { return Ok(false) };
+        let mut header = [0_u8; 16];
+        Ok(file.read(&mut header)? == header.len() && header == *SQLITE_HEADER)
+    }
+
+    /// The size of a database's changes that aren't in its own file yet.
+    fn log_size(&self, path: &str) -> u64 {
+        let log = format!("{path}-wal");
+        let log = open_in(&self.upper, log.as_str(), OFlags::PATH, Confinement::NoSymlinks);
+        log.and_then(fstat).map_or(0, |stat| stat.st_size.unsigned_abs())
+    }
+
+    /// The directory that makes this file an upload.
+    fn upload_directory(&self, path: &str) -> Option<String> {
+        if path.contains("/__pycache__/") || SQLITE_SUFFIXES.iter().any(|it| path.ends_with(it)) {
+            return None;
+        }
+        let AppFiles { framework, app, .. } = &self.found;
+        let parents = places::parents_in(path, app);
+        let own = framework.filter(|it| *it != AppFramework::Django).map(|it| it.directory(app));
+        if let Some(own) = own.filter(|own| parents.contains(&own.as_str())) {
+            return Some(own);
+        }
+
+        let named = places::named_for_uploads(&parents).filter(|it| !self.has_code(it));
+        let created = || {
+            let mut parents = parents.iter().filter(|_| places::looks_uploaded(path, &parents));
+            parents.find(|parent| self.in_image(parent).next().is_none()).copied()
+        };
+        named.or_else(created).map(str::to_owned)
+    }
+
+    /// Replaces the databases of a directory, such as one for each customer, with that directory.
+    /// The first stays in the list, because it shows that replicas must not overlap.
+    fn group_databases(&mut self) {
+        let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for path in std::mem::take(&mut self.found.databases) {
+            let parent = path.rsplit_once('/').unwrap_or_default().0;
+            groups.entry(parent.to_owned()).or_default().push(path);
+        }
+        for (parent, mut paths) in groups {
+            if paths.len() > 1 && !is_within(&self.found.app, &parent) && !self.has_code(&parent) {
+                paths.truncate(1);
+                self.found.uploads.insert(parent);
+            }
+            self.found.databases.extend(paths);
+        }
+    }
+
+    /// The handles of a path in the layers of the image.
+    fn in_image<'p>(&'p self, path: &'p str) -> impl Iterator<Item = OwnedFd> + 'p {
+        self.container.layers.iter().filter_map(move |layer| {
+            open_in(File::open(layer).ok()?, path, OFlags::PATH, Confinement::NoSymlinks).ok()
+        })
+    }
+
+    /// Whether the image has code in a directory. A volume there would hide every later version.
+    fn has_code(&self, directory: &str) -> bool {
+        self.in_image(directory).any(|it| names(&it).iter().any(|name| places::is_code(name)))
+    }
+
+    /// Whether the image has this file with the same size and time.
+    fn is_shipped(&self, path: &str) -> bool {
+        let describe = |handle: OwnedFd| {
+            let TreeEntry { kind, mtime, .. } =
+                describe_handle(handle.as_fd(), path.as_bytes()).ok()??;
+            Some((kind, mtime))
+        };
+        let written = open_in(&self.upper, path, HANDLE, Confinement::NoSymlinks).ok();
+        let Some(written) = written.and_then(describe) else { return false };
+        self.in_image(path).filter_map(describe).any(|shipped| shipped == written)
+    }
+}
+
+/// The first names in a directory.
+fn names(directory: &OwnedFd) -> Vec<String> {
+    let entries = fs::read_dir(path_of(directory)).into_iter().flatten().flatten();
+    entries.take(ENTRIES_MAX).filter_map(|entry| entry.file_name().into_string().ok()).collect()
+}
+
+/// A directory's path without symlinks, as the writable layer has it.
+fn resolve(root: &OwnedFd, path: &str) -> Option<String> {
+    let directory = open_in(root, path, OFlags::PATH, Confinement::InRoot).ok()?;
+    let top = fs::read_link(path_of(root)).ok()?;
+    let whole = fs::read_link(path_of(&directory)).ok()?;
+    Some(format!("/{}", whole.strip_prefix(top).ok()?.to_str()?))
+}
+
+fn framework(root: &OwnedFd, app: &str) -> Option<AppFramework> {
     let open = |path: &str| {
-        let path = format!("{APP_DIRECTORY}/{path}");
+        let path = format!("{app}/{path}");
         open_in(root, path.as_str(), OFlags::PATH, Confinement::InRoot).ok()
     };
     if open("artisan").is_some() {
@@ -96,81 +250,8 @@ fn framework(root: &OwnedFd) -> Option<AppFramework> {
         return Some(AppFramework::Rails);
     }
 
-    let app = open(".")?;
-    let entries = fs::read_dir(path_of(&app)).ok()?.flatten().take(SUBDIRECTORIES_MAX);
-    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    let mut directories = std::iter::once(".".to_owned()).chain(names);
+    let mut directories = std::iter::once(".".to_owned()).chain(names(&open(".")?));
     directories
         .any(|directory| open(&format!("{directory}/manage.py")).is_some())
         .then_some(AppFramework::Django)
-}
-
-fn is_scratch(path: &str) -> bool {
-    path.split('/').any(|name| SCRATCH_DIRECTORIES.contains(&name))
-}
-
-fn is_output(path: &str) -> bool {
-    path.split('/').any(|name| OUTPUT_DIRECTORIES.contains(&name))
-}
-
-fn is_database(path: &str, handle: &OwnedFd) -> io::Result<bool> {
-    let (directory, name) = path.rsplit_once('/').unwrap_or_default();
-    let extension = name.rsplit_once('.').unwrap_or_default().1;
-    if !(name.contains("sqlite") || ["db", "db3"].contains(&extension)) || is_scratch(directory) {
-        return Ok(false);
-    }
-    let Some(mut file) = open_handle(handle, OFlags::RDONLY)? else { return Ok(false) };
-    let mut header = [0_u8; 16];
-    Ok(file.read(&mut header)? == header.len() && header == *SQLITE_HEADER)
-}
-
-/// Whether a database has changes that aren't in its own file yet.
-fn has_log(upper: &OwnedFd, path: &str) -> bool {
-    let log = open_in(upper, format!("{path}-wal").as_str(), OFlags::PATH, Confinement::NoSymlinks);
-    log.and_then(fstat).is_ok_and(|stat| stat.st_size > 0)
-}
-
-/// The directory that makes this file an upload.
-fn upload_directory<'p>(
-    framework: Option<AppFramework>,
-    path: &'p str,
-    layers: &[PathBuf],
-) -> Option<&'p str> {
-    if path.contains("/__pycache__/") || SQLITE_SUFFIXES.iter().any(|it| path.ends_with(it)) {
-        return None;
-    }
-    let own = framework.map(AppFramework::directory);
-    if own.is_some_and(|directory| Path::new(path).starts_with(directory)) {
-        return own;
-    }
-    let parents = || path.match_indices('/').skip(1).map(|(end, _)| &path[..end]);
-    let is_for_uploads = |parent: &&str| {
-        parent.rsplit('/').next().is_some_and(|name| UPLOAD_DIRECTORIES.contains(&name))
-    };
-    if let Some(directory) = parents().find(is_for_uploads) {
-        let is_built = directory.ends_with("/media") && is_output(directory);
-        return (!is_scratch(directory) && !is_built).then_some(directory);
-    }
-
-    let extension = path.rsplit_once('.')?.1.to_ascii_lowercase();
-    if !UPLOAD_EXTENSIONS.contains(&extension.as_str())
-        || is_scratch(path)
-        || is_output(path)
-        || path.contains("/static/")
-    {
-        return None;
-    }
-    parents().find(|parent| layers.iter().all(|layer| in_layer(layer, parent).is_none()))
-}
-
-fn in_layer(layer: &Path, path: &str) -> Option<TreeEntry> {
-    let layer = File::open(layer).ok()?;
-    let handle = open_in(&layer, path, OFlags::PATH, Confinement::NoSymlinks).ok()?;
-    describe_handle(handle.as_fd(), path.as_bytes()).ok()?
-}
-
-/// Whether the image has this file with the same size and time.
-fn is_shipped(path: &str, entry: &TreeEntry, layers: &[PathBuf]) -> bool {
-    let mut shipped = layers.iter().filter_map(|layer| in_layer(layer, path));
-    shipped.any(|shipped| shipped.kind == entry.kind && shipped.mtime == entry.mtime)
 }

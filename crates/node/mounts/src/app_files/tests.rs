@@ -18,13 +18,72 @@ fn write(root: &Path, files: &[(&str, &str)]) {
     }
 }
 
-fn found(image: &[(&str, &str)], written: &[(&str, &str)]) -> Vec<String> {
+fn found_in(app: &str, image: &[(&str, &str)], written: &[(&str, &str)]) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let [layer, upper] = ["layer", "upper"].map(|name| dir.path().join(name));
     write(&layer, image);
     write(&upper, written);
-    let files = AppFiles::find(&upper, std::slice::from_ref(&layer), &layer, u64::MAX).unwrap();
-    files.paths().cloned().collect()
+    fs::create_dir_all(layer.join(&app[1..])).unwrap();
+    symlink(app, layer.join("current")).unwrap();
+    let container = AppContainer {
+        upper,
+        layers: vec![layer.clone()],
+        root: layer,
+        working_directory: "/current/".to_owned(),
+        volumes: vec!["/volume".to_owned()],
+        free_bytes: u64::MAX,
+    };
+    AppFiles::find(&container).unwrap().paths().cloned().collect()
+}
+
+fn found(image: &[(&str, &str)], written: &[(&str, &str)]) -> Vec<String> {
+    found_in("/app", image, written)
+}
+
+#[test]
+fn a_database_is_found_anywhere_but_among_scratch_files() {
+    let scratch = [
+        "tmp/a.db",
+        "var/tmp/a.db",
+        "run/a.db",
+        "var/cache/a.db",
+        "var/lib/rpm/rpmdb.sqlite",
+        "root/.cache/a.db",
+        "root/.cargo/a.db",
+        "srv/http_cache.sqlite",
+        "srv/profile/Local State",
+        "srv/profile/Default/a.db",
+        "volume/a.db",
+    ];
+    let scratch = scratch.map(|path| (path, DATABASE));
+    for app in ["/", "/srv", "/tmp"] {
+        assert_eq!(found_in(app, &[], &scratch), [""; 0], "in {app}");
+    }
+
+    let page = format!("{DATABASE:512}");
+    let data = [("app.db", DATABASE), ("data/store", page.as_str()), ("geocache/a.db", DATABASE)];
+    assert_eq!(found_in("/srv", &[], &data), ["/app.db", "/data/store", "/geocache/a.db"]);
+    assert_eq!(found_in("/tmp/app", &[], &[("tmp/app/a.db", DATABASE)]), ["/tmp/app/a.db"]);
+
+    let names = Vec::from_iter((100..300).map(|number| format!("data/{number}.db")));
+    let tenants = Vec::from_iter(names.iter().map(|name| (name.as_str(), DATABASE)));
+    assert_eq!(found(&[], &tenants), ["/data/100.db", "/data"]);
+}
+
+#[test]
+fn uploads_are_below_the_working_directory_and_hide_no_code() {
+    let written = ["uploads/a", "srv/media/a", "usr/share/icons/a.png", "home/a/.icons/a.png"];
+    let written = written.map(|path| (path, "photo"));
+    assert_eq!(found_in("/", &[], &written), ["/srv/media", "/uploads"]);
+    assert_eq!(found_in("/srv", &[], &written), ["/srv/media"]);
+    assert_eq!(found_in("/uploads", &[], &written), [""; 0]);
+
+    let code = [("app/upload/views.py", "code")];
+    let written = [("app/upload/debug.log", "line"), ("app/upload/files/a.pdf", "text")];
+    assert_eq!(found(&code, &written), ["/app/upload/files"]);
+
+    let rails = [("rails/config/application.rb", "")];
+    assert_eq!(found_in("/rails", &rails, &[("rails/storage/a/key", "photo")]), ["/rails/storage"]);
 }
 
 #[test]
@@ -46,9 +105,6 @@ fn only_what_the_app_has_written_is_data() {
     assert_eq!(found(&image, &data), ["/app/src/db.sqlite3", "/app/media"]);
     assert_eq!(found(&image, &[shipped[0], ("app/cities.db-wal", "row")]), ["/app/cities.db"]);
     assert_eq!(found(&image, &[("app/src/faces/2027/a.JPG", "photo")]), ["/app/src/faces"]);
-
-    let rails = [("app/config/application.rb", "")];
-    assert_eq!(found(&rails, &[("app/storage/ab/cd/key", "photo")]), ["/app/storage"]);
 }
 
 fn moved() -> MovedFiles {

@@ -22,7 +22,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 use rustix::path::Arg;
 
-use super::{APP_DIRECTORY, MovedFiles, SQLITE_SUFFIXES};
+use super::{MovedFiles, OWN_DIRECTORY, SQLITE_SUFFIXES};
 use crate::fill::{names, open_below};
 
 /// The directory for the copy, and in there its files and its temporary links.
@@ -34,6 +34,9 @@ const REPLACED: &str = ".pontoon-replaced-";
 /// In the root of a container that has its links. It may have replaced them since.
 const LINKED: &str = ".pontoon-linked";
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
+/// For the directories that the container didn't have. SQLite creates its logs beside the database,
+/// and an entrypoint may start the app as any user. The files keep their own permissions.
+const FOR_ALL_USERS: Mode = Mode::RWXU.union(Mode::RWXG).union(Mode::RWXO);
 
 impl MovedFiles {
     /// Durably copies the files from the root filesystem of an ended container. `was_mounted` says
@@ -44,41 +47,56 @@ impl MovedFiles {
     pub fn copy(&self, root: &Path, volume: &Path, was_mounted: bool) -> io::Result<()> {
         let root = OwnedFd::from(File::open(root)?);
         let volume = OwnedFd::from(File::open(volume)?);
-        let app = fstat(open_in(&root, APP_DIRECTORY, OFlags::PATH, Confinement::InRoot)?)?;
-
         remove(&volume, OsStr::new(STAGING))?;
-        let staging = create_directory(&volume, STAGING)?;
+        let files = match self.stage(&root, &volume, was_mounted) {
+            Ok(files) => files,
+            Err(error) => {
+                // A partial copy would keep the disk full.
+                drop(remove(&volume, OsStr::new(STAGING)));
+                return Err(error);
+            }
+        };
+
+        publish(&files, &volume)?;
+        if !was_mounted || self.directory == OWN_DIRECTORY {
+            give_to(&volume, &fstat(&files)?)?;
+        }
+        remove(&volume, OsStr::new(STAGING))?;
+        Ok(syncfs(&volume)?)
+    }
+
+    /// Makes the copy, and returns its directory.
+    fn stage(&self, root: &OwnedFd, volume: &OwnedFd, was_mounted: bool) -> io::Result<OwnedFd> {
+        let staging = create_directory(volume, STAGING)?;
         let files = create_directory(&staging, FILES)?;
-        give_to(&files, &app)?;
-        match open_in(&root, self.directory.as_str(), DIRECTORY, Confinement::InRoot) {
+        fchmod(&files, FOR_ALL_USERS)?;
+        match open_in(root, self.directory.as_str(), DIRECTORY, Confinement::InRoot) {
             _ if was_mounted => {}
             Err(Errno::NOENT | Errno::NOTDIR) => {}
             source => copy_directory(source?, &staging, FILES, &staging)?,
         }
+        if self.directory == OWN_DIRECTORY {
+            // The copy has given it the permissions of an image's directory.
+            fchmod(&files, FOR_ALL_USERS)?;
+        }
 
         for (path, name) in self.valid_links() {
-            match handle(&root, path)? {
+            match handle(root, path)? {
                 Some((source, FileType::Directory)) => {
                     drop(create_directory(&files, name)?);
                     copy_directory(source, &files, name, &staging)?;
                 }
-                Some((_, FileType::RegularFile)) => copy_database(&root, path, &files, name)?,
+                Some((_, FileType::RegularFile)) => copy_database(root, path, &files, name)?,
                 // A link must not lead nowhere, unless SQLite creates its target.
-                None if !self.databases.contains(path) && !exists(&volume, name.as_str()) => {
-                    give_to(&create_directory(&files, name)?, &app)?;
+                None if !self.databases.contains(path) && !exists(volume, name.as_str()) => {
+                    fchmod(create_directory(&files, name)?, FOR_ALL_USERS)?;
                 }
                 // An earlier move has left a link here.
                 _ => {}
             }
         }
-
-        syncfs(&volume)?;
-        publish(&files, &volume)?;
-        if !was_mounted {
-            give_to(&volume, &fstat(&files)?)?;
-        }
-        remove(&volume, OsStr::new(STAGING))?;
-        Ok(syncfs(&volume)?)
+        syncfs(volume)?;
+        Ok(files)
     }
 
     /// Replaces the former paths with symlinks, in the root filesystem of a container that hasn't

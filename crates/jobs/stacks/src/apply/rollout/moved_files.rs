@@ -2,13 +2,18 @@
 //! volume. If that node stopped responding, a replica would start on another, with an empty volume.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_apiserver::ListOptions;
 use pontoon_compose::{DesiredService, StackEvent};
 use pontoon_docker_types::names::object_name;
 use pontoon_model::docker::{self, ContainerSettings};
 use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_SERVICE};
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::resource::EVENTS;
+use pontoon_model::selector::FieldSelector;
 use pontoon_mounts::app_files::MovedFiles;
 use tokio::time::Instant;
 
@@ -16,18 +21,16 @@ use super::Rollout;
 use crate::plan::container_files::moved_files;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// After this long, a user may wonder whether the copy is stuck.
-const NOTICE_DELAY: Duration = Duration::from_secs(20);
 
 impl Rollout<'_> {
-    /// Follows the handover, and can be repeated. It has no timeout, because a copy takes as long as
-    /// its data needs, and a rollback would have to wait for it too.
+    /// Follows the handover, and can be repeated. After a timeout, the node keeps the old container
+    /// and continues, so the rollback or any later deployment starts the service on the files.
     pub(super) async fn wait_for_moved_files(
         &self,
         service: &DesiredService,
     ) -> Result<(), String> {
-        let Some(node) = self.node_with_files(service) else { return Ok(()) };
-        let name = &service.spec.name;
+        let Some(task) = self.task_with_files(service) else { return Ok(()) };
+        let (name, node) = (&service.spec.name, task.node_name().unwrap_or_default());
 
         let mut stopped = Box::new(service.clone());
         stopped.spec.options.autoscale = None;
@@ -38,14 +41,21 @@ impl Rollout<'_> {
         written.await.map_err(|why| service.place.explain(&why))?;
 
         (self.report)(StackEvent::Waiting(format!("the node {node} to move the files of {name}")));
-        let mut notice_at = Some(Instant::now() + NOTICE_DELAY);
-        while self.node_with_files(service).is_some() {
-            if notice_at.take_if(|time| *time <= Instant::now()).is_some() {
-                (self.report)(StackEvent::Notice(format!(
-                    "{name} stays stopped until the node {node} has copied its files. If that \
-                     node is down or full, the copy continues once you've fixed that; see \
-                     `pontoon problems`, and `kubectl get events` for errors"
-                )));
+        let grace = task.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
+        let grace = Duration::from_secs(grace.unwrap_or(0).unsigned_abs());
+        let began = Instant::now();
+        while self.task_with_files(service).is_some() {
+            if began.elapsed() >= self.timeout.saturating_add(grace) {
+                let problem = self.node_error(&task).await;
+                let problem =
+                    problem.as_deref().unwrap_or("it is slow or down; see `pontoon status`");
+                return Err(format!(
+                    "the node {node} has not moved the files of {name} within the --timeout of {} \
+                     s: {problem}. It keeps the files and continues to try. The service stays \
+                     stopped until you've fixed that, and run `pontoon stack redeploy {}`",
+                    self.timeout.as_secs(),
+                    self.desired.name.argument()
+                ));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -53,8 +63,19 @@ impl Rollout<'_> {
         Ok(())
     }
 
-    /// The node of a task from before the move. It only reports that task's end after the copy.
-    fn node_with_files(&self, service: &DesiredService) -> Option<String> {
+    /// Why the node's copy has failed, from the task's events.
+    async fn node_error(&self, task: &Pod) -> Option<String> {
+        let fields =
+            Some(FieldSelector::equal("involvedObject.uid", task.metadata.uid.as_deref()?));
+        let options = ListOptions { fields, ..ListOptions::default() };
+        let namespace = task.metadata.namespace.as_deref();
+        let events = self.account.host.objects.list(EVENTS, namespace, &options).await.ok()?;
+        let event = events.items.iter().rfind(|event| event.field("reason") == "FailedKillPod")?;
+        event.json()["message"].as_str().map(str::to_owned)
+    }
+
+    /// A task from before the move. Its node only reports its end after the copy.
+    fn task_with_files(&self, service: &DesiredService) -> Option<Arc<Pod>> {
         let moved = moved_files(&service.spec).filter(|_| !service.spec.is_job())?;
         let name = object_name(&service.spec.name);
         let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), name)]);
@@ -65,7 +86,7 @@ impl Rollout<'_> {
             let settings: ContainerSettings =
                 docker::annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER)?;
             let is_earlier = MovedFiles::of(&settings.labels).as_ref() != Some(&moved);
-            pod.node_name().filter(|_| is_earlier).map(str::to_owned)
+            (is_earlier && pod.node_name().is_some()).then(|| Arc::clone(pod))
         })
     }
 }

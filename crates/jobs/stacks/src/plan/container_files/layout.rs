@@ -1,6 +1,6 @@
 //! Chooses the volume for an app's files and their names in it, and adds both to a service. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -12,22 +12,22 @@ use pontoon_docker_types::spec::{DRIVER_DEFAULT_CLASS, TaskMount};
 use pontoon_model::names::{
     LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK, LABEL_EXACT_DEVICE, NAMESPACE_DEFAULT,
 };
-use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::absolute_path;
 use pontoon_mounts::app_files::{
-    ANNOTATION_MOVED_FILES, AppFiles, AppFramework, LABEL_MOVED_FILES, MovedFiles,
+    ANNOTATION_MOVED_FILES, AppFiles, AppFramework, LABEL_MOVED_FILES, MovedFiles, OWN_DIRECTORY,
 };
 use pontoon_recipe::{DATA_VOLUME, DatabaseMode, VARIABLE_DATABASE};
 use pontoon_services::mounted::{Mounted, Storage};
 use pontoon_stack_types::StackVersion;
 
-use super::{Candidate, opt_out, restart_advice, successor};
+use super::obstacles::Move;
+use super::{Candidate, move_advice, opt_out, successor};
 use crate::plan::changes::variables::of_service;
 use crate::shared::lines::list;
 use crate::shared::workloads::present_spec;
 
-/// Where the volume is mounted unless the app's framework has a place for it.
-const OWN_DIRECTORY: &str = "/app-data";
+/// Where the Dockerfile from `rails new` has the app. A recipe adapts that image, too.
+const RAILS_DIRECTORY: &str = "/rails";
 /// How much of a path is in its name in the volume.
 const NAME_MAX: usize = 200;
 
@@ -40,11 +40,11 @@ pub(crate) fn volume_at(spec: &AppService, path: &str) -> Option<Mounted> {
     Mounted::all(spec).into_iter().find(|volume| volume.container == 0 && volume.path() == path)
 }
 
-fn targets(spec: &AppService) -> Vec<String> {
+pub(super) fn targets(spec: &AppService) -> Vec<String> {
     spec.container.config.mounts.iter().map(|mount| absolute_path(&mount.target)).collect()
 }
 
-fn is_within(path: &str, directory: &str) -> bool {
+pub(super) fn is_within(path: &str, directory: &str) -> bool {
     Path::new(path).starts_with(directory)
 }
 
@@ -69,7 +69,7 @@ pub(super) fn mode_of(
     DatabaseMode::of(&own).or_else(|| DatabaseMode::of(&version.variables))
 }
 
-fn is_handing_over(pod: &Pod) -> bool {
+pub(super) fn is_handing_over(pod: &Pod) -> bool {
     pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(ANNOTATION_MOVED_FILES))
 }
 
@@ -99,7 +99,8 @@ fn keep_in(
     let Some(volume) = volume_at(&old, &moved.directory) else { return Ok(()) };
 
     let mode = mode_of(new, desired, version, cache);
-    let may_drop = matches!(mode, Some(DatabaseMode::Server | DatabaseMode::Temporary));
+    let is_replaced = mode == Some(DatabaseMode::Server) && !moved.is_beside_server;
+    let may_drop = is_replaced || mode == Some(DatabaseMode::Temporary);
     if may_drop && !desired.is_rollback && !targets(new).contains(&moved.directory) {
         // The plan asks before it leaves the volume behind.
         return Ok(());
@@ -116,7 +117,7 @@ fn keep_in(
 
     let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), object_name(&new.name))]);
     let is_moving = cache.pods_labelled(namespace, &labels).any(|pod| is_handing_over(pod));
-    let uses_sqlite = !moved.databases.is_empty() && mode != Some(DatabaseMode::Server);
+    let uses_sqlite = !moved.databases.is_empty() && !is_replaced;
 
     let service = &mut desired.services[position];
     add(&mut service.spec, &moved, &volume);
@@ -129,7 +130,7 @@ fn keep_in(
     Ok(())
 }
 
-fn mount_over_link(spec: &AppService, moved: &MovedFiles) -> Option<String> {
+pub(super) fn mount_over_link(spec: &AppService, moved: &MovedFiles) -> Option<String> {
     let overlaps = |target: &String| {
         moved.links.keys().any(|path| is_within(path, target) || is_within(target, path))
     };
@@ -155,21 +156,34 @@ pub(super) fn add_move(
     desired: &mut DesiredStack,
     version: &StackVersion,
     old: &Candidate,
-    files: &AppFiles,
+    mut files: AppFiles,
     cache: &Cache,
 ) -> Result<String, String> {
+    let is_adapted = |framework: &AppFramework| {
+        old.has_recipe || (*framework == AppFramework::Rails && files.app == RAILS_DIRECTORY)
+    };
+    files.framework = files.framework.filter(is_adapted);
+    let files = &files;
     let (name, paths) = (&old.spec.name, list(files.paths()));
     let refuse =
         |why: String| format!("{name} has {paths} in its container, but {why}. {}", opt_out());
     let Some(new) = successor(desired, &old.spec) else {
-        return Err(refuse(format!("would be removed; {}", restart_advice(desired))));
+        return Err(refuse(format!("would be removed; {}", move_advice(desired, version))));
     };
 
-    let moved = arrange(&old.spec, &new.spec, files);
-    let volume = volume_at(&new.spec, &moved.directory);
-    let volume =
-        volume.unwrap_or_else(|| new_volume(desired, new, version, &moved.directory, files.bytes));
-    let planned = Move { desired, old, new, moved: &moved, volume: &volume };
+    let moved = arrange(old, &new.spec, files);
+    let volume = match volume_at(&new.spec, &moved.directory) {
+        Some(volume) => volume,
+        None if version.app.is_some() => new_volume(desired, new, &moved.directory, files.bytes),
+        None => {
+            return Err(refuse(format!(
+                "has no volume for them; add `{0}-data:{1}` to the `volumes` of {0}, and \
+                 `{0}-data:` to the top-level `volumes`. The files then move there",
+                new.name, moved.directory
+            )));
+        }
+    };
+    let planned = Move { desired, version, old, new, moved: &moved, volume: &volume };
     if let Some(why) = planned.obstacle(files).or_else(|| planned.unfit_volume(cache)) {
         return Err(refuse(why));
     }
@@ -191,7 +205,7 @@ pub(super) fn add_move(
 }
 
 /// Whether a node can write a container's files into this volume.
-fn can_receive(volume: &Mounted) -> bool {
+pub(super) fn can_receive(volume: &Mounted) -> bool {
     let mount = &volume.mount;
     volume.storage() != Storage::Elsewhere
         && mount.storage_class().is_none_or(|class| class == DRIVER_DEFAULT_CLASS)
@@ -209,24 +223,28 @@ fn choose_directory(new: &AppService, files: &AppFiles) -> String {
         return target.clone();
     }
     let is_free = |path: &str| !targets.iter().any(|target| is_within(path, target));
-    let directory = files.framework.map(AppFramework::directory);
-    directory.filter(|path| is_usable(path) || is_free(path)).unwrap_or(OWN_DIRECTORY).to_owned()
+    let directory = files.framework.map(|framework| framework.directory(&files.app));
+    let directory = directory.filter(|path| is_usable(path) || is_free(path));
+    directory.unwrap_or_else(|| OWN_DIRECTORY.to_owned())
 }
 
 fn is_plain(c: char) -> bool {
     c.is_ascii_alphanumeric() || "-_.".contains(c)
 }
 
-fn arrange(old: &AppService, new: &AppService, files: &AppFiles) -> MovedFiles {
+fn arrange(old: &Candidate, new: &AppService, files: &AppFiles) -> MovedFiles {
     let mut moved = moved_files(new).unwrap_or_else(|| MovedFiles {
         directory: choose_directory(new, files),
         ..MovedFiles::default()
     });
     moved.number = moved.number.wrapping_add(1);
     moved.framework = files.framework;
+    moved.is_beside_server |= old.mode == Some(DatabaseMode::Server);
     moved.databases.extend(files.databases.iter().cloned());
 
-    let is_new_volume = !targets(old).contains(&moved.directory);
+    let is_new_volume = !targets(&old.spec).contains(&moved.directory);
+    // The volume of an app with a mode already has its real data under the usual names.
+    let has_free_names = is_new_volume || old.mode.is_none();
     for path in files.uploads.iter().chain(&files.databases) {
         if moved.links.keys().chain([&moved.directory]).any(|parent| is_within(path, parent)) {
             continue;
@@ -238,7 +256,8 @@ fn arrange(old: &AppService, new: &AppService, files: &AppFiles) -> MovedFiles {
         let safe = |c: char| if is_plain(c) { c } else { '-' };
         let flat = String::from_iter(path.chars().skip(1).take(NAME_MAX).map(safe));
         let numbered = (2..=u32::MAX).map(|number| format!("{flat}.{number}"));
-        let usual = usual_name(path, files, is_new_volume).map(str::to_owned);
+        let usual = usual_name(path, files, is_new_volume).filter(|_| has_free_names);
+        let usual = usual.map(str::to_owned);
         let mut names = usual.into_iter().chain([flat.clone()]).chain(numbered);
         let name = names.find(|name| !is_taken(name)).unwrap_or_default();
         moved.links.insert(path.clone(), name);
@@ -254,7 +273,10 @@ fn usual_name<'p>(path: &'p str, files: &AppFiles, is_new_volume: bool) -> Optio
             (is_new_volume && name.starts_with("media")).then_some("media")
         }
         AppFramework::Django => (name == "db.sqlite3").then_some(name),
-        AppFramework::Rails if directory == "/app/db" && files.databases.contains(path) => {
+        AppFramework::Rails
+            if directory.strip_prefix(&files.app) == Some("/db")
+                && files.databases.contains(path) =>
+        {
             (name.chars().all(is_plain) && !name.starts_with('.')).then_some(name)
         }
         AppFramework::Rails | AppFramework::Laravel => None,
@@ -262,15 +284,9 @@ fn usual_name<'p>(path: &'p str, files: &AppFiles, is_new_volume: bool) -> Optio
 }
 
 /// The volume that a recipe would add. Other services have had files of their own, and keep them.
-fn new_volume(
-    desired: &DesiredStack,
-    service: &DesiredService,
-    version: &StackVersion,
-    path: &str,
-    bytes: u64,
-) -> Mounted {
+fn new_volume(desired: &DesiredStack, service: &DesiredService, path: &str, bytes: u64) -> Mounted {
     let stack = &desired.name;
-    let name = match service.name == APP_SERVICE && version.app.is_some() {
+    let name = match service.name == APP_SERVICE {
         true => format!("{}_{DATA_VOLUME}", stack.name),
         false => format!("{}_{DATA_VOLUME}-{}", stack.name, service.name),
     };
@@ -288,83 +304,4 @@ fn new_volume(
         }
     }
     Mounted { container: 0, mount }
-}
-
-struct Move<'m> {
-    desired: &'m DesiredStack,
-    old: &'m Candidate,
-    new: &'m DesiredService,
-    moved: &'m MovedFiles,
-    volume: &'m Mounted,
-}
-
-impl Move<'_> {
-    fn obstacle(&self, files: &AppFiles) -> Option<String> {
-        let Self { desired, old, new, moved, .. } = *self;
-        if old.tasks.len() > 1 || old.spec.mode.tasks_at_once().is_some_and(|count| count > 1) {
-            return Some(format!(
-                "each of its replicas has its own files; first run `pontoon scale {}=1 --stack {}`, \
-                 which keeps the files of one replica",
-                new.name,
-                desired.name.argument()
-            ));
-        }
-        if new.spec.mode.tasks_at_once().is_none_or(|count| count > 1)
-            || new.spec.options.autoscale.is_some()
-        {
-            return Some("only one replica can take the files over; first deploy with one".into());
-        }
-        if files.lacks_space {
-            return Some("its node has too little disk space for a copy; free some first".into());
-        }
-        if !files.databases.is_empty() && desired.steps.iter().any(|step| step.name == new.name) {
-            let advice = restart_advice(desired);
-            return Some(format!("its pre-deploy command can't reach that database; {advice}"));
-        }
-
-        let before = targets(&old.spec);
-        let is_new_inside = |target: &String| {
-            *target != moved.directory
-                && is_within(target, &moved.directory)
-                && !before.contains(target)
-        };
-        let inside = || targets(&new.spec).into_iter().find(is_new_inside);
-        let target = mount_over_link(&new.spec, moved).or_else(inside)?;
-        Some(format!("the mount at {target} would hide files; deploy without that mount"))
-    }
-
-    fn unfit_volume(&self, cache: &Cache) -> Option<String> {
-        let Self { desired, old, new, moved, volume } = *self;
-        let (namespace, name) = (&desired.name.namespace, volume.name());
-        let task = old.tasks.first()?;
-        let nodes = volume.nodes(namespace, cache);
-        let is_elsewhere =
-            |nodes: &BTreeSet<String>| task.node_name().is_none_or(|node| !nodes.contains(node));
-        if !can_receive(volume) || nodes.as_ref().is_some_and(is_elsewhere) {
-            return Some(format!(
-                "the volume {name} isn't a directory on its node; mount another at {}",
-                moved.directory
-            ));
-        }
-        if volume_at(&old.spec, &moved.directory).is_some_and(|own| own.id() == volume.id()) {
-            return None;
-        }
-
-        let mut all = desired.services.iter().chain(&desired.steps);
-        let is_other_user = |user: &DesiredService| {
-            user.spec.name != new.spec.name
-                && Mounted::by_id([&user.spec]).contains_key(&volume.id())
-        };
-        if all.any(is_other_user) {
-            let advice = restart_advice(desired);
-            return Some(format!("something else would open the volume {name} first; {advice}"));
-        }
-        // An earlier attempt may have created the volume.
-        (!volume.is_empty(namespace, cache) && !is_handing_over(task)).then(|| {
-            format!(
-                "the volume {name} may have other data; mount a new volume at {}",
-                moved.directory
-            )
-        })
-    }
 }

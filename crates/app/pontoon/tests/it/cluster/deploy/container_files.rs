@@ -1,4 +1,4 @@
-//! Apps that have their SQLite database and uploads in their container, as 0.6.0 deployed them.
+//! Apps that have their SQLite database and uploads in their container.
 
 use std::path::PathBuf;
 
@@ -17,6 +17,15 @@ mkdir -p media/faces && printf photo > media/faces/a.png
 const READ: &str = r#"tail -c 3 db.sqlite3; cat media/faces/a.png "$(readlink -f db.sqlite3)-wal"
 touch media/faces/b.png "$(readlink -f db.sqlite3)-shm"
 "#;
+
+/// It has no working directory, and doesn't run as root.
+const DOCKERFILE: &str = "FROM box:1
+RUN mkdir -p /data /var/cache && chown 1234 /data /var/cache
+COPY write read /
+USER 1234
+EXPOSE 8080
+CMD trap exit TERM; httpd -f -p 8080 -h /data & wait
+";
 
 struct App<'a> {
     cluster: &'a Cluster,
@@ -97,7 +106,22 @@ pub(super) fn an_existing_apps_files_move_to_a_volume(cluster: &Cluster) {
     assert_eq!(app.exec("sh read"), "rowphoto+++");
     app.pontoon("stack rm ledgerbook").expect_ok();
 
+    an_own_dockerfile_keeps_its_files(cluster);
     a_new_leader_finishes_the_move(cluster);
+}
+
+fn an_own_dockerfile_keeps_its_files(cluster: &Cluster) {
+    let write = format!("cd /data; {WRITE}cp db.sqlite3 /var/cache");
+    let read = format!("cd /data; printf + > $(readlink -f db.sqlite3)-wal; ls /var/cache; {READ}");
+    let files = [("Dockerfile", DOCKERFILE), ("write", write.as_str()), ("read", read.as_str())];
+    let name = "scrapbook";
+    let app = App { cluster, namespace: "default", name, directory: cluster.write(name, &files) };
+    app.build("--env A=1").expect_ok();
+    app.exec("sh /write");
+
+    app.run("env set A=2").expect_ok();
+    assert_eq!(app.exec("sh /read"), "rowphoto+");
+    app.pontoon("stack rm scrapbook").expect_ok();
 }
 
 /// Outside `default`, the volume is a claim.
