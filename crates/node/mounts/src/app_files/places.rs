@@ -65,6 +65,8 @@ pub(super) const BROWSER_FILES: [&str; 3] = ["Local State", "DevToolsActivePort"
 const OUTPUT_DIRECTORIES: [&str; 5] = ["assets", "build", "dist", "out", "static_root"];
 /// What an app writes there is no upload, even if its working directory is `/`.
 const SYSTEM_PATHS: [&str; 6] = ["/etc", "/lib", "/opt", "/root", "/usr", "/var/lib"];
+/// Where most images have the whole project, even if the app runs in a subdirectory.
+const PROJECT_DIRECTORY: &str = "/app";
 
 pub(super) fn is_within(path: &str, directory: &str) -> bool {
     Path::new(path).starts_with(directory)
@@ -110,12 +112,13 @@ pub(super) fn is_code(name: &str) -> bool {
 
 /// The directories between the app's own and a file, from the top.
 pub(super) fn parents_in<'p>(path: &'p str, app: &str) -> Vec<&'p str> {
+    let project = if is_within(app, PROJECT_DIRECTORY) { PROJECT_DIRECTORY } else { app };
     let is_of_system = |system: &&str| is_within(path, system) && !is_within(app, system);
-    if !is_within(path, app) || SYSTEM_PATHS.iter().any(is_of_system) {
+    if !is_within(path, project) || SYSTEM_PATHS.iter().any(is_of_system) {
         return Vec::new();
     }
-    let ends = path.match_indices('/').map(|(end, _)| end);
-    ends.filter(|end| *end > app.len()).map(|end| &path[..end]).collect()
+    let parents = path.match_indices('/').map(|(end, _)| &path[..end]);
+    parents.filter(|parent| !is_within(app, parent)).collect()
 }
 
 /// The first of a file's [parents](parents_in) whose name says that it's for uploads.

@@ -77,6 +77,7 @@ fn uploads_are_below_the_working_directory_and_hide_no_code() {
     assert_eq!(found_in("/", &[], &written), ["/srv/media", "/uploads"]);
     assert_eq!(found_in("/srv", &[], &written), ["/srv/media"]);
     assert_eq!(found_in("/uploads", &[], &written), [""; 0]);
+    assert_eq!(found_in("/app/site", &[], &[("app/media/a", "photo")]), ["/app/media"]);
 
     let code = [("app/upload/views.py", "code")];
     let written = [("app/upload/debug.log", "line"), ("app/upload/files/a.pdf", "text")];

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Event, Pod};
 use pontoon_apiserver::ListOptions;
 use pontoon_compose::{DesiredService, StackEvent};
 use pontoon_docker_types::names::object_name;
@@ -71,7 +71,7 @@ impl Rollout<'_> {
         let namespace = task.metadata.namespace.as_deref();
         let events = self.account.host.objects.list(EVENTS, namespace, &options).await.ok()?;
         let event = events.items.iter().rfind(|event| event.field("reason") == "FailedKillPod")?;
-        event.json()["message"].as_str().map(str::to_owned)
+        serde_json::from_slice::<Event>(&event.json()).ok()?.message
     }
 
     /// A task from before the move. Its node only reports its end after the copy.
