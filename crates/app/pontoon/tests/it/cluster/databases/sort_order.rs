@@ -19,6 +19,10 @@ volumes: {data: {}}
 const BY_BYTES: &str = "FROM postgres:17
 RUN cd /usr/lib/locale && rm -r en_US.utf8 && cp -R C.utf8 en_US.utf8";
 const NAME: &str = "(array['ann', 'Bob', 'cy', 'Di'])[n % 4 + 1] || n";
+/// A unique index that can't be rebuilt.
+const TWINS: &str = "create table twins as select 'a' as name from generate_series(1, 2); \
+    create index twin on twins (name); \
+    update pg_index set indisunique = true where indexrelid = 'twin'::regclass";
 
 pub(super) fn another_sort_order_never_gets_the_old_indexes(shop: &Shop) {
     let sql = |statements: &str| shop.connect("users", "db", &["-qAtc", statements]);
@@ -36,10 +40,7 @@ pub(super) fn another_sort_order_never_gets_the_old_indexes(shop: &Shop) {
     deploy("postgres:17-bytes").expect_ok();
     sql(&format!(
         "create table users (name text primary key); \
-         insert into users select {NAME} from generate_series(1, 2000) n; \
-         create table twins as select 'a' as name from generate_series(1, 2); \
-         create index twin on twins (name); \
-         update pg_index set indisunique = true where indexrelid = 'twin'::regclass"
+         insert into users select {NAME} from generate_series(1, 2000) n; {TWINS}"
     ));
 
     let error = deploy("postgres:17").expect_error();
@@ -57,5 +58,22 @@ pub(super) fn another_sort_order_never_gets_the_old_indexes(shop: &Shop) {
     wait_until("the mismatch is a problem", || is_reported().then_some(()));
     shop.pontoon("restart db --stack users").expect_ok();
     wait_until("the indexes are rebuilt", || (!is_reported()).then_some(()));
+
+    // The previous image starts read-only, which only a server that was down may stay.
+    sql(TWINS);
+    let error = deploy("postgres:17-bytes").expect_error();
+    assert!(error.contains("users_db would be read-only"), "{error}");
+    sql("insert into users values ('Ed')");
+    shop.pontoon("stack stop users").expect_ok();
+    let started = shop.pontoon("stack start users").expect_ok();
+    let is_read_only = || shop.pontoon("problems").out.contains("db is read-only");
+    assert!(started.err.contains("db is read-only"), "{}", started.err);
+    wait_until("the read-only mode is a problem", || is_read_only().then_some(()));
+
+    let off = "set default_transaction_read_only = off";
+    shop.connect("users", "db", &["-qc", off, "-c", "drop table twins"]);
+    shop.pontoon("restart db --stack users").expect_ok();
+    sql("insert into users values ('Flo')");
+    wait_until("the problem is over", || (!is_read_only()).then_some(()));
     shop.pontoon("stack rm users").expect_ok();
 }
