@@ -29,7 +29,7 @@ use pontoon_services::mounted::tasks;
 use pontoon_services::{UpdateEffect, effect, named};
 use pontoon_stack_types::{StackDeployment, StackVersion};
 
-use self::layout::{is_handing_over, mode_of, targets, variable};
+use self::layout::{discards_files, is_handing_over, mode_of, targets, variable};
 pub(crate) use self::layout::{keep, moved_files, volume_at};
 use self::search::{Finding, expects_database};
 use crate::plan::changes::variables::of_service;
@@ -41,6 +41,10 @@ use crate::shared::workloads::{present_spec, present_specs};
 
 /// The recipe whose images have no program of the user's.
 const RECIPE_STATIC: &str = "static";
+/// The environment variable that lets the files go. Unlike [`DatabaseMode::Temporary`], it leaves
+/// the app on its database.
+const VARIABLE_FILES: &str = "PONTOON_CONTAINER_FILES";
+const DISCARD: &str = "discard";
 
 /// A running service whose containers may have data.
 struct Candidate {
@@ -132,6 +136,7 @@ fn candidates(
         let new = successor(desired, &spec).map_or(&spec, |new| &new.spec);
         if spec.is_job()
             || build.recipe == RECIPE_STATIC
+            || discards_files(new, desired, version, cache)
             || mode_of(new, desired, version, cache) == Some(DatabaseMode::Temporary)
         {
             return None;
@@ -228,5 +233,5 @@ fn move_advice(desired: &DesiredStack, version: &StackVersion) -> String {
 }
 
 fn opt_out() -> String {
-    format!("If you don't need the files, set the variable {VARIABLE_DATABASE}=temporary")
+    format!("If you don't need the files, set the variable {VARIABLE_FILES}={DISCARD}")
 }

@@ -1,6 +1,6 @@
 //! Tells a manager which data an app would lose with its container.
 
-use std::io;
+use std::io::{self, ErrorKind};
 
 use http::{Response, StatusCode};
 use pontoon_agent_state::pod_spec::containers;
@@ -15,10 +15,16 @@ use crate::agent::Agent;
 use crate::pod::kept_files::KeptFiles;
 use crate::pod::record::container_id;
 
-/// Never returns 404, which is how a manager recognizes the previous release.
+/// Never returns 404, which is how a manager recognizes the previous release. With 409, there is
+/// reason to expect data.
 pub(super) async fn list(agent: &Agent, uid: &str) -> Response<Body> {
     match find(agent, uid).await {
         Ok(files) => respond(StatusCode::OK, "application/json", full(json!(files).to_string())),
+        Err(error)
+            if matches!(error.kind(), ErrorKind::ResourceBusy | ErrorKind::QuotaExceeded) =>
+        {
+            refuse(StatusCode::CONFLICT, "Conflict", &error.to_string())
+        }
         Err(error) => {
             refuse(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", &error.to_string())
         }
@@ -61,7 +67,7 @@ async fn find(agent: &Agent, uid: &str) -> io::Result<AppFiles> {
             AppContainer { upper, layers, root, working_directory, volumes, free_bytes };
         match AppFiles::find(&container)? {
             files if is_mounted || files.is_empty() => Ok(files),
-            _ => Err(io::Error::other("the container is about to restart")),
+            _ => Err(io::Error::new(ErrorKind::ResourceBusy, "the container is about to restart")),
         }
     };
     tokio::task::spawn_blocking(find).await?

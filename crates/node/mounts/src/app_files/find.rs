@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use pontoon_tree::{Confinement, TreeEntry, describe_handle, open_handle, open_in, path_of};
 use rustix::fs::{OFlags, fstat};
@@ -16,7 +17,11 @@ use super::{AppFiles, AppFramework, SQLITE_SUFFIXES};
 const SQLITE_HEADER: &[u8; 16] = b"SQLite format 3\0";
 /// The most paths that a service's label may list, and the most that a search collects.
 const PATHS_MAX: usize = 100;
-const FOUND_MAX: usize = 100_000;
+const FOUND_MAX: usize = 10_000;
+/// Limits the memory for the directories that are still to be searched.
+const QUEUE_BYTES_MAX: usize = 32 << 20;
+/// Less than a manager waits.
+const SEARCH_TIME: Duration = Duration::from_secs(15);
 /// How many entries of a directory are searched for `manage.py`, or for code.
 const ENTRIES_MAX: usize = 1000;
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
@@ -41,22 +46,33 @@ struct Search<'s> {
     container: &'s AppContainer,
     upper: OwnedFd,
     found: AppFiles,
+    queue: Vec<String>,
+    queue_bytes: usize,
+    deadline: Instant,
 }
 
 impl AppFiles {
     /// Blocking.
     ///
     /// # Errors
-    /// If the layer can't be read.
+    /// If the layer can't be read. The kind is [`ErrorKind::QuotaExceeded`] if it's too large.
     pub fn find(container: &AppContainer) -> io::Result<Self> {
         let root = OwnedFd::from(File::open(&container.root)?);
         let app = resolve(&root, &container.working_directory).unwrap_or_else(|| "/".to_owned());
         let found = Self { framework: framework(&root, &app), app, ..Self::default() };
-        let mut search = Search { container, upper: File::open(&container.upper)?.into(), found };
+        let mut search = Search {
+            container,
+            upper: File::open(&container.upper)?.into(),
+            found,
+            queue: Vec::new(),
+            queue_bytes: 0,
+            deadline: Instant::now() + SEARCH_TIME,
+        };
 
-        let mut queue = vec!["/".to_owned()];
-        while let Some(directory) = queue.pop().filter(|_| search.found.count() < FOUND_MAX) {
-            queue.extend(search.visit(&directory)?);
+        search.visit("/")?;
+        while let Some(directory) = search.queue.pop() {
+            search.queue_bytes -= directory.len() + size_of::<String>();
+            search.visit(&directory)?;
         }
         if search.found.count() > PATHS_MAX {
             search.group_databases();
@@ -77,21 +93,21 @@ impl AppFiles {
 }
 
 impl Search<'_> {
-    /// Looks at the files in a directory, and returns the subdirectories that may have data.
-    fn visit(&mut self, path: &str) -> io::Result<Vec<String>> {
+    /// Looks at the files in a directory, and queues the subdirectories that may have data.
+    fn visit(&mut self, path: &str) -> io::Result<()> {
         let directory = match open_in(&self.upper, path, DIRECTORY, Confinement::NoSymlinks) {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NAMETOOLONG) => {
-                return Ok(Vec::new());
+                return Ok(());
             }
             directory => directory?,
         };
         let has = |name: &&str| open_in(&directory, *name, HANDLE, Confinement::Strict).is_ok();
         if BROWSER_FILES.iter().any(has) && !is_within(&self.found.app, path) {
-            return Ok(Vec::new());
+            return Ok(());
         }
 
-        let mut subdirectories = Vec::new();
         for entry in fs::read_dir(path_of(&directory))? {
+            self.check_limits()?;
             let entry = entry?;
             let path = Path::new(path).join(entry.file_name()).to_string_lossy().into_owned();
             let metadata = match entry.metadata() {
@@ -102,13 +118,27 @@ impl Search<'_> {
                 continue;
             }
             if metadata.is_dir() && !self.is_scratch(&path) {
-                subdirectories.push(path);
+                self.queue_bytes += path.len() + size_of::<String>();
+                self.queue.push(path);
             } else if metadata.is_file() && metadata.len() > 0 {
                 // An empty file may be only a mount point.
                 self.add_file(path, metadata.len())?;
             }
         }
-        Ok(subdirectories)
+        Ok(())
+    }
+
+    fn check_limits(&self) -> io::Result<()> {
+        if self.found.count() > FOUND_MAX
+            || self.queue_bytes > QUEUE_BYTES_MAX
+            || Instant::now() > self.deadline
+        {
+            return Err(io::Error::new(
+                ErrorKind::QuotaExceeded,
+                "it has too many files to search",
+            ));
+        }
+        Ok(())
     }
 
     /// A cache among the uploads moves with them, so its size counts.
@@ -164,7 +194,7 @@ impl Search<'_> {
 
     /// The directory that makes this file an upload.
     fn upload_directory(&self, path: &str) -> Option<String> {
-        if path.contains("/__pycache__/") || SQLITE_SUFFIXES.iter().any(|it| path.ends_with(it)) {
+        if places::is_program_file(path) || SQLITE_SUFFIXES.iter().any(|it| path.ends_with(it)) {
             return None;
         }
         let AppFiles { framework, app, .. } = &self.found;

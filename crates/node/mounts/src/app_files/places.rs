@@ -27,7 +27,7 @@ const SCRATCH_PATHS: [&str; 14] = [
     "/var/log",
 ];
 /// The names of directories with caches, dependencies or the state of tools.
-const SCRATCH_DIRECTORIES: [&str; 30] = [
+const SCRATCH_DIRECTORIES: [&str; 31] = [
     ".bun",
     ".cargo",
     ".conda",
@@ -51,6 +51,7 @@ const SCRATCH_DIRECTORIES: [&str; 30] = [
     "framework",
     "gcloud",
     "jupyter",
+    "nltk_data",
     "node_modules",
     "pnpm",
     "staticfiles",
@@ -59,6 +60,8 @@ const SCRATCH_DIRECTORIES: [&str; 30] = [
     "vendor",
     "venv",
 ];
+/// How the names of databases begin that tools can make again.
+const SCRATCH_DATABASES: [&str; 2] = [".coverage", "celerybeat"];
 /// A directory with one of these files is a profile of Chromium or Firefox.
 pub(super) const BROWSER_FILES: [&str; 3] = ["Local State", "DevToolsActivePort", "cert9.db"];
 /// A start command may build images into these.
@@ -102,12 +105,18 @@ pub(super) fn may_be_database(path: &str, size: u64) -> bool {
     let has_usual_name = name.contains("sqlite") || ["db", "db3"].contains(&&*extension(path));
     (has_usual_name || size.is_multiple_of(512))
         && !is_cache(stem)
-        && !name.starts_with(".coverage")
+        && !SCRATCH_DATABASES.iter().any(|start| name.starts_with(start))
 }
 
 /// Many upload directories have an `index.php`, which only hides their listing.
 pub(super) fn is_code(name: &str) -> bool {
     name != "index.php" && CODE_EXTENSIONS.contains(&&*extension(name))
+}
+
+/// A start command may write such files to a directory of any name.
+pub(super) fn is_program_file(path: &str) -> bool {
+    let extension = &*extension(path);
+    CODE_EXTENSIONS.contains(&extension) || ["css", "map", "pyc"].contains(&extension)
 }
 
 /// The directories between the app's own and a file, from the top.

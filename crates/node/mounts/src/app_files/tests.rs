@@ -53,6 +53,7 @@ fn a_database_is_found_anywhere_but_among_scratch_files() {
         "srv/http_cache.sqlite",
         "srv/profile/Local State",
         "srv/profile/Default/a.db",
+        "srv/celerybeat-schedule.db",
         "volume/a.db",
     ];
     let scratch = scratch.map(|path| (path, DATABASE));
@@ -95,6 +96,7 @@ fn only_what_the_app_has_written_is_data() {
         ("app/media/__pycache__/a.pyc", "code"),
         ("app/staticfiles/media/a.css", "style"),
         ("app/static/admin/a.png", "icon"),
+        ("app/static/editor/media/plugin.js", "code"),
         ("app/build/static/media/a.png", "icon"),
         ("app/tmp/a.sqlite3", DATABASE),
         ("app/notes.db", "not a SQLite database"),

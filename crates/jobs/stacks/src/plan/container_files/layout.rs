@@ -21,7 +21,7 @@ use pontoon_services::mounted::{Mounted, Storage};
 use pontoon_stack_types::StackVersion;
 
 use super::obstacles::Move;
-use super::{Candidate, move_advice, opt_out, successor};
+use super::{Candidate, DISCARD, VARIABLE_FILES, move_advice, opt_out, successor};
 use crate::plan::changes::variables::of_service;
 use crate::shared::lines::list;
 use crate::shared::workloads::present_spec;
@@ -69,6 +69,16 @@ pub(super) fn mode_of(
     DatabaseMode::of(&own).or_else(|| DatabaseMode::of(&version.variables))
 }
 
+pub(super) fn discards_files(
+    spec: &AppService,
+    desired: &DesiredStack,
+    version: &StackVersion,
+    cache: &Cache,
+) -> bool {
+    let own = variable(spec, VARIABLE_FILES, desired, cache);
+    own.as_ref().or(version.variables.get(VARIABLE_FILES)).is_some_and(|value| value == DISCARD)
+}
+
 pub(super) fn is_handing_over(pod: &Pod) -> bool {
     pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(ANNOTATION_MOVED_FILES))
 }
@@ -106,6 +116,10 @@ fn keep_in(
         return Ok(());
     }
     if let Some(target) = mount_over_link(new, &moved) {
+        if discards_files(new, desired, version, cache) {
+            // The plan asks here, too.
+            return Ok(());
+        }
         return Err(format!(
             "the mount at {target} would hide files that {} keeps in the volume {}; remove that \
              mount. {}",

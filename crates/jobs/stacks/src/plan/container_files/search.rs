@@ -37,6 +37,8 @@ pub(super) struct Unchecked {
     pub node: String,
     /// With the next step. `None` if the node is lost, so that its replica is replaced in any case.
     pub problem: Option<String>,
+    /// Whether the node has seen data, or more files than it could search.
+    pub has_files: bool,
 }
 
 impl Candidate {
@@ -51,6 +53,7 @@ impl Candidate {
             match result {
                 Ok(files) if files.is_empty() => {}
                 Ok(files) => return Finding::Files(files),
+                Err(_) if matches!(&finding, Finding::Unknown(earlier) if earlier.has_files) => {}
                 Err(unchecked) => finding = Finding::Unknown(unchecked),
             }
         }
@@ -62,6 +65,7 @@ async fn files_of(host: &StackHost, task: &Pod) -> Result<AppFiles, Unchecked> {
     let node = task.node_name().unwrap_or_default();
     let path = format!("{APP_FILES_PATH}{}", task.metadata.uid.as_deref().unwrap_or_default());
     let deadline = Instant::now() + RETRY_TIME;
+    let mut has_files = false;
     let problem = loop {
         let result = tokio::select! {
             biased;
@@ -75,12 +79,13 @@ async fn files_of(host: &StackHost, task: &Pod) -> Result<AppFiles, Unchecked> {
                 break Some("it runs an earlier release, and needs an upgrade".to_owned());
             }
             Err(error) if Instant::now() >= deadline => {
-                break Some(format!("{}; see `pontoon status`", error.message));
+                has_files = error.status == http::StatusCode::CONFLICT.as_u16();
+                break Some(format!("{}; see `pontoon status`, and try again", error.message));
             }
             Err(_) => sleep(RETRY_PAUSE).await,
         }
     };
-    Err(Unchecked { node: node.to_owned(), problem })
+    Err(Unchecked { node: node.to_owned(), problem, has_files })
 }
 
 fn has_ended(host: &StackHost, task: &Pod) -> bool {
@@ -107,13 +112,13 @@ impl Unchecked {
     /// The warning with which a deployment continues, if any.
     ///
     /// # Errors
-    /// If data `is_expected`, and a later deployment could still save it.
+    /// If data `is_expected` or was seen, and a later deployment could still save it.
     pub(super) fn allow(&self, service: &str, is_expected: bool) -> Result<Option<String>, String> {
         let node = &self.node;
-        match (&self.problem, is_expected) {
+        match (&self.problem, is_expected || self.has_files) {
             (Some(problem), true) => Err(format!(
-                "{service} probably has a SQLite database in its container, but the node {node} \
-                 can't check that: {problem}. {}",
+                "{service} probably has data in its container, but the node {node} can't \
+                 check that: {problem}. {}",
                 opt_out()
             )),
             (Some(problem), false) => Ok(Some(format!(

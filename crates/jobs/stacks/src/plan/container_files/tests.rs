@@ -123,6 +123,9 @@ fn every_version_keeps_the_volume_unless_the_user_drops_it() {
     let running = moved("", "", 1, &django()).unwrap();
     assert_eq!(kept(&running, stack("")).unwrap(), describe(&running));
     assert!(kept(&running, stack("tmpfs: /app/media")).unwrap_err().contains("would hide"));
+    let discard = "environment: {PONTOON_CONTAINER_FILES: discard}";
+    assert_eq!(kept(&running, stack(discard)).unwrap(), describe(&running));
+    assert!(kept(&running, stack(&format!("{discard}, tmpfs: /app/media"))).is_ok());
 
     let temporary = || stack("environment: {PONTOON_DATABASE: temporary}");
     assert_eq!(kept(&running, temporary()).unwrap(), "start-first");
@@ -191,10 +194,13 @@ fn a_silent_node_only_stops_a_deployment_that_would_lose_a_database() {
         assert_eq!(expects_database(&pairs, &mounts), is_expected, "{variables}");
     }
 
-    let old = Unchecked { node: "a".to_owned(), problem: Some("it is old".to_owned()) };
+    let old =
+        Unchecked { node: "a".to_owned(), problem: Some("it is old".to_owned()), has_files: false };
     assert!(old.allow("web", true).unwrap_err().contains("it is old"));
     assert!(old.allow("web", false).unwrap().is_some());
     let lost = Unchecked { problem: None, ..old };
     assert!(lost.allow("web", true).unwrap().is_some());
     assert_eq!(lost.allow("web", false), Ok(None));
+    let busy = Unchecked { problem: Some("it is busy".to_owned()), has_files: true, ..lost };
+    assert!(busy.allow("web", false).unwrap_err().contains("PONTOON_CONTAINER_FILES=discard"));
 }
