@@ -183,6 +183,7 @@ pub fn generate(files: &dyn ProjectDirectory, earlier: &RecipeId) -> Result<Reci
         None => ignore::of_project(project)?,
     };
     let own = ignore::default_ignore_list(&own);
+    let working_directory = draft.working_directory();
     Ok(Recipe {
         id: RecipeId { name, revision },
         dockerfile: draft.dockerfile(),
@@ -192,7 +193,7 @@ pub fn generate(files: &dyn ProjectDirectory, earlier: &RecipeId) -> Result<Reci
         migration_warning: draft.migration_warning,
         env_files: env_files.map(str::to_owned).collect(),
         needed_variables: draft.needed_variables,
-        storage: draft.storage,
+        storage: Storage { working_directory, ..draft.storage },
         secret_key: draft.secret_key,
     })
 }

@@ -55,6 +55,12 @@ impl Draft {
         format!("{header}{}\n", self.lines.join("\n"))
     }
 
+    /// That of the last stage.
+    pub(crate) fn working_directory(&self) -> String {
+        let last = self.lines.iter().rev().find_map(|line| line.strip_prefix("WORKDIR "));
+        last.unwrap_or("/").to_owned()
+    }
+
     pub(crate) fn add(&mut self, instruction: impl Into<String>) {
         self.lines.push(instruction.into());
     }

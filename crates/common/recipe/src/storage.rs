@@ -120,6 +120,8 @@ pub struct Storage {
     pub(crate) has_own_settings: bool,
     /// Whether the image is built from the Dockerfile of `rails new`, which has its own paths.
     pub(crate) has_rails_dockerfile: bool,
+    /// Where the app's relative paths start.
+    pub(crate) working_directory: String,
     /// The variables with which the project itself chooses a server instead of SQLite.
     pub(crate) server_variables: Vec<&'static str>,
     /// What the code of an app without a [`Framework`] says. It replaces the other fields.

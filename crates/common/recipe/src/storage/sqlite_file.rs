@@ -4,8 +4,6 @@ use std::path::{Component, Path, PathBuf};
 
 use super::{Framework, Storage, Variables, value};
 
-/// The working directory of a generated image.
-const APP_DIRECTORY: &str = "/app";
 /// Symfony replaces this with the app's directory.
 const PROJECT_PLACEHOLDER: &str = "%kernel.project_dir%";
 
@@ -20,7 +18,8 @@ impl SqliteFile {
     pub(super) fn of(storage: &Storage, variables: &Variables) -> Option<Self> {
         let is_laravel = storage.framework == Some(Framework::Laravel);
         let reads_url = storage.reads_url || storage.framework.is_none();
-        let directory = if storage.has_rails_dockerfile { "/rails" } else { APP_DIRECTORY };
+        let directory =
+            if storage.has_rails_dockerfile { "/rails" } else { &storage.working_directory };
         let in_url = |variable| {
             let paths = paths_in(value(variables, variable)?, directory)?;
             Some(Self { variable, paths })

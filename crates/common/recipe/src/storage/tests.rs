@@ -223,6 +223,16 @@ fn only_a_volume_with_the_file_in_the_url_keeps_a_sqlite_database() {
         assert!(error.contains(&format!("outside the app's volumes; set {variable}")), "{error}");
     }
 
+    let nested = [
+        ("requirements.txt", "django\ndj-database-url"),
+        ("site/manage.py", DJANGO[0].1),
+        ("site/shop/wsgi.py", DJANGO[1].1),
+        ("site/shop/settings.py", "DATABASES = {'default': dj_database_url.config()}"),
+    ];
+    let relative = Stack::with(&[("DATABASE_URL", "sqlite:///rows/x.sqlite")]);
+    assert!(relative.mounted(&["/app/rows"]).is_stopped(&nested));
+    assert!(!relative.mounted(&["/app/site/rows"]).is_stopped(&nested));
+
     let unknown = Stack::with(&[("DATABASE_URL", "sqlite:///%app.data%/x.sqlite")]);
     assert!(unknown.is_stopped(php) && !unknown.mounted(&["/files"]).is_stopped(php));
 }
