@@ -67,7 +67,9 @@ pub(crate) async fn move_to_volumes(
     history: &[StackDeployment],
     configs: &ImageConfigs,
 ) -> Result<Vec<String>, String> {
-    let Some(running) = history::current(history) else { return Ok(Vec::new()) };
+    let Some(running) = history::current(history) else {
+        return Ok(Vec::from_iter(layout::left_behind(desired, version, &host.view.read())));
+    };
     let mut ending = candidates(desired, &running.spec.version, version, &host.view.read());
     ending.retain(|candidate| is_ending(desired, &candidate.spec, &host.view.read()));
 

@@ -50,9 +50,9 @@ impl Rollout<'_> {
                 let problem =
                     problem.as_deref().unwrap_or("it is slow or down; see `pontoon status`");
                 return Err(format!(
-                    "the node {node} has not moved the files of {name} within the --timeout of {} \
-                     s: {problem}. It keeps the files and continues to try. The service stays \
-                     stopped until you've fixed that, and run `pontoon stack redeploy {}`",
+                    "the node {node} has not moved the files of {name} after {} s: {problem}. It \
+                     keeps the files and continues to try. The service stays stopped until you've \
+                     fixed that, and run `pontoon stack redeploy {}`",
                     self.timeout.as_secs(),
                     self.desired.name.argument()
                 ));

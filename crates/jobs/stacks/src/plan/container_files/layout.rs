@@ -218,6 +218,27 @@ pub(super) fn add_move(
     ))
 }
 
+/// A warning for a new app that doesn't mount the volume with a removed stack's files. Their former
+/// paths were removed with the service.
+pub(super) fn left_behind(
+    desired: &DesiredStack,
+    version: &StackVersion,
+    cache: &Cache,
+) -> Option<String> {
+    let is_built_app = version.app.is_some() && !version.builds.is_empty() && !desired.is_preview;
+    let service = desired.services.iter().find(|it| is_built_app && it.name == APP_SERVICE)?;
+    let volume = new_volume(desired, service, OWN_DIRECTORY, 0);
+    volume.nodes(&desired.name.namespace, cache)?;
+    let is_mounted = Mounted::all(&service.spec).iter().any(|own| own.name() == volume.name());
+    (!is_mounted).then(|| {
+        format!(
+            "the app starts without the files that a removed stack has left in the volume {}; to \
+             use them, add --volume {DATA_VOLUME}:{OWN_DIRECTORY}, and point the app to them",
+            volume.name()
+        )
+    })
+}
+
 /// Whether a node can write a container's files into this volume.
 pub(super) fn can_receive(volume: &Mounted) -> bool {
     let mount = &volume.mount;
