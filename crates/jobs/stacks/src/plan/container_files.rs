@@ -29,8 +29,8 @@ use pontoon_services::mounted::tasks;
 use pontoon_services::{UpdateEffect, effect, named};
 use pontoon_stack_types::{StackDeployment, StackVersion};
 
-use self::layout::{discards_files, is_handing_over, mode_of, targets, variable};
-pub(crate) use self::layout::{keep, moved_files, volume_at};
+use self::layout::{discards_files, mode_of, targets, variable};
+pub(crate) use self::layout::{is_handing_over, keep, moved_files, volume_at};
 use self::search::{Finding, expects_database};
 use crate::plan::changes::variables::of_service;
 use crate::plan::volumes::{ImageConfigs, groups};

@@ -18,7 +18,7 @@ use pontoon_mounts::app_files::MovedFiles;
 use tokio::time::Instant;
 
 use super::Rollout;
-use crate::plan::container_files::moved_files;
+use crate::plan::container_files::{is_handing_over, moved_files};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -82,6 +82,8 @@ impl Rollout<'_> {
 
         let cache = self.account.access.view.read();
         let pods = cache.pods_labelled(&self.desired.name.namespace, &labels);
+        // A task that was replaced on a lost node never ends, and hands nothing over.
+        let pods = pods.filter(|pod| pod.is_active() || is_handing_over(pod));
         pods.filter(|pod| !pod.is_finished()).find_map(|pod| {
             let settings: ContainerSettings =
                 docker::annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER)?;

@@ -79,7 +79,7 @@ pub(super) fn discards_files(
     own.as_ref().or(version.variables.get(VARIABLE_FILES)).is_some_and(|value| value == DISCARD)
 }
 
-pub(super) fn is_handing_over(pod: &Pod) -> bool {
+pub(crate) fn is_handing_over(pod: &Pod) -> bool {
     pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(ANNOTATION_MOVED_FILES))
 }
 
