@@ -114,14 +114,14 @@ fn an_own_dockerfile_keeps_its_files(cluster: &Cluster) {
     let write = format!("cd /data; {WRITE}cp db.sqlite3 /var/cache");
     let read = format!("cd /data; printf + > $(readlink -f db.sqlite3)-wal; ls /var/cache; {READ}");
     let files = [("Dockerfile", DOCKERFILE), ("write", write.as_str()), ("read", read.as_str())];
-    let name = "scrapbook";
+    let name = "keepsakes";
     let app = App { cluster, namespace: "default", name, directory: cluster.write(name, &files) };
     app.build("--env A=1").expect_ok();
     app.exec("sh /write");
 
     app.run("env set A=2").expect_ok();
     assert_eq!(app.exec("sh /read"), "rowphoto+");
-    app.pontoon("stack rm scrapbook").expect_ok();
+    app.pontoon("stack rm keepsakes").expect_ok();
 }
 
 /// Outside `default`, the volume is a claim.
