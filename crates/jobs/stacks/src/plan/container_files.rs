@@ -29,7 +29,7 @@ use pontoon_services::mounted::tasks;
 use pontoon_services::{UpdateEffect, effect, named};
 use pontoon_stack_types::{StackDeployment, StackVersion};
 
-use self::layout::{discards_files, mode_of, targets, variable};
+use self::layout::{discards_files, follows_mode, mode_of, targets, variable};
 pub(crate) use self::layout::{is_handing_over, keep, moved_files, volume_at};
 use self::search::{Finding, expects_database};
 use crate::plan::changes::variables::of_service;
@@ -67,7 +67,8 @@ pub(crate) async fn move_to_volumes(
     history: &[StackDeployment],
     configs: &ImageConfigs,
 ) -> Result<Vec<String>, String> {
-    let Some(running) = history::current(history) else {
+    let running = history::current(history).filter(|it| !it.spec.version.has_only_databases());
+    let Some(running) = running else {
         return Ok(Vec::from_iter(layout::left_behind(desired, version, &host.view.read())));
     };
     let mut ending = candidates(desired, &running.spec.version, version, &host.view.read());
@@ -200,23 +201,33 @@ fn check_database(
     version: &StackVersion,
     cache: &Cache,
 ) -> Result<(), String> {
-    let moved = moved_files(&service.spec).filter(|moved| moved.framework.is_some());
-    let Some(moved) = moved.filter(|moved| !moved.databases.is_empty()) else { return Ok(()) };
+    let moved = moved_files(&service.spec).filter(|moved| !moved.databases.is_empty());
+    let Some(moved) = moved else { return Ok(()) };
     let has_server = |spec: &AppService| {
         let url = variable(spec, "DATABASE_URL", desired, cache).unwrap_or_default();
         url.contains("://") && !url.starts_with("sqlite")
     };
     let old = present_spec(&desired.name.namespace, &service.spec.name, cache);
-    if old.is_none_or(|old| has_server(&old))
-        || !has_server(&service.spec)
-        || mode_of(&service.spec, desired, version, cache).is_some()
-    {
+    let is_decided = match mode_of(&service.spec, desired, version, cache) {
+        Some(DatabaseMode::Sqlite) => follows_mode(&moved, &service.name, version),
+        mode => mode.is_some(),
+    };
+    if is_decided || old.is_none_or(|old| has_server(&old)) || !has_server(&service.spec) {
         return Ok(());
     }
+
+    let advice = match moved.framework {
+        Some(_) => format!(
+            "first deploy with the variable {VARIABLE_DATABASE}=sqlite, so that it stays on SQLite \
+             until you choose {VARIABLE_DATABASE}=server"
+        ),
+        None => format!(
+            "to allow that, first set the variable {VARIABLE_DATABASE}=server. Your rows aren't \
+             copied. To add a database under another name, use `pontoon db add --variable NAME`"
+        ),
+    };
     Err(format!(
-        "{} has its data in {}, and DATABASE_URL could switch it to an empty database; first deploy \
-         with the variable {VARIABLE_DATABASE}=sqlite, so that it stays on SQLite until you choose \
-         {VARIABLE_DATABASE}=server",
+        "{} has its data in {}, and DATABASE_URL could switch it to an empty database; {advice}",
         service.spec.name,
         list(&moved.databases)
     ))

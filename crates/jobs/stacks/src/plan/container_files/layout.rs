@@ -69,6 +69,12 @@ pub(super) fn mode_of(
     DatabaseMode::of(&own).or_else(|| DatabaseMode::of(&version.variables))
 }
 
+/// Whether a recipe has made the image choose its database and its volumes by its mode.
+pub(super) fn follows_mode(moved: &MovedFiles, service: &str, version: &StackVersion) -> bool {
+    moved.framework.is_some()
+        || version.build_of(service).is_some_and(|(_, build)| !build.recipe.is_empty())
+}
+
 pub(super) fn discards_files(
     spec: &AppService,
     desired: &DesiredStack,
@@ -110,7 +116,9 @@ fn keep_in(
 
     let mode = mode_of(new, desired, version, cache);
     let is_replaced = mode == Some(DatabaseMode::Server) && !moved.is_beside_server;
-    let may_drop = is_replaced || mode == Some(DatabaseMode::Temporary);
+    // Any other image would get no volume for its uploads in place of this one.
+    let gets_own_volumes = follows_mode(&moved, &desired.services[position].name, version);
+    let may_drop = (is_replaced && gets_own_volumes) || mode == Some(DatabaseMode::Temporary);
     if may_drop && !desired.is_rollback && !targets(new).contains(&moved.directory) {
         // The plan asks before it leaves the volume behind.
         return Ok(());

@@ -139,15 +139,26 @@ fn every_version_keeps_the_volume_unless_the_user_drops_it() {
 
 #[test]
 fn a_new_url_never_replaces_sqlite_data_unasked() {
-    let url = "DATABASE_URL: 'postgres://db/app'";
-    for (variables, is_refused) in
-        [(url.to_owned(), true), (format!("{url}, PONTOON_DATABASE: server"), false)]
-    {
-        let new = moved("", &format!("environment: {{{variables}}}"), 1, &django()).unwrap();
+    let own_image = files(None, &["/app.db"], &["/uploads"]);
+    for (files, mode, is_refused) in [
+        (&django(), "", true),
+        (&django(), "sqlite", false),
+        (&django(), "server", false),
+        (&own_image, "", true),
+        // Nothing would hide the URL from that image.
+        (&own_image, "sqlite", true),
+        (&own_image, "server", false),
+    ] {
+        let variables = format!("DATABASE_URL: 'postgres://db/app', PONTOON_DATABASE: '{mode}'");
+        let new = moved("", &format!("environment: {{{variables}}}"), 1, files).unwrap();
         let cache = cache_with(&[&stack("")]);
         let result = check_database(&new, &new.services[0], &StackVersion::default(), &cache);
-        assert_eq!(result.is_err(), is_refused, "{result:?}");
+        assert_eq!(result.is_err(), is_refused, "{mode}: {result:?}");
     }
+
+    let running = moved("", "", 1, &own_image).unwrap();
+    let on_server = kept(&running, stack("environment: {PONTOON_DATABASE: server}")).unwrap();
+    assert_eq!(on_server, "shop_app-data:/app-data app.db uploads start-first");
 }
 
 #[test]

@@ -108,7 +108,10 @@ impl PodWorker {
         let container = containers(&self.pod).first().filter(|_| is_for_files)?;
 
         let id = container_id(&container.name, self.state.container(&container.name).restarts);
-        let root = Some(self.sandbox.as_ref()?.rootfs_path(&id)).filter(|root| root.is_dir())?;
+        // Between two runs, there are only the files that the container has changed.
+        let changed = KeptFiles::new(&self.dirs, &container.name).layer().join("upper");
+        let roots = [self.sandbox.as_ref()?.rootfs_path(&id), changed];
+        let root = roots.into_iter().find(|root| root.is_dir())?;
         let mut mounts = container.volume_mounts.iter().flatten();
         let was_mounted = mounts.any(|mount| absolute_path(&mount.mount_path) == files.directory);
         Some(Source::App { files, root, was_mounted, marker: self.dirs.data.join(FILES_MOVED) })

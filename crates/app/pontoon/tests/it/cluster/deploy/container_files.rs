@@ -121,6 +121,7 @@ fn an_own_dockerfile_keeps_its_files(cluster: &Cluster) {
 
     app.run("env set A=2").expect_ok();
     assert_eq!(app.exec("sh /read"), "rowphoto+");
+    assert_refused(app.run("env set DATABASE_URL=postgres://db/app"), &["an empty database"]);
     app.pontoon("stack rm keepsakes").expect_ok();
 }
 
