@@ -33,12 +33,13 @@ pub(super) fn it_closes_a_host_port_unless_that_has_an_exception(kubectl: &Kubec
     let _program = in_network(world.pid("b"), || TcpListener::bind(("0.0.0.0", OF_HOST)).unwrap());
     std::fs::remove_file(world.data_dir("b").join("firewall-exceptions.json")).unwrap();
     world.kill_daemon("b");
-    let status = wait_until("the exceptions are reported", || {
-        let status = world.json_or_null("b", &["status"]);
-        status["warning"].as_str()?.contains("pontoon firewall ports").then_some(status)
-    });
+    // Until the node has tried its firewall, every published port has an exception.
     let expected = "published port 18084/tcp, and containers can reach the host's port 18085/tcp;";
-    assert_contains(&text(&status["warning"]), expected);
+    let status = wait_until("only the closed ports have exceptions", || {
+        let status = world.json_or_null("b", &["status"]);
+        status["warning"].as_str()?.contains(expected).then_some(status)
+    });
+    assert_contains(&text(&status["warning"]), "pontoon firewall ports");
     assert!(!status["problem"].to_string().contains("firewall"), "{status}");
     assert!(is_open());
 
