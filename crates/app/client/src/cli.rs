@@ -15,6 +15,7 @@ mod node;
 mod notify;
 mod previews;
 mod restore;
+mod stack_choice;
 mod top;
 mod traffic;
 mod ui;
@@ -44,7 +45,7 @@ pub use deploy::{
 };
 pub use everyday::{
     DomainCommand, EnvCommand, MaintenanceCommand, PreviewCommand, PromoteOptions, RestartOptions,
-    ScaleOptions, StackAction, StackChoice,
+    ScaleOptions,
 };
 pub use exec::{Exec, PortForward};
 pub use namespace::{NamespaceChoice, NamespaceOptions};
@@ -54,6 +55,7 @@ pub use notify::{
 };
 pub use previews::PreviewChanges;
 pub use restore::{BackupRestore, RehearsalCommand};
+pub use stack_choice::{StackAction, StackArgument, StackChoice};
 pub use top::{Top, TopOrder, TopSubject};
 pub use traffic::{RequestsOptions, TrafficOptions};
 pub use ui::UiOptions;

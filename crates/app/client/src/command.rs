@@ -32,6 +32,7 @@ mod requests;
 pub mod resolver;
 pub mod secret;
 mod stack;
+pub mod stack_scope;
 mod status;
 mod template;
 mod top;

@@ -11,28 +11,8 @@ use super::cluster::ClusterChoice;
 use super::deploy::PlanOptions;
 use super::namespace::NamespaceChoice;
 use super::previews::PreviewChanges;
+use super::stack_choice::StackChoice;
 use super::values::{host_name, replicas, variable};
-
-/// Which stack a command is for.
-#[derive(Args)]
-pub struct StackChoice {
-    /// Stack name [default: the stack of the current directory]
-    #[arg(long, short, global = true, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
-    pub stack: Option<String>,
-    #[command(flatten)]
-    pub namespace: NamespaceChoice,
-    #[command(flatten)]
-    pub cluster: ClusterChoice,
-}
-
-/// A command with subcommands. Without one, it shows the current state.
-#[derive(Args)]
-pub struct StackAction<C: Subcommand> {
-    #[command(subcommand)]
-    pub command: Option<C>,
-    #[command(flatten)]
-    pub choice: StackChoice,
-}
 
 #[derive(Subcommand)]
 pub enum EnvCommand {

@@ -61,6 +61,11 @@ fn selected_files(project: &Path) -> Vec<PathBuf> {
     files
 }
 
+/// Whether a Compose file applies to this directory.
+pub(crate) fn has_compose_files(directory: &Path) -> bool {
+    !(selected_files(directory).is_empty() && compose_files(directory).is_empty())
+}
+
 /// The nearest Compose files at or above a path, within its repository. An override comes first.
 fn compose_files(project: &Path) -> Vec<PathBuf> {
     if project.is_file() {
