@@ -4,6 +4,7 @@ mod acme;
 mod backup;
 mod build;
 mod cluster;
+mod confirm;
 mod db;
 mod deploy;
 pub mod environment;
@@ -16,6 +17,7 @@ mod notify;
 mod previews;
 mod restore;
 mod stack_choice;
+mod time;
 mod top;
 mod traffic;
 mod ui;
@@ -34,9 +36,10 @@ pub use backup::{
 pub use build::{BuildOptions, SecretSource};
 use clap::{Args, Subcommand, ValueEnum};
 pub use cluster::{ClusterChoice, ClusterCommand, ContextCommand, LoginOptions};
+pub use confirm::{Confirm, Decision, Question};
 pub use db::{
     Consent, DatabaseChange, DatabaseChoice, DatabaseSettings, DatabaseSource, DbCommand,
-    DbListing, NewDatabase, PitrState, RestoreTime,
+    DbListing, NewDatabase, PitrState,
 };
 pub use deploy::{
     AppOptions, DeployOptions, DockerfileOptions, GitOptions, KeptOption, PlanOptions,
@@ -56,6 +59,7 @@ pub use notify::{
 pub use previews::PreviewChanges;
 pub use restore::{BackupRestore, RehearsalCommand};
 pub use stack_choice::{StackAction, StackArgument, StackChoice};
+pub use time::{BackupTime, PastTime, RestoreTime, TimeError};
 pub use top::{Top, TopOrder, TopSubject};
 pub use traffic::{RequestsOptions, TrafficOptions};
 pub use ui::UiOptions;

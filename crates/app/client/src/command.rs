@@ -3,7 +3,7 @@
 mod acme;
 pub mod backup;
 mod build;
-mod checkout;
+pub(crate) mod checkout;
 mod context;
 mod db;
 mod deploy;

@@ -1,15 +1,12 @@
 //! Options of `pontoon db`.
 
-mod time;
-
 use std::path::PathBuf;
 
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use pontoon_stack_types::DatabaseEngine;
 
-pub use self::time::RestoreTime;
-use super::values;
+use super::{RestoreTime, values};
 
 #[derive(Subcommand)]
 pub enum DbCommand {
@@ -130,9 +127,8 @@ pub enum DbCommand {
         after_help = "Examples:\n  pontoon db restore --time 14:02\n  pontoon db restore --time '10m ago'\n  pontoon db restore --time '2027-01-03 14:02:30 UTC'\n\nYour app keeps using the original until you run `pontoon db switch`."
     )]
     Restore {
-        /// Time to restore to, in this computer's time zone unless you add UTC or an offset. A time
-        /// without a date is the most recent such time
-        #[arg(long, value_name = "TIME", default_value = "latest", value_parser = time::restore_time)]
+        /// Time to restore to, such as 14:02, '10m ago' or '2027-01-03 14:02 UTC'
+        #[arg(long, value_name = "TIME", default_value = "latest")]
         time: RestoreTime,
         #[command(flatten)]
         change: DatabaseChange,

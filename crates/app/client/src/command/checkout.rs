@@ -20,7 +20,7 @@ const CI_VARIABLES: [&str; 5] =
     ["CI", "JENKINS_URL", "TF_BUILD", "TEAMCITY_VERSION", "CODEBUILD_BUILD_ID"];
 
 /// Whether this command runs in a CI job.
-pub(super) fn is_ci() -> bool {
+pub(crate) fn is_ci() -> bool {
     let is_on = |value: std::ffi::OsString| !["", "false", "0"].iter().any(|off| value == *off);
     CI_VARIABLES.iter().filter_map(std::env::var_os).any(is_on)
 }

@@ -8,11 +8,8 @@ mod tools;
 
 use std::process::ExitCode;
 
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use pontoon_admin_types::databases::DatabaseAction;
 use pontoon_model::stack::StackName;
-use pontoon_units::format_span;
 
 use self::client::{DatabaseClient, Interrupted};
 use super::deploy;
@@ -20,8 +17,7 @@ use super::namespace_choice::{STACK_OPTION_ADVICE, Subject, choose, choose_stack
 use super::stack::client::StackClient;
 use super::stack::sleep::{KeptAwake, keep_awake};
 use crate::cli::{
-    Consent, DatabaseChange, DbCommand, DbListing, Global, NewDatabase, PitrState, RestoreTime,
-    StackAction,
+    Consent, DatabaseChange, DbCommand, DbListing, Global, NewDatabase, PitrState, StackAction,
 };
 use crate::client::{DaemonClient, is_refusal};
 use crate::output;
@@ -109,9 +105,8 @@ async fn dispatch(client: &DatabaseClient, command: DbCommand) -> anyhow::Result
             of(change, DatabaseAction::Clone { stack: source.stack, database: source.database })
         }
         DbCommand::Upgrade { version, change } => of(change, DatabaseAction::Upgrade { version }),
-        DbCommand::Restore { time: RestoreTime(time), change } => {
-            note_time(time);
-            of(change, DatabaseAction::Restore { time })
+        DbCommand::Restore { time, change } => {
+            of(change, DatabaseAction::Restore { time: time.resolve() })
         }
         DbCommand::Switch(options) => of(options.change, DatabaseAction::Switch),
         DbCommand::Undo { discard: false, options } => of(options.change, DatabaseAction::Undo),
@@ -131,12 +126,4 @@ async fn ensure_namespace(client: &DatabaseClient) -> anyhow::Result<()> {
         deploy::create_namespace(stack, false).await?;
     }
     Ok(())
-}
-
-/// Shows how `--time` was understood, since a wrong day or time zone is easy to miss.
-fn note_time(time: Option<Timestamp>) {
-    let Some(time) = time else { return };
-    let local = time.to_zoned(TimeZone::system());
-    let ago = format_span(Timestamp::now().as_second() - time.as_second());
-    output::note(&format!("restoring to {}, {ago} ago", local.strftime("%F %T%.f%:z")));
 }
