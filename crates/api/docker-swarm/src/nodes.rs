@@ -178,7 +178,9 @@ async fn write(
         let settings = change(&settings_of(&current)?)?;
         let mut value = current.value().map_err(DockerError::internal)?;
         let now = Timestamp::now();
+        let before = value.clone();
         settings.write_to(&mut value, now);
+        pontoon_apiserver::check_node_labels(name, &value, &before)?;
         set_annotation(&mut value, ANNOTATION_DOCKER_UPDATED, Some(now.to_string()));
         let options = WriteOptions::by("docker");
         let written =

@@ -47,8 +47,8 @@ pub(crate) use served::{
     goes_to_traefik, owner_of, port_problem, port_problems, proxy_problem, reads_annotations, site,
 };
 pub use summary::{
-    ANNOTATION_CERT_MANAGER, CertificateSummary, HostSummary, RouteSummary, certificates, hosts,
-    hosts_of, is_admitted, unserved,
+    ANNOTATION_CERT_MANAGER, CertificateSummary, HostSummary, RouteSummary, TlsSource,
+    certificates, hosts, hosts_in, hosts_of, is_admitted, tls_source, unserved,
 };
 pub use traefik_class::unserved_record;
 

@@ -38,6 +38,25 @@ impl NodeRemoval {
         name: &str,
         force: bool,
     ) -> Result<Option<String>, RpcError> {
+        let (record, warning) = self.check(gossip, this_node, name, force).await?;
+        self.remove(&record).await?;
+        if let Err(error) = gossip.force_leave(name).await {
+            tracing::debug!(%error, node = name, "failed to remove a node from gossip");
+        }
+        Ok(warning)
+    }
+
+    /// The checks of [`Self::remove_by_name`]. Returns the node's record, and the warning.
+    ///
+    /// # Errors
+    /// When there is no such node, it is alive, or it is `this_node`.
+    pub async fn check(
+        &self,
+        gossip: &Gossip,
+        this_node: &str,
+        name: &str,
+        force: bool,
+    ) -> Result<(NodeRecord, Option<String>), RpcError> {
         let nodes =
             ClusterRecords::new(self.objects.store().clone()).nodes(Read::Linearizable).await?;
         let record = nodes.iter().find(|node| node.name == name);
@@ -53,11 +72,7 @@ impl NodeRemoval {
                 "this node cannot remove itself; `pontoon leave` does that",
             ));
         }
-        self.remove(record).await?;
-        if let Err(error) = gossip.force_leave(name).await {
-            tracing::debug!(%error, node = name, "failed to remove a node from gossip");
-        }
-        Ok(redundancy_warning_without(&nodes, name))
+        Ok((record.clone(), redundancy_warning_without(&nodes, name)))
     }
 
     /// Removes a node. Durable on a quorum when this returns.

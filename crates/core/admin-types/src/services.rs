@@ -5,6 +5,7 @@ pub mod dashboard;
 pub mod history;
 pub mod images;
 pub mod ingress;
+pub mod policies;
 pub mod progress;
 pub mod projects;
 pub mod registries;

@@ -21,7 +21,7 @@ use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_model::names::ANNOTATION_INGRESS_CLASS;
 
 pub use assemble::{Assembled, assemble};
-pub use hosts::{HostTls, References, age, age_on, claim_of, issuer_of, names_issuer};
+pub use hosts::{HostTls, References, age, age_on, claim_of, issuer_of, names_issuer, secret_name};
 pub use site::Site;
 
 /// Namespace and name.

@@ -23,20 +23,20 @@ use lines::LogFile;
 /// The proxy's threads write their lines in batches, so the log is only roughly in order.
 const DISORDER_MAX: SignedDuration = SignedDuration::from_secs(10);
 
-/// A request that matched a route. Other lines, such as TLS passthrough, lack some of the fields.
+/// A request that matched no route has no Ingress, and TLS passthrough has no method or path.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Line<'l> {
     time: Timestamp,
-    #[serde(borrow)]
+    #[serde(borrow, default)]
     client: Cow<'l, str>,
-    #[serde(borrow)]
+    #[serde(borrow, default)]
     method: Cow<'l, str>,
-    #[serde(borrow)]
+    #[serde(borrow, default)]
     host: Cow<'l, str>,
-    #[serde(borrow)]
+    #[serde(borrow, default)]
     path: Cow<'l, str>,
-    #[serde(borrow)]
+    #[serde(borrow, default)]
     ingress: Cow<'l, str>,
     status: u16,
     bytes: u64,
@@ -53,7 +53,8 @@ impl Line<'_> {
 
     fn matches(&self, query: &RequestQuery) -> bool {
         let visible_since = query.scope.visible_since(&self.ingress);
-        visible_since.is_some_and(|second| self.time.as_second() >= second)
+        let is_in_scope = visible_since.is_some_and(|second| self.time.as_second() >= second);
+        (query.is_whole_log || is_in_scope && !self.method.is_empty())
             && query.since.is_none_or(|since| self.time.as_second() >= since.as_second())
             && query.until.is_none_or(|until| self.time <= until)
             && self.latency_micros() >= query.latency_micros_min
@@ -85,6 +86,7 @@ impl Line<'_> {
             ingress: self.ingress.into_owned(),
             endpoint: self.endpoint,
             error: self.error,
+            line: None,
         }
     }
 }
@@ -112,7 +114,11 @@ impl Search<'_> {
         self.lines_read += 1;
         self.last_read = Some(line.time);
         if line.matches(self.query) {
-            self.found.insert((line.time, Reverse(self.lines_read)), line.into_request());
+            let mut request = line.into_request();
+            if self.query.is_whole_log {
+                request.line = serde_json::from_slice(bytes).ok();
+            }
+            self.found.insert((request.time, Reverse(self.lines_read)), request);
             if self.found.len() > limit {
                 self.found.pop_first();
             }

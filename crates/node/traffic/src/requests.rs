@@ -1,6 +1,8 @@
 //! Searches the access logs of many nodes, and merges the newest matches.
 
+use std::io;
 use std::ops::RangeInclusive;
+use std::path::Path;
 
 use jiff::Timestamp;
 use pontoon_admin_types::services::traffic::{LoggedRequest, RequestList};
@@ -8,6 +10,7 @@ use pontoon_cluster::dialer::NodeDialer;
 use pontoon_route_stats::query::Scope;
 use serde::{Deserialize, Serialize};
 
+use crate::access_log;
 use crate::fan_out::ask_nodes;
 use crate::node::REQUESTS_PATH;
 
@@ -31,6 +34,10 @@ pub struct RequestQuery {
     pub since: Option<Timestamp>,
     pub until: Option<Timestamp>,
     pub limit: usize,
+    /// Also finds what matched no route, and returns the lines as they are. Nodes of 0.6.0 ignore
+    /// this and apply the scope.
+    #[serde(default)]
+    pub is_whole_log: bool,
 }
 
 /// One node's answer.
@@ -47,6 +54,20 @@ pub async fn search(dialer: &NodeDialer, nodes: &[String], query: &RequestQuery)
     let add = |node: &str, found| merge(&mut list, node, found, query.limit);
     let missing_nodes = ask_nodes(dialer, nodes, REQUESTS_PATH, query, add).await;
     RequestList { missing_nodes, ..list }
+}
+
+/// Searches only the log in this directory, which is that of `node`. Blocks.
+///
+/// # Errors
+/// If the log can't be read.
+pub fn search_directory(
+    directory: &Path,
+    node: &str,
+    query: &RequestQuery,
+) -> io::Result<RequestList> {
+    let mut list = RequestList { until: query.until, ..RequestList::default() };
+    merge(&mut list, node, access_log::search(directory, query)?, query.limit);
+    Ok(list)
 }
 
 fn merge(list: &mut RequestList, node: &str, found: NodeRequests, limit: usize) {

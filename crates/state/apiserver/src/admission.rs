@@ -10,6 +10,7 @@ pub(crate) mod client;
 pub(crate) mod dns_settings;
 pub(crate) mod interception;
 pub(crate) mod namespace;
+pub(crate) mod node_labels;
 pub(crate) mod node_network;
 pub(crate) mod plugin;
 pub(crate) mod pod_security;

@@ -47,6 +47,7 @@ mod volume_location;
 mod writer;
 
 pub use admission::client::{AdmissionNotes, ClientRequest};
+pub use admission::node_labels::check_node_labels;
 pub use admission::plugin::{AdmissionPlugin, AdmissionRequest, BuiltInMutation};
 pub use admission::time_zone::load_time_zone;
 pub use aggregated::{AggregatedObjects, AggregatedRead, AggregatedServers};

@@ -13,8 +13,6 @@ use crate::identity::NodeRole;
 
 /// The role label of workers. `kubectl get nodes` shows such labels as the node's roles.
 const LABEL_WORKER: &str = "node-role.kubernetes.io/worker";
-/// The labels of all roles.
-const ROLE_LABELS: [&str; 2] = [LABEL_CONTROL_PLANE, LABEL_WORKER];
 /// Labels with a reserved prefix of Kubernetes that a node may set.
 const ALLOWED: &[&str] = &[
     LABEL_HOSTNAME,
@@ -90,10 +88,16 @@ pub fn own_labels_annotation(labels: &BTreeMap<String, String>) -> String {
     own_labels.join(",")
 }
 
-/// The labels of other roles, which must be removed. Administrators may set further `node-role`
-/// labels.
-pub fn labels_of_other_roles(role: NodeRole) -> impl Iterator<Item = &'static str> {
-    ROLE_LABELS.into_iter().filter(move |label| *label != role_label(role))
+/// The label to remove from a Node object that still shows the node's previous role.
+/// `shows_manager` is whether the object has the label of managers. Afterwards, administrators may
+/// label a manager as a worker, too, because charts select that label.
+#[must_use]
+pub fn outdated_role_label(role: NodeRole, shows_manager: bool) -> Option<&'static str> {
+    match (role, shows_manager) {
+        (NodeRole::Manager, false) => Some(LABEL_WORKER),
+        (NodeRole::Worker, true) => Some(LABEL_CONTROL_PLANE),
+        (NodeRole::Manager, true) | (NodeRole::Worker, false) => None,
+    }
 }
 
 /// The label that every node of this role has. Administrators choose its value, so only its
@@ -182,10 +186,6 @@ mod tests {
         let labels = |label: &str| BTreeMap::from([(label.to_owned(), String::new())]);
         let worker = node_object_labels(labels(LABEL_CONTROL_PLANE), NodeRole::Worker);
         assert_eq!(worker, labels("node-role.kubernetes.io/worker"));
-        assert_eq!(
-            labels_of_other_roles(NodeRole::Worker).collect::<Vec<_>>(),
-            [LABEL_CONTROL_PLANE]
-        );
         let manager =
             node_object_labels(labels("node-role.kubernetes.io/worker"), NodeRole::Manager);
         assert_eq!(manager, labels(LABEL_CONTROL_PLANE));

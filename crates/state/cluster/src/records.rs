@@ -131,6 +131,23 @@ impl NodeRecord {
         self.name == peer.name && Some(self.node_id) == peer.node_id
     }
 
+    /// Checks that the cluster of these nodes can do without this one as a manager.
+    ///
+    /// # Errors
+    /// When the other voters would have no live quorum.
+    pub fn check_demotion<'a>(
+        &self,
+        nodes: impl Iterator<Item = &'a Self>,
+        is_alive: impl Fn(&Self) -> bool,
+    ) -> Result<(), RpcError> {
+        match self.is_voter() {
+            true => {
+                check_remaining_quorum(&self.name, nodes.filter(|node| node.is_voter()), is_alive)
+            }
+            false => Ok(()),
+        }
+    }
+
     /// Whether the node should have a vote in the raft group.
     #[must_use]
     pub fn is_voter(&self) -> bool {
@@ -221,10 +238,7 @@ impl ClusterRecords {
             }
             let managers: Vec<_> =
                 nodes.iter().filter(|(node, _)| node.role == NodeRole::Manager).collect();
-            if demoted.is_voter() {
-                let voters = managers.iter().map(|(node, _)| node).filter(|node| node.is_voter());
-                check_remaining_quorum(name, voters, &is_alive)?;
-            }
+            demoted.check_demotion(managers.iter().map(|(node, _)| node), &is_alive)?;
             demoted.role = NodeRole::Worker;
             demoted.learner = false;
             let unchanged = |(node, revision): &&(NodeRecord, u64)| {

@@ -12,7 +12,7 @@ use pontoon_model::certificate_problem::{CertificateProblem, CertificateProblemK
 use pontoon_model::ingress_problem::Problem;
 use pontoon_model::names::LABEL_MANAGED_CERTIFICATE;
 use pontoon_routes::certificate::describe;
-use pontoon_routes::ingress::{References, ServicePort, Site, assemble};
+use pontoon_routes::ingress::{HostTls, References, ServicePort, Site, assemble};
 use pontoon_routes::table::{ANY_HOST, Certificate};
 use serde::Serialize;
 
@@ -73,6 +73,12 @@ pub struct CertificateSummary {
 /// All hosts, by name.
 #[must_use]
 pub fn hosts(cache: &Cache) -> Vec<HostSummary> {
+    hosts_in(cache, &|_| true)
+}
+
+/// The hosts that some namespaces name, without the routes, problems and certificates of others.
+#[must_use]
+pub fn hosts_in(cache: &Cache, is_visible: &dyn Fn(&str) -> bool) -> Vec<HostSummary> {
     let served = cache.list::<Ingress>(None).filter(|ingress| is_served(cache, ingress));
     let sites = Vec::from_iter(served.map(|ingress| site(cache, ingress)));
     let mut by_host: BTreeMap<&str, Vec<&Site>> = BTreeMap::new();
@@ -81,10 +87,14 @@ pub fn hosts(cache: &Cache) -> Vec<HostSummary> {
     }
     let hosts = by_host
         .into_iter()
-        .filter_map(|(name, sites)| host(cache, name, &sites, problems::written));
+        .filter(|(_, sites)| sites.iter().any(|site| is_visible(&site.namespace)))
+        .filter_map(|(name, sites)| host(cache, name, &sites, problems::written, is_visible));
     let mut hosts = BTreeMap::from_iter(hosts.map(|summary| (summary.host.clone(), summary)));
     for row in gateway_summary::rows(cache) {
         let gateway_summary::Row { host, path, source, backend, problems } = row;
+        if !is_visible(source.split('/').next().unwrap_or_default()) {
+            continue;
+        }
         let summary = hosts.entry(host).or_insert_with_key(|host| HostSummary {
             host: host.clone(),
             routes: Vec::new(),
@@ -116,7 +126,7 @@ pub fn hosts_of(
     let own = site(cache, ingress);
     let summaries = own.references.hosts.iter().take(most).filter_map(|(name, tls)| {
         Some((
-            host(cache, name, &[&own], |_| Vec::new())?,
+            host(cache, name, &[&own], |_| Vec::new(), &|_| true)?,
             tls.as_ref().and_then(|tls| tls.secret.clone()),
         ))
     });
@@ -137,6 +147,30 @@ pub fn is_admitted(cache: &Cache, namespace: &str, host: &str) -> bool {
     own.any(|site| assembled.admitted.contains(&site.source.as_str()))
 }
 
+/// The Ingress that decides which certificate a host is served with.
+#[derive(Debug)]
+pub struct TlsSource {
+    pub namespace: String,
+    /// As `NAMESPACE/NAME`.
+    pub ingress: String,
+    pub tls: HostTls,
+}
+
+/// `None` unless an Ingress that may use the host serves it over HTTPS.
+#[must_use]
+pub fn tls_source(cache: &Cache, host: &str) -> Option<TlsSource> {
+    let name = if host == "*" { ANY_HOST } else { host };
+    let ingresses = served(cache, &Relation::Host(name.to_owned()));
+    let sites = Vec::from_iter(ingresses.map(|ingress| site(cache, ingress)));
+    let (site, tls) =
+        assemble(name, sites.iter().collect(), oldest_claim(cache, name, None))?.tls?;
+    Some(TlsSource {
+        namespace: site.namespace.clone(),
+        ingress: site.source.clone(),
+        tls: tls.clone(),
+    })
+}
+
 /// The Ingresses that nodes do not serve, as `NAMESPACE/NAME`.
 #[must_use]
 pub fn unserved(cache: &Cache) -> Vec<String> {
@@ -150,13 +184,15 @@ fn host(
     name: &str,
     sites: &[&Site],
     written: fn(&Ingress) -> Vec<Problem<&str>>,
+    is_visible: &dyn Fn(&str) -> bool,
 ) -> Option<HostSummary> {
     let assembled = assemble(name, sites.to_vec(), oldest_claim(cache, name, None))?;
     let certificate = assembled
         .tls
+        .filter(|(site, _)| is_visible(&site.namespace))
         .and_then(|(site, tls)| certificate(cache, &site.namespace, tls.secret.as_ref()?));
     let (mut routes, mut problems) = (Vec::new(), Vec::new());
-    for site in sites {
+    for site in sites.iter().filter(|site| is_visible(&site.namespace)) {
         let own = written(&site.ingress).into_iter().map(|problem| match sites.len() {
             1 => problem.text.to_owned(),
             _ => format!("{}: {}", site.source, problem.text),

@@ -128,7 +128,7 @@ fn own_labels_annotation(
     node_labels::own_labels_annotation(labels) + if has_paths { CURRENT_MARK } else { "" }
 }
 
-/// The merge patch that gives a Node object these labels. Null removes a label: that of another
+/// The merge patch that gives a Node object these labels. Null removes a label: that of the previous
 /// role, or one that the node has set before but no longer reports. The label of its own role is
 /// only added, so that it keeps the value that an administrator gave it.
 fn label_patch(existing: &Object, labels: &BTreeMap<String, String>, role: NodeRole) -> Value {
@@ -145,7 +145,9 @@ fn label_patch(existing: &Object, labels: &BTreeMap<String, String>, role: NodeR
             patch[label] = Value::Null;
         }
     };
-    node_labels::labels_of_other_roles(role).for_each(&mut remove);
+    let shows_manager =
+        existing.meta.labels.contains_key(node_labels::role_label(NodeRole::Manager));
+    node_labels::outdated_role_label(role, shows_manager).into_iter().for_each(&mut remove);
     let own_labels = existing.meta.annotations.get(ANNOTATION_OWN_LABELS).map(String::as_str);
     node_labels::no_longer_reported(own_labels, labels).into_iter().for_each(remove);
     patch
@@ -239,6 +241,19 @@ mod tests {
         };
         assert!(!changes_labels(&existing, &patch(NodeRole::Manager)));
         assert_eq!(patch(NodeRole::Worker), json!({manager: null, worker: ""}));
+    }
+
+    #[test]
+    fn the_worker_label_goes_with_a_promotion_but_may_be_added_to_a_manager() {
+        let [manager, worker] = [NodeRole::Manager, NodeRole::Worker].map(node_labels::role_label);
+        let patch = |labels: Value| {
+            let existing = json!({"metadata": {"name": "here", "labels": labels}});
+            let existing = Object::from_value(resource::NODES, existing, 1).unwrap();
+            let reported = node_labels::node_object_labels(BTreeMap::new(), NodeRole::Manager);
+            label_patch(&existing, &reported, NodeRole::Manager)
+        };
+        assert_eq!(patch(json!({worker: ""})), json!({manager: "", worker: null}));
+        assert_eq!(patch(json!({manager: "", worker: ""})), json!({}));
     }
 
     #[test]

@@ -84,7 +84,16 @@ pub struct RemovedNode {
     pub warning: Option<String>,
 }
 
-/// The response to `POST resume-deletions`.
+/// The response to `GET nodes/NAME/removal` and `GET nodes/NAME/demotion`, which fail if the change
+/// would be refused.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CheckedChange {
+    /// What the cluster would lose, such as its fault tolerance.
+    pub consequence: Option<String>,
+}
+
+/// The response to `POST resume-deletions`. `GET` only asks whether deletions are on hold.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResumedDeletions {

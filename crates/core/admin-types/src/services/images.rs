@@ -42,6 +42,14 @@ pub struct RemovedImage {
     pub bytes: u64,
 }
 
+/// The response to `GET /images/removal`: what removing an image would do.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ImageRemoval {
+    /// Whether the image was loaded or built, so that no registry can bring it back.
+    pub is_loaded: bool,
+}
+
 /// Registry credentials. They are in the body, because paths are logged. Without credentials, the
 /// body is `null`.
 #[derive(Serialize, Deserialize)]

@@ -34,6 +34,9 @@ pub struct ListedHost {
     pub host: String,
     pub routes: Vec<ListedRoute>,
     pub certificate: Option<HostCertificate>,
+    /// Why the host has no certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub no_certificate: Option<String>,
     pub problems: Vec<String>,
 }
 
@@ -47,9 +50,15 @@ pub struct ListedRoute {
     pub backend: String,
     /// The number of ready endpoints. `None` for an ExternalName, and without a backend.
     pub endpoints: Option<usize>,
+    /// The stack that created the Ingress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
+    /// The short name of that stack's service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HostCertificate {
     /// `NAMESPACE/NAME`.
@@ -61,6 +70,30 @@ pub struct HostCertificate {
     pub not_after: Timestamp,
     /// Why the CA didn't issue or renew the certificate.
     pub problem: Option<String>,
+    /// Whether Pontoon or cert-manager renews it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub automatic: Option<bool>,
+}
+
+/// The body of `PUT /ingress/HOST/certificate`, in the PEM format.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct OwnCertificate {
+    pub chain: String,
+    pub key: String,
+}
+
+/// The response to `PUT` and `DELETE /ingress/HOST/certificate`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CertificateChange {
+    /// The domains that are served with the certificate.
+    pub hosts: Vec<String>,
+    pub namespace: String,
+    pub previous: Option<HostCertificate>,
+    /// The uploaded certificate. `None` for a change back to an automatic certificate.
+    pub certificate: Option<HostCertificate>,
+    pub dry_run: bool,
 }
 
 #[cfg(test)]

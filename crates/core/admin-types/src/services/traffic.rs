@@ -138,4 +138,7 @@ pub struct LoggedRequest {
     pub endpoint: Option<String>,
     /// Why the proxy answered instead of the app, or why the response broke off.
     pub error: Option<String>,
+    /// The line as the proxy wrote it. Only `GET /access-log` returns it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub line: Option<serde_json::Map<String, serde_json::Value>>,
 }

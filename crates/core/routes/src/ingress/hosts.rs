@@ -128,7 +128,8 @@ fn certified_hosts(ingress: &Ingress, rule_hosts: &BTreeSet<&str>) -> BTreeMap<S
 }
 
 /// The Secret for the certificate of a host for which the Ingress names none.
-pub(super) fn secret_name(host: &str) -> String {
+#[must_use]
+pub fn secret_name(host: &str) -> String {
     let name = match host.strip_prefix("*.") {
         Some(domain) => format!("pontoon-wildcard-tls-{domain}"),
         None => format!("pontoon-tls-{host}"),

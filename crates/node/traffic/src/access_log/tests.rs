@@ -64,6 +64,22 @@ fn each_filter_selects_its_requests() {
 }
 
 #[test]
+fn the_whole_log_has_unrouted_requests_and_tls_passthrough() {
+    let partial = |second, key: &str, value: &str| {
+        let line = json!({"time": time(second), key: value, "status": 0, "bytes": 0, "micros": 1});
+        format!("{line}\n")
+    };
+    let log =
+        log(&[line(1, json!({})), partial(2, "method", "GET"), partial(3, "ingress", "shop/web")]);
+    assert_eq!(seconds(&log, &all()), [1]);
+
+    let whole = RequestQuery { is_whole_log: true, ..all() };
+    assert_eq!(seconds(&log, &whole), [1, 2, 3]);
+    let found = search(log.path(), &whole).unwrap().requests;
+    assert_eq!(found[0].line.as_ref().unwrap()["micros"], 900);
+}
+
+#[test]
 fn requests_outside_the_scope_are_never_returned() {
     let log = log(&[
         line(1, json!({})),

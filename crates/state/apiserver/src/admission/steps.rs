@@ -4,7 +4,7 @@
 use futures::future::BoxFuture;
 use pontoon_model::certificate_request::{self, Requester};
 use pontoon_model::object::Object;
-use pontoon_model::resource::{Admission, Resource, VOLUME_ATTRIBUTES_CLASSES};
+use pontoon_model::resource::{Admission, NODES, Resource, VOLUME_ATTRIBUTES_CLASSES};
 use pontoon_model::runtime_class;
 use pontoon_model::status::Status;
 use serde_json::Value;
@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::admission::caller::Caller;
 use crate::admission::pod_security::PodSecurity;
 use crate::admission::{
-    account, classes, dns_settings, node_network, sign_in_settings, time_zone, volumes,
+    account, classes, dns_settings, node_labels, node_network, sign_in_settings, time_zone, volumes,
 };
 use crate::allocation::networks;
 use crate::clock;
@@ -129,6 +129,14 @@ const CHECKS: &[Step<Check>] = &[
     Step {
         applies: |write| node_network::applies_to(write.resource, write.name),
         run: |write, new| Box::pin(node_network::check(write.storage, new, write.old)),
+    },
+    Step {
+        // The cluster's own writes are what keeps these labels in line with the node.
+        applies: |write| write.resource == NODES && write.caller.client().is_some(),
+        run: |write, new| {
+            let check = |old| node_labels::check_node_labels(write.name, new, old);
+            Box::pin(std::future::ready(write.old.map_or(Ok(()), check)))
+        },
     },
     Step {
         applies: |write| crate::admission::pod_security::applies_to(write.resource),
