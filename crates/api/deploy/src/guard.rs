@@ -83,8 +83,6 @@ impl StackGuard {
         let old = read_old(request)?;
         check_client(request, old.as_ref(), &new)?;
         let name = StackName::new(request.namespace.unwrap_or_default(), request.name);
-        arguments::check(&new, self.objects.store().protocol())
-            .map_err(|why| Status::forbidden(STACKS, &name.name, why))?;
         semantics::keep_pins(old.as_ref(), &mut new);
         controls::keep(old.as_ref(), &mut new);
         environment::record_user(&mut new, &request.user.user);
@@ -114,11 +112,14 @@ impl StackGuard {
 
         let retained = read_retained(&self.objects, &self.reader.view, &new, &history).await?;
         controls::settle(old.as_ref(), &mut new, &history, retained.as_ref()).await?;
+        arguments::check(&new, self.objects.store().protocol())
+            .map_err(|why| Status::unprocessable(why.to_string()))?;
         semantics::settle_format(old.as_ref(), &mut new, self.objects.store().protocol());
         if let Some(first) = restore::admit(old.as_ref(), &mut new, &history)? {
             self.check_restore(&caller, &name, &history, first).await?;
         }
         images::settle(old.as_ref(), &mut new);
+        images::keep_unfinished(old.as_ref(), &mut new, &history);
         images::check_time_zone(old.as_ref(), &new).await?;
 
         let needs = self.needs(&name, old.as_ref(), &new, &history).await;

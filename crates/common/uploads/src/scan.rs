@@ -6,8 +6,13 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use pontoon_units::format_size;
+
 use crate::digest::copy_with_digest;
 use crate::manifest::{Content, ENTRIES_MAX, Entry, Manifest, Owner};
+
+/// The total size of the files in one path. Each deploy reads all of them.
+const BYTES_MAX: u64 = 64 << 30;
 
 #[cfg(unix)]
 #[must_use]
@@ -33,17 +38,79 @@ fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::other(format!("read {}: {error}", path.display()))
 }
 
-/// Lists a directory or a file. Symlinks below it are not followed, and sockets, pipes and devices
-/// are left out.
+/// Lists a directory or a file, with the digests of the files. Symlinks below it are not followed,
+/// and sockets, pipes and devices are left out.
 ///
 /// # Errors
 /// [`io::ErrorKind::NotFound`] only if `root` itself is missing.
 pub fn scan(root: &Path, is_skipped: &dyn Fn(&str) -> bool) -> io::Result<Manifest> {
+    scan_with_progress(root, is_skipped, &mut |_, _| {})
+}
+
+/// Like [`scan`], and reports how many bytes it has hashed, and of how many.
+///
+/// # Errors
+/// As for [`scan`].
+pub fn scan_with_progress(
+    root: &Path,
+    is_skipped: &dyn Fn(&str) -> bool,
+    progress: &mut dyn FnMut(u64, u64),
+) -> io::Result<Manifest> {
     let root = fs::canonicalize(root)?;
+    let mut manifest = list(&root, is_skipped)?;
+    let total = check_size(&root, &manifest)?;
+
+    let mut counter = Counter { done: 0, total, progress };
+    for (path, entry) in &mut manifest.0 {
+        let Content::File { size, digest } = &mut entry.content else { continue };
+        let place = place(&root, path);
+        let file = File::open(&place).map_err(with_path(&place))?;
+        // The file may grow while it is read.
+        let hashed = copy_with_digest(&mut file.take(BYTES_MAX), &mut counter);
+        (*size, *digest) = hashed.map_err(with_path(&place))?;
+    }
+    Ok(manifest)
+}
+
+/// Reports the bytes that are written to it.
+struct Counter<'p> {
+    done: u64,
+    total: u64,
+    progress: &'p mut dyn FnMut(u64, u64),
+}
+
+impl Write for Counter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.done += bytes.len() as u64;
+        (self.progress)(self.done, self.total);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Returns the total size of the files. The error names the largest.
+fn check_size(root: &Path, manifest: &Manifest) -> io::Result<u64> {
+    let sizes = || manifest.0.iter().map(|(path, entry)| (entry.size(), path));
+    let total = sizes().fold(0, |sum: u64, (size, _)| sum.saturating_add(size));
+    let Some((size, path)) = sizes().max().filter(|_| total > BYTES_MAX) else { return Ok(total) };
+    Err(io::Error::other(format!(
+        "it has {}, but the limit is {}; the largest file is {} ({})",
+        format_size(total),
+        format_size(BYTES_MAX),
+        place(root, path).display(),
+        format_size(size)
+    )))
+}
+
+/// The manifest without its digests. No file is opened.
+fn list(root: &Path, is_skipped: &dyn Fn(&str) -> bool) -> io::Result<Manifest> {
     let mut manifest = Manifest::default();
     let mut pending = vec![String::new()];
     while let Some(path) = pending.pop() {
-        let place = place(&root, &path);
+        let place = place(root, &path);
         let Some(entry) = read_entry(&place).map_err(with_path(&place))? else { continue };
         if entry.is_directory() {
             for child in fs::read_dir(&place).map_err(with_path(&place))? {
@@ -72,8 +139,7 @@ fn read_entry(place: &Path) -> io::Result<Option<Entry>> {
     } else if metadata.is_symlink() {
         Content::Symlink { target: text(&fs::read_link(place)?)? }
     } else if metadata.is_file() {
-        let (size, digest) = copy_with_digest(&mut File::open(place)?, &mut io::sink())?;
-        Content::File { size, digest }
+        Content::File { size: metadata.len(), digest: String::new() }
     } else {
         return Ok(None);
     };
@@ -122,5 +188,21 @@ mod tests {
             invalid.0.insert(path.to_owned(), manifest.0["a/file"].clone());
             assert!(invalid.validate().is_err(), "{path}");
         }
+    }
+
+    #[test]
+    fn sizes_are_checked_before_anything_is_hashed() {
+        let root = tempfile::tempdir().unwrap();
+        fs::write(root.path().join("a"), "text").unwrap();
+        File::create(root.path().join("huge")).unwrap().set_len(1 << 40).unwrap();
+
+        let mut reports = Vec::new();
+        let mut report = |done, total| reports.push((done, total));
+        let error = scan_with_progress(root.path(), &|_| false, &mut report).unwrap_err();
+        let error = error.to_string();
+        assert!(error.contains("limit is 64 GiB") && error.ends_with("huge (1 TiB)"), "{error}");
+
+        scan_with_progress(root.path(), &|path| path == "huge", &mut report).unwrap();
+        assert_eq!(reports, [(4, 4)]);
     }
 }

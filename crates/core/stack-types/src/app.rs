@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::is_default;
+use super::{LimitOptions, is_default};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -19,6 +19,9 @@ pub struct AppSettings {
     pub published_port: Option<u16>,
     #[serde(skip_serializing_if = "is_default")]
     pub replicas: Option<u32>,
+    /// The resource limits of each replica, for all services.
+    #[serde(skip_serializing_if = "is_default")]
+    pub limits: LimitOptions,
     /// A command for the shell, which runs before the rollout.
     #[serde(skip_serializing_if = "is_default")]
     pub pre_deploy: String,

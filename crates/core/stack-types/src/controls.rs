@@ -16,6 +16,8 @@ pub const ANNOTATION_ADJUST: &str = "pontoon.io/adjust";
 pub enum Adjustment {
     /// The replicas by service. An empty name means the stack's only service.
     Scale(BTreeMap<String, u32>),
+    /// A scale that also sets limits.
+    Resize(Resize),
     /// An empty set means all services.
     Restart(BTreeSet<String>),
     Maintenance(bool),
@@ -23,7 +25,51 @@ pub enum Adjustment {
     Database(String),
 }
 
+/// New resource limits for services, and perhaps new replica counts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Resize {
+    /// An empty name means the stack's only service.
+    pub services: BTreeSet<String>,
+    pub limits: LimitOptions,
+    /// The replicas of those among the services that are also scaled.
+    #[serde(skip_serializing_if = "is_default")]
+    pub counts: BTreeMap<String, u32>,
+}
+
+/// `--memory` and `--cpus`, as the user typed them. Only managers parse them. `0` means no limit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LimitOptions {
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub cpus: Option<String>,
+}
+
+impl LimitOptions {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.memory.is_none() && self.cpus.is_none()
+    }
+}
+
 impl Adjustment {
+    /// The replica counts that it sets. `None` unless `pontoon scale` has asked for it.
+    #[must_use]
+    pub fn counts(&self) -> Option<&BTreeMap<String, u32>> {
+        match self {
+            Self::Scale(counts) | Self::Resize(Resize { counts, .. }) => Some(counts),
+            Self::Restart(_) | Self::Maintenance(_) | Self::Database(_) => None,
+        }
+    }
+
+    /// Whether `pontoon scale` has asked for it.
+    #[must_use]
+    pub fn is_scale(&self) -> bool {
+        self.counts().is_some()
+    }
+
     /// Whether it starts or stops replicas of a service.
     #[must_use]
     pub fn affects(&self, service: &str) -> bool {
@@ -35,7 +81,9 @@ impl Adjustment {
     pub fn names(&self, service: &str) -> bool {
         match self {
             Self::Scale(counts) => counts.contains_key(service),
-            Self::Restart(services) => services.contains(service),
+            Self::Restart(services) | Self::Resize(Resize { services, .. }) => {
+                services.contains(service)
+            }
             Self::Maintenance(_) | Self::Database(_) => false,
         }
     }
@@ -48,6 +96,15 @@ impl fmt::Display for Adjustment {
             Self::Scale(counts) => {
                 f.write_str("scale")?;
                 counts.iter().try_for_each(|(service, count)| write!(f, " {service}={count}"))
+            }
+            Self::Resize(Resize { services, limits, counts }) => {
+                f.write_str("scale")?;
+                for service in services {
+                    write!(f, " {service}")?;
+                    counts.get(service).map_or(Ok(()), |count| write!(f, "={count}"))?;
+                }
+                limits.memory.iter().try_for_each(|size| write!(f, " --memory {size}"))?;
+                limits.cpus.iter().try_for_each(|cpus| write!(f, " --cpus {cpus}"))
             }
             Self::Restart(services) => {
                 f.write_str("restart")?;
@@ -67,6 +124,9 @@ impl fmt::Display for Adjustment {
 pub struct StackControls {
     #[serde(skip_serializing_if = "is_default")]
     pub scale: BTreeMap<String, ServiceScale>,
+    /// By service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub limits: BTreeMap<String, ServiceLimits>,
     /// How often each service was restarted.
     #[serde(skip_serializing_if = "is_default")]
     pub restarts: BTreeMap<String, u32>,
@@ -92,7 +152,7 @@ pub struct StackControls {
     #[serde(skip_serializing_if = "is_default")]
     pub databases_without_app: BTreeSet<String>,
     /// Set if this is the only difference from the previous version.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(flatten, with = "crate::previous_release::adjustment")]
     pub adjustment: Option<Adjustment>,
 }
 
@@ -110,4 +170,24 @@ pub struct ServiceScale {
     pub replicas: u32,
     /// The count in the stack's files. When that changes, the scale ends.
     pub declared: u64,
+}
+
+/// The resource limits that `pontoon scale` has given to each replica of a service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ServiceLimits {
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory_bytes: Option<ScaledLimit>,
+    /// In billionths of a CPU.
+    #[serde(skip_serializing_if = "is_default")]
+    pub nano_cpus: Option<ScaledLimit>,
+}
+
+/// As in Docker, 0 means no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ScaledLimit {
+    pub value: i64,
+    /// The limit in the stack's files. When that changes, it applies again.
+    pub declared: i64,
 }

@@ -33,7 +33,10 @@ mod version;
 pub use app::AppSettings;
 pub use checkout::Checkout;
 pub use commit::CommitDetails;
-pub use controls::{ANNOTATION_ADJUST, Adjustment, ServiceScale, StackControls};
+pub use controls::{
+    ANNOTATION_ADJUST, Adjustment, LimitOptions, Resize, ScaledLimit, ServiceLimits, ServiceScale,
+    StackControls,
+};
 pub use database::{
     AddedDatabase, AttachedDatabase, COPY_SUFFIX, CopyOrigin, DatabaseConfig, DatabaseCopy,
     DatabaseData, LABEL_ADDED_DATABASE, LABEL_ARCHIVED, LABEL_PITR, PreviousData, StackDatabase,

@@ -52,11 +52,49 @@ impl<'de> Deserialize<'de> for AlwaysTrue {
     }
 }
 
+/// Stores a resize as a scale, with its details in a second field. 0.6.0 can't read a stack whose
+/// adjustment is of an unknown kind, but it keeps unknown fields.
+pub(super) mod adjustment {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use crate::{Adjustment, Resize};
+
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Stored {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        adjustment: Option<Adjustment>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        resize: Option<Resize>,
+    }
+
+    pub(crate) fn serialize<S: Serializer>(
+        adjustment: &Option<Adjustment>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        let stored = match adjustment.clone() {
+            Some(Adjustment::Resize(resize)) => Stored {
+                adjustment: Some(Adjustment::Scale(resize.counts.clone())),
+                resize: Some(resize),
+            },
+            adjustment => Stored { adjustment, resize: None },
+        };
+        stored.serialize(serializer)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Adjustment>, D::Error> {
+        let Stored { adjustment, resize } = Stored::deserialize(deserializer)?;
+        Ok(resize.map(Adjustment::Resize).or(adjustment))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
-    use crate::{DeploymentStatus, StackVersion};
+    use crate::{Adjustment, DeploymentStatus, LimitOptions, Resize, StackControls, StackVersion};
 
     #[test]
     fn the_previous_release_finds_its_flags() {
@@ -67,5 +105,27 @@ mod tests {
         let old: StackVersion = serde_json::from_value(json!({})).unwrap();
         assert_eq!(json!(old), json!({"extendsEnvFile": true}));
         assert_eq!(old, StackVersion::default());
+    }
+
+    #[test]
+    fn the_previous_release_reads_a_resize_as_a_scale() {
+        let resize = Adjustment::Resize(Resize {
+            services: ["web".to_owned()].into(),
+            limits: LimitOptions { memory: Some("1g".to_owned()), cpus: None },
+            counts: [("web".to_owned(), 2)].into(),
+        });
+        assert_eq!(resize.to_string(), "scale web=2 --memory 1g");
+
+        for (adjustment, stored) in [
+            (Some(resize), json!({"scale": {"web": 2}})),
+            (Some(Adjustment::Maintenance(true)), json!({"maintenance": true})),
+            (None, json!(null)),
+        ] {
+            let controls = StackControls { adjustment, ..StackControls::default() };
+            assert_eq!(json!(controls)["adjustment"], stored);
+            let text = json!(controls).to_string();
+            assert_eq!(serde_json::from_str::<StackControls>(&text).unwrap(), controls);
+        }
+        assert_eq!(json!(StackControls::default()), json!({}));
     }
 }

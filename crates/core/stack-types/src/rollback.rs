@@ -62,7 +62,7 @@ pub fn before_adjustments(history: &[StackDeployment]) -> &[StackDeployment] {
 fn only_cancels(history: &[StackDeployment]) -> bool {
     let Some(last) = history.last() else { return false };
     match (&last.spec.version.controls.adjustment, last.status.phase) {
-        (Some(Adjustment::Scale(_)), phase) => phase != DeploymentPhase::Succeeded,
+        (Some(adjustment), phase) if adjustment.is_scale() => phase != DeploymentPhase::Succeeded,
         (Some(Adjustment::Database(_)), DeploymentPhase::Failed | DeploymentPhase::RolledBack) => {
             true
         }

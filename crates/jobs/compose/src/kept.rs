@@ -10,6 +10,7 @@ mod domains;
 mod env_changes;
 mod env_files;
 mod former;
+mod limits;
 mod location;
 mod new_version;
 mod notices;
@@ -37,6 +38,8 @@ pub use self::desired::{DeploymentInputs, DesiredObject, DesiredService, Desired
 pub use self::development::ignored_compose_file;
 pub use self::env_changes::{EnvFileChange, env_file_changes, stored_file};
 pub use self::env_files::read_env_file;
+pub(crate) use self::limits::memory_limit;
+pub use self::limits::{LimitError, Limits};
 pub use self::location::ProjectLocation;
 pub use self::new_version::{pinned_context, scan, snapshot};
 pub use self::preview_files::{hidden_from_preview, preview_filter};

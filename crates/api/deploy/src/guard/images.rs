@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pontoon_apiserver::load_time_zone;
-use pontoon_model::stack::StackName;
+use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_model::status::Status;
 use pontoon_stack_types::rollback::has_same_source;
-use pontoon_stack_types::{ImageRequest, Stack, StackSpec, StackVersion};
+use pontoon_stack_types::{ImageRequest, Stack, StackDeployment, StackSpec, StackVersion};
 
 use super::plan::is_deployment;
 
@@ -45,6 +45,30 @@ pub(super) fn settle(old: Option<&Stack>, new: &mut Stack) {
         }
         None => Some(ImageRequest::resolve_all(&spec.request)),
     };
+}
+
+/// A change of settings takes over the tags of the deploy that it interrupts. Otherwise `env set`
+/// would silently cancel the deploy of a tag that has moved.
+pub(super) fn keep_unfinished(old: Option<&Stack>, new: &mut Stack, history: &[StackDeployment]) {
+    let Some(old) = old.filter(|_| is_deployment(old, new)).map(|old| &old.spec) else { return };
+    let spec = &mut new.spec;
+    let is_decided = |one: &StackDeployment| {
+        one.spec.request == old.request
+            && !matches!(one.status.phase, DeploymentPhase::Preparing | DeploymentPhase::RollingOut)
+    };
+    if old.rollback_to.is_some()
+        || spec.rollback_to.is_some()
+        || history.iter().any(is_decided)
+        || !has_same_source(&old.version, &spec.version)
+    {
+        return;
+    }
+    // Nobody has asked for the updates of a schedule, which tries again.
+    let unfinished = old.image_request().filter(|images| !images.is_scheduled);
+    if let Some((unfinished, images)) = unfinished.zip(spec.images.as_mut()) {
+        images.resolve_all |= unfinished.resolve_all;
+        images.services.extend(unfinished.services.iter().cloned());
+    }
 }
 
 /// Tells `env set`, `domain` and `stack start` from a deploy, for clients that don't say which it is.
@@ -164,5 +188,29 @@ mod tests {
         assert_eq!(plans.digests(&PlanKey::new(None, &planned)).len(), 1);
         assert!(plans.digests(&PlanKey::new(None, &foreign)).is_empty());
         assert!(plans.digests(&PlanKey::new(None, &Stack::default())).is_empty());
+    }
+
+    #[test]
+    fn a_change_of_settings_takes_over_the_tags_of_an_unfinished_deploy() {
+        use DeploymentPhase::{RolledBack, RollingOut, Succeeded};
+        for (phase, rollback_to, is_kept) in [
+            (None, None, true),
+            (Some(RollingOut), None, true),
+            (Some(RollingOut), Some(1), false),
+            (Some(Succeeded), None, false),
+            (Some(RolledBack), None, false),
+        ] {
+            let history = Vec::from_iter(phase.map(|phase| {
+                let mut one = StackDeployment::default();
+                (one.spec.request, one.status.phase) = ("old".to_owned(), phase);
+                one
+            }));
+            let mut new = deployed();
+            (new.spec.request, new.spec.rollback_to) = ("new".to_owned(), rollback_to);
+            new.spec.images = Some(ImageRequest::keep("new"));
+
+            keep_unfinished(Some(&deployed()), &mut new, &history);
+            assert_eq!(new.spec.images.unwrap().services.contains("db"), is_kept, "{phase:?}");
+        }
     }
 }

@@ -152,6 +152,7 @@ pub(super) async fn order_project(
     let mut report = |event| match event {
         ProjectEvent::Note(text) => progress.spinner.note(&text),
         ProjectEvent::Build(event) => progress.show(&event),
+        ProjectEvent::Hashing { path, done, total } => progress.show_hashing(&path, done, total),
     };
     let result = pontoon_build_wire::order_project(stream, order, project, &mut report).await;
     result.map_err(anyhow::Error::msg)

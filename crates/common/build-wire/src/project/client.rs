@@ -1,6 +1,7 @@
 //! The client's side of the protocol. It reads files on the thread that polls it.
 
 use std::io::{self, ErrorKind};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::Engine;
@@ -26,6 +27,12 @@ const SILENCE_TIMEOUT: Duration = Duration::from_mins(2);
 pub enum ProjectEvent {
     Note(String),
     Build(BuildEvent),
+    /// Sent every second while the files of a mounted path are hashed. The amounts are bytes.
+    Hashing {
+        path: PathBuf,
+        done: u64,
+        total: u64,
+    },
 }
 
 /// Sends a manager an order, and answers its questions until it has the result.
@@ -115,8 +122,9 @@ impl Session<'_> {
             Question::Scan { path, skipped } => {
                 let root = self.project.locate_upload(&path)?;
                 let is_remote = self.project.is_confined();
+                let (connection, report) = (&mut self.connection, &mut *self.report);
                 self.scanned =
-                    ScannedFiles::scan(&mut self.connection, root, skipped, is_remote).await?;
+                    ScannedFiles::scan(connection, root, skipped, is_remote, report).await?;
                 Value::Null
             }
             Question::Upload { files } => {

@@ -46,6 +46,7 @@ async fn run(manager: impl AsyncFnOnce(BoxedStream, PathBuf)) -> (Result<Value, 
     let mut report = |event| match event {
         ProjectEvent::Note(text) => shown += &format!("{text}\n"),
         ProjectEvent::Build(event) => shown += &BuildLines::default().log_text(&event),
+        ProjectEvent::Hashing { .. } => {}
     };
     let ordering = order_project(Box::new(ours), &order, &mut project, &mut report);
     let (result, ()) = tokio::join!(ordering, manager(Box::new(theirs), root.into()));

@@ -5,16 +5,18 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pontoon_uploads::{scan, write_files};
-use tokio::sync::mpsc;
+use pontoon_uploads::{scan_with_progress, write_files};
+use tokio::sync::{mpsc, watch};
 
 use super::DATA_FRAME;
+use super::client::ProjectEvent;
 use crate::frames::Connection;
 use crate::scope::is_git_config;
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// Hashing a large directory takes longer than a manager waits for a frame.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The regular files of the last manifest, with their sizes. The manager gets no other file.
 #[derive(Default)]
@@ -31,18 +33,33 @@ impl ScannedFiles {
         root: PathBuf,
         skipped: Vec<String>,
         is_remote: bool,
+        report: &mut (dyn FnMut(ProjectEvent) + Send),
     ) -> io::Result<Self> {
-        stream(connection, move |writer| {
+        let (hashed, progress) = watch::channel((0, 0));
+        let path = root.clone();
+        let reporting = async {
+            loop {
+                tokio::time::sleep(PROGRESS_INTERVAL).await;
+                let (done, total) = *progress.borrow();
+                report(ProjectEvent::Hashing { path: path.clone(), done, total });
+            }
+        };
+        let scanning = stream(connection, move |writer| {
             let is_skipped = |path: &str| {
                 skipped.iter().any(|other| other == path)
                     || (is_remote && is_git_config(Path::new(path)))
             };
-            let manifest = scan(&root, &is_skipped)?;
+            let manifest = scan_with_progress(&root, &is_skipped, &mut |done, total| {
+                hashed.send_replace((done, total));
+            })?;
             serde_json::to_writer(writer, &manifest)?;
             let sizes = manifest.0.into_iter().map(|(path, entry)| (path, entry.size()));
             Ok(Self { root, sizes: sizes.filter(|(_, size)| *size > 0).collect() })
-        })
-        .await
+        });
+        tokio::select! {
+            scanned = scanning => scanned,
+            never = reporting => never,
+        }
     }
 
     pub(super) async fn send(

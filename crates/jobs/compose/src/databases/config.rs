@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::overrides::DatabaseOverride;
 use super::rules::{self, ConfigError};
+use crate::kept::memory_limit;
 
 const MIB: u64 = 1 << 20;
 const PRELOAD: &str = "shared_preload_libraries";
@@ -35,10 +36,7 @@ pub fn edit_config(
     unset: &[String],
 ) -> Result<(), ConfigError> {
     if let Some(text) = memory {
-        // Also as Kubernetes writes it: `1Gi`.
-        let bytes = size(text.strip_suffix('i').unwrap_or(text));
-        let bytes = bytes.ok_or_else(|| ConfigError::InvalidSize(text.to_owned()))?;
-        config.memory_bytes = Some(bytes).filter(|bytes| *bytes > 0);
+        config.memory_bytes = u64::try_from(memory_limit(text)?).ok().filter(|bytes| *bytes > 0);
     }
     for name in unset {
         let removed = config.settings.remove(&rules::normal_name(engine, name));

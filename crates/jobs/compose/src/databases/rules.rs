@@ -20,8 +20,8 @@ const PER_USER: &str = "it would also apply to backups and imports, so set it fo
 /// Why a database can't have a memory limit or a setting.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    #[error("{0:?} is not a size such as 512m or 2g")]
-    InvalidSize(String),
+    #[error(transparent)]
+    InvalidLimit(#[from] crate::LimitError),
     #[error("{0} wasn't set with `pontoon db set`; see `pontoon db ls`")]
     NotSet(String),
     #[error("{engine} needs a memory limit of at least {mebibytes}m")]

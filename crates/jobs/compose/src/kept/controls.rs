@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pontoon_stack_types::{Adjustment, ServiceScale, StackControls, StackDatabase};
+use pontoon_stack_types::{
+    Adjustment, Resize, ServiceLimits, ServiceScale, StackControls, StackDatabase,
+};
 
+use super::limits::{self, LimitError, Limits};
 use crate::app::App;
 use crate::lifetime::Lifetime;
 use crate::service::StackService;
@@ -18,6 +21,15 @@ pub enum AdjustmentError {
     UnknownService { name: String, services: String },
     #[error("the stack has several services ({0}); choose one with SERVICE=COUNT")]
     SeveralServices(String),
+    #[error("the stack has several services ({0}); name the service that gets the limit")]
+    UnnamedService(String),
+    #[error(transparent)]
+    Limit(#[from] LimitError),
+    #[error(
+        "{name} is a database, whose caches depend on its memory limit; run `pontoon db set {name} \
+         --memory {size}` instead"
+    )]
+    DatabaseMemory { name: String, size: String },
     #[error("{name} is a sidecar of {host}; run this command on {host} instead")]
     Sidecar { name: String, host: String },
     #[error("{service} can't be scaled, because {reason}")]
@@ -79,7 +91,8 @@ impl App {
         adjustment: &Adjustment,
     ) -> Result<(), AdjustmentError> {
         let resolved = match adjustment {
-            Adjustment::Scale(counts) => self.scale(controls, counts)?,
+            Adjustment::Scale(counts) => Adjustment::Scale(self.scale(controls, counts)?),
+            Adjustment::Resize(resize) => Adjustment::Resize(self.resize(controls, resize)?),
             Adjustment::Restart(names) => self.restart(controls, names)?,
             Adjustment::Maintenance(true) if !self.services.iter().any(has_site) => {
                 return Err(AdjustmentError::NoSite);
@@ -98,7 +111,7 @@ impl App {
         &self,
         controls: &mut StackControls,
         counts: &BTreeMap<String, u32>,
-    ) -> Result<Adjustment, AdjustmentError> {
+    ) -> Result<BTreeMap<String, u32>, AdjustmentError> {
         let mut resolved = BTreeMap::new();
         for (name, &replicas) in counts {
             let service = self.adjusted_service(name)?;
@@ -112,7 +125,38 @@ impl App {
             }
             resolved.insert(service.name.clone(), replicas);
         }
-        Ok(Adjustment::Scale(resolved))
+        Ok(resolved)
+    }
+
+    fn resize(
+        &self,
+        controls: &mut StackControls,
+        resize: &Resize,
+    ) -> Result<Resize, AdjustmentError> {
+        let wanted = Limits::parse(&resize.limits)?;
+        let counts = self.scale(controls, &resize.counts)?;
+        let mut services = BTreeSet::new();
+        for name in resize.services.iter().chain(counts.keys()) {
+            let service = self.adjusted_service(name).map_err(|error| match error {
+                AdjustmentError::SeveralServices(names) => AdjustmentError::UnnamedService(names),
+                error => error,
+            })?;
+            let name = service.name.clone();
+            if is_job(service) {
+                return Err(AdjustmentError::NotScalable { service: name, reason: "it is a job" });
+            }
+            if let Some(size) = resize.limits.memory.clone().filter(|_| service.is_generated) {
+                return Err(AdjustmentError::DatabaseMemory { name, size });
+            }
+
+            let earlier = controls.limits.remove(&name).unwrap_or_default();
+            let scaled = wanted.added_to(earlier, &service.spec.container.resources)?;
+            if scaled != ServiceLimits::default() {
+                controls.limits.insert(name.clone(), scaled);
+            }
+            services.insert(name);
+        }
+        Ok(Resize { services, limits: resize.limits.clone(), counts })
     }
 
     fn restart(
@@ -182,13 +226,22 @@ impl App {
         }
     }
 
-    /// Drops the controls of removed services, and each scale whose count the files have changed.
+    /// Drops the controls of removed services, and each count or limit that the files have changed.
     pub fn expire_controls(&self, controls: &mut StackControls) {
         controls.restarts.retain(|name, _| self.declared.contains(name));
         controls.scale.retain(|name, scale| {
             match self.services.iter().find(|service| service.name == *name) {
                 Some(service) => check_scale(service, scale.replicas) == Ok(scale.declared),
                 // A service whose profile is off keeps running.
+                None => self.declared.contains(name),
+            }
+        });
+        controls.limits.retain(|name, scaled| {
+            match self.services.iter().find(|service| service.name == *name) {
+                Some(service) => {
+                    limits::expire(scaled, &service.spec.container.resources);
+                    *scaled != ServiceLimits::default()
+                }
                 None => self.declared.contains(name),
             }
         });
@@ -203,6 +256,9 @@ impl App {
                 let labels = &mut service.spec.container.config.labels;
                 labels.insert(LABEL_RESTARTS.to_owned(), count.to_string());
             }
+            if let Some(scaled) = controls.limits.get(&service.name) {
+                limits::apply(*scaled, &mut service.spec.container.resources);
+            }
             if let Some(scale) = controls.scale.get(&service.name)
                 && let Some(mode) = &mut service.spec.mode.replicated
             {
@@ -214,7 +270,7 @@ impl App {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_stack_types::StackVersion;
+    use pontoon_stack_types::{LimitOptions, StackVersion};
 
     use super::*;
     use crate::kept::tests::{project, shop};
@@ -274,5 +330,41 @@ mod tests {
             let error = app.adjust(&mut StackControls::default(), &adjustment).unwrap_err();
             assert!(error.to_string().contains(expected), "{error}");
         }
+    }
+
+    fn resize(service: &str, memory: &str) -> Adjustment {
+        Adjustment::Resize(Resize {
+            services: [service.to_owned()].into(),
+            limits: LimitOptions { memory: Some(memory.to_owned()), cpus: None },
+            counts: BTreeMap::new(),
+        })
+    }
+
+    #[test]
+    fn a_limit_lasts_until_the_limit_in_the_file_changes() {
+        let mut controls = StackControls::default();
+        app("web: {image: a, mem_limit: 1g}").adjust(&mut controls, &resize("", "3g")).unwrap();
+        assert_eq!(controls.adjustment.as_ref().unwrap().to_string(), "scale web --memory 3g");
+
+        for (declared, expected) in [(1, 3), (2, 2), (1, 1)] {
+            let mut next = app(&format!("web: {{image: b, mem_limit: {declared}g}}"));
+            next.expire_controls(&mut controls);
+            next.apply_controls(&controls);
+            let limits = &next.services[0].spec.container.resources.limits;
+            assert_eq!(limits.memory_bytes, expected << 30);
+        }
+    }
+
+    #[test]
+    fn a_limit_can_be_removed_and_must_cover_the_reservation() {
+        let app = app("web: {image: a, mem_limit: 1g, mem_reservation: 512m}");
+        let mut controls = StackControls::default();
+        app.adjust(&mut controls, &resize("web", "0")).unwrap();
+        assert_eq!(controls.limits["web"].memory_bytes.unwrap().value, 0);
+        app.adjust(&mut controls, &resize("web", "1g")).unwrap();
+        assert!(controls.limits.is_empty());
+
+        let error = app.adjust(&mut controls, &resize("web", "256m")).unwrap_err();
+        assert_eq!(error, AdjustmentError::Limit(LimitError::BelowReservation("memory")));
     }
 }

@@ -9,8 +9,16 @@ use super::settings::APP_SERVICE;
 /// Apps that come from Heroku expect its grace period.
 const PROCFILE_GRACE_SECONDS: u32 = 30;
 /// The fields of `web` that the other processes have too.
-const SHARED_FIELDS: [&str; 6] =
-    ["build", "environment", "env_file", "volumes", "networks", "stop_grace_period"];
+const SHARED_FIELDS: [&str; 8] = [
+    "build",
+    "environment",
+    "env_file",
+    "volumes",
+    "networks",
+    "stop_grace_period",
+    "mem_limit",
+    "cpus",
+];
 
 /// All services of an app, given its `web` service.
 pub(super) fn services(mut web: Value, app: &AppSettings, processes: &AppProcesses) -> Value {
@@ -57,7 +65,7 @@ pub(super) fn services(mut web: Value, app: &AppSettings, processes: &AppProcess
 #[cfg(test)]
 mod tests {
     use pontoon_model::stack::StackName;
-    use pontoon_stack_types::{AppProcess, ServiceImage, StackVersion};
+    use pontoon_stack_types::{AppProcess, LimitOptions, ServiceImage, StackVersion};
 
     use super::*;
     use crate::kept::{DeploymentInputs, DesiredStack, kept_builds};
@@ -126,12 +134,15 @@ mod tests {
         let app = AppSettings {
             pre_deploy: "seed".to_owned(),
             stop_grace_seconds: Some(90),
+            limits: LimitOptions { memory: Some("1Gi".to_owned()), cpus: Some("0.5".to_owned()) },
             ..AppSettings::default()
         };
         let stack = desired(&version(app, true));
 
         let [worker] = &stack.services[..] else { panic!("expected one service") };
         assert_eq!(worker.name, "worker");
+        let limits = &worker.spec.container.resources.limits;
+        assert_eq!((limits.memory_bytes, limits.nano_cpus), (1 << 30, 500_000_000));
         assert_eq!(worker.spec.container.config.stop_grace_period, Some(90 * SECOND));
         assert_eq!(stack.steps[0].spec.container.config.command, ["/bin/sh", "-c", "seed"]);
     }

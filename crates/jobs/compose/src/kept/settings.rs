@@ -8,6 +8,7 @@ use pontoon_recipe::{DATA_VOLUME, DatabaseMode, UPLOAD_VOLUME_PREFIX, VARIABLE_D
 use pontoon_stack_types::{AppSettings, StackVersion};
 use serde_json::{Value, json};
 
+use super::limits::Limits;
 use super::processes::services;
 use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};
@@ -125,6 +126,13 @@ fn service(app: &AppSettings, version: &StackVersion) -> ComposeResult<Value> {
     }
     if let Some(replicas) = app.replicas {
         service["deploy"] = json!({"replicas": replicas});
+    }
+    let limits = Limits::parse(&app.limits).map_err(|why| ComposeError::new(why.to_string()))?;
+    if let Some(bytes) = limits.memory_bytes {
+        service["mem_limit"] = json!(bytes.to_string());
+    }
+    if let Some(cpus) = &app.limits.cpus {
+        service["cpus"] = json!(cpus);
     }
     if App::has_only_uploads(version) {
         for config in ["update_config", "rollback_config"] {

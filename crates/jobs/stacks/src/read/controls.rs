@@ -39,7 +39,7 @@ pub async fn inherit_controls(
         Succeeded => true,
         // A scale that hasn't finished may not fit the cluster.
         Preparing | RollingOut => {
-            !matches!(one.spec.version.controls.adjustment, Some(Adjustment::Scale(_)))
+            !one.spec.version.controls.adjustment.as_ref().is_some_and(Adjustment::is_scale)
         }
         _ => false,
     });
@@ -55,7 +55,8 @@ pub async fn inherit_controls(
     if let Some(last) = last {
         release_variables(version, last);
     }
-    if version.controls.scale.is_empty() && version.controls.restarts.is_empty() {
+    let StackControls { scale, limits, restarts, .. } = &version.controls;
+    if scale.is_empty() && limits.is_empty() && restarts.is_empty() {
         return;
     }
 
@@ -89,9 +90,12 @@ pub async fn adjust(
     // Replacing a deploy would roll it back. A scale that can't finish may be corrected, though.
     let is_idle = history.last().is_none_or(|last| last.status.phase.is_final())
         && history::next(old, history).is_none();
-    let unfinished = match (&old.spec.version.controls.adjustment, &adjustment) {
-        _ if is_idle => None,
-        (Some(scale @ Adjustment::Scale(_)), Adjustment::Scale(_)) => Some(scale.clone()),
+    let unfinished = match &old.spec.version.controls.adjustment {
+        _ if is_idle => Vec::new(),
+        Some(Adjustment::Scale(counts)) if adjustment.is_scale() => Vec::from_iter(counts.keys()),
+        Some(Adjustment::Resize(resize)) if adjustment.is_scale() => {
+            Vec::from_iter(&resize.services)
+        }
         _ => return Err(NotAdjustable::Deploying),
     };
     let running = history::current(history).ok_or(NotAdjustable::NeverDeployed)?;
@@ -110,9 +114,8 @@ pub async fn adjust(
         Ok(version)
     });
     let version = adjusted.await.map_err(NotAdjustable::Invalid)?;
-    if let (Some(Adjustment::Scale(counts)), Some(correction)) =
-        (unfinished, &version.controls.adjustment)
-        && !counts.keys().all(|service| correction.names(service))
+    if let Some(correction) = &version.controls.adjustment
+        && !unfinished.iter().all(|service| correction.names(service))
     {
         return Err(NotAdjustable::Deploying);
     }

@@ -1,7 +1,9 @@
 //! Shows the events of builds on standard error.
 
 use std::collections::HashMap;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 use pontoon_build_wire::{BuildEvent, BuildLines, StepOutcome};
 use pontoon_units::format_progress;
@@ -9,16 +11,36 @@ use pontoon_units::format_progress;
 use crate::output::summary::{self, HiddenLog};
 use crate::output::{self, Spinner};
 
+/// How often a log gets a line about files that are being hashed.
+const HASHING_INTERVAL: Duration = Duration::from_secs(10);
+
 pub(super) struct BuildProgress {
     pub spinner: Spinner,
     lines: BuildLines,
     /// In a summary, the output of each running step. Stages run at the same time.
     logs: HashMap<u32, HiddenLog>,
+    hashing_logged: Option<Instant>,
 }
 
 impl BuildProgress {
     pub(super) fn start() -> Self {
-        Self { spinner: output::spinner(""), lines: BuildLines::default(), logs: HashMap::new() }
+        Self {
+            spinner: output::spinner(""),
+            lines: BuildLines::default(),
+            logs: HashMap::new(),
+            hashing_logged: None,
+        }
+    }
+
+    pub(super) fn show_hashing(&mut self, path: &Path, done: u64, total: u64) {
+        let amount = format_progress(done, Some(total).filter(|total| *total > 0));
+        let text = format!("checking {} for changes: {amount}", path.display());
+        if io::stderr().is_terminal() {
+            self.spinner.set_message(text);
+        } else if self.hashing_logged.is_none_or(|time| time.elapsed() >= HASHING_INTERVAL) {
+            self.hashing_logged = Some(Instant::now());
+            self.spinner.note(&text);
+        }
     }
 
     pub(super) fn show(&mut self, event: &BuildEvent) {

@@ -3,12 +3,13 @@
 use pontoon_compose::{App, DesiredService};
 use pontoon_services::database_files;
 use pontoon_services::mounted::SLOT;
-use pontoon_stack_types::Adjustment;
 use pontoon_stack_types::plan::{DestructiveChange, PlannedAction, PlannedChange, PlannedKind};
+use pontoon_stack_types::{Adjustment, ServiceLimits};
+use pontoon_units::format_size;
 
 use super::{Specs, Transition};
 
-/// Names the cause of each change, and the replica counts that differ from the files.
+/// Names the cause of each change, and the replica counts and limits that differ from the files.
 pub(super) fn explain(transition: &Transition<'_>, changes: &mut Vec<PlannedChange>) {
     let controls = &transition.new.controls;
     for service in &transition.desired.services {
@@ -18,10 +19,17 @@ pub(super) fn explain(transition: &Transition<'_>, changes: &mut Vec<PlannedChan
                 "restart".to_owned()
             }
             Some(adjustment @ Adjustment::Maintenance(_)) => adjustment.to_string(),
+            Some(resize @ Adjustment::Resize(_)) if resize.names(&service.name) => {
+                resize.to_string()
+            }
             Some(_) => continue,
             None => {
                 changes.extend(controls.scale.get(&service.name).map(|scale| {
                     let detail = format!("scaled to {} by `pontoon scale`", scale.replicas);
+                    PlannedChange::new(PlannedAction::Keep, PlannedKind::Service, name, &detail)
+                }));
+                changes.extend(controls.limits.get(&service.name).map(|limits| {
+                    let detail = format!("{} by `pontoon scale`", describe_limits(*limits));
                     PlannedChange::new(PlannedAction::Keep, PlannedKind::Service, name, &detail)
                 }));
                 continue;
@@ -33,6 +41,19 @@ pub(super) fn explain(transition: &Transition<'_>, changes: &mut Vec<PlannedChan
             line.detail = cause;
         }
     }
+}
+
+/// Such as `memory limit set to 512 MiB`.
+fn describe_limits(limits: ServiceLimits) -> String {
+    let memory = limits.memory_bytes.map(|limit| match limit.value {
+        0 => "memory limit removed".to_owned(),
+        bytes => format!("memory limit set to {}", format_size(bytes.unsigned_abs())),
+    });
+    let cpus = limits.nano_cpus.map(|limit| match limit.value {
+        0 => "CPU limit removed".to_owned(),
+        nanos => format!("CPU limit set to {}", nanos as f64 / 1e9),
+    });
+    Vec::from_iter(memory.into_iter().chain(cpus)).join(" and ")
 }
 
 /// The known databases whose replicas would newly share their files.
@@ -51,7 +72,8 @@ pub(super) fn second_writers(
     transition: &Transition<'_>,
     before: &Specs<'_>,
 ) -> Vec<DestructiveChange> {
-    let Some(Adjustment::Scale(counts)) = &transition.new.controls.adjustment else {
+    let Some(counts) = transition.new.controls.adjustment.as_ref().and_then(Adjustment::counts)
+    else {
         return shared_databases(transition, before);
     };
     if App::has_only_uploads(transition.new) {
