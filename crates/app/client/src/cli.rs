@@ -11,6 +11,8 @@ pub mod environment;
 mod everyday;
 mod exec;
 pub mod help;
+pub mod hints;
+mod names;
 mod namespace;
 mod node;
 mod notify;
@@ -51,6 +53,7 @@ pub use everyday::{
     ScaleOptions,
 };
 pub use exec::{Exec, PortForward};
+pub use names::{NameKind, NamesOptions};
 pub use namespace::{NamespaceChoice, NamespaceOptions};
 pub use node::NodeCommand;
 pub use notify::{
@@ -292,4 +295,7 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon acme enable --accept-terms\n  pontoon acme status\n\nPontoon requests certificates for the domains in your Ingresses. You can use another ACME certificate authority instead of Let's Encrypt."
     )]
     Acme(ClusterCommand<AcmeCommand>),
+    /// List names for shell completion
+    #[command(hide = true)]
+    Names(NamesOptions),
 }

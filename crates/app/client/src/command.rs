@@ -17,6 +17,7 @@ pub mod kubeconfig_file;
 pub mod licenses;
 mod login;
 mod logs;
+mod names;
 mod namespace_choice;
 mod namespaces;
 pub mod new_file;
@@ -95,20 +96,16 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Node(options) => node::run(global, options).await?,
         ClientCommand::Ui(options) => ui::run(global, &options).await?,
         ClientCommand::User(options) => user::run(global, options).await?,
+        ClientCommand::Names(options) => names::run(global, options).await?,
         ClientCommand::Acme(options) => acme::run(global, options).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints a shell's completion script for the commands of a binary.
+/// Prints a shell's completion script.
 ///
 /// # Errors
 /// When writing fails.
-pub fn print_completion(
-    shell: clap_complete::Shell,
-    mut parser: clap::Command,
-) -> std::io::Result<()> {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut parser, "pontoon", &mut script);
-    Stdout.write_all(&script)
+pub fn print_completion(shell: crate::completion::Shell) -> std::io::Result<()> {
+    Stdout.write_all(&crate::completion::script(shell))
 }

@@ -4,6 +4,7 @@
 pub mod cli;
 pub mod client;
 pub mod command;
+pub mod completion;
 pub mod output;
 pub mod program;
 pub mod service_manager;

@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::cli::{ClientCommand, ClusterChoice, Global, help};
-use crate::{client, command, output};
+use crate::{client, command, completion, output};
 
 /// The commands of the server's binary that the client lacks.
 pub const SERVER_COMMANDS: &[&str] = &[
@@ -76,7 +76,7 @@ enum ProgramCommand {
     #[command(after_help = "Examples:\n  pontoon completion zsh > ~/.zfunc/_pontoon")]
     Completion {
         /// Shell to generate the script for
-        shell: clap_complete::Shell,
+        shell: completion::Shell,
     },
     /// Print third-party licenses and copyright notices
     #[command(after_help = "Examples:\n  pontoon licenses | less")]
@@ -93,6 +93,7 @@ pub fn main() -> ExitCode {
 }
 
 fn parse_and_run() -> anyhow::Result<ExitCode> {
+    completion::run_if_completion(ClientProgram::command);
     let arguments = Vec::from_iter(std::env::args_os());
     let program = match help::parse(&arguments) {
         Ok(program) => program,
@@ -118,9 +119,7 @@ fn is_server_command() -> bool {
 async fn run(ClientProgram { global, command }: ClientProgram) -> anyhow::Result<ExitCode> {
     match command {
         ProgramCommand::Client(command) => return command::run(&global, *command).await,
-        ProgramCommand::Completion { shell } => {
-            command::print_completion(shell, ClientProgram::command())?;
-        }
+        ProgramCommand::Completion { shell } => command::print_completion(shell)?,
         ProgramCommand::Licenses => command::licenses::run(global.output)?,
     }
     Ok(ExitCode::SUCCESS)

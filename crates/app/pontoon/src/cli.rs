@@ -11,7 +11,8 @@ mod dashboard;
 mod etcd;
 mod firewall;
 mod forwarding;
-mod hints;
+#[cfg(test)]
+mod grammar;
 mod image;
 mod ingress;
 mod install;
@@ -91,9 +92,8 @@ impl Cli {
         let mut arguments: Vec<OsString> = std::env::args_os().collect();
         let saved = std::env::var(environment::OPTIONS).unwrap_or_default();
         crate::command::drop_removed_flags(&mut arguments, &saved);
-        Self::parse_hello(&arguments).unwrap_or_else(|| {
-            help::parse(&arguments).unwrap_or_else(|error| hints::explain(error, &arguments).exit())
-        })
+        Self::parse_hello(&arguments)
+            .unwrap_or_else(|| help::parse(&arguments).unwrap_or_else(|error| error.exit()))
     }
 
     /// Parses the arguments as `pontoon hello`, or returns `None` for the full parser.
@@ -273,7 +273,7 @@ pub(crate) enum CliCommand {
     #[command(after_help = "Examples:\n  pontoon completion bash > /etc/bash_completion.d/pontoon")]
     Completion {
         /// Shell to generate the script for
-        shell: clap_complete::Shell,
+        shell: pontoon_client::completion::Shell,
     },
     /// Print third-party licenses and copyright notices
     #[command(after_help = "Examples:\n  pontoon licenses | less")]
@@ -287,6 +287,7 @@ pub(crate) enum CliCommand {
     },
     /// Run the demo app from the built-in pontoon.local/hello image
     #[command(
+        hide = true,
         subcommand_required = false,
         after_help = "Examples:\n  pontoon hello                                    serves HTTP on port 8080\n  pontoon hello get http://hello/ --times 6        sends requests and prints the responses"
     )]
@@ -390,7 +391,7 @@ mod tests {
 
         assert_eq!(listed("pontoon help --all"), all);
         let everyday = listed("pontoon --help");
-        assert!(everyday.contains(&"deploy") && everyday.len() < 20, "{everyday:?}");
+        assert!(everyday.contains(&"deploy") && everyday.len() == 20, "{everyday:?}");
     }
 
     #[test]

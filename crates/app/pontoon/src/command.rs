@@ -29,7 +29,6 @@ mod upgrade;
 
 use std::process::ExitCode;
 
-use clap::CommandFactory;
 use pontoon_client::cli::{BackupCommand, BackupOptions, ClientCommand, ClusterChoice};
 use pontoon_client::command::{dial_stdio, licenses, new_file, print_completion, resolver, secret};
 
@@ -103,7 +102,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Policy(command) => policy::run(&client, output, command).await?,
         CliCommand::Machine(command) => return machine::run(&global, command).await,
         CliCommand::Demo(options) => return demo::run(&global, &options).await,
-        CliCommand::Completion { shell } => print_completion(shell, Cli::command())?,
+        CliCommand::Completion { shell } => print_completion(shell)?,
         CliCommand::Licenses => licenses::run(output)?,
         CliCommand::DialStdio { address } => dial_stdio::run(&address).await?,
         CliCommand::Hello(options) => return crate::hello::run(options).await,

@@ -39,6 +39,7 @@ pub fn main() -> ExitCode {
         log: git_log,
         is_committed: pontoon_git::is_committed,
     });
+    pontoon_client::completion::run_if_completion(<cli::Cli as clap::CommandFactory>::command);
     // A daemon with invalid options is restarted again and again, and never sets up its log.
     logging::file::rotate_if_full();
     let cli = cli::Cli::read();

@@ -4,6 +4,8 @@ use std::ffi::OsString;
 
 use clap::{Command, Parser};
 
+use super::hints;
+
 struct Group {
     title: &'static str,
     everyday: &'static [&'static str],
@@ -18,18 +20,27 @@ const GROUPS: &[Group] = &[
     },
     Group {
         title: "Deploy",
-        everyday: &["deploy", "rollback", "promote"],
-        others: &["preview", "template", "build", "dockerfile", "registry", "image", "import"],
+        everyday: &["deploy", "rollback"],
+        others: &[
+            "promote",
+            "preview",
+            "template",
+            "build",
+            "dockerfile",
+            "registry",
+            "image",
+            "import",
+        ],
     },
     Group {
         title: "Manage your app",
-        everyday: &["env", "db", "domain", "scale", "restart", "maintenance", "stack"],
-        others: &["updates", "service"],
+        everyday: &["env", "db", "domain", "scale", "restart", "stack"],
+        others: &["maintenance", "updates", "service"],
     },
     Group {
         title: "Monitor and debug",
-        everyday: &["status", "ps", "logs", "traffic", "exec"],
-        others: &["requests", "port-forward", "top", "problems", "changes", "notify", "ui"],
+        everyday: &["status", "ps", "logs", "exec", "cp", "ui"],
+        others: &["port-forward", "top", "traffic", "requests", "problems", "changes", "notify"],
     },
     Group {
         title: "Protect your data",
@@ -38,9 +49,8 @@ const GROUPS: &[Group] = &[
     },
     Group {
         title: "Manage servers",
-        everyday: &[],
+        everyday: &["node"],
         others: &[
-            "node",
             "join-token",
             "join",
             "init",
@@ -55,21 +65,21 @@ const GROUPS: &[Group] = &[
             "uninstall",
         ],
     },
-    Group { title: "Networking and HTTPS", everyday: &[], others: &["acme", "ingress", "policy"] },
     Group {
         title: "Users and security",
-        everyday: &[],
-        others: &["user", "cert", "ca", "secrets-key", "audit"],
+        everyday: &["user"],
+        others: &["cert", "ca", "secrets-key", "audit"],
     },
+    Group { title: "Networking and HTTPS", everyday: &[], others: &["acme", "ingress", "policy"] },
     Group {
         title: "Kubernetes, Consul and etcd",
         everyday: &[],
         others: &["kubeconfig", "compose", "kv", "lock", "acl", "etcd-env"],
     },
-    Group { title: "Other", everyday: &[], others: &["completion", "licenses", "hello"] },
+    Group { title: "Other", everyday: &[], others: &["completion", "licenses"] },
 ];
 
-/// Parses a command line, with the grouped help.
+/// Parses a command line, with the grouped help and hints for wrong guesses.
 ///
 /// # Errors
 /// A usage error, or the help text.
@@ -77,7 +87,9 @@ pub fn parse<P: Parser>(arguments: &[OsString]) -> Result<P, clap::Error> {
     let wants_all = matches!(arguments, [_, help, all] if (help == "help" || help == "--help") && all == "--all");
     let mut parser = grouped(P::command(), wants_all);
     let arguments = if wants_all { &arguments[..2] } else { arguments };
-    let mut matches = parser.try_get_matches_from_mut(arguments)?;
+    let mut matches = parser
+        .try_get_matches_from_mut(arguments)
+        .map_err(|error| hints::explain(error, &parser, arguments))?;
     P::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut parser))
 }
 
@@ -94,7 +106,13 @@ fn grouped(parser: Command, shows_all: bool) -> Command {
             Some(format!("\n  {literal}{name:<13}{literal:#} {about}"))
         }));
         if !lines.is_empty() {
-            sections.push(format!("{header}{}:{header:#}{lines}", group.title));
+            let others = group.others.iter().copied();
+            let others = others.filter(|name| !shows_all && parser.find_subcommand(name).is_some());
+            let others = match Vec::from_iter(others).join(", ") {
+                others if others.is_empty() => others,
+                others => format!("\n  Also: {others}"),
+            };
+            sections.push(format!("{header}{}:{header:#}{lines}{others}", group.title));
         }
     }
 

@@ -70,10 +70,10 @@ pub(crate) enum MachineCommand {
     #[command(after_help = "Examples:\n  pontoon machine kill a")]
     Kill(MachineNames),
     /// Disconnect local machines from the network, while they keep running
-    #[command(after_help = "Examples:\n  pontoon machine disconnect a")]
+    #[command(hide = true, after_help = "Examples:\n  pontoon machine disconnect a")]
     Disconnect(MachineNames),
     /// Reconnect local machines to the network
-    #[command(after_help = "Examples:\n  pontoon machine connect a")]
+    #[command(hide = true, after_help = "Examples:\n  pontoon machine connect a")]
     Connect(MachineNames),
     /// Delete local machines and their data, or remove a remote server from its cluster
     #[command(

@@ -94,9 +94,11 @@ fn describe(command: &Command, parent: &Command, daemon: &Command, blocks: &mut 
     }
 }
 
-/// The subcommands, also those that help does not list.
+/// The subcommands, except test tools and internal commands.
 fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
-    command.get_subcommands().filter(|command| command.get_name() != "help")
+    command
+        .get_subcommands()
+        .filter(|command| command.get_name() != "help" && !command.is_hide_set())
 }
 
 /// The name with those of the parents, as in `pontoon node ls`.

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
 use clap::CommandFactory;
-use clap_complete::Shell;
+use pontoon_client::completion::{self, Shell};
 use pontoon_client::service_manager::ServiceManager;
 use pontoon_files::LockedFile;
 use rustix::fs::Access;
@@ -233,9 +233,9 @@ impl Layout {
         let zsh = if self.is_packaged() { "zsh/vendor-completions" } else { "zsh/site-functions" };
         vec![
             (share("man/man1/pontoon.1"), manual::page(Cli::command()).into_bytes()),
-            (share("bash-completion/completions/pontoon"), completion(Shell::Bash)),
-            (share(&format!("{zsh}/_pontoon")), completion(Shell::Zsh)),
-            (share("fish/vendor_completions.d/pontoon.fish"), completion(Shell::Fish)),
+            (share("bash-completion/completions/pontoon"), completion::script(Shell::Bash)),
+            (share(&format!("{zsh}/_pontoon")), completion::script(Shell::Zsh)),
+            (share("fish/vendor_completions.d/pontoon.fish"), completion::script(Shell::Fish)),
         ]
     }
 
@@ -379,11 +379,4 @@ fn back_up_unit(path: &Path) -> anyhow::Result<()> {
         }
         None => Ok(()),
     }
-}
-
-/// The completion script for a shell.
-fn completion(shell: Shell) -> Vec<u8> {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "pontoon", &mut script);
-    script
 }

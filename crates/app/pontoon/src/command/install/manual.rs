@@ -35,7 +35,8 @@ pub(super) fn page(mut command: Command) -> String {
 
 /// Describes all subcommands with their options and examples.
 fn describe(command: &Command, path: &str, page: &mut String) {
-    for subcommand in command.get_subcommands().filter(|command| command.get_name() != "help") {
+    let is_shown = |command: &&Command| command.get_name() != "help" && !command.is_hide_set();
+    for subcommand in command.get_subcommands().filter(is_shown) {
         let path = format!("{path} {}", subcommand.get_name());
         let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
         let operands: String = subcommand

@@ -1,0 +1,1 @@
+//! Checks that every command follows the grammar.
