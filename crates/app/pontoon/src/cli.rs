@@ -1,5 +1,7 @@
 //! The clap definitions of all commands, each with an example.
 
+#[cfg(test)]
+mod advice;
 mod audit;
 mod build;
 mod ca;

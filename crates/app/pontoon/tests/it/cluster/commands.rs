@@ -19,7 +19,7 @@ scenario!(one_node: set_up => [
     logs_prints_the_last_line,
     node_inspect_prints_the_object,
     the_demo_refuses_json,
-    completion_has_the_commands,
+    the_server_binary_completes_its_commands,
     clients_use_the_options_of_the_daemon,
     missing_objects_are_reported_with_advice,
     ps_names_a_failing_probe_and_a_missing_namespace,
@@ -113,11 +113,11 @@ fn the_demo_refuses_json(OneNode { world, .. }: &OneNode) {
     assert!(demo_error.contains("prints text only"), "{demo_error}");
 }
 
-fn completion_has_the_commands(OneNode { world, .. }: &OneNode) {
-    for shell in ["bash", "zsh", "fish"] {
-        let script = world.pontoon_on_host(&["completion", shell]).expect_ok().out;
-        assert!(script.contains("join-token"), "{shell}: {script}");
-    }
+fn the_server_binary_completes_its_commands(_: &OneNode) {
+    let mut command = Command::new(binary());
+    command.env("PONTOON_COMPLETE", "fish").args(["--", "pontoon", "unins"]);
+    let candidates = CommandOutput::from(command.output().unwrap()).expect_ok().out;
+    assert!(candidates.starts_with("uninstall\t"), "{candidates}");
 }
 
 /// Clients find the daemon by its option `--run-dir` in `PONTOON_OPTIONS`, and ignore its other
