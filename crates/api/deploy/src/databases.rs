@@ -13,7 +13,7 @@ use pontoon_admin_types::databases::{
 };
 use pontoon_apiserver::AdmissionNotes;
 use pontoon_cluster::rpc::{RpcError, json, read_json};
-use pontoon_databases::DatabaseHost;
+use pontoon_databases::{DatabaseHost, Plan};
 use pontoon_dialect::{KubernetesApi, MountedApi};
 use pontoon_http::Body;
 use pontoon_model::grant::Grants;
@@ -78,6 +78,17 @@ impl Databases {
             (&Method::POST, "/change") => {
                 self.change(user, &stack, &read_json(body).await?, notes).await
             }
+            // Not an option of `change`, which an older manager might ignore.
+            (&Method::POST, "/plan") => {
+                let request = read_json(body).await?;
+                let report = match self.preview(user, &stack, &request, notes).await {
+                    Ok(effect) => DatabaseReport::Confirm(effect),
+                    Err(error) if error.status == StatusCode::FORBIDDEN => return Err(error),
+                    // To a client, 400 means that the cluster has no dry runs yet.
+                    Err(error) => DatabaseReport::Failed(error.message),
+                };
+                Ok(progress::only(report))
+            }
             // The command has no password, and running it needs the right to `exec`.
             (&Method::POST, "/command") => {
                 self.check_reads(user, &stack)?;
@@ -100,13 +111,13 @@ impl Databases {
         self.host.list(&stacks).await
     }
 
-    async fn change(
+    /// Checks a request, and the user's right to it.
+    async fn plan(
         &self,
         user: &Identity,
         stack: &StackName,
         request: &DatabaseRequest,
-        notes: &mut AdmissionNotes,
-    ) -> Result<Response<Body>, RpcError> {
+    ) -> Result<Plan, RpcError> {
         let none = Grants::new();
         self.guard.check_database_access(user, stack, &none).await?;
         if let DatabaseAction::Attach { stack: source, .. }
@@ -132,6 +143,30 @@ impl Databases {
                 user.user
             )));
         }
+        Ok(plan)
+    }
+
+    async fn preview(
+        &self,
+        user: &Identity,
+        stack: &StackName,
+        request: &DatabaseRequest,
+        notes: &mut AdmissionNotes,
+    ) -> Result<String, RpcError> {
+        let plan = self.plan(user, stack, request).await?;
+        let command = format!("db {} --dry-run", plan.operation.command());
+        notes.audit.insert(AUDIT_COMMAND.to_owned(), command);
+        self.host.preview(&plan).await
+    }
+
+    async fn change(
+        &self,
+        user: &Identity,
+        stack: &StackName,
+        request: &DatabaseRequest,
+        notes: &mut AdmissionNotes,
+    ) -> Result<Response<Body>, RpcError> {
+        let plan = self.plan(user, stack, request).await?;
         let command = format!("db {}", plan.operation.command());
         if let Some(loss) = plan.loss.filter(|_| !request.is_confirmed) {
             notes.audit.insert(AUDIT_COMMAND.to_owned(), format!("{command} (not confirmed)"));

@@ -40,8 +40,8 @@ use clap::{Args, Subcommand, ValueEnum};
 pub use cluster::{ClusterChoice, ClusterCommand, ContextCommand, LoginOptions};
 pub use confirm::{Confirm, Decision, Question};
 pub use db::{
-    Consent, DatabaseChange, DatabaseChoice, DatabaseSettings, DatabaseSource, DbCommand,
-    DbListing, NewDatabase, PitrState,
+    DatabaseChange, DatabaseChoice, DatabaseSettings, DatabaseSource, DbCommand, DbListing,
+    NewDatabase, PitrState,
 };
 pub use deploy::{
     AppOptions, DeployOptions, DockerfileOptions, GitOptions, KeptOption, PlanOptions,

@@ -4,6 +4,7 @@
 use std::fmt;
 
 use jiff::Timestamp;
+use pontoon_cluster::rpc::RpcError;
 use pontoon_model::grant::Grants;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::{COPY_SUFFIX, DatabaseConfig, DatabaseEngine};
@@ -201,9 +202,16 @@ impl DatabaseOperation {
         self.earliest_restore = Some(earliest);
     }
 
-    /// Whether the user may have the data of this time.
-    pub(crate) fn may_restore(&self, time: Timestamp) -> bool {
-        self.earliest_restore.is_none_or(|earliest| time >= earliest)
+    /// Fails unless the user may have the data of this time.
+    pub(crate) fn check_restore(&self, time: Timestamp) -> Result<(), RpcError> {
+        if self.earliest_restore.is_none_or(|earliest| time >= earliest) {
+            return Ok(());
+        }
+        Err(RpcError::forbidden(format!(
+            "that backup is older than the stack {} or its namespace; ask an administrator to \
+             restore it",
+            self.database.stack
+        )))
     }
 
     pub(crate) fn is_about(&self, namespace: &str, database: &DatabaseName) -> bool {
@@ -245,12 +253,12 @@ mod tests {
     #[test]
     fn a_limited_user_cannot_restore_an_earlier_time() {
         let (_, mut operation) = stored("a", "db", Change::ResetPassword);
-        assert!(operation.may_restore(Timestamp::MIN));
+        assert!(operation.check_restore(Timestamp::MIN).is_ok());
 
         operation.limit_restore(Timestamp::UNIX_EPOCH);
 
-        assert!(!operation.may_restore(Timestamp::MIN));
-        assert!(operation.may_restore(Timestamp::UNIX_EPOCH));
+        assert!(operation.check_restore(Timestamp::MIN).is_err());
+        assert!(operation.check_restore(Timestamp::UNIX_EPOCH).is_ok());
     }
 
     #[test]

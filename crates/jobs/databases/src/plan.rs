@@ -4,6 +4,7 @@ mod config;
 mod data;
 mod lost_nodes;
 mod password_copies;
+mod preview;
 mod settings;
 #[cfg(test)]
 mod tests;

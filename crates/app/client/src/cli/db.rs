@@ -6,7 +6,7 @@ use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use pontoon_stack_types::DatabaseEngine;
 
-use super::{RestoreTime, values};
+use super::{Confirm, RestoreTime, values};
 
 #[derive(Subcommand)]
 pub enum DbCommand {
@@ -51,7 +51,7 @@ pub enum DbCommand {
     },
     /// Remove this stack's login to another stack's database
     #[command(after_help = "Examples:\n  pontoon db detach")]
-    Detach(DatabaseChoice),
+    Detach(DatabaseChange),
     /// Remove a database that you added, or a copy
     #[command(
         visible_alias = "remove",
@@ -62,7 +62,7 @@ pub enum DbCommand {
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         database: String,
         #[command(flatten)]
-        consent: Consent,
+        confirm: Confirm,
     },
     /// Give your app a new database password, without downtime
     #[command(after_help = "Examples:\n  pontoon db rotate")]
@@ -187,11 +187,8 @@ pub struct DatabaseSettings {
     /// Setting to remove. You can repeat this option
     #[arg(long, value_name = "NAME")]
     pub unset: Vec<String>,
-    /// Show what would change, and change nothing
-    #[arg(long)]
-    pub dry_run: bool,
     #[command(flatten)]
-    pub consent: Consent,
+    pub confirm: Confirm,
 }
 
 #[derive(Args)]
@@ -201,20 +198,13 @@ pub struct DatabaseChoice {
     pub database: Option<String>,
 }
 
-#[derive(Args, Clone, Copy, Default)]
-pub struct Consent {
-    /// Don't ask for confirmation
-    #[arg(long, short)]
-    pub yes: bool,
-}
-
 /// The options of a change that may need a confirmation.
 #[derive(Args)]
 pub struct DatabaseChange {
     #[command(flatten)]
     pub choice: DatabaseChoice,
     #[command(flatten)]
-    pub consent: Consent,
+    pub confirm: Confirm,
 }
 
 /// The options of a change that gives a database another volume.

@@ -12,12 +12,12 @@ use pontoon_admin_types::databases::DatabaseAction;
 use pontoon_model::stack::StackName;
 
 use self::client::{DatabaseClient, Interrupted};
-use super::deploy;
-use super::namespace_choice::{STACK_OPTION_ADVICE, Subject, choose, choose_stack};
+use super::namespace_choice::{Subject, choose};
 use super::stack::client::StackClient;
 use super::stack::sleep::{KeptAwake, keep_awake};
+use super::{deploy, stack_scope};
 use crate::cli::{
-    Consent, DatabaseChange, DbCommand, DbListing, Global, NewDatabase, PitrState, StackAction,
+    Confirm, DatabaseChange, DbCommand, DbListing, Global, NewDatabase, PitrState, StackAction,
 };
 use crate::client::{DaemonClient, is_refusal};
 use crate::output;
@@ -32,19 +32,26 @@ pub(super) async fn run(
     let StackAction { command, choice } = options;
     let command = command.unwrap_or_else(|| DbCommand::Ls(DbListing::default()));
     let cluster = DaemonClient::choose(global, &choice.cluster).await?;
-    let stack = match (choice.stack, &command) {
+    let stack = match (&choice.stack, &command) {
         (None, DbCommand::Ls(listing)) if listing.all_namespaces => StackName::new("", ""),
         (None, DbCommand::Ls(listing)) if listing.all => {
             StackName::new(&choose(&cluster, &choice.namespace, Subject::Listing).await?, "")
         }
-        (name, _) => choose_stack(&cluster, &choice.namespace, name, STACK_OPTION_ADVICE).await?,
+        _ => stack_scope::require(&cluster, &choice).await?.stack,
     };
 
     let node_is_off = matches!(
         &command,
         DbCommand::Switch(options) | DbCommand::Undo { options, .. } if options.node_is_off
     );
-    let client = DatabaseClient { cluster, stack, output: global.output, node_is_off };
+    let client = DatabaseClient {
+        cluster,
+        is_implied: choice.stack.is_none(),
+        advice: choice.advice(&stack),
+        stack,
+        output: global.output,
+        node_is_off,
+    };
     let _awake = match command {
         DbCommand::Ls(_) => KeptAwake::default(),
         _ => wake(&client).await?,
@@ -68,9 +75,9 @@ async fn wake(client: &DatabaseClient) -> anyhow::Result<KeptAwake> {
 }
 
 async fn dispatch(client: &DatabaseClient, command: DbCommand) -> anyhow::Result<ExitCode> {
-    let ask = Consent::default();
-    let of = |change: DatabaseChange, action| (change.choice.database, action, change.consent);
-    let (database, action, consent) = match command {
+    let ask = Confirm::default();
+    let of = |change: DatabaseChange, action| (change.choice.database, action, change.confirm);
+    let (database, action, confirm) = match command {
         DbCommand::Ls(listing) => {
             return list::run(client, &listing).await.map(|()| ExitCode::SUCCESS);
         }
@@ -94,8 +101,8 @@ async fn dispatch(client: &DatabaseClient, command: DbCommand) -> anyhow::Result
         DbCommand::Attach { source, variable } => {
             (source.database, DatabaseAction::Attach { stack: source.stack, variable }, ask)
         }
-        DbCommand::Detach(choice) => (choice.database, DatabaseAction::Detach, ask),
-        DbCommand::Rm { database, consent } => (Some(database), DatabaseAction::Remove, consent),
+        DbCommand::Detach(change) => of(change, DatabaseAction::Detach),
+        DbCommand::Rm { database, confirm } => (Some(database), DatabaseAction::Remove, confirm),
         DbCommand::Rotate(choice) => (choice.database, DatabaseAction::Rotate, ask),
         DbCommand::ResetPassword(change) => of(change, DatabaseAction::ResetPassword),
         DbCommand::Pitr { state, change } => {
@@ -113,8 +120,7 @@ async fn dispatch(client: &DatabaseClient, command: DbCommand) -> anyhow::Result
         DbCommand::Undo { options, .. } => of(options.change, DatabaseAction::DiscardUndo),
     };
 
-    let outcome = client.change(database, action, consent).await?;
-    client.print(&outcome)?;
+    client.change_and_print(database, action, confirm).await?;
     Ok(ExitCode::SUCCESS)
 }
 

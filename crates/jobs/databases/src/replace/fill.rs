@@ -313,14 +313,8 @@ impl Replacement<'_> {
         time: Option<Timestamp>,
     ) -> Result<RecoveryPoint, RpcError> {
         let point = Box::pin(self.find_recovery_point(time)).await?;
-        if self.attempt.operation.may_restore(point.time) {
-            return Ok(point);
-        }
-        Err(RpcError::forbidden(format!(
-            "that backup is older than the stack {} or its namespace; ask an administrator to \
-             restore it",
-            self.attempt.stack.name
-        )))
+        self.attempt.operation.check_restore(point.time)?;
+        Ok(point)
     }
 
     async fn find_recovery_point(

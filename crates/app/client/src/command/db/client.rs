@@ -1,10 +1,9 @@
 //! The requests of `pontoon db`, with their progress and confirmations.
 
 use std::fmt;
-use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use http::{HeaderValue, Method, header};
+use http::{HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_admin_types::databases::{
@@ -16,7 +15,7 @@ use pontoon_model::stack::StackName;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use crate::cli::{Consent, OutputFormat};
+use crate::cli::{Confirm, Decision, OutputFormat, Question};
 use crate::client::{DaemonClient, error_for_status, request, suggest_namespace};
 use crate::command::transfer::with_options;
 use crate::{output, terminal};
@@ -53,6 +52,10 @@ pub(super) async fn interruptible<T>(
 pub(super) struct DatabaseClient {
     pub cluster: DaemonClient,
     pub stack: StackName,
+    /// Whether the stack comes from the directory alone.
+    pub is_implied: bool,
+    /// The options that name the stack and the cluster in advice.
+    pub advice: String,
     pub output: OutputFormat,
     /// Whether the user has passed `--node-is-off`.
     pub node_is_off: bool,
@@ -88,35 +91,60 @@ impl DatabaseClient {
         command.map(|command| command.known).map_err(|error| self.explain(error))
     }
 
-    /// Makes a change. If it's destructive, first shows what it loses, even with `--yes`.
+    /// Makes a change. If it's destructive, first shows what it loses, even with `--yes`. Returns
+    /// `None` after a dry run.
     pub(super) async fn change(
         &self,
         database: Option<String>,
         action: DatabaseAction,
-        consent: Consent,
-    ) -> anyhow::Result<DatabaseOutcome> {
+        confirm: Confirm,
+    ) -> anyhow::Result<Option<DatabaseOutcome>> {
         let node_is_off = self.node_is_off;
         let request = DatabaseRequest { database, action, is_confirmed: false, node_is_off };
-        match self.submit(&request).await? {
-            DatabaseReport::Confirm(loss) => {
-                confirm(&loss, consent).await?;
-                self.change_confirmed(request.database, request.action).await
-            }
-            report => outcome(report),
+        let report = match &request.action {
+            _ if confirm.dry_run => self.plan(&request).await?,
+            // No data is lost, so the manager doesn't ask.
+            DatabaseAction::Detach => DatabaseReport::Confirm(format!(
+                "This removes the login to {}, and restarts the app without its URL.",
+                request.database.as_deref().unwrap_or("the attached database")
+            )),
+            _ => self.submit(&request).await?,
+        };
+        let DatabaseReport::Confirm(effect) = report else { return outcome(report).map(Some) };
+
+        let effect = format!("Stack: {}\n{effect}", self.stack.argument());
+        let question = match request.action {
+            DatabaseAction::Set { .. } => Question::undoable(effect),
+            DatabaseAction::Detach => Question::undoable(effect).implied(self.is_implied),
+            // Even where `db undo` brings data back, the writes in between are lost.
+            _ => Question::permanent(effect),
+        };
+        if self.ask(confirm, question).await?.is_dry_run() {
+            return Ok(None);
         }
+        self.change_confirmed(request.database, request.action).await.map(Some)
     }
 
-    /// What a change would do. Only for an action that always needs a confirmation.
-    pub(super) async fn describe(
-        &self,
-        database: Option<String>,
-        action: DatabaseAction,
-    ) -> anyhow::Result<String> {
-        let request = DatabaseRequest { database, action, is_confirmed: false, node_is_off: false };
-        match self.submit(&request).await? {
-            DatabaseReport::Confirm(text) => Ok(text),
-            report => outcome(report).map(|outcome| outcome.message),
+    /// Has the manager check and describe a change.
+    async fn plan(&self, request: &DatabaseRequest) -> anyhow::Result<DatabaseReport> {
+        let response = interruptible(self.send("plan", request)).await?;
+        if response.status() != StatusCode::BAD_REQUEST {
+            return interruptible(self.read(response)).await;
         }
+        // An older manager has no such request, but never carries out an unconfirmed `db set`.
+        if matches!(request.action, DatabaseAction::Set { .. }) {
+            return self.submit(request).await;
+        }
+        let refusal = self.read(response).await;
+        refusal.context("the manager refused the dry run; if it's older than this CLI, upgrade it")
+    }
+
+    async fn ask(&self, confirm: Confirm, question: Question) -> anyhow::Result<Decision> {
+        let output = self.output;
+        let (sender, receiver) = oneshot::channel();
+        // A read can't be canceled, and the runtime would wait for a thread of its own.
+        std::thread::spawn(move || drop(sender.send(confirm.ask(output, &question))));
+        interruptible(async { receiver.await? }).await
     }
 
     pub(super) async fn change_confirmed(
@@ -129,22 +157,42 @@ impl DatabaseClient {
         outcome(self.submit(&request).await?)
     }
 
-    /// Returns the last report.
-    async fn submit(&self, body: &DatabaseRequest) -> anyhow::Result<DatabaseReport> {
-        let mut sent = request(Method::POST, &self.path("change"), full(json!(body).to_string()))?;
+    async fn send(
+        &self,
+        route: &str,
+        body: &DatabaseRequest,
+    ) -> anyhow::Result<Response<Incoming>> {
+        let mut sent = request(Method::POST, &self.path(route), full(json!(body).to_string()))?;
         let content_type = HeaderValue::from_static("application/json");
         sent.headers_mut().insert(header::CONTENT_TYPE, content_type);
+        self.cluster.send(sent).await
+    }
 
-        let result = interruptible(async {
-            let response = error_for_status(self.cluster.send(sent).await?).await;
-            follow(response.map_err(|error| self.explain(error))?.into_body()).await
-        });
+    /// Returns the last report.
+    async fn read(&self, response: Response<Incoming>) -> anyhow::Result<DatabaseReport> {
+        let response = error_for_status(response).await.map_err(|error| self.explain(error))?;
+        follow(response.into_body()).await
+    }
+
+    async fn submit(&self, body: &DatabaseRequest) -> anyhow::Result<DatabaseReport> {
+        let result = interruptible(async { self.read(self.send("change", body).await?).await });
         match result.await {
             Err(error) if error.is::<Interrupted>() => {
                 Err(error.context(format!("interrupted; {MAY_FINISH}")))
             }
             result => result,
         }
+    }
+
+    /// Like [`Self::change`], and prints the outcome.
+    pub(super) async fn change_and_print(
+        &self,
+        database: Option<String>,
+        action: DatabaseAction,
+        confirm: Confirm,
+    ) -> anyhow::Result<()> {
+        let outcome = self.change(database, action, confirm).await?;
+        outcome.map_or(Ok(()), |outcome| self.print(&outcome))
     }
 
     pub(super) fn print(&self, outcome: &DatabaseOutcome) -> anyhow::Result<()> {
@@ -183,25 +231,4 @@ async fn follow(mut body: Incoming) -> anyhow::Result<DatabaseReport> {
         ensure!(buffer.len() <= LINE_BYTES_MAX, "the manager's response is too long");
     }
     bail!("lost the connection to the manager; {MAY_FINISH}")
-}
-
-pub(super) fn may_ask() -> bool {
-    io::stdin().is_terminal() && io::stderr().is_terminal()
-}
-
-async fn confirm(loss: &str, consent: Consent) -> anyhow::Result<()> {
-    ensure!(consent.yes || may_ask(), "{loss}\nNothing has changed. To continue, add --yes.");
-    output::note(&format!("warning: {loss}"));
-    if consent.yes {
-        return Ok(());
-    }
-
-    write!(io::stderr(), "Continue? [y/N] ")?;
-    let (sender, receiver) = oneshot::channel();
-    // A read can't be canceled, and the runtime would wait for a thread of its own.
-    std::thread::spawn(move || drop(sender.send(io::stdin().lines().next())));
-    let answer = interruptible(async { Ok(receiver.await?.transpose()?.unwrap_or_default()) });
-    let answer = answer.await?.trim().to_ascii_lowercase();
-    ensure!(answer == "y" || answer == "yes", "canceled; nothing has changed");
-    Ok(())
 }

@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
 use pontoon_admin_types::databases::DatabaseAction;
-use serde_json::json;
 
-use super::client::{DatabaseClient, may_ask};
-use crate::cli::{Consent, DatabaseSettings};
-use crate::output;
+use super::client::DatabaseClient;
+use crate::cli::DatabaseSettings;
 
 pub(super) async fn set(client: &DatabaseClient, options: DatabaseSettings) -> anyhow::Result<()> {
-    let DatabaseSettings { words, memory, unset, dry_run, consent } = options;
+    let DatabaseSettings { words, memory, unset, confirm } = options;
     let mut database: Option<String> = None;
     let mut settings = BTreeMap::new();
     for word in words {
@@ -29,11 +27,5 @@ pub(super) async fn set(client: &DatabaseClient, options: DatabaseSettings) -> a
     );
 
     let action = DatabaseAction::Set { memory, settings, unset };
-    if dry_run {
-        let message = client.describe(database, action).await?;
-        return output::print_result(client.output, &json!({"message": message}), &message);
-    }
-    // Another `db set` can undo it, so a script needs no `--yes`.
-    let consent = Consent { yes: consent.yes || !may_ask() };
-    client.print(&client.change(database, action, consent).await?)
+    client.change_and_print(database, action, confirm).await
 }

@@ -100,7 +100,8 @@ pub(super) async fn import(
     }
     let (dump, size) = open(file).with_context(|| format!("can't import {}", file.display()))?;
     let database = change.choice.database;
-    let begun = client.change(database, DatabaseAction::BeginImport, change.consent).await?;
+    let begun = client.change(database, DatabaseAction::BeginImport, change.confirm).await?;
+    let Some(begun) = begun else { return Ok(()) };
     let name = begun.database.strip_suffix(COPY_SUFFIX).unwrap_or(&begun.database);
     let copy = format!("{name}{COPY_SUFFIX}");
 
@@ -116,10 +117,10 @@ pub(super) async fn import(
         let own_copy = format!("{copy}@{}", begun.operation);
         let removed = client.change_confirmed(Some(own_copy), DatabaseAction::Remove).await;
         if let Err(error) = removed {
-            let stack = client.stack.argument();
+            let stack = &client.advice;
             output::note(&format!(
                 "warning: {error:#}\nIf `pontoon db ls` still shows this import's copy, run \
-                 `pontoon db rm {copy} --stack {stack}`."
+                 `pontoon db rm {copy} {stack}`."
             ));
         }
         return Err(error.context(format!("the import failed, and {name} is unchanged")));

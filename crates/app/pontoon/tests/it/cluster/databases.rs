@@ -253,7 +253,17 @@ fn a_restore_has_exactly_the_earlier_rows(shop: &Shop) {
 
     let error = shop.pontoon("db restore --stack shop --time 2020-01-01T00:00:00Z").expect_error();
     assert!(error.contains("outside the recovery window; choose a time from"), "{error}");
+    let dry_run = |time: &str| {
+        shop.world.pontoon("a", &["db", "restore", "-s", "shop", "--dry-run", "--time", time])
+    };
+    let error = dry_run("2020-01-01 10:00").expect_error();
+    assert!(error.contains("outside the recovery window"), "{error}");
+    let planned = dry_run(&time).expect_ok().out;
+    assert!(planned.contains("This creates postgres-copy"), "{planned}");
+    // The dry run has left no copy, or this would need --yes.
     shop.db_as_deployer(&format!("restore --stack shop --time {time}")).expect_ok();
+    let planned = shop.pontoon("db switch --stack shop --dry-run --yes").expect_ok().out;
+    assert!(planned.contains("no longer sees any later write"), "{planned}");
     assert_eq!(shop.connect("shop", "postgres-copy", &["-qAtc", NOTES]), "early");
     assert_eq!(shop.sql(NOTES), "early late");
 
