@@ -19,6 +19,7 @@ mod delete;
 mod error;
 mod evict;
 mod held;
+pub mod history;
 mod informer;
 mod key_rotation;
 mod kind;

@@ -20,6 +20,7 @@ use crate::aggregated::AggregatedServers;
 use crate::allocation::allocator::Allocator;
 use crate::allocation::ranges::ServiceRanges;
 use crate::custom_kinds::Kinds;
+use crate::history::{DescribeDeployment, Recorder};
 use crate::key_rotation::KeyRotation;
 use crate::object_ref::ObjectRef;
 use crate::options::{WriteOptions, WrittenPart};
@@ -116,6 +117,14 @@ impl Objects {
         self
     }
 
+    /// The same objects, but writes of StackDeployments are recorded in the history.
+    #[must_use]
+    pub fn recording_deployments(&self, describe: DescribeDeployment) -> Self {
+        let mut objects = self.clone();
+        objects.caller.describe_deployment = Some(describe);
+        objects
+    }
+
     /// Whether the caller must hide the bookkeeping in the objects that it sends to its client.
     pub fn hides_bookkeeping(&self) -> bool {
         self.caller.hides_bookkeeping
@@ -158,7 +167,12 @@ impl Objects {
     }
 
     pub(crate) fn writer(&self) -> Writer<'_> {
-        Writer { storage: &self.storage, allocator: self.allocator(), quotas: self.quotas() }
+        Writer {
+            storage: &self.storage,
+            allocator: self.allocator(),
+            quotas: self.quotas(),
+            history: Recorder { storage: &self.storage, caller: &self.caller },
+        }
     }
 
     /// The chain of this caller's write to a part of an object.

@@ -12,6 +12,7 @@ mod deleting;
 mod dual_stack;
 mod events;
 mod full_store;
+mod history;
 mod hook;
 mod jobs;
 mod listing;

@@ -18,6 +18,7 @@ use crate::allocation::allocator::Allocator;
 use crate::allocation::{Allocation, AllocationChanges, lookups, taken};
 use crate::allocation::{networks, service};
 use crate::error::object_error;
+use crate::history::{Recorder, is_recorded};
 use crate::object_ref::ObjectRef;
 use crate::quota::Quotas;
 use crate::storage::Storage;
@@ -84,13 +85,14 @@ pub(crate) enum WriteOutcome {
     Allocated(Allocation, Object),
 }
 
-/// Commits the writes that admission has let pass, each in one transaction with its allocations and
-/// its share of the quotas.
+/// Commits the writes that admission has let pass, each in one transaction with its allocations, its
+/// share of the quotas and its entry in the history.
 #[derive(Clone, Copy)]
 pub(crate) struct Writer<'s> {
     pub(crate) storage: &'s Storage,
     pub(crate) allocator: Allocator<'s>,
     pub(crate) quotas: Quotas<'s>,
+    pub(crate) history: Recorder<'s>,
 }
 
 impl<'s> Writer<'s> {
@@ -168,13 +170,18 @@ impl<'s> Writer<'s> {
         read: Read,
         dry_run: bool,
     ) -> Result<WriteOutcome, Status> {
+        let is_removal = matches!(write, ObjectWrite::Delete | ObjectWrite::DeleteFinalized(_));
         let PreparedWrite { object, txn, quotas, new_allocations } =
             self.prepare_write(current, write, read).await?;
         match txn {
             Some(mut txn) if !dry_run => {
                 additions.add_to(&mut txn, dry_run);
                 quotas.add_to(&mut txn, dry_run);
-                let allowance = self.allowance_for(current, &object);
+                let allowance = match is_removal && is_recorded(current.resource) {
+                    // The entry in the history must not keep anybody from emptying a full store.
+                    true => Allowance::Unlimited,
+                    false => self.allowance_for(current, &object),
+                };
                 self.commit_write(object, txn, &new_allocations, allowance).await
             }
             _ => Ok(WriteOutcome::Done(object)),
@@ -247,6 +254,9 @@ impl<'s> Writer<'s> {
         }
         let release = AllocationChanges { released, ..AllocationChanges::default() };
         txn.success.extend(release.writes(&key));
+        if is_recorded(current.resource) {
+            txn.success.extend(self.history.removal(current).await);
+        }
         let quotas = self.quotas.charge(ObjectRef::of(current), Some(current), None, read).await?;
         Ok(PreparedWrite { quotas, ..PreparedWrite::new(last, Some(txn)) })
     }
@@ -266,6 +276,9 @@ impl<'s> Writer<'s> {
         let put = Put { ignore_lease: true, ..Put::new(object.key(), stored.value) };
         let mut txn = Txn::new().when(unchanged).then(put);
         txn.compare.extend(stored.condition);
+        if is_recorded(current.resource) {
+            txn.success.extend(self.history.update(current, &object).await);
+        }
         Ok((object, Some(txn)))
     }
 

@@ -95,6 +95,15 @@ pub struct ListedChange {
     pub at: Timestamp,
     /// For example, `image cart:6 → cart:7`.
     pub what: String,
+    /// Who made the change. Empty if that's unknown or hidden, or if nobody did.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub user: String,
+    /// The stack that the object is or belongs to.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub stack: String,
+    /// The message of a deployment's commit.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub commit: String,
 }
 
 /// The response to `GET /pods/NAMESPACE/NAME/reason`.

@@ -6,6 +6,7 @@ use pontoon_rbac::{Identity, MASTERS};
 
 use crate::admission::client::ClientRequest;
 use crate::admission::plugin::AdmissionPlugin;
+use crate::history::DescribeDeployment;
 
 /// Who writes, unless the caller names somebody else.
 static API_SERVER: LazyLock<Identity> =
@@ -22,6 +23,8 @@ pub(crate) struct Caller {
     pub(crate) client: Option<Arc<ClientRequest>>,
     /// Whether the caller neither sees nor writes [`pontoon_model::bookkeeping`].
     pub(crate) hides_bookkeeping: bool,
+    /// Set only for the job that runs deployments, so that nobody else can forge their entries.
+    pub(crate) describe_deployment: Option<DescribeDeployment>,
 }
 
 impl Caller {

@@ -12,6 +12,7 @@ use crate::allocation::allocator::may_allocate;
 use crate::allocation::{Allocation, AllocationChanges, has_keys, lookups, taken};
 use crate::body::meta_text;
 use crate::error::object_error;
+use crate::history::is_recorded;
 use crate::object_ref::ObjectRef;
 use crate::options::WriteOptions;
 use crate::storage::record::{StoredValue, check_size};
@@ -81,6 +82,9 @@ impl Writer<'_> {
             txn.compare.extend(new.stored.condition.clone());
             txn.success = vec![Op::Put(Put::new(key.clone(), new.stored.value.clone()))];
             txn.success.extend(new.allocations.writes(&key));
+            if is_recorded(new.object.resource) {
+                txn.success.extend(self.history.creation(&new.object).await);
+            }
         }
 
         let quotas =
