@@ -48,6 +48,12 @@ impl MountedApi for Logins {
     }
 }
 
+fn no_login(namespace: &str, registry: &str) -> RpcError {
+    RpcError::not_found(format!(
+        "the namespace {namespace} has no registry credentials for {registry}"
+    ))
+}
+
 impl Logins {
     async fn handle(
         &self,
@@ -60,13 +66,15 @@ impl Logins {
         let (verb, registry) = match (&head.method, registry) {
             (&Method::GET, "") => ("list", String::new()),
             (&Method::PUT, registry) => ("update", scope(registry)?),
-            (&Method::DELETE, registry) => ("delete", scope(registry)?),
+            // A GET is the dry run of the DELETE.
+            (&Method::DELETE | &Method::GET, registry) => ("delete", scope(registry)?),
             _ => return Err(RpcError::not_found("unknown request")),
         };
         self.authorize(&user, verb, namespace, &registry)?;
 
         let answer = match head.method {
-            Method::GET => json!(self.list(namespace).await?),
+            Method::GET if registry.is_empty() => json!(self.list(namespace).await?),
+            Method::GET => json!(self.check_removal(namespace, registry).await?),
             Method::PUT => {
                 let login = checked(read_json(body).await?, &user)?;
                 json!(match login.is_automatic {
@@ -134,11 +142,25 @@ impl Logins {
             is_removed |= self.remove_from(user, namespace, secret, &registry).await?;
         }
         if !is_removed {
-            return Err(RpcError::not_found(format!(
-                "the namespace {namespace} has no registry credentials for {registry}"
-            )));
+            return Err(no_login(namespace, &registry));
         }
         Ok(RemovedLogin { registry })
+    }
+
+    async fn check_removal(
+        &self,
+        namespace: &str,
+        registry: String,
+    ) -> Result<RemovedLogin, RpcError> {
+        for secret in LoginSecret::ALL {
+            let mut logins = secret.read(&self.objects, namespace).await?;
+            let count = logins.auths.len();
+            rules::remove(&mut logins, &registry);
+            if logins.auths.len() < count {
+                return Ok(RemovedLogin { registry });
+            }
+        }
+        Err(no_login(namespace, &registry))
     }
 
     async fn remove_from(

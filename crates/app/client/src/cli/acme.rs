@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::values;
+use super::{Confirm, values};
 
 /// The longest `--dns-wait` in seconds.
 const DNS_WAIT_MAX: u32 = 1800;
@@ -19,7 +19,7 @@ pub enum AcmeCommand {
     Enable(Box<AcmeOptions>),
     /// Stop requesting and renewing certificates. Existing certificates are kept until they expire
     #[command(after_help = "Examples:\n  pontoon acme disable")]
-    Disable,
+    Disable(Confirm),
     /// Show the CA, the account, and pending or failed certificate requests
     #[command(after_help = "Examples:\n  pontoon acme status")]
     Status,

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use super::Confirm;
+
 /// The most characters of a name, as for a domain.
 const NAME_MAX: usize = 253;
 
@@ -78,6 +80,8 @@ pub enum ContextCommand {
     Rm {
         /// Context name
         name: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }
 

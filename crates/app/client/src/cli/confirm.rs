@@ -125,6 +125,13 @@ impl Confirm {
         }
     }
 
+    /// Whether someone will read the effect before anything changes. Otherwise a command can skip
+    /// the requests that only check what the change itself checks again.
+    #[must_use]
+    pub fn wants_checks(self) -> bool {
+        self.dry_run || (!self.yes && Self::can_ask())
+    }
+
     /// Whether there is a terminal to ask on.
     #[must_use]
     pub fn can_ask() -> bool {

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use pontoon_model::grant::Grant;
 
 use super::cluster::ClusterChoice;
+use super::confirm::Confirm;
 use super::namespace::NamespaceChoice;
 use super::values::{host_name, idle_time, number, replicas, time_to_live, variable};
 
@@ -472,6 +473,8 @@ pub enum TemplateCommand {
     Rm {
         /// Source name, as listed by `template ls`
         source: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }
 
@@ -510,5 +513,7 @@ pub enum RegistryCommand {
     Logout {
         /// Registry name, as listed by `registry ls`
         registry: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }

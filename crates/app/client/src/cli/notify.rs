@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use jiff::Timestamp;
 
 use super::ClusterChoice;
+use super::Confirm;
 use super::values::{past, time_to_live};
 
 #[derive(Args)]
@@ -51,7 +52,12 @@ pub enum NotifyCommand {
     Test(ChannelName),
     /// Remove an alert channel
     #[command(after_help = "Examples:\n  pontoon notify rm slack")]
-    Rm(ChannelName),
+    Rm {
+        #[command(flatten)]
+        channel: ChannelName,
+        #[command(flatten)]
+        confirm: Confirm,
+    },
     /// Mute alerts for a while. When the silence ends, you get alerts for any open problems
     #[command(
         after_help = "Examples:\n  pontoon notify silence cart -n shop --for 7d\n  pontoon notify silence --for 1h --comment upgrade     mutes all alerts"

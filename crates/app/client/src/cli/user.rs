@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use super::Confirm;
+
 /// Commands on users of the Kubernetes API.
 #[derive(Subcommand)]
 pub enum UserCommand {
@@ -26,6 +28,8 @@ pub enum UserCommand {
     Rm {
         /// Username
         name: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// List the workloads and service accounts that kept their host access in an upgrade
     #[command(after_help = "Examples:\n  pontoon user host-access\n  pontoon user host-access \

@@ -20,7 +20,9 @@ use tokio::time::Instant;
 
 use self::status::AcmeStatus;
 use self::terms::terms_of_service;
-use crate::cli::{AcmeCommand, AcmeOptions, ClusterCommand, Global, OutputFormat};
+use crate::cli::{
+    AcmeCommand, AcmeOptions, ClusterCommand, Confirm, Global, OutputFormat, Question,
+};
 use crate::client::{DaemonClient, is_not_found};
 use crate::output::{self, text};
 
@@ -43,14 +45,26 @@ pub(super) async fn run(
     let output = global.output;
     match options.command {
         AcmeCommand::Enable(options) => enable(client, output, *options).await,
-        AcmeCommand::Disable => disable(client, output).await,
+        AcmeCommand::Disable(confirm) => disable(client, output, confirm).await,
         AcmeCommand::Status => AcmeStatus::read(client).await?.print(output),
         AcmeCommand::Retry { host } => retry(client, output, host).await,
     }
 }
 
-async fn disable(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
-    if let Some(config) = options_in(client, Config::NAME).await? {
+async fn disable(
+    client: &DaemonClient,
+    output: OutputFormat,
+    confirm: Confirm,
+) -> anyhow::Result<()> {
+    let config = options_in(client, Config::NAME).await?;
+    let question = Question::undoable(
+        "This stops renewing certificates, so your sites lose HTTPS when theirs expire.",
+    );
+    if confirm.ask(output, &question)?.is_dry_run() {
+        return Ok(());
+    }
+
+    if let Some(config) = config {
         write(client, DISABLED_OPTIONS, &config).await?;
     }
     delete(client, Config::NAME).await?;

@@ -5,7 +5,7 @@ use std::path::Path;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde_json::{Value, json};
 
-use crate::cli::{ContextCommand, OutputFormat};
+use crate::cli::{ContextCommand, OutputFormat, Question};
 use crate::client::contexts::Contexts;
 use crate::client::kubeconfig::ClusterContext;
 use crate::client::pin::pinned_context;
@@ -25,7 +25,15 @@ pub(super) fn run(output: OutputFormat, command: &ContextCommand) -> anyhow::Res
             let message = format!("{name} is the current context");
             output::print_result(output, &json!({ "name": name }), &message)
         }
-        ContextCommand::Rm { name } => {
+        ContextCommand::Rm { name, confirm } => {
+            Contexts::read(path)?.get(name)?;
+            let question = Question::undoable(format!(
+                "This removes the context {name} and its credentials from this computer."
+            ));
+            if confirm.ask(output, &question)?.is_dry_run() {
+                return Ok(());
+            }
+
             let removed = Contexts::change(path, |contexts| {
                 contexts.get(name).inspect(|_| contexts.remove(name))
             })?;

@@ -13,7 +13,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cli::{
-    ChannelName, Global, NewChannel, NotifyCommand, NotifyOptions, OutputFormat, SilenceSubject,
+    ChannelName, Confirm, Global, NewChannel, NotifyCommand, NotifyOptions, OutputFormat, Question,
+    SilenceSubject,
 };
 use crate::client::{DaemonClient, Whole};
 use crate::output::{self, TextTable, age, text};
@@ -34,15 +35,35 @@ pub(super) async fn run(global: &Global, options: NotifyOptions) -> anyhow::Resu
                 &format!("sent a test message to {}", channel.name),
             )
         }
-        NotifyCommand::Rm(channel) => {
-            let result = client.call(Method::DELETE, &path(&channel), None).await?;
-            output::print_result(output, &result, &format!("removed the channel {}", channel.name))
-        }
+        NotifyCommand::Rm { channel, confirm } => remove(client, output, &channel, confirm).await,
         NotifyCommand::Silence { subject, seconds, comment } => {
             silence(client, output, subject, seconds, comment).await
         }
         NotifyCommand::Unsilence(subject) => silence(client, output, subject, 0, None).await,
     }
+}
+
+async fn remove(
+    client: &DaemonClient,
+    output: OutputFormat,
+    channel: &ChannelName,
+    confirm: Confirm,
+) -> anyhow::Result<()> {
+    let name = &channel.name;
+    let namespace = channel.namespace.as_deref().unwrap_or(NAMESPACE_SYSTEM);
+    let scope = scope(Some(namespace));
+    if confirm.dry_run {
+        let channels = client.get_as::<ChannelList>(CHANNELS).await?.known.channels;
+        let exists = channels.iter().any(|it| it.namespace == namespace && it.name == *name);
+        anyhow::ensure!(exists, "{scope} has no channel {name}");
+    }
+    let effect = format!("This removes the channel {name}, which gets the alerts of {scope}.");
+    if confirm.ask(output, &Question::undoable(effect))?.is_dry_run() {
+        return Ok(());
+    }
+
+    let result = client.call(Method::DELETE, &path(channel), None).await?;
+    output::print_result(output, &result, &format!("removed the channel {name}"))
 }
 
 fn path(channel: &ChannelName) -> String {

@@ -14,7 +14,7 @@ use pontoon_model::registry_logins::LOGINS_PATH;
 use serde_json::json;
 
 use super::namespace_choice::{Subject, choose};
-use crate::cli::{Global, RegistryCommand, RegistryOptions};
+use crate::cli::{Global, Question, RegistryCommand, RegistryOptions};
 use crate::client::{DaemonClient, Whole};
 use crate::output::{self, TextTable, age};
 
@@ -26,7 +26,7 @@ pub(super) async fn run(global: &Global, options: RegistryOptions) -> anyhow::Re
     let cluster = DaemonClient::choose(global, &options.cluster).await?;
     let subject = match &options.command {
         RegistryCommand::Ls => Subject::Listing,
-        RegistryCommand::Login { registry, .. } | RegistryCommand::Logout { registry } => {
+        RegistryCommand::Login { registry, .. } | RegistryCommand::Logout { registry, .. } => {
             Subject::Registry(registry)
         }
     };
@@ -63,8 +63,19 @@ pub(super) async fn run(global: &Global, options: RegistryOptions) -> anyhow::Re
             );
             output::print_result(global.output, stored.document(), &note)
         }
-        RegistryCommand::Logout { registry } => {
-            let removed = cluster.call(Method::DELETE, &path(namespace, &registry), None).await?;
+        RegistryCommand::Logout { registry, confirm } => {
+            let path = path(namespace, &registry);
+            if confirm.dry_run {
+                cluster.get(&path).await.context("check the logout")?;
+            }
+            let question = Question::undoable(format!(
+                "This removes the credentials for {registry} from the namespace {namespace}."
+            ));
+            if confirm.ask(global.output, &question)?.is_dry_run() {
+                return Ok(());
+            }
+
+            let removed = cluster.call(Method::DELETE, &path, None).await?;
             let removed = Whole::<RemovedLogin>::new(removed)?;
             let note = format!("removed the registry credentials for {}", removed.known.registry);
             output::print_result(global.output, removed.document(), &note)

@@ -28,7 +28,9 @@ use super::project::{self, SharedFiles};
 use super::stack::client::{StackClient, new_request};
 use super::stack::grants;
 use super::stack::plan::Deployer;
-use crate::cli::{DeployOptions, Global, OutputFormat, TemplateCommand, TemplateOptions};
+use crate::cli::{
+    Confirm, DeployOptions, Global, OutputFormat, Question, TemplateCommand, TemplateOptions,
+};
 use crate::client::Whole;
 use crate::client::{DaemonClient, already_exists, explain_not_found};
 use crate::output::{self, Stdout};
@@ -68,18 +70,29 @@ pub(super) async fn run(global: &Global, options: TemplateOptions) -> anyhow::Re
             (Found::App, _) => catalog::show(client, &name, output).await,
         },
         TemplateCommand::Add { source, name } => add(client, output, &source, name).await,
-        TemplateCommand::Rm { source } => {
-            let removed = client
-                .call(Method::DELETE, &format!("{CONFIG_MAPS}/{PREFIX}{}", encode(&source)), None)
-                .await;
-            removed.map_err(explain_not_found("source", &source, "template ls"))?;
-            output::print_result(
-                output,
-                &json!({ "source": source }),
-                &format!("removed the templates of {source}"),
-            )
-        }
+        TemplateCommand::Rm { source, confirm } => remove(client, output, &source, confirm).await,
     }
+}
+
+async fn remove(
+    client: &DaemonClient,
+    output: OutputFormat,
+    source: &str,
+    confirm: Confirm,
+) -> anyhow::Result<()> {
+    let path = format!("{CONFIG_MAPS}/{PREFIX}{}", encode(source));
+    if confirm.wants_checks() {
+        client.get(&path).await.map_err(explain_not_found("source", source, "template ls"))?;
+    }
+    let effect = format!("This removes the templates of {source}. Deployed stacks are kept.");
+    if confirm.ask(output, &Question::undoable(effect))?.is_dry_run() {
+        return Ok(());
+    }
+
+    let removed = client.call(Method::DELETE, &path, None).await;
+    removed.map_err(explain_not_found("source", source, "template ls"))?;
+    let message = format!("removed the templates of {source}");
+    output::print_result(output, &json!({ "source": source }), &message)
 }
 
 async fn all(client: &DaemonClient) -> anyhow::Result<TemplateList<Template>> {

@@ -12,7 +12,9 @@ use pontoon_http::percent::encode;
 use serde_json::json;
 
 use super::kubeconfig_file::write_kubeconfig;
-use crate::cli::{ClusterCommand, Global, NewUserOptions, OutputFormat, UserCommand, values};
+use crate::cli::{
+    ClusterCommand, Confirm, Global, NewUserOptions, OutputFormat, Question, UserCommand, values,
+};
 use crate::client::{DaemonClient, Whole};
 use crate::output::{self, Stdout, TextTable, text};
 
@@ -34,7 +36,7 @@ pub(super) async fn run(
             let users = client.get_as::<UserList>(PATH).await?;
             output::print(output, users.document(), |_| table(&users.known))
         }
-        UserCommand::Rm { name } => remove(client, output, &name).await,
+        UserCommand::Rm { name, confirm } => remove(client, output, &name, confirm).await,
         UserCommand::HostAccess { confirm } => host_access(client, output, confirm).await,
     }
 }
@@ -124,7 +126,26 @@ fn reachable_server(client: &DaemonClient) -> Option<String> {
     client.server_host().filter(|host| host.parse::<IpAddr>().is_ok() || is_domain(host))
 }
 
-async fn remove(client: &DaemonClient, output: OutputFormat, name: &str) -> anyhow::Result<()> {
+async fn remove(
+    client: &DaemonClient,
+    output: OutputFormat,
+    name: &str,
+    confirm: Confirm,
+) -> anyhow::Result<()> {
+    // The list lacks a user who only has a dashboard session, so it can't refuse a real removal.
+    if confirm.dry_run {
+        let users = client.get_as::<UserList>(PATH).await?.known.users;
+        let exists = users.iter().any(|user| user.name == name);
+        ensure!(exists, "user {name:?} has no certificate or role; see `pontoon user ls`");
+    }
+    // `user add` brings a user back, and a script that revokes access must not stop.
+    let question = Question::undoable(format!(
+        "This revokes the certificates and roles of user {name}, and closes their connections."
+    ));
+    if confirm.ask(output, &question)?.is_dry_run() {
+        return Ok(());
+    }
+
     let path = format!("{PATH}/{}", encode(name));
     let response = Whole::<RemovedUser>::new(client.call(Method::DELETE, &path, None).await?)?;
     let mut message = format!("removed user {name}, whose certificates are revoked");
