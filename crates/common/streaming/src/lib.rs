@@ -8,6 +8,7 @@
 //! response; the caller upgrades the connection and hands it over.
 //!
 //! [`ByteSocketHandshake`] and [`ByteSocketOffer`] carry Pontoon's own protocols in a WebSocket.
+//! [`copy`] is what `pontoon cp` sends through `exec`.
 //!
 //! Nothing is buffered without a limit: while a reader of a channel is busy, its connection is not
 //! read, and TCP makes the client wait.
@@ -16,6 +17,7 @@ mod byte_socket;
 mod channel;
 mod command;
 mod connection;
+pub mod copy;
 mod feed;
 mod handshake;
 mod port_forward;

@@ -9,12 +9,13 @@ use bytes::Bytes;
 use futures::Stream;
 use k8s_openapi::api::core::v1::ContainerStatus;
 use pontoon_agent_state::pod_spec::find_container;
-use pontoon_container::{AttachStdin, AttachedStreams, ExecSession, ExecSpec};
+use pontoon_container::{AttachStdin, AttachedStreams, ContainerInfo, ExecSession, ExecSpec};
 use pontoon_logs::{LogOptions, read_log};
 use pontoon_mounts::PodDirs;
 use thiserror::Error;
 
 use crate::agent::Agent;
+use crate::files::copy::UserFiles;
 use crate::kept;
 use crate::pod::record::PodRecord;
 use crate::pod::worker::{ContainerSnapshot, PodSnapshot};
@@ -178,6 +179,27 @@ impl Agent {
         let ExecOptions { command: argv, stdin, tty } = options;
         let spec = ExecSpec { argv, stdin, tty, ..ExecSpec::default() };
         Ok(sandbox.exec(&id, spec).await?)
+    }
+
+    /// Opens the files of a running container for `pontoon cp`.
+    pub(crate) async fn user_files(
+        &self,
+        [namespace, pod, container]: [&str; 3],
+    ) -> Result<UserFiles, AccessError> {
+        let snapshot = self.find_pod_with(namespace, pod, container)?;
+        let (sandbox, id) = running(&snapshot, pod, container)?;
+        let process = |all: Vec<ContainerInfo>| {
+            all.into_iter().find(|info| info.id == id).and_then(|info| Some((info.pid?, info.uid)))
+        };
+
+        let before = process(sandbox.list().await?);
+        let files = before.and_then(|(pid, uid)| UserFiles::open(pid, uid).ok());
+        // The process may have exited before, and another process may have its PID.
+        let is_same = process(sandbox.list().await?) == before;
+        files.filter(|_| is_same).ok_or_else(|| AccessError::NotRunning {
+            pod: pod.to_owned(),
+            container: container.to_owned(),
+        })
     }
 
     /// Attaches a client to a running container. If it asks for `stdin`, that is connected if the

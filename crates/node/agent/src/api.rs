@@ -3,6 +3,7 @@
 
 mod app_files;
 mod command;
+mod copy;
 mod listeners;
 mod metrics;
 mod port_forward;

@@ -1,10 +1,13 @@
-//! The files of containers, running or not, for `docker cp`, `docker export` and `docker diff`.
+//! The files of containers, running or not, for `pontoon cp`, `docker cp`, `docker export` and
+//! `docker diff`.
 //!
 //! A container controls everything below its root directory. So each path is resolved by the kernel
 //! inside that directory, and nothing but regular files and directories is opened.
 
 mod changes;
+pub(crate) mod copy;
 mod look_up;
+mod user;
 
 use std::io::{self, BufWriter, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

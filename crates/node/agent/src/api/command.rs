@@ -11,6 +11,7 @@ use pontoon_container::{
     WindowSize,
 };
 use pontoon_http::Body;
+use pontoon_streaming::copy::COPY_PROGRAM;
 use pontoon_streaming::{
     BLOCK_BYTES, ChannelReader, ChannelWriter, CommandClient, CommandHandshake, CommandResult,
     TerminalSize, TerminalSizes,
@@ -22,7 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
 use super::query::NodeApiQuery;
-use super::{refuse, switching_protocols, upgraded};
+use super::{copy, refuse, switching_protocols, upgraded};
 use crate::access::{AccessError, AttachedClient};
 use crate::agent::Agent;
 use crate::agent::one_off::{OneOffFailure, OneOffRun};
@@ -106,6 +107,10 @@ pub(super) fn exec<B>(
         Err(error) => return refuse(StatusCode::BAD_REQUEST, "BadRequest", &error.to_string()),
     };
 
+    if options.command.first().is_some_and(|program| program == COPY_PROGRAM) {
+        let container = [namespace, pod, container].map(str::to_owned);
+        return copy::handle(agent, container, &options.command, accepted, query, request);
+    }
     // A manager that gives up on its own command must not leave it in the container.
     let kills_on_disconnect = query.is_set("killOnDisconnect");
     let agent = agent.clone();
@@ -240,7 +245,11 @@ async fn copy_streams(client: &mut CommandClient, session: CommandSession) -> Op
 }
 
 /// Sends the result. Clients wait for the end of the output before they read it.
-async fn finish(outputs: [Option<ChannelWriter>; 2], result: CommandResult, status: &Value) {
+pub(super) async fn finish(
+    outputs: [Option<ChannelWriter>; 2],
+    result: CommandResult,
+    status: &Value,
+) {
     for output in outputs.into_iter().flatten() {
         output.close().await;
     }
@@ -285,7 +294,7 @@ async fn copy_sizes(sizes: Option<TerminalSizes>, resize: Option<Resizer>) {
     }
 }
 
-fn success() -> Value {
+pub(super) fn success() -> Value {
     json!({"metadata": {}, "status": "Success"})
 }
 
@@ -329,7 +338,7 @@ fn start_failure(error: &AccessError) -> Value {
 }
 
 /// The `Status` for an error of the server.
-fn failure(error: &dyn std::fmt::Display) -> Value {
+pub(super) fn failure(error: &dyn std::fmt::Display) -> Value {
     json!({
         "metadata": {}, "status": "Failure", "reason": "InternalError", "code": 500,
         "message": error.to_string(),

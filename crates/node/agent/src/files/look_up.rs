@@ -66,10 +66,7 @@ impl ContainerPath {
     /// Where the symlink leads, in the container.
     fn link_target(&self, root: BorrowedFd<'_>) -> io::Result<String> {
         if let Ok(target) = open_in(root, self.path.as_path(), OFlags::PATH, Confinement::InRoot) {
-            let top = fs::read_link(path_of(&root))?;
-            let target = fs::read_link(path_of(&target))?;
-            let below = target.strip_prefix(&top).unwrap_or(&target);
-            return Ok(Path::new("/").join(below).to_string_lossy().into_owned());
+            return Ok(real_path(root, &target)?.to_string_lossy().into_owned());
         }
         // The target does not exist.
         let text = readlinkat(&self.file, "", Vec::new())?;
@@ -78,8 +75,15 @@ impl ContainerPath {
     }
 }
 
+/// The path of an open file in the container, without symlinks.
+pub(super) fn real_path(root: BorrowedFd<'_>, file: &OwnedFd) -> io::Result<PathBuf> {
+    let top = fs::read_link(path_of(&root))?;
+    let path = fs::read_link(path_of(file))?;
+    Ok(Path::new("/").join(path.strip_prefix(&top).unwrap_or(&path)))
+}
+
 /// Makes a path absolute, without `.` and `..`, as Docker does before it looks at any symlink.
-fn clean(path: &Path) -> PathBuf {
+pub(super) fn clean(path: &Path) -> PathBuf {
     let mut clean = PathBuf::from("/");
     for component in path.components() {
         match component {
