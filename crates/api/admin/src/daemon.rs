@@ -46,6 +46,12 @@ pub trait Daemon: Send + Sync {
     /// Returns where the cluster state was kept, if it may be the last copy.
     fn leave(&self, force: bool) -> BoxFuture<'_, Result<Option<PathBuf>, RpcError>>;
 
+    /// Fails if [`Self::leave`] would be refused. Changes nothing.
+    fn check_leave(&self, force: bool) -> BoxFuture<'_, Result<(), RpcError>>;
+
+    /// Fails if [`Self::force_new_cluster`] would be refused. Changes nothing.
+    fn check_new_cluster(&self) -> BoxFuture<'_, Result<(), RpcError>>;
+
     /// Makes this manager the only one, and waits until it is a full member.
     fn force_new_cluster(&self) -> BoxFuture<'_, Result<Membership, RpcError>>;
 

@@ -96,6 +96,16 @@ impl Daemon for AdminBackend {
         Box::pin(self.0.run_to_completion(async move { lifecycle.leave(force, grace).await }))
     }
 
+    fn check_leave(&self, force: bool) -> BoxFuture<'_, Result<(), RpcError>> {
+        Box::pin(self.0.check_leave(force))
+    }
+
+    fn check_new_cluster(&self) -> BoxFuture<'_, Result<(), RpcError>> {
+        Box::pin(
+            async move { self.0.check_new_cluster(self.0.member().await.as_ref()).await.map(drop) },
+        )
+    }
+
     fn force_new_cluster(&self) -> BoxFuture<'_, Result<Membership, RpcError>> {
         let lifecycle = self.0.clone();
         let force = async move { lifecycle.force_new_cluster().await };

@@ -282,6 +282,20 @@ impl Lifecycle {
         }
     }
 
+    /// The checks of [`Self::leave`] that change nothing.
+    ///
+    /// # Errors
+    /// When this node is in no cluster, or the cluster needs it and `force` isn't set.
+    pub(crate) async fn check_leave(&self, force: bool) -> Result<(), RpcError> {
+        match self.member().await {
+            Some(_) if force => Ok(()),
+            Some(member) => {
+                member.check_leave().map_err(|it| it.with_force_advice("leaves anyway"))
+            }
+            None => self.failed_membership().map(drop).ok_or_else(not_a_member),
+        }
+    }
+
     /// Leaves the cluster, and removes what the member created on this machine. With `force`, also
     /// if the cluster would lose its quorum or is unreachable. `grace` limits the pods' grace
     /// periods. Returns where the cluster state was kept, if it may be the last copy.

@@ -27,27 +27,7 @@ impl Lifecycle {
     /// When this node is not a manager, or its cluster has a quorum.
     pub(crate) async fn force_new_cluster(self: &Arc<Self>) -> Result<ClusterMember, RpcError> {
         let mut slot = self.member.write().await;
-        let membership = Membership::load(&self.config.membership_file());
-        let membership =
-            membership.map_err(|e| RpcError::internal(&e))?.ok_or_else(not_a_member)?;
-        if membership.role != NodeRole::Manager {
-            return Err(RpcError::conflict(
-                "this node is a worker and holds no state: force a new cluster on a manager that is left, \
-                 or restore a backup with `pontoon store snapshot restore`",
-            ));
-        }
-        if membership.leaving {
-            return Err(RpcError::conflict(
-                "this node is leaving its cluster; `pontoon leave` completes that",
-            ));
-        }
-        match slot.as_ref() {
-            Some(member) => check_quorum_is_lost(member).await?,
-            // The quorum was checked before the interruption.
-            None if pontoon_backup::was_force_interrupted(&self.config, &membership) => {}
-            // Without a running store the quorum cannot be checked.
-            None => return Err(self.not_running_error()),
-        }
+        let membership = self.check_new_cluster(slot.as_ref()).await?;
         if let Some(member) = slot.take() {
             member.stop().await;
         }
@@ -71,6 +51,38 @@ impl Lifecycle {
         tracing::warn!(node, "forced a new cluster: this is the only manager");
         self.restart_or_retry(&mut slot, new_membership).await?;
         slot.as_ref().cloned().ok_or_else(not_a_member)
+    }
+
+    /// Returns this node's membership if it may force a new cluster. Changes nothing.
+    ///
+    /// # Errors
+    /// Unless this is a manager whose cluster has lost its quorum.
+    pub(crate) async fn check_new_cluster(
+        &self,
+        member: Option<&ClusterMember>,
+    ) -> Result<Membership, RpcError> {
+        let membership = Membership::load(&self.config.membership_file());
+        let membership =
+            membership.map_err(|e| RpcError::internal(&e))?.ok_or_else(not_a_member)?;
+        if membership.role != NodeRole::Manager {
+            return Err(RpcError::conflict(
+                "this node is a worker and holds no state: force a new cluster on a manager that is left, \
+                 or restore a backup with `pontoon store snapshot restore`",
+            ));
+        }
+        if membership.leaving {
+            return Err(RpcError::conflict(
+                "this node is leaving its cluster; `pontoon leave` completes that",
+            ));
+        }
+        match member {
+            Some(member) => check_quorum_is_lost(member).await?,
+            // The quorum was checked before the interruption.
+            None if pontoon_backup::was_force_interrupted(&self.config, &membership) => {}
+            // Without a running store the quorum cannot be checked.
+            None => return Err(self.not_running_error()),
+        }
+        Ok(membership)
     }
 
     /// Restarts the member, and retries in the background if that fails.

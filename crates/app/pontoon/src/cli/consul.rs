@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use pontoon_client::cli::Confirm;
 
 /// Address and token for Consul's API.
 #[derive(Args, Clone)]
@@ -79,6 +80,8 @@ pub(crate) enum KvCommand {
         /// Check-and-set: delete only if the key's ModifyIndex is INDEX
         #[arg(long, value_name = "INDEX")]
         cas: Option<u64>,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// List the keys directly under a prefix, like files in a directory
     #[command(

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use pontoon_client::cli::Confirm;
 use pontoon_config::{
     CONSUL_DNS_PORT, CONSUL_PORT, DEFAULT_MAX_PODS, DEFAULT_POD_PIDS_LIMIT, DEFAULT_ROUND_TRIP_MS,
     DEFAULT_SHUTDOWN_GRACE_SECONDS, GOSSIP_PORT, HIGHEST_ROUND_TRIP_MS, MANAGER_PORT, NODE_PORT,
@@ -217,6 +218,7 @@ pub(crate) struct Registries {
 
 /// Options of `init`.
 #[derive(Args, Clone)]
+#[command(mut_group(Confirm::GROUP, |group| group.requires("force_new_cluster")))]
 pub(crate) struct InitOptions {
     /// Address to advertise to other nodes [default: the default route's address]
     #[arg(long, value_name = "ADDR")]
@@ -230,11 +232,10 @@ pub(crate) struct InitOptions {
     pub service_cidr: Option<String>,
     /// Recover the cluster from this manager's data. Use this if the other managers are permanently
     /// lost
-    #[arg(long, requires = "yes", conflicts_with_all = ["advertise_addr", "cluster_cidr", "service_cidr"])]
+    #[arg(long, conflicts_with_all = ["advertise_addr", "cluster_cidr", "service_cidr"])]
     pub force_new_cluster: bool,
-    /// Confirm that you want to remove the other managers. You must never start them again
-    #[arg(long, requires = "force_new_cluster")]
-    pub yes: bool,
+    #[command(flatten)]
+    pub confirm: Confirm,
 }
 
 /// Options of `join`.
@@ -294,6 +295,8 @@ pub(crate) struct LeaveOptions {
     /// Leave even if no manager responds. The last manager keeps a copy of the cluster state
     #[arg(long)]
     pub force: bool,
+    #[command(flatten)]
+    pub confirm: Confirm,
 }
 
 /// Options of `up`.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use clap::{Args, Subcommand, ValueEnum};
 use ipnet::IpNet;
 use pontoon_admin_types::cluster::firewall::{Port, Scope};
+use pontoon_client::cli::Confirm;
 
 /// Subcommands of `firewall`.
 #[derive(Subcommand)]
@@ -19,11 +20,7 @@ pub(crate) enum FirewallCommand {
     Allow(FirewallNodes),
     /// Remove the rules that Pontoon added
     #[command(after_help = "Examples:\n  pontoon firewall remove --yes")]
-    Remove {
-        /// Confirm that you want to cut this node off from visitors and other nodes
-        #[arg(long, short)]
-        yes: bool,
-    },
+    Remove(Confirm),
     /// List the published ports that the firewall closes, and the exceptions to it
     #[command(after_help = "Examples:\n  pontoon firewall ports")]
     Ports,
@@ -66,9 +63,8 @@ pub(crate) struct FirewallNodes {
     /// Also open the cluster ports to this IP address or subnet, for a server that will join
     #[arg(long = "node", value_name = "ADDRESS", value_parser = address_or_subnet)]
     pub nodes: Vec<IpNet>,
-    /// Confirm that you want to open the cluster ports to a large public subnet
-    #[arg(long, short)]
-    pub yes: bool,
+    #[command(flatten)]
+    pub confirm: Confirm,
 }
 
 /// What `install` does about missing firewall rules.

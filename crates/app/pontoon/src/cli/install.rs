@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::builder::Resettable;
 use clap::{Arg, Args, Command, Id};
+use pontoon_client::cli::Confirm;
 
 use super::{DaemonOptions, FirewallMode, UpOptions};
 
@@ -68,6 +69,8 @@ pub(crate) struct Uninstall {
     /// Undo `install --root DIR`. Only removes the files that were installed in DIR
     #[arg(long, value_name = "DIR", conflicts_with_all = ["purge", "force"])]
     pub root: Option<PathBuf>,
+    #[command(flatten)]
+    pub confirm: Confirm,
 }
 
 /// Options of `upgrade`.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, ValueEnum};
+use pontoon_client::cli::Confirm;
 
 use super::Registries;
 use super::values::{cpus, megabytes, number, ssh_host};
@@ -123,4 +124,6 @@ pub(crate) struct MachineRemoval {
     /// Also uninstall Pontoon from the server and delete its data
     #[arg(long)]
     pub purge: bool,
+    #[command(flatten)]
+    pub confirm: Confirm,
 }

@@ -11,6 +11,7 @@ use pontoon_admin_types::cluster::membership::{
 };
 use pontoon_admin_types::cluster::nodes::Role;
 use pontoon_admin_types::cluster::status::Status;
+use pontoon_client::cli::{Confirm, Question};
 use pontoon_client::command::kubeconfig_file::write_kubeconfig;
 use pontoon_http::percent::encode;
 use pontoon_join::host;
@@ -20,7 +21,7 @@ use serde_json::{Value, json};
 
 use super::{firewall, secret};
 use crate::cli::{self, OutputFormat, RoleName};
-use crate::client::{DaemonClient, Whole};
+use crate::client::{DaemonClient, Whole, is_not_found};
 use crate::output::{self, Stdout, TextTable, or_dash};
 
 /// How long to wait for the daemon's answer; for the stop of pods, in addition to their grace
@@ -37,7 +38,7 @@ pub(super) async fn init(
     options: &cli::InitOptions,
 ) -> anyhow::Result<()> {
     if options.force_new_cluster {
-        return force_new_cluster(client, output).await;
+        return force_new_cluster(client, output, options.confirm).await;
     }
     let body = InitParameters {
         advertise_addr: options.advertise_addr,
@@ -83,7 +84,20 @@ pub(super) const RETURN_ADVICE: &str = "Keep their data directories, because you
      they could bring the old cluster back up.";
 
 /// `pontoon init --force-new-cluster`.
-async fn force_new_cluster(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
+async fn force_new_cluster(
+    client: &DaemonClient,
+    output: OutputFormat,
+    confirm: Confirm,
+) -> anyhow::Result<()> {
+    check(client, "force-new-cluster", &Value::Null, confirm).await?;
+    let question = Question::permanent(
+        "This removes the other managers from the cluster. You must never start them again with \
+         their old state.",
+    );
+    if confirm.ask(output, &question)?.is_dry_run() {
+        return Ok(());
+    }
+
     let spinner = output::spinner("creating a new cluster with only this manager …");
     let cluster =
         client.post_as::<ForcedCluster>("/pontoon/v1/force-new-cluster", &Value::Null).await?;
@@ -170,6 +184,28 @@ pub(super) async fn join(
     output::print_result(output, response.document(), &message)
 }
 
+/// Has the daemon check a request without carrying it out, if someone will read the result.
+///
+/// # Errors
+/// When the daemon would refuse the request.
+pub(super) async fn check(
+    client: &DaemonClient,
+    request: &str,
+    body: &Value,
+    confirm: Confirm,
+) -> anyhow::Result<()> {
+    if !confirm.wants_checks() {
+        return Ok(());
+    }
+    match client.post(&format!("/pontoon/v1/{request}/check"), body).await {
+        Err(error) if is_not_found(&error) => {
+            anyhow::ensure!(!confirm.dry_run, "the daemon is too old for a dry run; upgrade it");
+            Ok(())
+        }
+        result => result.map(drop),
+    }
+}
+
 /// `pontoon leave`.
 ///
 /// # Errors
@@ -180,6 +216,15 @@ pub(super) async fn leave(
     options: &cli::LeaveOptions,
 ) -> anyhow::Result<()> {
     let body = LeaveParameters { force: options.force };
+    check(client, "leave", &json!(body), options.confirm).await?;
+    // The node can join again, and the last manager keeps a copy of the cluster state.
+    let question = Question::undoable(
+        "This stops this node's pods, and removes it from its cluster. Volumes and images are kept.",
+    );
+    if options.confirm.ask(output, &question)?.is_dry_run() {
+        return Ok(());
+    }
+
     let spinner = output::spinner("leaving the cluster …");
     let response = client.post_as::<LeftCluster<RemainingData>>("/pontoon/v1/leave", &body).await?;
     drop(spinner);

@@ -181,7 +181,7 @@ pub(super) async fn up(global: &Global, options: cli::UpOptions) -> anyhow::Resu
                     cluster_cidr,
                     service_cidr,
                     force_new_cluster: false,
-                    yes: false,
+                    confirm: pontoon_client::cli::Confirm::default(),
                 };
                 cluster::init(&client, output, &init).await
             }

@@ -14,6 +14,7 @@ use ipnet::IpNet;
 use pontoon_admin_types::cluster::firewall::ExceptionChange;
 use pontoon_admin_types::cluster::membership::MemberList;
 use pontoon_admin_types::cluster::status::Status;
+use pontoon_client::cli::{Confirm, Question};
 use pontoon_config::{ClusterPorts, DaemonConfig, Ports};
 use pontoon_join::doctor::firewall::FirewallNeeds;
 use pontoon_model::tunnel;
@@ -39,8 +40,10 @@ pub(super) async fn run(global: &Global, command: FirewallCommand) -> anyhow::Re
     }
     let global = installed_directories(global);
     let client = &DaemonClient::new(&global.run_dir);
-    let plan = async |FirewallNodes { nodes, yes }| {
-        if !yes && let Some(risk) = subnets::describe_risk(&nodes) {
+    let plan = async |FirewallNodes { nodes, confirm }| {
+        if !confirm.yes
+            && let Some(risk) = subnets::describe_risk(&nodes)
+        {
             bail!("{risk}, or pass --yes if you control the whole subnet");
         }
         let mut needs = needs(installed_config().as_ref(), client).await;
@@ -48,7 +51,10 @@ pub(super) async fn run(global: &Global, command: FirewallCommand) -> anyhow::Re
         Plan::new(needs, &global.data_dir).await
     };
     match command {
-        FirewallCommand::Rules(nodes) => {
+        FirewallCommand::Rules(nodes)
+        | FirewallCommand::Allow(
+            nodes @ FirewallNodes { confirm: Confirm { dry_run: true, .. }, .. },
+        ) => {
             let commands = plan(nodes).await?.commands();
             if matches!(global.output, OutputFormat::Table | OutputFormat::Wide) {
                 if commands.is_empty() {
@@ -67,19 +73,7 @@ pub(super) async fn run(global: &Global, command: FirewallCommand) -> anyhow::Re
             let message = plan.apply(&global.data_dir).await?;
             output::print_result(global.output, &json!({ "commands": plan.commands() }), &message)
         }
-        FirewallCommand::Remove { yes } => {
-            let has_rules = !apply::added_rules(&global.data_dir)?.is_empty();
-            if !yes && has_rules && read_status(client).await.cluster.is_some() {
-                bail!(
-                    "this node is running. Without these rules, its firewall blocks visitors to \
-                     your sites, other nodes and pod traffic until you run `pontoon firewall \
-                     allow`. To remove the rules anyway, pass --yes"
-                );
-            }
-            let removed = remove_added(&global.data_dir)?;
-            let message = format!("Removed {}.", count(removed));
-            output::print_result(global.output, &json!({ "removed": removed }), &message)
-        }
+        FirewallCommand::Remove(confirm) => remove(client, &global, confirm).await,
         FirewallCommand::Ports => exceptions::list(client, global.output).await,
         FirewallCommand::Open { ports, from } => {
             let change = ExceptionChange::Open { scope: ports.scope(), ports: ports.ports, from };
@@ -90,6 +84,26 @@ pub(super) async fn run(global: &Global, command: FirewallCommand) -> anyhow::Re
             exceptions::change(client, global.output, &change).await
         }
     }
+}
+
+async fn remove(client: &DaemonClient, global: &Global, confirm: Confirm) -> anyhow::Result<()> {
+    let rules = apply::added_rules(&global.data_dir)?.len();
+    let effect = format!("This removes {}.", count(rules));
+    // `firewall allow` brings the rules back, but not the requests that were lost.
+    let question = match rules > 0 && read_status(client).await.cluster.is_some() {
+        true => Question::permanent(format!(
+            "{effect} This node is running, so its firewall then blocks visitors to your sites, \
+             other nodes and pod traffic until you run `pontoon firewall allow`."
+        )),
+        false => Question::undoable(effect),
+    };
+    if (rules > 0 || confirm.dry_run) && confirm.ask(global.output, &question)?.is_dry_run() {
+        return Ok(());
+    }
+
+    let removed = remove_added(&global.data_dir)?;
+    let message = format!("Removed {}.", count(removed));
+    output::print_result(global.output, &json!({ "removed": removed }), &message)
 }
 
 /// Says how to let a new server through this server's firewall, if it would block one.

@@ -8,6 +8,7 @@ use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{Method, StatusCode};
+use pontoon_client::cli::Question;
 use pontoon_http::percent::encode_path;
 use serde_json::{Value, json};
 
@@ -45,8 +46,15 @@ pub(super) async fn run(options: KvOptions, output: OutputFormat) -> anyhow::Res
             let message = format!("Success! Data written to: {key}");
             output::print_result(output, &json!({ "Key": key }), &message)
         }
-        KvCommand::Delete { key, recurse, cas } => {
+        KvCommand::Delete { key, recurse, cas, confirm } => {
             let key = normalize_key(&key)?;
+            // As with `consul kv delete`, a script needs no --yes, and one key needs no question.
+            if confirm.dry_run || (recurse && confirm.wants_checks()) {
+                let effect = describe_deletion(&consul, key, recurse, cas).await?;
+                if confirm.ask(output, &Question::undoable(effect))?.is_dry_run() {
+                    return Ok(());
+                }
+            }
             delete(&consul, key, recurse, cas).await?;
             let result = if recurse { "Deleted keys with prefix" } else { "Deleted key" };
             output::print_result(
@@ -234,6 +242,29 @@ async fn delete(
         bail!("{key} was not deleted, because its ModifyIndex has changed; read it again");
     }
     Ok(())
+}
+
+async fn describe_deletion(
+    consul: &ConsulClient,
+    key: &str,
+    recurse: bool,
+    cas: Option<u64>,
+) -> anyhow::Result<String> {
+    if recurse {
+        let keys = consul.request(Method::GET, &path(key, "keys"), Vec::new()).await?;
+        let keys = if keys.status == StatusCode::NOT_FOUND { json!([]) } else { keys.json()? };
+        let count = keys.as_array().map_or(0, Vec::len);
+        return Ok(format!("This deletes every key that begins with {key:?} ({count} found)."));
+    }
+
+    let response = consul.request(Method::GET, &path(key, ""), Vec::new()).await?;
+    match single_entry(&response)? {
+        None => Ok(format!("No key exists at {key:?}, so this deletes nothing.")),
+        Some(entry) if cas.is_some_and(|index| entry["ModifyIndex"] != index) => {
+            bail!("{key} would not be deleted, because its ModifyIndex has changed; read it again")
+        }
+        Some(_) => Ok(format!("This deletes the key {key:?}.")),
+    }
 }
 
 /// Prints a value after each change. Intermediate values may be missed.

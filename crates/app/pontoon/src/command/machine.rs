@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use pontoon_client::cli::Question;
 use pontoon_machine::{
     DaemonBinary, Machine, MachineError, MachineSize, MachineState, Machines, SshMachine,
     ssh_machine,
@@ -188,6 +189,22 @@ async fn remove(
         true => store.local()?.list()?.into_iter().map(|machine| machine.name).collect(),
         false => options.names.clone(),
     };
+    let mut effects = Vec::new();
+    for name in &names {
+        effects.push(match (store.find(name)?, options.purge) {
+            (AnyMachine::Local(_), _) => format!("This deletes {name} with all of its data."),
+            (AnyMachine::Server(_), true) => {
+                format!("This uninstalls Pontoon from {name}, and deletes all of its data there.")
+            }
+            (AnyMachine::Server(_), false) => format!("This removes {name} from its cluster."),
+        });
+    }
+    // Local machines are disposable, and a server only loses its data with --purge.
+    let question = Question::undoable(effects.join("\n"));
+    if !names.is_empty() && options.confirm.ask(output, &question)?.is_dry_run() {
+        return Ok(());
+    }
+
     for name in names {
         let spinner = output::spinner(format!("removing {name} …"));
         let message = match store.find(&name)? {

@@ -1,11 +1,11 @@
 //! What `install` does to make the first deploy work: it offers the missing firewall rules, and
 //! prints the result of the self-test.
 
-use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
 use anyhow::bail;
 use pontoon_admin_types::cluster::self_test::CheckResult;
+use pontoon_client::cli::Confirm;
 use pontoon_config::DaemonConfig;
 use pontoon_join::doctor::JoinTarget;
 use pontoon_join::host;
@@ -152,21 +152,10 @@ async fn offer(plan: &Plan, mode: FirewallMode, data_dir: &Path) -> anyhow::Resu
         note(&format!("    {command}"));
     }
     note("");
-    if mode == FirewallMode::Allow || confirm()? {
+    if mode == FirewallMode::Allow || Confirm::offer("Run them now?")? {
         note(&plan.apply(data_dir).await?);
     } else {
         note("To run them, use: pontoon firewall allow");
     }
     Ok(())
-}
-
-/// Asks on a terminal. Without one, and at the end of the input, the answer is no.
-fn confirm() -> io::Result<bool> {
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return Ok(false);
-    }
-    write!(io::stderr(), "Run them now? [Y/n] ")?;
-    let mut answer = String::new();
-    let has_answer = io::stdin().read_line(&mut answer)? > 0;
-    Ok(has_answer && ["", "y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))
 }

@@ -7,6 +7,7 @@ use clap::Parser;
 use pontoon_admin_types::cluster::membership::LeaveParameters;
 use pontoon_admin_types::cluster::nodes::NodeList;
 use pontoon_admin_types::cluster::status::Status;
+use pontoon_client::cli::Question;
 use pontoon_client::service_manager::ServiceManager;
 use pontoon_config::DaemonConfig;
 use pontoon_daemon::daemon::Daemon;
@@ -38,6 +39,10 @@ pub(crate) async fn uninstall(global: &Global, options: &cli::Uninstall) -> anyh
         bail!("Pontoon is not installed as a service here: {file} not found");
     };
     if options.root.is_some() {
+        let effect = format!("This removes Pontoon's files from {}.", root.display());
+        if options.confirm.ask(global.output, &Question::undoable(effect))?.is_dry_run() {
+            return Ok(());
+        }
         remove_installed(&layout)?;
         let message = format!("removed Pontoon from {}", root.display());
         return output::print_result(global.output, &json!({ "removed": true }), &message);
@@ -53,8 +58,13 @@ pub(crate) async fn uninstall(global: &Global, options: &cli::Uninstall) -> anyh
             machines.display()
         );
     }
-    let _install_lock = layout.lock()?;
     let client = DaemonClient::new(&config.run_dir);
+    let question = question(&client, &config.data_dir, options).await?;
+    if options.confirm.ask(global.output, &question)?.is_dry_run() {
+        return Ok(());
+    }
+
+    let _install_lock = layout.lock()?;
     let is_up = client.is_up().await;
     let kept_cluster = if is_up { leave(&client, options).await? } else { None };
     if let Some(service) = service::running() {
@@ -107,9 +117,41 @@ fn remove_installed(layout: &Layout) -> anyhow::Result<()> {
     layout.remove()
 }
 
-/// Stops the pods and leaves the cluster. A single-node cluster is kept, because leaving would
-/// delete its state; its ID is returned then.
-async fn leave(client: &DaemonClient, options: &cli::Uninstall) -> anyhow::Result<Option<String>> {
+/// Fails if someone will read the question, and the cluster wouldn't let this node leave.
+async fn question(
+    client: &DaemonClient,
+    data_dir: &Path,
+    options: &cli::Uninstall,
+) -> anyhow::Result<Question> {
+    let needs_check = options.confirm.wants_checks() && !options.force && client.is_up().await;
+    if needs_check && matches!(departure(client, options).await?, Some(Departure::Leave)) {
+        let body = json!(LeaveParameters { force: false });
+        let checked = cluster::check(client, "leave", &body, options.confirm).await;
+        checked.context("can't leave the cluster. Use --force to uninstall anyway")?;
+    }
+
+    let dir = data_dir.display();
+    let data = match options.purge {
+        true => format!("It permanently deletes {dir}, including all volumes on this node."),
+        false => format!("The data in {dir} is kept."),
+    };
+    // In a script, --purge is the consent to the only part that can't be undone.
+    Ok(Question::undoable(format!(
+        "This stops this node's pods, and removes Pontoon from this server. {data}"
+    )))
+}
+
+enum Departure {
+    Leave,
+    /// This is the only node of the cluster with this ID. Leaving would delete the cluster's state.
+    Keep(String),
+}
+
+/// `None` if there is no cluster to tell.
+async fn departure(
+    client: &DaemonClient,
+    options: &cli::Uninstall,
+) -> anyhow::Result<Option<Departure>> {
     let status: Status = match get_with_timeout(client, "/pontoon/v1/status").await {
         Err(error) if options.force => {
             note(&format!("Stopping the daemon anyway: {error:#}"));
@@ -128,11 +170,17 @@ async fn leave(client: &DaemonClient, options: &cli::Uninstall) -> anyhow::Resul
             Err(_) if options.force => true,
             result => result?,
         };
-    if is_alone {
+    Ok(Some(if is_alone { Departure::Keep(cluster.to_owned()) } else { Departure::Leave }))
+}
+
+/// Stops the pods and leaves the cluster. Returns the ID of a single-node cluster, which is kept.
+async fn leave(client: &DaemonClient, options: &cli::Uninstall) -> anyhow::Result<Option<String>> {
+    let Some(departure) = departure(client, options).await? else { return Ok(None) };
+    if let Departure::Keep(cluster) = departure {
         if let Err(error) = cluster::stop_pods_of(client, "this node").await {
             note(&format!("Some pods will be killed: {error:#}"));
         }
-        return Ok(Some(cluster.to_owned()));
+        return Ok(Some(cluster));
     }
     let spinner = output::spinner("leaving the cluster …");
     let response =

@@ -386,8 +386,11 @@ fn one_manager_of_three_can_be_forced_to_continue() {
     let force = ["init", "--force-new-cluster", "--yes"];
     let error = world.pontoon("a", &force).expect_error();
     assert!(error.contains("have a quorum"), "{error}");
-    let usage_error = world.pontoon("a", &["init", "--force-new-cluster"]);
-    assert!(usage_error.code == Some(2) && usage_error.err.contains("--yes"), "{usage_error:?}");
+    let error = world.pontoon("a", &["init", "--force-new-cluster", "--dry-run"]).expect_error();
+    assert!(error.contains("have a quorum"), "{error}");
+    let error = world.pontoon("a", &["init", "--force-new-cluster"]).expect_error();
+    assert!(error.contains("add --yes"), "{error}");
+    world.pontoon("b", &["leave", "--dry-run"]).expect_ok();
 
     for name in ["b", "c"] {
         world.kill(name);
