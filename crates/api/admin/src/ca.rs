@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
-use hyper::body::Incoming;
 use jiff::Timestamp;
+use pontoon_admin_types::cluster::administration::CheckedChange;
 use pontoon_admin_types::cluster::certificates::{
     Authority, AuthorityStatus, RotateOptions, RotatedTokenKeys, RotatingNode, TokenKey,
 };
@@ -18,6 +18,7 @@ use pontoon_cluster::rotation::{
 };
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_dashboard::sessions::end_sessions;
+use pontoon_http::Body;
 use pontoon_store::Read;
 use pontoon_tokens::{KeyDescription, TokenKeys};
 use serde_json::{Value, json};
@@ -35,8 +36,71 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<AuthorityStatus, Rp
     Ok(state)
 }
 
+/// Runs the checks of [`rotate`]. `serial` is that of the caller's certificate.
+pub(crate) async fn check(
+    daemon: &Arc<dyn Daemon>,
+    serial: Option<&str>,
+    body: Body,
+) -> Result<CheckedChange, RpcError> {
+    let RotateOptions { finish, force, token_key } = read_json(body).await?;
+    let member = &daemon.member().await?;
+    let records = &member.manager()?.with_quorum()?.records;
+    if !finish {
+        if !token_key {
+            records.cluster().await?.check_no_rotation()?;
+        }
+        let subject = if token_key { "token signing key" } else { "certificate authority" };
+        let effect = format!("This creates a new {subject}, and keeps trusting the old one.");
+        return Ok(CheckedChange { effect });
+    }
+    if token_key {
+        records.check_former_token_keys(Timestamp::now().as_second(), force).await?;
+        let effect = "This revokes all service account tokens that the old keys signed.";
+        return Ok(CheckedChange { effect: effect.to_owned() });
+    }
+
+    let nodes = check_finish(member, &records.cluster().await?, serial, force).await?;
+    let mut effect = "This stops trusting the old certificate authority. Kubeconfigs and logins \
+                      from before the rotation stop working, and all dashboard sessions end."
+        .to_owned();
+    let behind = nodes.iter().filter(|node| node.state != RotationState::Ready);
+    let behind = Vec::from_iter(behind.map(|node| node.name.as_str()));
+    if !behind.is_empty() {
+        effect += &format!(" These nodes will have to rejoin the cluster: {}.", behind.join(", "));
+    }
+    Ok(CheckedChange { effect })
+}
+
+/// Fails unless the rotation of the CA may be finished. Returns the nodes' progress.
+async fn check_finish(
+    member: &Member,
+    cluster: &ClusterRecord,
+    serial: Option<&str>,
+    force: bool,
+) -> Result<Vec<NodeRotation>, RpcError> {
+    let former = cluster.former_ca.as_ref().ok_or_else(no_rotation)?;
+    if former.admin_serials.iter().any(|old| Some(old.as_str()) == serial) {
+        return Err(RpcError::conflict(
+            "your certificate is from the old certificate authority, so finishing the rotation \
+             would lock you out. Run `pontoon login` again, or use a new file from `pontoon \
+             kubeconfig`, and then finish the rotation",
+        ));
+    }
+
+    let nodes = rotation_status(member, cluster).await?;
+    match force {
+        true => check_quorum_is_ready(&nodes)?,
+        false => check_rotation_finished(&nodes)?,
+    }
+    Ok(nodes)
+}
+
 /// Starts or finishes a rotation of the CA, or of the key of tokens.
-pub(crate) async fn rotate(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Value, RpcError> {
+pub(crate) async fn rotate(
+    daemon: &Arc<dyn Daemon>,
+    serial: Option<&str>,
+    body: Body,
+) -> Result<Value, RpcError> {
     let RotateOptions { finish, force, token_key } = read_json(body).await?;
     let now = Timestamp::now().as_second();
     if token_key {
@@ -46,14 +110,7 @@ pub(crate) async fn rotate(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<V
     let records = &member.manager()?.with_quorum()?.records;
     let warning = if finish {
         let cluster = records.cluster().await?;
-        if cluster.former_ca.is_none() {
-            return Err(no_rotation());
-        }
-        let nodes = rotation_status(member, &cluster).await?;
-        match force {
-            true => check_quorum_is_ready(&nodes)?,
-            false => check_rotation_finished(&nodes)?,
-        }
+        let nodes = check_finish(member, &cluster, serial, force).await?;
         // Whoever had the former key may have had that of the sessions, too.
         end_sessions(&member.manager()?.store, None).await?;
         records.drop_former_ca(&cluster, now).await?;

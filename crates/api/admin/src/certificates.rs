@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use hyper::body::Incoming;
 use jiff::Timestamp;
+use pontoon_admin_types::cluster::administration::CheckedChange;
 use pontoon_admin_types::cluster::certificates::{
     ClientCertificate, ClientCertificates, RevokeOptions, RevokedCertificates,
 };
 use pontoon_cluster::admins::{AdminCertificate, AdminCertificates, Revocation, SERIAL_DIGITS};
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_dashboard::sessions::end_sessions;
+use pontoon_http::Body;
 use pontoon_rbac::Identity;
 use pontoon_store::Read;
 
@@ -23,27 +24,58 @@ pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<ClientCertificates,
     Ok(ClientCertificates { certificates: describe(&certificates) })
 }
 
+/// Checks a request to revoke certificates. `own` is the serial number of the caller's certificate.
+pub(crate) async fn check(
+    daemon: &Arc<dyn Daemon>,
+    own: Option<&str>,
+    body: Body,
+) -> Result<CheckedChange, RpcError> {
+    let RevokeOptions { serials, all } = read_json(body).await?;
+    let member = daemon.member().await?;
+    let records = &member.manager()?.with_quorum()?.records;
+    let known = records.admin_certificates(Read::Linearizable).await?;
+    let serials = if all { Vec::new() } else { complete_serials(&known, &serials)? };
+
+    let with_user = |serial: &String| {
+        let listed = known.list.iter().find(|certificate| certificate.serial == *serial);
+        format!("{serial} ({})", listed.map_or_else(|| "not listed".to_owned(), user_of))
+    };
+    let mut effect = match all {
+        true => "This revokes all certificates, and ends all dashboard sessions.".to_owned(),
+        false => format!(
+            "This revokes {}, and ends that user's dashboard sessions.",
+            Vec::from_iter(serials.iter().map(with_user)).join(" and ")
+        ),
+    };
+    if own.is_some_and(|own| all || serials.iter().any(|serial| serial == own)) {
+        effect += " That includes the certificate you're using now. To log in again, you'll need \
+                   SSH access to a manager, or a link from another administrator.";
+    }
+    Ok(CheckedChange { effect })
+}
+
+fn complete_serials(known: &AdminCertificates, typed: &[String]) -> Result<Vec<String>, RpcError> {
+    typed.iter().map(|text| known.complete_serial(&parse_serial(text)?)).collect()
+}
+
+fn user_of(certificate: &AdminCertificate) -> String {
+    certificate.user.as_ref().map_or_else(|| Identity::admin().user, |user| user.name.clone())
+}
+
 /// Revokes some or all certificates.
 pub(crate) async fn revoke(
     daemon: &Arc<dyn Daemon>,
-    body: Incoming,
+    body: Body,
 ) -> Result<RevokedCertificates, RpcError> {
     let RevokeOptions { serials, all } = read_json(body).await?;
     let member = daemon.member().await?;
     let records = &member.manager()?.with_quorum()?.records;
     let known = records.admin_certificates(Read::Linearizable).await?;
-    let complete = |text: &String| known.complete_serial(&parse_serial(text)?);
-    let serials: Vec<String> = match all {
-        true => Vec::new(),
-        false => serials.iter().map(complete).collect::<Result<_, _>>()?,
-    };
+    let serials = if all { Vec::new() } else { complete_serials(&known, &serials)? };
     let revocation = if all { Revocation::All } else { Revocation::Serials(&serials) };
     let now = Timestamp::now().as_second();
     // Whoever has stolen a certificate may have a session of its user, too.
     let revoked = known.list.iter().filter(|certificate| serials.contains(&certificate.serial));
-    let user_of = |certificate: &AdminCertificate| {
-        certificate.user.as_ref().map_or_else(|| Identity::admin().user, |user| user.name.clone())
-    };
     let mut users: Vec<_> = revoked.map(user_of).map(Some).collect();
     users.extend(all.then_some(None));
     let certificates = records.revoke_admin_certificates(&revocation, now).await?;

@@ -11,7 +11,9 @@ use pontoon_admin_types::cluster::membership::{
     ForcedCluster, InitParameters, JoinToken, JoinTokenParameters, Joined, Kubeconfig,
     LeaveParameters, LeftCluster, MemberList, MemberSummary, NewCluster,
 };
+use pontoon_admin_types::services::users::NewUser;
 use pontoon_api_kube::kubeconfig;
+use pontoon_cluster::admins::AdminCertificate;
 use pontoon_cluster::quorum::redundancy_warning;
 use pontoon_cluster::records::TokenRequest;
 use pontoon_cluster::rpc::{RpcError, read_json};
@@ -19,10 +21,16 @@ use pontoon_config::{RequestedRanges, longest_prefix, parse_range};
 use pontoon_dialect::ExtendedCommand;
 use pontoon_http::Body;
 use pontoon_local_volumes::RemainingData;
+use pontoon_rbac::Identity;
+use pontoon_store::Read;
 use serde_json::{Value, json};
 
 use crate::daemon::{Daemon, JoinOutcome};
 use crate::nodes::node_role;
+use crate::users;
+
+/// Certificates normally last a year. One with a shorter lifetime was limited on purpose.
+const FULL_LIFETIME_SECONDS: i64 = 364 * 86_400;
 
 /// Bootstraps a cluster.
 pub(crate) async fn init(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<NewCluster, RpcError> {
@@ -151,6 +159,43 @@ pub(crate) async fn members(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError>
     Ok(members)
 }
 
+/// A kubeconfig for a remote administrator, who stays the same user. The built-in administrator's
+/// key bypasses RBAC and outlives `pontoon user rm`, so only a caller who has such a key gets it.
+/// Sessions, tokens and short-lived certificates get no kubeconfig, because it would outlast them.
+pub(crate) async fn own_kubeconfig(
+    daemon: &Arc<dyn Daemon>,
+    caller: &Identity,
+    serial: Option<&str>,
+    server: Option<&str>,
+) -> Result<Value, RpcError> {
+    let member = daemon.member().await?;
+    let records = &member.manager()?.with_quorum()?.records;
+    let known = records.admin_certificates(Read::Linearizable).await?.list;
+    let own = known.into_iter().find(|certificate| Some(certificate.serial.as_str()) == serial);
+    let Some(own) = own.filter(|own| is_renewable(own, caller)) else {
+        return Err(RpcError::forbidden(
+            "you're signed in with a session, a token or a short-lived certificate, and a \
+             kubeconfig lasts a year. To create one for a user that you can remove later, run \
+             `pontoon user add NAME --role cluster-admin`",
+        ));
+    };
+
+    let Some(user) = own.user else { return Ok(json!(kubeconfig(daemon, server).await?)) };
+    let server = server.map(str::to_owned);
+    let new = NewUser { name: user.name, group: user.group, role: None, namespace: None, server };
+    users::add(daemon, new).await
+}
+
+/// Whether the certificate has the full lifetime, and is what authenticated the caller.
+fn is_renewable(certificate: &AdminCertificate, caller: &Identity) -> bool {
+    let is_callers = match &certificate.user {
+        Some(user) => user.name == caller.user,
+        None => caller.is_master(),
+    };
+    let issued = certificate.issued;
+    is_callers && issued.is_none_or(|issued| certificate.expires - issued >= FULL_LIFETIME_SECONDS)
+}
+
 /// This manager's kubeconfig, with a context for each manager. The current context uses `server`,
 /// by default this manager.
 pub(crate) async fn kubeconfig(
@@ -177,4 +222,28 @@ pub(crate) async fn kubeconfig(
         kubeconfig: Some(kubeconfig),
         authorities: Some(membership.credentials.ca_pem.clone()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_cluster::admins::CertificateUser;
+
+    use super::*;
+
+    #[test]
+    fn only_the_callers_own_full_length_certificate_is_renewed() {
+        let certificate = |user: Option<&str>, days: i64| AdminCertificate {
+            user: user.map(|name| CertificateUser { name: name.to_owned(), group: None }),
+            issued: Some(0),
+            expires: days * 86_400,
+            ..AdminCertificate::default()
+        };
+        let eve = Identity::new("eve", []);
+
+        assert!(is_renewable(&certificate(Some("eve"), 365), &eve));
+        assert!(is_renewable(&certificate(None, 365), &Identity::admin()));
+        assert!(!is_renewable(&certificate(Some("eve"), 30), &eve));
+        assert!(!is_renewable(&certificate(Some("ann"), 365), &eve));
+        assert!(!is_renewable(&certificate(None, 365), &eve));
+    }
 }

@@ -5,6 +5,8 @@
 //! returns the parts of the running [`Member`]. [`share`] offers some of the requests to the users of
 //! the Kubernetes API and of the dashboard, by their roles.
 
+mod administration;
+pub mod audit;
 mod backups;
 mod ca;
 mod caller;

@@ -132,6 +132,19 @@ impl Member {
             None => Err(pontoon_dialect::no_such_request(&request)),
         }
     }
+
+    /// Like [`Self::pass_to_dialect`], for a user who has every permission.
+    pub(crate) async fn pass_to_dialect_as(
+        &self,
+        user: &Identity,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, RpcError> {
+        self.manager()?.with_quorum()?;
+        match pontoon_dialect::for_path(&self.dialects, request.uri().path()) {
+            Some(dialect) => dialect.handle_for_administrator(user, request).await,
+            None => Err(pontoon_dialect::no_such_request(&request)),
+        }
+    }
 }
 
 impl Manager {

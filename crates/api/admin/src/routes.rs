@@ -16,8 +16,8 @@ use serde_json::Value;
 
 use crate::daemon::Daemon;
 use crate::{
-    backups, ca, certificates, cluster, counts, encryption, images, ingress, nodes, paths,
-    periodic_jobs, restore, shared, status, store, tunnel_trial, upgrade, users, volumes,
+    administration, backups, cluster, counts, images, ingress, nodes, paths, periodic_jobs,
+    restore, shared, status, upgrade, volumes,
 };
 
 /// The path prefix of Pontoon's own requests.
@@ -57,10 +57,10 @@ async fn handle_audited(
     response.unwrap_or_else(RpcError::into_response)
 }
 
-/// Whether a request changes who has access to the cluster. `path` is the part after [`PREFIX`].
+/// Whether a request changes who has access to the dashboard. `path` is the part after [`PREFIX`].
 fn changes_access(method: &Method, path: &str) -> bool {
     let subject = path.split('/').next().unwrap_or_default();
-    let subjects = ["acl", "authority", "certificates", "page-host", "page-sessions", "users"];
+    let subjects = ["page-host", "page-sessions"];
     method != Method::GET && subjects.contains(&subject)
 }
 
@@ -111,6 +111,9 @@ async fn route(
         (_, [first, ..]) if shared::OWN.contains(first) => {
             shared::route(daemon, &Identity::admin(), parts, boxed(body)).await
         }
+        (_, [first, ..]) if administration::SUBJECTS.contains(first) => {
+            administration::serve(daemon, &Identity::admin(), parts, boxed(body)).await
+        }
         (&Method::GET, ["status"]) => status::show(daemon).await.map(|v| json(&v)),
         (&Method::GET, ["debug", "counts"]) => counts::show(daemon).await.map(|v| json(&v)),
         (&Method::POST, ["debug", "jobs", name, verb]) => periodic_jobs::serve(name, verb).await,
@@ -119,9 +122,6 @@ async fn route(
         (&Method::POST, ["leave"]) => cluster::leave(daemon, body).await.map(|v| json(&v)),
         (&Method::POST, ["stop-pods"]) => {
             daemon.stop_pods().await.map(|pods| json(&StoppedPods { pods }))
-        }
-        (&Method::POST, ["join-token"]) => {
-            cluster::join_token(daemon, boxed(body)).await.map(|v| json(&v))
         }
         (&Method::GET, ["members"]) => cluster::members(daemon).await.map(|v| json(&v)),
         (&Method::GET, ["kubeconfig"]) => {
@@ -137,7 +137,6 @@ async fn route(
         (&Method::POST, ["self-test"]) => {
             daemon.member().await?.running.self_test().await.map(|v| json(&v))
         }
-        (&Method::POST, ["tunnel-trial"]) => tunnel_trial::run(daemon).await.map(|v| json(&v)),
         (&Method::GET, ["paths"]) => Ok(json(&paths::survey(&daemon.member().await?).await)),
         (&Method::GET, ["ingress"]) => ingress::list(daemon).await.map(|v| json(&v)),
         (&Method::GET, ["nodes"]) => nodes::list(daemon).await.map(|v| json(&v)),
@@ -149,18 +148,6 @@ async fn route(
             nodes::remove_node(&daemon.member().await?, name, force).await.map(|v| json(&v))
         }
         (&Method::POST, ["force-new-cluster"]) => cluster::force(daemon).await.map(|v| json(&v)),
-        (&Method::GET, ["store", "snapshot"]) => store::snapshot(daemon).await,
-        (&Method::GET, ["store", "verify"]) => store::verify(daemon).await.map(|v| json(&v)),
-        (&Method::GET, ["authority"]) => ca::show(daemon).await.map(|v| json(&v)),
-        (&Method::POST, ["authority", "rotate"]) => {
-            ca::rotate(daemon, body).await.map(|v| json(&v))
-        }
-        (&Method::GET, ["certificates"]) => certificates::list(daemon).await.map(|v| json(&v)),
-        (&Method::POST, ["certificates", "revoke"]) => {
-            certificates::revoke(daemon, body).await.map(|v| json(&v))
-        }
-        (method, ["users", rest @ ..]) => users::serve(daemon, method, rest, boxed(body)).await,
-        (_, ["encryption", rest @ ..]) => encryption::serve(daemon, parts, rest, query).await,
         _ if daemon.is_dialect_path(parts.uri.path()) => {
             let request = Request::from_parts(parts.clone(), body);
             daemon.member().await?.pass_to_dialect(request).await

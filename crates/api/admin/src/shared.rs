@@ -15,8 +15,8 @@ use crate::caller::Caller;
 use crate::daemon::Daemon;
 use crate::routes::{PREFIX, parse_query, segments, when_enforced};
 use crate::{
-    channels, cluster, firewall, history, ingress, logs, nodes, pods, shared_data, status, traffic,
-    users,
+    administration, channels, cluster, firewall, history, ingress, logs, nodes, pods, shared_data,
+    status, traffic,
 };
 
 /// The first segments of the paths that only this module serves.
@@ -103,18 +103,13 @@ pub(crate) async fn route(
         (method, ["channels", rest @ ..]) => {
             channels::serve(caller, &member.membership.node, (method, rest, query), body).await?
         }
-        (&Method::POST, ["join-token"]) => {
+        (_, [first, ..]) if administration::SUBJECTS.contains(first) => {
             caller.require_everything()?;
-            return Ok(json(&cluster::join_token(daemon, body).await?));
+            return administration::serve(daemon, user, parts, body).await;
         }
-        (method, ["users", rest @ ..]) => {
-            caller.require_everything()?;
-            let response = users::serve(daemon, method, rest, body).await?;
-            return if method == Method::GET {
-                Ok(response)
-            } else {
-                when_enforced(daemon, response).await
-            };
+        (&Method::GET, ["members"]) => {
+            caller.require("list", NODES, "")?;
+            cluster::members(daemon).await?
         }
         (_, ["nodes" | "disks" | "resume-deletions", ..]) => {
             return serve_nodes(daemon, caller, (&parts.method, &segments, query), body).await;
@@ -186,13 +181,8 @@ async fn serve_dashboard(
              run `pontoon ui --user {user}`"
         )));
     }
-    caller.manager.with_quorum()?;
-    let member = daemon.member().await?;
-    let Some(dialect) = pontoon_dialect::for_path(&member.dialects, request.uri().path()) else {
-        return Err(pontoon_dialect::no_such_request(&request));
-    };
 
     let is_new_link = request.method() == Method::POST;
-    let response = dialect.handle_for_administrator(caller.user, request).await?;
+    let response = daemon.member().await?.pass_to_dialect_as(caller.user, request).await?;
     if is_new_link { Ok(response) } else { when_enforced(daemon, response).await }
 }

@@ -1,5 +1,6 @@
 //! Snapshots and verification of the store, on managers.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,8 +8,9 @@ use futures::StreamExt;
 use http::{HeaderValue, Response, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use pontoon_admin_types::cluster::store::{ManagerReport, StoreReport};
-use pontoon_backup::CONFIRMED;
+use pontoon_admin_types::cluster::store::{
+    ManagerReport, SNAPSHOT_CONFIRMED, SNAPSHOT_INFO, SnapshotInfo, StoreReport,
+};
 use pontoon_cluster::records::CLUSTER_KEY;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_http::Body;
@@ -24,9 +26,12 @@ const HASH_ATTEMPTS: usize = 5;
 /// longer than an election.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Streams a snapshot. `Content-Length` has its size, and the header [`CONFIRMED`] says whether it
-/// has all acknowledged writes.
-pub(crate) async fn snapshot(daemon: &Arc<dyn Daemon>) -> Result<Response<Body>, RpcError> {
+/// Streams a snapshot. `Content-Length` has its size, and the header [`SNAPSHOT_CONFIRMED`] says
+/// whether it has all acknowledged writes. `verify` is for clients that can't read the format.
+pub(crate) async fn snapshot(
+    daemon: &Arc<dyn Daemon>,
+    verify: bool,
+) -> Result<Response<Body>, RpcError> {
     let store = store(daemon).await?;
     let is_confirmed = wait_until_current(&store).await;
     let stream = store.snapshot_stream().await;
@@ -36,6 +41,7 @@ pub(crate) async fn snapshot(daemon: &Arc<dyn Daemon>) -> Result<Response<Body>,
             error_chain(&e)
         ))
     })?;
+    let info = if verify { Some(inspect(stream.path().to_owned()).await?) } else { None };
     let bytes = HeaderValue::from(stream.remaining());
     let frames = futures::stream::unfold(stream, |mut stream| async move {
         let chunk = stream.next().await?;
@@ -44,8 +50,19 @@ pub(crate) async fn snapshot(daemon: &Arc<dyn Daemon>) -> Result<Response<Body>,
     let mut response = Response::new(BodyExt::boxed_unsync(StreamBody::new(frames.boxed())));
     let confirmed = HeaderValue::from_static(if is_confirmed { "true" } else { "false" });
     response.headers_mut().insert(header::CONTENT_LENGTH, bytes);
-    response.headers_mut().insert(CONFIRMED, confirmed);
+    response.headers_mut().insert(SNAPSHOT_CONFIRMED, confirmed);
+    if let Some(info) = info {
+        response.headers_mut().insert(SNAPSHOT_INFO, info);
+    }
     Ok(response)
+}
+
+/// Verifies a snapshot's checksums, and describes it.
+async fn inspect(path: PathBuf) -> Result<HeaderValue, RpcError> {
+    let info = tokio::task::spawn_blocking(move || pontoon_backup::inspect(&path)).await;
+    let info = info.map_err(|e| RpcError::internal(&e))??;
+    let info: SnapshotInfo = serde_json::from_value(info).map_err(|e| RpcError::internal(&e))?;
+    HeaderValue::try_from(serde_json::json!(info).to_string()).map_err(|e| RpcError::internal(&e))
 }
 
 /// Waits until this manager has applied all acknowledged writes. Returns false without a quorum.

@@ -51,7 +51,7 @@ pub(crate) async fn serve(
 
 /// Creates a kubeconfig for a user, and binds the user to a role. An existing user keeps the other
 /// roles and certificates.
-async fn add(daemon: &Arc<dyn Daemon>, new: NewUser) -> Result<Value, RpcError> {
+pub(crate) async fn add(daemon: &Arc<dyn Daemon>, new: NewUser) -> Result<Value, RpcError> {
     let NewUser { name, group, role, namespace, server } = new;
     check_user(&name, group.as_slice())?;
     if role.is_none() && namespace.is_some() {

@@ -12,7 +12,7 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use pontoon_apiserver::AdmissionNotes;
-use pontoon_http::Body;
+use pontoon_http::{Body, percent};
 use pontoon_model::resource;
 use pontoon_rbac::UNAUTHENTICATED;
 use serde_json::Value;
@@ -250,7 +250,10 @@ fn write_verb<B>(request: &Request<B>) -> Option<&'static str> {
 fn reads_secrets(path: &str) -> bool {
     let is_version = |text: &str| text.chars().all(|c| c == '.' || c.is_ascii_digit());
     let is_prefix = |text: &str| text.is_empty() || text.strip_prefix("/v").is_some_and(is_version);
-    SECRET_READS.contains(&path) || path.strip_suffix("/swarm").is_some_and(is_prefix)
+    // The admin API decodes a path before it finds the route.
+    let decoded = path.contains('%').then(|| percent::decode::<String>(path)).flatten();
+    SECRET_READS.contains(&decoded.as_deref().unwrap_or(path))
+        || path.strip_suffix("/swarm").is_some_and(is_prefix)
 }
 
 /// A copy of a request's body, which the audit and the body share.
@@ -365,6 +368,7 @@ mod tests {
         assert_eq!(verb(Request::post("/api/v1/namespaces/a/pods")), Some("create"));
         assert_eq!(verb(Request::get("/x/exec").header("upgrade", "websocket")), Some("connect"));
         assert_eq!(verb(Request::get("/pontoon/v1/store/snapshot")), Some("get"));
+        assert_eq!(verb(Request::get("/pontoon/v1/store/%73napshot")), Some("get"));
         assert_eq!(verb(Request::get("/v1.51/swarm")), Some("get"));
         assert_eq!(verb(Request::get("/swarm")), Some("get"));
         assert_eq!(verb(Request::get("/v1.51/services/swarm")), None);

@@ -37,6 +37,7 @@ use pontoon_dialect::{
 };
 use pontoon_discovery::dns::{CachedDnsRecords, DnsDomain};
 use pontoon_http::Body;
+use pontoon_rbac::Identity;
 use pontoon_store::DeleteRange;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -154,10 +155,6 @@ impl Dialect for ConsulDialect {
         Some(Arc::clone(&self.dns) as _)
     }
 
-    fn admin_paths() -> &'static [&'static str] {
-        &[acl::PATH]
-    }
-
     fn paths(&self) -> &'static [&'static str] {
         requests::PATHS
     }
@@ -171,6 +168,18 @@ impl Dialect for ConsulDialect {
         Box::pin(async move {
             let starting = || RpcError::unavailable("this manager is starting or stopping");
             server.ok_or_else(starting)?.handle(requester, request).await
+        })
+    }
+
+    fn handle_for_administrator<'a>(
+        &'a self,
+        _user: &'a Identity,
+        request: Request<Body>,
+    ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
+        let server = self.server.borrow().clone();
+        Box::pin(async move {
+            let starting = || RpcError::unavailable("this manager is starting or stopping");
+            server.ok_or_else(starting)?.handle_for_administrator(request).await
         })
     }
 

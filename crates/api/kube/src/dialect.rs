@@ -52,6 +52,10 @@ impl Dialect for KubeDialect {
     }
 }
 
+/// An extension of a request: the serial number of the user's client certificate.
+#[derive(Clone)]
+pub struct ClientSerial(pub String);
+
 /// Serves the connections of clients.
 #[derive(Clone)]
 struct Clients {
@@ -80,6 +84,12 @@ impl Clients {
             request.extensions_mut().insert(ConnectionCancellation(cancel_requests.clone()));
             if let Some(address) = address {
                 request.extensions_mut().insert(ClientAddress(address));
+            }
+            // Only the admin API needs it, so other requests don't pay for the copy.
+            if let Some(peer) = peer.as_ref().filter(|_| is_user)
+                && request.uri().path().starts_with("/pontoon/")
+            {
+                request.extensions_mut().insert(ClientSerial(peer.serial.clone()));
             }
             request.extensions_mut().insert(limits.clone());
             let user = RequestUser::default();

@@ -58,7 +58,7 @@ mod verbs;
 
 pub use authenticate::TokenIssuer;
 pub use build_info::BuildInfo;
-pub use dialect::KubeDialect;
+pub use dialect::{ClientSerial, KubeDialect};
 pub use foreign::k3s_definitions;
 pub use in_flight::ClientLimits;
 pub use kube_api::{KubeApi, NodeApiProxy};

@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn only_the_admin_paths_of_dialects_are_passed_to_them() {
-        assert!(is_admin_path("/pontoon/v1/acl"));
+        assert!(is_admin_path("/pontoon/v1/page-links"));
         for path in ["/pontoon/v1/acls", "/pontoon/v1/status", "/v1/consul-access"] {
             assert!(!is_admin_path(path), "{path}");
         }

@@ -130,6 +130,38 @@ impl Encryption<'_> {
         Err(changed_meanwhile())
     }
 
+    /// The checks of [`Self::remove_key`]. Returns the key's whole ID, and how many Secrets would be
+    /// deleted.
+    ///
+    /// # Errors
+    /// When the key is in use.
+    pub async fn check_removal(
+        &self,
+        id: &str,
+        delete_secrets: bool,
+    ) -> Result<(String, u64), RpcError> {
+        self.quorum.check()?;
+        let (encryption, _) = self.objects.key_rotation().encryption(Read::Linearizable).await?;
+        let used = self.objects.key_rotation().count_secrets_by_key().await?;
+        let known = self.keys.all().into_iter().map(|key| key.id);
+        let known: BTreeSet<String> = known.chain(used.keys().flatten().cloned()).collect();
+        let id = complete_id(&known, id)?;
+        if encryption.current.as_ref() == Some(id) {
+            return Err(RpcError::conflict(format!(
+                "the key {id} encrypts new Secrets: run `pontoon secrets-key rotate` first"
+            )));
+        }
+
+        let secrets = used.get(&Some(id.clone())).copied().unwrap_or_default();
+        if secrets > 0 {
+            let is_lost = self.is_lost(id).await?;
+            if !is_lost || !delete_secrets {
+                return Err(key_in_use(id, secrets, is_lost));
+            }
+        }
+        Ok((id.clone(), secrets))
+    }
+
     /// Removes a key from all managers, and returns its ID, of which `id` may be the beginning.
     /// With `delete_secrets`, deletes the Secrets that need it, if the key is lost.
     ///
@@ -141,21 +173,9 @@ impl Encryption<'_> {
         for _ in 0..ATTEMPTS {
             let read = objects.key_rotation().encryption(Read::Linearizable).await;
             let (mut encryption, revision) = read?;
-            let used = objects.key_rotation().count_secrets_by_key().await?;
-            let known = self.keys.all().into_iter().map(|key| key.id);
-            let known: BTreeSet<String> = known.chain(used.keys().flatten().cloned()).collect();
-            let id = complete_id(&known, id)?;
-            if encryption.current.as_ref() == Some(id) {
-                return Err(RpcError::conflict(format!(
-                    "the key {id} encrypts new Secrets: run `pontoon secrets-key rotate` first"
-                )));
-            }
-            let secrets = used.get(&Some(id.clone())).copied().unwrap_or_default();
+            let (id, secrets) = self.check_removal(id, delete_secrets).await?;
+            let id = &id;
             if secrets > 0 {
-                let is_lost = self.is_lost(id).await?;
-                if !is_lost || !delete_secrets {
-                    return Err(key_in_use(id, secrets, is_lost));
-                }
                 let deleted = objects.key_rotation().delete_secrets_of_key(id).await?;
                 tracing::warn!(key = id, secrets = deleted, "deleted Secrets whose key is lost");
             }

@@ -1,5 +1,7 @@
 //! Nodes, the store, certificates and upgrades.
 
+pub mod administration;
+pub mod audit;
 pub mod certificates;
 pub mod firewall;
 pub mod membership;

@@ -21,6 +21,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use jiff::Timestamp;
+use pontoon_apiserver::SecretsKey;
 use pontoon_cluster::address;
 use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::NodeRole;
@@ -111,18 +112,9 @@ pub fn restore(
     dialect_keys: DialectKeys,
     check_stopped: impl FnOnce(FormerManagers) -> Result<(), RpcError>,
 ) -> Result<Value, RpcError> {
-    check_name(&restore.node)?;
     let dir = &restore.data_dir;
-    // A missing directory is created once the backup has proved usable, and locked then.
-    let mut dir_lock =
-        if exists(dir)? { Some(lock_for_restore(dir, restore.replace)?) } else { None };
-    let state =
-        DetachedState::from_snapshot(&restore.file).map_err(|e| backup_error(&restore.file, &e))?;
-    let (revision, keys) = (state.revision(), state.keys());
-    check_stopped(FormerManagers::new(cluster_of(&state)?, node_records(&state)?))?;
-    let mut manager =
-        keep_only_manager(state, &restore.node, (restore.address, None), dialect_keys)?;
-    let encryption_keys = secrets::find_keys(&mut manager.state, restore)?;
+    let PreparedRestore { mut dir_lock, mut manager, encryption_keys, revision, keys } =
+        prepare_restore(restore, dialect_keys, check_stopped)?;
     make_dir(dir)?;
     if dir_lock.is_none() {
         dir_lock = Some(lock_for_restore(dir, restore.replace)?);
@@ -143,6 +135,46 @@ pub fn restore(
         "keys": keys,
         "formerState": former_state,
     }))
+}
+
+/// Runs the checks of [`restore`], and leaves the node's state alone.
+///
+/// # Errors
+/// The same.
+pub fn check_restore(
+    restore: &Restore,
+    dialect_keys: DialectKeys,
+    check_stopped: impl FnOnce(FormerManagers) -> Result<(), RpcError>,
+) -> Result<(), RpcError> {
+    prepare_restore(restore, dialect_keys, check_stopped).map(drop)
+}
+
+/// A restore that has passed its checks, and is only in memory.
+struct PreparedRestore {
+    dir_lock: Option<LockedFile>,
+    manager: SoleManager,
+    encryption_keys: Vec<SecretsKey>,
+    revision: u64,
+    keys: u64,
+}
+
+fn prepare_restore(
+    restore: &Restore,
+    dialect_keys: DialectKeys,
+    check_stopped: impl FnOnce(FormerManagers) -> Result<(), RpcError>,
+) -> Result<PreparedRestore, RpcError> {
+    check_name(&restore.node)?;
+    let dir = &restore.data_dir;
+    // A missing directory is created once the backup has proved usable, and locked then.
+    let dir_lock = if exists(dir)? { Some(lock_for_restore(dir, restore.replace)?) } else { None };
+    let state =
+        DetachedState::from_snapshot(&restore.file).map_err(|e| backup_error(&restore.file, &e))?;
+    let (revision, keys) = (state.revision(), state.keys());
+    check_stopped(FormerManagers::new(cluster_of(&state)?, node_records(&state)?))?;
+    let mut manager =
+        keep_only_manager(state, &restore.node, (restore.address, None), dialect_keys)?;
+    let encryption_keys = secrets::find_keys(&mut manager.state, restore)?;
+    Ok(PreparedRestore { dir_lock, manager, encryption_keys, revision, keys })
 }
 
 /// The only manager of a cluster, before its files are written.

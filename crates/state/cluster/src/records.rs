@@ -85,7 +85,7 @@ pub struct FormerCa {
     pub replaced: i64,
     /// Serial numbers of the administrators' certificates that it signed.
     #[serde(rename = "admins")]
-    admin_serials: Vec<String>,
+    pub admin_serials: Vec<String>,
 }
 
 /// The record of a node that has joined. Removed by `leave` and `node rm`.

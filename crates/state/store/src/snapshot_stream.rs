@@ -1,6 +1,7 @@
 //! Snapshots on request: written to disk, and read as a byte stream, for backups.
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// A snapshot file that is read in chunks. A slow reader costs no memory.
 pub struct SnapshotStream {
     file: Arc<StoreFile>,
+    path: PathBuf,
     /// The offset of the next chunk.
     at: u64,
     /// Size of the file.
@@ -46,6 +48,12 @@ impl SnapshotStream {
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
+    }
+
+    /// Where the file is, until a newer snapshot replaces it.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 
     /// The number of remaining bytes.
@@ -123,12 +131,14 @@ impl Core {
         let open = move || {
             let newest = snapshots.list().first().copied();
             let newest = newest.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
-            Ok(snapshot::open(&snapshots.path(newest)))
+            let path = snapshots.path(newest);
+            Ok(snapshot::open(&path).map(|opened| (opened, path)))
         };
-        let opened = blocking(open).await.map_err(|_| SnapshotError::Stopped)??;
+        let (opened, path) = blocking(open).await.map_err(|_| SnapshotError::Stopped)??;
         let bytes = opened.bytes;
         Ok(SnapshotStream {
             file: Arc::new(opened.file),
+            path,
             at: 0,
             bytes,
             revision: opened.revision,

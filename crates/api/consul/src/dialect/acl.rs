@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use http::Method;
-use hyper::body::Incoming;
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_dialect::DialectContext;
+use pontoon_http::Body;
 use pontoon_store::Store;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::acl::{self, DefaultPolicy, Secret, read_default_policy};
 
-/// The path on the admin socket that changes the setting.
+/// The path in the admin API that changes the setting.
 pub(super) const PATH: &str = "/pontoon/v1/acl";
 /// The path at which managers return the default policy, and the timeout of the request.
 pub(super) const POLICY_PATH: &str = "/v1/consul-access";
@@ -29,7 +29,7 @@ struct AclChange {
 }
 
 /// Enables or disables access control.
-pub(super) async fn change(store: &Store, body: Incoming) -> Result<Value, RpcError> {
+pub(super) async fn change(store: &Store, body: Body) -> Result<Value, RpcError> {
     let AclChange { default_policy, initial_management } = read_json(body).await?;
     let changed = match default_policy {
         Some(policy) => acl::enable(store, policy, initial_management.as_ref()).await,

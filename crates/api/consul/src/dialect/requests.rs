@@ -1,4 +1,4 @@
-//! Handles requests for Consul's API from other nodes, and from root, on a manager.
+//! Handles requests for Consul's API from other nodes, and from administrators, on a manager.
 
 use std::time::Duration;
 
@@ -35,9 +35,6 @@ impl ManagerServer {
         request: Request<Incoming>,
     ) -> Result<Response<Body>, RpcError> {
         match (requester, request.method(), request.uri().path()) {
-            (Requester::Root, &Method::POST, acl::PATH) => {
-                acl::change(&self.store, request.into_body()).await.map(|changed| json(&changed))
-            }
             (Requester::Node(_), &Method::GET, acl::POLICY_PATH) => {
                 Ok(json(&acl::stored_default_policy(&self.store).await))
             }
@@ -57,6 +54,16 @@ impl ManagerServer {
             }
             _ => Err(no_such_request(&request)),
         }
+    }
+
+    pub(super) async fn handle_for_administrator(
+        &self,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, RpcError> {
+        if request.method() != Method::POST || request.uri().path() != acl::PATH {
+            return Err(no_such_request(&request));
+        }
+        Ok(json(&acl::change(&self.store, request.into_body()).await?))
     }
 
     /// Handles a client's request that a node has forwarded.

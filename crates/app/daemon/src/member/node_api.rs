@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
-use pontoon_admin::{RunningMember, upgrade};
+use pontoon_admin::{RunningMember, audit, upgrade};
 use pontoon_admin_types::cluster::firewall;
 use pontoon_api_docker::forward;
 use pontoon_assignments::reboots;
@@ -157,6 +157,7 @@ async fn handle(
         join_trial::PATH => serve_join_trial(request.into_body()).await,
         closed_ports::PATH => closed_ports::serve(request.into_body()).await,
         firewall::NODE_PATH => serve_firewall(&member).await,
+        audit::PATH => audit::serve(&member.inner.config, request.into_body()).await,
         readiness::PATH => json(&member.readiness()),
         upgrade::PATH => upgrade::serve(&member.inner.config.data_dir, request).await,
         _ => pontoon_agent::api::handle(&member.inner.agent, request).await,

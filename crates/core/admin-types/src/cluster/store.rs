@@ -5,6 +5,22 @@ use std::path::PathBuf;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+/// The header of a snapshot that says whether it has all acknowledged writes.
+pub const SNAPSHOT_CONFIRMED: &str = "pontoon-confirmed";
+/// The header with the JSON of a [`SnapshotInfo`], in the response to `GET store/snapshot?verify`.
+pub const SNAPSHOT_INFO: &str = "pontoon-snapshot";
+
+/// A snapshot whose checksums were verified.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SnapshotInfo {
+    pub bytes: u64,
+    pub revision: u64,
+    pub compact_revision: u64,
+    pub keys: u64,
+    pub hash: String,
+}
+
 /// `GET store/verify`.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

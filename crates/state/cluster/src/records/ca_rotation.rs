@@ -31,15 +31,22 @@ impl ClusterRecord {
         format!("{}{former}", self.ca.certificate_pem)
     }
 
-    /// Starts the rotation to a new CA, with new join tokens. Earlier tokens stay valid.
-    /// `admin_serials` are the serial numbers of the administrators' certificates so far.
-    fn replace_ca(&mut self, admin_serials: Vec<String>, now: i64) -> Result<(), RpcError> {
+    /// # Errors
+    /// When a rotation of the CA is in progress.
+    pub fn check_no_rotation(&self) -> Result<(), RpcError> {
         if self.former_ca.is_some() {
             return Err(RpcError::conflict(
                 "a rotation of the cluster's certificate authority is in progress already: `pontoon ca status` shows how \
                  far it is, `pontoon ca rotate --finish` ends it",
             ));
         }
+        Ok(())
+    }
+
+    /// Starts the rotation to a new CA, with new join tokens. Earlier tokens stay valid.
+    /// `admin_serials` are the serial numbers of the administrators' certificates so far.
+    fn replace_ca(&mut self, admin_serials: Vec<String>, now: i64) -> Result<(), RpcError> {
+        self.check_no_rotation()?;
         let successor = self.ca.successor(&self.id).map_err(|e| RpcError::internal(&e))?;
         let (new, cross_signed_pem) = successor;
         let ca = std::mem::replace(&mut self.ca, new);

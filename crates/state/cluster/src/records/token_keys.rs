@@ -11,6 +11,25 @@ const KEY: &str = "/pontoon/token-keys";
 /// After how many seconds all pods have tokens of a new key: nodes renew them once a day at least.
 const RENEWAL_SECONDS: i64 = 24 * 3600;
 
+/// Fails unless the former keys may be dropped.
+fn check_former(keys: &StoredKeys, now: i64, force: bool) -> Result<(), RpcError> {
+    let replaced = keys.last_rotation().ok_or_else(|| {
+        RpcError::conflict(
+            "the key that signs service accounts' tokens has replaced no other; `pontoon ca rotate --token-key` creates \
+             a new one",
+        )
+    })?;
+    let age = now.saturating_sub(replaced);
+    if age < RENEWAL_SECONDS && !force {
+        let hours = (RENEWAL_SECONDS - age - 1) / 3600 + 1;
+        return Err(RpcError::conflict(format!(
+            "pods may still have tokens of the former key: try again in {hours} h, when all are renewed; --force ends \
+             them now, and such pods cannot use the API until their tokens are renewed"
+        )));
+    }
+    Ok(())
+}
+
 impl ClusterRecords {
     /// The keys; `None` until the leader has created the first one.
     ///
@@ -45,6 +64,14 @@ impl ClusterRecords {
         self.change_token_keys(rotate).await
     }
 
+    /// Runs the checks of [`Self::drop_former_token_keys`], and changes nothing.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn check_former_token_keys(&self, now: i64, force: bool) -> Result<(), RpcError> {
+        self.change_token_keys(|keys| check_former(keys, now, force)).await
+    }
+
     /// Drops the former keys, which makes their tokens invalid. Without `force`, only if the nodes
     /// have had the time to renew the tokens of their pods.
     ///
@@ -52,20 +79,7 @@ impl ClusterRecords {
     /// If no former key exists, it is still in use, or the store fails.
     pub async fn drop_former_token_keys(&self, now: i64, force: bool) -> Result<(), RpcError> {
         let drop_former = |keys: &mut StoredKeys| {
-            let replaced = keys.last_rotation().ok_or_else(|| {
-                RpcError::conflict(
-                    "the key that signs service accounts' tokens has replaced no other; `pontoon ca rotate --token-key` creates \
-                     a new one",
-                )
-            })?;
-            let age = now.saturating_sub(replaced);
-            if age < RENEWAL_SECONDS && !force {
-                let hours = (RENEWAL_SECONDS - age - 1) / 3600 + 1;
-                return Err(RpcError::conflict(format!(
-                    "pods may still have tokens of the former key: try again in {hours} h, when all are renewed; --force ends \
-                     them now, and such pods cannot use the API until their tokens are renewed"
-                )));
-            }
+            check_former(keys, now, force)?;
             keys.drop_former();
             Ok(())
         };
