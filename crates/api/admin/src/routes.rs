@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::{Method, Request, Response, request};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use pontoon_admin_types::cluster::membership::StoppedPods;
+use pontoon_admin_types::cluster::membership::{LeaveParameters, StoppedPods};
 use pontoon_admin_types::databases::DATABASES_PATH;
 use pontoon_audit::{AuditedClient, RequestAudit};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
@@ -120,6 +120,13 @@ async fn route(
         (&Method::POST, ["init"]) => cluster::init(daemon, body).await.map(|v| json(&v)),
         (&Method::POST, ["join"]) => cluster::join(daemon, body).await.map(|v| json(&v)),
         (&Method::POST, ["leave"]) => cluster::leave(daemon, body).await.map(|v| json(&v)),
+        (&Method::POST, ["leave", "check"]) => {
+            let LeaveParameters { force } = read_json(body).await?;
+            daemon.check_leave(force).await.map(|()| json(&Value::Null))
+        }
+        (&Method::POST, ["force-new-cluster", "check"]) => {
+            daemon.check_new_cluster().await.map(|()| json(&Value::Null))
+        }
         (&Method::POST, ["stop-pods"]) => {
             daemon.stop_pods().await.map(|pods| json(&StoppedPods { pods }))
         }
