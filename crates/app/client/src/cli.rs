@@ -1,6 +1,7 @@
 //! The clap definitions of the commands that work from any computer, each with an example.
 
 mod acme;
+pub mod admin;
 mod backup;
 mod build;
 mod cluster;
@@ -295,6 +296,8 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon acme enable --accept-terms\n  pontoon acme status\n\nPontoon requests certificates for the domains in your Ingresses. You can use another ACME certificate authority instead of Let's Encrypt."
     )]
     Acme(ClusterCommand<AcmeCommand>),
+    #[command(flatten)]
+    Admin(admin::AdminCommand),
     /// List names for shell completion
     #[command(hide = true)]
     Names(NamesOptions),

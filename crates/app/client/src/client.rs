@@ -161,6 +161,22 @@ pub fn suggest_ssh(global: &Global, error: anyhow::Error) -> anyhow::Error {
     }
 }
 
+/// Whether the options lead to another computer, rather than to this node.
+///
+/// # Errors
+/// If they name a context that doesn't exist.
+pub fn is_remote_choice(global: &Global, choice: &ClusterChoice) -> anyhow::Result<bool> {
+    Ok(cluster_sources(global).choose(choice)?.is_some())
+}
+
+fn cluster_sources(global: &Global) -> ClusterSources {
+    ClusterSources {
+        owns_node: is_node(global) && computer::is_root(),
+        names_daemon: names_daemon(global),
+        ..ClusterSources::of_process()
+    }
+}
+
 /// Whether `--run-dir` names another directory than the default.
 fn names_daemon(global: &Global) -> bool {
     global.run_dir != environment::dir("--run-dir", "PONTOON_RUN_DIR", RUN_DIR)
@@ -204,11 +220,7 @@ impl DaemonClient {
     /// If there is no cluster, it cannot be reached, or it is not Pontoon.
     pub async fn choose(global: &Global, choice: &ClusterChoice) -> anyhow::Result<Self> {
         let is_node = is_node(global);
-        let sources = ClusterSources {
-            owns_node: is_node && computer::is_root(),
-            names_daemon: names_daemon(global),
-            ..ClusterSources::of_process()
-        };
+        let sources = cluster_sources(global);
         let chosen_from = Some(Arc::new((sources.clone(), choice.clone())));
         let local = Self { chosen_from, ..Self::new(&global.run_dir) };
         if let Some(context) = sources.choose(choice)? {

@@ -1,6 +1,7 @@
 //! Dispatches commands to their modules.
 
 mod acme;
+pub mod admin;
 pub mod backup;
 mod build;
 pub(crate) mod checkout;
@@ -97,6 +98,7 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Ui(options) => ui::run(global, &options).await?,
         ClientCommand::User(options) => user::run(global, options).await?,
         ClientCommand::Names(options) => names::run(global, options).await?,
+        ClientCommand::Admin(command) => admin::run(global, command).await?,
         ClientCommand::Acme(options) => acme::run(global, options).await?,
     }
     Ok(ExitCode::SUCCESS)

@@ -10,10 +10,6 @@ use crate::{client, command, completion, output};
 
 /// The commands of the server's binary that the client lacks.
 pub const SERVER_COMMANDS: &[&str] = &[
-    "acl",
-    "audit",
-    "ca",
-    "cert",
     "compose",
     "daemon",
     "demo",
@@ -28,19 +24,13 @@ pub const SERVER_COMMANDS: &[&str] = &[
     "init",
     "install",
     "join",
-    "join-token",
-    "kubeconfig",
     "kv",
     "leave",
     "lock",
     "machine",
-    "members",
     "policy",
-    "secrets-key",
     "service",
-    "settings",
     "stop-pods",
-    "store",
     "uninstall",
     "up",
     "upgrade",
@@ -59,7 +49,7 @@ const STACK_BYTES: usize = 8 << 20;
     max_term_width = 100,
     mut_arg("data_dir", |option| option.hide(true)),
     mut_arg("run_dir", |option| option.hide(true)),
-    after_help = "Examples:\n  pontoon login root@my-server\n  pontoon deploy --host app.example.com      runs the project in this directory\n  pontoon exec --new web -- npm run seed\n\nSome admin commands, such as `settings` and `upgrade`, only work on a server. Run one here to see how to run it over SSH."
+    after_help = "Examples:\n  pontoon login root@my-server\n  pontoon deploy --host app.example.com      runs the project in this directory\n  pontoon exec --new web -- npm run seed\n\nSome admin commands, such as `install` and `upgrade`, only work on a server. Run one here to see how to run it over SSH."
 )]
 pub struct ClientProgram {
     #[command(flatten)]

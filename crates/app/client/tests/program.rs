@@ -17,10 +17,10 @@ fn run(arguments: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 fn a_command_of_the_server_prints_its_ssh_line() {
-    let (code, error) = run(&["cert", "revoke", "b"]);
+    let (code, error) = run(&["firewall", "open", "81"]);
 
     assert_eq!(code, Some(1), "{error}");
-    assert!(error.contains("ssh ") && error.contains("pontoon cert revoke b"), "{error}");
+    assert!(error.contains("ssh ") && error.contains("pontoon firewall open 81"), "{error}");
 }
 
 #[test]

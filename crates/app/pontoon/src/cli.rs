@@ -4,8 +4,6 @@
 mod advice;
 mod audit;
 mod build;
-mod ca;
-mod cert;
 mod compose;
 mod consul;
 mod daemon;
@@ -23,23 +21,16 @@ mod machine;
 mod policy;
 #[cfg(test)]
 mod reference;
-mod secrets_key;
 mod service;
-mod settings;
-mod store;
 mod values;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-pub(crate) use audit::{AuditKeys, AuditLevelName, AuditLogOptions, AuditQuery};
-pub(crate) use ca::Ca;
-pub(crate) use cert::Cert;
-use clap::{Args, Parser, Subcommand, ValueEnum};
+pub(crate) use audit::{AuditKeys, AuditLevelName, AuditLogOptions};
+use clap::{Args, Parser, Subcommand};
 pub(crate) use compose::{Compose, ComposeCommand, ComposeFiles, ImportSource};
-pub(crate) use consul::{
-    Acl, ConsulApiOptions, DefaultPolicyName, KvCommand, KvOptions, LockOptions,
-};
+pub(crate) use consul::{ConsulApiOptions, KvCommand, KvOptions, LockOptions};
 pub(crate) use daemon::{
     DaemonOptions, DoctorOptions, InitOptions, JoinOptions, LeaveOptions, LogFormat, Registries,
     UpOptions,
@@ -56,10 +47,7 @@ pub(crate) use machine::{
 pub(crate) use policy::{PolicyCommand, PolicyQuestion};
 use pontoon_client::cli::{ClientCommand, help};
 pub(crate) use pontoon_client::cli::{DATA_DIR, Global, OutputFormat, RUN_DIR, environment};
-pub(crate) use secrets_key::SecretsKeyCommand;
 pub(crate) use service::{ServiceCommand, ServiceRemoval};
-pub(crate) use settings::SettingsCommand;
-pub(crate) use store::{SnapshotCommand, StoreCommand};
 
 /// Deploy and run containerized apps on your own Linux servers.
 #[derive(Parser)]
@@ -165,55 +153,11 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon stop-pods && poweroff\n\nIf you used `pontoon install`, this command runs automatically at shutdown. The pods start again when the daemon starts."
     )]
     StopPods,
-    /// Print or rotate the token for adding a server to the cluster
-    #[command(
-        after_help = "Examples:\n  pontoon join-token worker\n  pontoon join-token manager --rotate\n  pontoon join-token worker --rotate --ttl 7d"
-    )]
-    JoinToken(JoinTokenOptions),
-    /// List the nodes discovered by the gossip protocol
-    #[command(
-        after_help = "Examples:\n  pontoon members\n  pontoon members --format consul     in the format of `consul members`"
-    )]
-    Members(MembersOptions),
-    /// Show and change cluster-wide settings (on a manager)
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  pontoon settings ls\n  pontoon settings set failover-delay=10s"
-    )]
-    Settings(SettingsCommand),
-    /// Print the admin kubeconfig for kubectl (on a manager)
-    #[command(
-        after_help = "Examples:\n  pontoon kubeconfig --file ~/.kube/config && kubectl get nodes\n  pontoon kubeconfig --server b                    with manager b as the current context\n  kubectl --context pontoon-b get nodes            uses manager b\n\nThe kubeconfig has a context for each manager."
-    )]
-    Kubeconfig(Kubeconfig),
-    /// List and revoke admin and user certificates (on a manager)
-    #[command(subcommand, after_help = "Examples:\n  pontoon cert ls\n  pontoon cert revoke --all")]
-    Cert(Cert),
-    /// Show or rotate the cluster certificate authority (on a manager)
-    #[command(subcommand, after_help = "Examples:\n  pontoon ca status\n  pontoon ca rotate")]
-    Ca(Ca),
-    /// Show this node's audit log
-    #[command(
-        after_help = "Examples:\n  pontoon audit --since 1h --user admin\n  pontoon audit -f --verb delete\n  pontoon audit -o json | jq .objectRef\n\nEach manager only logs the requests it handled. Each entry shows who did what, from where, and the result."
-    )]
-    Audit(AuditQuery),
-    /// Encrypt Secrets at rest, and rotate the key (on a manager)
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  pontoon secrets-key rotate\n  pontoon secrets-key status"
-    )]
-    SecretsKey(SecretsKeyCommand),
     /// Set up client certificates for etcdctl (on a manager)
     #[command(
         after_help = "Examples:\n  eval \"$(pontoon etcd-env)\" && etcdctl get --prefix /registry/pods/\n\nThis writes client certificates for the etcd API, and prints the environment variables for etcdctl."
     )]
     EtcdEnv(EtcdEnv),
-    /// Back up, restore and verify the cluster state store
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  pontoon store snapshot save /backup/pontoon.snap\n  pontoon store verify"
-    )]
-    Store(StoreCommand),
     /// Read and write Consul's key/value store
     #[command(
         after_help = "Examples:\n  pontoon kv put app/color blue && pontoon kv get app/color"
@@ -224,9 +168,6 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon lock jobs/nightly ./backup.sh --all\n\nThe command is stopped if the lock is lost."
     )]
     Lock(LockOptions),
-    /// Enable or disable Consul ACLs in the whole cluster
-    #[command(subcommand, after_help = "Examples:\n  pontoon acl enable && consul acl bootstrap")]
-    Acl(Acl),
     /// List, pull, load and remove container images
     #[command(
         subcommand,
@@ -296,65 +237,12 @@ pub(crate) enum CliCommand {
     Hello(Hello),
 }
 
-/// Options of `members`.
-#[derive(Args)]
-pub(crate) struct MembersOptions {
-    /// Match another tool's output format, such as `consul members`
-    #[arg(long, value_enum, value_name = "PROGRAM", conflicts_with = "output")]
-    pub format: Option<MembersFormat>,
-}
-
-/// The program whose format is used.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum MembersFormat {
-    /// The columns of `consul members`
-    Consul,
-}
-
-/// Options of `kubeconfig`.
-#[derive(Args)]
-pub(crate) struct Kubeconfig {
-    /// Default server for kubectl, as a manager name or an address. You can use a load balancer
-    /// address
-    #[arg(long, value_name = "NAME|ADDR[:PORT]")]
-    pub server: Option<String>,
-    /// Write the kubeconfig to a file that only you can read, overwriting any existing file
-    /// [default: standard output]
-    #[arg(long, value_name = "FILE")]
-    pub file: Option<PathBuf>,
-}
-
 /// Options of `etcd-env`.
 #[derive(Args, Clone)]
 pub(crate) struct EtcdEnv {
     /// Where to write ca.pem, cert.pem and key.pem [default: etcd-client in the data directory]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-}
-
-/// Options of `join-token`.
-#[derive(Args)]
-pub(crate) struct JoinTokenOptions {
-    /// Role of the nodes that join with the token
-    #[arg(value_name = "worker|manager")]
-    pub role: RoleName,
-    /// Print only the token
-    #[arg(long, short)]
-    pub quiet: bool,
-    /// Create a new token and revoke the old one
-    #[arg(long)]
-    pub rotate: bool,
-    /// How long new tokens are valid, such as 30m, 24h or 7d. Use 0 for no expiry. The value is
-    /// saved for future rotations [default: 24h]
-    #[arg(long, value_name = "TIME", value_parser = values::time_to_live, requires = "rotate")]
-    pub ttl: Option<u32>,
-}
-
-/// A role on the command line.
-#[derive(Clone, Copy, ValueEnum)]
-pub(crate) enum RoleName {
-    Worker,
-    Manager,
 }
 
 #[cfg(test)]

@@ -1,9 +1,7 @@
 //! Dispatches commands to their modules.
 
-mod acl;
+mod admin;
 mod audit;
-mod ca;
-mod cert;
 mod cluster;
 mod compose;
 mod consul;
@@ -21,16 +19,14 @@ mod lock;
 mod machine;
 mod policy;
 mod restore;
-mod secrets_key;
 mod service;
-mod settings;
 mod store;
 mod upgrade;
 
 use std::process::ExitCode;
 
 use pontoon_client::cli::{BackupCommand, BackupOptions, ClientCommand, ClusterChoice};
-use pontoon_client::command::{dial_stdio, licenses, new_file, print_completion, resolver, secret};
+use pontoon_client::command::{dial_stdio, licenses, print_completion, resolver, secret};
 
 pub(crate) use self::install::drop_removed_flags;
 use crate::cli::{Cli, CliCommand};
@@ -69,6 +65,9 @@ async fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
             command: BackupCommand::Restore(options),
             cluster: ClusterChoice { kubeconfig: None, context: None, .. },
         })) => return restore::run(&global, &client, &options).await,
+        CliCommand::Client(ClientCommand::Admin(command)) => {
+            return admin::run(&global, command).await;
+        }
         CliCommand::Client(command) => return pontoon_client::command::run(&global, command).await,
         CliCommand::Daemon(options) => daemon::run(&global, options).await?,
         CliCommand::Up(options) => daemon::up(&global, options).await?,
@@ -81,19 +80,9 @@ async fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Uninstall(options) => install::uninstall(&global, &options).await?,
         CliCommand::Upgrade(options) => upgrade::run(&global, &options).await?,
         CliCommand::StopPods => cluster::stop_pods(&client, output).await?,
-        CliCommand::JoinToken(options) => cluster::join_token(&client, output, &options).await?,
-        CliCommand::Members(options) => cluster::members(&client, output, &options).await?,
-        CliCommand::Settings(command) => settings::run(&client, output, command).await?,
-        CliCommand::Kubeconfig(options) => cluster::kubeconfig(&client, output, &options).await?,
-        CliCommand::Ca(command) => ca::run(&client, output, command).await?,
-        CliCommand::Cert(command) => cert::run(&client, output, command).await?,
-        CliCommand::Audit(query) => audit::run(&global, &client, &query).await?,
-        CliCommand::SecretsKey(command) => secrets_key::run(&client, output, command).await?,
         CliCommand::EtcdEnv(options) => etcd::env(&client, &global, &options).await?,
-        CliCommand::Store(command) => return store::run(&global, &client, command).await,
         CliCommand::Kv(options) => kv::run(options, output).await?,
         CliCommand::Lock(options) => return lock::run(options).await,
-        CliCommand::Acl(command) => acl::run(&client, output, &command).await?,
         CliCommand::Image(command) => image::run(&client, output, command).await?,
         CliCommand::Compose(options) => compose::run(output, options)?,
         CliCommand::Import(source) => import::run(&client, &global, source).await?,

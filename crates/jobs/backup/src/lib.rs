@@ -51,10 +51,6 @@ pub use self::forced::{complete_exchange, force_new_cluster, was_force_interrupt
 pub use self::options::Restore;
 pub use self::running_cluster::FormerManagers;
 
-/// The response header that says whether a quorum confirmed that the snapshot has all acknowledged
-/// writes.
-pub const CONFIRMED: &str = "pontoon-confirmed";
-
 /// The directory that ext4 creates in a new file system.
 const LOST_AND_FOUND: &str = "lost+found";
 

@@ -100,11 +100,8 @@ async fn add(
             other_groups.join(", ")
         ));
     }
-    if server.is_none() && client.is_indirect() {
-        output::note(
-            "This kubeconfig connects to the Kubernetes API port (6443 by default), so make sure \
-             that your firewall allows it.",
-        );
+    if server.is_none() {
+        note_api_port(client);
     }
     let Some(file) = file else {
         return match output {
@@ -119,9 +116,19 @@ async fn add(
     output::print_result(output, &json!({ "user": name, "file": file }), &message)
 }
 
+/// Says that a kubeconfig needs a port that this command hasn't used.
+pub(super) fn note_api_port(client: &DaemonClient) {
+    if client.is_indirect() {
+        output::note(
+            "This kubeconfig connects to the Kubernetes API port (6443 by default), so make sure \
+             that your firewall allows it.",
+        );
+    }
+}
+
 /// The address that this computer uses, since a manager behind NAT knows only its private one. A
 /// name without a dot would be taken for the name of a node.
-fn reachable_server(client: &DaemonClient) -> Option<String> {
+pub(super) fn reachable_server(client: &DaemonClient) -> Option<String> {
     let is_domain = |host: &str| host.contains('.') && values::host_name(host).is_ok();
     client.server_host().filter(|host| host.parse::<IpAddr>().is_ok() || is_domain(host))
 }

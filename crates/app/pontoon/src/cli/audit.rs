@@ -1,11 +1,9 @@
-//! Options of the daemon's audit log, and of `pontoon audit`.
+//! Options of the daemon's audit log.
 
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use pontoon_config::{DEFAULT_AUDIT_LOG_MAXBACKUP, DEFAULT_AUDIT_LOG_MAXSIZE};
-
-use super::values::time_to_live;
 
 /// Options of the daemon's audit log.
 #[derive(Args, Clone)]
@@ -49,21 +47,4 @@ pub(crate) enum AuditKeys {
     Count,
     /// Log every write on a separate line, if you must be able to trace each one
     Each,
-}
-
-/// Options of `audit`.
-#[derive(Args)]
-pub(crate) struct AuditQuery {
-    /// Only show requests made as this user, including impersonated requests
-    #[arg(long, value_name = "USER")]
-    pub user: Option<String>,
-    /// Only show requests with this verb, such as delete
-    #[arg(long, value_name = "VERB")]
-    pub verb: Option<String>,
-    /// How far back to show requests, such as 30m, 24h or 7d
-    #[arg(long, value_name = "TIME", value_parser = time_to_live)]
-    pub since: Option<u32>,
-    /// Keep printing new requests
-    #[arg(long, short)]
-    pub follow: bool,
 }

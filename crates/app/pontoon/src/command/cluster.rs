@@ -1,28 +1,26 @@
-//! `init`, `join`, `leave`, `stop-pods`, `join-token`, `members` and `kubeconfig`.
+//! `init`, `join`, `leave` and `stop-pods`, and the part of `join-token` that needs a server.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context;
 use pontoon_admin_types::cluster::membership::{
-    ForcedCluster, InitParameters, JoinParameters, JoinToken, JoinTokenParameters, Joined,
-    Kubeconfig, LeaveParameters, LeftCluster, MemberList, MemberSummary, NewCluster, StoppedPods,
+    ForcedCluster, InitParameters, JoinParameters, Joined, LeaveParameters, LeftCluster,
+    NewCluster, StoppedPods,
 };
-use pontoon_admin_types::cluster::nodes::Role;
 use pontoon_admin_types::cluster::status::Status;
-use pontoon_client::cli::{Confirm, Question};
-use pontoon_client::command::kubeconfig_file::write_kubeconfig;
-use pontoon_http::percent::encode;
+use pontoon_client::cli::admin::JoinTokenOptions;
+use pontoon_client::command::admin::join_token;
 use pontoon_join::host;
 use pontoon_join::trial::addresses::describe_choice;
 use pontoon_local_volumes::RemainingData;
 use serde_json::{Value, json};
 
 use super::{firewall, secret};
-use crate::cli::{self, OutputFormat, RoleName};
+use crate::cli::{self, Global, OutputFormat};
 use crate::client::{DaemonClient, Whole, is_not_found};
-use crate::output::{self, Stdout, TextTable, or_dash};
+use crate::output;
 
 /// How long to wait for the daemon's answer; for the stop of pods, in addition to their grace
 /// period.
@@ -291,126 +289,17 @@ pub(super) async fn stop_pods_of(
     response.context("the daemon is not responding")?
 }
 
-/// `pontoon join-token`.
+/// `pontoon join-token` on a manager, whose firewall may block the new server.
 ///
 /// # Errors
 /// When this node is not a manager.
-pub(super) async fn join_token(
-    client: &DaemonClient,
-    output: OutputFormat,
-    options: &cli::JoinTokenOptions,
-) -> anyhow::Result<()> {
-    let role = match options.role {
-        RoleName::Worker => Role::Worker,
-        RoleName::Manager => Role::Manager,
-    };
-    let body = JoinTokenParameters { role, rotate: options.rotate, ttl: options.ttl };
-    let response = client.post_as::<JoinToken>("/pontoon/v1/join-token", &body).await?;
-    let JoinToken { token, address, expires, .. } = &response.known;
-    let message = if options.quiet {
-        token.clone()
-    } else {
-        format!(
-            "To add a server as a {role}, run this on that server:\n\n    pontoon up --join {token}@{address}\n\nOr, if `pontoon daemon` is already running there:\n\n    pontoon join --token {token} {address}\n\n{}",
-            expiry_text(*expires)
-        )
-    };
-    output::print_result(output, response.document(), &message)?;
-    if !options.quiet && matches!(output, OutputFormat::Table | OutputFormat::Wide) {
+pub(super) async fn join_token(global: &Global, options: &JoinTokenOptions) -> anyhow::Result<()> {
+    let client = &DaemonClient::new(&global.run_dir);
+    join_token::run(client, global.output, options).await?;
+    if join_token::has_advice(global.output, options) {
         firewall::note_if_new_nodes_are_blocked(client).await;
     }
     Ok(())
-}
-
-/// Describes when a token expires.
-fn expiry_text(expires: Option<jiff::Timestamp>) -> String {
-    match expires {
-        Some(end) => format!("The token expires on {}.", end.strftime("%F %R UTC")),
-        None => {
-            "The token never expires. To replace it, run this command with --rotate.".to_owned()
-        }
-    }
-}
-
-/// `pontoon members`.
-///
-/// # Errors
-/// When this node is not in a cluster.
-pub(super) async fn members(
-    client: &DaemonClient,
-    output: OutputFormat,
-    options: &cli::MembersOptions,
-) -> anyhow::Result<()> {
-    let members = client.get_as::<MemberList>("/pontoon/v1/members").await?;
-    if options.format == Some(cli::MembersFormat::Consul) {
-        return consul_members(&members);
-    }
-    output::print(output, members.document(), |_| {
-        let mut table = TextTable::new(&["NAME", "ADDRESS", "STATUS", "ROLE", "VERSION"]);
-        for MemberSummary { name, address, status, role, version } in &members.known.members {
-            table.row([name, address, status, role, version].map(String::clone).into());
-        }
-        table
-    })
-}
-
-/// The members in the columns of `consul members`.
-fn consul_members(members: &Whole<MemberList>) -> anyhow::Result<()> {
-    let consul = members.known.consul.as_ref();
-    let build = or_dash(consul.map(|consul| &consul.build));
-    let datacenter = or_dash(consul.map(|consul| &consul.datacenter));
-    let row = |member: &MemberSummary| {
-        let (kind, segment) = match member.role == "manager" {
-            true => ("server", "<all>"),
-            false => ("client", "<default>"),
-        };
-        // A suspected node counts as alive, as in Consul.
-        let status = match member.status == "suspect" {
-            true => "alive".to_owned(),
-            false => member.status.clone(),
-        };
-        // The version of Consul's gossip protocol, which its agents show.
-        let protocol = "2";
-        let [kind, protocol, segment] = [kind, protocol, segment].map(str::to_owned);
-        let (name, address) = (member.name.clone(), member.address.clone());
-        vec![name, address, status, kind, build.clone(), protocol, datacenter.clone(), segment]
-    };
-    let mut rows: Vec<Vec<String>> = members.known.members.iter().map(row).collect();
-    // Servers first, then by name. The last column is the segment, and `<all>` is sorted before
-    // `<default>`.
-    let order = |row: &Vec<String>| (row.last().cloned(), row[0].clone());
-    rows.sort_by_key(order);
-    let headings = ["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment"];
-    let headings = headings.map(str::to_owned);
-    let spaces_between_columns = 2;
-    let rows = rows.iter().map(Vec::as_slice);
-    output::print_columns_with_gap(&headings, rows, spaces_between_columns, &mut Stdout)?;
-    output::print_warning(members.document());
-    Ok(())
-}
-
-/// `pontoon kubeconfig`.
-///
-/// # Errors
-/// When this node is not a manager, or the file cannot be written.
-pub(super) async fn kubeconfig(
-    client: &DaemonClient,
-    output: OutputFormat,
-    options: &cli::Kubeconfig,
-) -> anyhow::Result<()> {
-    let server = options.server.as_deref().map(|server| format!("?server={}", encode(server)));
-    let path = format!("/pontoon/v1/kubeconfig{}", server.unwrap_or_default());
-    let response = client.get_as::<Kubeconfig>(&path).await?;
-    if output == OutputFormat::Json && options.file.is_none() {
-        return output::print_document(output, response.document());
-    }
-    // The kubeconfig is YAML already.
-    let config = response.known.kubeconfig.as_deref().context("read the daemon's response")?;
-    let Some(file) = &options.file else { return Ok(Stdout.write_all(config.as_bytes())?) };
-    write_kubeconfig(file, config)?;
-    let message =
-        format!("wrote {}: anyone with this file has full access to the cluster", file.display());
-    output::print_result(output, &json!({ "file": file.display().to_string() }), &message)
 }
 
 #[cfg(test)]

@@ -1,68 +1,47 @@
-//! `pontoon store`: snapshots and verification.
+//! The `pontoon store` commands that read or write the store's files on this server.
 
-use std::io::Write;
 use std::path::Path;
-use std::process::ExitCode;
-use std::time::Duration;
 
-use anyhow::{Context, bail};
-use http::{Method, header};
-use http_body_util::BodyExt;
-use indicatif::{ProgressBar, ProgressStyle};
-use pontoon_admin_types::cluster::store::{EncryptionStatus, StoreReport};
-use pontoon_backup::{CONFIRMED, FormerManagers, Restore};
+use anyhow::Context;
+use pontoon_backup::{FormerManagers, Restore};
+use pontoon_client::cli::admin::SnapshotRestore;
+use pontoon_client::cli::{ClusterChoice, Confirm, Question};
+use pontoon_client::command::admin::store::{self, print_snapshot, verdict};
 use pontoon_client::service_manager::ServiceManager;
 use pontoon_daemon::dialects;
-use pontoon_http::full;
 use pontoon_machine::with_data_dir;
-use pontoon_units::format_size;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::cluster::RETURN_ADVICE;
 use super::daemon::host_name;
-use super::new_file::NewFile;
-use crate::cli::{Global, OutputFormat, SnapshotCommand, StoreCommand};
-use crate::client::{DaemonClient, error_for_status, request};
-use crate::output::{self, TextTable, or_dash, text};
+use crate::cli::{Global, OutputFormat};
+use crate::client::DaemonClient;
+use crate::output::{self, UsageError, text};
 
-/// Runs a `pontoon store` command.
-///
-/// # Errors
-/// When a file cannot be read or written, a manager does not answer, or the verification fails.
-pub(super) async fn run(
+/// `pontoon store snapshot save`. Unlike the small client, this binary can read the file back.
+pub(super) async fn save(
     global: &Global,
-    client: &DaemonClient,
-    command: StoreCommand,
-) -> anyhow::Result<ExitCode> {
-    let output = global.output;
-    match command {
-        StoreCommand::Snapshot(SnapshotCommand::Save { file }) => {
-            save(client, output, &file).await?
-        }
-        StoreCommand::Snapshot(SnapshotCommand::Status { file }) => {
-            let spinner = output::spinner("reading the snapshot …");
-            let snapshot = blocking(move || pontoon_backup::inspect(&file)).await?;
-            drop(spinner);
-            print_snapshot(output, &snapshot)?;
-        }
-        StoreCommand::Snapshot(SnapshotCommand::Restore {
-            file,
-            node_name,
-            advertise_addr: address,
-            secrets_keys,
-            delete_secrets,
-            replace,
-        }) => {
-            let node = node_name.map_or_else(host_name, Ok)?;
-            let data_dir = global.data_dir.clone();
-            let options =
-                Restore { file, data_dir, node, address, secrets_keys, delete_secrets, replace };
-            restore(output, options).await?;
-        }
-        StoreCommand::Verify { offline: true } => return verify_files(global).await,
-        StoreCommand::Verify { offline: false } => return verify_managers(client, output).await,
+    cluster: &ClusterChoice,
+    file: &Path,
+) -> anyhow::Result<()> {
+    let client = DaemonClient::choose(global, cluster).await?;
+    match store::save(&client, global.output, file, Some(inspect)).await {
+        Ok(()) => Ok(()),
+        Err(error) => Err(client.explain_old_manager(error).await),
     }
-    Ok(ExitCode::SUCCESS)
+}
+
+fn inspect(file: &Path) -> anyhow::Result<Value> {
+    Ok(pontoon_backup::inspect(file)?)
+}
+
+/// `pontoon store snapshot status`.
+pub(super) async fn status(output: OutputFormat, file: &Path) -> anyhow::Result<()> {
+    let file = file.to_owned();
+    let spinner = output::spinner("reading the snapshot …");
+    let snapshot = blocking(move || pontoon_backup::inspect(&file)).await?;
+    drop(spinner);
+    print_snapshot(output, &snapshot)
 }
 
 /// Runs blocking work outside of the runtime's worker threads.
@@ -72,93 +51,54 @@ async fn blocking<T: Send + 'static, E: std::error::Error + Send + Sync + 'stati
     Ok(tokio::task::spawn_blocking(work).await??)
 }
 
-/// Saves a snapshot to a temporary file, verifies it and then renames it.
-async fn save(client: &DaemonClient, output: OutputFormat, file: &Path) -> anyhow::Result<()> {
-    if file == Path::new("-") {
-        bail!(
-            "cannot save to standard output, because the snapshot is read back to verify it; give a file name (./- for a file \
-             called -)"
+/// `pontoon store snapshot restore`.
+pub(super) async fn restore(global: &Global, options: &SnapshotRestore) -> anyhow::Result<()> {
+    if let Some(name) = &options.node_name {
+        pontoon_config::check_node_name(name).map_err(UsageError)?;
+    }
+    let node = options.node_name.clone().map_or_else(host_name, Ok)?;
+    let plan = || Restore {
+        file: options.file.clone(),
+        data_dir: global.data_dir.clone(),
+        node: node.clone(),
+        address: options.advertise_addr,
+        secrets_keys: options.secrets_keys.clone(),
+        delete_secrets: options.delete_secrets,
+        replace: options.replace,
+    };
+
+    // Without --replace, the directory has no state to lose.
+    let confirm = options.confirm;
+    if confirm.dry_run || (options.replace && !confirm.yes && Confirm::can_ask()) {
+        check_restore(plan()).await?;
+        let mut effect = format!(
+            "This restores {} to {}, with {node} as the only manager.",
+            options.file.display(),
+            global.data_dir.display()
         );
-    }
-    let mut snapshot = save_to(client, NewFile::create(file)?).await?;
-    snapshot["file"] = json!(file.display().to_string());
-    print_snapshot(output, &snapshot)?;
-    remind_of_key(client).await;
-    Ok(())
-}
-
-/// If Secrets are encrypted, says which file a restore needs beside the snapshot.
-async fn remind_of_key(client: &DaemonClient) {
-    let status =
-        client.get_as::<EncryptionStatus>("/pontoon/v1/encryption").await.unwrap_or_default();
-    if let Some(key) = &status.known.current {
-        let file = status.known.file.display();
-        output::note(&format!(
-            "The Secrets in the snapshot are encrypted with the key {key}. Back up {file} too, and store it separately."
-        ));
-    }
-}
-
-/// Downloads a snapshot, verifies it and gives it its name. Returns its description.
-async fn save_to(client: &DaemonClient, new_file: NewFile) -> anyhow::Result<Value> {
-    let partial = new_file.partial.clone();
-    let action = || format!("write {}", partial.display());
-    let mut out = &new_file.file;
-    let spinner = output::spinner("the manager is writing a snapshot …");
-    let snapshot_request = request(Method::GET, "/pontoon/v1/store/snapshot", full(""))?;
-    let response = error_for_status(client.send(snapshot_request).await?).await?;
-    drop(spinner);
-    let is_confirmed = response.headers().get(CONFIRMED).is_some_and(|value| value == "true");
-    let length = response.headers().get(header::CONTENT_LENGTH);
-    let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
-    let bar = bytes_bar(length);
-    let mut body = response.into_body();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.context("read the snapshot from the daemon")?;
-        if let Some(chunk) = frame.data_ref() {
-            out.write_all(chunk).with_context(action)?;
-            bar.inc(chunk.len() as u64);
+        if options.replace {
+            effect += " The current cluster state is moved aside.";
+        }
+        if confirm.ask(global.output, &Question::undoable(effect))?.is_dry_run() {
+            return Ok(());
         }
     }
-    out.sync_all().with_context(action)?;
-    bar.finish_and_clear();
-    let spinner = output::spinner("verifying the snapshot …");
-    let written = partial.clone();
-    let mut snapshot = blocking(move || pontoon_backup::inspect(&written)).await?;
-    drop(spinner);
-    new_file.finish()?;
-    if !is_confirmed {
-        snapshot["warning"] = json!(
-            "the snapshot may lack recent writes, because no quorum (majority of managers) \
-             confirmed that it is up to date"
-        );
-    }
-    Ok(snapshot)
+    write_state(global.output, plan()).await
 }
 
-/// A progress bar for a download, or a spinner if its length is unknown.
-fn bytes_bar(length: Option<u64>) -> ProgressBar {
-    let bar = length.map_or_else(ProgressBar::new_spinner, ProgressBar::new);
-    let template = "{bar:30} {bytes} of {total_bytes}, {bytes_per_sec}";
-    if let (Some(_), Ok(style)) = (length, ProgressStyle::with_template(template)) {
-        bar.set_style(style);
-    }
-    bar.enable_steady_tick(Duration::from_millis(100));
-    bar
+async fn check_restore(options: Restore) -> anyhow::Result<()> {
+    let _spinner = output::spinner("reading the snapshot …");
+    let runtime = tokio::runtime::Handle::current();
+    let check = move || {
+        let check_stopped = |managers: FormerManagers| runtime.block_on(managers.check_stopped());
+        with_data_dir(&options.data_dir, || {
+            pontoon_backup::check_restore(&options, dialects::keys_of_node, check_stopped)
+        })
+    };
+    Ok(blocking(check).await.context("mount the disk of the machine")??)
 }
 
-/// Prints the description of a snapshot.
-fn print_snapshot(output: OutputFormat, snapshot: &Value) -> anyhow::Result<()> {
-    output::print(output, snapshot, |snapshot| {
-        let mut table = TextTable::new(&["FILE", "REVISION", "KEYS", "BYTES", "HASH"]);
-        let names = ["file", "revision", "keys", "bytes", "hash"];
-        table.row(names.iter().map(|name| text(&snapshot[*name])).collect());
-        table
-    })
-}
-
-/// `pontoon store snapshot restore`.
-async fn restore(output: OutputFormat, options: Restore) -> anyhow::Result<()> {
+async fn write_state(output: OutputFormat, options: Restore) -> anyhow::Result<()> {
     // Print the directory, because it may come from the environment.
     output::note(&format!(
         "restoring {} to the data directory {}",
@@ -202,7 +142,7 @@ pub(super) fn former_state_note(response: &Value) -> String {
 }
 
 /// `pontoon store verify --offline`: checks the files of this node.
-async fn verify_files(global: &Global) -> anyhow::Result<ExitCode> {
+pub(super) async fn verify_files(global: &Global) -> anyhow::Result<()> {
     let dir = global.data_dir.clone();
     let spinner = output::spinner(format!("reading the state in {} …", dir.display()));
     let report = blocking(move || with_data_dir(&dir, || pontoon_backup::verify(&dir))).await??;
@@ -227,54 +167,4 @@ async fn verify_files(global: &Global) -> anyhow::Result<ExitCode> {
         output::print_result(global.output, &report, &message)?;
     }
     verdict(report["good"] == true, &problems)
-}
-
-/// `pontoon store verify`: has all managers check their files, and compares the hashes of their
-/// states.
-async fn verify_managers(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<ExitCode> {
-    let spinner = output::spinner("the managers are verifying their copies of the cluster state …");
-    let report = client.get_as::<StoreReport>("/pontoon/v1/store/verify").await?;
-    drop(spinner);
-    let managers = &report.known.managers;
-    output::print(output, report.document(), |_| {
-        // SINCE is the revision to which the state was compacted.
-        let headings = ["MANAGER", "LOG", "SNAPSHOTS", "REVISION", "SINCE", "HASH", "PROBLEMS"];
-        let mut table = TextTable::new(&headings);
-        for manager in managers {
-            table.row(vec![
-                manager.name.clone(),
-                or_dash(manager.log_bytes.map(format_size)),
-                or_dash(manager.snapshot_bytes.map(format_size)),
-                or_dash(manager.revision),
-                or_dash(manager.compact_revision),
-                or_dash(manager.hash.as_ref()),
-                manager.problems.len().to_string(),
-            ]);
-        }
-        table
-    })?;
-    let mut problems = Vec::new();
-    for manager in managers {
-        let name = &manager.name;
-        problems.extend(manager.problems.iter().map(|problem| format!("{name}: {problem}")));
-    }
-    if !report.known.copies_agree {
-        problems.push(
-            "the managers' copies of the cluster state differ. Find the manager whose HASH \
-             differs from the majority, run `pontoon leave` there, and rejoin it"
-                .to_owned(),
-        );
-    }
-    verdict(report.known.good, &problems)
-}
-
-/// Returns success, or an error with the problems.
-fn verdict(is_good: bool, problems: &[String]) -> anyhow::Result<ExitCode> {
-    if is_good {
-        return Ok(ExitCode::SUCCESS);
-    }
-    bail!(
-        "the verification found problems:\n  {}\nTo recover, see docs/reference/data-directory.md",
-        problems.join("\n  ")
-    )
 }

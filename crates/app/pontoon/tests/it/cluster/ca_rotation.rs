@@ -210,7 +210,7 @@ fn finishing_ends_the_trust_in_the_old_ca(cluster: &Cluster) {
     assert_kubeconfig_accepted(world, old_kubeconfig, &any_server);
     let mut watch = get_nodes(world, old_kubeconfig, "a", &["--watch"]);
     assert!(watch.out.next_line().is_some() && watch.is_running(), "{:?}", watch.finish());
-    world.pontoon("b", &["ca", "rotate", "--finish"]).expect_ok();
+    world.pontoon("b", &["ca", "rotate", "--finish", "--yes"]).expect_ok();
     watch.finish();
     assert_refused(world, old_kubeconfig, &[], "x509: certificate signed by unknown authority");
     assert_refused(
@@ -265,7 +265,7 @@ fn the_key_of_tokens_is_replaced(Cluster { world, .. }: &Cluster) {
     let rotation = world.json("a", &["ca", "rotate", "--token-key"]);
     assert_eq!(rotation["tokenKeys"].as_array().unwrap().len(), 2, "{rotation}");
     wait_for_api_in_pods(world, pods);
-    let finish = ["ca", "rotate", "--token-key", "--finish"];
+    let finish = ["ca", "rotate", "--token-key", "--finish", "--yes"];
     let error = world.pontoon("a", &finish).expect_error();
     assert!(error.contains("pods may still have tokens of the former key"), "{error}");
     world.pontoon("a", &[&finish[..], &["--force"][..]].concat()).expect_ok();
@@ -293,7 +293,8 @@ fn finish_without_c(world: &World, others: &[&str]) {
     world.kill("c");
     world.pontoon("a", &["ca", "rotate"]).expect_ok();
     others.iter().for_each(|node| wait_until_ready_to_finish(world, node));
-    let finished = world.pontoon("a", &["ca", "rotate", "--finish", "--force"]).expect_ok();
+    let finished =
+        world.pontoon("a", &["ca", "rotate", "--finish", "--force", "--yes"]).expect_ok();
     assert!(finished.err.contains("rotation: c; run `pontoon leave --force`"), "{}", finished.err);
     world.start("c");
     wait_until("the status of c has advice", || {

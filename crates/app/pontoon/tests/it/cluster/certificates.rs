@@ -149,7 +149,7 @@ fn a_revoked_certificate_is_refused(cluster: &Cluster) {
     assert!(open_requests.iter_mut().all(Background::is_running));
 
     // The beginning of the serial number is enough.
-    let revoked = world.pontoon("b", &["cert", "revoke", &serial[..16]]).expect_ok();
+    let revoked = world.pontoon("b", &["cert", "revoke", &serial[..16], "--yes"]).expect_ok();
     assert_refused(world, kubeconfig);
     assert_eq!(revoked.err, "", "both managers confirm it");
     for kubectl in open_requests {
@@ -165,7 +165,7 @@ fn a_revoked_certificate_is_refused(cluster: &Cluster) {
 fn all_certificates_are_revoked_and_replaced(Cluster { world, .. }: &Cluster) {
     let kubeconfig = save_kubeconfig(world, "current.kubeconfig");
     assert_accepted(world, &kubeconfig);
-    world.pontoon("a", &["cert", "revoke", "--all"]).expect_ok();
+    world.pontoon("a", &["cert", "revoke", "--all", "--yes"]).expect_ok();
     assert_refused(world, &kubeconfig);
     for at in ["a", "b"] {
         wait_for_new_certificate(world, at);

@@ -58,7 +58,7 @@ pub(super) fn the_key_is_rotated(Cluster { world, .. }: &Cluster) {
     });
     let error = world.pontoon(MANAGERS[0], &["secrets-key", "rm", &second_key]).expect_error();
     assert!(error.contains("pontoon secrets-key rotate"), "{error}");
-    world.pontoon(MANAGERS[0], &["secrets-key", "rm", &first_key[..8]]).expect_ok();
+    world.pontoon(MANAGERS[0], &["secrets-key", "rm", &first_key[..8], "--yes"]).expect_ok();
     for manager in MANAGERS {
         wait_until("all managers delete the former key", || {
             let keys = fs::read_to_string(world.data_dir(manager).join("secrets.keys")).unwrap();

@@ -259,7 +259,9 @@ fn removed_users_are_signed_out(world: &World) {
     let lee = Tab::signed_in(world, "b", &["--user", "lee"]);
     let listed = world.pontoon("a", &["cert", "ls"]).expect_ok().out;
     let line = listed.lines().find(|line| line.contains("lee")).unwrap();
-    world.pontoon("a", &["cert", "revoke", line.split_whitespace().next().unwrap()]).expect_ok();
+    world
+        .pontoon("a", &["cert", "revoke", line.split_whitespace().next().unwrap(), "--yes"])
+        .expect_ok();
     lee.get(SESSION).assert_refused(401, "not signed in");
     assert_eq!(admin.get(SESSION).code, 200);
 }

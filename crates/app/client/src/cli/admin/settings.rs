@@ -5,7 +5,7 @@ use pontoon_model::settings::Setting;
 
 /// Commands on the cluster's settings.
 #[derive(Subcommand)]
-pub(crate) enum SettingsCommand {
+pub enum SettingsCommand {
     /// List the settings with their values
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon settings ls")]
     Ls,

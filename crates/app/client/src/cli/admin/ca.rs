@@ -2,10 +2,12 @@
 
 use clap::Subcommand;
 
+use crate::cli::Confirm;
+
 /// Commands on the CA that signs the certificates of nodes and administrators, and on the
 /// key that signs the tokens of service accounts.
 #[derive(Subcommand)]
-pub(crate) enum Ca {
+pub enum CaCommand {
     /// Show the cluster CA. During a rotation, also list the nodes that still need the old CA
     #[command(after_help = "Examples:\n  pontoon ca status")]
     Status,
@@ -25,5 +27,7 @@ pub(crate) enum Ca {
         /// they expire. To revoke them sooner, run the command again with --finish
         #[arg(long)]
         token_key: bool,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }

@@ -2,9 +2,11 @@
 
 use serde_json::json;
 
-use super::secret;
-use crate::cli::{Acl, DefaultPolicyName, OutputFormat};
+use super::confirm_undoable;
+use crate::cli::admin::{AclCommand, DefaultPolicyName};
+use crate::cli::{Confirm, OutputFormat};
 use crate::client::DaemonClient;
+use crate::command::secret;
 use crate::output;
 
 /// `pontoon acl`.
@@ -14,15 +16,13 @@ use crate::output;
 pub(super) async fn run(
     client: &DaemonClient,
     output: OutputFormat,
-    command: &Acl,
+    command: &AclCommand,
 ) -> anyhow::Result<()> {
-    let Acl::Enable { default_policy, initial_management } = command else {
-        // `pontoon acl disable`: the request has no default policy.
-        let response = client.post("/pontoon/v1/acl", &json!({})).await?;
-        let message = "Consul ACLs are disabled, so requests no longer need a token. Your tokens and \
-             policies are kept. See `docs/guides/consul.md` for what clients can do without a \
-             token.";
-        return output::print_result(output, &response, message);
+    let (default_policy, initial_management) = match command {
+        AclCommand::Enable { default_policy, initial_management } => {
+            (default_policy, initial_management)
+        }
+        AclCommand::Disable(confirm) => return disable(client, output, *confirm).await,
     };
     let (policy, unmatched) = match default_policy {
         DefaultPolicyName::Deny => (
@@ -49,4 +49,22 @@ pub(super) async fn run(
     let message =
         format!("Consul ACLs are enabled. By default, requests are {unmatched}. {token_advice}");
     output::print_result(output, &response, &message)
+}
+
+async fn disable(
+    client: &DaemonClient,
+    output: OutputFormat,
+    confirm: Confirm,
+) -> anyhow::Result<()> {
+    let effect = "This lets every client of the Consul API read and write without a token.";
+    if confirm_undoable(client, output, confirm, effect).await?.is_dry_run() {
+        return Ok(());
+    }
+
+    // The request has no default policy.
+    let response = client.post("/pontoon/v1/acl", &json!({})).await?;
+    let message = "Consul ACLs are disabled, so requests no longer need a token. Your tokens and \
+         policies are kept. See `docs/guides/consul.md` for what clients can do without a \
+         token.";
+    output::print_result(output, &response, message)
 }

@@ -5,7 +5,9 @@ use pontoon_admin_types::cluster::store::EncryptionStatus;
 use pontoon_http::percent::encode;
 use serde_json::Value;
 
-use crate::cli::{OutputFormat, SecretsKeyCommand};
+use super::{confirm_permanent, confirm_undoable};
+use crate::cli::OutputFormat;
+use crate::cli::admin::SecretsKeyCommand;
 use crate::client::DaemonClient;
 use crate::output::{self, TextTable, or_dash};
 
@@ -27,15 +29,24 @@ pub(super) async fn run(
             let status = client.post_as("/pontoon/v1/encryption/rotate", &Value::Null).await?;
             output::print_result(output, status.document(), &rotated(&status.known))
         }
-        SecretsKeyCommand::Disable => {
+        SecretsKeyCommand::Disable(confirm) => {
+            let effect = "This decrypts all Secrets, and stores them as plain text.";
+            if confirm_undoable(client, output, confirm, effect).await?.is_dry_run() {
+                return Ok(());
+            }
             let status = client.post("/pontoon/v1/encryption/disable", &Value::Null).await?;
             let message = "Secrets are stored as plain text from now on. Run `pontoon secrets-key status` to see \
          when the existing Secrets have been decrypted.";
             output::print_result(output, &status, message)
         }
-        SecretsKeyCommand::Rm { key, delete_secrets } => {
+        SecretsKeyCommand::Rm { key, delete_secrets, confirm } => {
             let key = encode(&key);
-            let path = format!("/pontoon/v1/encryption/keys/{key}?deleteSecrets={delete_secrets}");
+            let query = format!("deleteSecrets={delete_secrets}");
+            let check_path = format!("/pontoon/v1/encryption/keys/{key}/check?{query}");
+            if confirm_permanent(client, output, confirm, &check_path, &()).await?.is_dry_run() {
+                return Ok(());
+            }
+            let path = format!("/pontoon/v1/encryption/keys/{key}?{query}");
             let status = client.call(Method::DELETE, &path, None).await?;
             let message = "The key is being deleted from all managers. Older backups from `pontoon \
                  backup` contain it, but older store snapshots need your own copy.";
@@ -51,7 +62,7 @@ fn rotated(status: &EncryptionStatus) -> String {
     let mut message = format!(
         "The key {key} encrypts Secrets from now on; existing Secrets are re-encrypted in the background.\n\
          Backups from `pontoon backup` include the key. To restore a store snapshot on another \
-         server, you need a copy of {file}."
+         server, you need a copy of {file} from a manager."
     );
     if status.keys.len() > 1 {
         message.push_str(

@@ -4,8 +4,10 @@ use pontoon_admin_types::cluster::certificates::{
     ClientCertificates, RevokeOptions, RevokedCertificates,
 };
 
-use crate::cli::{Cert, OutputFormat};
-use crate::client::DaemonClient;
+use super::{confirm_permanent, post_revocation};
+use crate::cli::OutputFormat;
+use crate::cli::admin::CertCommand;
+use crate::client::{DaemonClient, Whole};
 use crate::output::{self, TextTable, or_dash};
 
 /// Runs a command on certificates.
@@ -15,19 +17,26 @@ use crate::output::{self, TextTable, or_dash};
 pub(super) async fn run(
     client: &DaemonClient,
     output: OutputFormat,
-    command: Cert,
+    command: CertCommand,
 ) -> anyhow::Result<()> {
-    let Cert::Revoke { serial, all } = command else {
+    let CertCommand::Revoke { serial, all, confirm } = command else {
         // `pontoon cert ls`.
         let certificates = client.get_as::<ClientCertificates>("/pontoon/v1/certificates").await?;
         return output::print(output, certificates.document(), |_| table(&certificates.known));
     };
     let body = RevokeOptions { serials: serial, all };
-    let response =
-        client.post_as::<RevokedCertificates>("/pontoon/v1/certificates/revoke", &body).await?;
-    let revoked = match all {
-        true => "all certificates".to_owned(),
-        false => response.known.revoked.join(" and "),
+    let check_path = "/pontoon/v1/certificates/revoke/check";
+    if confirm_permanent(client, output, confirm, check_path, &body).await?.is_dry_run() {
+        return Ok(());
+    }
+
+    let response = post_revocation(client, "/pontoon/v1/certificates/revoke", &body).await?;
+    let response = Whole::<RevokedCertificates>::new(response)?;
+    let revoked = match response.known.revoked.as_slice() {
+        _ if all => "all certificates".to_owned(),
+        // There's no response if the caller's own certificate was among them.
+        [] => body.serials.join(" and "),
+        serials => serials.join(" and "),
     };
     let message = format!(
         "Revoked {revoked}. Kubeconfigs with a revoked certificate no longer work. Replace the \

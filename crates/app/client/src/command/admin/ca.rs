@@ -8,9 +8,14 @@ use pontoon_admin_types::cluster::certificates::{Authority, AuthorityStatus, Rot
 use pontoon_admin_types::cluster::membership::MemberList;
 use serde_json::{Value, json};
 
-use crate::cli::{Ca, OutputFormat};
+use super::{confirm_permanent, post_revocation};
+use crate::cli::admin::CaCommand;
+use crate::cli::{ClusterCommand, OutputFormat};
 use crate::client::{DaemonClient, Whole};
 use crate::output::{self, Stdout, TextTable, or_dash};
+
+const ROTATE_PATH: &str = "/pontoon/v1/authority/rotate";
+const CHECK_PATH: &str = "/pontoon/v1/authority/rotate/check";
 
 /// The maximum number of checks whether the reachable nodes have renewed their certificates, which
 /// takes about a second.
@@ -22,6 +27,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const STARTED: &str =
     "The cluster has a new certificate authority. The old CA is still trusted. Next:
   - replace all kubeconfigs (`pontoon kubeconfig`), and on managers the files of `pontoon etcd-env`
+  - run `pontoon login` again on each computer
   - restart pods that use the Kubernetes API and read its ca.crt only at startup
   - wait until `pontoon ca status` shows all nodes as ready
 Then run `pontoon ca rotate --finish`.";
@@ -46,22 +52,38 @@ const KEYS_DROPPED: &str = "Tokens signed with the old keys no longer work. Serv
 pub(super) async fn run(
     client: &DaemonClient,
     output: OutputFormat,
-    command: Ca,
+    options: ClusterCommand<CaCommand>,
 ) -> anyhow::Result<()> {
-    let Ca::Rotate { finish, force, token_key } = command else {
+    let CaCommand::Rotate { finish, force, token_key, confirm } = options.command else {
         // `pontoon ca status`.
         return show(output, &client.get_as("/pontoon/v1/authority").await?);
     };
     let body = RotateOptions { finish, force, token_key };
-    if token_key {
-        let state = client.post("/pontoon/v1/authority/rotate", &json!(body)).await?;
-        let message = if finish { KEYS_DROPPED } else { KEY_REPLACED };
-        return output::print_result(output, &state, message);
+    // The commands in the advice must reach the same cluster.
+    let advise = |text: &str| {
+        let cluster = options.cluster.advice();
+        let with_cluster = |text: String, command: &str| {
+            text.replace(&format!("`pontoon {command}"), &format!("`pontoon {command}{cluster}"))
+        };
+        ["ca rotate", "ca status", "kubeconfig"].into_iter().fold(text.to_owned(), with_cluster)
+    };
+    if !token_key {
+        name_silent_nodes(client).await;
     }
-    name_silent_nodes(client).await;
+    if (finish || confirm.dry_run)
+        && confirm_permanent(client, output, confirm, CHECK_PATH, &body).await?.is_dry_run()
+    {
+        return Ok(());
+    }
+    if token_key {
+        let state = post_revocation(client, ROTATE_PATH, &body).await?;
+        let message = if finish { KEYS_DROPPED } else { KEY_REPLACED };
+        return output::print_result(output, &state, &advise(message));
+    }
+
     let spinner = output::spinner("rotating the certificate authority …");
-    let mut state =
-        client.post_as::<AuthorityStatus>("/pontoon/v1/authority/rotate", &body).await?;
+    let state = post_revocation(client, ROTATE_PATH, &body).await?;
+    let mut state = Whole::<AuthorityStatus>::new(state)?;
     let warning = state.known.warning.get().cloned();
     // Show the state after the nodes have reacted.
     for _ in 0..CHECKS_MAX {
@@ -74,7 +96,7 @@ pub(super) async fn run(
     drop(spinner);
     let mut document = state.document().clone();
     document["warning"] = json!(warning);
-    output::print_result(output, &document, if finish { FINISHED } else { STARTED })
+    output::print_result(output, &document, &advise(if finish { FINISHED } else { STARTED }))
 }
 
 /// Says which nodes are off, because the rotation waits for each of them for some seconds.

@@ -5,7 +5,8 @@ use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::settings::{ALL, DNS_FORWARD, DNS_RECORDS, ENCRYPTION, RELAYS, Setting, dns};
 use serde_json::{Map, Value, json};
 
-use crate::cli::{OutputFormat, SettingsCommand};
+use crate::cli::OutputFormat;
+use crate::cli::admin::SettingsCommand;
 use crate::client::DaemonClient;
 use crate::output::{self, TextTable};
 

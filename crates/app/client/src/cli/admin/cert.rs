@@ -2,9 +2,11 @@
 
 use clap::{ArgGroup, Subcommand};
 
+use crate::cli::Confirm;
+
 /// Commands on the client certificates in kubeconfigs.
 #[derive(Subcommand)]
-pub(crate) enum Cert {
+pub enum CertCommand {
     /// List the certificates that have not expired
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon cert ls")]
     Ls,
@@ -19,5 +21,7 @@ pub(crate) enum Cert {
         /// Revoke all certificates
         #[arg(long)]
         all: bool,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }

@@ -2,9 +2,11 @@
 
 use clap::Subcommand;
 
+use crate::cli::Confirm;
+
 /// Commands on the keys that encrypt Secrets at rest.
 #[derive(Subcommand)]
-pub(crate) enum SecretsKeyCommand {
+pub enum SecretsKeyCommand {
     /// List the encryption keys and the number of Secrets that use each key
     #[command(after_help = "Examples:\n  pontoon secrets-key status")]
     Status,
@@ -15,7 +17,7 @@ pub(crate) enum SecretsKeyCommand {
     Rotate,
     /// Decrypt all Secrets and store them as plain text
     #[command(after_help = "Examples:\n  pontoon secrets-key disable")]
-    Disable,
+    Disable(Confirm),
     /// Remove an unused key from all managers
     #[command(
         after_help = "Examples:\n  pontoon secrets-key rm 3f0c                       a key prefix from `pontoon secrets-key status`\n  pontoon secrets-key rm 3f0c --delete-secrets      if the key is lost"
@@ -27,5 +29,7 @@ pub(crate) enum SecretsKeyCommand {
         /// anymore
         #[arg(long)]
         delete_secrets: bool,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }
