@@ -1,5 +1,6 @@
 //! `pontoon db`. The manager makes the changes; this client asks, shows progress and moves dumps.
 
+mod advice;
 mod client;
 mod dump_end;
 mod list;
@@ -11,6 +12,7 @@ use std::process::ExitCode;
 use pontoon_admin_types::databases::DatabaseAction;
 use pontoon_model::stack::StackName;
 
+use self::advice::Advice;
 use self::client::{DatabaseClient, Interrupted};
 use super::namespace_choice::{Subject, choose};
 use super::stack::client::StackClient;
@@ -47,7 +49,7 @@ pub(super) async fn run(
     let client = DatabaseClient {
         cluster,
         is_implied: choice.stack.is_none(),
-        advice: choice.advice(&stack),
+        advice: Advice::new(&choice, &stack),
         stack,
         output: global.output,
         node_is_off,
@@ -58,10 +60,10 @@ pub(super) async fn run(
     };
     match dispatch(&client, command).await {
         Err(error) if error.is::<Interrupted>() => {
-            output::print_error(&error);
+            output::print_error(&client.advice.complete_error(error));
             Ok(ExitCode::from(INTERRUPTED))
         }
-        result => result,
+        result => result.map_err(|error| client.advice.complete_error(error)),
     }
 }
 

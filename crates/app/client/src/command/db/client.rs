@@ -15,6 +15,7 @@ use pontoon_model::stack::StackName;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
+use super::advice::Advice;
 use crate::cli::{Confirm, Decision, OutputFormat, Question};
 use crate::client::{DaemonClient, error_for_status, request, suggest_namespace};
 use crate::command::transfer::with_options;
@@ -54,8 +55,7 @@ pub(super) struct DatabaseClient {
     pub stack: StackName,
     /// Whether the stack comes from the directory alone.
     pub is_implied: bool,
-    /// The options that name the stack and the cluster in advice.
-    pub advice: String,
+    pub advice: Advice,
     pub output: OutputFormat,
     /// Whether the user has passed `--node-is-off`.
     pub node_is_off: bool,
@@ -112,7 +112,7 @@ impl DatabaseClient {
         };
         let DatabaseReport::Confirm(effect) = report else { return outcome(report).map(Some) };
 
-        let effect = format!("Stack: {}\n{effect}", self.stack.argument());
+        let effect = format!("Stack: {}\n{}", self.stack.argument(), self.advice.complete(&effect));
         let question = match request.action {
             DatabaseAction::Set { .. } => Question::undoable(effect),
             DatabaseAction::Detach => Question::undoable(effect).implied(self.is_implied),
@@ -196,7 +196,7 @@ impl DatabaseClient {
     }
 
     pub(super) fn print(&self, outcome: &DatabaseOutcome) -> anyhow::Result<()> {
-        output::print_result(self.output, &json!(outcome), &outcome.message)
+        output::print_result(self.output, &json!(outcome), &self.advice.complete(&outcome.message))
     }
 }
 

@@ -31,9 +31,9 @@ pub(super) async fn run(client: &DatabaseClient, listing: &DbListing) -> anyhow:
     let list = DatabaseList::deserialize(&found.document).context("read the manager's response")?;
     if list.databases.is_empty() {
         let place: &str = if is_one_stack { &format!(" in {}", client.stack.name) } else { "" };
-        output::note(&format!(
+        output::note(&client.advice.complete(&format!(
             "No databases found{place}. Add one with `pontoon db add postgres:17`."
-        ));
+        )));
         return Ok(());
     }
 
@@ -50,7 +50,9 @@ pub(super) async fn run(client: &DatabaseClient, listing: &DbListing) -> anyhow:
             2 => database.name.clone(),
             _ => format!("{}/{}", database.stack, database.name),
         };
-        notes(&name, database, &zone).iter().for_each(|note| output::note(note));
+        notes(&name, database, &zone)
+            .iter()
+            .for_each(|note| output::note(&client.advice.complete(note)));
     }
     Ok(())
 }

@@ -117,11 +117,10 @@ pub(super) async fn import(
         let own_copy = format!("{copy}@{}", begun.operation);
         let removed = client.change_confirmed(Some(own_copy), DatabaseAction::Remove).await;
         if let Err(error) = removed {
-            let stack = &client.advice;
-            output::note(&format!(
+            output::note(&client.advice.complete(&format!(
                 "warning: {error:#}\nIf `pontoon db ls` still shows this import's copy, run \
-                 `pontoon db rm {copy} {stack}`."
-            ));
+                 `pontoon db rm {copy}`."
+            )));
         }
         return Err(error.context(format!("the import failed, and {name} is unchanged")));
     }
