@@ -1,22 +1,20 @@
 //! This node's images.
 
-use std::io;
 use std::sync::Arc;
 
-use futures::{FutureExt, TryStreamExt};
-use http::Response;
+use futures::FutureExt;
+use http::{Method, Response};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use pontoon_admin_types::services::images::{
-    AddedImages, ImageList, ListedImage, PullRequest, PulledImage, RemovedImage,
+    AddedImages, ImageList, ImageRemoval, ListedImage, PullRequest, PulledImage, RemovedImage,
 };
 use pontoon_admin_types::services::progress::ProgressLine;
-use pontoon_cluster::rpc::{RpcError, error_chain, read_json};
+use pontoon_cluster::rpc::{RpcError, error_chain, json, read_json};
 use pontoon_distribution::changes::{self, ChangedImage, ImageChangeError};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_image::{
     ImageError, ImageReference, ImportChanges, Keychain, Progress, ProgressEvent,
-    RegistryCredentials, Removed,
+    RegistryCredentials, Removed, builtin,
 };
 use serde_json::{Value, json};
 use tokio::io::AsyncRead;
@@ -25,12 +23,33 @@ use tokio_util::io::StreamReader;
 
 use crate::daemon::Daemon;
 use crate::lines::stream_lines;
+use crate::nodes::for_check;
 
 /// Buffered progress events. When the buffer is full, events are dropped.
 const PROGRESS_BUFFER: usize = 64;
 
+/// `path` has the segments after `images`. An image is visible to all namespaces, so the caller must
+/// be root or an administrator, as for the Docker API.
+pub(crate) async fn serve(
+    daemon: &Arc<dyn Daemon>,
+    (method, path, query): (&Method, &[&str], &UrlQuery),
+    body: Body,
+) -> Result<Response<Body>, RpcError> {
+    match (method, path) {
+        (&Method::GET, []) => Ok(json(&list(daemon))),
+        (&Method::DELETE, []) => Ok(json(&remove(daemon, query).await?)),
+        (&Method::GET, ["removal"]) => Ok(json(&check_removal(daemon, query).await?)),
+        (&Method::GET, ["save"]) => save(daemon, query).await,
+        (&Method::POST, ["load"]) => Ok(json(&load(daemon, body).await?)),
+        (&Method::POST, ["import"]) => Ok(json(&import(daemon, query, body).await?)),
+        (&Method::POST, ["tag"]) => Ok(json(&tag(daemon, query).await?)),
+        (&Method::POST, ["pull"]) => pull(daemon, query, body).await,
+        _ => Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
+    }
+}
+
 /// Lists the images of this node.
-pub(crate) fn list(daemon: &Arc<dyn Daemon>) -> ImageList {
+fn list(daemon: &Arc<dyn Daemon>) -> ImageList {
     let stored = daemon.image_node().images().store.list();
     let images = stored.into_iter().map(|image| ListedImage {
         reference: image.reference.to_string(),
@@ -43,10 +62,7 @@ pub(crate) fn list(daemon: &Arc<dyn Daemon>) -> ImageList {
 }
 
 /// Loads an archive, and publishes its images.
-pub(crate) async fn load(
-    daemon: &Arc<dyn Daemon>,
-    body: Incoming,
-) -> Result<AddedImages, RpcError> {
+async fn load(daemon: &Arc<dyn Daemon>, body: Body) -> Result<AddedImages, RpcError> {
     let loaded = changes::load(daemon.image_node(), reader(body), Progress::none()).await;
     let (references, warning) = loaded.map_err(change_error)?;
     let references: Vec<String> = references.iter().map(ImageReference::to_string).collect();
@@ -54,10 +70,7 @@ pub(crate) async fn load(
 }
 
 /// Exports images as an archive.
-pub(crate) async fn save(
-    daemon: &Arc<dyn Daemon>,
-    query: &UrlQuery,
-) -> Result<Response<Body>, RpcError> {
+async fn save(daemon: &Arc<dyn Daemon>, query: &UrlQuery) -> Result<Response<Body>, RpcError> {
     let names: Vec<&String> = query.all("reference").collect();
     if names.is_empty() {
         return Err(RpcError::bad_request("name at least one image"));
@@ -67,10 +80,7 @@ pub(crate) async fn save(
 }
 
 /// Tags an image.
-pub(crate) async fn tag(
-    daemon: &Arc<dyn Daemon>,
-    query: &UrlQuery,
-) -> Result<AddedImages, RpcError> {
+async fn tag(daemon: &Arc<dyn Daemon>, query: &UrlQuery) -> Result<AddedImages, RpcError> {
     let name = |key| parse(query.first(key).map_or("", String::as_str));
     let (source, target) = (name("source")?, name("target")?);
     let tagged = changes::tag(daemon.image_node(), &source, &target).await.map_err(change_error)?;
@@ -78,10 +88,10 @@ pub(crate) async fn tag(
 }
 
 /// Imports a root file system as an image.
-pub(crate) async fn import(
+async fn import(
     daemon: &Arc<dyn Daemon>,
     query: &UrlQuery,
-    body: Incoming,
+    body: Body,
 ) -> Result<AddedImages, RpcError> {
     let reference = reference(query)?;
     let changes = ImportChanges {
@@ -105,11 +115,22 @@ fn view(reference: &ImageReference, changed: &ChangedImage) -> AddedImages {
     }
 }
 
-/// Removes an image from this node and, on a manager, from the cluster's list.
-pub(crate) async fn remove(
+/// Fails if there is no image to remove.
+async fn check_removal(
     daemon: &Arc<dyn Daemon>,
     query: &UrlQuery,
-) -> Result<RemovedImage, RpcError> {
+) -> Result<ImageRemoval, RpcError> {
+    let (node, reference) = (daemon.image_node(), reference(query)?);
+    let is_loaded = changes::is_loaded(node, &reference).await;
+    if !is_loaded && node.images().store.get_any_platform(&reference).is_none() {
+        return Err(for_check(change_error(ImageError::NotFound(reference).into())));
+    }
+    // A node makes its built-in images again when it needs them.
+    Ok(ImageRemoval { is_loaded: is_loaded && reference.registry() != Some(builtin::REGISTRY) })
+}
+
+/// Removes an image from this node and, on a manager, from the cluster's list.
+async fn remove(daemon: &Arc<dyn Daemon>, query: &UrlQuery) -> Result<RemovedImage, RpcError> {
     let reference = reference(query)?;
     let Removed { blobs, layers, bytes } =
         changes::remove(daemon.image_node(), &reference).await.map_err(change_error)?;
@@ -128,10 +149,10 @@ fn keychain(reference: &ImageReference, request: Option<PullRequest>) -> Keychai
 
 /// Pulls an image. The response streams progress as JSON lines; the last one has the digest or the
 /// error.
-pub(crate) async fn pull(
+async fn pull(
     daemon: &Arc<dyn Daemon>,
     query: &UrlQuery,
-    body: Incoming,
+    body: Body,
 ) -> Result<Response<Body>, RpcError> {
     let reference = reference(query)?;
     let store = &daemon.image_node().images().store;
@@ -207,8 +228,8 @@ fn round_to_seconds(text: &str) -> String {
 }
 
 /// Reads an archive from the body of a request.
-fn reader(body: Incoming) -> impl AsyncRead + Send + Unpin + 'static {
-    StreamReader::new(body.into_data_stream().map_err(io::Error::other))
+fn reader(body: Body) -> impl AsyncRead + Send + Unpin + 'static {
+    StreamReader::new(body.into_data_stream())
 }
 
 #[cfg(test)]

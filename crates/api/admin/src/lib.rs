@@ -29,6 +29,7 @@ mod nodes;
 mod paths;
 mod periodic_jobs;
 mod pods;
+mod policies;
 #[cfg(test)]
 mod reader_tests;
 mod restore;

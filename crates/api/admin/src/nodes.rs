@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use http::Response;
+use http::{Response, StatusCode};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_admin_types::cluster::nodes::{
-    ChangedRole, NodeList, NodeSummary, RemovedNode, ResumedDeletions, Role, RoleOptions,
+    ChangedRole, CheckedChange, NodeList, NodeSummary, RemovedNode, ResumedDeletions, Role,
+    RoleOptions,
 };
 use pontoon_admin_types::data::Omittable;
 use pontoon_apiserver::ListOptions;
@@ -27,7 +28,7 @@ use pontoon_store::{Read, StoreRole};
 use pontoon_volumes::{LostNodes, RecoverNode};
 
 use crate::daemon::Daemon;
-use crate::member::Member;
+use crate::member::{Manager, Member};
 use crate::volumes::{is_set, stream_progress};
 
 /// Lists all nodes.
@@ -77,6 +78,11 @@ pub(crate) async fn recover(
     Ok(stream_progress(|report| async move {
         RecoverNode::perform(&volumes, node, is_off, report).await
     }))
+}
+
+/// Whether [`resume_deletions`] would end a hold.
+pub(crate) fn check_deletions() -> ResumedDeletions {
+    ResumedDeletions { were_held: pontoon_deletions::are_held() }
 }
 
 /// Ends the hold on deletions.
@@ -262,10 +268,7 @@ async fn promote(member: &Member, name: &str) -> Result<ChangedRole, RpcError> {
 async fn demote(member: &Member, name: &str) -> Result<ChangedRole, RpcError> {
     let records = &member.manager()?.with_quorum()?.records;
     let nodes_before = records.nodes(Read::Linearizable).await?;
-    let gossip_members = member.context.gossip.members().borrow().clone();
-    let is_manager_alive =
-        |manager: &NodeRecord| gossip_members.iter().any(|m| m.name == manager.name && is_alive(m));
-    let node = records.demote(name, is_manager_alive).await?;
+    let node = records.demote(name, |manager| is_manager_alive(member, manager)).await?;
     let warning = redundancy_warning_without(&nodes_before, &node.name);
     Ok(ChangedRole { name: node.name, role: node.role.to_string(), warning: warning.into() })
 }
@@ -280,6 +283,49 @@ pub async fn remove_node(
     force: bool,
 ) -> Result<RemovedNode, RpcError> {
     let manager = member.manager()?.with_quorum()?;
+    check_volumes(manager, name, force)?;
+    let (gossip, this_node) = (&member.context.gossip, &member.membership.node);
+    let warning = manager.removal.remove_by_name(gossip, this_node, name, force).await?;
+    Ok(RemovedNode { name: name.to_owned(), removed: true, warning })
+}
+
+/// Runs the checks of [`remove_node`], and changes nothing.
+pub(crate) async fn check_removal(
+    member: &Member,
+    name: &str,
+    query: &UrlQuery,
+) -> Result<CheckedChange, RpcError> {
+    let manager = member.manager()?.with_quorum()?;
+    let force = is_set(query, "force");
+    check_volumes(manager, name, force)?;
+    let (gossip, this_node) = (&member.context.gossip, &member.membership.node);
+    let checked = manager.removal.check(gossip, this_node, name, force).await;
+    Ok(CheckedChange { consequence: checked.map_err(for_check)?.1 })
+}
+
+/// Runs the checks of a demotion, and changes nothing.
+pub(crate) async fn check_demotion(member: &Member, name: &str) -> Result<CheckedChange, RpcError> {
+    let nodes = member.manager()?.with_quorum()?.records.nodes(Read::Linearizable).await?;
+    let node = nodes.iter().find(|node| node.name == name);
+    let node = node.ok_or_else(|| for_check(no_such_node(name)))?;
+    node.check_demotion(nodes.iter(), |manager| is_manager_alive(member, manager))?;
+    Ok(CheckedChange { consequence: redundancy_warning_without(&nodes, name) })
+}
+
+/// A check never returns 404, so that the client can tell it from a daemon that has no such check.
+pub(crate) fn for_check(error: RpcError) -> RpcError {
+    match error.status == StatusCode::NOT_FOUND.as_u16() {
+        true => RpcError::bad_request(error.message),
+        false => error,
+    }
+}
+
+fn is_manager_alive(member: &Member, manager: &NodeRecord) -> bool {
+    let gossip_members = member.context.gossip.members();
+    gossip_members.borrow().iter().any(|m| m.name == manager.name && is_alive(m))
+}
+
+fn check_volumes(manager: &Manager, name: &str, force: bool) -> Result<(), RpcError> {
     if let Some(claim) = only_copy_on(&manager.view.read(), name).filter(|_| !force) {
         return Err(RpcError::conflict(format!(
             "node {name} has the only current copy of the volume {}/{}. Wait until `pontoon \
@@ -289,10 +335,7 @@ pub async fn remove_node(
             claim.name
         )));
     }
-
-    let (gossip, this_node) = (&member.context.gossip, &member.membership.node);
-    let warning = manager.removal.remove_by_name(gossip, this_node, name, force).await?;
-    Ok(RemovedNode { name: name.to_owned(), removed: true, warning })
+    Ok(())
 }
 
 #[cfg(test)]

@@ -16,8 +16,8 @@ use serde_json::Value;
 
 use crate::daemon::Daemon;
 use crate::{
-    administration, backups, cluster, counts, images, ingress, nodes, paths, periodic_jobs,
-    restore, shared, status, upgrade, volumes,
+    administration, backups, cluster, counts, images, nodes, paths, periodic_jobs, restore, shared,
+    status, traffic, upgrade, volumes,
 };
 
 /// The path prefix of Pontoon's own requests.
@@ -145,7 +145,12 @@ async fn route(
             daemon.member().await?.running.self_test().await.map(|v| json(&v))
         }
         (&Method::GET, ["paths"]) => Ok(json(&paths::survey(&daemon.member().await?).await)),
-        (&Method::GET, ["ingress"]) => ingress::list(daemon).await.map(|v| json(&v)),
+        (&Method::GET, ["access-log"]) => {
+            traffic::whole_log_for_root(daemon, query).await.map(|v| json(&v))
+        }
+        (&Method::GET, ["nodes", _, "removal" | "demotion"] | ["resume-deletions"]) => {
+            shared::route(daemon, &Identity::admin(), parts, boxed(body)).await
+        }
         (&Method::GET, ["nodes"]) => nodes::list(daemon).await.map(|v| json(&v)),
         (&Method::POST, ["nodes", name, "role"]) => {
             nodes::change_role(daemon, name, boxed(body)).await.map(|v| json(&v))
@@ -172,15 +177,9 @@ async fn route_images(
     body: Incoming,
 ) -> Result<Response<Body>, RpcError> {
     match (&parts.method, segments) {
-        (&Method::GET, ["images"]) => Ok(json(&images::list(daemon))),
-        (&Method::DELETE, ["images"]) => images::remove(daemon, query).await.map(|v| json(&v)),
-        (&Method::GET, ["images", "save"]) => images::save(daemon, query).await,
-        (&Method::POST, ["images", "load"]) => images::load(daemon, body).await.map(|v| json(&v)),
-        (&Method::POST, ["images", "import"]) => {
-            images::import(daemon, query, body).await.map(|v| json(&v))
+        (method, ["images", rest @ ..]) => {
+            images::serve(daemon, (method, rest, query), boxed(body)).await
         }
-        (&Method::POST, ["images", "tag"]) => images::tag(daemon, query).await.map(|v| json(&v)),
-        (&Method::POST, ["images", "pull"]) => images::pull(daemon, query, body).await,
         (method, ["backups", rest @ ..]) => {
             backups::serve(daemon, method, rest, query, boxed(body)).await
         }

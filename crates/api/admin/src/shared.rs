@@ -15,19 +15,21 @@ use crate::caller::Caller;
 use crate::daemon::Daemon;
 use crate::routes::{PREFIX, parse_query, segments, when_enforced};
 use crate::{
-    administration, channels, cluster, firewall, history, ingress, logs, nodes, pods, shared_data,
-    status, traffic,
+    administration, channels, cluster, firewall, history, images, ingress, logs, nodes, pods,
+    policies, shared_data, status, traffic,
 };
 
 /// The first segments of the paths that only this module serves.
-pub(crate) const OWN: [&str; 12] = [
+pub(crate) const OWN: [&str; 14] = [
     "changes",
     "channels",
     "closed-ports",
+    "ingress",
     "logs",
     "namespaces",
     "operations",
     "pods",
+    "policies",
     "problems",
     "requests",
     "silences",
@@ -117,6 +119,10 @@ pub(crate) async fn route(
         (_, ["page-links" | "page-sessions" | "page-host"]) => {
             return serve_dashboard(daemon, caller, Request::from_parts(parts.clone(), body)).await;
         }
+        (_, ["access-log" | "images" | "ingress" | "policies", ..]) => {
+            return serve_sites_and_images(daemon, caller, (&parts.method, &segments, query), body)
+                .await;
+        }
         (&Method::GET, ["site-addresses"]) => return Ok(json(&ingress::addresses(caller, query)?)),
         (&Method::GET, ["closed-ports"]) => {
             return Ok(json(&firewall::closed_ports(caller, query).await?));
@@ -135,6 +141,27 @@ pub(crate) async fn route(
     Ok(json(&value))
 }
 
+/// The requests of `pontoon ingress`, `domain`, `policy` and `image`.
+async fn serve_sites_and_images(
+    daemon: &Arc<dyn Daemon>,
+    caller: Caller<'_>,
+    (method, path, query): (&Method, &[&str], &UrlQuery),
+    body: Body,
+) -> Result<Response<Body>, RpcError> {
+    match (method, path) {
+        (&Method::GET, ["access-log"]) => Ok(json(&traffic::whole_log(caller, query).await?)),
+        (_, ["ingress", rest @ ..]) => {
+            ingress::serve(&daemon.member().await?, caller, (method, rest, query), body).await
+        }
+        (_, ["policies", rest @ ..]) => policies::serve(caller, (method, rest, query)).await,
+        (_, ["images", rest @ ..]) => {
+            caller.require_everything()?;
+            images::serve(daemon, (method, rest, query), body).await
+        }
+        _ => Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
+    }
+}
+
 /// The requests of `pontoon node`. A manager holds the keys of the cluster, so only administrators
 /// may change who is a member, and in which role.
 async fn serve_nodes(
@@ -143,8 +170,8 @@ async fn serve_nodes(
     (method, path, query): (&Method, &[&str], &UrlQuery),
     body: Body,
 ) -> Result<Response<Body>, RpcError> {
-    match *method {
-        Method::GET => caller.require("list", NODES, "")?,
+    match (method, path) {
+        (&Method::GET, ["nodes" | "disks"]) => caller.require("list", NODES, "")?,
         _ => caller.require_everything()?,
     }
     match (method, path) {
@@ -154,6 +181,13 @@ async fn serve_nodes(
             let _turn = caller.take_turn("disk measurements", 1)?;
             Ok(json(&pontoon_volumes::measure_disks(&caller.manager.volumes, node).await?))
         }
+        (&Method::GET, ["nodes", name, "removal"]) => {
+            Ok(json(&nodes::check_removal(&daemon.member().await?, name, query).await?))
+        }
+        (&Method::GET, ["nodes", name, "demotion"]) => {
+            Ok(json(&nodes::check_demotion(&daemon.member().await?, name).await?))
+        }
+        (&Method::GET, ["resume-deletions"]) => Ok(json(&nodes::check_deletions())),
         (&Method::POST, ["nodes", name, "role"]) => {
             Ok(json(&nodes::change_role(daemon, name, body).await?))
         }

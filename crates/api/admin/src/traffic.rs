@@ -4,6 +4,7 @@
 mod parameters;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use http::Response;
 use jiff::Timestamp;
@@ -16,13 +17,17 @@ use pontoon_http::{Body, UrlQuery};
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::settings::INGRESS_ACCESS_LOG;
 use pontoon_model::stack::StackName;
+use pontoon_proxy::ProxyPaths;
+use pontoon_rbac::Identity;
 use pontoon_route_stats::query::{Scope, StatsQuery, Window};
 use pontoon_stack_types::Stack;
 use pontoon_traffic::owners::ingresses_of;
 use pontoon_traffic::report::ClusterStats;
 use pontoon_traffic::requests::{self, RequestQuery};
+use tokio::task::spawn_blocking;
 
 use crate::caller::Caller;
+use crate::daemon::Daemon;
 use parameters::Parameters;
 
 /// The most steps in a report's series, and in each series of a summary.
@@ -89,12 +94,53 @@ async fn search(caller: Caller<'_>, query: &UrlQuery) -> Result<RequestList, Rpc
         scope: scope(caller, parameters.namespace()?, parameters.text("stack"))?,
         ..parameters.request_filters(Timestamp::now())?
     };
+    search_nodes(caller, &query).await
+}
+
+async fn search_nodes(caller: Caller<'_>, query: &RequestQuery) -> Result<RequestList, RpcError> {
     let _turn = caller.take_turn("request searches", USER_SEARCHES_MAX)?;
     let (nodes, down) = nodes(caller);
-    let mut list = requests::search(&caller.manager.dialer, &nodes, &query).await;
+    let mut list = requests::search(&caller.manager.dialer, &nodes, query).await;
     list.missing_nodes.extend(down);
     list.is_log_off = !INGRESS_ACCESS_LOG.is_on(caller.manager.view.read().setting_annotations());
     Ok(list)
+}
+
+/// Searches the whole access logs of all nodes. A request that matched no route belongs to no
+/// namespace, so the caller must be able to read all logs.
+pub(crate) async fn whole_log(
+    caller: Caller<'_>,
+    query: &UrlQuery,
+) -> Result<RequestList, RpcError> {
+    caller.require_logs("")?;
+    let scope = Scope { namespaces: visible_namespaces(caller), ingresses: None };
+    search_nodes(caller, &RequestQuery { scope, ..whole_log_filters(query)? }).await
+}
+
+/// On the socket: like [`whole_log`] on a manager. Any other node searches its own log.
+pub(crate) async fn whole_log_for_root(
+    daemon: &Arc<dyn Daemon>,
+    query: &UrlQuery,
+) -> Result<RequestList, RpcError> {
+    let member = daemon.member().await.ok();
+    if let Some(manager) = member.as_ref().and_then(|member| member.manager().ok())
+        && manager.view.is_synced()
+    {
+        return whole_log(Caller { user: &Identity::admin(), manager }, query).await;
+    }
+
+    let node = member.map(|member| member.membership.node).unwrap_or_default();
+    let config = daemon.config();
+    let directory = ProxyPaths::new(&config.data_dir, &config.run_dir).logs;
+    let query = whole_log_filters(query)?;
+    let search = spawn_blocking(move || requests::search_directory(&directory, &node, &query));
+    let result = search.await.map_err(|error| RpcError::internal(&error))?;
+    result.map_err(|error| RpcError::internal(&error))
+}
+
+fn whole_log_filters(query: &UrlQuery) -> Result<RequestQuery, RpcError> {
+    let parameters = Parameters::new(query, &["host", "since", "limit", "settled"])?;
+    Ok(RequestQuery { is_whole_log: true, ..parameters.request_filters(Timestamp::now())? })
 }
 
 /// Checks the caller's permission, and selects a namespace or one of its stacks.

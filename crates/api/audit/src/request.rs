@@ -27,9 +27,10 @@ use super::{AuditedClient, DOCKER, SOCKET, log_for, logs_reads};
 /// Larger bodies are left out, as in Kubernetes.
 const BODY_BYTES_MAX: usize = 100 << 10;
 /// Reads of the admin API that count as writes.
-const SECRET_READS: [&str; 4] = [
+const SECRET_READS: [&str; 5] = [
     "/pontoon/v1/backups/archive",
     "/pontoon/v1/backups/file",
+    "/pontoon/v1/images/save",
     "/pontoon/v1/kubeconfig",
     "/pontoon/v1/store/snapshot",
 ];
