@@ -19,6 +19,8 @@ mod node;
 mod notify;
 mod previews;
 mod restore;
+mod service;
+mod stack;
 mod stack_choice;
 mod time;
 mod top;
@@ -46,8 +48,7 @@ pub use db::{
 };
 pub use deploy::{
     AppOptions, DeployOptions, DockerfileOptions, GitOptions, KeptOption, PlanOptions,
-    RegistryCommand, RegistryOptions, RollbackOptions, StackCommand, StackOptions, TemplateCommand,
-    TemplateOptions,
+    RegistryCommand, RegistryOptions, RollbackOptions, TemplateCommand, TemplateOptions,
 };
 pub use everyday::{
     DomainCommand, EnvCommand, MaintenanceCommand, PreviewCommand, PromoteOptions, RestartOptions,
@@ -62,6 +63,8 @@ pub use notify::{
 };
 pub use previews::PreviewChanges;
 pub use restore::{BackupRestore, RehearsalCommand};
+pub use service::{ServiceCommand, ServiceRemoval};
+pub use stack::{GrantWords, StackCommand, StackOptions};
 pub use stack_choice::{StackAction, StackArgument, StackChoice};
 pub use time::{BackupTime, PastTime, RestoreTime, TimeError};
 pub use top::{Top, TopOrder, TopSubject};
@@ -157,7 +160,7 @@ pub enum ClientCommand {
     Rollback(RollbackOptions),
     /// List and change environment variables and secrets
     #[command(
-        after_help = "Examples:\n  pontoon env list\n  pontoon env set LOG_LEVEL=debug\n  pontoon env import .env.production --stack shop"
+        after_help = "Examples:\n  pontoon env ls\n  pontoon env set LOG_LEVEL=debug\n  pontoon env import .env.production --stack shop"
     )]
     Env(StackAction<EnvCommand>),
     /// Add, connect to, restore and upgrade databases
@@ -180,7 +183,7 @@ pub enum ClientCommand {
     Domain(StackAction<DomainCommand>),
     /// Manage preview environments for branches
     #[command(
-        after_help = "Examples:\n  pontoon preview enable --domain preview.example.com\n  pontoon deploy --preview new-checkout\n  pontoon preview list"
+        after_help = "Examples:\n  pontoon preview enable --domain preview.example.com\n  pontoon deploy --preview new-checkout\n  pontoon preview ls"
     )]
     Preview(StackAction<PreviewCommand>),
     /// Turn maintenance mode on or off
@@ -201,6 +204,11 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon stack ls\n  pontoon stack history shop\n  pontoon stack stop shop"
     )]
     Stack(StackOptions),
+    /// List and remove services, including those outside of stacks
+    #[command(
+        after_help = "Examples:\n  pontoon service ls\n  pontoon service rm worker --stack shop"
+    )]
+    Service(StackAction<ServiceCommand>),
     /// List and add app and database templates for `deploy --template`
     #[command(after_help = "Examples:\n  pontoon template ls\n  pontoon template add ./templates")]
     Template(TemplateOptions),
@@ -219,7 +227,7 @@ pub enum ClientCommand {
     Status(ClusterChoice),
     /// List all replicas (pods), or filter by stack or service
     #[command(
-        after_help = "Examples:\n  pontoon ps shop\n  pontoon ps shop_web -o wide\n  pontoon ps -A"
+        after_help = "Examples:\n  pontoon ps\n  pontoon ps web --stack shop -o wide\n  pontoon ps -A"
     )]
     Ps(Ps),
     /// Show CPU and memory usage for nodes or pods
@@ -227,7 +235,7 @@ pub enum ClientCommand {
     Top(Top),
     /// View, follow and search the logs of an app or pod
     #[command(
-        after_help = "Examples:\n  pontoon logs -f shop_web\n  pontoon logs web                                uses the current directory's stack\n  pontoon logs --previous hello-5d8f-x2v\n  pontoon logs shop --since 2d --grep timeout     searches all nodes and deleted pods"
+        after_help = "Examples:\n  pontoon logs -f                                 the current directory's stack\n  pontoon logs web --stack shop\n  pontoon logs --previous hello-5d8f-x2v\n  pontoon logs shop --since 2d --grep timeout     searches all nodes and deleted pods"
     )]
     Logs(Logs),
     /// Show request rates, errors and latency by app and route
@@ -242,12 +250,12 @@ pub enum ClientCommand {
     Requests(Box<RequestsOptions>),
     /// Run a command or open a shell in a service or pod
     #[command(
-        after_help = "Examples:\n  pontoon exec -it web -- sh\n  pontoon exec --new web -- npm run seed\n  pontoon exec shop_db -- pg_dumpall -U postgres > all.sql"
+        after_help = "Examples:\n  pontoon exec -it -- sh\n  pontoon exec --new web -- npm run seed\n  pontoon exec db --stack shop -- pg_dumpall -U postgres > all.sql"
     )]
     Exec(Exec),
     /// Forward a local port to a service, such as a database
     #[command(
-        after_help = "Examples:\n  pontoon port-forward db 5432\n  pontoon port-forward shop_web 8080:80"
+        after_help = "Examples:\n  pontoon port-forward db 5432\n  pontoon port-forward web 8080:80 --stack shop"
     )]
     PortForward(PortForward),
     /// Schedule cluster and volume backups to S3 or a directory

@@ -25,14 +25,16 @@ pub mod new_file;
 mod node;
 mod notify;
 mod operations;
+mod period;
 mod pod_problem;
 mod port_forward;
 mod project;
-pub mod ps;
+mod ps;
 mod registry;
 mod requests;
 pub mod resolver;
 pub mod secret;
+pub mod service;
 mod stack;
 pub mod stack_scope;
 mod status;
@@ -77,6 +79,7 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Preview(options) => stack::previews::run(global, options).await?,
         ClientCommand::Promote(options) => stack::promote::run(global, options).await?,
         ClientCommand::Stack(options) => stack::run(global, options).await?,
+        ClientCommand::Service(options) => service::run(global, options).await?,
         ClientCommand::Template(options) => template::run(global, options).await?,
         ClientCommand::Registry(options) => registry::run(global, options).await?,
         ClientCommand::Build(options) => build::run(global, options).await?,

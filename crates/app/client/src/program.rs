@@ -29,7 +29,6 @@ pub const SERVER_COMMANDS: &[&str] = &[
     "lock",
     "machine",
     "policy",
-    "service",
     "stop-pods",
     "uninstall",
     "up",

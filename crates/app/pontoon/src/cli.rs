@@ -21,7 +21,6 @@ mod machine;
 mod policy;
 #[cfg(test)]
 mod reference;
-mod service;
 mod values;
 
 use std::ffi::OsString;
@@ -47,7 +46,6 @@ pub(crate) use machine::{
 pub(crate) use policy::{PolicyCommand, PolicyQuestion};
 use pontoon_client::cli::{ClientCommand, help};
 pub(crate) use pontoon_client::cli::{DATA_DIR, Global, OutputFormat, RUN_DIR, environment};
-pub(crate) use service::{ServiceCommand, ServiceRemoval};
 
 /// Deploy and run containerized apps on your own Linux servers.
 #[derive(Parser)]
@@ -183,12 +181,6 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon import swarm --docker-host unix:///var/run/docker.sock --stack shop --dry-run"
     )]
     Import(ImportSource),
-    /// List and remove services, including those outside of stacks
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  pontoon service ls\n  pontoon service rm shop_worker"
-    )]
-    Service(ServiceCommand),
     /// Show Ingress domains, HTTPS certificates and access logs
     #[command(
         subcommand,

@@ -25,7 +25,10 @@ mod upgrade;
 
 use std::process::ExitCode;
 
-use pontoon_client::cli::{BackupCommand, BackupOptions, ClientCommand, ClusterChoice};
+use pontoon_client::cli::{
+    BackupCommand, BackupOptions, ClientCommand, ClusterChoice, ServiceCommand, ServiceRemoval,
+    StackAction, StackChoice,
+};
 use pontoon_client::command::{dial_stdio, licenses, print_completion, resolver, secret};
 
 pub(crate) use self::install::drop_removed_flags;
@@ -68,6 +71,11 @@ async fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Client(ClientCommand::Admin(command)) => {
             return admin::run(&global, command).await;
         }
+        CliCommand::Client(ClientCommand::Service(StackAction {
+            command: Some(ServiceCommand::Rm(ServiceRemoval { project: Some(name), confirm, .. })),
+            choice:
+                StackChoice { cluster: ClusterChoice { kubeconfig: None, context: None, .. }, .. },
+        })) => service::remove_project(&client, &global, &name, confirm).await?,
         CliCommand::Client(command) => return pontoon_client::command::run(&global, command).await,
         CliCommand::Daemon(options) => daemon::run(&global, options).await?,
         CliCommand::Up(options) => daemon::up(&global, options).await?,
@@ -86,7 +94,6 @@ async fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Image(command) => image::run(&client, output, command).await?,
         CliCommand::Compose(options) => compose::run(output, options)?,
         CliCommand::Import(source) => import::run(&client, &global, source).await?,
-        CliCommand::Service(command) => service::run(&client, &global, command).await?,
         CliCommand::Ingress(command) => ingress::run(&client, &global, command).await?,
         CliCommand::Policy(command) => policy::run(&client, output, command).await?,
         CliCommand::Machine(command) => return machine::run(&global, command).await,

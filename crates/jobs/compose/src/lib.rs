@@ -68,7 +68,7 @@ pub use lifetime::Lifetime;
 pub use listing::{DetailedListing, copied_entries};
 pub use pasted::load_pasted;
 pub use project::{ProjectOptions, load};
-pub use removal::remove_project;
+pub use removal::{ProjectObject, project_objects, remove_project};
 pub use semantics::{ProjectPath, range_without};
 pub use service::{
     BuildSource, DependencyCondition, PullPolicy, ServiceBuild, ServiceDependency, ServicePlaces,

@@ -1,4 +1,4 @@
-//! Options of `deploy`, `rollback`, `stack`, `template` and `registry`.
+//! Options of `deploy`, `rollback`, `template` and `registry`.
 
 use std::path::PathBuf;
 
@@ -9,20 +9,31 @@ use pontoon_model::grant::Grant;
 use super::cluster::ClusterChoice;
 use super::confirm::Confirm;
 use super::namespace::NamespaceChoice;
-use super::values::{host_name, idle_time, number, replicas, time_to_live, variable};
+use super::values::{host_name, number, replicas, time_to_live, variable};
+use super::{Confirm, StackArgument, StackChoice};
 
 /// What a command does with the plan of its deployment.
 #[derive(Args, Clone, Copy)]
+#[command(
+    mut_arg("dry_run", |option| option.help("Show the plan without deploying")),
+    mut_arg("yes", |option| option.help(
+        "Allow destructive changes to this stack, such as detaching a volume that contains data"
+    ))
+)]
 pub struct PlanOptions {
-    /// Show the plan without deploying
-    #[arg(long)]
-    pub dry_run: bool,
-    /// Allow destructive changes to this stack, such as detaching a volume that contains data
-    #[arg(long, short)]
-    pub yes: bool,
+    #[command(flatten)]
+    pub confirm: Confirm,
     /// Show the full build and deploy logs. This is the default when the output is piped
     #[arg(long)]
     pub verbose: bool,
+}
+
+impl std::ops::Deref for PlanOptions {
+    type Target = Confirm;
+
+    fn deref(&self) -> &Confirm {
+        &self.confirm
+    }
 }
 
 /// What a deployment takes from the last one, unless it is given.
@@ -275,8 +286,8 @@ pub struct DockerfileOptions {
 /// Options of `rollback`.
 #[derive(Args)]
 pub struct RollbackOptions {
-    /// Stack name [default: the stack of the current directory]
-    pub stack: Option<String>,
+    #[command(flatten)]
+    pub argument: StackArgument,
     /// Deployment number to roll back to [default: the last successful deployment of a different
     /// version]
     #[arg(long, value_name = "NUMBER", value_parser = number::<u32>)]
@@ -293,139 +304,7 @@ pub struct RollbackOptions {
     #[command(flatten)]
     pub plan: PlanOptions,
     #[command(flatten)]
-    pub namespace: NamespaceChoice,
-    #[command(flatten)]
-    pub cluster: ClusterChoice,
-}
-
-/// Options of `stack`.
-#[derive(Args)]
-pub struct StackOptions {
-    #[command(subcommand)]
-    pub command: StackCommand,
-    #[command(flatten)]
-    pub namespace: NamespaceChoice,
-    #[command(flatten)]
-    pub cluster: ClusterChoice,
-}
-
-#[derive(Subcommand)]
-pub enum StackCommand {
-    /// List the stacks
-    #[command(visible_alias = "list", after_help = "Examples:\n  pontoon stack ls")]
-    Ls {
-        /// List stacks in all namespaces
-        #[arg(long, short = 'A')]
-        all_namespaces: bool,
-    },
-    /// Show a stack's status, source, files and environment variable names
-    #[command(
-        after_help = "Examples:\n  pontoon stack show shop\n  pontoon stack show shop -o yaml     includes all values"
-    )]
-    Show {
-        /// Stack name [default: the stack of the current directory]
-        stack: Option<String>,
-    },
-    /// Show a stack's deployment history
-    #[command(after_help = "Examples:\n  pontoon stack history shop")]
-    History {
-        /// Stack name [default: the stack of the current directory]
-        stack: Option<String>,
-    },
-    /// Show a deployment's plan and log, and the build log for the latest commit
-    #[command(after_help = "Examples:\n  pontoon stack logs shop\n  pontoon stack logs shop 7")]
-    Logs {
-        /// Stack name [default: the stack of the current directory]
-        stack: Option<String>,
-        /// Deployment number [default: the latest]
-        #[arg(value_parser = number::<u32>)]
-        number: Option<u32>,
-    },
-    /// Redeploy a stack. If it deploys from Git, the latest commit is built first
-    #[command(after_help = "Examples:\n  pontoon stack redeploy shop")]
-    Redeploy {
-        /// Stack name
-        stack: String,
-        #[command(flatten)]
-        plan: PlanOptions,
-    },
-    /// Undo manual changes to services, so that they match the last successful deployment
-    #[command(after_help = "Examples:\n  pontoon stack restore shop")]
-    Restore {
-        /// Stack name
-        stack: String,
-        #[command(flatten)]
-        plan: PlanOptions,
-    },
-    /// Scale a stack to zero when it's idle, and start it on the next request
-    #[command(after_help = "Examples:\n  pontoon stack sleep staging --after 30m\n  \
-                            pontoon stack sleep staging --never")]
-    Sleep {
-        /// Stack name
-        stack: String,
-        /// Idle time before the stack goes to sleep, from 3s to 7d
-        #[arg(long, value_name = "DURATION", value_parser = idle_time)]
-        #[arg(required_unless_present = "never")]
-        after: Option<u32>,
-        /// Keep the stack awake
-        #[arg(long, conflicts_with = "after")]
-        never: bool,
-    },
-    /// Wake a sleeping stack without waiting for a request
-    #[command(after_help = "Examples:\n  pontoon stack wake staging")]
-    Wake {
-        /// Stack name
-        stack: String,
-    },
-    /// Stop all replicas in a stack. Volumes, environment variables and domains are kept
-    #[command(after_help = "Examples:\n  pontoon stack stop shop")]
-    Stop {
-        /// Stack name [default: the stack of the current directory]
-        stack: Option<String>,
-        #[command(flatten)]
-        plan: PlanOptions,
-    },
-    /// Start a stopped stack
-    #[command(after_help = "Examples:\n  pontoon stack start shop")]
-    Start {
-        /// Stack name [default: the stack of the current directory]
-        stack: Option<String>,
-        #[command(flatten)]
-        plan: PlanOptions,
-    },
-    /// Let a stack use a domain, port or other resource, and deploy any commit that was waiting for
-    /// this permission
-    #[command(
-        after_help = "Examples:\n  pontoon stack grant shop domain=www.example.com network=db_default\n  pontoon stack grant shop 'domain=*' 'port=*'\n\nThe kinds are domain, port, volume, network, secret, config, service, database, image, host-path, host-port, device, capability and privilege."
-    )]
-    Grant {
-        /// Stack name
-        stack: String,
-        /// Grants to add
-        #[arg(required = true, value_name = "KIND=VALUE")]
-        grants: Vec<Grant>,
-    },
-    /// Remove permissions (grants) that a stack no longer uses
-    #[command(after_help = "Examples:\n  pontoon stack revoke shop host-path=/srv/shop")]
-    Revoke {
-        /// Stack name
-        stack: String,
-        /// Grants to revoke, as listed by `stack show`
-        #[arg(required = true, value_name = "KIND=VALUE")]
-        grants: Vec<Grant>,
-    },
-    /// Stop deploying from Git automatically. The stack keeps running
-    #[command(after_help = "Examples:\n  pontoon stack unfollow shop")]
-    Unfollow {
-        /// Stack name
-        stack: String,
-    },
-    /// Remove a stack, including its services, history and builds. Volumes and variables are kept
-    #[command(after_help = "Examples:\n  pontoon stack rm shop")]
-    Rm {
-        /// Stack name
-        stack: String,
-    },
+    pub choice: StackChoice,
 }
 
 #[derive(Args)]

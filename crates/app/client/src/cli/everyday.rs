@@ -7,9 +7,8 @@ use clap::{Args, Subcommand};
 use pontoon_model::ingress_label::port_number;
 use pontoon_stack_types::DomainTarget;
 
-use super::cluster::ClusterChoice;
+use super::confirm::Confirm;
 use super::deploy::PlanOptions;
-use super::namespace::NamespaceChoice;
 use super::previews::PreviewChanges;
 use super::stack_choice::StackChoice;
 use super::values::{host_name, replicas, variable};
@@ -17,7 +16,11 @@ use super::values::{host_name, replicas, variable};
 #[derive(Subcommand)]
 pub enum EnvCommand {
     /// List the stack's environment variables
-    #[command(visible_alias = "ls", after_help = "Examples:\n  pontoon env list --show-values")]
+    #[command(
+        name = "ls",
+        visible_alias = "list",
+        after_help = "Examples:\n  pontoon env ls --show-values"
+    )]
     List {
         /// Also print the values, which may be secret
         #[arg(long)]
@@ -137,7 +140,7 @@ fn domain_target(text: &str) -> Result<DomainTarget, String> {
 #[derive(Subcommand)]
 pub enum PreviewCommand {
     /// List the stack's previews
-    #[command(visible_alias = "ls", after_help = "Examples:\n  pontoon preview list")]
+    #[command(name = "ls", visible_alias = "list", after_help = "Examples:\n  pontoon preview ls")]
     List,
     /// Turn previews on, or change their settings
     #[command(
@@ -146,7 +149,7 @@ pub enum PreviewCommand {
     Enable(PreviewChanges),
     /// Turn previews off, and delete all of them with their volumes
     #[command(after_help = "Examples:\n  pontoon preview disable")]
-    Disable,
+    Disable(Confirm),
     /// Delete a preview with its volumes
     #[command(
         visible_alias = "remove",
@@ -155,6 +158,8 @@ pub enum PreviewCommand {
     Rm {
         /// Name of the preview or its branch
         name: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }
 
@@ -174,15 +179,13 @@ pub enum MaintenanceCommand {
 #[derive(Args)]
 pub struct PromoteOptions {
     /// Stack whose images to deploy, such as your staging stack
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    #[arg(value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
     pub source: String,
-    /// Stack to deploy the images to [default: the stack of the current directory]
-    #[arg(long, visible_alias = "stack", value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
+    /// Stack to deploy the images to [default: --stack, or the stack of the current directory]
+    #[arg(long, value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
     pub to: Option<String>,
     #[command(flatten)]
     pub plan: PlanOptions,
     #[command(flatten)]
-    pub namespace: NamespaceChoice,
-    #[command(flatten)]
-    pub cluster: ClusterChoice,
+    pub choice: StackChoice,
 }

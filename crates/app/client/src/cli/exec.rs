@@ -4,17 +4,15 @@ use std::net::IpAddr;
 
 use clap::Args;
 
-use super::{ClusterChoice, NamespaceChoice};
+use super::StackChoice;
 
 /// Options of `exec`.
 #[derive(Args)]
 pub struct Exec {
-    /// Pod, service, app or single-service stack. If there are several replicas, a running one is
-    /// picked for you
-    #[arg(value_name = "NAME")]
-    pub pod: String,
-    #[command(flatten)]
-    pub namespace: NamespaceChoice,
+    /// Service, replica, stack or pod. If there are several replicas, a running one is picked for
+    /// you [default: the stack's only service, or web]
+    #[arg(value_name = "SERVICE")]
+    pub name: Option<String>,
     /// Run in a one-off container with the service's image, environment variables, networks and
     /// volumes
     #[arg(long, conflicts_with = "container")]
@@ -32,24 +30,24 @@ pub struct Exec {
     #[arg(last = true, required = true)]
     pub command: Vec<String>,
     #[command(flatten)]
-    pub cluster: ClusterChoice,
+    pub choice: StackChoice,
 }
 
 /// Options of `port-forward`.
 #[derive(Args)]
+#[command(allow_missing_positional = true)]
 pub struct PortForward {
-    /// Service, app or pod to forward to
-    pub name: String,
+    /// Service, replica, stack or pod to forward to [default: the stack's only service, or web]
+    #[arg(value_name = "SERVICE")]
+    pub name: Option<String>,
     /// TCP port to forward. Use LOCAL:PORT for a different local port, or 0:PORT for any free port
     #[arg(value_name = "[LOCAL:]PORT", value_parser = ports)]
     pub ports: (u16, u16),
-    #[command(flatten)]
-    pub namespace: NamespaceChoice,
     /// Local address to listen on. Anyone who can reach it can connect without logging in
     #[arg(long, default_value = "127.0.0.1")]
     pub address: IpAddr,
     #[command(flatten)]
-    pub cluster: ClusterChoice,
+    pub choice: StackChoice,
 }
 
 /// The local and the remote port.

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 
 use super::ClusterChoice;
 use super::Confirm;
+use super::StackChoice;
 use super::values::{past, time_to_live};
 
 #[derive(Args)]
@@ -60,17 +61,17 @@ pub enum NotifyCommand {
     },
     /// Mute alerts for a while. When the silence ends, you get alerts for any open problems
     #[command(
-        after_help = "Examples:\n  pontoon notify silence cart -n shop --for 7d\n  pontoon notify silence --for 1h --comment upgrade     mutes all alerts"
+        after_help = "Examples:\n  pontoon notify silence cart -n shop --for 7d\n  pontoon notify silence --all --for 1h --comment upgrade"
     )]
     Silence {
-        #[command(flatten)]
-        subject: SilenceSubject,
         /// How long to mute alerts, such as 2h or 7d
-        #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = time_to_live)]
+        #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = time_to_live)]
         seconds: u32,
         /// Reason for the silence, shown to other users
         #[arg(long, value_name = "TEXT")]
         comment: Option<String>,
+        #[command(flatten)]
+        subject: SilenceSubject,
     },
     /// End a silence
     #[command(after_help = "Examples:\n  pontoon notify unsilence cart -n shop")]
@@ -87,12 +88,16 @@ pub struct ChannelName {
 }
 
 #[derive(Args)]
+#[command(mut_arg("namespace", |option| option.help("Namespace [default: all namespaces and nodes]")))]
 pub struct SilenceSubject {
-    /// An app, stack, host, volume or node [default: all]
+    /// An app, service, stack, host, volume or node [default: the current directory's stack, or
+    /// everything outside of a project]
     pub name: Option<String>,
-    /// Namespace [default: all namespaces and nodes]
-    #[arg(long, short)]
-    pub namespace: Option<String>,
+    /// All alerts, even in a project's directory
+    #[arg(long, conflicts_with_all = ["name", "stack"])]
+    pub all: bool,
+    #[command(flatten)]
+    pub choice: StackChoice,
 }
 
 #[derive(Args)]

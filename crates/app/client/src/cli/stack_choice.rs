@@ -13,7 +13,7 @@ use crate::output::UsageError;
 #[derive(Args, Clone)]
 pub struct StackChoice {
     /// Stack name [default: the stack of the current directory]
-    #[arg(long, short, global = true, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, short, global = true, value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
     pub stack: Option<String>,
     #[command(flatten)]
     pub namespace: NamespaceChoice,

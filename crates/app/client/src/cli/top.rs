@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{ClusterChoice, NamespaceOptions};
+use super::StackChoice;
 
 /// Options of `top`.
 #[derive(Args)]
@@ -16,7 +16,7 @@ pub struct Top {
     #[arg(long, global = true, value_enum, value_name = "RESOURCE")]
     pub sort_by: Option<TopOrder>,
     #[command(flatten)]
-    pub cluster: ClusterChoice,
+    pub choice: StackChoice,
 }
 
 /// What `top` shows.
@@ -29,14 +29,15 @@ pub enum TopSubject {
     /// Show each pod's usage
     #[command(
         visible_alias = "pod",
-        after_help = "Examples:\n  pontoon top pods shop_web\n  pontoon top pods -A --sort-by memory\n  pontoon top pods -l app=web --containers"
+        after_help = "Examples:\n  pontoon top pods web\n  pontoon top pods -A --sort-by memory\n  pontoon top pods -l app=web --containers"
     )]
     Pods {
-        /// Only show pods in this stack, service or app
-        #[arg(conflicts_with = "all_namespaces")]
+        /// Only show this service, replica, stack or pod
+        #[arg(value_name = "SERVICE", conflicts_with = "all_namespaces")]
         name: Option<String>,
-        #[command(flatten)]
-        scope: NamespaceOptions,
+        /// Show the pods of all stacks and namespaces
+        #[arg(long, short = 'A', conflicts_with = "stack")]
+        all_namespaces: bool,
         /// Show each container
         #[arg(long)]
         containers: bool,

@@ -1,21 +1,22 @@
 //! Options of `traffic` and `requests`.
 
 use clap::Args;
-use jiff::Timestamp;
 
-use super::values::{past, time_to_live};
-use super::{ClusterChoice, NamespaceChoice};
+use super::{PastTime, StackArgument, StackChoice};
+
+const PERIOD_SECONDS_MAX: u32 = 7 * 86_400;
 
 /// Options of `traffic`.
 #[derive(Args)]
 pub struct TrafficOptions {
-    /// Show this stack's routes. Without a stack, lists the apps in all namespaces that you can see
-    pub stack: Option<String>,
     #[command(flatten)]
-    pub namespace: NamespaceChoice,
-    /// How far to look back, from 1m to 7d
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = period)]
-    pub since: u32,
+    pub argument: StackArgument,
+    /// List all the apps that you can see. This is the default outside of a project
+    #[arg(long, conflicts_with_all = ["stack", "stack_name"])]
+    pub all: bool,
+    /// How far to look back, as a time or a duration, from 1m to 7d ago
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = period_start)]
+    pub since: PastTime,
     /// Only show this hostname's routes. Also works for apps that aren't stacks
     #[arg(long)]
     pub host: Option<String>,
@@ -23,16 +24,25 @@ pub struct TrafficOptions {
     #[arg(long, value_name = "PATTERN")]
     pub route: Option<String>,
     #[command(flatten)]
-    pub cluster: ClusterChoice,
+    pub choice: StackChoice,
+}
+
+impl TrafficOptions {
+    /// The length of the period in seconds. Prints how a local time was read.
+    pub fn period(&self) -> u32 {
+        let _start = self.since.resolve("--since");
+        u32::try_from(self.since.age().as_secs()).unwrap_or_default().min(PERIOD_SECONDS_MAX)
+    }
 }
 
 /// Options of `requests`.
 #[derive(Args)]
 pub struct RequestsOptions {
-    /// Only search this stack, instead of the whole namespace
-    pub stack: Option<String>,
     #[command(flatten)]
-    pub namespace: NamespaceChoice,
+    pub argument: StackArgument,
+    /// Search the whole namespace. This is the default outside of a project
+    #[arg(long, conflicts_with_all = ["stack", "stack_name"])]
+    pub all: bool,
     /// Status code or class, such as 502 or 5xx
     #[arg(long)]
     pub status: Option<String>,
@@ -51,12 +61,12 @@ pub struct RequestsOptions {
     /// HTTP method, such as POST
     #[arg(long)]
     pub method: Option<String>,
-    /// Search since this time, such as 30m or 2026-01-31T12:00Z
-    #[arg(long, value_name = "TIME", value_parser = past)]
-    pub since: Option<Timestamp>,
+    /// Search since this time, such as 30m or "yesterday 10:00"
+    #[arg(long, value_name = "TIME")]
+    pub since: Option<PastTime>,
     /// Search up to this time
-    #[arg(long, value_name = "TIME", value_parser = past, conflicts_with = "follow")]
-    pub until: Option<Timestamp>,
+    #[arg(long, value_name = "TIME", conflicts_with = "follow")]
+    pub until: Option<PastTime>,
     /// Number of recent requests to show, up to 1000
     #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub tail: u16,
@@ -64,13 +74,16 @@ pub struct RequestsOptions {
     #[arg(long, short)]
     pub follow: bool,
     #[command(flatten)]
-    pub cluster: ClusterChoice,
+    pub choice: StackChoice,
 }
 
-/// In seconds.
-fn period(text: &str) -> anyhow::Result<u32> {
-    let seconds = time_to_live(text).ok().filter(|seconds| (60..=7 * 86_400).contains(seconds));
-    seconds.ok_or_else(|| anyhow::anyhow!("expected a duration from 1m to 7d, such as 24h"))
+fn period_start(text: &str) -> anyhow::Result<PastTime> {
+    let time: PastTime = text.parse()?;
+    anyhow::ensure!(
+        (60..=PERIOD_SECONDS_MAX.into()).contains(&time.age().as_secs()),
+        "expected a time from 1m to 7d ago, such as 24h"
+    );
+    Ok(time)
 }
 
 fn milliseconds(text: &str) -> anyhow::Result<u32> {
@@ -87,6 +100,7 @@ mod tests {
     fn durations_need_a_unit_and_have_a_range() {
         let parsed = ["500ms", "1.5s", "500", "-1s"].map(|text| milliseconds(text).ok());
         assert_eq!(parsed, [Some(500), Some(1_500), None, None]);
-        assert_eq!(["7d", "8d", "30s"].map(|text| period(text).ok()), [Some(604_800), None, None]);
+        let ages = ["7d", "8d", "30s"].map(|text| Some(period_start(text).ok()?.age().as_secs()));
+        assert_eq!(ages, [Some(604_800), None, None]);
     }
 }

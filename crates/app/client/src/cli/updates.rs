@@ -12,8 +12,9 @@ use super::deploy::PlanOptions;
 pub enum UpdatesCommand {
     /// List newer images for all stacks in the namespace, or for --stack
     #[command(
-        visible_alias = "ls",
-        after_help = "Examples:\n  pontoon updates list\n  pontoon updates list -A --output json"
+        name = "ls",
+        visible_alias = "list",
+        after_help = "Examples:\n  pontoon updates ls\n  pontoon updates ls -A --output json"
     )]
     List {
         /// Check stacks in all namespaces

@@ -1,33 +1,30 @@
 //! Options of `ps` and `logs`.
 
 use clap::Args;
-use jiff::Timestamp;
 
-use super::values::{number, past};
-use super::{ClusterChoice, NamespaceChoice, NamespaceOptions};
+use super::values::number;
+use super::{PastTime, StackChoice};
 
 /// Options of `ps`.
 #[derive(Args)]
 pub struct Ps {
-    /// Only show pods in this stack, service or app
-    #[arg(conflicts_with = "all_namespaces")]
+    /// Only show this service, replica, stack or pod
+    #[arg(value_name = "SERVICE", conflicts_with = "all_namespaces")]
     pub name: Option<String>,
+    /// List the replicas of all stacks and namespaces
+    #[arg(long, short = 'A', conflicts_with = "stack")]
+    pub all_namespaces: bool,
     #[command(flatten)]
-    pub scope: NamespaceOptions,
-    #[command(flatten)]
-    pub cluster: ClusterChoice,
+    pub choice: StackChoice,
 }
 
 /// Options of `logs`.
 #[derive(Args, Clone)]
 #[command(group = clap::ArgGroup::new("search").multiple(true).conflicts_with_all(["follow", "previous"]))]
 pub struct Logs {
-    /// Pod, app, service or stack, as NAME or KIND/NAME. When searching, you can also use
-    /// NAMESPACE/NAME
-    #[arg(value_name = "NAME")]
-    pub pod: String,
-    #[command(flatten)]
-    pub namespace: NamespaceChoice,
+    /// Service, replica, stack or pod [default: the whole stack]
+    #[arg(value_name = "SERVICE")]
+    pub name: Option<String>,
     /// Container name, if the pod has more than one
     #[arg(long, short)]
     pub container: Option<String>,
@@ -40,13 +37,13 @@ pub struct Logs {
     /// Show logs from before the container's last restart
     #[arg(long, short)]
     pub previous: bool,
-    /// Search logs since this time, such as 2d or 2026-01-31T12:00Z. Covers all nodes and includes
+    /// Search logs since this time, such as 2d or "yesterday 10:00". Covers all nodes and includes
     /// deleted pods
-    #[arg(long, value_name = "TIME", group = "search", value_parser = past)]
-    pub since: Option<Timestamp>,
+    #[arg(long, value_name = "TIME", group = "search")]
+    pub since: Option<PastTime>,
     /// Search up to this time
-    #[arg(long, value_name = "TIME", group = "search", value_parser = past)]
-    pub until: Option<Timestamp>,
+    #[arg(long, value_name = "TIME", group = "search")]
+    pub until: Option<PastTime>,
     /// Search for lines that contain this text
     #[arg(long, value_name = "TEXT", group = "search", allow_hyphen_values = true)]
     pub grep: Option<String>,
@@ -54,5 +51,5 @@ pub struct Logs {
     #[arg(long, short, requires = "grep")]
     pub ignore_case: bool,
     #[command(flatten)]
-    pub cluster: ClusterChoice,
+    pub choice: StackChoice,
 }

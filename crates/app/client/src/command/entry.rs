@@ -48,8 +48,9 @@ impl Target {
             Err(error) => return Err(suggest_namespace(namespace, error)),
         }
 
-        let missing = || format!("pod or application {name:?} not found; see `pontoon ps -A`");
-        let found = Application::resolve_strictly(client, namespace, name).await?;
+        let title = name.strip_prefix("stack/").unwrap_or(name);
+        let missing = || format!("pod or application {title:?} not found; see `pontoon ps -A`");
+        let found = Application::resolve(client, namespace, name).await?;
         Ok(Self::Service(found.with_context(missing)?.into_service()?))
     }
 
@@ -87,6 +88,7 @@ impl Target {
 }
 
 pub(super) fn no_running_pod(namespace: &str, name: &str) -> String {
+    let name = name.strip_prefix("stack/").unwrap_or(name);
     let argument = StackName::new(namespace, name).argument();
     format!("{name} has no running pod; see `pontoon ps {argument}`")
 }

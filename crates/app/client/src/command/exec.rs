@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 
 use self::session::PodCommand;
 use super::entry::{Target, no_running_pod};
-use super::namespace_choice::{Subject, choose};
+use super::resolver;
 use crate::cli::{Exec, Global};
 use crate::client::DaemonClient;
 
@@ -23,9 +23,10 @@ pub(super) async fn run(global: &Global, options: Exec) -> anyhow::Result<ExitCo
         bail!("-it requires a terminal as standard input; use -i alone for a pipe or file");
     }
 
-    let client = DaemonClient::choose(global, &options.cluster).await?;
-    let Exec { pod, namespace, new, container, stdin, tty, command, .. } = options;
-    let namespace = choose(&client, &namespace, Subject::Application(&pod)).await?;
+    let client = DaemonClient::choose(global, &options.choice.cluster).await?;
+    let Exec { name, choice, new, container, stdin, tty, command } = options;
+    let resolver::Target { namespace, name: pod, .. } =
+        resolver::Target::choose(&client, &choice, name.as_deref()).await?;
     let mut options = PodCommand { namespace, pod, container, command, new, stdin, tty };
     let target = Target::find(&client, &options.namespace, &options.pod).await?;
     client.announce();

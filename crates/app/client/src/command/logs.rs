@@ -18,9 +18,8 @@ use pontoon_backoff::{Backoff, Schedule};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::namespace_choice::{Subject, choose};
 use super::pod_problem;
-use super::resolver::Application;
+use super::resolver::{Application, Target};
 use crate::cli::{Global, Logs, OutputFormat};
 use crate::client::{DaemonClient, explain_not_found, is_not_found, suggest_namespace};
 use crate::output::{self, Stdout};
@@ -36,14 +35,13 @@ const BACKOFF: Schedule = Schedule::new(LIST_INTERVAL, Duration::from_secs(16));
 
 /// `pontoon logs`.
 pub(super) async fn run(global: &Global, options: &Logs) -> anyhow::Result<()> {
-    let client = DaemonClient::choose(global, &options.cluster).await?;
+    let client = DaemonClient::choose(global, &options.choice.cluster).await?;
     if options.since.is_some() || options.until.is_some() || options.grep.is_some() {
         return search::run(&client, global.output, options).await;
     }
-    let namespace =
-        &choose(&client, &options.namespace, Subject::Application(&options.pod)).await?;
-    let result = print(&client, global.output, namespace, options).await;
-    result.map_err(|error| suggest_namespace(namespace, error))
+    let target = Target::choose(&client, &options.choice, options.name.as_deref()).await?;
+    let result = print(&client, global.output, &target, options).await;
+    result.map_err(|error| suggest_namespace(&target.namespace, error))
 }
 
 /// Prints the log of the pod with this name, or else the logs of the application.
@@ -53,17 +51,17 @@ pub(super) async fn run(global: &Global, options: &Logs) -> anyhow::Result<()> {
 async fn print(
     client: &DaemonClient,
     output: OutputFormat,
-    namespace: &str,
+    target: &Target,
     options: &Logs,
 ) -> anyhow::Result<()> {
-    let name = &options.pod;
-    let missing = match pod::open(client, namespace, options).await {
+    let Target { namespace, name, .. } = target;
+    let missing = match pod::open(client, target, options).await {
         Ok(log) => return pod::print(log).await,
         Err(error) if is_not_found(&error) => error,
         Err(error) => return Err(pod_problem::explain(client, namespace, name, error).await),
     };
     let Some(application) = &Application::resolve(client, namespace, name).await? else {
-        let error = explain_not_found("pod or application", name, "ps -A")(missing);
+        let error = explain_not_found("pod or application", target.title(), "ps -A")(missing);
         return Err(pod_problem::explain(client, namespace, name, error).await);
     };
 

@@ -12,6 +12,8 @@ use pontoon_model::names::NAMESPACE_SYSTEM;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::resolver;
+use super::stack_scope::{self, StackScope};
 use crate::cli::{
     ChannelName, Confirm, Global, NewChannel, NotifyCommand, NotifyOptions, OutputFormat, Question,
     SilenceSubject,
@@ -171,6 +173,43 @@ fn table(channels: &[ListedChannel]) -> TextTable {
     table
 }
 
+/// The namespace and the name that a silence is about.
+async fn find_subject(
+    client: &DaemonClient,
+    SilenceSubject { name, all, choice }: SilenceSubject,
+) -> anyhow::Result<(Option<String>, Option<String>)> {
+    let namespace = choice.namespace.given.clone();
+    let is_named = choice.stack.is_some();
+    let Some(name) = name else {
+        // `-n` alone means the whole namespace.
+        let is_whole = all || (namespace.is_some() && !is_named);
+        let scope = if is_whole { None } else { stack_scope::find(client, &choice).await? };
+        let Some(StackScope { stack, is_implied }) = scope else { return Ok((namespace, None)) };
+        if is_implied {
+            output::note("this is only for this directory's stack; add --all for all alerts");
+        }
+        return Ok((Some(stack.namespace), Some(stack.name)));
+    };
+
+    // As messages and the dashboard write it.
+    match name.split_once('/') {
+        Some(("node", name)) => return Ok((None, Some(name.to_owned()))),
+        Some((namespace, name)) => return Ok((Some(namespace.to_owned()), Some(name.to_owned()))),
+        None => {}
+    }
+    // The name can be that of a node or a host, which a broken project must not stand in the way of.
+    let stack = match stack_scope::find(client, &choice).await {
+        Ok(Some(scope)) => scope.stack,
+        Err(error) if is_named => return Err(error),
+        _ => return Ok((namespace, Some(name))),
+    };
+    Ok(match resolver::full_service_name(client, &stack, &name).await? {
+        Some(service) => (Some(stack.namespace), Some(service)),
+        None if is_named => (Some(stack.namespace), Some(name)),
+        None => (namespace, Some(name)),
+    })
+}
+
 async fn silence(
     client: &DaemonClient,
     output: OutputFormat,
@@ -178,12 +217,7 @@ async fn silence(
     seconds: u32,
     comment: Option<String>,
 ) -> anyhow::Result<()> {
-    // As messages and the dashboard write it.
-    let (namespace, name) = match subject.name.as_deref().and_then(|name| name.split_once('/')) {
-        Some(("node", name)) => (None, Some(name.to_owned())),
-        Some((namespace, name)) => (Some(namespace.to_owned()), Some(name.to_owned())),
-        None => (subject.namespace, subject.name.clone()),
-    };
+    let (namespace, name) = find_subject(client, subject).await?;
     let body = json!(NewSilence { namespace, name, seconds, comment });
     let result = Whole::<Silence>::new(client.call(Method::PUT, SILENCES, Some(&body)).await?)?;
 

@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::entry::{self, Socket, Target, no_running_pod};
-use super::namespace_choice::{Subject, choose};
+use super::resolver;
 use crate::cli::{Global, PortForward};
 use crate::client::DaemonClient;
 use crate::{output, terminal};
@@ -26,9 +26,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 struct Forwarder {
     client: DaemonClient,
-    namespace: String,
+    named: resolver::Target,
     target: Target,
-    options: PortForward,
+    port: u16,
 }
 
 /// Forwards connections until Ctrl-C.
@@ -36,21 +36,22 @@ struct Forwarder {
 /// # Errors
 /// When the local port is taken, or the user cannot enter the service.
 pub(super) async fn run(global: &Global, options: PortForward) -> anyhow::Result<()> {
-    let (name, (local, port)) = (options.name.clone(), options.ports);
+    let (local, port) = options.ports;
     let address = SocketAddr::new(options.address, local);
     let listener = TcpListener::bind(address).await;
     let listener = listener.with_context(|| {
         format!("could not listen on {address}; use 0:{port} to pick a free port")
     })?;
 
-    let client = DaemonClient::choose(global, &options.cluster).await?;
-    let namespace = choose(&client, &options.namespace, Subject::Application(&name)).await?;
-    let target = Target::find(&client, &namespace, &name).await?;
+    let client = DaemonClient::choose(global, &options.choice.cluster).await?;
+    let named = resolver::Target::choose(&client, &options.choice, options.name.as_deref()).await?;
+    let target = Target::find(&client, &named.namespace, &named.name).await?;
+    let name = options.name.unwrap_or_else(|| named.title().to_owned());
     client.announce();
     let _awake = target.wake(&client).await?;
 
     // A refusal or a wrong port must not wait for the first connection.
-    let forwarder = Forwarder { client, namespace, target, options };
+    let forwarder = Forwarder { client, named, target, port };
     relay::probe(forwarder.connect(Duration::ZERO).await?).await?;
 
     let address = listener.local_addr()?;
@@ -92,8 +93,7 @@ impl Forwarder {
 
     /// Waits this long for a ready task, and then takes any that runs.
     async fn connect(&self, timeout: Duration) -> anyhow::Result<Socket> {
-        let PortForward { name, ports: (_, port), .. } = &self.options;
-        let namespace = &self.namespace;
+        let Self { named: resolver::Target { namespace, name, .. }, port, .. } = self;
         let begun = Instant::now();
         let pod = loop {
             let pod = self.target.pod(&self.client).await?;

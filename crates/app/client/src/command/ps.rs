@@ -1,4 +1,4 @@
-//! `pontoon ps`, and other lists whose tables the Kubernetes API renders.
+//! `pontoon ps`, whose table the Kubernetes API renders.
 
 use anyhow::Context;
 use http::{Method, header};
@@ -7,11 +7,11 @@ use pontoon_http::full;
 use pontoon_http::percent::encode;
 use serde_json::Value;
 
-use super::namespace_choice::{Subject, choose_scope};
 use super::namespaces::{self, Listing};
-use super::resolver::display_name::display_name;
+use super::resolver::PodFilter;
+use super::resolver::display_name::ReplicaName;
 use super::{pod_problem, resolver};
-use crate::cli::{Global, NamespaceOptions, OutputFormat, Ps};
+use crate::cli::{Global, OutputFormat, Ps};
 use crate::client::{DaemonClient, error_for_status, is_not_found, request};
 use crate::output::{self, Stdout};
 
@@ -19,31 +19,17 @@ use crate::output::{self, Stdout};
 const AS_TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
 
 pub(super) async fn run(global: &Global, options: &Ps) -> anyhow::Result<()> {
-    let Ps { name, scope, cluster } = options;
-    let client = DaemonClient::choose(global, cluster).await?;
-    print_list(&client, global.output, scope, "pods", name.as_deref()).await
-}
-
-/// Prints a list of objects: as the table that the server renders, or as JSON or YAML. With the name
-/// of an application, it only has the objects with the labels of that application's pods.
-///
-/// # Errors
-/// When the server rejects the request.
-pub async fn print_list(
-    client: &DaemonClient,
-    output: OutputFormat,
-    scope: &NamespaceOptions,
-    resource: &str,
-    name: Option<&str>,
-) -> anyhow::Result<()> {
-    let scope = choose_scope(client, scope, Subject::application_or_listing(name)).await?;
-    let scope = scope.as_deref();
-    let selector = resolver::selector(client, scope, name).await?;
-    let query = selector.map(|labels| format!("?labelSelector={}", encode(&labels)));
-    let query = query.unwrap_or_default();
-    let path = |namespace: Option<&str>| {
-        format!("/api/v1{}/{resource}{query}", namespaces::segment(namespace))
+    let Ps { name, all_namespaces, choice } = options;
+    let client = &DaemonClient::choose(global, &choice.cluster).await?;
+    let output = global.output;
+    let filter = match all_namespaces {
+        true => PodFilter::default(),
+        false => PodFilter::choose(client, choice, name.as_deref(), "ps -A").await?,
     };
+    let scope = filter.namespace.as_deref();
+    let query = filter.query(None);
+    let path =
+        |namespace: Option<&str>| format!("/api/v1{}/pods{query}", namespaces::segment(namespace));
 
     if output == OutputFormat::Json || output == OutputFormat::Yaml {
         let fetch = async |namespace: Option<&str>| client.get(&path(namespace)).await;
@@ -64,10 +50,8 @@ pub async fn print_list(
         return Ok(());
     }
 
-    print_table(&table, output, has_namespaces)?;
-    if resource == "pods" {
-        pod_problem::print_reasons(client, &table).await;
-    }
+    print_table(&table, output, has_namespaces, filter.spans_stacks())?;
+    pod_problem::print_reasons(client, &table).await;
     Ok(())
 }
 
@@ -80,7 +64,12 @@ async fn get_table(client: &DaemonClient, path: &str) -> anyhow::Result<Value> {
 
 /// Prints a table of the server, with its lower-priority columns for `--output wide`. Priority 0 is
 /// the highest.
-fn print_table(table: &Value, output: OutputFormat, with_namespace: bool) -> anyhow::Result<()> {
+fn print_table(
+    table: &Value,
+    output: OutputFormat,
+    with_namespace: bool,
+    spans_stacks: bool,
+) -> anyhow::Result<()> {
     let columns =
         table["columnDefinitions"].as_array().context("the server did not send a table")?;
     let columns_shown: Vec<usize> = (0..columns.len())
@@ -93,16 +82,25 @@ fn print_table(table: &Value, output: OutputFormat, with_namespace: bool) -> any
         .map(|column| output::text(&columns[*column]["name"]).to_uppercase())
         .collect();
     let mut rows: Vec<Vec<String>> = Vec::new();
-    let service_of = |row: &Value| display_name(&row["object"]["metadata"]);
-    let has_services = resolver::items(&table["rows"]).any(|row| service_of(row).is_some());
+    let replica_of = |row: &Value| ReplicaName::of(&row["object"]["metadata"]);
+    let replicas = Vec::from_iter(resolver::items(&table["rows"]).filter_map(replica_of));
+    let has_services = !replicas.is_empty();
+    let has_stacks = spans_stacks && replicas.iter().any(|replica| replica.stack.is_some());
     if has_services {
         headings.insert(0, "SERVICE".to_owned());
+    }
+    if has_stacks {
+        headings.insert(0, "STACK".to_owned());
     }
     for row in table["rows"].as_array().into_iter().flatten() {
         let mut cells: Vec<String> =
             columns_shown.iter().map(|column| output::text(&row["cells"][*column])).collect();
+        let replica = replica_of(row);
         if has_services {
-            cells.insert(0, service_of(row).unwrap_or_else(|| "-".to_owned()));
+            cells.insert(0, output::or_dash(replica.as_ref().map(|replica| &replica.name)));
+        }
+        if has_stacks {
+            cells.insert(0, output::or_dash(replica.and_then(|replica| replica.stack)));
         }
         if with_namespace {
             cells.insert(0, output::text(&row["object"]["metadata"]["namespace"]));

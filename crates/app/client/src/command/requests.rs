@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
-use jiff::{SignedDuration, Timestamp};
+use anyhow::Context;
+use jiff::SignedDuration;
 use pontoon_admin_types::services::traffic::{LoggedRequest, RequestList};
 use serde_json::json;
 
-use super::namespace_choice::{Subject, choose};
-use super::traffic::{is_table, latency, require_all_nodes, warn_about};
+use super::period::Period;
+use super::traffic::{
+    TrafficScope, choose_stack, is_table, latency, require_all_nodes, warn_about,
+};
 use super::transfer::with_options;
 use crate::cli::{Global, OutputFormat, RequestsOptions};
 use crate::client::{DaemonClient, suggest_namespace};
@@ -20,12 +22,14 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
 const FOLLOW_LIMIT: u16 = 1_000;
 
 pub(super) async fn run(global: &Global, options: &RequestsOptions) -> anyhow::Result<()> {
-    let is_reversed = options.since.zip(options.until).is_some_and(|(since, until)| since > until);
-    ensure!(!is_reversed, "--since must be earlier than --until");
-    let client = DaemonClient::choose(global, &options.cluster).await?;
-    let subject = Subject::stack_or_listing(options.stack.as_deref());
-    let namespace = &choose(&client, &options.namespace, subject).await?;
-    let list = search(&client, namespace, options, options.since, options.tail).await;
+    let period = Period::resolve(options.since.as_ref(), options.until.as_ref())?;
+    let choice = options.choice.with_argument(&options.argument)?;
+    let client = DaemonClient::choose(global, &choice.cluster).await?;
+    let ignores_project = options.all || options.host.is_some();
+    let stack = choose_stack(&client, &choice, ignores_project, "requests --all").await?;
+    let scope = &TrafficScope::new(&client, &choice, stack).await?;
+    let namespace = &scope.namespace;
+    let list = search(&client, scope, options, period, options.tail).await;
     let list = list.map_err(|error| suggest_namespace(namespace, error))?;
 
     print(global.output, &list.requests)?;
@@ -36,7 +40,7 @@ pub(super) async fn run(global: &Global, options: &RequestsOptions) -> anyhow::R
         );
     }
     if options.follow {
-        return follow(&client, global.output, namespace, options, list).await;
+        return follow(&client, global.output, scope, options, period, list).await;
     }
     if list.requests.is_empty() {
         output::note(&format!("no matching requests in the namespace {namespace}"));
@@ -52,22 +56,22 @@ pub(super) async fn run(global: &Global, options: &RequestsOptions) -> anyhow::R
 
 async fn search(
     client: &DaemonClient,
-    namespace: &str,
+    scope: &TrafficScope,
     options: &RequestsOptions,
-    since: Option<Timestamp>,
+    period: Period,
     limit: u16,
 ) -> anyhow::Result<RequestList> {
     let parameters = [
-        ("namespace", Some(namespace.to_owned())),
-        ("stack", options.stack.clone()),
+        ("namespace", Some(scope.namespace.clone())),
+        ("stack", scope.stack.clone()),
         ("host", options.host.clone()),
         ("route", options.route.clone()),
         ("path", options.path.clone()),
         ("method", options.method.clone()),
         ("status", options.status.clone()),
         ("minMs", options.slower_than.map(|milliseconds| milliseconds.to_string())),
-        ("since", since.map(|time| time.to_string())),
-        ("until", options.until.map(|time| time.to_string())),
+        ("since", period.since.map(|time| time.to_string())),
+        ("until", period.until.map(|time| time.to_string())),
         ("limit", Some(limit.to_string())),
         ("settled", Some(options.follow.to_string())),
     ];
@@ -80,21 +84,21 @@ async fn search(
 async fn follow(
     client: &DaemonClient,
     format: OutputFormat,
-    namespace: &str,
+    scope: &TrafficScope,
     options: &RequestsOptions,
+    mut period: Period,
     mut previous: RequestList,
 ) -> anyhow::Result<()> {
     let mut reported = BTreeSet::new();
-    let mut since = options.since;
     loop {
         let missing = &previous.missing_nodes;
         missing.iter().filter(|missing| !reported.contains(&missing.node)).for_each(warn_about);
         reported = missing.iter().map(|missing| missing.node.clone()).collect();
 
         let until = previous.until.context("the manager didn't say where its search ended")?;
-        since = since.max(Some(until.checked_add(SignedDuration::from_secs(1))?));
+        period.since = period.since.max(Some(until.checked_add(SignedDuration::from_secs(1))?));
         tokio::time::sleep(FOLLOW_INTERVAL).await;
-        previous = search(client, namespace, options, since, FOLLOW_LIMIT).await?;
+        previous = search(client, scope, options, period, FOLLOW_LIMIT).await?;
         if previous.is_truncated {
             output::note("warning: skipped some requests to keep up; add filters to see them all");
         }

@@ -2,7 +2,9 @@
 //! just `web`, or a stack such as `shop`.
 
 pub(super) mod display_name;
+mod filter;
 mod short_name;
+mod target;
 mod workload;
 
 use anyhow::{Context, bail};
@@ -15,12 +17,15 @@ use pontoon_model::resource::{JOBS, Resource, STACKS};
 use pontoon_model::stack::StackName;
 use serde_json::Value;
 
+pub(super) use self::filter::PodFilter;
 pub use self::short_name::directory_stack;
-use self::short_name::namesakes;
+use self::short_name::{enclosing_stack, namesakes};
+pub use self::target::Target;
+pub(super) use self::target::{UnknownService, full_service_name, service_name, with_owner};
 use self::workload::collection;
 pub use self::workload::{KINDS, Workload, items};
 use super::pod_problem;
-use crate::client::{DaemonClient, is_not_found, suggest_namespace};
+use crate::client::{DaemonClient, is_not_found};
 use crate::output;
 
 /// A workload, or all workloads of a stack.
@@ -52,30 +57,6 @@ impl Application {
         }
     }
 
-    /// Like [`Self::resolve`], for a command that can change data.
-    ///
-    /// # Errors
-    /// Also when the name is that of an application and of another service of this directory.
-    pub async fn resolve_strictly(
-        client: &DaemonClient,
-        namespace: &str,
-        name: &str,
-    ) -> anyhow::Result<Option<Self>> {
-        let Some(found) = Self::find(client, namespace, name).await? else {
-            return Self::find_service(client, namespace, name).await;
-        };
-
-        let mut others = namesakes(Workload::all_services(client, namespace).await?, name);
-        others.retain(|other| found.workloads.iter().all(|own| own.path() != other.path()));
-        if !others.is_empty()
-            && let Some(stack) = directory_stack(client, namespace).await?
-            && let Some(other) = short_name::of_stack(others, &stack)
-        {
-            bail!("{name} could mean {} or {}; specify which one", found.name, other.title());
-        }
-        Ok(Some(found))
-    }
-
     /// The service with this name in its stack's file. Says which service that is.
     ///
     /// # Errors
@@ -95,7 +76,7 @@ impl Application {
             .find(|(stack, short)| *short != name && name.starts_with(&format!("{}_", stack.name)))
         {
             Some((stack, _)) => Some(stack.name),
-            None => directory_stack(client, namespace).await?,
+            None => enclosing_stack(client, namespace).await?,
         };
         let service = short_name::choose(services, name, stack.as_deref())?;
         let sidecar = service.sidecar(name);
@@ -133,7 +114,7 @@ impl Application {
         if workloads.is_empty() {
             workloads = namesakes(Workload::all_services(client, namespace).await?, name);
             if !workloads.is_empty()
-                && let Some(current) = directory_stack(client, namespace).await?
+                && let Some(current) = enclosing_stack(client, namespace).await?
             {
                 workloads.retain(|service| {
                     service.stack_service().is_some_and(|(stack, _)| {
@@ -229,56 +210,45 @@ impl Application {
         client.get(&format!("/api/v1/namespaces/{namespace}/pods?labelSelector={selector}")).await
     }
 
-    /// A stack stands for its only service. Jobs, such as its migration, do not count, and neither
-    /// do added databases. If all services run one image, as those of a Procfile do, it stands for
-    /// `web`.
+    /// A stack stands for its only service, or else for the one with the stack's name, or else for
+    /// `web`. Jobs, such as its migration, do not count, and neither do added databases.
     pub fn into_service(mut self) -> anyhow::Result<Self> {
         if !self.is_stack {
             return Ok(self);
         }
 
-        let names = Vec::from_iter(self.workloads.iter().map(Workload::title)).join(", ");
+        let stack = self.name.strip_prefix("stack/").unwrap_or(&self.name);
+        let names = Vec::from_iter(self.workloads.iter().map(Workload::short_name)).join(", ");
         self.workloads.retain(|workload| workload.resource.kind != JOBS.kind);
         if !self.workloads.iter().all(Workload::is_added_database) {
             self.workloads.retain(|workload| !workload.is_added_database());
         }
-        let is_web =
-            |workload: &Workload| workload.stack_service().is_some_and(|(_, name)| name == "web");
-        let image =
-            self.workloads.iter().find(|workload| is_web(workload)).and_then(Workload::image);
-        if image.is_some() && self.workloads.iter().all(|workload| workload.image() == image) {
-            self.workloads.retain(is_web);
+        let has = |name: &&str| self.workloads.iter().any(|it| it.short_name() == *name);
+        if let Some(main) = [stack, "web"].into_iter().find(has)
+            && self.workloads.len() > 1
+        {
+            output::note(&format!("using the service {main} of {stack}"));
+            self.workloads.retain(|workload| workload.short_name() == main);
         }
         let only = self.workloads.pop().filter(|_| self.workloads.is_empty());
         only.and_then(|workload| Self::of_workload(&self.namespace, workload))
-            .with_context(|| format!("choose a service in {}: {names}", self.name))
+            .with_context(|| format!("choose a service of {stack}: {names}"))
     }
-}
-
-/// The label selector of an application's pods; `None` without a name, or for all namespaces.
-///
-/// # Errors
-/// When there is no such application.
-pub async fn selector(
-    client: &DaemonClient,
-    namespace: Option<&str>,
-    name: Option<&str>,
-) -> anyhow::Result<Option<String>> {
-    let Some((namespace, name)) = namespace.zip(name) else { return Ok(None) };
-    let found = Application::resolve(client, namespace, name).await;
-    let found = found.map_err(|error| suggest_namespace(namespace, error))?;
-    let missing = || format!("application {name:?} not found; see `pontoon stack ls -A`");
-    let found = found.with_context(missing)?;
-
-    found.note_sleep(client).await;
-    Ok(Some(found.selector))
 }
 
 /// The pod with this name, or else a running pod of the application.
 ///
 /// # Errors
-/// When the application has no running pod, or is a stack with several services.
+/// When the application has no running pod, or is a stack without a main service.
 pub async fn pod(
+    client: &DaemonClient,
+    namespace: &str,
+    name: &str,
+) -> anyhow::Result<Option<Pod>> {
+    Target::in_namespace(client, namespace.to_owned(), name).await?.pod(client).await
+}
+
+async fn pod_by_full_name(
     client: &DaemonClient,
     namespace: &str,
     name: &str,
@@ -319,6 +289,8 @@ mod tests {
             (DEPLOYMENTS, "shop", "db"),
             (DEPLOYMENTS, "blog", "web"),
             (JOBS, "blog", "migrate"),
+            (DEPLOYMENTS, "mail", "in"),
+            (DEPLOYMENTS, "mail", "out"),
         ];
         let workloads = services.map(|(resource, stack, service)| {
             let metadata = json!({
@@ -358,11 +330,12 @@ mod tests {
     }
 
     #[test]
-    fn a_stack_stands_only_for_a_single_service() {
+    fn a_stack_stands_for_its_only_service_or_for_web() {
         let service = |name| stack(name).unwrap().into_service().map(|service| service.name);
 
         assert_eq!(service("blog").unwrap(), "blog_web");
-        assert!(service("shop").unwrap_err().to_string().ends_with("shop_web, shop_db"));
+        assert_eq!(service("shop").unwrap(), "shop_web");
+        assert!(service("mail").unwrap_err().to_string().ends_with("of mail: in, out"));
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod implied;
 pub(super) mod plan;
 pub(super) mod previews;
 pub(super) mod promote;
+mod removal;
 pub(super) mod retained;
 mod show;
 mod site_check;
@@ -18,10 +19,7 @@ pub(crate) mod sleep;
 pub(super) mod updates;
 pub(super) mod wait;
 
-use std::time::{Duration, Instant};
-
 use anyhow::{Context, anyhow, bail, ensure};
-use http::Method;
 use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_stack_types::plan::ANNOTATION_EXACT;
 use pontoon_stack_types::rollback::{has_only_lasting_changes, rollback_target};
@@ -31,76 +29,117 @@ use serde_json::json;
 use self::client::{StackClient, new_request};
 use self::plan::{Deployer, accept};
 use super::deploy::git::NextCommit;
-use super::namespace_choice::{Subject, choose_scope, choose_stack};
+use super::namespace_choice::{Subject, choose_scope};
+use super::stack_scope::{self, StackScope};
 use crate::cli::{
-    Global, NamespaceOptions, OutputFormat, PlanOptions, RollbackOptions, StackCommand,
-    StackOptions,
+    Confirm, Global, NamespaceOptions, OutputFormat, Question, RollbackOptions, StackArgument,
+    StackChoice, StackCommand, StackOptions,
 };
-use crate::client::{DaemonClient, explain_not_found};
-use crate::output;
-
-const NAME_ADVICE: &str = "specify the stack name, or run this in your project's directory";
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
-const REMOVAL_PAUSE: Duration = Duration::from_millis(200);
+use crate::client::DaemonClient;
+use crate::output::{self, UsageError};
 
 pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Result<()> {
-    let (cluster, output) = (&DaemonClient::choose(global, &options.cluster).await?, global.output);
-    let name = match &options.command {
+    let StackOptions { mut command, choice } = options;
+    let cluster = &DaemonClient::choose(global, &choice.cluster).await?;
+    let output = global.output;
+    let mut grants = Vec::new();
+    let argument = match &mut command {
         StackCommand::Ls { all_namespaces } => {
-            let (namespace, all_namespaces) = (options.namespace, *all_namespaces);
-            let scope = NamespaceOptions { namespace, all_namespaces };
-            let namespace = choose_scope(cluster, &scope, Subject::Listing).await?;
-            return show::list(cluster, namespace.as_ref(), output).await;
+            return list(cluster, choice, *all_namespaces, output).await;
         }
-        StackCommand::Show { stack }
-        | StackCommand::History { stack }
-        | StackCommand::Logs { stack, .. }
-        | StackCommand::Stop { stack, .. }
-        | StackCommand::Start { stack, .. } => stack.clone(),
-        StackCommand::Redeploy { stack, .. }
-        | StackCommand::Restore { stack, .. }
-        | StackCommand::Sleep { stack, .. }
-        | StackCommand::Wake { stack }
-        | StackCommand::Grant { stack, .. }
-        | StackCommand::Revoke { stack, .. }
-        | StackCommand::Unfollow { stack }
-        | StackCommand::Rm { stack } => Some(stack.clone()),
+        StackCommand::Logs { argument, number } => {
+            if number.is_none() {
+                *number = take_number(cluster, &choice, argument).await;
+            }
+            argument.clone()
+        }
+        StackCommand::Grant(words) | StackCommand::Revoke(words) => {
+            let argument;
+            (argument, grants) = words.parse()?;
+            argument
+        }
+        StackCommand::Show { argument }
+        | StackCommand::History { argument }
+        | StackCommand::Stop { argument, .. }
+        | StackCommand::Start { argument, .. }
+        | StackCommand::Redeploy { argument, .. }
+        | StackCommand::Reset { argument, .. }
+        | StackCommand::Sleep { argument, .. }
+        | StackCommand::Wake { argument }
+        | StackCommand::Unfollow { argument, .. }
+        | StackCommand::Rm { argument, .. } => argument.clone(),
     };
-    let is_implied = name.is_none();
-    let chosen = choose_stack(cluster, &options.namespace, name, NAME_ADVICE).await?;
-    let client = StackClient { cluster, namespace: &chosen.namespace, name: &chosen.name };
-    let deployer = |plan: &PlanOptions| Deployer::new(client, *plan, output).implied(is_implied);
-    match &options.command {
+    let StackScope { stack, is_implied } =
+        stack_scope::require(cluster, &choice.with_argument(&argument)?).await?;
+    let client = StackClient { cluster, namespace: &stack.namespace, name: &stack.name };
+    let deployer = |plan| Deployer::new(client, plan, output).implied(is_implied);
+    match command {
         StackCommand::Ls { .. } => unreachable!("the list was printed above"),
         StackCommand::Show { .. } => show::stack(client, output).await,
         StackCommand::History { .. } => show::history(client, output).await,
-        StackCommand::Logs { number, .. } => show::logs(client, *number, output).await,
+        StackCommand::Logs { number, .. } => show::logs(client, number, output).await,
         StackCommand::Redeploy { plan, .. } => redeploy(deployer(plan)).await,
-        StackCommand::Restore { plan, .. } => restore(deployer(plan)).await,
+        StackCommand::Reset { plan, .. } => reset(deployer(plan)).await,
         StackCommand::Stop { plan, .. } => set_stopped(deployer(plan), true).await,
         StackCommand::Start { plan, .. } => set_stopped(deployer(plan), false).await,
-        StackCommand::Sleep { after, .. } => sleep::set(client, *after, output).await,
+        StackCommand::Sleep { after, .. } => sleep::set(client, after, output).await,
         StackCommand::Wake { .. } => sleep::wake(client, output).await,
-        StackCommand::Grant { grants, .. } => grants::give(client, grants, output).await,
-        StackCommand::Revoke { grants, .. } => grants::revoke(client, grants, output).await,
-        StackCommand::Unfollow { .. } => unfollow(client, output).await,
-        StackCommand::Rm { .. } => remove(client, output).await,
+        StackCommand::Grant(_) => grants::give(client, &grants, output).await,
+        StackCommand::Revoke(_) => grants::revoke(client, &grants, output).await,
+        StackCommand::Unfollow { confirm, .. } => {
+            unfollow(client, confirm, is_implied, output).await
+        }
+        StackCommand::Rm { confirm, .. } => removal::run(client, confirm, is_implied, output).await,
     }
 }
 
-async fn unfollow(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
+async fn list(
+    cluster: &DaemonClient,
+    choice: StackChoice,
+    all_namespaces: bool,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    if let Some(name) = &choice.stack {
+        let text = format!("`stack ls` lists all stacks; to see one, use `stack show {name}`");
+        return Err(UsageError(text).into());
+    }
+    let scope = NamespaceOptions { namespace: choice.namespace, all_namespaces };
+    let namespace = choose_scope(cluster, &scope, Subject::Listing).await?;
+    show::list(cluster, namespace.as_ref(), output).await
+}
+
+/// In `stack logs 7`, the only argument is a deployment if something else chooses the stack.
+async fn take_number(
+    cluster: &DaemonClient,
+    choice: &StackChoice,
+    argument: &mut StackArgument,
+) -> Option<u32> {
+    let number = argument.name.as_ref()?.parse().ok()?;
+    let scope = stack_scope::find(cluster, choice).await.ok()??;
+    argument.name.take_if(|name| *name != scope.stack.name).map(|_| number)
+}
+
+async fn unfollow(
+    client: StackClient<'_>,
+    confirm: Confirm,
+    is_implied: bool,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
     let (name, argument) = (client.name, client.id().argument());
     let unfollow = |spec: &mut StackSpec| {
         ensure!(
             spec.version.is_deployable(),
             "{name} has never been built; remove it with `pontoon stack rm {argument}`"
         );
-        spec.git
-            .take()
-            .map(drop)
-            .with_context(|| format!("{name} doesn't deploy from a Git branch"))
+        spec.git.take().with_context(|| format!("{name} doesn't deploy from a Git branch"))
     };
-    change(client, unfollow).await?;
+    let url = unfollow(&mut client.get().await?.spec)?.url;
+    let effect = format!("This stops deploying {argument} from {url}. The stack keeps running.");
+    if confirm.ask(output, &Question::undoable(effect).implied(is_implied))?.is_dry_run() {
+        return Ok(());
+    }
+
+    change(client, |spec| unfollow(spec).map(drop)).await?;
     output::print_result(
         output,
         &json!({ "stack": name }),
@@ -109,11 +148,12 @@ async fn unfollow(client: StackClient<'_>, output: OutputFormat) -> anyhow::Resu
 }
 
 /// Deploys the last good deployment again, with its images, and without its steps and jobs.
-async fn restore(deployer: Deployer<'_>) -> anyhow::Result<()> {
+async fn reset(deployer: Deployer<'_>) -> anyhow::Result<()> {
     let client = deployer.client;
     let (stack, name) = (client.get().await?, client.name);
     let current = client.deployment(stack.status.current).await?;
     let current = current.with_context(|| format!("no deployment of {name} has succeeded"))?;
+    deployer.confirm_target("discards all changes since the last successful deployment of")?;
     if current.spec.version != stack.spec.version {
         output::note(&format!("discarding the changes from deployment {}", stack.status.latest));
     }
@@ -155,6 +195,10 @@ async fn set_stopped(deployer: Deployer<'_>, is_stopped: bool) -> anyhow::Result
     if is_running && !is_stopped && !stack.spec.version.stopped {
         let result = json!({"namespace": client.namespace, "stack": name});
         return output::print_result(deployer.output, &result, &format!("{name} is not stopped"));
+    }
+
+    if is_stopped {
+        deployer.confirm_target("stops all replicas of")?;
     }
 
     let set = |Stack { spec, .. }: &mut Stack| {
@@ -256,10 +300,10 @@ async fn redeploy(deployer: Deployer<'_>) -> anyhow::Result<()> {
 }
 
 pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyhow::Result<()> {
-    let cluster = &DaemonClient::choose(global, &options.cluster).await?;
-    let is_implied = options.stack.is_none();
-    let StackName { namespace, name } =
-        choose_stack(cluster, &options.namespace, options.stack, NAME_ADVICE).await?;
+    let choice = options.choice.with_argument(&options.argument)?;
+    let cluster = &DaemonClient::choose(global, &choice.cluster).await?;
+    let StackScope { stack: StackName { namespace, name }, is_implied } =
+        stack_scope::require(cluster, &choice).await?;
     let client = StackClient { cluster, namespace: &namespace, name: &name };
     let is_misplaced_number = options.restore_data == Some(None) && name.parse::<u32>().is_ok();
     let stack = client.get().await.map_err(|error| match is_misplaced_number {
@@ -336,43 +380,4 @@ fn note_reverted(present: &StackVersion, target: &StackVersion) {
             ));
         }
     }
-}
-
-async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
-    let (name, began) = (client.name, Instant::now());
-    let deleted = client.cluster.call(Method::DELETE, &client.path(), None).await;
-    let spec = deleted.map_err(explain_not_found("stack", name, "stack ls"))?["spec"].take();
-    let rest = match (spec["version"]["preview"].is_object(), spec["previews"].is_object()) {
-        (true, _) => " with its volumes",
-        (_, true) => " with its previews; its own volumes stay",
-        _ => "; its volumes stay",
-    };
-
-    let spinner = output::spinner(format!("removing {name}"));
-    while let Some(stack) =
-        client.find().await?.filter(|stack| stack.metadata.deletion_timestamp.is_some())
-    {
-        if began.elapsed() > REMOVAL_TIMEOUT {
-            bail!(
-                "timed out waiting for {name} to be removed (the cluster will keep trying): {}",
-                stack.status.cause
-            );
-        }
-        tokio::time::sleep(REMOVAL_PAUSE).await;
-    }
-    drop(spinner);
-
-    let version = &spec["version"];
-    let variables = if !version["variables"].is_object() || version["preview"].is_object() {
-        ""
-    } else if retained::read(client).await.is_ok_and(|all| !all.is_empty()) {
-        ". Deploy the same project again to get its environment variables back"
-    } else {
-        ". This cluster hasn't kept its environment variables"
-    };
-    output::print_result(
-        output,
-        &json!({"stack": name, "state": "removed"}),
-        &format!("{name} is removed{rest}{variables}"),
-    )
 }

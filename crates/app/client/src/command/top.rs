@@ -3,17 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use pontoon_http::percent::encode;
 use pontoon_model::quantity;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::namespace_choice::{Subject, choose_scope};
 use super::namespaces::{self, Listing};
-use super::resolver;
+use super::resolver::PodFilter;
 use crate::cli::{Global, OutputFormat, Top, TopOrder, TopSubject};
 use crate::client::{DaemonClient, is_refusal};
-use crate::output::{self, TextTable};
+use crate::output::{self, TextTable, UsageError};
 
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
 
@@ -46,30 +44,37 @@ struct Row {
 /// # Errors
 /// When this node is no manager, or the selector is invalid.
 pub(super) async fn run(global: &Global, top: Top) -> anyhow::Result<()> {
-    let (client, output) = (DaemonClient::choose(global, &top.cluster).await?, global.output);
-    let mut selectors = Vec::from_iter(top.selector.filter(|labels| !labels.is_empty()));
-    let mut namespace = None;
-    if let Some(TopSubject::Pods { name, scope, .. }) = &top.subject {
-        let name = name.as_deref();
-        namespace = choose_scope(&client, scope, Subject::application_or_listing(name)).await?;
-        selectors.extend(resolver::selector(&client, namespace.as_deref(), name).await?);
+    let Top { subject, selector, sort_by, choice } = &top;
+    if matches!(subject, Some(TopSubject::Nodes)) && choice.stack.is_some() {
+        let text = "nodes belong to no stack; run `pontoon top pods` with --stack";
+        return Err(UsageError(text.to_owned()).into());
     }
-    let query = format!("?labelSelector={}", encode(&selectors.join(",")));
+    let client = DaemonClient::choose(global, &choice.cluster).await?;
+    let output = global.output;
+    let pods =
+        async |name: Option<&str>| PodFilter::choose(&client, choice, name, "top pods -A").await;
 
-    let containers = match top.subject {
-        Some(TopSubject::Pods { containers, .. }) => containers,
-        subject => match print_nodes(&client, output, &query, top.sort_by).await {
-            // A user who may not see the nodes gets their pods.
-            Err(error) if subject.is_none() && is_refusal(&error) => false,
-            result => return result,
-        },
+    let filter = match subject {
+        Some(TopSubject::Pods { all_namespaces: true, .. }) => PodFilter::default(),
+        Some(TopSubject::Pods { name, .. }) => pods(name.as_deref()).await?,
+        None if choice.stack.is_some() => pods(None).await?,
+        _ => {
+            let query = PodFilter::default().query(selector.as_deref());
+            match print_nodes(&client, output, &query, *sort_by).await {
+                // A user who may not see the nodes gets their pods.
+                Err(error) if subject.is_none() && is_refusal(&error) => PodFilter::default(),
+                result => return result,
+            }
+        }
     };
+    let containers = matches!(subject, Some(TopSubject::Pods { containers: true, .. }));
+    let query = filter.query(selector.as_deref());
 
     let fetch = async |namespace: Option<&str>| {
         client.get(&format!("{METRICS}{}/pods{query}", namespaces::segment(namespace))).await
     };
     let Listing { document: metrics, has_namespaces } =
-        namespaces::list(&client, namespace.as_deref(), "items", fetch).await?;
+        namespaces::list(&client, filter.namespace.as_deref(), "items", fetch).await?;
     let rows = sorted(each(&metrics["items"]).map(pod_row).collect(), top.sort_by);
     if rows.is_empty() && matches!(output, OutputFormat::Table | OutputFormat::Wide) {
         output::note("no metrics found; they appear a few seconds after a pod starts");

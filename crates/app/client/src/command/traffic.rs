@@ -5,11 +5,13 @@ use pontoon_admin_types::services::traffic::{
     AppTraffic, MissingNode, OTHER_PATHS, RouteTraffic, TrafficReport, TrafficSeries,
     TrafficSummary, TrafficTotals,
 };
+use pontoon_model::stack::StackName;
 use pontoon_units::format_span;
 
 use super::namespace_choice::{Subject, choose};
+use super::stack_scope;
 use super::transfer::with_options;
-use crate::cli::{Global, OutputFormat, TrafficOptions};
+use crate::cli::{Global, OutputFormat, StackChoice, TrafficOptions};
 use crate::client::{DaemonClient, suggest_namespace};
 use crate::output::{self, TextTable};
 
@@ -17,14 +19,50 @@ use crate::output::{self, TextTable};
 const ROUTES_SHOWN: usize = 20;
 
 pub(super) async fn run(global: &Global, options: &TrafficOptions) -> anyhow::Result<()> {
-    let client = DaemonClient::choose(global, &options.cluster).await?;
-    if options.stack.is_none() && options.host.is_none() && options.route.is_none() {
-        return list_apps(&client, global.output, options).await;
+    let choice = options.choice.with_argument(&options.argument)?;
+    let period = options.period();
+    let client = DaemonClient::choose(global, &choice.cluster).await?;
+    let ignores_project = options.all || options.host.is_some();
+    let stack = choose_stack(&client, &choice, ignores_project, "traffic --all").await?;
+    if stack.is_none() && options.host.is_none() && options.route.is_none() {
+        return list_apps(&client, global.output, options, period).await;
     }
-    let subject = Subject::stack_or_listing(options.stack.as_deref());
-    let namespace = &choose(&client, &options.namespace, subject).await?;
-    let shown = show_routes(&client, global.output, namespace, options).await;
-    shown.map_err(|error| suggest_namespace(namespace, error))
+    let scope = TrafficScope::new(&client, &choice, stack).await?;
+    let shown = show_routes(&client, global.output, &scope, options, period).await;
+    shown.map_err(|error| suggest_namespace(&scope.namespace, error))
+}
+
+/// The stack of `traffic` or `requests`. A hostname may belong to any app, so it `ignores_project`.
+pub(super) async fn choose_stack(
+    client: &DaemonClient,
+    choice: &StackChoice,
+    ignores_project: bool,
+    everything: &str,
+) -> anyhow::Result<Option<StackName>> {
+    if ignores_project && choice.stack.is_none() {
+        return Ok(None);
+    }
+    stack_scope::for_list(client, choice, everything).await
+}
+
+/// A namespace, or one of its stacks.
+pub(super) struct TrafficScope {
+    pub namespace: String,
+    pub stack: Option<String>,
+}
+
+impl TrafficScope {
+    pub(super) async fn new(
+        client: &DaemonClient,
+        choice: &StackChoice,
+        stack: Option<StackName>,
+    ) -> anyhow::Result<Self> {
+        if let Some(StackName { namespace, name }) = stack {
+            return Ok(Self { namespace, stack: Some(name) });
+        }
+        let namespace = choose(client, &choice.namespace, Subject::Listing).await?;
+        Ok(Self { namespace, stack: None })
+    }
 }
 
 pub(super) fn is_table(output: OutputFormat) -> bool {
@@ -43,8 +81,8 @@ pub(super) fn require_all_nodes(missing: &[MissingNode]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn print_no_requests(options: &TrafficOptions) -> std::io::Result<()> {
-    output::print_line(&no_requests(options.route.as_deref(), options.since))
+fn print_no_requests(options: &TrafficOptions, period: u32) -> std::io::Result<()> {
+    output::print_line(&no_requests(options.route.as_deref(), period))
 }
 
 fn no_requests(route: Option<&str>, period_seconds: u32) -> String {
@@ -62,15 +100,16 @@ async fn list_apps(
     client: &DaemonClient,
     format: OutputFormat,
     options: &TrafficOptions,
+    period: u32,
 ) -> anyhow::Result<()> {
     let parameters = [
-        ("namespace", options.namespace.given.clone()),
-        ("period", Some(options.since.to_string())),
+        ("namespace", options.choice.namespace.given.clone()),
+        ("period", Some(period.to_string())),
     ];
     let path = with_options("/pontoon/v1/traffic/summary".to_owned(), &parameters);
     let summary = client.get_as::<TrafficSummary>(&path).await?;
     if summary.known.apps.is_empty() && is_table(format) {
-        print_no_requests(options)?;
+        print_no_requests(options, period)?;
     } else {
         output::print(format, summary.document(), |_| app_table(&summary.known.apps))?;
     }
@@ -80,13 +119,14 @@ async fn list_apps(
 async fn show_routes(
     client: &DaemonClient,
     format: OutputFormat,
-    namespace: &str,
+    scope: &TrafficScope,
     options: &TrafficOptions,
+    period: u32,
 ) -> anyhow::Result<()> {
     let parameters = [
-        ("namespace", Some(namespace.to_owned())),
-        ("stack", options.stack.clone()),
-        ("period", Some(options.since.to_string())),
+        ("namespace", Some(scope.namespace.clone())),
+        ("stack", scope.stack.clone()),
+        ("period", Some(period.to_string())),
         ("host", options.host.clone()),
         ("route", options.route.clone()),
     ];
@@ -96,9 +136,9 @@ async fn show_routes(
     if !is_table(format) {
         output::print_document(format, response.document())?;
     } else if report.totals.requests == 0 {
-        print_no_requests(options)?;
+        print_no_requests(options, period)?;
     } else {
-        output::print_line(&headline(&report.totals, options.since))?;
+        output::print_line(&headline(&report.totals, period))?;
         output::print_line("")?;
         let count = if format == OutputFormat::Wide { usize::MAX } else { ROUTES_SHOWN };
         output::print(format, response.document(), |_| match options.route {

@@ -11,17 +11,18 @@ use pontoon_http::percent::encode;
 
 use crate::cli::Logs;
 use crate::client::{DaemonClient, error_for_status, request};
+use crate::command::resolver::Target;
 use crate::output::Stdout;
 
 pub(super) async fn open(
     client: &DaemonClient,
-    namespace: &str,
+    target: &Target,
     options: &Logs,
 ) -> anyhow::Result<Incoming> {
     let mut path = format!(
         "/api/v1/namespaces/{}/pods/{}/log?follow={}&previous={}",
-        encode(namespace),
-        encode(&options.pod),
+        encode(&target.namespace),
+        encode(&target.name),
         options.follow,
         options.previous
     );

@@ -6,13 +6,12 @@ use anyhow::{Context, ensure};
 use http::Method;
 use http_body_util::BodyExt;
 use pontoon_http::full;
-use pontoon_model::resource::PODS;
 use serde::Deserialize;
 
 use crate::cli::{Logs, OutputFormat};
 use crate::client::{DaemonClient, error_for_status, request, suggest_namespace};
-use crate::command::namespace_choice::{Subject, choose};
-use crate::command::resolver::{Application, KINDS};
+use crate::command::period::Period;
+use crate::command::resolver::{Application, Target, UnknownService};
 use crate::command::transfer::with_options;
 use crate::output::{self, Stdout};
 
@@ -37,20 +36,16 @@ struct FoundLine {
     line: String,
 }
 
-/// The namespace, if any, and the name in `NAME`, `KIND/NAME` or `NAMESPACE/NAME`.
-fn place(typed: &str) -> (Option<&str>, &str) {
-    let is_kind = |word: &str| {
-        let mut kinds = KINDS.into_iter().chain([PODS]);
-        word == "stack"
-            || kinds.any(|kind| {
-                [kind.singular, kind.plural].contains(&word) || kind.short_names.contains(&word)
-            })
+/// The logs of a service or pod outlive it, so a stack's search also takes names that it has lost.
+async fn choose_target(client: &DaemonClient, options: &Logs) -> anyhow::Result<Target> {
+    let error = match Target::choose(client, &options.choice, options.name.as_deref()).await {
+        Ok(target) => return Ok(target),
+        Err(error) => error,
     };
-    match typed.split_once('/') {
-        Some((kind, name)) if is_kind(kind) => (None, name),
-        Some((namespace, name)) => (Some(namespace), name),
-        None => (None, typed),
-    }
+    let UnknownService { stack, name, .. } = error.downcast::<UnknownService>()?;
+    let is_full = name.strip_prefix(&stack.name).is_some_and(|rest| rest.starts_with(['_', '-']));
+    let name = if is_full { name } else { format!("{}_{name}", stack.name) };
+    Ok(Target { namespace: stack.namespace, name, is_implied: false })
 }
 
 pub(super) async fn run(
@@ -58,15 +53,11 @@ pub(super) async fn run(
     output: OutputFormat,
     options: &Logs,
 ) -> anyhow::Result<()> {
-    let is_reversed = options.since.zip(options.until).is_some_and(|(since, until)| since > until);
-    ensure!(!is_reversed, "--since must be earlier than --until");
-
-    let (named, name) = place(&options.pod);
-    let namespace = match named {
-        Some(namespace) => namespace.to_owned(),
-        None => choose(client, &options.namespace, Subject::Application(name)).await?,
-    };
-    let result = print(client, output, &namespace, name, options).await;
+    let period = Period::resolve(options.since.as_ref(), options.until.as_ref())?;
+    let Target { namespace, name, .. } = choose_target(client, options).await?;
+    // The nodes know no kinds.
+    let name = name.split_once('/').map_or(name.as_str(), |(_, name)| name);
+    let result = print(client, output, &namespace, name, options, period).await;
     result.map_err(|error| suggest_namespace(&namespace, error))
 }
 
@@ -76,12 +67,14 @@ async fn print(
     namespace: &str,
     name: &str,
     options: &Logs,
+    period: Period,
 ) -> anyhow::Result<()> {
     // The name as typed comes first: its application may be deleted, or the cluster lack a quorum.
-    let mut has_lines = search(client, output, &path(namespace, name, options)).await?;
+    let mut has_lines = search(client, output, &path(namespace, name, options, period)).await?;
     if !has_lines && let Some(service) = full_name(client, namespace, name).await? {
         let options = super::options_for(&service, options);
-        has_lines = search(client, output, &path(namespace, &service.name, &options)).await?;
+        has_lines =
+            search(client, output, &path(namespace, &service.name, &options, period)).await?;
     }
 
     if !has_lines {
@@ -105,14 +98,14 @@ async fn full_name(
     Application::find_service(client, namespace, name).await
 }
 
-fn path(namespace: &str, name: &str, options: &Logs) -> String {
+fn path(namespace: &str, name: &str, options: &Logs, period: Period) -> String {
     let parameters = [
         ("namespace", Some(namespace.to_owned())),
         ("name", Some(name.to_owned())),
         ("container", options.container.clone()),
         ("grep", options.grep.clone()),
-        ("since", options.since.map(|time| time.to_string())),
-        ("until", options.until.map(|time| time.to_string())),
+        ("since", period.since.map(|time| time.to_string())),
+        ("until", period.until.map(|time| time.to_string())),
         ("ignoreCase", Some(options.ignore_case.to_string())),
         ("tail", options.tail.map(|lines| lines.to_string())),
     ];
@@ -163,14 +156,5 @@ fn write_line(
         OutputFormat::Yaml => out.write_all(&[b"- ", json].concat()),
         OutputFormat::Wide => writeln!(out, "{time} {node} {pod}/{container} | {line}"),
         OutputFormat::Table => writeln!(out, "{time:.23}Z {pod} | {line}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_name_may_follow_its_kind_or_its_namespace() {
-        let found = ["web", "deploy/web", "stack/web", "shop/web"].map(super::place);
-        assert_eq!(found, [(None, "web"), (None, "web"), (None, "web"), (Some("shop"), "web")]);
     }
 }

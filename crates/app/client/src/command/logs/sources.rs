@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::cli::Logs;
 use crate::client::DaemonClient;
-use crate::command::resolver::display_name::display_name;
+use crate::command::resolver::display_name::ReplicaName;
 use crate::command::resolver::{Application, items};
 
 /// The log of a container.
@@ -60,8 +60,8 @@ fn sources_of_pod(pod: &Value, collection: &str, options: &Logs) -> Vec<LogSourc
         items(&status["initContainerStatuses"]).chain(items(&status["containerStatuses"]));
     let statuses: Vec<&Value> = statuses.collect();
     // Replicas without a number can only be told apart by their pods.
-    let shown = display_name(&pod["metadata"]).filter(|shown| shown.contains('.'));
-    let shown = shown.as_deref().unwrap_or(name);
+    let shown = ReplicaName::of(&pod["metadata"]).filter(|replica| replica.is_numbered);
+    let shown = shown.as_ref().map_or(name, |replica| replica.name.as_str());
     let source = |status: &&Value| {
         let (container, state) = (text(&status["name"]), &status["state"]);
         let has_run_before = status["lastState"]["terminated"].is_object();

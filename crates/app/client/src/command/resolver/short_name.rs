@@ -1,8 +1,11 @@
 //! Which service a short name such as `web` means.
 
+use std::path::Path;
+
 use anyhow::Context;
 
 use super::workload::Workload;
+use crate::client::pin::has_compose_files;
 use crate::client::{DaemonClient, is_refusal};
 use crate::command::project;
 
@@ -30,15 +33,34 @@ pub async fn directory_stack(
     let has_any = |files: &[&str]| files.iter().any(|file| directory.join(file).is_file());
 
     if has_any(&COMPOSE_FILES) || std::env::var_os("COMPOSE_FILE").is_some() {
-        return match project::current_stack(client, namespace).await {
-            Err(error) if is_refusal(&error) => Ok(None),
-            name => name.map(Some).context("find this directory's stack"),
-        };
+        return compose_stack(client, namespace).await;
     }
 
     let mut name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
     name.retain(|letter| letter.is_ascii_alphanumeric() || "_-".contains(letter));
     Ok(has_any(&PROJECT_FILES).then(|| name.trim_start_matches(['_', '-']).to_owned()))
+}
+
+/// Like [`directory_stack`], but also in a subdirectory of a Compose project.
+pub(super) async fn enclosing_stack(
+    client: &DaemonClient,
+    namespace: &str,
+) -> anyhow::Result<Option<String>> {
+    match has_compose_files(Path::new(".")) {
+        true => compose_stack(client, namespace).await,
+        false => directory_stack(client, namespace).await,
+    }
+}
+
+async fn compose_stack(client: &DaemonClient, namespace: &str) -> anyhow::Result<Option<String>> {
+    match project::current_stack(client, namespace).await {
+        Err(error) if is_refusal(&error) => Ok(None),
+        name => name.map(Some).context("can't find this directory's stack; add --stack NAME"),
+    }
+}
+
+pub(super) fn is_in_project() -> bool {
+    has_compose_files(Path::new(".")) || PROJECT_FILES.iter().any(|file| Path::new(file).is_file())
 }
 
 /// The services that have this name in their stacks' files, or a sidecar with it.
@@ -50,7 +72,7 @@ pub(super) fn namesakes(mut services: Vec<Workload>, name: &str) -> Vec<Workload
     services
 }
 
-pub(super) fn of_stack(services: Vec<Workload>, name: &str) -> Option<Workload> {
+fn of_stack(services: Vec<Workload>, name: &str) -> Option<Workload> {
     services
         .into_iter()
         .find(|service| service.stack_service().is_some_and(|(stack, _)| stack.name == name))

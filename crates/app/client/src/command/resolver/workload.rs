@@ -17,6 +17,7 @@ use crate::client::{DaemonClient, is_not_found};
 /// A CronJob counts if it is a service of Swarm: nothing else selects its pods.
 pub const KINDS: [&Resource; 5] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, JOBS, CRON_JOBS];
 
+#[derive(Clone)]
 pub struct Workload {
     pub resource: &'static Resource,
     pub object: Value,
@@ -56,9 +57,12 @@ impl Workload {
         let (path, selector) = (collection(resource, namespace), encode(LABEL_DOCKER_SERVICE));
         let list = client.get(&format!("{path}?labelSelector={selector}")).await?;
 
-        let services = items(&list["items"])
-            .filter(|object| object["metadata"]["ownerReferences"][0]["kind"] != CRON_JOBS.kind);
-        Ok(services.map(|object| Self { resource, object: object.clone() }).collect())
+        let all = items(&list["items"]).map(|object| Self { resource, object: object.clone() });
+        Ok(all.filter(|workload| !workload.is_scheduled_run()).collect())
+    }
+
+    pub fn is_scheduled_run(&self) -> bool {
+        self.object["metadata"]["ownerReferences"][0]["kind"] == CRON_JOBS.kind
     }
 
     /// The services of Swarm, of all kinds.
@@ -98,8 +102,27 @@ impl Workload {
     }
 
     /// The image of its first container.
-    pub(super) fn image(&self) -> Option<&str> {
+    pub fn image(&self) -> Option<&str> {
         self.object.pointer("/spec/template/spec/containers/0/image")?.as_str()
+    }
+
+    /// Its name in its stack's file, or else in Docker, or else in Kubernetes.
+    pub fn short_name(&self) -> &str {
+        let in_stack = self.stack_service().map(|(_, service)| service);
+        in_stack.or(self.docker_name()).unwrap_or(self.name())
+    }
+
+    /// Whether this is one of its names, alone or as `KIND/NAME`.
+    pub(super) fn is_called(&self, typed: &str) -> bool {
+        let (kind, name) = typed.split_once('/').unwrap_or(("", typed));
+        let Resource { singular, plural, short_names, .. } = self.resource;
+        (["", *singular, *plural].contains(&kind) || short_names.contains(&kind))
+            && ([self.short_name(), self.name()].contains(&name)
+                || self.docker_name() == Some(name))
+    }
+
+    pub fn namespace(&self) -> &str {
+        self.object["metadata"]["namespace"].as_str().unwrap_or_default()
     }
 
     pub fn name(&self) -> &str {
@@ -116,12 +139,11 @@ impl Workload {
     }
 
     pub fn path(&self) -> String {
-        let namespace = self.object["metadata"]["namespace"].as_str().unwrap_or_default();
-        format!("{}/{}", collection(self.resource, namespace), encode(self.name()))
+        format!("{}/{}", collection(self.resource, self.namespace()), encode(self.name()))
     }
 
     /// A name that a command resolves to this workload.
-    pub(super) fn title(&self) -> String {
+    pub fn title(&self) -> String {
         let with_kind = || format!("{}/{}", self.resource.singular, self.name());
         self.docker_name().map_or_else(with_kind, str::to_owned)
     }

@@ -1,5 +1,7 @@
 //! `pontoon scale`, `restart` and `maintenance`. The manager applies them to the running version.
 
+use std::collections::BTreeMap;
+
 use pontoon_model::stack::DeploymentPhase;
 use pontoon_stack_types::plan::{DeploymentPlan, DestructiveChange};
 use pontoon_stack_types::{ANNOTATION_ADJUST, Adjustment, Stack};
@@ -11,6 +13,7 @@ use super::deploy_change;
 use crate::cli::{
     Global, MaintenanceCommand, PlanOptions, RestartOptions, ScaleOptions, StackAction,
 };
+use crate::command::resolver::display_name::short_name;
 use crate::output::{self, TextTable};
 
 #[derive(Serialize)]
@@ -25,11 +28,16 @@ pub(in crate::command) async fn scale(
     global: &Global,
     options: ScaleOptions,
 ) -> anyhow::Result<()> {
-    let chosen = ChosenStack::find(global, options.choice).await?;
+    let first = options.counts.first().map(|(service, _)| service.as_str());
+    let chosen = ChosenStack::with_service(global, options.choice, first).await?;
     if options.counts.is_empty() {
         return list_counts(&chosen).await;
     }
-    submit(&chosen, options.plan, Adjustment::Scale(options.counts.into_iter().collect())).await
+    let mut counts = BTreeMap::new();
+    for (service, count) in &options.counts {
+        counts.insert(chosen.service_name(service).await?, *count);
+    }
+    submit(&chosen, options.plan, Adjustment::Scale(counts)).await
 }
 
 async fn list_counts(chosen: &ChosenStack) -> anyhow::Result<()> {
@@ -44,7 +52,8 @@ async fn list_counts(chosen: &ChosenStack) -> anyhow::Result<()> {
     output::print(chosen.output, &json!({ "services": counts }), |_| {
         let mut table = TextTable::new(&["SERVICE", "REPLICAS", "CONFIGURED"]);
         for count in counts {
-            table.row(vec![count.name, count.replicas.to_string(), count.configured.to_string()]);
+            let name = short_name(&chosen.name, &count.name).to_owned();
+            table.row(vec![name, count.replicas.to_string(), count.configured.to_string()]);
         }
         table
     })
@@ -54,8 +63,10 @@ pub(in crate::command) async fn restart(
     global: &Global,
     options: RestartOptions,
 ) -> anyhow::Result<()> {
-    let chosen = ChosenStack::find(global, options.choice).await?;
-    submit(&chosen, options.plan, Adjustment::Restart(options.services.into_iter().collect())).await
+    let first = options.services.first().map(String::as_str);
+    let chosen = ChosenStack::with_service(global, options.choice, first).await?;
+    let services = chosen.service_names(&options.services).await?;
+    submit(&chosen, options.plan, Adjustment::Restart(services.into_iter().collect())).await
 }
 
 pub(in crate::command) async fn maintenance(

@@ -12,6 +12,7 @@ use crate::cli::{Global, OutputFormat, PlanOptions, StackChoice};
 use crate::client::DaemonClient;
 use crate::command::namespace_choice::{STACK_OPTION_ADVICE, choose_stack};
 use crate::command::project::SharedFiles;
+use crate::command::resolver;
 
 /// A stack that exists, and the connection to its cluster.
 pub(super) struct ChosenStack {
@@ -20,12 +21,34 @@ pub(super) struct ChosenStack {
     pub name: String,
     pub stack: Stack,
     pub output: OutputFormat,
-    is_implied: bool,
+    pub is_implied: bool,
 }
 
 impl ChosenStack {
     pub(super) async fn find(global: &Global, choice: StackChoice) -> anyhow::Result<Self> {
         let cluster = DaemonClient::choose(global, &choice.cluster).await?;
+        Self::find_in(cluster, global, choice).await
+    }
+
+    /// Like [`Self::find`], for a command that names services. A full name such as `shop_web`
+    /// chooses its stack.
+    pub(super) async fn with_service(
+        global: &Global,
+        mut choice: StackChoice,
+        service: Option<&str>,
+    ) -> anyhow::Result<Self> {
+        let cluster = DaemonClient::choose(global, &choice.cluster).await?;
+        if let Some(service) = service {
+            choice = resolver::with_owner(&cluster, &choice, service).await?;
+        }
+        Self::find_in(cluster, global, choice).await
+    }
+
+    async fn find_in(
+        cluster: DaemonClient,
+        global: &Global,
+        choice: StackChoice,
+    ) -> anyhow::Result<Self> {
         let named = choice.stack.clone();
         let StackName { namespace, name } =
             choose_stack(&cluster, &choice.namespace, named, STACK_OPTION_ADVICE).await?;
@@ -55,6 +78,19 @@ impl ChosenStack {
     pub(super) async fn running(&self) -> anyhow::Result<StackVersion> {
         let history = self.client().history().await?;
         Ok(current(&history).map(|current| current.spec.version.clone()).unwrap_or_default())
+    }
+
+    /// The name in the stack's file for any name of a service or of one of its replicas.
+    pub(super) async fn service_name(&self, typed: &str) -> anyhow::Result<String> {
+        resolver::service_name(&self.cluster, &self.client().id(), typed).await
+    }
+
+    pub(super) async fn service_names(&self, typed: &[String]) -> anyhow::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for name in typed {
+            names.push(self.service_name(name).await?);
+        }
+        Ok(names)
     }
 
     pub(super) async fn services(&self) -> anyhow::Result<Vec<ServiceOutline>> {

@@ -1,8 +1,6 @@
 //! Shows the plan of a change, asks about its destructive changes, and then makes the change.
 
-use std::io::{self, IsTerminal, Write};
-
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_stack_types::plan::{
     ANNOTATION_ACCEPT, DeploymentPlan, PlannedAction, PlannedChange, PlannedKind, refusal,
@@ -12,9 +10,10 @@ use serde_json::json;
 
 use super::client::StackClient;
 use super::implied;
-use crate::cli::{OutputFormat, PlanOptions};
+use crate::cli::{Confirm, OutputFormat, PlanOptions, Question};
 use crate::client::Whole;
 use crate::command::checkout;
+use crate::command::resolver::display_name::short_name;
 use crate::output::{self, one_line};
 
 /// Details begin in one column, unless a name is longer than this.
@@ -48,6 +47,16 @@ impl<'d> Deployer<'d> {
     /// Says whether the command line has left out the stack's name.
     pub(in crate::command) fn implied(self, is_implied: bool) -> Self {
         Self { is_implied, ..self }
+    }
+
+    /// Asks before a destructive command, if its stack came from the directory alone. The stack's
+    /// name completes the `action`.
+    pub(super) fn confirm_target(&self, action: &str) -> anyhow::Result<()> {
+        if !self.is_implied || self.options.dry_run {
+            return Ok(());
+        }
+        let effect = format!("This {action} the stack {}.", self.client.id().argument());
+        self.options.ask(self.output, &Question::undoable(effect).implied(true)).map(drop)
     }
 
     /// Changes the stack if its plan allows that. `None` after a dry run.
@@ -143,7 +152,7 @@ impl<'d> Deployer<'d> {
     }
 
     fn may_ask(&self) -> bool {
-        !self.options.dry_run && io::stdin().is_terminal() && io::stderr().is_terminal()
+        !self.options.dry_run && Confirm::can_ask()
     }
 
     /// Fails unless the user accepts the destructive changes and, on a terminal, the questions.
@@ -167,19 +176,13 @@ impl<'d> Deployer<'d> {
         // Some CI services give their jobs a terminal.
         let has_questions = may_ask && !plan.questions.is_empty() && !checkout::is_ci();
         let needs_answer = !yes && (has_questions || !destructive_changes.is_empty());
-        ensure!(!needs_answer || confirm()?, "canceled; nothing has changed");
+        if needs_answer {
+            Confirm::require("Deploy anyway?")?;
+        }
 
         Ok(Vec::from_iter(destructive_changes.iter().map(|destructive| destructive.id.as_str()))
             .join(","))
     }
-}
-
-fn confirm() -> io::Result<bool> {
-    output::summary::print_warnings();
-    write!(io::stderr(), "Deploy anyway? [y/N] ")?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    Ok(["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))
 }
 
 /// Lets the next write of a stack accept these destructive changes, and no others.
@@ -210,7 +213,7 @@ pub(super) fn describe(stack: &str, plan: &DeploymentPlan) -> String {
     }];
 
     let detailed = plan.changes.iter().filter(|change| !change.detail.is_empty());
-    let widths = detailed.map(|change| change.name.chars().count());
+    let widths = detailed.map(|change| shown_name(stack, change).chars().count());
     let width = widths.filter(|width| *width <= NAME_WIDTH_MAX).max().unwrap_or(0);
     let share_line = |a: &PlannedChange, b: &PlannedChange| {
         a.kind == PlannedKind::Variable && (a.kind, a.action) == (b.kind, b.action)
@@ -218,7 +221,7 @@ pub(super) fn describe(stack: &str, plan: &DeploymentPlan) -> String {
     for group in plan.changes.chunk_by(share_line) {
         let PlannedChange { action, kind, detail, gap, .. } = &group[0];
         let [action, kind] = [json!(action), json!(kind)].map(|word| output::text(&word));
-        let names = Vec::from_iter(group.iter().map(|change| change.name.as_str())).join(", ");
+        let names = Vec::from_iter(group.iter().map(|change| shown_name(stack, change))).join(", ");
         let gap = if *gap { "; stops first, so expect downtime" } else { "" };
         lines.push(format!("  {action:<6} {kind:<8} {names:<width$}  {detail}{gap}"));
     }
@@ -232,8 +235,18 @@ pub(super) fn describe(stack: &str, plan: &DeploymentPlan) -> String {
     Vec::from_iter(lines.iter().map(|line| one_line(line.trim_end()))).join("\n")
 }
 
-/// Such as `+TOKEN ~shop_web`.
-pub(super) fn summary(plan: &DeploymentPlan) -> String {
+/// The manager's plan has full names, such as `shop_web`.
+fn shown_name<'c>(stack: &str, change: &'c PlannedChange) -> &'c str {
+    match change.kind {
+        PlannedKind::Service | PlannedKind::Step | PlannedKind::Volume => {
+            short_name(stack, &change.name)
+        }
+        _ => &change.name,
+    }
+}
+
+/// Such as `+TOKEN ~web`.
+pub(super) fn summary(stack: &str, plan: &DeploymentPlan) -> String {
     let mut changes = Vec::from_iter(plan.changes.iter().filter_map(|change| {
         let sign = match change.action {
             _ if matches!(change.kind, PlannedKind::Source | PlannedKind::Copy) => return None,
@@ -242,7 +255,7 @@ pub(super) fn summary(plan: &DeploymentPlan) -> String {
             PlannedAction::Remove => '-',
             PlannedAction::Run | PlannedAction::Skip | PlannedAction::Keep => return None,
         };
-        Some((change.kind, format!("{sign}{}", change.name)))
+        Some((change.kind, format!("{sign}{}", shown_name(stack, change))))
     }));
     // A variable is the cause of its services' change.
     changes.sort_by_key(|(kind, _)| *kind != PlannedKind::Variable);
@@ -274,11 +287,11 @@ mod tests {
         };
 
         let expected = "plan for shop, from compose.yaml:
-  change service  shop_db    image; stops first, so expect downtime
+  change service  db    image; stops first, so expect downtime
   add    variable A, B
-  keep   volume   shop_data  on a
+  keep   volume   data  on a
   add    grant    host-path=/srv";
         assert_eq!(describe("shop", &plan), expected);
-        assert_eq!(summary(&plan), "+A +B ~shop_db");
+        assert_eq!(summary("shop", &plan), "+A +B ~db");
     }
 }

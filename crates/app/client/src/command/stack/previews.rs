@@ -14,8 +14,10 @@ use serde_json::{Value, json};
 
 use super::chosen::ChosenStack;
 use super::client::{API, StackClient};
-use super::show;
-use crate::cli::{Global, OutputFormat, PreviewChanges, PreviewCommand, StackAction};
+use super::{removal, show};
+use crate::cli::{
+    Confirm, Global, OutputFormat, PreviewChanges, PreviewCommand, Question, StackAction,
+};
 use crate::client::{DaemonClient, already_exists};
 use crate::output::{self, TextTable};
 
@@ -58,7 +60,7 @@ pub(in crate::command) async fn open(
     if preview.copy_volumes {
         output::note(&format!(
             "the preview starts with a copy of your volumes and is password-protected; run \
-             `pontoon preview list --stack {argument}` to see the password"
+             `pontoon preview ls --stack {argument}` to see the password"
         ));
     } else if settings.copy_volumes {
         let remove = format!("pontoon stack rm {}", client.id().argument());
@@ -90,12 +92,17 @@ pub(in crate::command) async fn run(
     match options.command.unwrap_or(PreviewCommand::List) {
         PreviewCommand::List => print_state(client, chosen.stack.clone(), output).await,
         PreviewCommand::Enable(changes) => enable(&chosen, &changes).await,
-        PreviewCommand::Disable => turn_off(client, output).await,
-        PreviewCommand::Rm { name } => remove(client, &name, output).await,
+        PreviewCommand::Disable(confirm) => turn_off(&chosen, confirm).await,
+        PreviewCommand::Rm { name, confirm } => remove(client, &name, confirm, output).await,
     }
 }
 
-async fn remove(parent: StackClient<'_>, name: &str, output: OutputFormat) -> anyhow::Result<()> {
+async fn remove(
+    parent: StackClient<'_>,
+    name: &str,
+    confirm: Confirm,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
     let mut found = children(parent).await?;
     found.retain(|stack| {
         stack.full_name().name == name
@@ -103,9 +110,11 @@ async fn remove(parent: StackClient<'_>, name: &str, output: OutputFormat) -> an
     });
     ensure!(found.len() < 2, "several previews are named {name}; use the full stack name instead");
     let stack = found.first().with_context(|| {
-        format!("{} has no preview {name:?}; see `pontoon preview list`", parent.name)
+        format!("{} has no preview {name:?}; see `pontoon preview ls`", parent.name)
     })?;
-    super::remove(StackClient { name: &stack.full_name().name, ..parent }, output).await
+    // The command names the preview, even if its parent comes from the directory.
+    let preview = stack.full_name();
+    removal::run(StackClient { name: &preview.name, ..parent }, confirm, false, output).await
 }
 
 async fn enable(chosen: &ChosenStack, changes: &PreviewChanges) -> anyhow::Result<()> {
@@ -150,9 +159,22 @@ async fn write(client: StackClient<'_>, settings: Value) -> anyhow::Result<Stack
     Ok(serde_json::from_value(client.cluster.merge(&client.path(), &patch).await?)?)
 }
 
-async fn turn_off(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
-    let removed =
-        Vec::from_iter(children(client).await?.iter().map(|stack| stack.full_name().name));
+/// The names of the previews' stacks.
+pub(super) async fn names(client: StackClient<'_>) -> anyhow::Result<Vec<String>> {
+    Ok(children(client).await?.iter().map(|stack| stack.full_name().name).collect())
+}
+
+async fn turn_off(chosen: &ChosenStack, confirm: Confirm) -> anyhow::Result<()> {
+    let (client, output) = (chosen.client(), chosen.output);
+    let removed = names(client).await?;
+    let mut effect = format!("This turns previews off for {}.", client.id().argument());
+    if !removed.is_empty() {
+        effect += &format!(" These are removed with their volumes: {}.", removed.join(", "));
+    }
+    let question = Question::undoable(effect).implied(chosen.is_implied && !removed.is_empty());
+    if confirm.ask(output, &question)?.is_dry_run() {
+        return Ok(());
+    }
     write(client, json!({"domain": ""})).await?;
 
     let removal = async {

@@ -7,7 +7,7 @@ use pontoon_stack_types::{ImageRequest, Stack, StackVersion};
 use super::chosen::ChosenStack;
 use super::client::{StackClient, new_request};
 use super::wait;
-use crate::cli::{Global, PromoteOptions, StackChoice};
+use crate::cli::{Global, PromoteOptions, StackArgument};
 use crate::client::Whole;
 use crate::command::project::SharedFiles;
 use crate::output;
@@ -16,8 +16,9 @@ pub(in crate::command) async fn run(
     global: &Global,
     options: PromoteOptions,
 ) -> anyhow::Result<()> {
-    let PromoteOptions { source, to, plan, namespace, cluster } = options;
-    let target = ChosenStack::find(global, StackChoice { stack: to, namespace, cluster }).await?;
+    let PromoteOptions { source, to, plan, choice } = options;
+    let target =
+        ChosenStack::find(global, choice.with_argument(&StackArgument { name: to })?).await?;
     let deployer = target.deployer(plan);
     let client = deployer.client;
     ensure!(source != target.name, "can't promote {source} to itself; choose the target with --to");

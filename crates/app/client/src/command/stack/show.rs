@@ -270,7 +270,7 @@ pub(super) async fn history(client: StackClient<'_>, output: OutputFormat) -> an
                 age(&json!(entry.created), Timestamp::now()),
                 entry.user.to_owned(),
                 format!("{:.12}", entry.commit),
-                plan::summary(entry.plan.unwrap_or(&DeploymentPlan::default())),
+                plan::summary(client.name, entry.plan.unwrap_or(&DeploymentPlan::default())),
                 entry.note(),
                 joined(entry.images.values()),
             ]);

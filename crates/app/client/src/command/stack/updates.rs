@@ -35,13 +35,18 @@ pub(in crate::command) async fn run(
         UpdatesCommand::List { all_namespaces } => list(global, &choice, all_namespaces).await,
         UpdatesCommand::Apply(options) if options.all => apply_all(global, &choice, &options).await,
         UpdatesCommand::Apply(options) => {
-            let chosen = ChosenStack::find(global, choice).await?;
+            let first = options.services.first().map(String::as_str);
+            let chosen = ChosenStack::with_service(global, choice, first).await?;
+            let services = chosen.service_names(&options.services).await?;
             let deployer = chosen.deployer(options.plan);
             let report = check(deployer.client.cluster, &deployer.client.id()).await?;
-            apply(deployer, &report, &options.services).await
+            apply(deployer, &report, &services).await
         }
-        UpdatesCommand::Schedule(options) => {
-            schedule::run(&ChosenStack::find(global, choice).await?, options).await
+        UpdatesCommand::Schedule(mut options) => {
+            let chosen = ChosenStack::find(global, choice).await?;
+            options.include = chosen.service_names(&options.include).await?;
+            options.exclude = chosen.service_names(&options.exclude).await?;
+            schedule::run(&chosen, options).await
         }
     }
 }
@@ -179,13 +184,7 @@ fn choose<'r>(report: &'r UpdateReport, names: &[String]) -> anyhow::Result<Vec<
 /// What to do about a name that isn't one of the stack's services.
 fn advice(report: &UpdateReport, name: &str) -> String {
     let stack = StackName::new(&report.namespace, &report.stack).argument();
-    let has_full_name =
-        |image: &&CheckedImage| name == format!("{}_{}", report.stack, image.service);
-    if let Some(CheckedImage { service, .. }) = report.images.iter().find(has_full_name) {
-        format!(
-            "use its name in the Compose file: `pontoon updates apply {service} --stack {stack}`"
-        )
-    } else if name == report.stack {
+    if name == report.stack {
         format!("to update the whole stack, run `pontoon updates apply --stack {stack}`")
     } else {
         "see `pontoon updates -o wide`, or pass --stack NAME for another stack".to_owned()
@@ -271,7 +270,6 @@ mod tests {
             ..UpdateReport::default()
         };
         for (name, expected) in [
-            ("shop_db", "`pontoon updates apply db --stack shop`"),
             ("shop", "`pontoon updates apply --stack shop`"),
             ("shop_web", "`pontoon updates -o wide`"),
         ] {
