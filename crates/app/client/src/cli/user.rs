@@ -11,10 +11,11 @@ use super::Confirm;
 pub enum UserCommand {
     /// Add a user with a role, and print their kubeconfig
     #[command(
-        after_help = "Examples:\n  pontoon user add eve --role view > eve.yaml\n  pontoon user add eve \
-             --role edit --namespace shop --file eve.yaml\n  pontoon user add eve --group devs \
-             --role view\n\nUse the `view` role for read-only access to apps, or `edit` to also \
-             change apps and read Secrets. The `admin` role can also grant permissions, and \
+        after_help = "Examples:\n  pontoon user add eve --role pontoon:deployer --namespace shop \
+             --file eve.yaml\n  pontoon user add eve --role view > eve.yaml\n  pontoon user add \
+             eve --group devs --role view\n\nUse the `pontoon:deployer` role for people and CI jobs \
+             that deploy stacks, and `view` for read-only access. `edit` can change Kubernetes \
+             objects and read Secrets, but can't run `pontoon deploy`. The `admin` role can also grant permissions, and \
              `cluster-admin` can do everything. To list all roles, run `kubectl get \
              clusterroles`."
     )]

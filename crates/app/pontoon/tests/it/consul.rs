@@ -208,6 +208,10 @@ fn kv_commands_read_and_write_keys() {
     assert!(String::from_utf8_lossy(&missing.stderr).contains("no key exists at \"a/b\""));
     // After all keys are deleted, the export brings them back.
     let all_keys = "";
+    for _ in 0..2 {
+        let planned = server.output(&["kv", "delete", "--recurse", all_keys, "--dry-run"]);
+        assert!(planned.contains("(1 found)"), "{planned}");
+    }
     server.output(&["kv", "delete", "--recurse", all_keys]);
     assert_eq!(server.output(&["kv", "export"]), "[]\n");
     let file = server.dir.path().join("export.json");

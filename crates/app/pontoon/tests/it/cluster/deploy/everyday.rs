@@ -17,6 +17,7 @@ scenario!(one_server: set_up => [
     procfile::its_workers_run_and_get_sigterm,
     removal::only_the_same_project_gets_its_variables_back,
     protection::a_new_domain_leaves_no_way_around,
+    a_terminal_asks_first,
     adjustments_run_no_migration_and_last,
     a_terminal_shows_only_the_log_that_matters (after adjustments_run_no_migration_and_last),
     the_contexts_namespace_counts (after adjustments_run_no_migration_and_last),
@@ -89,13 +90,22 @@ fn adjustments_run_no_migration_and_last(cluster: &Cluster) {
 fn on_terminal(cluster: &Cluster, directory: &Path, line: &str) -> String {
     let mut script = Command::new(require("script"));
     script.args(["--quiet", "--command", &format!("\"$BINARY\" {line}"), "/dev/null"]);
-    script.env("BINARY", binary()).env("TERM", "xterm").env("SHELL", "/bin/sh");
+    script.env("BINARY", binary()).env("TERM", "xterm").env("SHELL", "/bin/sh").env("CI", "false");
     script.env("PONTOON_RUN_DIR", cluster.path("none")).env("KUBECONFIG", cluster.path("dev.yaml"));
     let mut script = with_deadline(&script, 3 * DEADLINE);
     script.current_dir(directory);
 
     let printed = run(script).out;
     Vec::from_iter(printed.lines().filter_map(|line| line.rsplit("\x1b[2K").next())).join("\n")
+}
+
+fn a_terminal_asks_first(cluster: &Cluster) {
+    // The end of the input is a no.
+    let ask = |line: &str| on_terminal(cluster, Path::new("/"), line);
+    let asked = ask("registry logout ghcr.io");
+    assert!(asked.contains("Continue? [y/N]") && asked.contains("canceled"), "{asked}");
+    let confirmed = ask("registry logout ghcr.io --yes");
+    assert!(confirmed.contains("has no registry credentials"), "{confirmed}");
 }
 
 fn a_terminal_shows_only_the_log_that_matters(cluster: &Cluster) {

@@ -78,6 +78,7 @@ pub(super) fn a_password_and_a_domain_outlast_a_deployment(cluster: &Cluster) {
 
     an_app_of_a_catalog_needs_its_grant(cluster);
 
+    cluster.root("template rm own --dry-run");
     cluster.root("template rm own");
     let listed = cluster.root("template ls");
     assert!(!listed.contains("guestbook") && !listed.contains("notes"), "{listed}");

@@ -41,6 +41,7 @@ pub(super) fn a_second_login_adds_no_role(laptop: &Laptop) {
 
     assert_refused(laptop, "bob", "ps", "\"guest\" cannot");
     assert_refused(laptop, "bob", "ps", "cluster: guest@my-server");
+    laptop.pontoon_as("bob", "context rm guest@my-server --dry-run").expect_ok();
     laptop.pontoon_as("bob", "context rm guest@my-server").expect_ok();
     laptop.pontoon_as("bob", "context use my-server").expect_ok();
     laptop.pontoon_as("bob", "ps").expect_ok();

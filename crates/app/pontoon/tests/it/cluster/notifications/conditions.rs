@@ -120,6 +120,7 @@ fn a_refused_recipient_silences_nobody(cluster: &Cluster) {
             .all(|subject| subjects.contains(&subject.to_string()))
             .then_some(())
     });
+    cluster.pontoon("notify rm email --dry-run");
     cluster.pontoon("notify rm email");
 }
 

@@ -124,7 +124,10 @@ pub(super) fn deploy_stores_the_clients_login(Cluster { kubectl, .. }: &Cluster)
     deploy(kubectl, "-n mine", &[service("web", IMAGE, 1)]).expect_ok();
     let below = [service("web", &IMAGE.replace("box", "box/next"), 0)];
     assert_needs_login(deploy(kubectl, "-n mine --name other", &below));
+    let dry_run = format!("registry logout {REGISTRY_ADDRESS} -n mine --dry-run");
+    pontoon(kubectl, &dry_run).expect_ok();
     pontoon(kubectl, &format!("registry logout {REGISTRY_ADDRESS} -n mine")).expect_ok();
+    assert!(pontoon(kubectl, &dry_run).expect_error().contains("has no registry credentials"));
     assert_needs_login(deploy(kubectl, "-n mine --name other", &web));
 }
 

@@ -151,6 +151,7 @@ pub(super) fn a_removed_user_loses_access(kubectl: &Kubectl) {
     let pods = "/api/v1/namespaces/shop/pods?watch=true";
     let mut watch = Background::start(ann.command(&format!("get --raw {pods}")));
     assert_contains(&watch.next_line(), "ADDED");
+    world.pontoon("b", &["user", "rm", "ann", "--dry-run"]).expect_ok();
     world.pontoon("b", &["user", "rm", "ann"]).expect_ok();
     for response in ann.list_pods() {
         assert_contains(&response.expect_error(), "Unauthorized");
