@@ -1,4 +1,4 @@
-//! Options of `kv`, `acl` and `lock`.
+//! Options of `kv` and `lock`.
 
 use clap::{Args, Subcommand};
 use pontoon_client::cli::Confirm;

@@ -26,6 +26,8 @@ scenario!(one_manager: set_up => [
     a_folder_is_deployed_and_entered_over_ssh,
     everyday::commands_show_what_the_roles_allow (after a_folder_is_deployed_and_entered_over_ssh),
     admin::server_commands_follow_the_roles,
+    admin::only_administrators_administer_the_cluster,
+    admin::administration_keeps_the_callers_identity,
     admin::the_dashboard_is_forwarded_if_its_port_is_closed,
     sites::a_deploy_warns_about_dns_and_a_closed_port,
     logins::a_second_login_adds_no_role,
@@ -200,8 +202,8 @@ fn a_folder_is_deployed_and_entered_over_ssh(laptop: &Laptop) {
     assert!(laptop.ssh_logins() <= logins + 1, "the commands share a connection");
     wait_until("the server's ends have exited", || (!laptop.is_dial_running()).then_some(()));
 
-    let advice = laptop.pontoon("cert ls").expect_error();
+    let advice = laptop.pontoon("firewall ports").expect_error();
     let program = laptop.path("ssh/bin/pontoon");
-    let line = format!("ssh root@my-server {} cert ls", program.display());
+    let line = format!("ssh root@my-server {} firewall ports", program.display());
     assert!(advice.contains(&line), "{advice}");
 }

@@ -1,4 +1,4 @@
-//! `node`, `user`, `acme` and `ui` from the laptop.
+//! `node`, `user`, `acme`, `ui` and cluster administration from the laptop.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::Laptop;
 use crate::cluster::kubectl::clients::Background;
 use crate::harness::require;
-use crate::world::{run, text};
+use crate::world::{run, text, wait_until};
 
 pub(super) fn server_commands_follow_the_roles(laptop: &Laptop) {
     laptop.close_port(6443);
@@ -33,6 +33,79 @@ pub(super) fn server_commands_follow_the_roles(laptop: &Laptop) {
         assert!(error.contains(reason), "{line}: {error}");
     }
     laptop.pontoon("user rm temp").expect_ok();
+}
+
+pub(super) fn only_administrators_administer_the_cluster(laptop: &Laptop) {
+    laptop.close_port(6443);
+    let people = [("reader", "view"), ("editor", "edit"), ("owner", "cluster-admin -n default")];
+    for (person, role) in people {
+        laptop.pontoon_as(person, &format!("login root@my-server --role {role}")).expect_ok();
+    }
+
+    for line in [
+        "join-token worker",
+        "join-token manager --rotate --dry-run",
+        "kubeconfig",
+        "cert ls",
+        "cert revoke --all --dry-run",
+        "ca status",
+        "ca rotate --dry-run",
+        "secrets-key status",
+        "secrets-key disable",
+        "acl disable",
+        "audit --since 1m",
+        "store verify",
+        "store snapshot save ../cluster.snap",
+    ] {
+        for (person, _) in people {
+            let error = laptop.pontoon_as(person, line).expect_error();
+            assert!(error.contains("lacks the role cluster-admin"), "{person}, {line}: {error}");
+        }
+        laptop.pontoon(line).expect_ok();
+    }
+    let snapshot = laptop.path("cluster.snap");
+    laptop
+        .world
+        .pontoon("a", &["store", "snapshot", "status", snapshot.to_str().unwrap()])
+        .expect_ok();
+
+    for (line, reason) in [("members", "cannot list nodes"), ("settings ls", "cannot get")] {
+        let error = laptop.pontoon_as("owner", line).expect_error();
+        assert!(error.contains(reason), "{line}: {error}");
+        laptop.pontoon(line).expect_ok();
+    }
+    let error = laptop.pontoon("store verify --offline").expect_error();
+    assert!(error.contains("only on a server"), "{error}");
+
+    wait_until("the audit log has the download and the refusals", || {
+        let log = laptop.pontoon("audit --verb get -o json").expect_ok().out;
+        let events = log.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        let downloads = events.filter(|event| event["requestURI"] == "/pontoon/v1/store/snapshot");
+        let results = Vec::from_iter(downloads.map(|event| {
+            format!("{} {}", text(&event["manager"]), event["responseStatus"]["code"])
+        }));
+        (results == ["a 403", "a 403", "a 403", "a 200"]).then_some(())
+    });
+}
+
+pub(super) fn administration_keeps_the_callers_identity(laptop: &Laptop) {
+    laptop.close_port(6443);
+    let leaver = |line: &str| laptop.pontoon_as("leaver", line);
+    leaver("login root@my-server --user leaver --role cluster-admin").expect_ok();
+    let config = leaver("kubeconfig").expect_ok().out;
+    assert!(config.contains("current-context: leaver@pontoon"), "not the built-in admin");
+
+    let list: Value = serde_json::from_str(&leaver("cert ls -o json").expect_ok().out).unwrap();
+    let own = list["certificates"].as_array().unwrap().iter().filter(|it| it["user"] == "leaver");
+    let serials = Vec::from_iter(own.map(|certificate| text(&certificate["serial"])));
+    assert_eq!(serials.len(), 2, "the login and the kubeconfig");
+
+    let revoke = format!("cert revoke {}", serials.join(" "));
+    let error = leaver(&revoke).expect_error();
+    assert!(error.contains("you're using now") && error.contains("--yes"), "{error}");
+    leaver(&format!("{revoke} --yes")).expect_ok();
+    assert!(leaver("cert ls").expect_error().contains("revoked"));
+    laptop.pontoon("user rm leaver").expect_ok();
 }
 
 pub(super) fn the_dashboard_is_forwarded_if_its_port_is_closed(laptop: &Laptop) {
