@@ -190,12 +190,10 @@ fn a_number_must_fit_its_format() {
 }
 
 #[test]
-fn the_example_of_the_guide_works() {
-    let guide = include_str!("../../../../docs/reference/custom-resources.md");
-    let mut examples = guide
-        .split("```yaml\n")
-        .skip(1)
-        .map(|rest| serde_saphyr::from_str::<Value>(rest.split_once("```").unwrap().0).unwrap());
+fn a_typical_definition_works() {
+    let mut examples = include_str!("../testdata/example.yaml")
+        .split("---\n")
+        .map(|document| serde_saphyr::from_str::<Value>(document).unwrap());
     let (crd, mut object) = (examples.next().unwrap(), examples.next().unwrap());
     let definition = valid(&json!({"crd": crd}));
     let version = definition.storage_version();

@@ -5,6 +5,14 @@
 //! `differential/*.txt`. `case.rs` describes their format, and `mask.rs` removes what always
 //! differs.
 
+// The reference server is Consul 1.8.7, the last version in Debian. Set `PONTOON_CONSUL` to its
+// path, and run `cargo xtask test -p consul beside`. In `py-consul`'s own test suite, the tests for
+// the service mesh, scripts and agent tokens fail.
+//
+// With ACLs, unlike Consul, this server lists `SecretID` in `acl/tokens`, computes other `Hash`
+// values, applies the permissions at the time that a blocking query responds, and doesn't reveal
+// whether a key or service that a token can't access exists.
+
 mod case;
 mod mask;
 mod reference;

@@ -1,8 +1,24 @@
 //! Differential tests: send the same requests to this server and to a real etcd, and compare the
-//! responses field by field. Known differences are listed in `docs/reference/etcd.md` and excluded here.
+//! responses field by field. Known differences are excluded here. `docs/reference/etcd.md` lists
+//! the main ones, and the comment below lists the rest.
 //!
 //! The methods of [`ServerPair`] assert that both servers return the same response or error. So
 //! many tests ignore the result, and errors are as welcome as responses.
+
+// The reference server is Debian's etcd 3.4. Unlike it, this server:
+// - rejects a transaction that deletes to the end of the keyspace and puts one of those keys, and a
+//   compare with an unknown target or result;
+// - breaks ties in a sorted range by key;
+// - answers `Compact` to revision 0 with `OutOfRange`, and starts a watch from a negative revision
+//   at the beginning;
+// - batches events up to 256 KiB instead of 1,000 revisions, and sends `prev_kv` at the compacted
+//   revision while it still has it;
+// - rounds a lease's remaining seconds up, and fails a lock whose lease expires while waiting, as
+//   etcd 3.5 does;
+// - serves linearizable reads on a learner, and reports a full disk only on the affected member;
+// - returns from `member add` when the node has joined or after 3 s, and from `member remove` when
+//   the change is committed;
+// - puts a full, current header in every response, and its hashes don't match etcd's.
 
 mod concurrency;
 mod edge_cases;

@@ -3,6 +3,25 @@
 //! resources. The objects are in `testdata/reference`, and so is the list of the differences that
 //! are meant.
 
+// The reference server is kube-apiserver 1.34.3. Differences without a case: timestamps are stored
+// as sent; `yes` and `on` in YAML are strings; another object's `uid` in a patch is a 409; applying
+// an unknown field is a 400; applying `null` to a custom field that isn't nullable removes it;
+// writes to `/status` don't change who owns other fields; and the response to a write isn't
+// converted back from the storage version.
+//
+// The conformance suites run outside CI, on local machines. To repeat the runs:
+// - Kubernetes (446 of 446 at commit 71ab0e42e): build `e2e.test` 1.36.2 from openshift/microshift
+//   at 8e16b12fda. Run it with `--provider=skeleton` and the `Conformance` label, eight tests at a
+//   time except the serial ones, on a manager and two workers with default settings. The
+//   `IPv6DualStack` tests ran at commit 7837f9a4.
+// - Serve substitute images from a local mirror. Build `agnhost`, `nonewprivs` and
+//   `sample-apiserver` from the same source, and use packaged etcd and nginx. A test expects
+//   "Alpine Linux" in `agnhost`'s `/etc/os-release`. Build BusyBox 1.37 from unpatched source,
+//   because Debian's drops variables such as `data-1`, which four tests need.
+// - Gateway API (HTTP: 38 core and 31 extended tests; gRPC: 16 and 1): use the standard channel of
+//   kubernetes-sigs/gateway-api at 4564255, on two machines with a pool of load balancer addresses.
+//   `HTTPRouteMultipleGateways` fails without the pool.
+
 mod answer;
 mod case;
 mod kube_apiserver;
@@ -34,7 +53,8 @@ const SCENARIOS: [&str; 2] = ["definitions", "custom-objects"];
 #[serde(deny_unknown_fields)]
 struct Difference {
     why: String,
-    docs: String,
+    /// A part of the manual's line, for a difference that users may notice.
+    docs: Option<String>,
     lines: Vec<String>,
 }
 
@@ -79,10 +99,11 @@ fn each_kind_of_kubernetes_is_compared() {
 }
 
 #[test]
-fn each_difference_is_documented() {
+fn noticeable_differences_are_documented() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/kubernetes.md");
     let page = fs::read_to_string(path).unwrap();
     for Difference { why, docs, .. } in differences() {
+        let Some(docs) = docs else { continue };
         assert!(page.contains(&docs), "docs/reference/kubernetes.md lacks {docs:?} ({why})");
     }
 }

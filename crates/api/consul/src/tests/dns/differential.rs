@@ -24,7 +24,7 @@ const REGISTRATIONS: &str = include_str!("registrations.jsonl");
 const QUERIES: &str = include_str!("queries.jsonl");
 /// The arguments of `dig`, one query per line; `#` starts a comment. The prefix `=` compares only
 /// the number of answers, for queries with a random selection. The prefix `!` expects different
-/// responses, for the differences in `docs/reference/consul-api.md`.
+/// responses, for the reason in the comment above the query.
 const QUESTIONS: &str = include_str!("questions.txt");
 /// How many queries are sent at a time, each by two processes.
 const CONCURRENT_QUESTIONS: usize = 4;

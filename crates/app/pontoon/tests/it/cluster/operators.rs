@@ -1,5 +1,15 @@
 //! Operators that are written with kopf and with the `kube` crate, and admission of what controllers write.
 
+// Other operators were checked outside CI:
+// - Traefik 3.7.1 and Argo CD 3.4.3 kept applying changes while each of three managers was killed,
+//   and recovered from `410 Gone`. Argo CD pauses while its own node's daemon, and so DNS, is down.
+// - cert-manager 1.19.6 issued and renewed Pebble certificates over HTTP-01. DNS-01 is untested.
+// - Prometheus Operator 0.87.1 scraped and alerted, and KEDA 2.19 scaled from 0 to 5 pods and back.
+//   Both recovered after all nodes lost power.
+// - The charts argo-cd 10.1.1, cert-manager, cloudnative-pg 0.29.0, flux2 2.18.3 and
+//   kube-prometheus-stack 88.5.3 install, upgrade and uninstall with Helm 4.2. Except for Argo CD,
+//   their images were stubs that answer probes, serve webhooks and inject the CA.
+
 use std::fs;
 use std::net::{IpAddr, TcpListener, UdpSocket};
 use std::process::Command;

@@ -7,6 +7,7 @@
 //! | `with` | optional: a part of the input of the cases that differ |
 //! | `ours` | optional: Pontoon's value, with `*`; `(none)` if it lacks the fact |
 //! | `reason` | a sentence that the documentation must have, too |
+//! | `minor` | optional: `true` if few users would notice, so the documentation leaves it out |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -67,7 +68,7 @@ pub(super) fn assert_only_known(recorded: &[Case], ours: &[View], known: &str, p
         if !used.contains(&index) && !has_other_cgroups {
             writeln!(faults, "no longer differs; remove it from {known}: {entry}").unwrap();
         }
-        if !docs.contains(&text(&entry["reason"])) {
+        if entry["minor"] != true && !docs.contains(&text(&entry["reason"])) {
             writeln!(faults, "docs/{page} lacks the sentence {}", entry["reason"]).unwrap();
         }
     }

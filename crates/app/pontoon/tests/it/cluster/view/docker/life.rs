@@ -1,6 +1,11 @@
 //! The life of a container, compared with that under dockerd: after each command its events, its
 //! state, and what the host has of it.
 
+// Differences from dockerd 26.1 that the JSON list doesn't have: `docker cp` emits no `mount` or
+// `unmount`, a task's volumes emit no `create`, a task that its service stops gets one `kill` even
+// if it needs `SIGKILL` later, and `docker stop --timeout 0` reports the stop signal but only sends
+// `SIGKILL`.
+
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
