@@ -4,6 +4,9 @@
 //!
 //! Segments share only the VXLAN port with the host and each other. So networks are isolated, and
 //! their subnets may overlap with each other and with the servers' own network.
+//!
+//! To inspect a segment, run `nsenter --net=/run/pontoon/networks/UID` with `ip -4 route` for the
+//! members on other nodes, or with `nft list ruleset` for the Services. `UID` is the network's.
 
 pub(crate) mod mounts;
 mod state;

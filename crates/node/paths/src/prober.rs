@@ -1,5 +1,8 @@
 //! Chooses the peers of each round, and matches answers with probes. The work of a round does not
 //! depend on the number of peers.
+//!
+//! With 256 nodes, taking turns can delay the detection of one broken path by 16 seconds. A node
+//! that is completely isolated is detected as quickly as in a small cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -11,11 +11,13 @@ use super::site::Sites;
 use super::{Labels, label, options, traefik};
 
 const GUIDE: &str = include_str!("../../../../../docs/reference/site-options.md");
+/// Further examples, including Traefik's labels for the same options.
+const MORE: &str = include_str!("examples.yaml");
 
 /// The labels or annotations of each example, or of each service in it.
 fn examples() -> Vec<Labels> {
     let mut all = Vec::new();
-    for block in GUIDE.split("```yaml\n").skip(1) {
+    for block in GUIDE.split("```yaml\n").skip(1).chain(MORE.split("---\n")) {
         let text = block.split("```").next().unwrap();
         let example: Value = serde_saphyr::from_str(text).unwrap();
         let maps = match example["services"].as_object() {

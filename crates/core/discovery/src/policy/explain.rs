@@ -1,4 +1,6 @@
 //! Judges one connection, straight from the objects. It uses neither the index nor the compiler.
+//!
+//! It therefore ignores the limit on a pod's rules, and may allow a connection that a node drops.
 
 use std::net::{IpAddr, Ipv4Addr};
 
