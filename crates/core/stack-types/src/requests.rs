@@ -189,6 +189,9 @@ pub struct ServiceOutline {
     pub image: String,
     /// The count in the files. Jobs and global services have none.
     pub replicas: Option<u64>,
+    /// The limits in the files. 0 means no limit.
+    pub memory_bytes: i64,
+    pub nano_cpus: i64,
     /// The container ports that are published or have a site.
     pub ports: BTreeSet<u16>,
     pub sites: Vec<SiteOutline>,

@@ -176,6 +176,18 @@ impl ContextListing {
         };
         self.entries.iter().map(size).fold(0, u64::saturating_add)
     }
+
+    /// Adds the largest file to an error about the size of all.
+    fn name_largest(&self, error: io::Error) -> io::Error {
+        let files = self.entries.iter().filter_map(|item| match item.entry.kind {
+            EntryKind::File { size } => Some((size, &item.entry.path)),
+            _ => None,
+        });
+        let largest = files.max().filter(|_| error.kind() == io::ErrorKind::QuotaExceeded);
+        let Some((size, path)) = largest else { return error };
+        let (path, size) = (String::from_utf8_lossy(path), pontoon_units::format_size(size));
+        io::Error::new(error.kind(), format!("{error}. The largest file is {path} ({size})"))
+    }
 }
 
 /// The transfer of the files in which a context differs from the kept one.
@@ -199,7 +211,7 @@ impl ContextUpdate {
         (key, description): (Digest, String),
         listing: ContextListing,
     ) -> BuildResult<Self> {
-        disk.check(listing.size())?;
+        disk.check(listing.size()).map_err(|error| listing.name_largest(error))?;
         let writer =
             blocking(move || ContextWriter::open(&cache, key, &description, listing)).await?;
 

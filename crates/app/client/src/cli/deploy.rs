@@ -48,6 +48,8 @@ pub enum KeptOption {
     Port,
     Publish,
     Replicas,
+    Memory,
+    Cpus,
     PreDeploy,
     Procfile,
     StopGracePeriod,
@@ -68,13 +70,14 @@ pub struct DeployOptions {
     pub directory: Option<PathBuf>,
     /// Stack name [default: the name in the Compose file, or the directory, repository or image
     /// name]
-    #[arg(long, short = 'p', visible_aliases = ["project-name", "stack"], value_name = "NAME")]
+    #[arg(id = "stack", long = "stack", short = 's', value_name = "STACK")]
+    #[arg(visible_aliases = ["name", "project-name"], visible_short_alias = 'p')]
     pub name: Option<String>,
     #[command(flatten)]
     pub namespace: NamespaceChoice,
     /// Deploy a template from `pontoon template ls` instead of a directory. Use --host to set the
     /// domain
-    #[arg(long, short, value_name = "NAME", conflicts_with_all = ["directory", "file", "profile", "env_file", "no_cache", "pull", "git", "port", "publish", "replicas", "pre_deploy", "health_path", "image", "dockerfile", "target", "volume", "build_arg", "reset"])]
+    #[arg(long, short, value_name = "NAME", conflicts_with_all = ["directory", "file", "profile", "env_file", "no_cache", "pull", "git", "port", "publish", "replicas", "memory", "cpus", "pre_deploy", "health_path", "image", "dockerfile", "target", "volume", "build_arg", "reset"])]
     pub template: Option<String>,
     /// Deploy to this preview environment. Run `pontoon preview enable` first
     #[arg(long, value_name = "NAME", conflicts_with_all = ["git", "template"])]
@@ -171,6 +174,12 @@ pub struct AppOptions {
     /// Number of replicas [default: 1]
     #[arg(long, value_name = "COUNT", value_parser = replicas)]
     pub replicas: Option<u32>,
+    /// Memory limit for each replica, such as 512M or 2G [default: no limit]
+    #[arg(long, value_name = "SIZE")]
+    pub memory: Option<String>,
+    /// CPU limit for each replica, such as 0.5 or 2 [default: no limit]
+    #[arg(long, value_name = "NUMBER")]
+    pub cpus: Option<String>,
     /// Shell command to run in the new image before the rollout, such as a database migration
     #[arg(long, value_name = "COMMAND")]
     pub pre_deploy: Option<String>,
@@ -271,11 +280,12 @@ pub struct DockerfileOptions {
     pub write: bool,
     /// Get a commented Dockerfile to edit, for a project that Pontoon can't build by itself. This
     /// doesn't need a cluster
-    #[arg(long, conflicts_with = "name")]
+    #[arg(long, conflicts_with = "stack")]
     pub starter: bool,
     /// Deployed stack to generate the Dockerfile for. The stack's volumes and language version are
     /// reused [default: the directory's stack]
-    #[arg(long, short = 'p', value_name = "NAME")]
+    #[arg(id = "stack", long = "stack", short = 's', value_name = "STACK")]
+    #[arg(visible_alias = "name", visible_short_alias = 'p')]
     pub name: Option<String>,
     #[command(flatten)]
     pub namespace: NamespaceChoice,

@@ -63,22 +63,29 @@ pub enum EnvCommand {
 
 #[derive(Args)]
 pub struct ScaleOptions {
-    /// Replica counts to set. Leave out SERVICE= if the stack has only one service
-    #[arg(value_name = "SERVICE=COUNT", value_parser = service_count)]
-    pub counts: Vec<(String, u32)>,
+    /// Services to change, with their new replica counts. Leave out the name if the stack has only
+    /// one service
+    #[arg(value_name = "SERVICE[=COUNT]", value_parser = service_count)]
+    pub services: Vec<(String, Option<u32>)>,
+    /// Memory limit for each replica, such as 512M or 2G, or 0 to remove the limit
+    #[arg(long, value_name = "SIZE")]
+    pub memory: Option<String>,
+    /// CPU limit for each replica, such as 0.5 or 2, or 0 to remove the limit
+    #[arg(long, value_name = "NUMBER")]
+    pub cpus: Option<String>,
     #[command(flatten)]
     pub plan: PlanOptions,
     #[command(flatten)]
     pub choice: StackChoice,
 }
 
-fn service_count(text: &str) -> Result<(String, u32), String> {
+fn service_count(text: &str) -> Result<(String, Option<u32>), String> {
     match text.split_once('=') {
-        Some((service, count)) => Ok((service.to_owned(), replicas(count)?)),
-        None => {
-            let count = replicas(text).map_err(|_| "write SERVICE=COUNT, such as web=3")?;
-            Ok((String::new(), count))
+        Some((service, count)) => Ok((service.to_owned(), Some(replicas(count)?))),
+        None if text.bytes().all(|byte| byte.is_ascii_digit()) => {
+            Ok((String::new(), Some(replicas(text)?)))
         }
+        None => Ok((text.to_owned(), None)),
     }
 }
 

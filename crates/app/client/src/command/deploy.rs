@@ -58,7 +58,7 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     let mut name = name(cluster, files, &options).await?;
     files.check_context(true);
     if let Some(why) = (STACKS.validate_name)(&name).first() {
-        return Err(anyhow!("the name {name:?} {why}; choose another with --name"));
+        return Err(anyhow!("the name {name:?} {why}; choose another with --stack"));
     }
     let namespace = choose(cluster, &options.namespace, Subject::Stack(&name)).await?;
     let id = StackName::new(&namespace, &name);
@@ -362,6 +362,13 @@ fn check_version(
         has_arguments || options.app.args.is_empty(),
         "this cluster is too old for arguments after --; upgrade it, or set `command` in a \
          Compose file"
+    );
+
+    let has_limits = version.app.as_ref().is_some_and(|app| !app.limits.is_empty());
+    ensure!(
+        has_limits || (options.app.memory.is_none() && options.app.cpus.is_none()),
+        "this cluster is too old for --memory and --cpus; upgrade it, or set `mem_limit` and \
+         `cpus` in a Compose file"
     );
 
     for name in version.environment.keys().filter(|name| std::env::var(name).is_err()) {

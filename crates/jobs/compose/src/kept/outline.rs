@@ -19,6 +19,8 @@ impl App {
                 full_name: self.full_name(&service.name),
                 image: service.spec.container.config.image.clone(),
                 replicas: service.spec.mode.tasks_at_once().filter(|_| !service.spec.is_job()),
+                memory_bytes: service.spec.container.resources.limits.memory_bytes,
+                nano_cpus: service.spec.container.resources.limits.nano_cpus,
                 ports: published.chain(routes.iter().map(|route| route.port)).collect(),
                 sites: routes
                     .iter()

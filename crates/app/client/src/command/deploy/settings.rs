@@ -58,6 +58,8 @@ fn update_app(app: &mut Option<AppSettings>, options: &DeployOptions) {
     options.update(KeptOption::Port, &mut app.port, given.port.map(Some));
     options.update(KeptOption::Publish, &mut app.published_port, published);
     options.update(KeptOption::Replicas, &mut app.replicas, given.replicas.map(Some));
+    options.update(KeptOption::Memory, &mut app.limits.memory, given.memory.clone().map(Some));
+    options.update(KeptOption::Cpus, &mut app.limits.cpus, given.cpus.clone().map(Some));
     options.update(KeptOption::PreDeploy, &mut app.pre_deploy, given.pre_deploy.clone());
     let procfile = (given.procfile || given.no_procfile).then_some(given.procfile);
     options.update(KeptOption::Procfile, &mut app.procfile, procfile.map(Some));
@@ -217,7 +219,9 @@ mod tests {
             ("--no-procfile --reset stop-grace-period", json!({"procfile": false})),
             ("--reset procfile --network b", json!({"networks": ["b"]})),
             ("--network a --network b", json!({"networks": ["a", "b"]})),
-            ("--reset network", json!({})),
+            ("--reset network --memory 1G", json!({"limits": {"memory": "1G"}})),
+            ("--cpus 2", json!({"limits": {"memory": "1G", "cpus": "2"}})),
+            ("--reset memory,cpus", json!({})),
             ("--image a -- serve -v", json!({"image": "a", "args": ["serve", "-v"]})),
             ("--image b", json!({"image": "b", "args": ["serve", "-v"]})),
             ("--image b --reset args", json!({"image": "b"})),

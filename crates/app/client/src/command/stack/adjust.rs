@@ -1,10 +1,14 @@
 //! `pontoon scale`, `restart` and `maintenance`. The manager applies them to the running version.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::anyhow;
 use pontoon_model::stack::DeploymentPhase;
 use pontoon_stack_types::plan::{DeploymentPlan, DestructiveChange};
-use pontoon_stack_types::{ANNOTATION_ADJUST, Adjustment, Stack};
+use pontoon_stack_types::{
+    ANNOTATION_ADJUST, Adjustment, LimitOptions, Resize, Stack, StackControls,
+};
+use pontoon_units::format_size;
 use serde::Serialize;
 use serde_json::json;
 
@@ -13,50 +17,130 @@ use super::deploy_change;
 use crate::cli::{
     Global, MaintenanceCommand, PlanOptions, RestartOptions, ScaleOptions, StackAction,
 };
-use crate::command::resolver::display_name::short_name;
-use crate::output::{self, TextTable};
+use crate::output::{self, TextTable, UsageError, or_dash};
 
 #[derive(Serialize)]
-struct ServiceCount {
+#[serde(rename_all = "camelCase")]
+struct ServiceSize {
     name: String,
-    replicas: u64,
+    /// `None` for a global service.
+    replicas: Option<u64>,
     /// The count in the Compose file, or of `--replicas`.
-    configured: u64,
+    configured: Option<u64>,
+    /// The limits of each replica.
+    memory_bytes: Option<u64>,
+    cpus: Option<f64>,
 }
 
 pub(in crate::command) async fn scale(
     global: &Global,
     options: ScaleOptions,
 ) -> anyhow::Result<()> {
-    let first = options.counts.first().map(|(service, _)| service.as_str());
-    let chosen = ChosenStack::with_service(global, options.choice, first).await?;
-    if options.counts.is_empty() {
-        return list_counts(&chosen).await;
+    let ScaleOptions { mut services, memory, cpus, plan, choice } = options;
+    let limits = LimitOptions { memory, cpus };
+    check_usage(&services, &limits)?;
+    let first = services.first().map(|(service, _)| service.as_str());
+    let chosen = ChosenStack::with_service(global, choice, first).await?;
+    if services.is_empty() && limits.is_empty() {
+        return list_sizes(&chosen).await;
     }
-    let mut counts = BTreeMap::new();
-    for (service, count) in &options.counts {
-        counts.insert(chosen.service_name(service).await?, *count);
+    for (service, _) in &mut services {
+        *service = chosen.service_name(service).await?;
     }
-    submit(&chosen, options.plan, Adjustment::Scale(counts)).await
+
+    let adjustment = scale_adjustment(services, limits);
+    let has_limits = matches!(adjustment, Adjustment::Resize(_));
+    submit(&chosen, plan, adjustment).await.map_err(|error| {
+        // The previous release can't parse the request.
+        match has_limits && format!("{error:#}").contains(ANNOTATION_ADJUST) {
+            true => anyhow!("this cluster is too old for --memory and --cpus; upgrade it"),
+            false => error,
+        }
+    })
 }
 
-async fn list_counts(chosen: &ChosenStack) -> anyhow::Result<()> {
-    let scales = chosen.running().await?.controls.scale;
-    let mut counts = Vec::new();
+fn check_usage(
+    services: &[(String, Option<u32>)],
+    limits: &LimitOptions,
+) -> Result<(), UsageError> {
+    match services.iter().find(|(_, count)| count.is_none() && limits.is_empty()) {
+        Some((name, _)) => Err(UsageError(format!(
+            "write SERVICE=COUNT, such as {name}=3, or add --memory or --cpus"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn scale_adjustment(services: Vec<(String, Option<u32>)>, limits: LimitOptions) -> Adjustment {
+    let counts = services.iter().filter_map(|(name, count)| Some((name.clone(), (*count)?)));
+    let counts = BTreeMap::from_iter(counts);
+    if limits.is_empty() {
+        return Adjustment::Scale(counts);
+    }
+    let mut services = BTreeSet::from_iter(services.into_iter().map(|(name, _)| name));
+    if services.is_empty() {
+        services.insert(String::new());
+    }
+    Adjustment::Resize(Resize { services, limits, counts })
+}
+
+async fn list_sizes(chosen: &ChosenStack) -> anyhow::Result<()> {
+    let controls = chosen.running().await?.controls;
+    let (mut sizes, mut rows) = (Vec::new(), Vec::new());
     for service in chosen.services().await? {
-        let Some(configured) = service.replicas else { continue };
-        let replicas = scales.get(&service.name).map_or(configured, |scale| scale.replicas.into());
-        counts.push(ServiceCount { name: service.full_name, replicas, configured });
+        let scale = controls.scale.get(&service.name);
+        let limits = controls.limits.get(&service.name).copied().unwrap_or_default();
+        let memory = limits.memory_bytes.map_or(service.memory_bytes, |limit| limit.value);
+        let cpus = limits.nano_cpus.map_or(service.nano_cpus, |limit| limit.value);
+        if service.replicas.is_none() && memory == 0 && cpus == 0 {
+            continue;
+        }
+
+        let size = ServiceSize {
+            name: service.full_name,
+            replicas: scale.map(|scale| scale.replicas.into()).or(service.replicas),
+            configured: service.replicas,
+            memory_bytes: (memory > 0).then_some(memory.unsigned_abs()),
+            cpus: (cpus > 0).then_some(whole_cpus(cpus)),
+        };
+        rows.push(vec![
+            service.name,
+            or_dash(size.replicas),
+            or_dash(size.configured),
+            or_dash(size.memory_bytes.map(format_size)),
+            or_dash(size.cpus),
+        ]);
+        sizes.push(size);
     }
 
-    output::print(chosen.output, &json!({ "services": counts }), |_| {
-        let mut table = TextTable::new(&["SERVICE", "REPLICAS", "CONFIGURED"]);
-        for count in counts {
-            let name = short_name(&chosen.name, &count.name).to_owned();
-            table.row(vec![name, count.replicas.to_string(), count.configured.to_string()]);
+    output::print(chosen.output, &json!({ "services": sizes }), |_| {
+        let mut table = TextTable::new(&["SERVICE", "REPLICAS", "CONFIGURED", "MEMORY", "CPUS"]);
+        for row in rows {
+            table.row(row);
         }
         table
     })
+}
+
+fn whole_cpus(nanos: i64) -> f64 {
+    nanos as f64 / 1e9
+}
+
+/// What `scale` has set, such as `web=3, web memory 512 MiB`.
+pub(super) fn describe_scale(controls: &StackControls) -> String {
+    let counts = controls.scale.iter().map(|(name, scale)| format!("{name}={}", scale.replicas));
+    let mut parts = Vec::from_iter(counts);
+    for (name, limits) in &controls.limits {
+        parts.extend(limits.memory_bytes.map(|limit| match limit.value {
+            0 => format!("{name} memory unlimited"),
+            bytes => format!("{name} memory {}", format_size(bytes.unsigned_abs())),
+        }));
+        parts.extend(limits.nano_cpus.map(|limit| match limit.value {
+            0 => format!("{name} CPUs unlimited"),
+            nanos => format!("{name} CPUs {}", whole_cpus(nanos)),
+        }));
+    }
+    parts.join(", ")
 }
 
 pub(in crate::command) async fn restart(
@@ -111,7 +195,10 @@ async fn submit(
 /// An adjustment replaces a failed version, which may have the only copy of a new password.
 async fn discarded_settings(chosen: &ChosenStack) -> anyhow::Result<Option<DestructiveChange>> {
     let Stack { spec, status, .. } = &chosen.stack;
-    if status.current == 0 || status.phase == Some(DeploymentPhase::Succeeded) {
+    // The manager refuses to adjust a stack while it is being deployed.
+    let has_failed =
+        matches!(status.phase, Some(DeploymentPhase::Failed | DeploymentPhase::RolledBack));
+    if status.current == 0 || !has_failed {
         return Ok(None);
     }
 
@@ -128,4 +215,23 @@ async fn discarded_settings(chosen: &ChosenStack) -> anyhow::Result<Option<Destr
         status.latest
     );
     Ok((!names.is_empty()).then(|| DestructiveChange::new("discard".to_owned(), message)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_needs_a_count_or_a_limit() {
+        let (a, b) = (("a".to_owned(), Some(2)), ("b".to_owned(), None));
+        let none = LimitOptions::default();
+        let memory = LimitOptions { memory: Some("1G".to_owned()), cpus: None };
+        let both = vec![a.clone(), b];
+        assert!(check_usage(&both, &none).is_err());
+        assert!(check_usage(&both, &memory).is_ok());
+
+        assert_eq!(scale_adjustment(vec![a], none).to_string(), "scale a=2");
+        assert_eq!(scale_adjustment(both, memory.clone()).to_string(), "scale a=2 b --memory 1G");
+        assert!(scale_adjustment(Vec::new(), memory).names(""));
+    }
 }

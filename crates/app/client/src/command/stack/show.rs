@@ -182,6 +182,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         ("Builds", joined(images)),
         ("Files", joined(files)),
         ("Settings", version.app.as_ref().map(|app| json!(app).to_string()).unwrap_or_default()),
+        ("Scale", super::adjust::describe_scale(&version.controls)),
         ("Variables", joined(version.variables.keys())),
         ("Domains", Vec::from_iter(domains).join(", ")),
         ("Grants", joined(summary.grants.unwrap_or_default())),
