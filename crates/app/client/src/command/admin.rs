@@ -75,7 +75,7 @@ async fn confirm_undoable(
     effect: &str,
 ) -> anyhow::Result<Decision> {
     // Otherwise nobody waits between the question and the request, which has the same checks.
-    if confirm.dry_run || (!confirm.yes && Confirm::can_ask()) {
+    if confirm.wants_checks() {
         client.get(ADMINISTRATOR_PATH).await?;
     }
     client.announce();

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Context;
 use pontoon_backup::{FormerManagers, Restore};
 use pontoon_client::cli::admin::SnapshotRestore;
-use pontoon_client::cli::{ClusterChoice, Confirm, Question};
+use pontoon_client::cli::{ClusterChoice, Question};
 use pontoon_client::command::admin::store::{self, print_snapshot, verdict};
 use pontoon_client::service_manager::ServiceManager;
 use pontoon_daemon::dialects;
@@ -69,7 +69,7 @@ pub(super) async fn restore(global: &Global, options: &SnapshotRestore) -> anyho
 
     // Without --replace, the directory has no state to lose.
     let confirm = options.confirm;
-    if confirm.dry_run || (options.replace && !confirm.yes && Confirm::can_ask()) {
+    if confirm.dry_run || (options.replace && confirm.wants_checks()) {
         check_restore(plan()).await?;
         let mut effect = format!(
             "This restores {} to {}, with {node} as the only manager.",

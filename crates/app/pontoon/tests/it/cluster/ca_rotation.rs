@@ -210,6 +210,14 @@ fn finishing_ends_the_trust_in_the_old_ca(cluster: &Cluster) {
     assert_kubeconfig_accepted(world, old_kubeconfig, &any_server);
     let mut watch = get_nodes(world, old_kubeconfig, "a", &["--watch"]);
     assert!(watch.out.next_line().is_some() && watch.is_running(), "{:?}", watch.finish());
+    let finish_with = |kubeconfig: &str, flag: &str| {
+        world.pontoon("a", &["ca", "rotate", "--finish", flag, "--kubeconfig", kubeconfig])
+    };
+    let error = finish_with(old_kubeconfig, "--yes").expect_error();
+    assert!(error.contains("would lock you out"), "{error}");
+    finish_with(&new_kubeconfig, "--dry-run").expect_ok();
+    let audit = world.pontoon("a", &["audit", "--kubeconfig", &new_kubeconfig]).expect_ok().out;
+    assert!(audit.contains("\na ") && audit.contains("\nb "), "both managers' logs: {audit}");
     world.pontoon("b", &["ca", "rotate", "--finish", "--yes"]).expect_ok();
     watch.finish();
     assert_refused(world, old_kubeconfig, &[], "x509: certificate signed by unknown authority");
