@@ -8,15 +8,19 @@ mod cluster;
 mod confirm;
 mod db;
 mod deploy;
+mod domain;
 pub mod environment;
 mod everyday;
 mod exec;
 pub mod help;
 pub mod hints;
+mod image;
+mod ingress;
 mod names;
 mod namespace;
 mod node;
 mod notify;
+mod policy;
 mod previews;
 mod restore;
 mod service;
@@ -50,17 +54,20 @@ pub use deploy::{
     AppOptions, DeployOptions, DockerfileOptions, GitOptions, KeptOption, PlanOptions,
     RegistryCommand, RegistryOptions, RollbackOptions, TemplateCommand, TemplateOptions,
 };
+pub use domain::{CertificateOptions, DomainCommand};
 pub use everyday::{
-    DomainCommand, EnvCommand, MaintenanceCommand, PreviewCommand, PromoteOptions, RestartOptions,
-    ScaleOptions,
+    EnvCommand, MaintenanceCommand, PreviewCommand, PromoteOptions, RestartOptions, ScaleOptions,
 };
 pub use exec::{Exec, PortForward};
+pub use image::ImageCommand;
+pub use ingress::{IngressCommand, IngressLogs};
 pub use names::{NameKind, NamesOptions};
 pub use namespace::{NamespaceChoice, NamespaceOptions};
-pub use node::NodeCommand;
+pub use node::{LabelChange, NodeCommand};
 pub use notify::{
     ChannelName, HistoryOptions, NewChannel, NotifyCommand, NotifyOptions, SilenceSubject,
 };
+pub use policy::{PolicyCommand, PolicyQuestion};
 pub use previews::PreviewChanges;
 pub use restore::{BackupRestore, RehearsalCommand};
 pub use service::{ServiceCommand, ServiceRemoval};
@@ -176,10 +183,8 @@ pub enum ClientCommand {
     /// Restart services, without a build or a migration
     #[command(after_help = "Examples:\n  pontoon restart\n  pontoon restart worker --stack shop")]
     Restart(RestartOptions),
-    /// List, add and remove custom domains, with HTTPS
-    #[command(
-        after_help = "Examples:\n  pontoon domain list\n  pontoon domain add www.example.com"
-    )]
+    /// Manage custom domains and their HTTPS certificates
+    #[command(after_help = "Examples:\n  pontoon domain ls\n  pontoon domain add www.example.com")]
     Domain(StackAction<DomainCommand>),
     /// Manage preview environments for branches
     #[command(
@@ -284,11 +289,22 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon notify add ntfy https://ntfy.example.com/alerts\n  pontoon notify ls\n  pontoon notify silence b --for 2h"
     )]
     Notify(NotifyOptions),
-    /// List, drain, promote and remove nodes (servers)
+    /// List, label, drain, promote and remove nodes (servers)
     #[command(
         after_help = "Examples:\n  pontoon node ls\n  pontoon node drain b && pontoon node rm b --force"
     )]
     Node(ClusterCommand<NodeCommand>),
+    /// List, pull, load and remove container images
+    #[command(
+        after_help = "Examples:\n  docker save web:1 | pontoon image load -\n  pontoon image ls"
+    )]
+    Image(ClusterCommand<ImageCommand>),
+    /// Show Ingress domains, HTTPS certificates and access logs
+    #[command(after_help = "Examples:\n  pontoon ingress ls\n  pontoon ingress logs --follow")]
+    Ingress(ClusterCommand<IngressCommand>),
+    /// Check which connections NetworkPolicies allow
+    #[command(after_help = "Examples:\n  pontoon policy explain web-0 db-0 --port 5432")]
+    Policy(ClusterCommand<PolicyCommand>),
     /// Print a one-time sign-in link for the dashboard
     #[command(
         after_help = "Examples:\n  pontoon ui                            as yourself, or as the administrator on a manager\n  pontoon ui --user eve                 with the roles of a user\n  pontoon ui --read-only --for 90d      for a wall display\n  pontoon ui --host ui.example.com      publishes the dashboard with a trusted certificate\n  pontoon ui --sign-out-all"

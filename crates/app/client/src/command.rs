@@ -10,10 +10,13 @@ mod db;
 mod deploy;
 pub mod dial_stdio;
 mod dockerfile;
+mod dry_run;
 mod entry;
 pub mod exec;
 pub mod git_head;
 mod history;
+mod image;
+mod ingress;
 pub mod kubeconfig_file;
 pub mod licenses;
 mod login;
@@ -27,6 +30,7 @@ mod notify;
 mod operations;
 mod period;
 mod pod_problem;
+mod policy;
 mod port_forward;
 mod project;
 mod ps;
@@ -98,6 +102,9 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Changes(options) => history::changes(global, &options).await?,
         ClientCommand::Notify(options) => notify::run(global, options).await?,
         ClientCommand::Node(options) => node::run(global, options).await?,
+        ClientCommand::Image(options) => image::run(global, options).await?,
+        ClientCommand::Ingress(options) => ingress::run(global, options).await?,
+        ClientCommand::Policy(options) => policy::run(global, options).await?,
         ClientCommand::Ui(options) => ui::run(global, &options).await?,
         ClientCommand::User(options) => user::run(global, options).await?,
         ClientCommand::Names(options) => names::run(global, options).await?,

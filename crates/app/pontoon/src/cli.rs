@@ -13,12 +13,9 @@ mod firewall;
 mod forwarding;
 #[cfg(test)]
 mod grammar;
-mod image;
-mod ingress;
 mod install;
 mod local;
 mod machine;
-mod policy;
 #[cfg(test)]
 mod reference;
 mod values;
@@ -36,14 +33,11 @@ pub(crate) use daemon::{
 };
 pub(crate) use etcd::EtcdPort;
 pub(crate) use firewall::{FirewallCommand, FirewallMode, FirewallNodes};
-pub(crate) use image::ImageCommand;
-pub(crate) use ingress::{IngressCommand, IngressLogs};
 pub(crate) use install::{Install, Uninstall, Upgrade, daemon_arguments};
 pub(crate) use local::{Demo, Hello, HelloCommand, MachineCommand, MachineNames};
 pub(crate) use machine::{
     MachineCopy, MachineDriver, MachineEnvironment, MachineRemoval, NewMachine, ShellName,
 };
-pub(crate) use policy::{PolicyCommand, PolicyQuestion};
 use pontoon_client::cli::{ClientCommand, help};
 pub(crate) use pontoon_client::cli::{DATA_DIR, Global, OutputFormat, RUN_DIR, environment};
 
@@ -166,12 +160,6 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon lock jobs/nightly ./backup.sh --all\n\nThe command is stopped if the lock is lost."
     )]
     Lock(LockOptions),
-    /// List, pull, load and remove container images
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  docker save web:1 | pontoon image load -\n  pontoon image ls"
-    )]
-    Image(ImageCommand),
     /// Convert a Compose file to Kubernetes manifests
     #[command(after_help = "Examples:\n  pontoon compose convert | kubectl apply -f -")]
     Compose(Compose),
@@ -181,18 +169,6 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon import swarm --docker-host unix:///var/run/docker.sock --stack shop --dry-run"
     )]
     Import(ImportSource),
-    /// Show Ingress domains, HTTPS certificates and access logs
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  pontoon ingress ls\n  pontoon ingress logs --follow"
-    )]
-    Ingress(IngressCommand),
-    /// Check which connections NetworkPolicies allow (on a manager)
-    #[command(
-        subcommand,
-        after_help = "Examples:\n  pontoon policy explain web-0 db-0 --port 5432"
-    )]
-    Policy(PolicyCommand),
     /// Manage local test nodes and remote servers over SSH
     #[command(
         subcommand,

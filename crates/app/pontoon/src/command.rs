@@ -10,14 +10,11 @@ mod demo;
 mod doctor;
 mod etcd;
 mod firewall;
-mod image;
 mod import;
-mod ingress;
 mod install;
 mod kv;
 mod lock;
 mod machine;
-mod policy;
 mod restore;
 mod service;
 mod store;
@@ -29,7 +26,7 @@ use pontoon_client::cli::{
     BackupCommand, BackupOptions, ClientCommand, ClusterChoice, ServiceCommand, ServiceRemoval,
     StackAction, StackChoice,
 };
-use pontoon_client::command::{dial_stdio, licenses, print_completion, resolver, secret};
+use pontoon_client::command::{dial_stdio, licenses, print_completion, secret};
 
 pub(crate) use self::install::drop_removed_flags;
 use crate::cli::{Cli, CliCommand};
@@ -91,11 +88,8 @@ async fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::EtcdEnv(options) => etcd::env(&client, &global, &options).await?,
         CliCommand::Kv(options) => kv::run(options, output).await?,
         CliCommand::Lock(options) => return lock::run(options).await,
-        CliCommand::Image(command) => image::run(&client, output, command).await?,
         CliCommand::Compose(options) => compose::run(output, options)?,
         CliCommand::Import(source) => import::run(&client, &global, source).await?,
-        CliCommand::Ingress(command) => ingress::run(&client, &global, command).await?,
-        CliCommand::Policy(command) => policy::run(&client, output, command).await?,
         CliCommand::Machine(command) => return machine::run(&global, command).await,
         CliCommand::Demo(options) => return demo::run(&global, &options).await,
         CliCommand::Completion { shell } => print_completion(shell)?,

@@ -4,14 +4,12 @@ use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use pontoon_model::ingress_label::port_number;
-use pontoon_stack_types::DomainTarget;
 
 use super::confirm::Confirm;
 use super::deploy::PlanOptions;
 use super::previews::PreviewChanges;
 use super::stack_choice::StackChoice;
-use super::values::{host_name, replicas, variable};
+use super::values::{replicas, variable};
 
 #[derive(Subcommand)]
 pub enum EnvCommand {
@@ -98,50 +96,6 @@ pub struct RestartOptions {
     pub plan: PlanOptions,
     #[command(flatten)]
     pub choice: StackChoice,
-}
-
-#[derive(Subcommand)]
-pub enum DomainCommand {
-    /// List the stack's domains
-    #[command(visible_alias = "ls", after_help = "Examples:\n  pontoon domain list")]
-    List,
-    /// Add a custom domain, with HTTPS
-    #[command(
-        after_help = "Examples:\n  pontoon domain add www.example.com\n  pontoon domain add api.example.com api:8000"
-    )]
-    Add {
-        /// Domain name
-        #[arg(value_parser = host_name)]
-        host: String,
-        /// Service and container port to send requests to [default: the stack's web service]
-        #[arg(value_name = "SERVICE:PORT", value_parser = domain_target)]
-        target: Option<DomainTarget>,
-        /// Don't request the domain from this computer after adding it
-        #[arg(long)]
-        no_site_check: bool,
-        #[command(flatten)]
-        plan: PlanOptions,
-    },
-    /// Remove a custom domain
-    #[command(
-        visible_alias = "remove",
-        after_help = "Examples:\n  pontoon domain rm www.example.com"
-    )]
-    Rm {
-        /// Domain name
-        #[arg(value_parser = host_name)]
-        host: String,
-        #[command(flatten)]
-        plan: PlanOptions,
-    },
-}
-
-fn domain_target(text: &str) -> Result<DomainTarget, String> {
-    let parts = text.rsplit_once(':').filter(|(service, _)| !service.is_empty());
-    let target = parts.and_then(|(service, port)| {
-        Some(DomainTarget { service: service.to_owned(), port: port_number(port)? })
-    });
-    target.ok_or_else(|| format!("{text:?} is not SERVICE:PORT, such as web:8000"))
 }
 
 #[derive(Subcommand)]

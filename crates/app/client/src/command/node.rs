@@ -1,12 +1,11 @@
 //! `pontoon node`.
 
 mod drain;
+mod label;
+mod membership;
 mod recover;
 
-use http::Method;
-use pontoon_admin_types::cluster::nodes::{
-    NodeList, NodeSummary, ResumedDeletions, Role, RoleOptions,
-};
+use pontoon_admin_types::cluster::nodes::{NodeList, NodeSummary, Role};
 use pontoon_admin_types::data::disks::DiskList;
 use pontoon_admin_types::data::volumes::{Volume, VolumeList};
 use pontoon_http::percent::encode;
@@ -15,7 +14,7 @@ use pontoon_model::stack_volumes::Pins;
 use pontoon_units::format_size;
 use serde_json::json;
 
-use crate::cli::{ClusterCommand, Global, NodeCommand, OutputFormat};
+use crate::cli::{ClusterCommand, Confirm, Global, NodeCommand, OutputFormat, Question};
 use crate::client::{DaemonClient, explain_not_found};
 use crate::output::{self, TextTable, or_dash};
 
@@ -28,15 +27,9 @@ pub(super) async fn run(
     options: ClusterCommand<NodeCommand>,
 ) -> anyhow::Result<()> {
     let client = &DaemonClient::choose(global, &options.cluster).await?;
-    run_with(client, global.output, options.command).await
-}
-
-async fn run_with(
-    client: &DaemonClient,
-    output: OutputFormat,
-    command: NodeCommand,
-) -> anyhow::Result<()> {
-    match command {
+    let output = global.output;
+    let cluster = &options.cluster.advice();
+    match options.command {
         NodeCommand::Ls => list(client, output).await,
         NodeCommand::Df { name } => show_disks(client, output, name.as_deref()).await,
         NodeCommand::Inspect { name } => {
@@ -46,19 +39,9 @@ async fn run_with(
                 if output == OutputFormat::Json { OutputFormat::Json } else { OutputFormat::Yaml };
             output::print_objects(output, node)
         }
-        NodeCommand::Drain { name } => {
-            drain::cordon(client, &name).await?;
-            drain::evict_all(client, &name).await?;
-            note_volumes(client, &name).await;
-            note_host_paths(client, &name).await;
-            output::print_result(
-                output,
-                &json!({ "node": name, "drained": true }),
-                &format!(
-                    "{name} is drained; run `pontoon node activate {name}` to let it run pods \
-                     again"
-                ),
-            )
+        NodeCommand::Label { name, changes } => label::run(client, output, &name, &changes).await,
+        NodeCommand::Drain { name, confirm } => {
+            drain(client, output, &name, confirm, cluster).await
         }
         NodeCommand::Activate { name } => {
             if drain::activate(client, &name).await? {
@@ -70,29 +53,51 @@ async fn run_with(
                 &format!("{name} takes pods again"),
             )
         }
-        NodeCommand::Recover { name, node_is_off, dry_run } => {
-            recover::run(client, output, &name, node_is_off, dry_run).await
+        NodeCommand::Recover { name, node_is_off, confirm } => {
+            recover::run(client, output, &name, node_is_off, confirm, cluster).await
         }
-        NodeCommand::Promote { name } => change_role(client, output, &name, Role::Manager).await,
-        NodeCommand::Demote { name } => change_role(client, output, &name, Role::Worker).await,
-        NodeCommand::ResumeDeletions => resume_deletions(client, output).await,
-        NodeCommand::Rm { name, force } => {
-            let path = format!("/pontoon/v1/nodes/{}?force={force}", encode(&name));
-            let response = client.call(Method::DELETE, &path, None).await?;
-            output::print_result(output, &response, &format!("{name} is no longer in the cluster"))
+        NodeCommand::Promote { name } => {
+            membership::change_role(client, output, &name, Role::Manager).await
+        }
+        NodeCommand::Demote { name, confirm } => {
+            membership::demote(client, output, &name, confirm).await
+        }
+        NodeCommand::ResumeDeletions(confirm) => {
+            membership::resume_deletions(client, output, confirm).await
+        }
+        NodeCommand::Rm { name, force, confirm } => {
+            membership::remove(client, output, &name, force, confirm).await
         }
     }
 }
 
-/// `pontoon node resume-deletions`.
-async fn resume_deletions(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
-    let response = client.call(Method::POST, "/pontoon/v1/resume-deletions", None).await?;
-    let resumed: ResumedDeletions = serde_json::from_value(response.clone())?;
-    let text = match resumed.were_held {
-        true => "resumed the cleanup of volume snapshots, backups, builds and deleted volumes",
-        false => "deletions were not on hold, so nothing has changed",
-    };
-    output::print_result(output, &response, text)
+/// `pontoon node drain`. `cluster` has the options for a suggested command.
+async fn drain(
+    client: &DaemonClient,
+    output: OutputFormat,
+    name: &str,
+    confirm: Confirm,
+    cluster: &str,
+) -> anyhow::Result<()> {
+    let count = drain::check(client, name).await?;
+    let pods = if count == 1 { "pod" } else { "pods" };
+    let effect = format!("This evicts {count} {pods} from node {name}, and keeps new pods off it.");
+    note_volumes(client, name).await;
+    note_host_paths(client, name).await;
+    if confirm.ask(output, &Question::undoable(effect))?.is_dry_run() {
+        return Ok(());
+    }
+
+    drain::cordon(client, name).await?;
+    drain::evict_all(client, name).await?;
+    output::print_result(
+        output,
+        &json!({ "node": name, "drained": true }),
+        &format!(
+            "{name} is drained; run `pontoon node activate {name}{cluster}` to let it run pods \
+             again"
+        ),
+    )
 }
 
 /// Names the volumes that stay on a drained node, if the user may list them.
@@ -246,18 +251,6 @@ fn cells(node: &NodeSummary) -> Vec<String> {
         or_dash(node.protocol),
         or_dash(node.tunnel.as_ref()),
     ]
-}
-
-/// `pontoon node promote` and `demote`.
-async fn change_role(
-    client: &DaemonClient,
-    output: OutputFormat,
-    name: &str,
-    role: Role,
-) -> anyhow::Result<()> {
-    let path = format!("/pontoon/v1/nodes/{}/role", encode(name));
-    let response = client.post(&path, &json!(RoleOptions { role })).await?;
-    output::print_result(output, &response, &format!("{name} becomes a {role}"))
 }
 
 #[cfg(test)]

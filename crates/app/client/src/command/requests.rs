@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context;
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use pontoon_admin_types::services::traffic::{LoggedRequest, RequestList};
 use serde_json::json;
 
@@ -33,14 +33,12 @@ pub(super) async fn run(global: &Global, options: &RequestsOptions) -> anyhow::R
     let list = list.map_err(|error| suggest_namespace(namespace, error))?;
 
     print(global.output, &list.requests)?;
-    if list.is_log_off {
-        output::note(
-            "warning: new requests aren't logged. To log them, run `pontoon settings set \
-             ingress-access-log=true`",
-        );
-    }
+    warn_if_log_is_off(&list);
     if options.follow {
-        return follow(&client, global.output, scope, options, period, list).await;
+        let next = async |since: Option<Timestamp>, limit: u16| {
+            search(&client, scope, options, Period { since, ..period }, limit).await
+        };
+        return follow(list, period.since, next, |requests| print(global.output, requests)).await;
     }
     if list.requests.is_empty() {
         output::note(&format!("no matching requests in the namespace {namespace}"));
@@ -79,15 +77,22 @@ async fn search(
     Ok(client.get_as::<RequestList>(&path).await?.known)
 }
 
+pub(super) fn warn_if_log_is_off(list: &RequestList) {
+    if list.is_log_off {
+        output::note(
+            "warning: new requests aren't logged. To log them, run `pontoon settings set \
+             ingress-access-log=true`",
+        );
+    }
+}
+
 /// Each search starts in the second after the previous one ended. The manager picks these times, so
 /// this computer's clock doesn't matter.
-async fn follow(
-    client: &DaemonClient,
-    format: OutputFormat,
-    scope: &TrafficScope,
-    options: &RequestsOptions,
-    mut period: Period,
+pub(super) async fn follow(
     mut previous: RequestList,
+    mut since: Option<Timestamp>,
+    search: impl AsyncFn(Option<Timestamp>, u16) -> anyhow::Result<RequestList>,
+    print: impl Fn(&[LoggedRequest]) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut reported = BTreeSet::new();
     loop {
@@ -96,13 +101,13 @@ async fn follow(
         reported = missing.iter().map(|missing| missing.node.clone()).collect();
 
         let until = previous.until.context("the manager didn't say where its search ended")?;
-        period.since = period.since.max(Some(until.checked_add(SignedDuration::from_secs(1))?));
+        since = since.max(Some(until.checked_add(SignedDuration::from_secs(1))?));
         tokio::time::sleep(FOLLOW_INTERVAL).await;
-        previous = search(client, scope, options, period, FOLLOW_LIMIT).await?;
+        previous = search(since, FOLLOW_LIMIT).await?;
         if previous.is_truncated {
             output::note("warning: skipped some requests to keep up; add filters to see them all");
         }
-        print(format, &previous.requests)?;
+        print(&previous.requests)?;
     }
 }
 

@@ -3,9 +3,7 @@
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-pub(super) use pontoon_client::cli::values::{
-    image, label, number, port_number, ssh_host, time_to_live,
-};
+pub(super) use pontoon_client::cli::values::{label, number, port_number, ssh_host, time_to_live};
 use pontoon_config::{HIGHEST_MAX_PODS, HIGHEST_POD_PIDS_LIMIT, longest_prefix, parse_range};
 
 /// The address of the cluster's ports; 0.0.0.0 stands for all.
@@ -152,7 +150,7 @@ pub(super) fn node_label(text: &str) -> Result<(String, String), String> {
     }
     if !pontoon_cluster::node_labels::is_allowed(&key) {
         return Err(format!(
-            "the label {key} can only be set after the node joins, with `kubectl label node NAME \
+            "the label {key} can only be set after the node joins, with `pontoon node label NAME \
              {text}`"
         ));
     }

@@ -26,6 +26,26 @@ const EVICTION_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often a node is read again after a conflicting write.
 const ACTIVATE_ATTEMPTS: usize = 5;
 
+/// Checks that the node can be cordoned, and counts the pods to evict.
+///
+/// # Errors
+/// When there is no such node, or the user may not drain it.
+pub(super) async fn check(client: &DaemonClient, node: &str) -> anyhow::Result<usize> {
+    let path = format!("{}?dryRun=All", path(node));
+    let response = client.merge(&path, &json!({ "spec": { "unschedulable": true } })).await;
+    response.map_err(explain_not_found("node", node, "node ls"))?;
+    Ok(evictable_pods(client, node).await?.len())
+}
+
+/// The pods of a node, except for those of DaemonSets.
+async fn evictable_pods(client: &DaemonClient, node: &str) -> anyhow::Result<Vec<Value>> {
+    let path = format!("/api/v1/pods?fieldSelector={}", encode(&format!("spec.nodeName={node}")));
+    let pods: Option<Vec<Value>> =
+        serde_json::from_value(client.get(&path).await?["items"].take())?;
+    let is_evictable = |pod: &Value| pod["metadata"]["ownerReferences"][0]["kind"] != "DaemonSet";
+    Ok(pods.into_iter().flatten().filter(is_evictable).collect())
+}
+
 /// Cordons a node, so that it takes no new pods.
 ///
 /// # Errors
@@ -63,7 +83,7 @@ pub(super) async fn activate(client: &DaemonClient, node: &str) -> anyhow::Resul
     }
 }
 
-fn path(node: &str) -> String {
+pub(super) fn path(node: &str) -> String {
     format!("/api/v1/nodes/{}", encode(node))
 }
 
@@ -73,18 +93,11 @@ fn path(node: &str) -> String {
 /// # Errors
 /// When the server rejects an eviction, or no pod has gone in five minutes.
 pub(super) async fn evict_all(client: &DaemonClient, node: &str) -> anyhow::Result<()> {
-    let path = format!("/api/v1/pods?fieldSelector={}", encode(&format!("spec.nodeName={node}")));
     let (mut least, mut deadline) = (usize::MAX, Instant::now() + EVICTION_TIMEOUT);
     let spinner = output::spinner(format!("evicting the pods of {node} …"));
     let mut reported = HashSet::new();
     loop {
-        let pods = client.get(&path).await?;
-        let remaining: Vec<&Value> = pods["items"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter(|pod| pod["metadata"]["ownerReferences"][0]["kind"] != "DaemonSet")
-            .collect();
+        let remaining = evictable_pods(client, node).await?;
         if remaining.is_empty() && !is_listed_with_pods(client, node).await? {
             return Ok(());
         }

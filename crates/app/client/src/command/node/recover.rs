@@ -4,7 +4,7 @@ use anyhow::ensure;
 use pontoon_admin_types::data::lost_nodes::{LostVolume, NodeRecovery};
 use pontoon_http::percent::encode;
 
-use crate::cli::OutputFormat;
+use crate::cli::{Confirm, OutputFormat, Question};
 use crate::client::{DaemonClient, Whole};
 use crate::command::transfer::{run_operation, watch_stored};
 use crate::command::volume::cells::{age, cell};
@@ -17,8 +17,10 @@ pub(super) async fn run(
     output: OutputFormat,
     node: &str,
     is_off: bool,
-    is_dry_run: bool,
+    confirm: Confirm,
+    cluster: &str,
 ) -> anyhow::Result<()> {
+    let is_dry_run = confirm.dry_run;
     let path = format!("/pontoon/v1/nodes/{}/recover?nodeIsOff={is_off}", encode(node));
     let is_table = matches!(output, OutputFormat::Table | OutputFormat::Wide);
     if is_dry_run || is_table {
@@ -34,9 +36,16 @@ pub(super) async fn run(
         }
     }
 
+    // The node keeps its old data as snapshots if it comes back.
+    let question = Question::undoable(format!(
+        "This takes node {node} out of service, and restores its data on the other nodes."
+    ));
+    if confirm.ask(output, &question)?.is_dry_run() {
+        return Ok(());
+    }
     let result: Whole<NodeRecovery> =
         watch_stored(run_operation(client, &path, String::new())).await?;
-    output::print_result(output, result.document(), &summary(&result.known))?;
+    output::print_result(output, result.document(), &summary(&result.known, cluster))?;
     check_complete(&result.known, "was not recovered")
 }
 
@@ -55,7 +64,7 @@ fn table(volumes: &[LostVolume]) -> TextTable {
     table
 }
 
-fn summary(NodeRecovery { node, volumes }: &NodeRecovery) -> String {
+fn summary(NodeRecovery { node, volumes }: &NodeRecovery, cluster: &str) -> String {
     let mut lines = Vec::new();
     for LostVolume { name, source, recovered_on, warning, .. } in volumes {
         if let (Some(source), Some(target)) = (source, recovered_on) {
@@ -65,8 +74,8 @@ fn summary(NodeRecovery { node, volumes }: &NodeRecovery) -> String {
         lines.extend(warning.iter().map(|warning| format!("warning: {name}: {warning}")));
     }
     lines.push(format!(
-        "{node} is out of service. If it comes back, run `pontoon node activate {node}`. \
-         Otherwise, remove it with `pontoon node rm {node}`"
+        "{node} is out of service. If it comes back, run `pontoon node activate {node}{cluster}`. \
+         Otherwise, remove it with `pontoon node rm {node}{cluster}`"
     ));
     lines.join("\n")
 }

@@ -1,47 +1,49 @@
 //! `pontoon domain`.
 
+mod certificate;
+mod list;
+
 use std::collections::BTreeSet;
 
 use anyhow::{Context, ensure};
 use pontoon_stack_types::requests::ServiceOutline;
 use pontoon_stack_types::{DomainTarget, Stack, StackSpec};
-use serde::Serialize;
-use serde_json::json;
 
 use super::chosen::ChosenStack;
 use super::deploy_change_and_check;
 use super::plan::Deployer;
 use crate::cli::{DomainCommand, Global, StackAction};
-use crate::output::{self, TextTable};
-
-#[derive(Serialize)]
-struct Domain {
-    host: String,
-    service: String,
-    port: u16,
-    source: &'static str,
-}
 
 pub(in crate::command) async fn run(
     global: &Global,
     options: StackAction<DomainCommand>,
 ) -> anyhow::Result<()> {
-    let chosen = ChosenStack::find(global, options.choice).await?;
-    match options.command.unwrap_or(DomainCommand::List) {
-        DomainCommand::List => list(&chosen).await,
+    let choice = options.choice;
+    match options.command.unwrap_or(DomainCommand::Ls { all_namespaces: false }) {
+        DomainCommand::Ls { all_namespaces } => list::run(global, &choice, all_namespaces).await,
+        DomainCommand::Cert(options) => certificate::run(global, &choice, &options).await,
         DomainCommand::Add { host, target, no_site_check, plan } => {
+            let advice = choice.clone();
+            let chosen = ChosenStack::find(global, choice).await?;
             let target = match target {
-                Some(target) => target,
+                Some(mut target) => {
+                    target.service = chosen.service_name(&target.service).await?;
+                    target
+                }
                 None => default_target(&chosen.services().await?).with_context(|| {
                     format!(
                         "specify the service and port, for example `pontoon domain add {host} \
-                         web:8000`"
+                         web:8000 {}`",
+                        advice.advice(&chosen.client().id())
                     )
                 })?,
             };
             set(chosen.deployer(plan), &host, Some(&target), !no_site_check).await
         }
-        DomainCommand::Rm { host, plan } => set(chosen.deployer(plan), &host, None, false).await,
+        DomainCommand::Rm { host, plan } => {
+            let chosen = ChosenStack::find(global, choice).await?;
+            set(chosen.deployer(plan), &host, None, false).await
+        }
     }
 }
 
@@ -60,34 +62,6 @@ fn default_target(services: &[ServiceOutline]) -> Option<DomainTarget> {
     }
     let (service, port) = targets.pop_first().filter(|_| targets.is_empty())?;
     Some(DomainTarget { service: service.clone(), port })
-}
-
-async fn list(chosen: &ChosenStack) -> anyhow::Result<()> {
-    let version = chosen.running().await?;
-    let mut domains = Vec::new();
-    for service in chosen.services().await? {
-        for site in service.sites {
-            let source = match &version.app {
-                _ if version.domains.contains_key(&site.host) => "domain add",
-                Some(_) => "--host",
-                None => "Compose file",
-            };
-            domains.push(Domain {
-                host: site.host,
-                service: service.full_name.clone(),
-                port: site.port,
-                source,
-            });
-        }
-    }
-
-    output::print(chosen.output, &json!({ "domains": domains }), |_| {
-        let mut table = TextTable::new(&["DOMAIN", "SERVICE", "PORT", "SOURCE"]);
-        for Domain { host, service, port, source } in domains {
-            table.row(vec![host, service, port.to_string(), source.to_owned()]);
-        }
-        table
-    })
 }
 
 /// Removes a domain that came from `--host`, if the app has another one. Returns whether it did.

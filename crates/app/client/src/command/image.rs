@@ -6,15 +6,18 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use http::Method;
-use pontoon_admin_types::services::images::{AddedImages, ImageList, PullRequest, PulledImage};
-use pontoon_client::command::transfer::{copy_archive, upload};
+use pontoon_admin_types::services::images::{
+    AddedImages, ImageList, ImageRemoval, PullRequest, PulledImage,
+};
 use pontoon_http::full;
 use pontoon_http::percent::encode;
 use pontoon_units::format_size;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::cli::{ImageCommand, OutputFormat};
+use super::dry_run;
+use super::transfer::{TO_FILE, copy_archive, upload};
+use crate::cli::{ClusterCommand, Confirm, Global, ImageCommand, OutputFormat, Question};
 use crate::client::{DaemonClient, error_for_status, follow_progress, request};
 use crate::output::{self, Stdout, TextTable};
 
@@ -26,6 +29,17 @@ const PASSWORD_BYTES_MAX: u64 = 64 << 10;
 /// # Errors
 /// The daemon's error.
 pub(super) async fn run(
+    global: &Global,
+    options: ClusterCommand<ImageCommand>,
+) -> anyhow::Result<()> {
+    let client = DaemonClient::choose(global, &options.cluster).await?;
+    match run_with(&client, global.output, options.command).await {
+        Err(error) if client.is_remote() => Err(client.explain_old_manager(error).await),
+        result => result,
+    }
+}
+
+async fn run_with(
     client: &DaemonClient,
     output: OutputFormat,
     command: ImageCommand,
@@ -66,12 +80,33 @@ pub(super) async fn run(
             let credentials = username.map(read_credentials).transpose()?;
             pull(client, output, &reference, credentials).await
         }
-        ImageCommand::Rm { reference } => {
-            let path = format!("/pontoon/v1/images?reference={}", encode(&reference));
-            let response = client.call(Method::DELETE, &path, None).await?;
-            output::print_result(output, &response, &format!("removed {reference}"))
+        ImageCommand::Rm { reference, confirm } => {
+            remove(client, output, &reference, confirm).await
         }
     }
+}
+
+async fn remove(
+    client: &DaemonClient,
+    output: OutputFormat,
+    reference: &str,
+    confirm: Confirm,
+) -> anyhow::Result<()> {
+    let query = format!("?reference={}", encode(reference));
+    let path = format!("/pontoon/v1/images/removal{query}");
+    let question = match dry_run::check(client, &path, confirm).await? {
+        Some(ImageRemoval { is_loaded: false }) => Question::undoable(format!(
+            "This removes the image {reference}. The node gets it again when a pod needs it."
+        )),
+        Some(_) | None => Question::permanent(format!(
+            "This deletes the image {reference}. Pods can't start from it until you load it again."
+        )),
+    };
+    if confirm.ask(output, &question)?.is_dry_run() {
+        return Ok(());
+    }
+    let response = client.call(Method::DELETE, &format!("/pontoon/v1/images{query}"), None).await?;
+    output::print_result(output, &response, &format!("removed {reference}"))
 }
 
 /// `pontoon image ls`.
@@ -107,7 +142,7 @@ async fn save(
     file: Option<&Path>,
 ) -> anyhow::Result<()> {
     if file.is_none() && io::stdout().is_terminal() {
-        bail!("refusing to write an archive to the terminal; add `> FILE` or --file FILE");
+        bail!("refusing to write an archive to the terminal; add {TO_FILE}");
     }
     let names: Vec<String> =
         references.iter().map(|r| format!("reference={}", encode(r))).collect();
@@ -171,9 +206,8 @@ async fn pull(
     output::print_result(output, &summary, &message)
 }
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests {
-    use pontoon_config::socket_in;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::UnixListener;
 
@@ -182,7 +216,7 @@ mod tests {
     #[tokio::test]
     async fn a_pull_fails_if_the_daemon_stops_before_its_end() {
         let dir = tempfile::tempdir().unwrap();
-        let listener = UnixListener::bind(socket_in(dir.path())).unwrap();
+        let listener = UnixListener::bind(dir.path().join("pontoon.sock")).unwrap();
         let client = DaemonClient::new(dir.path());
         let stopping_daemon = async {
             let (mut stream, _) = listener.accept().await.unwrap();

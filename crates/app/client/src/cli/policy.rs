@@ -1,11 +1,12 @@
 //! Options of `policy`.
 
 use clap::{Args, Subcommand};
-use pontoon_discovery::services::PortProtocol;
+
+use super::NamespaceChoice;
 
 /// Commands on NetworkPolicies.
 #[derive(Subcommand)]
-pub(crate) enum PolicyCommand {
+pub enum PolicyCommand {
     /// Show whether a connection is allowed, and which policy applies
     #[command(
         after_help = "Examples:\n  pontoon policy explain web-0 shop/db-0 --port 5432\n  pontoon policy explain web-0 dns --port 53/udp\n  pontoon policy explain 192.0.2.7 web-0 --port 8080"
@@ -21,7 +22,7 @@ pub(crate) enum PolicyCommand {
 
 /// Options of `policy explain`.
 #[derive(Args)]
-pub(crate) struct PolicyQuestion {
+pub struct PolicyQuestion {
     /// Source of the connection. Use an IPv4 address, or the [NAMESPACE/]NAME of a pod, service or
     /// app
     pub client: String,
@@ -30,17 +31,16 @@ pub(crate) struct PolicyQuestion {
     pub server: String,
     /// Destination port. Use the port that the pod listens on, not the Service port
     #[arg(long, short, value_name = "PORT[/tcp|/udp|/sctp]", value_parser = port)]
-    pub port: (u16, PortProtocol),
-    /// Namespace to use when you give a pod name without NAMESPACE/
-    #[arg(long, short, default_value = "default")]
-    pub namespace: String,
+    pub port: (u16, &'static str),
+    #[command(flatten)]
+    pub namespace: NamespaceChoice,
 }
 
-fn port(text: &str) -> Result<(u16, PortProtocol), &'static str> {
+fn port(text: &str) -> Result<(u16, &'static str), &'static str> {
     let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let number = number.parse().ok().filter(|number| *number != 0);
-    let port = number.zip(PortProtocol::parse(Some(&protocol.to_ascii_uppercase())));
-    port.ok_or(
+    let known = ["tcp", "udp", "sctp"].into_iter().find(|name| name.eq_ignore_ascii_case(protocol));
+    number.zip(known).ok_or(
         "expected a port number from 1 to 65535 with an optional protocol, such as 5432 or \
          53/udp",
     )

@@ -4,15 +4,16 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
+use super::Confirm;
 use super::values::image;
 
 /// Commands on images.
 #[derive(Subcommand)]
-pub(crate) enum ImageCommand {
-    /// List this node's images
+pub enum ImageCommand {
+    /// List the images on this node, or on the manager that you're connected to
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon image ls")]
     Ls,
-    /// Load images from a Docker or OCI archive. Run this on a manager to load them on all nodes
+    /// Load images from a Docker or OCI archive, for all nodes
     #[command(after_help = "Examples:\n  docker save web:1 | pontoon image load -")]
     Load {
         /// The archive, or `-` for standard input
@@ -30,7 +31,7 @@ pub(crate) enum ImageCommand {
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
-    /// Tag an image. Run this on a manager to tag it on all nodes
+    /// Tag an image, for all nodes
     #[command(after_help = "Examples:\n  pontoon image tag web:1 web:stable")]
     Tag {
         /// Image name
@@ -41,7 +42,7 @@ pub(crate) enum ImageCommand {
         #[arg(value_parser = image)]
         target: String,
     },
-    /// Create an image from a root filesystem. Run this on a manager to add the image to all nodes
+    /// Create an image from a root filesystem, for all nodes
     #[command(
         after_help = "Examples:\n  pontoon image import rootfs.tar box:1 --entrypoint /bin/sh\n  pontoon image import rootfs.tar web:1 --user 1000 --cmd /bin/httpd --cmd -f"
     )]
@@ -68,8 +69,7 @@ pub(crate) enum ImageCommand {
         #[arg(long, value_name = "DIR")]
         workdir: Option<String>,
     },
-    /// Pull an image from its registry. On a manager, this replaces any image you loaded under the
-    /// same name
+    /// Pull an image from its registry. This replaces any image you loaded under the same name
     #[command(
         after_help = "Examples:\n  pontoon image pull nginx\n  pontoon image pull registry.example:5000/web:1\n  pontoon image pull registry.example:5000/web:1 --username me --password-stdin < password"
     )]
@@ -83,11 +83,12 @@ pub(crate) enum ImageCommand {
         #[arg(long, requires = "username")]
         password_stdin: bool,
     },
-    /// Remove an image from this node. On a manager, images added with `image load` are removed
-    /// from all nodes
+    /// Remove an image. An image that you added with `image load` is removed from all nodes
     #[command(after_help = "Examples:\n  pontoon image rm web:1")]
     Rm {
         /// Image name
         reference: String,
+        #[command(flatten)]
+        confirm: Confirm,
     },
 }
