@@ -17,9 +17,13 @@ pub enum EnvCommand {
     #[command(
         name = "ls",
         visible_alias = "list",
-        after_help = "Examples:\n  pontoon env ls --show-values"
+        after_help = "Examples:\n  pontoon env ls --show-values\n  pontoon env ls DATABASE_URL"
     )]
+    #[command(alias = "get")]
     List {
+        /// Print only this variable's value
+        #[arg(conflicts_with = "removed")]
+        name: Option<String>,
         /// Also print the values, which may be secret
         #[arg(long)]
         show_values: bool,
@@ -49,11 +53,11 @@ pub enum EnvCommand {
     },
     /// Set all the variables in an env file, and redeploy without a build
     #[command(
-        after_help = "Examples:\n  pontoon env import .env.production\n  heroku config --json | pontoon env import -"
+        after_help = "Examples:\n  pontoon env import .env.production\n  heroku config --json | pontoon env import"
     )]
     Import {
-        /// File with NAME=VALUE lines or a JSON object, or - for standard input
-        file: PathBuf,
+        /// File with NAME=VALUE lines or a JSON object, or - for standard input [default: a pipe]
+        file: Option<PathBuf>,
         #[command(flatten)]
         plan: PlanOptions,
     },
@@ -140,7 +144,7 @@ pub enum MaintenanceCommand {
 #[derive(Args)]
 pub struct PromoteOptions {
     /// Stack whose images to deploy, such as your staging stack
-    #[arg(value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub source: String,
     /// Stack to deploy the images to [default: --stack, or the stack of the current directory]
     #[arg(long, value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use clap::Args;
 
 use super::StackChoice;
+use crate::output::UsageError;
 
 /// Options of `exec`.
 #[derive(Args)]
@@ -26,28 +27,59 @@ pub struct Exec {
     /// Allocate a terminal
     #[arg(long, short = 't')]
     pub tty: bool,
-    /// Command to run
-    #[arg(last = true, required = true)]
-    pub command: Vec<String>,
+    /// Command to run, with its own options [default: a shell]
+    #[arg(allow_hyphen_values = true, value_name = "COMMAND")]
+    command: Vec<String>,
+    /// The same after --, which you need if you leave out the service
+    #[arg(last = true, value_name = "COMMAND")]
+    escaped_command: Vec<String>,
     #[command(flatten)]
     pub choice: StackChoice,
 }
 
+impl Exec {
+    /// The command to run. It's empty if the user wants a shell.
+    ///
+    /// # Errors
+    /// If it begins with an unknown option.
+    pub fn command(&self) -> Result<Vec<String>, UsageError> {
+        match self.command.first() {
+            Some(word) if word.starts_with('-') => {
+                Err(UsageError(format!("unknown option {word}; see `pontoon exec --help`")))
+            }
+            _ => Ok([&self.command[..], &self.escaped_command[..]].concat()),
+        }
+    }
+}
+
 /// Options of `port-forward`.
 #[derive(Args)]
-#[command(allow_missing_positional = true)]
+#[command(override_usage = "pontoon port-forward [OPTIONS] [SERVICE] <[LOCAL:]PORT>")]
 pub struct PortForward {
     /// Service, replica, stack or pod to forward to [default: the stack's only service, or web]
     #[arg(value_name = "SERVICE")]
-    pub name: Option<String>,
+    name: Option<String>,
     /// TCP port to forward. Use LOCAL:PORT for a different local port, or 0:PORT for any free port
     #[arg(value_name = "[LOCAL:]PORT", value_parser = ports)]
-    pub ports: (u16, u16),
+    ports: Option<(u16, u16)>,
     /// Local address to listen on. Anyone who can reach it can connect without logging in
     #[arg(long, default_value = "127.0.0.1")]
     pub address: IpAddr,
     #[command(flatten)]
     pub choice: StackChoice,
+}
+
+impl PortForward {
+    /// The service, and the local and the remote port. A single argument is the port.
+    ///
+    /// # Errors
+    /// If there is no port.
+    pub fn arguments(&self) -> Result<(Option<&str>, (u16, u16)), UsageError> {
+        match (self.name.as_deref(), self.ports) {
+            (name, Some(ports)) => Ok((name, ports)),
+            (only, None) => Ok((None, ports(only.unwrap_or_default()).map_err(UsageError)?)),
+        }
+    }
 }
 
 /// The local and the remote port.
@@ -62,7 +94,44 @@ fn ports(text: &str) -> Result<(u16, u16), String> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
+
+    #[derive(Parser)]
+    enum Example {
+        Exec(Exec),
+        Forward(PortForward),
+    }
+
+    /// The service, and the command or the ports.
+    fn parse(line: &str) -> Option<(String, String)> {
+        let words = ["pontoon"].into_iter().chain(line.split(' '));
+        match Example::try_parse_from(words).ok()? {
+            Example::Exec(exec) => {
+                Some((exec.name.clone().unwrap_or_default(), exec.command().ok()?.join(" ")))
+            }
+            Example::Forward(forward) => {
+                let (name, (local, remote)) = forward.arguments().ok()?;
+                Some((name.unwrap_or_default().to_owned(), format!("{local}:{remote}")))
+            }
+        }
+    }
+
+    #[test]
+    fn the_service_is_optional_and_a_command_keeps_its_options() {
+        for (line, service, rest) in [
+            ("exec web", "web", ""),
+            ("exec -- ls -t", "", "ls -t"),
+            ("exec web -it -s shop -- ls -t", "web", "ls -t"),
+            ("exec web -s shop grep -i a -- --stack", "web", "grep -i a -- --stack"),
+            ("forward 81:80", "", "81:80"),
+            ("forward db -n eu 5432", "db", "5432:5432"),
+        ] {
+            assert_eq!(parse(line), Some((service.to_owned(), rest.to_owned())), "{line}");
+        }
+        assert_eq!(["exec web --typo ls", "forward db", "forward"].map(parse), [None, None, None]);
+    }
 
     #[test]
     fn only_the_local_port_can_be_left_open() {

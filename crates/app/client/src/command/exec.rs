@@ -13,18 +13,32 @@ use super::entry::{Target, no_running_pod};
 use super::resolver;
 use crate::cli::{Exec, Global};
 use crate::client::DaemonClient;
+use crate::output::UsageError;
+
+/// Starts the best shell that the image has.
+const SHELL: [&str; 3] = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"];
 
 /// Runs the command and returns its exit code.
 ///
 /// # Errors
 /// When there is no such pod or application, or its node does not answer.
-pub(super) async fn run(global: &Global, options: Exec) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(global: &Global, mut options: Exec) -> anyhow::Result<ExitCode> {
+    let mut command = options.command()?;
+    if command.is_empty() {
+        command = SHELL.map(str::to_owned).into();
+        if std::io::stdin().is_terminal() {
+            (options.stdin, options.tty) = (true, true);
+        } else if !options.stdin {
+            let text = "a shell needs a terminal; add a command, or -i to pipe in a script";
+            return Err(UsageError(text.to_owned()).into());
+        }
+    }
     if options.tty && options.stdin && !std::io::stdin().is_terminal() {
         bail!("-it requires a terminal as standard input; use -i alone for a pipe or file");
     }
 
     let client = DaemonClient::choose(global, &options.choice.cluster).await?;
-    let Exec { name, choice, new, container, stdin, tty, command } = options;
+    let Exec { name, choice, new, container, stdin, tty, .. } = options;
     let resolver::Target { namespace, name: pod, .. } =
         resolver::Target::choose(&client, &choice, name.as_deref()).await?;
     let mut options = PodCommand { namespace, pod, container, command, new, stdin, tty };

@@ -36,7 +36,7 @@ struct Forwarder {
 /// # Errors
 /// When the local port is taken, or the user cannot enter the service.
 pub(super) async fn run(global: &Global, options: PortForward) -> anyhow::Result<()> {
-    let (local, port) = options.ports;
+    let (name, (local, port)) = options.arguments()?;
     let address = SocketAddr::new(options.address, local);
     let listener = TcpListener::bind(address).await;
     let listener = listener.with_context(|| {
@@ -44,9 +44,9 @@ pub(super) async fn run(global: &Global, options: PortForward) -> anyhow::Result
     })?;
 
     let client = DaemonClient::choose(global, &options.choice.cluster).await?;
-    let named = resolver::Target::choose(&client, &options.choice, options.name.as_deref()).await?;
+    let named = resolver::Target::choose(&client, &options.choice, name).await?;
     let target = Target::find(&client, &named.namespace, &named.name).await?;
-    let name = options.name.unwrap_or_else(|| named.title().to_owned());
+    let name = name.unwrap_or(named.title()).to_owned();
     client.announce();
     let _awake = target.wake(&client).await?;
 

@@ -63,7 +63,7 @@ async fn get_table(client: &DaemonClient, path: &str) -> anyhow::Result<Value> {
 }
 
 /// Prints a table of the server, with its lower-priority columns for `--output wide`. Priority 0 is
-/// the highest.
+/// the highest. Unlike kubectl, this always shows the node.
 fn print_table(
     table: &Value,
     output: OutputFormat,
@@ -74,7 +74,10 @@ fn print_table(
         table["columnDefinitions"].as_array().context("the server did not send a table")?;
     let columns_shown: Vec<usize> = (0..columns.len())
         .filter(|column| {
-            output == OutputFormat::Wide || columns[*column]["priority"].as_i64().unwrap_or(0) == 0
+            let column = &columns[*column];
+            output == OutputFormat::Wide
+                || column["priority"].as_i64().unwrap_or(0) == 0
+                || column["name"] == "Node"
         })
         .collect();
     let mut headings: Vec<String> = columns_shown

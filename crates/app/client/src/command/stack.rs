@@ -30,6 +30,7 @@ use self::client::{StackClient, new_request};
 use self::plan::{Deployer, accept};
 use super::deploy::git::NextCommit;
 use super::namespace_choice::{Subject, choose_scope};
+use super::resolver;
 use super::stack_scope::{self, StackScope};
 use crate::cli::{
     Confirm, Global, NamespaceOptions, OutputFormat, Question, RollbackOptions, StackArgument,
@@ -72,6 +73,10 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
     let StackScope { stack, is_implied } =
         stack_scope::require(cluster, &choice.with_argument(&argument)?).await?;
     let client = StackClient { cluster, namespace: &stack.namespace, name: &stack.name };
+    if matches!(command, StackCommand::Stop { .. } | StackCommand::Start { .. }) && !is_implied {
+        let is_stop = matches!(command, StackCommand::Stop { .. });
+        refuse_service(client, &choice, u32::from(!is_stop)).await?;
+    }
     let deployer = |plan| Deployer::new(client, plan, output).implied(is_implied);
     match command {
         StackCommand::Ls { .. } => unreachable!("the list was printed above"),
@@ -106,6 +111,26 @@ async fn list(
     let scope = NamespaceOptions { namespace: choice.namespace, all_namespaces };
     let namespace = choose_scope(cluster, &scope, Subject::Listing).await?;
     show::list(cluster, namespace.as_ref(), output).await
+}
+
+/// Explains how to stop or start one service, if the user has named that instead of a stack.
+async fn refuse_service(
+    client: StackClient<'_>,
+    choice: &StackChoice,
+    replicas: u32,
+) -> anyhow::Result<()> {
+    let StackClient { cluster, name, .. } = client;
+    if client.find().await?.is_none()
+        && let Ok(Some(StackScope { stack, .. })) = stack_scope::find(cluster, choice).await
+        && resolver::full_service_name(cluster, &stack, name).await?.is_some()
+    {
+        bail!(
+            "{name} is a service of {}, not a stack; run `pontoon scale {name}={replicas} {}`",
+            stack.name,
+            choice.advice(&stack)
+        );
+    }
+    Ok(())
 }
 
 /// In `stack logs 7`, the only argument is a deployment if something else chooses the stack.

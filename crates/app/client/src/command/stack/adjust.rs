@@ -38,6 +38,12 @@ pub(in crate::command) async fn scale(
 ) -> anyhow::Result<()> {
     let ScaleOptions { mut services, memory, cpus, plan, choice } = options;
     let limits = LimitOptions { memory, cpus };
+    // `scale web 3` means `scale web=3`.
+    if let [(name, None), (empty, count @ Some(_))] = &services[..]
+        && empty.is_empty()
+    {
+        services = vec![(name.clone(), *count)];
+    }
     check_usage(&services, &limits)?;
     let first = services.first().map(|(service, _)| service.as_str());
     let chosen = ChosenStack::with_service(global, choice, first).await?;

@@ -1,7 +1,7 @@
 //! `pontoon env`.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
+use std::io::{self, IsTerminal, Read, Write};
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -15,9 +15,9 @@ use super::chosen::ChosenStack;
 use super::client::StackClient;
 use super::plan::Deployer;
 use super::{deploy_change, retained};
-use crate::cli::{EnvCommand, Global, StackAction};
+use crate::cli::{EnvCommand, Global, OutputFormat, StackAction};
 use crate::command::project::SharedFiles;
-use crate::output::{self, TextTable};
+use crate::output::{self, Stdout, TextTable, UsageError};
 
 #[derive(Serialize)]
 pub(super) struct Variable<'v> {
@@ -31,15 +31,23 @@ pub(in crate::command) async fn run(
     global: &Global,
     options: StackAction<EnvCommand>,
 ) -> anyhow::Result<()> {
-    if let Some(EnvCommand::List { show_values, removed: true }) = options.command {
+    if let Some(EnvCommand::List { show_values, removed: true, .. }) = options.command {
         return retained::list(global, options.choice, show_values).await;
     }
     let chosen = ChosenStack::find(global, options.choice).await?;
-    match options.command.unwrap_or(EnvCommand::List { show_values: false, removed: false }) {
+    match options.command.unwrap_or(EnvCommand::List {
+        name: None,
+        show_values: false,
+        removed: false,
+    }) {
+        EnvCommand::List { name: Some(name), .. } => print_value(&chosen, &name),
         EnvCommand::List { show_values, .. } => list(&chosen, show_values),
         EnvCommand::Set { variables, plan } => set(chosen.deployer(plan), &variables).await,
         EnvCommand::Unset { names, plan } => unset(chosen.deployer(plan), &names).await,
         EnvCommand::Import { file, plan } => {
+            let piped = (!io::stdin().is_terminal()).then(|| "-".into());
+            let usage = || UsageError("name a file, or pipe the variables in".to_owned());
+            let file = file.or(piped).ok_or_else(usage)?;
             let variables = read_file(chosen.client(), &file)
                 .await
                 .with_context(|| format!("can't import {}", file.display()))?;
@@ -66,6 +74,24 @@ pub(super) fn variables_of<'v>(
     by_name.into_values().collect()
 }
 
+fn print_value(chosen: &ChosenStack, name: &str) -> anyhow::Result<()> {
+    let version = &chosen.stack.spec.version;
+    let variables = variables_of(&version.variables, &version.environment, true);
+    let variable = variables.iter().find(|variable| variable.name == name).with_context(|| {
+        format!(
+            "{} has no variable {name}, unless it's only in your Compose or env files",
+            chosen.name
+        )
+    })?;
+    match chosen.output {
+        OutputFormat::Json | OutputFormat::Yaml => {
+            output::print_document(chosen.output, &json!({ "variables": [variable] }))
+        }
+        // A script needs the exact value.
+        _ => Ok(writeln!(Stdout, "{}", variable.value.unwrap_or_default())?),
+    }
+}
+
 fn list(chosen: &ChosenStack, shows_values: bool) -> anyhow::Result<()> {
     let version = &chosen.stack.spec.version;
     let variables = variables_of(&version.variables, &version.environment, shows_values);
@@ -76,6 +102,9 @@ fn list(chosen: &ChosenStack, shows_values: bool) -> anyhow::Result<()> {
         }
         table
     })?;
+    if !shows_values && !variables.is_empty() {
+        output::note("To see the values, add --show-values or a variable's name.");
+    }
     if chosen.stack.status.latest != chosen.stack.status.current {
         output::note(
             "warning: the last deploy hasn't succeeded, so your app may not be using these values",
