@@ -31,7 +31,7 @@ function deployAgain(open, clauses) {
     label: 'Deploy again', title: `Deploy ${open.name} again`,
     body: () => html`<p>This reverts the changes below. To keep a change, add it to the Compose file instead.</p>${listOf(clauses)}
       ${goesBack ? html`<p>${mark('warning', `This rolls back to deployment ${current} and discards the changes in deployment ${latest}.`)}</p>` : ''}`,
-    command: () => `pontoon stack restore ${argumentOf(open)}`,
+    command: () => `pontoon stack reset ${argumentOf(open)}`,
     async write(options) {
       const good = await lastGood(open);
       const back = good && { version: good.version, rollbackTo: good.number };

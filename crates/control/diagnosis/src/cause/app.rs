@@ -91,7 +91,7 @@ impl AppCause {
                  grant them, run `{command}`"
             ),
             Self::Drifted { stack, differences } => format!(
-                "The stack has changed since it was deployed (run `pontoon stack restore {stack}` \
+                "The stack has changed since it was deployed (run `pontoon stack reset {stack}` \
                  to undo the changes): {differences}"
             ),
             Self::PasswordRejected(text)

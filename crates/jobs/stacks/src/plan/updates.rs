@@ -160,7 +160,7 @@ fn obstacle(stack: &Stack, history: &[StackDeployment]) -> Option<String> {
         Some(format!("the stack is stopped; start it with `pontoon stack start {name}`"))
     } else if !wanted.is_equivalent(running) {
         Some(format!(
-            "the last deploy failed; fix it, or discard it with `pontoon stack restore {name}`"
+            "the last deploy failed; fix it, or discard it with `pontoon stack reset {name}`"
         ))
     } else {
         None

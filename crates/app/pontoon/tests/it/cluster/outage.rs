@@ -83,7 +83,7 @@ fn pods_move_after_a_long_outage(world: &World) {
 
 /// The URL of the service `hello`, with its ClusterIP.
 fn service_url(world: &World, at: &str) -> String {
-    let services = world.json(at, &["service", "ls"]);
+    let services = world.api_get(at, "/api/v1/namespaces/default/services").unwrap();
     let mut services = services["items"].as_array().unwrap().iter();
     let hello = services.find(|service| service["metadata"]["name"] == "hello").unwrap();
     format!("http://{}/", text(&hello["spec"]["clusterIP"]))

@@ -107,9 +107,9 @@ pub(super) fn a_node_port_is_open_on_all_nodes(world: &World) {
     world.run_app("a", "open", &Workload::hello().port(80, 8080).exposed(Exposure::NodePort));
     world.wait_for_pods("a", "open", 1);
     let services = world.json("a", &["service", "ls"]);
-    let mut services = services["items"].as_array().unwrap().iter();
-    let open = services.find(|service| service["metadata"]["name"] == "open").unwrap();
-    let node_port = open["spec"]["ports"][0]["nodePort"].as_u64().unwrap();
+    let mut services = services["services"].as_array().unwrap().iter();
+    let open = services.find(|service| service["name"] == "open").unwrap();
+    let (node_port, _) = open["publishedPorts"][0].as_str().unwrap().split_once("->").unwrap();
     let nodes = world.json("a", &["node", "ls"]);
     for node in nodes["nodes"].as_array().unwrap() {
         let url = format!("http://{}:{node_port}/", text(&node["address"]));

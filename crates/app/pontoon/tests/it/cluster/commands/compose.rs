@@ -41,9 +41,9 @@ pub(super) fn a_converted_project_runs_and_is_removed(OneNode { world, pod }: &O
     wait_for_response(world, pod, &format!("http://{}:88/", world.address("a")));
     wait_until("the client has logged a response", || {
         let log = world.pontoon("a", &["logs", "shop_client"]).out;
-        log.lines().any(|line| line.starts_with("shop_client.1 | {")).then_some(())
+        log.lines().any(|line| line.starts_with("client.1 | {")).then_some(())
     });
-    assert!(world.pontoon("a", &["ps", "shop"]).expect_ok().out.contains("shop_web.1 "));
+    assert!(world.pontoon("a", &["ps", "shop"]).expect_ok().out.contains("\nweb.1 "));
 
     let error = world.pontoon("a", &["service", "rm", "shop"]).expect_error();
     assert!(error.contains("`pontoon service rm --project shop`"), "{error}");

@@ -36,7 +36,7 @@ pub(super) fn a_failed_first_deploy_can_get_its_data(shop: &Shop) {
 
     import("create table settings as select 1 as n;").expect_ok();
     let services = shop.pontoon("ps legacy").expect_ok().out;
-    assert!(services.contains("legacy_db") && !services.contains("legacy_web"), "{services}");
+    assert!(services.contains("\ndb.1 ") && !services.contains("\nweb"), "{services}");
 
     shop.pontoon(&deploy).expect_ok();
     assert_eq!(shop.connect("legacy", "db", &["-qAtc", "select n, migrated from settings"]), "1|");

@@ -18,6 +18,7 @@ scenario!(one_server: set_up => [
     removal::only_the_same_project_gets_its_variables_back,
     protection::a_new_domain_leaves_no_way_around,
     a_terminal_asks_first,
+    every_command_finds_the_same_service,
     adjustments_run_no_migration_and_last,
     a_terminal_shows_only_the_log_that_matters (after adjustments_run_no_migration_and_last),
     the_contexts_namespace_counts (after adjustments_run_no_migration_and_last),
@@ -49,6 +50,63 @@ fn write_shop(cluster: &Cluster, page: &str) -> PathBuf {
 volumes: {{data: {{}}}}"
     );
     cluster.write("shop", &[("compose.yaml", &file), ("Dockerfile", SITE), ("page", page)])
+}
+
+/// Two stacks have a `web`, and a third stack has that name.
+fn every_command_finds_the_same_service(cluster: &Cluster) {
+    let deploy = |name: &str| {
+        let service = format!(
+            "{{image: box:1, command: [sh, -c, 'echo of-{name}; sleep 999'], \
+             environment: {{OWNER: {name}}}, {QUICK}}}"
+        );
+        let file = format!("services:\n  web: {service}\n  clock: {service}");
+        let directory = cluster.write(name, &[("compose.yaml", &file)]);
+        cluster.dev(&directory, "deploy").expect_ok();
+        directory
+    };
+    let [north, ..] = ["north", "south", "web"].map(deploy);
+    let inside = |line: &str| cluster.dev(&north, line);
+    let outside = |line: &str| cluster.dev(Path::new("/"), line);
+
+    let pod = cluster.task("default", "north_web");
+    let services = cluster.dev_json("service ls --stack north");
+    let workload = services["services"][1]["workload"].as_str().unwrap();
+    for name in
+        ["", "web", "web.1", "north_web", "north_web.1", "default/north_web", workload, &pod]
+    {
+        for result in [
+            inside(&format!("exec {name} -- printenv OWNER")),
+            outside(&format!("exec {name} --stack north -- printenv OWNER")),
+        ] {
+            assert_eq!(result.expect_ok().out, "north\n", "{name}");
+        }
+        let pods = inside(&format!("ps {name}")).expect_ok().out;
+        assert!(pods.contains("\nweb.1 ") && !pods.contains("south"), "{name}: {pods}");
+    }
+    assert_eq!(inside("exec south_web printenv OWNER").expect_ok().out, "south\n");
+    assert_refused(inside("exec south_web --stack north -- true"), &["north has no service"]);
+    wait_until("both services have logged", || {
+        let log = inside("logs").expect_ok().out;
+        (log.contains("web.1 | of-north") && log.contains("clock.1 | of-north")).then_some(())
+    });
+
+    let plan = outside("restart south_clock.1 --dry-run").expect_ok().out;
+    assert!(plan.contains("plan for south") && plan.contains("service  clock"), "{plan}");
+    assert_eq!(inside("stack history south --stack north").code, Some(2));
+    assert_refused(inside("stack stop clock"), &["`pontoon scale clock=0 --stack north`"]);
+
+    cluster.write("north", &[("compose.yaml", "services: [")]);
+    assert!(inside("ps").expect_ok().out.contains("south"), "a broken project limits no list");
+    deploy("north");
+
+    for line in ["stack rm", "stack stop", "service rm clock"] {
+        assert_refused(inside(line), &["north", "--yes"]);
+    }
+    assert!(inside("stack rm --dry-run").expect_ok().out.contains("removes the stack north"));
+    assert_eq!(cluster.state("north"), "Succeeded");
+    for line in ["stack rm --yes", "stack rm south", "stack rm --stack web"] {
+        inside(line).expect_ok();
+    }
 }
 
 fn adjustments_run_no_migration_and_last(cluster: &Cluster) {
@@ -113,7 +171,7 @@ fn a_terminal_shows_only_the_log_that_matters(cluster: &Cluster) {
     let shown = on_terminal(cluster, &directory, "deploy");
     assert!(shown.contains("shop runs at") && !shown.contains("COPY page"), "{shown}");
     assert!(shown.lines().count() <= 12, "{shown}");
-    assert!(cluster.root("ps shop").contains("shop_web.2"));
+    assert!(cluster.root("ps shop").contains("\nweb.2 "));
 
     let broken = "FROM box:1\nRUN echo fine-$((1+1))\nRUN echo broken-$((1+2)); false";
     cluster.write("shop", &[("Dockerfile", broken)]);

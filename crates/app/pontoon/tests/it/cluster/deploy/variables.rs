@@ -159,12 +159,12 @@ pub(super) fn changes_by_hand_are_noticed_and_undone(cluster: &Cluster) {
 
     wait_until("both changes are a problem", || {
         let problems = cluster.world.pontoon("a", &["problems"]).out;
-        let parts = ["other", "idle", "pontoon stack restore diary"];
+        let parts = ["other", "idle", "pontoon stack reset diary"];
         parts.iter().all(|part| problems.contains(part)).then_some(())
     });
     assert_eq!(cluster.state("diary"), "Drifted");
 
-    cluster.dev(Path::new("/"), "stack restore diary").expect_ok();
+    cluster.dev(Path::new("/"), "stack reset diary").expect_ok();
     cluster.task("default", "diary_other");
     assert!(
         !cluster.docker("service inspect --format '{{json .Spec}}' diary_idle").contains("BY=hand")
@@ -174,7 +174,7 @@ pub(super) fn changes_by_hand_are_noticed_and_undone(cluster: &Cluster) {
 
     // This leaves the Service.
     cluster.kubectl("delete deployment -l com.docker.stack.namespace=diary");
-    cluster.dev(Path::new("/"), "stack restore diary").expect_ok();
+    cluster.dev(Path::new("/"), "stack reset diary").expect_ok();
     let logs = format!("logs diary_web --kubeconfig {}", cluster.path("dev.yaml").display());
     cluster.dev(Path::new("/"), &logs).expect_ok();
 }
