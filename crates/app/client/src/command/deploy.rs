@@ -13,7 +13,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{ANNOTATION_LIMITED_WRITER, StackName};
+use pontoon_model::stack::{ANNOTATION_LIMITED_WRITER, DeploymentPhase, StackName};
 use pontoon_stack_types::plan::DeploymentPlan;
 use pontoon_stack_types::requests::VersionOrder;
 use pontoon_stack_types::{Checkout, RetainedVariables, Stack, StackSpec, StackVersion};
@@ -25,6 +25,7 @@ use super::namespace_choice::{Subject, choose, read_stack_name};
 use super::project::SharedFiles;
 use super::stack::client::{StackClient, new_request};
 use super::stack::plan::Deployer;
+use super::stack::written::Written;
 use super::stack::{grants, previews, retained, wait};
 use super::{checkout, registry, resolver};
 use crate::cli::{AppOptions, DeployOptions, Global, KeptOption};
@@ -78,11 +79,11 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     let is_implied = names.iter().all(|name| name.is_none());
     let deployer = Deployer::new(client, options.plan, global.output).implied(is_implied);
     let written = match (&options.repository.git, &options.template) {
-        (Some(url), _) => git::follow(deployer, &options, url).await?,
+        (Some(url), _) => git::follow(deployer, &options, url).await?.map(Written::without_version),
         (None, Some(template)) => super::template::deploy(deployer, &options, template).await?,
         (None, None) => send(deployer, files, &options).await?,
     };
-    let Some(stack) = written else { return Ok(()) };
+    let Some(written) = written else { return Ok(()) };
 
     if options.detach {
         let text = format!(
@@ -93,9 +94,9 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     }
     let is_commit = options.repository.git.is_some();
     match (options.no_site_check, is_commit) {
-        (false, _) => wait::for_sites(client, &stack, is_commit, None, global.output).await,
-        (true, true) => wait::for_commit(client, &stack, global.output).await,
-        (true, false) => wait::for_version(client, &stack, global.output).await,
+        (false, _) => wait::for_sites(client, &written, is_commit, None, global.output).await,
+        (true, true) => wait::for_commit(client, &written.stack, global.output).await,
+        (true, false) => wait::for_version(client, &written, global.output).await,
     }
 }
 
@@ -180,7 +181,7 @@ async fn send(
     deployer: Deployer<'_>,
     files: &mut SharedFiles<'_>,
     options: &DeployOptions,
-) -> anyhow::Result<Option<Stack>> {
+) -> anyhow::Result<Option<Written>> {
     let client = deployer.client;
     let present = client.find_whole().await?.unwrap_or_default();
     if let Some(git) = &present.known.spec.git {
@@ -252,6 +253,9 @@ async fn make_version(
     let present = stack.version();
     let mut project = project_of(options)?;
     let mut earlier = present.known.clone();
+    if let Some(running) = rolled_back_to(client, &stack.known).await? {
+        settings::discard_failed_sizes(&mut earlier, &running, options);
+    }
     settings::update_version(&mut earlier, options);
     settings::inherit(&mut project, &earlier, options)?;
 
@@ -314,6 +318,17 @@ async fn make_version(
     });
     candidate.record(&mut version.known, checkout);
     Ok(NewVersion { version, supplied_logins, found })
+}
+
+/// The version that runs, if the last deployment was rolled back.
+async fn rolled_back_to(
+    client: StackClient<'_>,
+    stack: &Stack,
+) -> anyhow::Result<Option<StackVersion>> {
+    if stack.status.phase != Some(DeploymentPhase::RolledBack) {
+        return Ok(None);
+    }
+    Ok(client.deployment(stack.status.current).await?.map(|running| running.spec.version))
 }
 
 /// Lets the project be read with the variables that it had before its stack was removed. The

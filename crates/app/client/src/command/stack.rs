@@ -18,8 +18,9 @@ mod site_check;
 pub(crate) mod sleep;
 pub(super) mod updates;
 pub(super) mod wait;
+pub(super) mod written;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
 use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_stack_types::plan::ANNOTATION_EXACT;
 use pontoon_stack_types::rollback::{has_only_lasting_changes, rollback_target};
@@ -28,6 +29,7 @@ use serde_json::json;
 
 use self::client::{StackClient, new_request};
 use self::plan::{Deployer, accept};
+use self::written::Written;
 use super::deploy::git::NextCommit;
 use super::namespace_choice::{Subject, choose_scope};
 use super::resolver;
@@ -278,27 +280,60 @@ async fn deploy_change_and_check(
         Ok(())
     };
 
-    let Some(stack) = deployer.submit(requested).await? else { return Ok(()) };
-    let StackSpec { version, git, .. } = &stack.spec;
+    let Some(written) = deployer.submit(requested).await? else { return Ok(()) };
+    let StackSpec { version, git, .. } = &written.stack.spec;
     let is_commit = !version.has_source() && (git.is_some() || !version.has_only_databases());
     let result = match (domain, is_commit) {
-        (Some(_), _) => wait::for_sites(client, &stack, is_commit, domain, output).await,
-        (None, true) => wait::for_commit(client, &stack, output).await,
-        (None, false) => wait::for_version(client, &stack, output).await,
+        (Some(_), _) => wait::for_sites(client, &written, is_commit, domain, output).await,
+        (None, true) => wait::for_commit(client, &written.stack, output).await,
+        (None, false) => wait::for_version(client, &written, output).await,
     };
+    let Err(error) = result else { return Ok(()) };
 
-    result.map_err(|error| {
-        let text = format!("{error:#}");
-        let mut domains = stack.spec.version.domains.keys();
-        match domains.find(|host| text.contains(&format!("the site {host}"))) {
-            Some(host) => anyhow!(
-                "{text}\nLater deploys may also fail until you remove the domain with `pontoon \
-                 domain rm --stack {} {host}`.",
-                client.id().argument()
-            ),
-            None => error,
-        }
-    })
+    let text = format!("{error:#}");
+    if withdraw_domain(client, &written).await.unwrap_or(false) {
+        bail!("{text}\nThe domain wasn't saved.");
+    }
+    match version.domains.keys().find(|host| text.contains(&format!("the site {host}"))) {
+        Some(host) => bail!(
+            "{text}\nLater deploys may also fail until you remove the domain with `pontoon domain \
+             rm --stack {} {host}`.",
+            client.id().argument()
+        ),
+        None => Err(error),
+    }
+}
+
+/// Takes back a domain whose deployment was rolled back, or it would fail the next deploy too.
+/// Returns whether it has done that.
+async fn withdraw_domain(client: StackClient<'_>, written: &Written) -> anyhow::Result<bool> {
+    let Written { stack: own, replaced } = written;
+    let mut domains = own.spec.version.domains.iter();
+    let is_added = domains.any(|(host, to)| replaced.version.domains.get(host) != Some(to));
+    // Otherwise the stack has other changes that are pending.
+    if !is_added || own.status.phase != Some(DeploymentPhase::Succeeded) {
+        return Ok(false);
+    }
+
+    let is_own_failure = |last: &StackDeployment| {
+        last.spec.request == own.spec.request && last.status.phase == DeploymentPhase::RolledBack
+    };
+    if !client.history().await?.last().is_some_and(is_own_failure) {
+        return Ok(false);
+    }
+
+    let request = new_request();
+    let withdraw = |stack: &mut Stack| {
+        ensure!(stack.spec.request == own.spec.request, "the stack has changed");
+        let annotations = stack.metadata.annotations.get_or_insert_default();
+        annotations.insert(ANNOTATION_EXACT.to_owned(), "true".to_owned());
+        stack.spec.version.clone_from(&replaced.version);
+        stack.spec.request.clone_from(&request);
+        stack.spec.rollback_to = Some(stack.status.current);
+        Ok(())
+    };
+    wait::until_ended(client, &client.change_version(None, withdraw).await?).await?;
+    Ok(true)
 }
 
 async fn redeploy(deployer: Deployer<'_>) -> anyhow::Result<()> {

@@ -28,6 +28,7 @@ use super::project::{self, SharedFiles};
 use super::stack::client::{StackClient, new_request};
 use super::stack::grants;
 use super::stack::plan::Deployer;
+use super::stack::written::Written;
 use crate::cli::{
     Confirm, DeployOptions, Global, OutputFormat, Question, TemplateCommand, TemplateOptions,
 };
@@ -128,7 +129,7 @@ pub(super) async fn deploy(
     deployer: Deployer<'_>,
     options: &DeployOptions,
     name: &str,
-) -> anyhow::Result<Option<Stack>> {
+) -> anyhow::Result<Option<Written>> {
     let client = deployer.client;
     let found = find(client.cluster, name).await?;
     let present = client.find_whole().await?.unwrap_or_default();
@@ -165,7 +166,7 @@ pub(super) async fn deploy(
         super::deploy::apply_options(spec, options);
         Ok(())
     };
-    let Some(stack) = deployer.submit_version(&version, replace).await? else { return Ok(None) };
+    let Some(written) = deployer.submit_version(&version, replace).await? else { return Ok(None) };
 
     if !note.is_empty() {
         output::note(&output::one_line(&note.replace("STACK", client.name)));
@@ -174,7 +175,7 @@ pub(super) async fn deploy(
         "to see the environment variables, run `pontoon env list --show-values --stack {}`",
         client.id().argument()
     ));
-    Ok(Some(stack))
+    Ok(Some(written))
 }
 
 /// A volume that a stack of this name has left behind, as far as the user may see.

@@ -163,6 +163,7 @@ impl DesiredStack {
     ) -> Result<Self, ComposeError> {
         let mut stack = app.completed(name, version)?;
         stack.apply_controls(&version.controls);
+        check_variables(&stack)?;
         let mut objects = name_variables(&mut stack, name, &inputs.salt);
         objects.extend(directories::name_all(&mut stack, name, &inputs.salt));
         stack.name_by_content(&inputs.salt);
@@ -226,6 +227,25 @@ impl DesiredObject {
     pub fn object_name(&self) -> &str {
         self.manifest["metadata"]["name"].as_str().unwrap_or_default()
     }
+}
+
+/// A variable that no container can start with must fail the plan, or the stack would keep it.
+fn check_variables(stack: &App) -> ComposeResult<()> {
+    /// The kernel's limit for `NAME=VALUE` with its final NUL.
+    const BYTES_MAX: usize = 128 << 10;
+    for service in stack.services.iter().chain(&stack.sidecars) {
+        let mut variables = service.variables.iter();
+        if let Some((name, _)) =
+            variables.find(|(it, value)| it.len() + value.len() + 2 > BYTES_MAX)
+        {
+            return Err(ComposeError::new(format!(
+                "the environment variable {name} of {} is longer than the kernel's limit of 128 \
+                 KiB; put the value in a file or a secret instead",
+                service.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Makes a Secret of each container's variables. Its name depends on its content, so that a new

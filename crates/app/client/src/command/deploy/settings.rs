@@ -9,6 +9,7 @@ use pontoon_stack_types::requests::ProjectChoice;
 use pontoon_stack_types::{AppProcesses, AppSettings, GitSource, StackVersion};
 
 use crate::cli::{AppOptions, DeployOptions, KeptOption};
+use crate::output;
 
 impl DeployOptions {
     pub(super) fn project_directory(&self) -> &Path {
@@ -123,6 +124,29 @@ pub(super) fn update_version(version: &mut StackVersion, options: &DeployOptions
     }
     options.update(KeptOption::Dockerfile, &mut version.builds, None);
     update_app(&mut version.app, options);
+}
+
+/// As with `scale`, a replica count or a limit only stays if its deployment has succeeded.
+pub(super) fn discard_failed_sizes(
+    failed: &mut StackVersion,
+    running: &StackVersion,
+    options: &DeployOptions,
+) {
+    let Some((app, running)) = failed.app.as_mut().zip(running.app.as_ref()) else { return };
+    let (given, limits) = (&options.app, &running.limits);
+    for (option, differs, is_given) in [
+        ("replicas", app.replicas != running.replicas, given.replicas.is_some()),
+        ("memory", app.limits.memory != limits.memory, given.memory.is_some()),
+        ("cpus", app.limits.cpus != limits.cpus, given.cpus.is_some()),
+    ] {
+        if differs && !is_given {
+            output::note(&format!(
+                "warning: --{option} of the last deploy wasn't saved, because that deploy failed"
+            ));
+        }
+    }
+    app.replicas = running.replicas;
+    app.limits.clone_from(limits);
 }
 
 /// Gives a project the files and profiles of the earlier version, unless an option or a variable of

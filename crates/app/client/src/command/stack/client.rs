@@ -8,6 +8,7 @@ use pontoon_model::stack::{LABEL_STACK, StackName};
 use pontoon_stack_types::plan::{ANNOTATION_PLAN, DeploymentPlan};
 use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
 
+use super::written::Written;
 use crate::client::Whole;
 use crate::client::{DaemonClient, already_exists, is_conflict, is_not_found, suggest_namespace};
 use crate::output;
@@ -109,7 +110,7 @@ impl StackClient<'_> {
         &self,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Stack> {
-        self.change_version(None, change).await
+        Ok(self.change_version(None, change).await?.stack)
     }
 
     /// Like [`Self::change`], for a change that may put a new `version` in place.
@@ -117,10 +118,10 @@ impl StackClient<'_> {
         &self,
         version: Option<&Whole<StackVersion>>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Stack> {
-        let (stack, before) = self.write("", version, change).await?;
-        note_grants(&stack, &before);
-        Ok(stack)
+    ) -> anyhow::Result<Written> {
+        let written = self.write("", version, change).await?;
+        note_grants(&written.stack, &written.replaced.granted());
+        Ok(written)
     }
 
     /// The plan of a change, which is not made. `None` if it deploys nothing.
@@ -129,18 +130,17 @@ impl StackClient<'_> {
         version: Option<&Whole<StackVersion>>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Option<DeploymentPlan>> {
-        let (stack, _) = self.write("?dryRun=All", version, change).await?;
+        let stack = self.write("?dryRun=All", version, change).await?.stack;
         let plan = stack.metadata.annotations.and_then(|mut all| all.remove(ANNOTATION_PLAN));
         Ok(plan.as_deref().map(serde_json::from_str).transpose()?)
     }
 
-    /// Returns the result, and the grants that the stack had before.
     async fn write(
         &self,
         query: &str,
         version: Option<&Whole<StackVersion>>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
-    ) -> anyhow::Result<(Stack, Grants)> {
+    ) -> anyhow::Result<Written> {
         for _ in 0..ATTEMPTS {
             let present = self.find_whole().await?.unwrap_or_default();
             let mut stack = present.known.clone();
@@ -152,7 +152,6 @@ impl StackClient<'_> {
                 ));
             }
             stack.metadata.name = Some(self.name.to_owned());
-            let before = stack.spec.granted();
             change(&mut stack)?;
 
             // A version has its own unknown fields, and not those of the version that it replaces.
@@ -168,7 +167,10 @@ impl StackClient<'_> {
             };
             match self.cluster.call(method, &(path + query), Some(&document)).await {
                 Err(error) if is_conflict(&error) || already_exists(&error) => {}
-                written => return Ok((serde_json::from_value(written?)?, before)),
+                written => {
+                    let stack = serde_json::from_value(written?)?;
+                    return Ok(Written { stack, replaced: present.known.spec });
+                }
             }
         }
         Err(anyhow!("someone else is changing {}; try again", self.name))

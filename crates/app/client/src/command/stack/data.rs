@@ -266,8 +266,8 @@ pub(super) async fn roll_back(
             migration.spec.number,
         ));
     };
-    let Some(stack) = deployer.submit_amended(None, ask, amend).await? else { return Ok(()) };
-    wait::for_restore(client, &stack, deployer.output).await
+    let Some(written) = deployer.submit_amended(None, ask, amend).await? else { return Ok(()) };
+    wait::for_restore(client, &written.stack, deployer.output).await
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::client::StackClient;
 use super::implied;
+use super::written::Written;
 use crate::cli::{Confirm, OutputFormat, PlanOptions, Question};
 use crate::client::Whole;
 use crate::command::checkout;
@@ -63,7 +64,7 @@ impl<'d> Deployer<'d> {
     pub(in crate::command) async fn submit(
         &self,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Option<Stack>> {
+    ) -> anyhow::Result<Option<Written>> {
         self.submit_amended(None, change, |_| {}).await
     }
 
@@ -73,7 +74,7 @@ impl<'d> Deployer<'d> {
         &self,
         version: &Whole<StackVersion>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Option<Stack>> {
+    ) -> anyhow::Result<Option<Written>> {
         self.submit_reviewed(version, change, DeploymentPlan::default()).await
     }
 
@@ -83,7 +84,7 @@ impl<'d> Deployer<'d> {
         version: &Whole<StackVersion>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
         found: DeploymentPlan,
-    ) -> anyhow::Result<Option<Stack>> {
+    ) -> anyhow::Result<Option<Written>> {
         let amend = |plan: &mut DeploymentPlan| {
             plan.destructive_changes.extend(found.destructive_changes);
             plan.questions.extend(found.questions);
@@ -105,7 +106,7 @@ impl<'d> Deployer<'d> {
         version: Option<&Whole<StackVersion>>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
         amend: impl FnOnce(&mut DeploymentPlan),
-    ) -> anyhow::Result<Option<Stack>> {
+    ) -> anyhow::Result<Option<Written>> {
         let mut plan = self.client.plan(version, &change).await?;
         if let Some(plan) = &mut plan {
             amend(plan);

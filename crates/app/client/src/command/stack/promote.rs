@@ -53,7 +53,7 @@ pub(in crate::command) async fn run(
         Ok(())
     };
     match deployer.submit_version(&version, replace).await? {
-        Some(stack) => wait::for_version(client, &stack, global.output).await,
+        Some(written) => wait::for_version(client, &written, global.output).await,
         None => Ok(()),
     }
 }

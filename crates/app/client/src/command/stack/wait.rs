@@ -1,14 +1,17 @@
-//! Shows what the leader does for a request, until its deployment has ended.
+//! Shows what the leader does for a request, until its deployment has ended. If a newer deployment
+//! takes over and [contains the change](super::written), its outcome counts instead.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use pontoon_http::percent::encode;
 use pontoon_model::grant;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::{DeploymentPhase, LogTail};
 use pontoon_stack_types::plan::PlannedKind;
-use pontoon_stack_types::{DataRestore, Stack, StackDeployment, TakeoverOutcome};
+use pontoon_stack_types::{
+    DataRestore, GitSource, GitStatus, Stack, StackDeployment, TakeoverOutcome,
+};
 use serde_json::json;
 #[cfg(unix)]
 use tokio::signal::unix::{Signal as Interrupts, SignalKind, signal};
@@ -19,6 +22,7 @@ use tokio::sync::Mutex;
 use super::client::{StackClient, note_grants};
 use super::plan;
 use super::site_check::{self, SiteCheck};
+use super::written::Written;
 use crate::cli::OutputFormat;
 use crate::command::pod_problem;
 use crate::command::resolver::Application;
@@ -52,15 +56,17 @@ struct Waiter<'w> {
     /// Since when the progress is the same; `None` once that is explained.
     stalled_since: Option<Instant>,
     restore: Option<&'w DataRestore>,
+    /// The number of another command's deployment, which contains this one's change.
+    followed: Option<u32>,
 }
 
 /// Waits for the deployment of a stack that was just written, and prints the result.
 pub(in crate::command) async fn for_version(
     client: StackClient<'_>,
-    stack: &Stack,
+    written: &Written,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    report(client, until_ended(client, stack).await?, output).await
+    report(client, until_ended(client, written).await?, output).await
 }
 
 /// The same for a stack whose newest commit is to be built first.
@@ -76,14 +82,15 @@ pub(in crate::command) async fn for_commit(
 /// or only those of `domain`.
 pub(in crate::command) async fn for_sites(
     client: StackClient<'_>,
-    stack: &Stack,
+    written: &Written,
     is_commit: bool,
     domain: Option<&str>,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
+    let stack = &written.stack;
     let deployment = match is_commit {
         true => until_commit_ended(client, stack).await?,
-        false => until_ended(client, stack).await?,
+        false => until_ended(client, written).await?,
     };
     let is_serving =
         deployment.status.phase == DeploymentPhase::Succeeded && !deployment.spec.version.stopped;
@@ -102,18 +109,36 @@ async fn until_commit_ended(
     stack: &Stack,
 ) -> anyhow::Result<StackDeployment> {
     let mut waiter = Waiter::new(client, "fetching")?;
-    let request =
-        &stack.spec.git.as_ref().context("the stack doesn't deploy from a Git branch")?.request;
-    let (commit, built) = waiter.commit(request).await?;
+    let source = stack.spec.git.as_ref().context("the stack doesn't deploy from a Git branch")?;
+    let (git, built) = waiter.commit(source).await?;
     waiter.spinner.suspend(|| note_grants(&built, &stack.spec.granted()));
 
     (waiter.position, waiter.lacks_plan) = (0, true);
-    waiter.deployment(&format!("{request}/{commit}"), stack.status.latest).await
+    let written = Written { stack: built, replaced: stack.spec.clone() };
+    // Someone may have deployed another version already.
+    let change = Some(&written).filter(|it| it.stack.spec.version.commit == git.commit);
+    let request = format!("{}/{}", git.request, git.commit);
+    waiter.deployment(&request, change, stack.status.latest).await
 }
 
 /// Waits for the deployment of a stack that was just written, and returns it.
-async fn until_ended(client: StackClient<'_>, stack: &Stack) -> anyhow::Result<StackDeployment> {
-    Waiter::new(client, "deploying")?.deployment(&stack.spec.request, stack.status.latest).await
+pub(super) async fn until_ended(
+    client: StackClient<'_>,
+    written: &Written,
+) -> anyhow::Result<StackDeployment> {
+    let Stack { spec, status, .. } = &written.stack;
+    Waiter::new(client, "deploying")?.deployment(&spec.request, Some(written), status.latest).await
+}
+
+/// Whether a request for a commit includes an earlier one. Before the first deploy, `env set` and
+/// `domain add` repeat that request.
+fn repeats(newer: &GitSource, own: &GitSource) -> bool {
+    let settings =
+        |git: &GitSource| GitSource { request: String::new(), images: None, ..git.clone() };
+    newer.request == own.request
+        || (settings(newer) == settings(own)
+            && newer.image_request().is_none_or(|images| images.resolve_all)
+            && own.image_request().is_none_or(|images| images.services.is_empty()))
 }
 
 /// Waits for both deployments of a rollback with data, and prints the result.
@@ -129,10 +154,10 @@ pub(super) async fn for_restore(
         .context("the manager rolls back without restoring the data; run this command again")?;
     let mut waiter = Waiter::new(client, "stopping")?;
     waiter.restore = Some(restore);
-    let stop = waiter.deployment(&restore.stop_request(), stack.status.latest).await?;
+    let stop = waiter.deployment(&restore.stop_request(), None, stack.status.latest).await?;
     check_stopped(&stop)?;
     waiter.position = 0;
-    let start = waiter.deployment(&restore.request, stop.spec.number).await;
+    let start = waiter.deployment(&restore.request, None, stop.spec.number).await;
     drop(waiter);
     report(client, start?, output).await
 }
@@ -157,6 +182,7 @@ impl<'w> Waiter<'w> {
             progress: String::new(),
             stalled_since: None,
             restore: None,
+            followed: None,
         })
     }
 
@@ -250,12 +276,16 @@ impl<'w> Waiter<'w> {
         }
     }
 
-    /// Waits until the leader has built a commit for this request, and returns its ID and the stack.
-    async fn commit(&mut self, request: &str) -> anyhow::Result<(String, Stack)> {
+    /// Waits until the leader has built a commit for this source, and returns it with the stack.
+    async fn commit(&mut self, own: &GitSource) -> anyhow::Result<(GitStatus, Stack)> {
+        let mut request = own.request.clone();
         loop {
             let stack = self.stack().await?;
-            if stack.spec.git.as_ref().is_none_or(|git| git.request != request) {
+            let Some(source) = stack.spec.git.as_ref().filter(|git| repeats(git, own)) else {
                 bail!("a newer deploy request for this stack has replaced yours");
+            };
+            if source.request != request {
+                (request, self.position) = (source.request.clone(), 0);
             }
             let Some(git) = stack.status.git.clone().filter(|git| git.request == request) else {
                 continue;
@@ -287,43 +317,57 @@ impl<'w> Waiter<'w> {
             }
             match (git.is_building, git.build_error.as_str()) {
                 (true, _) => {}
-                (false, "") => return Ok((git.commit, stack)),
+                (false, "") => return Ok((git.clone(), stack)),
                 (false, why) => bail!("commit {:.12} was not deployed: {why}", git.commit),
             }
         }
     }
 
-    /// Waits until the deployment for a request has ended. Its number is above `after`.
+    /// Waits until the deployment for a request has ended, or a newer one that contains its
+    /// `change`. Their numbers are above `after`.
     async fn deployment(
         &mut self,
         request: &str,
+        change: Option<&Written>,
         mut after: u32,
     ) -> anyhow::Result<StackDeployment> {
         let began = Instant::now();
+        let mut is_superseded = false;
         loop {
             // Read first: if it has another request, the deployment for this one exists or never will.
             let stack = self.stack().await?;
-            let next = self.client.deployment(after + 1).await;
-            match next {
-                Ok(Some(next)) if next.spec.request != request => after += 1,
-                Ok(Some(own)) => {
-                    if let Some(plan) = own.status.plan.as_ref().filter(|_| self.lacks_plan) {
-                        let text = plan::describe_progress(self.client.name, plan);
-                        text.lines().for_each(|line| self.spinner.note(line));
-                        self.lacks_plan = false;
+            match self.client.deployment(after + 1).await {
+                Ok(Some(next)) => {
+                    let is_own = next.spec.request == request && !is_superseded;
+                    // Another request's deployment may be older than this request, or newer.
+                    let stack = if is_own { stack } else { self.stack().await? };
+                    let is_replaced = is_superseded || self.is_replaced(&stack, request);
+                    let has_change = change.is_some_and(|it| it.is_in_deployment(&next.spec));
+                    if !(is_own || (is_replaced && has_change)) {
+                        let (number, user) = (next.spec.number, &next.spec.user);
+                        ensure!(
+                            !is_superseded
+                                && !(is_replaced && next.spec.request == stack.spec.request),
+                            self.replaced(&format!("deployment {number}, by {user}"))
+                        );
+                        after += 1;
+                        continue;
                     }
-                    self.show(&own.status.log);
-                    if own.status.phase.is_final() {
-                        return Ok(own);
+                    self.show_deployment(&next, is_own).await;
+                    if next.status.phase == DeploymentPhase::Superseded && change.is_some() {
+                        (is_superseded, after, self.position) = (true, after + 1, 0);
+                    } else if next.status.phase.is_final() {
+                        return Ok(next);
                     }
-                    self.show_progress(own.status.progress).await;
                 }
                 Ok(None) if stack.status.latest > after => after += 1,
                 Ok(None)
                     if self.is_replaced(&stack, request)
-                        && stack.status.phase.is_none_or(DeploymentPhase::is_final) =>
+                        && !is_superseded
+                        && stack.status.phase.is_none_or(DeploymentPhase::is_final)
+                        && !change.is_some_and(|change| change.is_in_spec(&stack.spec)) =>
                 {
-                    bail!("a newer deployment has replaced this one");
+                    bail!(self.replaced("before it started"));
                 }
                 Ok(None) if !stack.status.refusal.is_empty() && began.elapsed() > REFUSAL_TIME => {
                     bail!(
@@ -335,6 +379,33 @@ impl<'w> Waiter<'w> {
                 Err(error) if crate::client::is_refusal(&error) => return Err(error),
                 Err(error) => self.spinner.set_message(format!("{error:#}")),
             }
+        }
+    }
+
+    fn replaced(&self, detail: &str) -> String {
+        format!(
+            "a newer deployment has replaced this one ({detail}), and doesn't include your change; \
+             see `pontoon stack history {}`",
+            self.client.id().argument()
+        )
+    }
+
+    async fn show_deployment(&mut self, deployment: &StackDeployment, is_own: bool) {
+        let StackDeployment { spec, status, .. } = deployment;
+        if !is_own && self.followed.replace(spec.number) != Some(spec.number) {
+            self.spinner.note(&output::one_line(&format!(
+                "deployment {}, by {}, has taken over and includes your change",
+                spec.number, spec.user
+            )));
+        }
+        if let Some(plan) = status.plan.as_ref().filter(|_| self.lacks_plan) {
+            let text = plan::describe_progress(self.client.name, plan);
+            text.lines().for_each(|line| self.spinner.note(line));
+            self.lacks_plan = false;
+        }
+        self.show(&status.log);
+        if !status.phase.is_final() {
+            self.show_progress(status.progress.clone()).await;
         }
     }
 }
