@@ -7,7 +7,6 @@ use clap::{Args, Subcommand, ValueEnum};
 use pontoon_model::grant::Grant;
 
 use super::cluster::ClusterChoice;
-use super::confirm::Confirm;
 use super::namespace::NamespaceChoice;
 use super::values::{host_name, number, replicas, time_to_live, variable};
 use super::{Confirm, StackArgument, StackChoice};
