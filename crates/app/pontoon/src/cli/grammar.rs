@@ -34,6 +34,7 @@ const NOT_ON_A_CLUSTER: Exceptions = &[
         "They act on this computer",
         &["completion", "compose", "context", "demo", "licenses", "login", "machine"],
     ),
+    ("It writes certificates for the etcd port, which is local by default", &["etcd-env"]),
     ("Like `consul`, they take the address of Consul's API", &["kv", "lock"]),
 ];
 
@@ -100,7 +101,10 @@ const DESTRUCTIVE_VERBS: &[&str] = &[
 const NOT_DESTRUCTIVE: Exceptions = &[
     ("They only add images", &["image import", "image load"]),
     ("They behave like the commands of `consul kv`", &["kv import"]),
-    ("One command undoes them, and nothing is lost", &["machine stop", "settings unset"]),
+    (
+        "One command undoes them, and nothing is lost",
+        &["machine stop", "settings unset", "stack revoke"],
+    ),
 ];
 
 const OWN_CONFIRMATION: Exceptions = &[];

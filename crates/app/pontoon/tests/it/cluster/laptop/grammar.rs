@@ -37,7 +37,7 @@ pub(super) fn every_list_prints_json(laptop: &Laptop) {
     run(in_project(laptop, "deploy")).expect_ok();
 
     let commands = REFERENCE.lines().filter(|line| line.starts_with("##"));
-    let commands = commands.filter_map(|line| Some(line.split_once("# pontoon ")?.1));
+    let commands = commands.filter_map(|line| line.split_once("# pontoon ")?.1.split(" `").next());
     let is_view = |name: &&str| {
         let verb = name.rsplit(' ').next().unwrap_or_default();
         ["ls", "show", "status", "history"].contains(&verb) || VIEWS.contains(name)
