@@ -1,6 +1,7 @@
 //! The history of problems and changes, on managers. A user gets what they could see on the
 //! dashboard.
 
+mod filter;
 pub(crate) mod response;
 
 use std::collections::BTreeMap;
@@ -156,12 +157,35 @@ pub(crate) fn merge(
 
 /// The changes since a time. The newest is the first.
 pub(crate) async fn changes(caller: Caller<'_>, query: &UrlQuery) -> Result<Value, RpcError> {
-    let (selection, records) = (Selection::of(caller, query)?, Records::new(&caller.manager.store));
-    let all =
-        records.changes(selection.since.unwrap_or_default(), caller.manager.best_read()).await?;
+    let Selection { namespace, name, since, .. } = Selection::of(caller, query)?;
+    let stack = query.first("stack").filter(|stack| !stack.is_empty());
+    let filter = filter::ChangeFilter {
+        namespace: namespace.map(String::as_str),
+        stack: stack.map(String::as_str),
+        name: name.map(String::as_str),
+    };
+    let records = Records::new(&caller.manager.store);
+    let all = records.changes(since.unwrap_or_default(), caller.manager.best_read()).await?;
 
-    let selected = all.into_iter().rev().filter(|it| selection.has(&it.subject, &it.needs, it.at));
-    Ok(json!(ChangeList { changes: selected.map(response::change).collect() }))
+    let mut changes = Vec::new();
+    for mut entry in all.into_iter().rev().filter(|entry| filter.has(entry)) {
+        let may_list = |resource| caller.may("list", resource, &entry.namespace);
+        let is_visible =
+            entry.required_resources().is_some_and(|all| all.into_iter().all(may_list));
+        if !is_visible || entry.at < caller.past_begins(&entry.namespace) {
+            continue;
+        }
+        if entry.is_of_stack() && !may_list(STACK_DEPLOYMENTS) {
+            entry.user.clear();
+            entry.commit.clear();
+        }
+        // The filter has matched a volume, or an entry of release 0.6.0, by its name.
+        if let Some(stack) = stack {
+            entry.stack.clone_from(stack);
+        }
+        changes.push(response::entry(entry));
+    }
+    Ok(json!(ChangeList { changes }))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use pontoon_admin_types::cluster::nodes::{
     RoleOptions,
 };
 use pontoon_admin_types::data::Omittable;
-use pontoon_apiserver::ListOptions;
+use pontoon_apiserver::{ListOptions, ObjectRef};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::readiness::{self, NodeReadiness};
@@ -24,6 +24,7 @@ use pontoon_http::{Body, UrlQuery};
 use pontoon_manager::node_removal::redundancy_warning_without;
 use pontoon_model::names;
 use pontoon_model::node_state::NodeExt;
+use pontoon_model::resource::NODES;
 use pontoon_store::{Read, StoreRole};
 use pontoon_volumes::{LostNodes, RecoverNode};
 
@@ -279,13 +280,16 @@ async fn demote(member: &Member, name: &str) -> Result<ChangedRole, RpcError> {
 /// When no such node exists, it is alive, or the managers would lose their quorum.
 pub async fn remove_node(
     member: &Member,
+    user: &str,
     name: &str,
     force: bool,
 ) -> Result<RemovedNode, RpcError> {
     let manager = member.manager()?.with_quorum()?;
     check_volumes(manager, name, force)?;
     let (gossip, this_node) = (&member.context.gossip, &member.membership.node);
-    let warning = manager.removal.remove_by_name(gossip, this_node, name, force).await?;
+    let removal = manager.removal.remove_by_name(gossip, this_node, name, force);
+    let node = ObjectRef { resource: NODES, namespace: None, name };
+    let warning = manager.objects.deleting_for(user, node, removal).await?;
     Ok(RemovedNode { name: name.to_owned(), removed: true, warning })
 }
 

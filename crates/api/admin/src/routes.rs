@@ -157,7 +157,9 @@ async fn route(
         }
         (&Method::DELETE, ["nodes", name]) => {
             let force = query.first("force").is_some_and(|force| force == "true");
-            nodes::remove_node(&daemon.member().await?, name, force).await.map(|v| json(&v))
+            nodes::remove_node(&daemon.member().await?, &Identity::admin().user, name, force)
+                .await
+                .map(|v| json(&v))
         }
         (&Method::POST, ["force-new-cluster"]) => cluster::force(daemon).await.map(|v| json(&v)),
         _ if daemon.is_dialect_path(parts.uri.path()) => {

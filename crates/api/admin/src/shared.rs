@@ -194,7 +194,10 @@ async fn serve_nodes(
         (&Method::POST, ["nodes", name, "recover"]) => nodes::recover(daemon, name, query).await,
         (&Method::DELETE, ["nodes", name]) => {
             let force = query.first("force").is_some_and(|force| force == "true");
-            Ok(json(&nodes::remove_node(&daemon.member().await?, name, force).await?))
+            Ok(json(
+                &nodes::remove_node(&daemon.member().await?, &caller.user.user, name, force)
+                    .await?,
+            ))
         }
         (&Method::POST, ["resume-deletions"]) => Ok(json(&nodes::resume_deletions(daemon).await?)),
         _ => Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),

@@ -14,6 +14,7 @@ mod everyday;
 mod exec;
 pub mod help;
 pub mod hints;
+mod history;
 mod image;
 mod ingress;
 mod names;
@@ -59,14 +60,13 @@ pub use everyday::{
     EnvCommand, MaintenanceCommand, PreviewCommand, PromoteOptions, RestartOptions, ScaleOptions,
 };
 pub use exec::{Exec, PortForward};
+pub use history::{ChangesOptions, ProblemsOptions};
 pub use image::ImageCommand;
 pub use ingress::{IngressCommand, IngressLogs};
 pub use names::{NameKind, NamesOptions};
 pub use namespace::{NamespaceChoice, NamespaceOptions};
 pub use node::{LabelChange, NodeCommand};
-pub use notify::{
-    ChannelName, HistoryOptions, NewChannel, NotifyCommand, NotifyOptions, SilenceSubject,
-};
+pub use notify::{ChannelName, NewChannel, NotifyCommand, NotifyOptions, SilenceSubject};
 pub use policy::{PolicyCommand, PolicyQuestion};
 pub use previews::PreviewChanges;
 pub use restore::{BackupRestore, RehearsalCommand};
@@ -275,12 +275,12 @@ pub enum ClientCommand {
     Volume(VolumeOptions),
     /// List current and past problems in the cluster
     #[command(after_help = "Examples:\n  pontoon problems\n  pontoon problems --since 7d -n shop")]
-    Problems(HistoryOptions),
-    /// List recent rollouts, deployments and node changes
+    Problems(ProblemsOptions),
+    /// List deploys, scaling, drains and deletions, and who made them
     #[command(
-        after_help = "Examples:\n  pontoon changes\n  pontoon changes cart --since 30d -n shop"
+        after_help = "Examples:\n  pontoon changes\n  pontoon changes web --stack shop --since 30d\n  pontoon changes -A"
     )]
-    Changes(HistoryOptions),
+    Changes(ChangesOptions),
     /// List running and recent backups, volume moves and volume restores
     #[command(after_help = "Example:\n  pontoon operations")]
     Operations(ClusterChoice),

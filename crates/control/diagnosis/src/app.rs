@@ -39,13 +39,6 @@ pub struct AppCase<'c> {
     pub clock: &'c Clock,
 }
 
-#[derive(Default)]
-pub struct AppFindings {
-    pub findings: Vec<Finding>,
-    /// Whether they include those of the worst pod.
-    pub blames_pod: bool,
-}
-
 /// What a pod's finding means for its app, which has so many ready pods.
 pub fn of_pod(finding: &Finding, ready: i32) -> Finding {
     let state = match finding.state {
@@ -58,7 +51,7 @@ pub fn of_pod(finding: &Finding, ready: i32) -> Finding {
 }
 
 impl AppCase<'_> {
-    pub fn diagnose(&self) -> AppFindings {
+    pub fn diagnose(&self) -> Vec<Finding> {
         if let Some(job) = self.entry.get::<Job>() {
             self.of_job(job)
         } else if self.entry.get::<CronJob>().is_some() {
@@ -69,37 +62,36 @@ impl AppCase<'_> {
     }
 
     /// The findings of the worst pod, if it has at least this standing.
-    fn of_worst_pod(&self, least: Standing) -> AppFindings {
+    fn of_worst_pod(&self, least: Standing) -> Vec<Finding> {
         let Some((_, findings)) = self.worst_pod.filter(|(standing, _)| *standing <= least) else {
-            return AppFindings::default();
+            return Vec::new();
         };
         let is_job = self.key.is(JOBS) || self.key.is(CRON_JOBS);
         let ready = if is_job { 1 } else { self.workload.ready };
-        let findings = findings.iter().map(|finding| of_pod(finding, ready)).collect();
-        AppFindings { findings, blames_pod: true }
+        findings.iter().map(|finding| of_pod(finding, ready)).collect()
     }
 
-    fn of_job(&self, job: &Job) -> AppFindings {
+    fn of_job(&self, job: &Job) -> Vec<Finding> {
         if job_condition(job, "Complete").or(job_condition(job, "Suspended")).is_some() {
-            return AppFindings::default();
+            return Vec::new();
         }
 
         let mut all = self.of_worst_pod(Standing::Finished);
         if let Some(failed) = job_condition(job, "Failed") {
-            all.findings.push(job_failure(AppCause::JobFailed, failed));
+            all.push(job_failure(AppCause::JobFailed, failed));
             return all;
         }
         if self.workload.current == 0 {
-            all.findings.extend(self.cannot_create());
+            all.extend(self.cannot_create());
         }
         if matches!(self.worst_pod, Some((Standing::Finished, _))) {
             // The Job tries again.
-            all.findings.iter_mut().for_each(|finding| finding.state = State::Warning);
+            all.iter_mut().for_each(|finding| finding.state = State::Warning);
         }
         all
     }
 
-    fn of_cron_job(&self) -> AppFindings {
+    fn of_cron_job(&self) -> Vec<Finding> {
         let jobs = self.cache.controlled::<Job>(&self.entry.meta().uid);
         let ended = jobs.filter(|job| {
             job_condition(job, "Complete").or(job_condition(job, "Failed")).is_some()
@@ -110,11 +102,11 @@ impl AppCase<'_> {
         };
 
         let mut all = self.of_worst_pod(Standing::Finished);
-        all.findings.push(job_failure(AppCause::LastJobFailed, failed).read_from(JOBS));
+        all.push(job_failure(AppCause::LastJobFailed, failed).read_from(JOBS));
         all
     }
 
-    fn of_replicas(&self) -> AppFindings {
+    fn of_replicas(&self) -> Vec<Finding> {
         let Workload { desired, current, ready, updated, .. } = *self.workload;
         let is_of_swarm = self.entry.meta().labels.contains_key(LABEL_DOCKER_SERVICE);
         // Swarm's restart policies leave ended tasks in their place.
@@ -122,15 +114,14 @@ impl AppCase<'_> {
         let done = if ends { i64::try_from(self.succeeded).unwrap_or(0) } else { 0 };
         let is_short = i64::from(ready) + done < i64::from(desired);
 
-        let mut all = self.of_worst_pod(match (is_short, ends) {
+        let mut findings = self.of_worst_pod(match (is_short, ends) {
             (false, _) => Standing::Active,
             (true, false) => Standing::Stranded,
             (true, true) => Standing::Finished,
         });
-        let findings = &mut all.findings;
         if !is_short && current > desired {
             // A rollout has added the pod, and the former ones still serve.
-            for finding in findings.iter_mut() {
+            for finding in &mut findings {
                 finding.state = finding.state.max(State::Warning);
                 finding.remark = Some("updating");
             }
@@ -146,11 +137,11 @@ impl AppCase<'_> {
         } else if updated < desired && may_roll {
             let cause = AppCause::RollingOut { updated, desired, is_of_swarm };
             findings.push(finding(State::Pending, Show::Pods, cause));
-            for finding in findings {
+            for finding in &mut findings {
                 finding.remark.get_or_insert("updating");
             }
         }
-        all
+        findings
     }
 
     /// Why pods are refused, as by a quota.

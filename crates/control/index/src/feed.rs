@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::demand::{self, Demand, Need};
 use crate::host_errors::{self, Counters};
 use crate::index::{Index, STEP};
+use crate::recent_changes::{self, RecentEntries};
 use crate::route_errors::{self, RouteErrors};
 use crate::source::{Reports, Source};
 use crate::tables::Tables;
@@ -38,6 +39,8 @@ pub struct Inbox {
     pub warnings: Vec<Warning>,
     /// `None` if the manager was not asked for them.
     pub reports: Option<Reports>,
+    /// The last hour of the history of changes.
+    pub history: RecentEntries,
     /// How many requests for current rows came before all this was collected.
     pub requests: u64,
 }
@@ -65,6 +68,7 @@ pub fn apply(index: &mut Index, view: &View, inbox: Inbox, now: i64) {
     if let Some(reports) = inbox.reports {
         index.note_reports(reports);
     }
+    index.note_history(inbox.history, &view.read());
     index.note_time(now);
     index.fold_paths(now);
 
@@ -90,16 +94,18 @@ pub(crate) async fn run(
     tokio::join!(
         keep_index(&source, warnings, &samples, output),
         route_errors::follow(&*source, &samples.routes),
+        recent_changes::follow(&*source, &samples.history),
         watch_warnings(&*source, sender),
         demand::during(demand.clone(), |demand| demand.has(Need::Counters), read_counters),
     );
 }
 
-/// What was last read from the nodes.
+/// What was last read from the nodes and the history.
 #[derive(Default)]
 struct Samples {
     hosts: watch::Sender<Counters>,
     routes: watch::Sender<RouteErrors>,
+    history: watch::Sender<RecentEntries>,
 }
 
 struct ClearOnDrop<'e>(&'e watch::Sender<Counters>);
@@ -169,6 +175,7 @@ async fn follow(
         }
         let mut has_missed = !inbox.drain(&mut changes);
 
+        inbox.history = samples.history.borrow().clone();
         index.note_counters(&samples.hosts.borrow());
         index.note_routes(&samples.routes.borrow());
         let round = round(Arc::clone(source), index, std::mem::take(&mut inbox), is_first, output);

@@ -34,6 +34,7 @@ pub enum Fields {
     Service(Box<ServiceFields>),
     Stack(Box<StackFields>),
     Change(Box<ChangeFields>),
+    Move(Box<MoveFields>),
     Fit(Box<FitFields>),
     Zone(Box<ZoneFields>),
     Kind(Box<KindFields>),
@@ -250,18 +251,32 @@ pub struct ZoneFields {
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct ChangeFields {
     pub at: i64,
-    /// With what it was read from.
+    /// Each with what a user must be allowed to list to see it.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "without_sight")]
-    pub note: Option<(String, Sight)>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub from: Option<String>,
+    pub user: Option<(String, Sight)>,
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "without_sight")]
+    pub commit: Option<(String, Sight)>,
+    /// Orders the changes of one second.
+    #[serde(skip)]
+    pub revision: u64,
+    /// The titles of the services that a deployment changed. Empty if it may concern any of them.
+    #[serde(skip)]
+    pub services: Vec<String>,
+}
+
+impl ChangeFields {
+    /// Whether a stack's change concerns its service with this title.
+    pub fn concerns(&self, service: &str) -> bool {
+        self.services.is_empty() || self.services.iter().any(|title| title == service)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct MoveFields {
+    pub at: i64,
+    pub from: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    #[serde(skip)]
-    pub app: Option<Key>,
-    /// Whether it is the first failure of an app.
-    #[serde(skip)]
-    pub is_failure: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -441,7 +456,7 @@ impl Fields {
             }
             Self::Node(_) | Self::Network { .. } => Sight::of(PODS),
             Self::Fit(fit) => Sight::of(PODS) | of(&fit.fits_if),
-            Self::Change(change) => of(&change.note),
+            Self::Change(change) => of(&change.user) | of(&change.commit),
             Self::Volume(_) => Sight::of(PODS) | Sight::of(PERSISTENT_VOLUMES),
             Self::Host(host) => {
                 routes() | Sight::of(ENDPOINTS) | Sight::of(SECRETS) | sight_of(&host.apps)
@@ -449,6 +464,7 @@ impl Fields {
             Self::Service(service) => Sight::of(ENDPOINTS) | sight_of(&service.apps),
             Self::Stack(_) => Sight::of(STACK_DEPLOYMENTS),
             Self::Pod(_)
+            | Self::Move(_)
             | Self::Zone(_)
             | Self::Kind(_)
             | Self::Custom(_)
@@ -479,7 +495,10 @@ impl Fields {
                     (fit.cpu.requested, fit.memory.requested) = (0.0, 0.0);
                 }
             }
-            Self::Change(change) => drop(change.note.take_if(is_hidden)),
+            Self::Change(change) => {
+                change.user.take_if(is_hidden);
+                change.commit.take_if(is_hidden);
+            }
             Self::Volume(volume) => {
                 volume.node.take_if(|_| !sight.has(PERSISTENT_VOLUMES));
                 volume.size.take_if(|_| volume.docker && !sight.has(PERSISTENT_VOLUMES));
@@ -518,7 +537,10 @@ impl Fields {
             Self::Host(host) => all(&[host.host.as_str()], &[&host.backends]),
             Self::Service(service) => all(&[], &[&service.addresses, &service.ports]),
             Self::Stack(stack) => all(&[text(&stack.repository)], &[&stack.urls]),
-            Self::Change(change) => all(&[text(&change.from), text(&change.to)], &[]),
+            Self::Change(change) => {
+                change.user.iter().chain(&change.commit).map(|(text, _)| text.as_str()).collect()
+            }
+            Self::Move(moved) => all(&[&moved.from, text(&moved.to)], &[]),
             Self::Network { subnet, .. } => all(&[text(subnet)], &[]),
             Self::Config { keys, kind, .. } => all(&[text(kind)], &[keys]),
             Self::Kind(kind) => all(&[kind.definition.as_str()], &[&kind.short_names]),

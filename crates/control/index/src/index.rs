@@ -14,10 +14,11 @@ use pontoon_model::resource::{NAMESPACES, NODES, PODS};
 use crate::fields::{Fields, PodFields};
 use crate::host_errors::{Counters, HostErrors};
 use crate::lists::context::Context;
-use crate::lists::{self, apps, changes, cluster};
+use crate::lists::{self, apps, cluster, moves};
 use crate::losses::Losses;
 use crate::outdated::{Outdated, Task};
 use crate::paths::Paths;
+use crate::recent_changes::{RecentChanges, RecentEntries};
 use crate::relations::{Count, Relations, with_pod};
 use crate::route_errors::RouteErrors;
 use crate::row::{List, Row, id_of};
@@ -40,6 +41,7 @@ pub struct Index {
     reports: Reports,
     losses: Losses,
     paths: Paths,
+    recent_changes: RecentChanges,
     outdated: Outdated,
     /// When rows change by time alone.
     timers: BTreeSet<(i64, Task)>,
@@ -55,7 +57,7 @@ impl Index {
         if tables.generation == 0 {
             let nodes = objects.iter().filter(|change| change.key.is(NODES));
             for node in nodes.filter_map(|change| change.new.as_ref()) {
-                let at = changes::last_loss(node.meta());
+                let at = moves::last_loss(node.meta());
                 at.into_iter().for_each(|at| losses.add_earlier(&node.meta().name, at));
             }
         }
@@ -69,6 +71,8 @@ impl Index {
         let key = &change.key;
         self.tables.kinds.note(change);
         if key.is(NAMESPACES) {
+            let [old, new] = [&change.old, &change.new].map(|it| Some(&it.as_ref()?.meta().uid));
+            self.recent_changes.has_other_namespaces |= old != new;
             match change.new {
                 Some(_) => self.tables.namespaces.insert(key.name.clone()),
                 None => self.tables.namespaces.remove(&key.name),
@@ -111,6 +115,10 @@ impl Index {
             let ingresses = old.sites.keys().chain(errors.sites.keys());
             self.outdated.mark(List::Hosts, ingresses.map(|(key, _)| key.clone()));
         }
+    }
+
+    pub(crate) fn note_history(&mut self, entries: RecentEntries, cache: &Cache) {
+        self.recent_changes.update(entries, cache, &mut self.tables);
     }
 
     pub fn note_reports(&mut self, reports: Reports) {
@@ -185,7 +193,9 @@ impl Index {
         let rows = entry.and_then(|entry| lists::rows(&context, list, &key, entry));
         let (rows, due) = (rows.unwrap_or_default(), context.clock.next());
         let id = id_of(&key);
-        self.tables.replace(List::Changes, &changes::prefix_of(&id, list), &rows.changes);
+        if list == List::Pods {
+            self.tables.replace(List::Moves, &id, rows.moved.as_slice());
+        }
         if let Some(old) = self.tables.replace(list, &id, &rows.own) {
             old.iter().for_each(|row| self.count(&key, row, Count::Out));
             rows.own.iter().for_each(|row| self.count(&key, row, Count::In));

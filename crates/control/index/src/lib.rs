@@ -19,6 +19,7 @@ mod outdated;
 mod paths;
 pub mod problem;
 mod problem_rows;
+pub mod recent_changes;
 pub mod relations;
 pub mod release;
 pub mod route_errors;

@@ -2,11 +2,11 @@
 //! an object outdates.
 
 pub(crate) mod apps;
-pub(crate) mod changes;
 pub(crate) mod cluster;
 mod configs;
 pub(crate) mod context;
 mod hosts;
+pub(crate) mod moves;
 mod networks;
 mod nodes;
 mod pods;
@@ -38,14 +38,14 @@ use context::{Context, Rows};
 pub(crate) fn rows(context: &Context, list: List, key: &Key, entry: &CachedObject) -> Option<Rows> {
     match list {
         List::Pods => pods::rows(context, key, entry),
-        List::Apps => apps::rows(context, key, entry),
-        List::Nodes => nodes::rows(context, key, entry),
+        List::Apps => apps::row(context, key, entry).map(Rows::one),
+        List::Nodes => nodes::row(context, key, entry).map(Rows::one),
         List::Hosts => hosts::rows(context, key, entry),
         List::Services => services::row(context, key, entry).map(Rows::one),
         List::Volumes => volumes::row(context, key, entry).map(Rows::one),
         List::Networks => networks::row(context, key, entry).map(Rows::one),
         List::Configs => configs::row(context, key, entry).map(Rows::one),
-        List::Stacks => stacks::rows(context, key, entry),
+        List::Stacks => stacks::row(context, key, entry).map(Rows::one),
         _ => None,
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-/// How long a change is listed.
+/// How long a change or a move is listed.
 pub(crate) const HISTORY_SECONDS: i64 = 3_600;
 
 /// A replacement may be created this long before the lost pod's status says that it is lost.
@@ -56,7 +56,7 @@ impl Losses {
         }
     }
 
-    /// Forgets what is too old for `changes`.
+    /// Forgets what is too old for `moves`.
     pub(crate) fn expire(&mut self, now: i64) {
         self.seen.retain(|_, pods| {
             pods.retain(|_, pod| now - pod.at < 2 * HISTORY_SECONDS);

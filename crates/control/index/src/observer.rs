@@ -1,4 +1,4 @@
-//! Follows the problems and changes, for the leader's history.
+//! Follows the problems, for the leader's history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use pontoon_diagnosis::Finding;
 
 use crate::demand::Need;
-use crate::problem::{Change, Problem, is_from_counters};
+use crate::problem::{Problem, is_from_counters};
 use crate::problem_rows;
 use crate::row::List;
 use crate::shared::{Reader, SharedIndex};
@@ -21,22 +21,15 @@ pub struct ProblemUpdate {
     pub present: Vec<Problem>,
 }
 
-/// `problems` and `changes` return what is new since their last call, and `None` until the index is
-/// built.
 pub struct Observer {
     reader: Reader,
-    /// The tables at their last calls.
+    /// The tables at the last call of [`Self::problems`].
     problems: Tables,
-    changes: Tables,
 }
 
 impl Observer {
     pub fn new(index: &Arc<SharedIndex>, need: Need) -> Self {
-        Self {
-            reader: index.read(need, LINGER),
-            problems: Tables::default(),
-            changes: Tables::default(),
-        }
+        Self { reader: index.read(need, LINGER), problems: Tables::default() }
     }
 
     pub fn need(&self) -> Need {
@@ -54,6 +47,7 @@ impl Observer {
         }
     }
 
+    /// What is new since the last call. `None` until the index is built.
     pub fn problems(&mut self) -> Option<ProblemUpdate> {
         let old = catch_up(&self.reader, &mut self.problems)?;
         let ids = problem_rows::outdated(&old, &self.problems);
@@ -66,12 +60,6 @@ impl Observer {
             rows.flat_map(|row| problem_rows::of_findings(tables, row, is_wanted)).collect()
         });
         Some(ProblemUpdate { former, present })
-    }
-
-    /// The first call returns those of the last hour.
-    pub fn changes(&mut self) -> Option<Vec<Change>> {
-        let old = catch_up(&self.reader, &mut self.changes)?;
-        Some(problem_rows::new_changes(&old, &self.changes))
     }
 }
 

@@ -214,7 +214,7 @@ pub enum Origin {
     Rollout,
 }
 
-/// Something that happened to an object, such as a rollout.
+/// A change that came before a problem, such as a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Change {
@@ -225,7 +225,4 @@ pub struct Change {
     pub what: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<String>,
-    /// Tells it from the other changes of that second.
-    #[serde(skip)]
-    pub id: String,
 }

@@ -1,18 +1,18 @@
-//! Reads the problems and changes from the rows, each with what may explain it. Pure.
+//! Reads the problems from the rows, each with what may explain it. Pure.
 
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use pontoon_apiserver::history::AUTOSCALER;
 use pontoon_cache::Key;
 use pontoon_diagnosis::cause::{AppCause, HostCause, NodeCause, RouteOwner, Topic};
 use pontoon_diagnosis::{Cause, Finding, State};
-use pontoon_model::resource::{JOBS, NODES, PODS, STACKS};
+use pontoon_model::resource::{NODES, STACKS};
 use pontoon_model::stack::DeploymentPhase;
 
 use crate::backups::settings_key;
 use crate::deployment::Deployment;
-use crate::fields::{Fields, Ref, StackFields};
-use crate::lists::changes::prefix_of;
+use crate::fields::{ChangeFields, Fields, Ref, StackFields};
 use crate::problem::{Change, Origin, Problem, Subject, plurals};
 use crate::row::{List, Row, id_of};
 use crate::tables::Tables;
@@ -57,14 +57,6 @@ pub(crate) fn outdated<'t>(old: &'t Tables, new: &'t Tables) -> BTreeSet<&'t str
         }
     }
     ids
-}
-
-/// The changes that `old` lacks.
-pub(crate) fn new_changes(old: &Tables, new: &Tables) -> Vec<Change> {
-    // Single pods and jobs come and go all the time, and a move belongs to its node's loss.
-    let all = new.changed_since(old, List::Changes).into_iter();
-    let lasting = all.filter(|row| ![PODS.kind, JOBS.kind].contains(&&*row.kind));
-    lasting.filter_map(|row| change(new.row(List::Changes, &row.id)?)).collect()
 }
 
 /// Whether the subject of an absent problem makes a new attempt, or cannot say how it is.
@@ -114,17 +106,36 @@ fn subject(row: &Row) -> Subject {
     }
 }
 
-/// `None` for a failure, which is a problem of its own.
-fn change(row: &Row) -> Option<Change> {
-    let Fields::Change(fields) = &row.fields else { return None };
-    let at = Timestamp::from_second(fields.at).ok().filter(|_| !fields.is_failure)?;
-    Some(Change {
-        subject: subject(row),
-        at,
-        what: row.status.clone(),
-        needs: plurals(row.needs),
-        id: row.id.to_string(),
-    })
+/// The recent changes of an app, and the deployments of its stack that concern it.
+fn changes_of<'t>(tables: &'t Tables, app: &Row) -> Vec<(&'t Row, &'t ChangeFields)> {
+    let of = |subject: &Row| {
+        tables.rows(List::Changes, &subject.id).filter_map(|row| match &row.fields {
+            Fields::Change(fields) => Some((&**row, &**fields)),
+            _ => None,
+        })
+    };
+    let title = app.title.as_ref().unwrap_or(&app.name);
+    let deployments = stack_of(tables, app).into_iter().flat_map(|(stack, _)| of(stack));
+    of(app).chain(deployments.filter(|(_, fields)| fields.concerns(title))).collect()
+}
+
+/// The changes that may explain a problem that began at `since`, newest first.
+fn changes_before(tables: &Tables, apps: &[&Row], since: Option<Timestamp>) -> Vec<Change> {
+    let mut all = Vec::from_iter(apps.iter().flat_map(|app| changes_of(tables, app)));
+    all.retain(|(_, fields)| {
+        // An autoscaler would crowd out the changes that people made.
+        fields.user.as_ref().is_none_or(|(user, _)| user != AUTOSCALER)
+            && since.is_none_or(|since| fields.at <= since.as_second())
+    });
+    all.sort_by_key(|&(row, fields)| std::cmp::Reverse((fields.at, fields.revision, &row.id)));
+    all.dedup_by_key(|(row, _)| row.id.clone());
+
+    let change = |(row, fields): (&Row, &ChangeFields)| {
+        let at = Timestamp::from_second(fields.at).ok()?;
+        let what = row.status.clone();
+        Some(Change { subject: subject(row), at, what, needs: plurals(row.needs) })
+    };
+    all.into_iter().filter_map(change).collect()
 }
 
 fn problem(tables: &Tables, row: &Row, finding: &Finding) -> Problem {
@@ -134,11 +145,7 @@ fn problem(tables: &Tables, row: &Row, finding: &Finding) -> Problem {
     }
 
     let apps = if problem.topic == Topic::Health { apps_of(tables, row) } else { Vec::new() };
-    let rows =
-        apps.iter().flat_map(|app| tables.rows(List::Changes, &prefix_of(&app.id, app.list)));
-    let mut changes = Vec::from_iter(rows.filter_map(|row| change(row)));
-    changes.retain(|change| problem.since.is_none_or(|since| change.at <= since));
-    changes.sort_by_key(|change| std::cmp::Reverse(change.at));
+    let mut changes = changes_before(tables, &apps, problem.since);
     // A route's errors are only dated to the minute, so the last change before `since` can be the
     // healthy version. The cause has the deployments that matter.
     changes.truncate(if names_deployment(finding) { 0 } else { CHANGES_MAX });

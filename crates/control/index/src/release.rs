@@ -117,7 +117,7 @@ impl Release {
 }
 
 impl Commit {
-    fn of(version: &StackVersion) -> Option<Self> {
+    pub fn of(version: &StackVersion) -> Option<Self> {
         (!version.commit.is_empty()).then(|| Self {
             id: cut_at(&version.commit, TEXT_MAX),
             message: cut_at(&version.message, TEXT_MAX).replace(char::is_control, " "),
@@ -138,7 +138,7 @@ impl Commit {
     }
 
     /// The message, or the short ID if there is none.
-    pub(crate) fn summary(&self) -> String {
+    pub fn summary(&self) -> String {
         let suffix = if self.has_uncommitted_changes { " (uncommitted changes)" } else { "" };
         match self.message.as_str() {
             "" => format!("commit {:.7}{suffix}", self.id),

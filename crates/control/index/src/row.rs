@@ -26,6 +26,7 @@ pub enum List {
     Configs,
     Stacks,
     Changes,
+    Moves,
     Problems,
     Search,
     Zones,

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready};
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream};
+use jiff::Timestamp;
+use pontoon_apiserver::history::HistoryUpdate;
 use pontoon_cache::Key;
 use pontoon_diagnosis::Finding;
 use pontoon_manager::view::View;
@@ -21,6 +23,11 @@ pub trait Source: Send + Sync + 'static {
 
     /// The JSON of all Warning events, and then of those that change. It ends with any error.
     fn warnings(&self) -> BoxStream<'_, Bytes>;
+
+    /// The history of changes since a time, and then its updates. It ends with any error.
+    fn history(&self, _since: Timestamp) -> BoxStream<'_, HistoryUpdate> {
+        Box::pin(stream::pending())
+    }
 
     fn usage(&self) -> &dyn UsageSource;
 

@@ -1,6 +1,6 @@
-//! The leader's loop: it records incidents and changes, and runs a courier for each channel.
+//! The leader's loop: it records incidents, expires the history, and runs a courier for each channel.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +10,10 @@ use pontoon_backoff::{Backoff, Schedule};
 use pontoon_cache::CachedObject;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::cause::Topic;
-use pontoon_index::problem::{Change, Problem, Subject};
+use pontoon_index::problem::{Problem, Subject};
 use pontoon_index::{Need, Observer};
 use pontoon_model::rehearsal::Rehearsal;
+use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::settings::HISTORY_RETENTION;
 use pontoon_store::Read;
 use pontoon_supervisor::{PeriodicJob, supervise};
@@ -22,24 +23,18 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::channel::StoredChannel;
 use crate::courier::Courier;
+use crate::deployments::Corrections;
 use crate::host::NotifyHost;
 use crate::incident::{Incidents, Outcome};
 use crate::records::{Records, Versioned};
-use crate::retention;
+use crate::retention::{self, Record};
 use crate::silence::Silence;
 use crate::tracker::Tracker;
 
 const TICK: Duration = Duration::from_secs(1);
-/// Changes are saved in every fifth tick, and old records are deleted in every 60th.
-const TICKS_PER_SAVE: u64 = 5;
+/// Old records are deleted in every 60th tick.
 const TICKS_PER_EXPIRY: u64 = 60;
 pub(crate) const BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration::from_secs(30));
-/// The most changes in one save. The others follow, while they are less than an hour old.
-const SAVED_MAX: usize = 50;
-/// The time of a change may move by this much while it takes effect.
-const DRIFT: SignedDuration = SignedDuration::from_mins(1);
-/// How long the index has a change.
-const CHANGE_LIFETIME: SignedDuration = SignedDuration::from_hours(1);
 const ENDED_MAX: usize = 2_000;
 /// Even without a history, a channel that is down has this long to hear of an incident.
 const DELIVERY_SECONDS: i64 = 86_400;
@@ -85,13 +80,6 @@ struct Leader<'m> {
     observer: Option<Observer>,
     /// Whether the tracker has all problems. It lacks them while the index is being built.
     has_problems: bool,
-    /// The changes that wait to be stored, and the time of the last stored one of each identity.
-    changes: HashMap<(String, String), Change>,
-    saved: HashMap<(String, String), Timestamp>,
-}
-
-fn identity(change: &Change) -> (String, String) {
-    (change.id.clone(), change.what.clone())
 }
 
 impl<'m> Leader<'m> {
@@ -99,18 +87,15 @@ impl<'m> Leader<'m> {
         let (records, now) = (Records::new(&manager.store), Timestamp::now());
         let head = records.head().await?;
         let incidents = records.incidents(Read::Linearizable).await?;
-        let saved = records.changes(now - CHANGE_LIFETIME, Read::Local).await?;
 
         Ok(Self {
             published: watch::Sender::new(Arc::new(incidents.clone())),
             tracker: Tracker::new(incidents, head.value.max(1), now),
-            saved: saved.iter().map(|change| (identity(change), change.at)).collect(),
             secrets: Vec::new(),
             rehearsal: None,
             channels: BTreeMap::new(),
             observer: None,
             has_problems: false,
-            changes: HashMap::new(),
             manager,
             records,
             head,
@@ -128,8 +113,8 @@ impl<'m> Leader<'m> {
             self.record_incidents(now).await?;
 
             tick += 1;
-            if tick.is_multiple_of(TICKS_PER_SAVE) && retention > 0 {
-                self.record_changes(now.as_second() - retention).await?;
+            if tick == 1 && retention > 0 {
+                self.correct_changes(now - SignedDuration::from_secs(retention)).await?;
             }
             if tick.is_multiple_of(TICKS_PER_EXPIRY) {
                 self.expire(now.as_second(), retention).await?;
@@ -228,40 +213,32 @@ impl<'m> Leader<'m> {
         Ok(())
     }
 
-    async fn record_changes(&mut self, oldest: i64) -> Result<(), RpcError> {
-        if let Some(changes) = self.observer.as_mut().and_then(Observer::changes) {
-            self.changes.extend(changes.into_iter().map(|change| (identity(&change), change)));
-        }
-
-        let oldest = oldest.max((Timestamp::now() - CHANGE_LIFETIME).as_second());
-        self.changes.retain(|identity, change| {
-            let is_new = self.saved.get(identity).is_none_or(|at| change.at > *at + DRIFT);
-            is_new && change.at.as_second() >= oldest
-        });
-        let mut batch = Vec::from_iter(self.changes.values());
-        batch.sort_by_key(|change| change.at);
-        batch.truncate(SAVED_MAX);
-        self.records.save_changes(&batch).await?;
-        self.saved.extend(batch.into_iter().map(|change| (identity(change), change.at)));
-        Ok(())
+    /// Adds the deployments that a leader of release 0.6.0 has run.
+    async fn correct_changes(&self, since: Timestamp) -> Result<(), RpcError> {
+        let deployments = {
+            let cache = self.manager.view.read();
+            let all = cache.entries(STACK_DEPLOYMENTS, None);
+            Vec::from_iter(all.map(|(_, entry)| entry.object.clone()))
+        };
+        let stored = self.records.changes(since, Read::Linearizable).await?;
+        self.records.correct_changes(Corrections::find(&stored, &deployments, since)).await
     }
 
     async fn expire(&mut self, now: i64, retention: i64) -> Result<(), RpcError> {
         let kept =
             if self.channels.is_empty() { retention } else { retention.max(DELIVERY_SECONDS) };
         let ended = self.tracker.incidents.values().filter_map(|incident| {
-            Some((
-                incident.id,
-                incident.problem.subject.namespace.as_str(),
-                incident.ended?.as_second(),
-            ))
+            Some(Record {
+                key: incident.id,
+                namespace: &incident.problem.subject.namespace,
+                user: "",
+                second: incident.ended?.as_second(),
+            })
         });
         let ids = retention::expired(ended, now - kept, ENDED_MAX);
         ids.iter().for_each(|id| drop(self.tracker.incidents.remove(id)));
         self.save(ids).await?;
         self.records.expire_changes(now - retention).await?;
-        self.saved
-            .retain(|_, at| (now - at.as_second()).abs() <= (CHANGE_LIFETIME + DRIFT).as_secs());
 
         self.end_orphaned_silences().await?;
 

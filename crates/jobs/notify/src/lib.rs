@@ -6,6 +6,7 @@ mod alarm;
 pub mod channel;
 mod channel_health;
 mod courier;
+mod deployments;
 mod formats;
 mod host;
 pub mod incident;
@@ -22,6 +23,7 @@ mod tracker;
 
 pub use alarm::Alarm;
 pub use channel_health::channel_findings;
+pub use deployments::describe_deployment;
 pub use host::NotifyHost;
 pub use leader::run;
 pub use send::send_test;

@@ -6,22 +6,21 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use pontoon_apiserver::history::{self, EntryKey, HistoryEntry};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_index::problem::Change;
 use pontoon_store::{Allowance, Compare, DeleteRange, KeyValue, Op, Put, Range, Read, Store, Txn};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::deployments::Corrections;
 use crate::incident::Incidents;
 use crate::outbox::Outbox;
-use crate::retention;
+use crate::retention::{self, Record};
 use crate::silence::Silence;
 
 const INCIDENTS: &str = "/pontoon/history/incidents/";
 /// The next id. Each write of incidents compares and rewrites it, which stops a former leader.
 const HEAD: &str = "/pontoon/history/head";
-/// `SECOND/NAMESPACE/ID` follows.
-const CHANGES: &str = "/pontoon/history/changes/";
 /// The uid of a channel's Secret follows.
 const OUTBOXES: &str = "/pontoon/notify/outboxes/";
 const SILENCES: &str = "/pontoon/notify/silences";
@@ -126,31 +125,33 @@ impl Records {
     ///
     /// # Errors
     /// If the store cannot be read.
-    pub async fn changes(&self, since: Timestamp, read: Read) -> Result<Vec<Change>, RpcError> {
-        let key = format!("{CHANGES}{:012}", since.as_second().max(0)).into();
-        let found = self.range(Range { key, ..Range::prefix(CHANGES) }, read).await?;
-        let with_id = |stored: &Arc<KeyValue>| {
-            let id = str::from_utf8(&stored.key[CHANGES.len()..]).ok()?.splitn(3, '/').nth(2)?;
-            Some(Change { id: id.to_owned(), ..serde_json::from_slice(&stored.value).ok()? })
-        };
-        Ok(found.iter().filter_map(with_id).collect())
+    pub async fn changes(
+        &self,
+        since: Timestamp,
+        read: Read,
+    ) -> Result<Vec<HistoryEntry>, RpcError> {
+        history::read(&self.0, since, read).await.map_err(failed)
     }
 
-    pub(crate) async fn save_changes(&self, changes: &[&Change]) -> Result<(), RpcError> {
-        let key = |it: &Change| {
-            format!("{CHANGES}{:012}/{}/{}", it.at.as_second(), it.subject.namespace, it.id)
-        };
-        self.write(changes.iter().map(|change| put(key(change), change)).collect()).await
+    pub(crate) async fn correct_changes(&self, corrections: Corrections) -> Result<(), RpcError> {
+        let Corrections { missing, ended, repeated } = corrections;
+        // A deployment that runs now may have just written its outcome.
+        let additions = missing.iter().map(|entry| {
+            Op::Txn(Box::new(Txn::new().when(Compare::absent(entry.key())).then(entry.put())))
+        });
+        let outcomes = ended.iter().map(|entry| entry.put().into());
+        let deletions = repeated.into_iter().map(|key| DeleteRange::key(key).into());
+        self.write(additions.chain(outcomes).chain(deletions).collect()).await
     }
 
     /// Deletes the changes from before a second, and those beyond the limit.
     pub(crate) async fn expire_changes(&self, oldest: i64) -> Result<(), RpcError> {
-        let found =
-            self.range(Range { keys_only: true, ..Range::prefix(CHANGES) }, Read::Local).await?;
+        let keys = Range { keys_only: true, ..Range::prefix(history::PREFIX) };
+        let found = self.range(keys, Read::Local).await?;
         let records = found.iter().filter_map(|stored| {
-            let mut parts = str::from_utf8(&stored.key[CHANGES.len()..]).ok()?.split('/');
-            let (second, namespace) = (parts.next()?.parse().ok()?, parts.next()?);
-            Some((DeleteRange::key(stored.key.clone()).into(), namespace, second))
+            let EntryKey { second, namespace, user, .. } = EntryKey::parse(&stored.key)?;
+            let key = Op::from(DeleteRange::key(stored.key.clone()));
+            Some(Record { key, namespace, user, second })
         });
         let deletions = retention::expired(records, oldest, CHANGES_MAX);
         self.write(deletions).await

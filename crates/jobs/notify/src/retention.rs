@@ -2,36 +2,70 @@
 
 use std::collections::BTreeMap;
 
-/// Chooses among records, each with its namespace and time: those from before `oldest`, and beyond
-/// `most` the oldest of the namespace that has the most. So no namespace pushes out another's.
+/// What decides how long a record is kept.
+pub(crate) struct Record<'r, K> {
+    pub key: K,
+    pub namespace: &'r str,
+    /// Who caused it. Empty if nobody did.
+    pub user: &'r str,
+    pub second: i64,
+}
+
+/// The records of one namespace, by user and newest first.
+struct Share<'r, K> {
+    count: usize,
+    by_user: BTreeMap<&'r str, Vec<Record<'r, K>>>,
+}
+
+/// Chooses the records from before `oldest`. Beyond `most`, it chooses the oldest records of the
+/// busiest user in the busiest namespace, so that no namespace or autoscaler pushes out the others.
 pub(crate) fn expired<'r, K>(
-    records: impl Iterator<Item = (K, &'r str, i64)>,
+    records: impl Iterator<Item = Record<'r, K>>,
     oldest: i64,
     most: usize,
 ) -> Vec<K> {
-    let (mut victims, mut namespaces) = (Vec::new(), BTreeMap::<&str, Vec<(i64, K)>>::new());
-    for (key, namespace, time) in records {
-        match time < oldest {
-            true => victims.push(key),
-            false => namespaces.entry(namespace).or_default().push((time, key)),
+    let mut victims = Vec::new();
+    let mut shares = BTreeMap::new();
+    for record in records {
+        if record.second < oldest {
+            victims.push(record.key);
+            continue;
         }
+        let share =
+            shares.entry(record.namespace).or_insert(Share { count: 0, by_user: BTreeMap::new() });
+        share.count += 1;
+        share.by_user.entry(record.user).or_default().push(record);
     }
 
-    namespaces.values_mut().for_each(|all| all.sort_by_key(|(time, _)| std::cmp::Reverse(*time)));
-    for _ in most..namespaces.values().map(Vec::len).sum() {
-        let largest = namespaces.values_mut().max_by_key(|all| all.len());
-        victims.extend(largest.and_then(Vec::pop).map(|(_, key)| key));
+    for own in shares.values_mut().flat_map(|share| share.by_user.values_mut()) {
+        own.sort_by_key(|record| std::cmp::Reverse(record.second));
+    }
+    for _ in most..shares.values().map(|share| share.count).sum() {
+        let Some(share) = shares.values_mut().max_by_key(|share| share.count) else { break };
+        share.count -= 1;
+        let busiest = share.by_user.values_mut().max_by_key(|own| own.len());
+        victims.extend(busiest.and_then(Vec::pop).map(|record| record.key));
     }
     victims
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
-    fn the_old_go_and_then_those_of_the_largest_namespace() {
-        let records = [("a", 1), ("a", 2), ("b", 5), ("b", 3), ("b", 4)];
-        let expired = |most| super::expired(records.iter().map(|it| (it.1, it.0, it.1)), 2, most);
-        assert_eq!(expired(4), [1]);
-        assert_eq!(expired(2), [1, 3, 4]);
+    fn the_old_go_and_then_those_of_the_busiest_user_in_the_busiest_namespace() {
+        let records = [
+            ("a", "ann", 1),
+            ("a", "ann", 2),
+            ("b", "bob", 3),
+            ("b", "autoscaler", 6),
+            ("b", "autoscaler", 4),
+            ("b", "autoscaler", 5),
+        ];
+        let record = |&(namespace, user, second)| Record { key: second, namespace, user, second };
+        let expired = |most| expired(records.iter().map(record), 2, most);
+        assert_eq!(expired(5), [1]);
+        assert_eq!(expired(3), [1, 4, 5]);
     }
 }

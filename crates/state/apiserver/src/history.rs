@@ -61,6 +61,9 @@ pub struct HistoryEntry {
     /// The message of a deployment's commit.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
+    /// Whether it's a deployment that has no outcome yet. No other entry ever changes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_running: bool,
     /// Further resources that a reader must be allowed to list. Only release 0.6.0 sets this.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<String>,
@@ -181,7 +184,6 @@ pub enum HistoryUpdate {
 
 /// The entries since a time in this manager's copy of the store, and then every write. The stream
 /// ends after any error.
-#[must_use]
 pub fn follow(store: &Store, since: Timestamp) -> BoxStream<'_, HistoryUpdate> {
     let start = async move {
         let listed = store.range(range_since(since), Read::Local).await.ok()?;

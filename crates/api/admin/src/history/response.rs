@@ -3,6 +3,7 @@
 use pontoon_admin_types::services::history::{
     ListedChange, ListedProblem, ListedSubject, RelatedDeployment,
 };
+use pontoon_apiserver::history::HistoryEntry;
 use pontoon_index::problem::{Change, Subject};
 use pontoon_notify::incident::Incident;
 use serde::Serialize;
@@ -45,8 +46,14 @@ impl From<Listed> for ListedProblem {
     }
 }
 
-pub(super) fn change(change: Change) -> ListedChange {
-    ListedChange { subject: subject(change.subject), at: change.at, what: change.what }
+fn change(Change { subject: of, at, what, .. }: Change) -> ListedChange {
+    ListedChange { subject: subject(of), at, what, ..ListedChange::default() }
+}
+
+pub(super) fn entry(entry: HistoryEntry) -> ListedChange {
+    let HistoryEntry { kind, namespace, name, title, at, what, user, stack, commit, .. } = entry;
+    let subject = ListedSubject { kind, namespace, name, title };
+    ListedChange { subject, at, what, user, stack, commit }
 }
 
 fn subject(Subject { kind, namespace, name, title }: Subject) -> ListedSubject {

@@ -185,8 +185,12 @@
 
 /**
  * What happened to the object in the last hour; `status` says it, as in `image cart:6 → cart:7`.
- * A pod that replaces one of a lost node has `from` and `to`, and counts as a change of that node.
- * @typedef {{at: number, note?: string, from?: string, to?: string}} ChangeFields
+ * @typedef {{at: number, user?: string, commit?: string}} ChangeFields
+ */
+
+/**
+ * A pod that has replaced one of a lost node in the last hour. It belongs to that node.
+ * @typedef {{at: number, from: string, to?: string}} MoveFields
  */
 
 /**
@@ -269,6 +273,7 @@
  * @property {Common & {list: keyof Lists, detail?: string}} problems
  * @property {Common & {list: keyof Lists, detail?: string}} search
  * @property {Common & ChangeFields} changes
+ * @property {Common & MoveFields} moves
  * @property {Common & AppFields} apps
  * @property {Common & StackFields} stacks
  * @property {Common & PodFields} pods

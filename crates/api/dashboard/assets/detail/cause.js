@@ -11,7 +11,6 @@ import { actionButton } from '../parts/dialog.js';
 import { icon } from '../parts/icons.js';
 import { ago, awaited, failure, fullName, nodeLink, none, prose } from '../parts/pieces.js';
 import { silenceButton } from '../setup/silences.js';
-import { changesOf } from '../views/changes.js';
 import { undo } from './actions.js';
 import { events } from './events.js';
 import { facts, labelTags, mono, table } from './frame.js';
@@ -93,7 +92,7 @@ function image(row) {
 
 /** @param {Row} node @returns {View} */
 function moved(node) {
-  const moves = changesOf(node).rows.filter((change) => change.from);
+  const moves = rowsOf('moves', 'moves', { of: node, limit: 50 }).rows;
   if (!moves.length) return '';
   return html`<p class="label">Rescheduled pods</p>
     ${table(['New pod', 'What happened', 'Now on', 'Time'], moves.map((move) =>

@@ -135,7 +135,7 @@ export function overview(row, list, own) {
       ['Created', row.created && `${date(row.created)}, ${age(row.created)} ago`],
       ['Labels', labelTags(object?.metadata.labels)],
     ]))}
-    ${changes?.total ? section('Changed in the last hour', timeline(changes, false)) : ''}`;
+    ${changes?.total ? section('Changed in the last hour', timeline(changes, false, row.state === 'failing' ? row.since : undefined)) : ''}`;
 }
 
 /** @param {Ref} of */

@@ -15,7 +15,7 @@ import { requestSearch } from './request-search.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { Ref } from '../api/types.js' */
-/** @typedef {Ref & {at: string, what: string}} Change */
+/** @typedef {Ref & {at: string, what: string, user?: string, commit?: string}} Change */
 /**
  * @typedef {Ref & {severity: 'warning' | 'failing', verdict: string, cause: string, since: string, ended?: string,
  *   outcome?: string, repeats: number, changes?: Change[], pod?: string, silencedUntil?: string, isRecovering?: boolean}} Incident
@@ -29,7 +29,8 @@ const OUTCOMES = { deleted: 'until it was deleted', worsened: 'until it got wors
 const SECTIONS = [
   ['', 'Problems', () => listing('problems', ['Since', 'What', 'Problem', 'Lasted', ''], incidentCells,
     (/** @type {Incident} */ its) => `${its.verdict} ${its.cause}`)],
-  ['changes', 'Changes', () => listing('changes', ['Time', 'What', 'Change'], changeCells, (/** @type {Change} */ its) => its.what)],
+  ['changes', 'Changes', () => listing('changes', ['Time', 'What', 'Change', 'Who'], changeCells,
+    (/** @type {Change} */ its) => `${its.what} ${its.user ?? ''} ${its.commit ?? ''}`)],
   ['logs', 'Logs', () => logSearch()],
   ['requests', 'Requests', () => requestSearch()],
 ];
@@ -70,7 +71,9 @@ function subject(ref) {
 const moment = (time) => html`<time class="unbroken" title=${date(seconds(time) ?? 0)}>${minute(seconds(time))}</time>`;
 
 /** @param {Change} change */
-const changeCells = (change) => [moment(change.at), subject(change), html`<span class="long">${change.what}</span>`];
+const changeCells = (change) => [moment(change.at), subject(change),
+  html`<span class="long">${change.what}</span>${change.commit && html`<small class="long">${change.commit}</small>`}`,
+  html`<span class="long">${change.user}</span>`];
 
 /** @param {Incident} incident */
 function incidentCells(incident) {

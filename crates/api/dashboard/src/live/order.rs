@@ -9,7 +9,7 @@ use super::samples::Samples;
 /// The fields by which rows can be sorted, separated by spaces. A list counts as its first item.
 const SORTABLE: &str = "id kind namespace name state status cause since created list detail ready \
     desired updated images hosts schedule container app node containers restarts restarted ip cpu \
-    memory memoryLimit role zone cordoned pods address podRange version at from to note fitsIf \
+    memory memoryLimit role zone cordoned pods address podRange version at from to user commit fitsIf \
     volume class size apps host backends certificate type addresses ports subnet members \
     internal keys group objects";
 
@@ -55,7 +55,11 @@ fn share(amount: &Amount) -> Option<SortKey<'static>> {
 /// The key of a list's own order. `words` are those of the filter.
 pub(super) fn natural(list: List, row: &Row, words: &[String]) -> Option<SortKey<'static>> {
     match (list, &row.fields) {
-        (List::Changes, Fields::Change(change)) => number(change.at.saturating_neg()),
+        (List::Changes, Fields::Change(change)) => {
+            // Within a second, the low bits of the store's revision are enough.
+            number(-((change.at << 24) | (change.revision & 0xff_ffff).cast_signed()))
+        }
+        (List::Moves, Fields::Move(moved)) => number(moved.at.saturating_neg()),
         (List::Kinds, Fields::Kind(kind)) => number(kind.objects == 0),
         (List::Search, _) => {
             let title = text(&row.title).to_lowercase();
@@ -131,9 +135,11 @@ fn of_others<'r>(fields: &'r Fields, field: &str) -> Option<SortKey<'r>> {
         (Fields::Fit(fit), "memory") => share(&fit.memory),
         (Fields::Fit(fit), "fitsIf") => word(&fit.fits_if.as_ref()?.0),
         (Fields::Change(change), "at") => number(change.at),
-        (Fields::Change(change), "from") => word(text(&change.from)),
-        (Fields::Change(change), "to") => word(text(&change.to)),
-        (Fields::Change(change), "note") => word(&change.note.as_ref()?.0),
+        (Fields::Change(change), "user") => word(&change.user.as_ref()?.0),
+        (Fields::Change(change), "commit") => word(&change.commit.as_ref()?.0),
+        (Fields::Move(moved), "at") => number(moved.at),
+        (Fields::Move(moved), "from") => word(&moved.from),
+        (Fields::Move(moved), "to") => word(text(&moved.to)),
         (Fields::Volume(volume), "volume") => word(text(&volume.volume)),
         (Fields::Volume(volume), "node") => word(text(&volume.node)),
         (Fields::Volume(volume), "class") => word(text(&volume.class)),

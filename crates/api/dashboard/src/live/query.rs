@@ -113,9 +113,7 @@ impl Subject {
         let is_among = |apps: &[Ref]| apps.iter().any(|app| self.is(&app.0));
         let belongs = match &row.fields {
             Fields::Pod(pod) => self.is(&pod.app.0) || is_node(&pod.node),
-            Fields::Change(change) => {
-                change.app.as_ref().is_some_and(|app| self.is(app)) || is_node(&change.from)
-            }
+            Fields::Move(moved) => self.kind == NODES.kind && moved.from == self.name,
             Fields::Volume(volume) => is_among(&volume.apps) || is_node(&volume.node),
             Fields::Host(host) => is_among(&host.apps),
             Fields::Service(service) => is_among(&service.apps),

@@ -15,10 +15,12 @@ mod swarm;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pontoon_apiserver::history::HistoryEntry;
 use pontoon_cache::{CacheChange, ClusterSettings};
 use pontoon_diagnosis::warnings::Warning;
 use pontoon_index::feed::{self, Inbox};
 use pontoon_index::index::Index;
+use pontoon_index::recent_changes::RecentEntries;
 use pontoon_manager::view::View;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{self, Resource};
@@ -48,6 +50,7 @@ struct Cluster {
     index: Index,
     revision: u64,
     warnings: Vec<Warning>,
+    history: RecentEntries,
     now: i64,
 }
 
@@ -55,8 +58,8 @@ impl Cluster {
     fn of(objects: impl IntoIterator<Item = Value>) -> Self {
         let view = View::new(ClusterSettings::default());
         let (changes, index) = (view.subscribe(), Index::default());
-        let mut cluster =
-            Self { view, changes, index, revision: 0, warnings: Vec::new(), now: NOW };
+        let (warnings, history) = (Vec::new(), RecentEntries::default());
+        let mut cluster = Self { view, changes, index, revision: 0, warnings, history, now: NOW };
         let namespaces = ["shop", "bank"].map(objects::namespace);
         namespaces.into_iter().chain(objects).for_each(|object| cluster.put(object));
         cluster.changes = cluster.view.subscribe();
@@ -79,6 +82,18 @@ impl Cluster {
         self.view.change(|cache| cache.apply(resource, namespace, name, Some(object)).unwrap());
     }
 
+    /// Adds an entry to the history of the namespace `shop`, and settles.
+    fn record(&mut self, age: i64, entry: Value) {
+        self.revision += 1;
+        let defaults =
+            json!({"namespace": "shop", "title": entry["name"], "at": objects::ago(age)});
+        let entry = serde_json::from_value(objects::with(defaults, entry)).unwrap();
+        let entry =
+            HistoryEntry { id: self.revision.to_string(), revision: self.revision, ..entry };
+        self.history.insert(entry.key(), Arc::new(entry));
+        self.settle();
+    }
+
     fn delete(&mut self, object: &Value) {
         let (resource, meta) = (resource_of(object["kind"].as_str().unwrap()), &object["metadata"]);
         let (namespace, name) = (meta["namespace"].as_str(), meta["name"].as_str().unwrap());
@@ -88,7 +103,8 @@ impl Cluster {
     /// Applies at most so many of the view's changes.
     fn catch_up(&mut self, most: usize) {
         let changes = std::iter::from_fn(|| self.changes.try_recv().ok()).take(most).collect();
-        feed::apply(&mut self.index, &self.view, Inbox { changes, ..Inbox::default() }, self.now);
+        let inbox = Inbox { changes, history: self.history.clone(), ..Inbox::default() };
+        feed::apply(&mut self.index, &self.view, inbox, self.now);
     }
 
     fn settle(&mut self) {
@@ -99,7 +115,8 @@ impl Cluster {
         let changes = Vec::from_iter(self.view.read().changes().into_iter().map(Arc::new));
         let mut index = Index::default();
         index.restart(&changes);
-        let inbox = Inbox { changes, warnings: self.warnings.clone(), ..Inbox::default() };
+        let (warnings, history) = (self.warnings.clone(), self.history.clone());
+        let inbox = Inbox { changes, warnings, history, ..Inbox::default() };
         feed::apply(&mut index, &self.view, inbox, self.now);
         index
     }

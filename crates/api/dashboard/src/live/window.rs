@@ -9,6 +9,7 @@ use std::sync::Arc;
 use pontoon_cache::Key;
 use pontoon_diagnosis::State;
 use pontoon_diagnosis::words::cut;
+use pontoon_diagnosis::workload::KINDS;
 use pontoon_index::fields::Fields;
 use pontoon_index::row::{List, Row, id_of, seen};
 use pontoon_index::tables::Tables;
@@ -19,7 +20,7 @@ use pontoon_model::resource::{
 };
 
 use super::order::{self, SortKey};
-use super::query::{Query, WINDOW_MAX};
+use super::query::{Query, Subject, WINDOW_MAX};
 use super::samples::{NODES_MAX, Samples};
 use super::sight::Access;
 use super::source::Managers;
@@ -77,7 +78,12 @@ pub(super) fn check_permissions(query: &Query, access: &Access) -> Result<(), St
         List::Networks => &[NETWORKS],
         List::Configs => &[CONFIG_MAPS, SECRETS],
         List::Stacks => &[STACKS],
-        List::Changes | List::Problems | List::Search | List::Kinds | List::Custom => return Ok(()),
+        List::Changes
+        | List::Moves
+        | List::Problems
+        | List::Search
+        | List::Kinds
+        | List::Custom => return Ok(()),
     };
     let check = |resources: &[&Resource], namespace: Option<&str>| {
         let sight = namespace.map_or_else(|| access.somewhere(), |one| access.within(one));
@@ -170,13 +176,29 @@ fn matching<'s>(
         let has =
             |word: &String| row.text.contains(word.as_str()) || (is_search && is_called(row, word));
         (query.list != List::Problems || row.is_problem())
-            && query.of.as_ref().is_none_or(|of| of.has(row))
+            && query.of.as_ref().is_none_or(|of| of.has(row) || is_deployment_of(scene, of, row))
             && !(row.is_internal && hides_internal)
             && !(query.top_level && is_part_of_visible_stack(scene, row))
             && words.iter().all(has)
             && !(is_search && is_also_app(row))
     };
     visible.filter(matches).collect()
+}
+
+/// Whether a row is a stack's deployment that concerns this service of the stack.
+fn is_deployment_of(scene: Scene<'_>, service: &Subject, row: &Row) -> bool {
+    let Fields::Change(change) = &row.fields else { return false };
+    if row.kind != STACKS.kind || row.namespace != service.namespace {
+        return false;
+    }
+    let found = KINDS.into_iter().find(|resource| resource.kind == service.kind);
+    let key = found.map(|resource| Key::new(resource, Some(&service.namespace), &service.name));
+    let Some(app) = key.and_then(|key| scene.tables.row(List::Apps, &id_of(&key))) else {
+        return false;
+    };
+    let Fields::App(fields) = &app.fields else { return false };
+    fields.swarm.as_ref().is_some_and(|swarm| swarm.stack.as_ref() == Some(&row.name))
+        && change.concerns(app.title.as_ref().unwrap_or(&app.name))
 }
 
 fn is_part_of_visible_stack(scene: Scene<'_>, row: &Row) -> bool {

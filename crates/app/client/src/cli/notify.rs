@@ -1,29 +1,13 @@
-//! Options of `notify`, `problems` and `changes`.
+//! Options of `notify`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use jiff::Timestamp;
 
 use super::ClusterChoice;
 use super::Confirm;
 use super::StackChoice;
-use super::values::{past, time_to_live};
-
-#[derive(Args)]
-pub struct HistoryOptions {
-    /// An app, stack, host, volume or node [default: all]
-    pub name: Option<String>,
-    /// Namespace [default: all namespaces and nodes]
-    #[arg(long, short)]
-    pub namespace: Option<String>,
-    /// How far back to look, as a time or a duration such as 7d [default: open problems, or the
-    /// last 24h of changes]
-    #[arg(long, value_name = "TIME", value_parser = past)]
-    pub since: Option<Timestamp>,
-    #[command(flatten)]
-    pub cluster: ClusterChoice,
-}
+use super::values::time_to_live;
 
 #[derive(Args)]
 pub struct NotifyOptions {

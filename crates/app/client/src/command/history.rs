@@ -2,22 +2,48 @@
 
 use jiff::{SignedDuration, Timestamp};
 use pontoon_admin_types::services::history::{
-    ChangeList, ListedProblem, ListedSubject, ProblemList,
+    ChangeList, ListedChange, ListedProblem, ListedSubject, ProblemList,
 };
 use pontoon_http::percent::encode;
+use pontoon_model::stack::StackName;
 use serde_json::json;
 
-use crate::cli::{Global, HistoryOptions, OutputFormat};
+use super::stack_scope;
+use crate::cli::{ChangesOptions, Global, OutputFormat, PastTime, ProblemsOptions};
 use crate::client::DaemonClient;
 use crate::output::{self, TextTable, age, text};
 
 const CHANGES_DEFAULT: SignedDuration = SignedDuration::from_hours(24);
 
-fn path(list: &str, options: &HistoryOptions, since: Option<Timestamp>) -> String {
-    let given =
-        [options.namespace.clone(), options.name.clone(), since.map(|time| time.to_string())];
-    let [namespace, name, time] = given.map(|value| encode(&value.unwrap_or_default()));
-    format!("/pontoon/v1/{list}?namespace={namespace}&name={name}&since={time}")
+/// Which problems or changes a command asks for.
+struct Selection<'s> {
+    namespace: Option<&'s str>,
+    stack: Option<&'s StackName>,
+    name: Option<&'s str>,
+    since: Option<Timestamp>,
+}
+
+impl Selection<'_> {
+    fn path(&self, list: &str) -> String {
+        let stack = self.stack.map(|stack| stack.name.as_str());
+        let namespace = self.stack.map(|stack| stack.namespace.as_str()).or(self.namespace);
+        // Only the changes of newer managers know `stack`. The others find it by its name.
+        let name = match (stack, self.name) {
+            (Some(stack), Some(name)) if name != stack && short_name(stack, name).is_none() => {
+                Some(format!("{stack}_{name}"))
+            }
+            (stack, name) => name.or(stack).map(str::to_owned),
+        };
+        let since = self.since.map(|time| time.to_string());
+        let [namespace, stack, name, since] = [namespace, stack, name.as_deref(), since.as_deref()]
+            .map(|value| encode(value.unwrap_or_default()));
+        format!("/pontoon/v1/{list}?namespace={namespace}&stack={stack}&name={name}&since={since}")
+    }
+}
+
+/// `web` in `shop_web`.
+fn short_name<'t>(stack: &str, title: &'t str) -> Option<&'t str> {
+    title.strip_prefix(stack)?.strip_prefix('_')
 }
 
 fn is_table(output: OutputFormat) -> bool {
@@ -25,33 +51,46 @@ fn is_table(output: OutputFormat) -> bool {
 }
 
 fn print_empty(list: &str, since: Option<Timestamp>) -> anyhow::Result<()> {
-    let when = since
-        .map_or("now; --since lists earlier ones".to_owned(), |time| format!("since {time:.0}"));
+    let when = since.map_or("now; --since lists earlier ones".to_owned(), |time| {
+        format!("since {}", PastTime::format(time))
+    });
     Ok(output::print_line(&format!("no {list} {when}"))?)
 }
 
-fn name(ListedSubject { kind, title, .. }: &ListedSubject) -> String {
+/// The name within `stack`, if the subject belongs to one.
+fn name(ListedSubject { kind, title, .. }: &ListedSubject, stack: &str) -> String {
+    let title = short_name(stack, title).filter(|_| !stack.is_empty()).unwrap_or(title);
     match kind.as_str() {
         "Node" | "Stack" => format!("{} {title}", kind.to_lowercase()),
         "PersistentVolumeClaim" => format!("volume {title}"),
-        _ => title.clone(),
+        _ => title.to_owned(),
     }
 }
 
-pub(super) async fn problems(global: &Global, options: &HistoryOptions) -> anyhow::Result<()> {
-    let client = DaemonClient::choose(global, &options.cluster).await?;
-    let list = client.get_as::<ProblemList>(&path("problems", options, options.since)).await?;
+pub(super) async fn problems(global: &Global, options: &ProblemsOptions) -> anyhow::Result<()> {
+    let ProblemsOptions { name, since, choice } = options;
+    let since = since.as_ref().map(|time| time.resolve("--since"));
+    let client = DaemonClient::choose(global, &choice.cluster).await?;
+    let stack = match choice.stack {
+        Some(_) => Some(stack_scope::require(&client, choice).await?.stack),
+        None => None,
+    };
+    let namespace = choice.namespace.given.as_deref();
+    let selection = Selection { namespace, stack: stack.as_ref(), name: name.as_deref(), since };
+
+    let list = client.get_as::<ProblemList>(&selection.path("problems")).await?;
     if list.known.problems.is_empty() && is_table(global.output) {
         // An outdated empty list must not read as an all-clear.
         if let Some(warning) = &list.known.warning {
             anyhow::bail!("{warning}");
         }
-        return print_empty("problems", options.since);
+        return print_empty("problems", since);
     }
-    output::print(global.output, list.document(), |_| problem_table(&list.known.problems))
+    let stack = stack.map(|stack| stack.name).unwrap_or_default();
+    output::print(global.output, list.document(), |_| problem_table(&list.known.problems, &stack))
 }
 
-fn problem_table(problems: &[ListedProblem]) -> TextTable {
+fn problem_table(problems: &[ListedProblem], stack: &str) -> TextTable {
     let headings = ["NAMESPACE", "NAME", "PROBLEM", "BEGAN", "STATE", "CAUSE", "KIND", "SINCE"];
     let mut table = TextTable::new(&headings).with_wide_columns(2);
     let now = Timestamp::now();
@@ -70,7 +109,7 @@ fn problem_table(problems: &[ListedProblem]) -> TextTable {
         };
         table.row(vec![
             problem.subject.namespace.clone(),
-            name(&problem.subject),
+            name(&problem.subject, stack),
             problem.verdict.clone(),
             began,
             state,
@@ -82,26 +121,64 @@ fn problem_table(problems: &[ListedProblem]) -> TextTable {
     table
 }
 
-pub(super) async fn changes(global: &Global, options: &HistoryOptions) -> anyhow::Result<()> {
-    let since = options.since.unwrap_or_else(|| Timestamp::now() - CHANGES_DEFAULT);
-    let client = DaemonClient::choose(global, &options.cluster).await?;
-    let list = client.get_as::<ChangeList>(&path("changes", options, Some(since))).await?;
-    if list.known.changes.is_empty() && is_table(global.output) {
-        return print_empty("changes", Some(since));
-    }
+pub(super) async fn changes(global: &Global, options: &ChangesOptions) -> anyhow::Result<()> {
+    let ChangesOptions { name, since, all_namespaces, choice } = options;
+    let since = since.as_ref().map(|time| time.resolve("--since"));
+    let since = since.or_else(|| Some(Timestamp::now() - CHANGES_DEFAULT));
+    let client = DaemonClient::choose(global, &choice.cluster).await?;
+    // A name may be that of a node or of another stack.
+    let stack = match *all_namespaces || (name.is_some() && choice.stack.is_none()) {
+        true => None,
+        false => stack_scope::for_list(&client, choice, "changes -A").await?,
+    };
+    let namespace = choice.namespace.given.as_deref();
+    let selection = Selection { namespace, stack: stack.as_ref(), name: name.as_deref(), since };
 
+    let list = client.get_as::<ChangeList>(&selection.path("changes")).await?;
+    if list.known.changes.is_empty() && is_table(global.output) {
+        return print_empty("changes", since);
+    }
     output::print(global.output, list.document(), |_| {
-        let mut table =
-            TextTable::new(&["TIME", "NAMESPACE", "NAME", "CHANGE", "KIND"]).with_wide_columns(1);
-        for change in &list.known.changes {
-            table.row(vec![
-                change.at.to_string(),
-                change.subject.namespace.clone(),
-                name(&change.subject),
-                change.what.clone(),
-                change.subject.kind.clone(),
-            ]);
-        }
-        table
+        change_table(&list.known.changes, stack.as_ref())
     })
+}
+
+fn change_table(changes: &[ListedChange], only: Option<&StackName>) -> TextTable {
+    let mut headings = vec!["TIME"];
+    if only.is_none() {
+        headings.extend(["NAMESPACE", "STACK"]);
+    }
+    headings.extend(["NAME", "WHO", "CHANGE", "KIND"]);
+
+    let mut table = TextTable::new(&headings).with_wide_columns(1);
+    let or_dash = |text: &str| output::or_dash(Some(text).filter(|text| !text.is_empty()));
+    for ListedChange { subject, at, what, user, stack, commit } in changes {
+        let mut cells = vec![PastTime::format(*at)];
+        if only.is_none() {
+            cells.extend([or_dash(&subject.namespace), or_dash(stack)]);
+        }
+        let name = name(subject, only.map_or(stack, |only| &only.name));
+        let change = if commit.is_empty() { what.clone() } else { format!("{what} \"{commit}\"") };
+        cells.extend([name, or_dash(user), change, subject.kind.clone()]);
+        table.row(cells);
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manager_that_knows_no_stack_parameter_gets_the_full_name() {
+        let shop = StackName::new("team", "shop");
+        for (name, expected) in
+            [(None, "shop"), (Some("web"), "shop_web"), (Some("shop_web"), "shop_web")]
+        {
+            let selection = Selection { namespace: None, stack: Some(&shop), name, since: None };
+            let path =
+                format!("/pontoon/v1/changes?namespace=team&stack=shop&name={expected}&since=");
+            assert_eq!(selection.path("changes"), path);
+        }
+    }
 }

@@ -136,7 +136,10 @@ impl SwarmHost for DockerNode {
     fn remove_node<'a>(&'a self, node: &'a str, force: bool) -> HostFuture<'a, ()> {
         Box::pin(async move {
             let member = admin::member(&self.lifecycle).await.map_err(docker_error)?;
-            pontoon_admin::remove_node(&member, node, force).await.map(drop).map_err(docker_error)
+            pontoon_admin::remove_node(&member, "docker", node, force)
+                .await
+                .map(drop)
+                .map_err(docker_error)
         })
     }
 }

@@ -76,7 +76,7 @@ impl ClusterMember {
         let access = ClusterAccess { objects: manager.objects.clone(), view: manager.view.clone() };
         let host = Arc::new(StackHost {
             reader: stacks::reader(&self.inner.config, &manager.view),
-            objects: manager.objects.clone(),
+            objects: manager.objects.recording_deployments(pontoon_notify::describe_deployment),
             view: manager.view.clone(),
             node: context.membership.node.clone(),
             address: match self.inner.config.public_address {

@@ -8,6 +8,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
+use jiff::Timestamp;
+use pontoon_apiserver::history::{self, HistoryUpdate};
 use pontoon_apiserver::{ObjectWatch, Objects, WatchEvent, WatchOptions};
 use pontoon_cache::Key;
 use pontoon_cluster::dialer::NodeDialer;
@@ -59,6 +61,10 @@ impl Source for IndexSource {
         let watch = self.objects.watch(EVENTS, None, options).boxed().into_stream();
         let watch = watch.flat_map(stream::iter);
         watch.flat_map(|watch| stream::unfold(watch, next_event)).boxed()
+    }
+
+    fn history(&self, since: Timestamp) -> BoxStream<'_, HistoryUpdate> {
+        history::follow(self.objects.store(), since)
     }
 
     fn usage(&self) -> &dyn UsageSource {

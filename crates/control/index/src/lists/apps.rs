@@ -7,18 +7,18 @@ use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_diagnosis::Finding;
-use pontoon_diagnosis::app::{self, AppCase, AppFindings, AutoscalerFailure};
+use pontoon_diagnosis::app::{self, AppCase, AutoscalerFailure};
 use pontoon_diagnosis::words::{cut, text};
 use pontoon_diagnosis::workload::{self, Workload};
 use pontoon_model::docker::{ContainerSettings, annotation, docker_name};
 use pontoon_model::names::{
-    ANNOTATION_CONTAINER, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK,
+    ANNOTATION_CONTAINER, ANNOTATION_REVISION, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE,
+    LABEL_DOCKER_STACK,
 };
 use pontoon_model::resource::JOBS;
 use pontoon_model::stack::StackName;
 
-use super::changes;
-use super::context::{Context, Rows, printed};
+use super::context::{Context, printed};
 use crate::fields::{AppFields, Autoscale, Fields, Swarm, Undo};
 use crate::release::Commit;
 use crate::row::{List, Row, id_of};
@@ -53,11 +53,11 @@ fn of_autoscaler(context: &Context, app: &AppFields) -> Option<Finding> {
     failure.as_ref()?.finding(autoscaler, app.ready, &context.clock)
 }
 
-pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
+pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<Arc<Row>> {
     if workload::parent(key, entry.meta()).is_some() {
         return None;
     }
-    let (status, mut fields, mut findings, pod) = match entry.get::<Pod>() {
+    let (status, mut fields, mut findings) = match entry.get::<Pod>() {
         Some(pod) => of_pod(context, key, entry, pod)?,
         None => App { context, key, entry, workload: Workload::of(entry)? }.describe(),
     };
@@ -70,24 +70,18 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     findings.extend(of_autoscaler(context, &fields));
     let title = fields.title().cloned();
     let row = Row::new(List::Apps, key, &status, Fields::App(Box::new(fields))).titled(title);
-    let row = row.created(entry.meta()).finish(findings);
-    let first_failure = match pod.map(|pod| &pod.fields) {
-        Some(Fields::Pod(pod)) => pod.facts.first_failure,
-        _ => None,
-    };
-    let changes = changes::of_app(context, key, entry, &row, first_failure);
-    Some(Rows { own: vec![row], changes })
+    Some(row.created(entry.meta()).finish(findings))
 }
 
-/// The status, the fields, the findings, and the pod that these are from.
-type Described<'c> = (String, AppFields, Vec<Finding>, Option<&'c Arc<Row>>);
+/// The status, the fields and the findings.
+type Described = (String, AppFields, Vec<Finding>);
 
-fn of_pod<'c>(
-    context: &'c Context,
-    key: &Key,
-    entry: &CachedObject,
-    pod: &Pod,
-) -> Option<Described<'c>> {
+fn revision_of(set: &ReplicaSet) -> i64 {
+    let annotations = set.metadata.annotations.as_ref();
+    annotations.and_then(|all| all.get(ANNOTATION_REVISION)?.parse().ok()).unwrap_or(0)
+}
+
+fn of_pod(context: &Context, key: &Key, entry: &CachedObject, pod: &Pod) -> Option<Described> {
     let (row, meta) = (context.tables.row(List::Pods, &id_of(key))?, entry.meta());
     let Fields::Pod(own) = &row.fields else { return None };
     let ready = i32::from(own.facts.is_ready);
@@ -103,7 +97,7 @@ fn of_pod<'c>(
         ..AppFields::default()
     };
     let findings = row.findings.iter().map(|finding| app::of_pod(finding, ready)).collect();
-    Some((row.status.clone(), fields, findings, Some(row)))
+    Some((row.status.clone(), fields, findings))
 }
 
 struct App<'c> {
@@ -113,8 +107,8 @@ struct App<'c> {
     workload: Workload<'c>,
 }
 
-impl<'c> App<'c> {
-    fn describe(&self) -> Described<'c> {
+impl App<'_> {
+    fn describe(&self) -> Described {
         let Workload { template, desired, ready, updated, .. } = self.workload;
         let cron_job = self.entry.get::<CronJob>();
         let fields = AppFields {
@@ -144,8 +138,7 @@ impl<'c> App<'c> {
             let word = if self.is_of_swarm() { "running" } else { "ready" };
             format!("{ready}/{desired} {word}")
         };
-        let (findings, pod) = self.diagnose();
-        (status, fields, findings, pod)
+        (status, fields, self.diagnose())
     }
 
     fn is_of_swarm(&self) -> bool {
@@ -175,15 +168,14 @@ impl<'c> App<'c> {
     fn undo(&self) -> Option<Undo> {
         self.entry.get::<Deployment>()?;
         let sets = self.context.cache.controlled::<ReplicaSet>(&self.entry.meta().uid);
-        let mut sets = Vec::from_iter(sets.map(|set| (changes::revision_of(set), set)));
+        let mut sets = Vec::from_iter(sets.map(|set| (revision_of(set), set)));
         sets.sort_by_key(|(revision, _)| *revision);
         let (revision, set) = *sets.iter().rev().nth(1)?;
         let spec = set.spec.template.as_ref().and_then(|template| template.spec.as_ref());
         Some(Undo { replica_set: set.metadata.name.clone()?, revision, images: images(spec) })
     }
 
-    /// The findings, and the row of the pod that they are from.
-    fn diagnose(&self) -> (Vec<Finding>, Option<&'c Arc<Row>>) {
+    fn diagnose(&self) -> Vec<Finding> {
         let Context { cache, tables, relations, warnings, clock, .. } = self.context;
         let worst = relations.troubled.get(self.key).next();
         let worst =
@@ -198,9 +190,7 @@ impl<'c> App<'c> {
             warnings,
             clock,
         };
-
-        let AppFindings { findings, blames_pod } = case.diagnose();
-        (findings, worst.filter(|_| blames_pod).map(|(_, pod)| pod))
+        case.diagnose()
     }
 }
 

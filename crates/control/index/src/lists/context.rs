@@ -30,16 +30,16 @@ pub(crate) struct Context<'c> {
     pub clock: Clock,
 }
 
-/// The rows of an object in a list, and in `changes`.
+/// The rows of an object in a list, and in `moves`.
 #[derive(Default)]
 pub(crate) struct Rows {
     pub own: Vec<Arc<Row>>,
-    pub changes: Vec<Arc<Row>>,
+    pub moved: Option<Arc<Row>>,
 }
 
 impl Rows {
     pub(super) fn one(row: Arc<Row>) -> Self {
-        Self { own: vec![row], changes: Vec::new() }
+        Self { own: vec![row], moved: None }
     }
 }
 

@@ -57,7 +57,7 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     };
     let own: Vec<Arc<Row>> =
         ingress::hosts_of(context.cache, object, HOSTS_MAX).into_iter().map(row).collect();
-    Some(Rows { own, changes: Vec::new() })
+    Some(Rows { own, moved: None })
 }
 
 /// The stack of the service whose label has made an Ingress.

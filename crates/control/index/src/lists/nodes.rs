@@ -1,5 +1,7 @@
 //! The list `nodes`.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::Node;
 use pontoon_cache::{CachedObject, Key};
 use pontoon_diagnosis::words::cut;
@@ -7,12 +9,11 @@ use pontoon_model::names::{LABEL_CONTROL_PLANE, LABEL_ZONE};
 use pontoon_model::node_state::NodeExt;
 use pontoon_scheduler::Resources;
 
-use super::changes;
-use super::context::{Context, Rows};
+use super::context::Context;
 use crate::fields::{Amount, Fields, NodeFields};
 use crate::row::{List, Row};
 
-pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
+pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<Arc<Row>> {
     let (node, labels) = (entry.get::<Node>()?, &entry.meta().labels);
     let (spec, status) = (node.spec.as_ref(), node.status.as_ref());
     let load = context.relations.node_loads.get(&key.name).copied().unwrap_or_default();
@@ -41,9 +42,8 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
         }
     }
 
-    let changes = changes::of_node(context, key, entry, fields.role, node.ready_condition());
     let readiness = if fields.is_ready { "Ready" } else { "NotReady" };
     let status = format!("{readiness}{}", if fields.cordoned { ",SchedulingDisabled" } else { "" });
     let row = Row::new(List::Nodes, key, &status, Fields::Node(Box::new(fields)));
-    Some(Rows { own: vec![row.created(entry.meta()).finish(findings)], changes })
+    Some(row.created(entry.meta()).finish(findings))
 }

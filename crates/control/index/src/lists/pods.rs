@@ -12,8 +12,8 @@ use pontoon_model::resource::{DAEMON_SETS, NETWORKS, PERSISTENT_VOLUME_CLAIMS};
 use pontoon_model::{docker, networks, pod_resources, volumes};
 use pontoon_scheduler::Resources;
 
-use super::changes;
 use super::context::{Context, Rows, printed};
+use super::moves;
 use crate::fields::{Fields, PodFacts, PodFields, Ref};
 use crate::row::{List, Row, docker_title, id_of};
 use crate::words::ITEMS_MAX;
@@ -49,10 +49,10 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
         facts: facts(context, &case, entry, &findings),
     };
     let title = title(&case, entry);
-    let changes = changes::of_pod(context, key, entry, &fields, title.as_deref());
+    let moved = moves::row(context, key, entry, &fields, title.as_deref());
     let status = status(&case, entry, &findings);
     let row = Row::new(List::Pods, key, &status, Fields::Pod(Box::new(fields))).titled(title);
-    Some(Rows { own: vec![row.created(entry.meta()).finish(findings)], changes })
+    Some(Rows { own: vec![row.created(entry.meta()).finish(findings)], moved })
 }
 
 /// The first failure in the pod's former row, which has it until the pod is fine again.

@@ -9,8 +9,7 @@ use pontoon_diagnosis::{Cause, Finding, State};
 use pontoon_model::stack::DeploymentPhase;
 use pontoon_stack_types::{Stack, StackStatus};
 
-use super::changes;
-use super::context::{Context, Rows};
+use super::context::Context;
 use crate::deployment::Deployment;
 use crate::fields::{Fields, PreviewOf, StackFields};
 use crate::release::Release;
@@ -21,7 +20,7 @@ const RUNNING: &str = "Running";
 const STOPPED: &str = "Stopped";
 const ASLEEP: &str = "Asleep";
 
-pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
+pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<Arc<Row>> {
     let stack = entry.get::<Stack>()?;
     let ids = context.relations.apps_of_stack.get(key);
     let apps = Vec::from_iter(ids.filter_map(|id| context.tables.row(List::Apps, id)));
@@ -73,12 +72,11 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
 
     let status = status(stack, &fields);
     let row = Row::new(List::Stacks, key, &status, Fields::Stack(Box::new(fields)));
-    let changes = Vec::from_iter(changes::of_stack(context, key, stack));
     let mut row = row.created(entry.meta()).finish(findings);
     if row.state == State::Fine && ![RUNNING, STOPPED, ASLEEP].contains(&status.as_str()) {
         Arc::make_mut(&mut row).state = State::Pending;
     }
-    Some(Rows { own: vec![row], changes })
+    Some(row)
 }
 
 fn status(stack: &Stack, fields: &StackFields) -> String {

@@ -1,51 +1,45 @@
-//! The list `changes`, and how queries select and sort.
+//! The lists `changes` and `moves`, and how queries select and sort.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::objects::{
-    cart, condition, created, endpoints, ingress, lost_node, node, owned, pod, replica_set,
-    service, stranded, with, with_conditions, without_image, workload,
+    cart, condition, created, endpoints, ingress, lost_node, namespace, node, owned, pod,
+    replica_set, service, stranded, with, with_conditions, without_image, workload,
 };
 use super::{Cluster, everything};
+use crate::endpoint::Action;
 
 fn changes(cluster: &Cluster) -> Vec<String> {
-    cluster.show(json!({"list": "changes"}), &["name", "status", "note"])
+    cluster.show(json!({"list": "changes"}), &["name", "status", "user"])
 }
 
 #[test]
-fn a_rollout_is_named_beside_the_failure_that_follows_it() {
+fn changes_are_the_recorded_ones_of_the_present_namespace() {
     let deployment = workload("Deployment", "cart", 0, 1);
-    let set = |revision, image, age| created(replica_set(&deployment, revision, image), age);
-    let env =
-        json!({"name": "web", "image": "cart:6", "env": [{"name": "KEY", "value": "hidden"}]});
-    let template = |patch: Value| json!({"spec": {"template": patch}});
-    let restart =
-        json!({"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": "now"}}});
-    let mut cluster = Cluster::of([
-        with(
-            with(set(1, "cart:6", 9_000), template(restart.clone())),
-            template(json!({"spec": {"containers": [env]}})),
-        ),
-        with(set(2, "cart:6", 3_000), template(restart)),
-        set(3, "cart:6", 2_000),
-        set(4, "cart:7", 109),
-        owned(without_image("cart-a"), &set(4, "cart:7", 109)),
-        deployment.clone(),
-    ]);
-    let expected = [
-        "cart | first failure",
-        "cart | image cart:6 → cart:7 | 9 s before its first failure",
-        "cart | restarted",
-        "cart | env KEY changed, cpu request none → 500m, memory limit none → 64Mi",
-    ];
-    assert_eq!(changes(&cluster), expected);
+    let sets =
+        [3, 4].map(|revision| replica_set(&deployment, revision, &format!("cart:{revision}")));
+    let mut cluster = Cluster::of(sets.into_iter().chain([deployment]));
+    assert!(changes(&cluster).is_empty());
+    let undo = cluster.show(json!({"list": "apps"}), &["undo/replicaSet", "undo/images/0"]);
+    assert_eq!(undo, ["cart-3 | cart:3"]);
+
+    for (name, what) in [("cart", "restarted"), ("gone", "deleted")] {
+        cluster
+            .record(30, json!({"kind": "Deployment", "name": name, "what": what, "user": "kim"}));
+    }
+    cluster.record(50, json!({"kind": "Node", "namespace": "", "name": "a", "what": "was lost"}));
     assert_eq!(
-        cluster.show(json!({"list": "apps"}), &["undo/replicaSet", "undo/images/0"]),
-        ["cart-3 | cart:6"]
+        changes(&cluster),
+        ["gone | deleted | kim", "cart | restarted | kim", "a | was lost"]
     );
-    cluster.now += 600;
+    let only_nodes = |action: &Action<'_>| action.resource == "nodes";
+    assert_eq!(cluster.result(json!({"list": "changes"}), &only_nodes)["total"], 1);
+
+    // Another team gets the namespace's name.
+    cluster.delete(&namespace("shop"));
+    cluster.put(created(namespace("shop"), 10));
     cluster.settle();
-    assert_eq!(changes(&cluster), expected[..3]);
+    assert_eq!(changes(&cluster), ["a | was lost"]);
 }
 
 #[test]
@@ -56,7 +50,6 @@ fn the_pods_of_a_lost_node_are_followed() {
     let replacement = with(created(pod("cart-b"), 9), json!({"spec": {"nodeName": "b"}}));
     cluster.put(owned(replacement, &objects[1]));
     cluster.settle();
-    assert_eq!(changes(&cluster), ["b | joined as worker"]);
     cluster.put(lost_node("a", 10));
     cluster.put(owned(stranded("cart-a", 10), &objects[1]));
     cluster.settle();
@@ -64,13 +57,13 @@ fn the_pods_of_a_lost_node_are_followed() {
     cluster
         .put(with_conditions(lost_node("a", 10), json!([condition("Ready", "True", "", "", 2)])));
     cluster.settle();
-    let of_a = json!({"list": "changes", "of": {"kind": "Node", "name": "a"}});
+    let of_a = json!({"list": "moves", "of": {"kind": "Node", "name": "a"}});
     let fields = ["name", "status", "from", "to"];
-    let expected = ["a | came back", "cart-b | moved from a to b | a | b", "a | was lost"];
+    let expected = ["cart-b | moved from a to b | a | b"];
     assert_eq!(cluster.show(of_a.clone(), &fields), expected);
     // A tab that is opened afterwards has only the times.
     cluster.index = cluster.fresh_index();
-    assert_eq!(cluster.show(of_a, &fields)[1], "cart-b | started on b when a was lost | a | b");
+    assert_eq!(cluster.show(of_a, &fields), ["cart-b | started on b when a was lost | a | b"]);
 }
 
 #[test]

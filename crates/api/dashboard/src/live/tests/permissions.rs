@@ -12,9 +12,9 @@ use super::{Cluster, everything, show, tab};
 use crate::endpoint::{Action, Permissions};
 use crate::live::history;
 
-const LISTS: [&str; 11] = [
-    "problems", "changes", "apps", "pods", "nodes", "zones", "volumes", "hosts", "services",
-    "networks", "configs",
+const LISTS: [&str; 12] = [
+    "problems", "changes", "moves", "apps", "pods", "nodes", "zones", "volumes", "hosts",
+    "services", "networks", "configs",
 ];
 
 fn cluster() -> Cluster {

@@ -16,7 +16,7 @@ use super::objects::{
 use super::{Client, Cluster, everything, tab};
 use crate::endpoint::Action;
 
-const KEPT: [List; 11] = [
+const KEPT: [List; 12] = [
     List::Apps,
     List::Nodes,
     List::Hosts,
@@ -27,6 +27,7 @@ const KEPT: [List; 11] = [
     List::Configs,
     List::Stacks,
     List::Changes,
+    List::Moves,
     List::Problems,
 ];
 
@@ -101,7 +102,7 @@ fn the_index_and_the_lines_follow_any_changes() {
         "b": {"list": "problems"},
         "c": {"list": "apps", "sort": "ready", "descending": true, "limit": 2},
         "d": {"list": "search", "filter": "cart"},
-        "e": {"list": "changes"},
+        "e": {"list": "moves"},
         "f": {"list": "zones"},
     });
     for seed in 0..12 {

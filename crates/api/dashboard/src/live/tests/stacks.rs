@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::objects::{ago, created, object, of_swarm, replica_set, with, workload};
+use super::objects::{ago, object, of_swarm, with, workload};
 use super::{Cluster, show};
 use crate::endpoint::Action;
 
@@ -58,27 +58,27 @@ fn a_stack_and_its_builds_name_the_commit_that_runs() {
 }
 
 #[test]
-fn changes_name_the_commit_instead_of_the_image() {
-    let app = web(2);
-    let origin = json!({"commit": {"hasUncommittedChanges": true}});
-    let uncommitted = json!({"spec": {"version": {"origin": origin}}});
-    let cluster = Cluster::of([
-        stack(2, 2, "Succeeded"),
-        with(deployment(2, "Add\u{1b}taxes", 2), uncommitted),
-        created(replica_set(&app, 1, &image(1)), 9_000),
-        created(replica_set(&app, 2, &image(2)), 30),
-        app,
-    ]);
+fn a_service_has_the_deployments_that_concern_it() {
+    let mut cluster = Cluster::of([stack(3, 3, "Succeeded"), web(1)]);
+    for (what, services) in [("one", json!(["web"])), ("two", json!(["db"])), ("three", json!([]))]
+    {
+        let entry = json!({"kind": "Stack", "name": "till", "what": what, "services": services});
+        cluster.record(20, entry);
+    }
+    let of = |kind: &str, name: &str| {
+        let subject = json!({"kind": kind, "namespace": "shop", "name": name});
+        cluster.show(json!({"list": "changes", "of": subject}), &["status"])
+    };
 
-    assert_eq!(
-        cluster.show(json!({"list": "changes"}), &["status"]),
-        ["deployment 2 succeeded: Add taxes (uncommitted changes)", "build changed"]
-    );
+    assert_eq!(of("Stack", "till"), ["three", "two", "one"]);
+    assert_eq!(of("Deployment", "web"), ["three", "one"]);
 }
 
 #[test]
 fn commits_need_the_permission_to_list_deployments() {
-    let cluster = Cluster::of([stack(1, 1, "Succeeded"), deployment(1, "Add carts", 1), web(1)]);
+    let mut cluster =
+        Cluster::of([stack(1, 1, "Succeeded"), deployment(1, "Add carts", 1), web(1)]);
+    cluster.record(20, json!({"kind": "Stack", "name": "till", "commit": "Add carts"}));
     let limited = |action: &Action<'_>| action.resource != "stackdeployments";
 
     for list in ["stacks", "apps", "changes"] {

@@ -35,10 +35,6 @@ fn all_lists_have_the_names_of_docker() {
     let cluster = Cluster::of(objects);
     let list = |list: &str, fields: &[&str]| cluster.show(json!({"list": list}), fields);
     assert_eq!(list("problems", &["title", "swarm/stack"]), ["Web_shop | shop"]);
-    assert_eq!(
-        list("changes", &["title", "status", "note"]),
-        ["Web_shop | created | just before its first failure", "Web_shop | first failure"]
-    );
     assert_eq!(list("pods", &["title", "app/title"]), ["Web_shop.1 | Web_shop"]);
     assert_eq!(list("services", &["title", "apps/0/title"]), ["Web_shop | Web_shop"]);
     assert_eq!(list("hosts", &["title"]), ["shop.example"]);
@@ -106,7 +102,6 @@ fn the_first_failure_of_a_task_does_not_move() {
     };
     let check = |cluster: &Cluster, age: i64| {
         let expected = [(NOW - age).to_string()];
-        assert_eq!(cluster.show(json!({"list": "changes"}), &["at"]), expected);
         assert_eq!(cluster.show(json!({"list": "problems"}), &["since"]), expected);
     };
     // It has run for long before.

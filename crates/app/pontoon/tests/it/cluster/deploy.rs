@@ -1,5 +1,6 @@
 //! `pontoon deploy` from another computer, kept stacks, deployments from Git, and the registry.
 
+mod changes;
 mod compose;
 mod container_files;
 mod differential;

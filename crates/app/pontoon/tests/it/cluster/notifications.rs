@@ -296,7 +296,8 @@ fn the_history_outlives_the_leader(cluster: &Cluster) {
 
     // Only the store still knows of this app.
     let table = cluster.pontoon("changes noisy -n bank --since 1h").expect_ok().out;
-    assert!(table.contains("box:1 → box:2"), "{table}");
+    assert_eq!(table.matches("box:1 → box:2").count(), 1, "{table}");
+    assert_eq!(table.matches("deleted").count(), 1, "{table}");
     let changes = cluster.list("changes cart -n shop --since 1h", "changes");
     let place = |what: &str| changes.iter().position(|change| text(&change["what"]).contains(what));
     let places = place("box:2 → box:3").zip(place("box:1 → box:2"));

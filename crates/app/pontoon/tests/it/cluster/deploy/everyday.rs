@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::json;
 
 use super::{
-    Cluster, QUICK, SITE, assert_refused, build_box, guides, procfile, protection, removal,
+    Cluster, QUICK, SITE, assert_refused, build_box, changes, guides, procfile, protection, removal,
 };
 use crate::cluster::kubectl::clients::{DEADLINE, with_deadline};
 use crate::harness::{require, scenario};
@@ -17,6 +17,8 @@ scenario!(one_server: set_up => [
     procfile::its_workers_run_and_get_sigterm,
     removal::only_the_same_project_gets_its_variables_back,
     protection::a_new_domain_leaves_no_way_around,
+    changes::seven_deploys_are_seven_entries_that_outlive_the_stack,
+    changes::kubectl_and_docker_are_recorded,
     a_terminal_asks_first,
     every_command_finds_the_same_service,
     adjustments_run_no_migration_and_last,
@@ -28,7 +30,7 @@ scenario!(one_server: set_up => [
 const URL: &str = "https://shop.test/";
 
 fn set_up() -> Option<Cluster> {
-    for program in ["busybox", "curl", "python3"] {
+    for program in ["busybox", "curl", "docker", "kubectl", "python3"] {
         require(program);
     }
     let cluster = Cluster { world: cluster_of_managers(&["a"])? };
