@@ -6,6 +6,7 @@ mod backup;
 mod build;
 mod cluster;
 mod confirm;
+mod copy;
 mod db;
 mod deploy;
 mod domain;
@@ -47,6 +48,7 @@ pub use build::{BuildOptions, SecretSource};
 use clap::{Args, Subcommand, ValueEnum};
 pub use cluster::{ClusterChoice, ClusterCommand, ContextCommand, LoginOptions};
 pub use confirm::{Confirm, Decision, Question};
+pub use copy::{CopyLocation, CopyOptions};
 pub use db::{
     DatabaseChange, DatabaseChoice, DatabaseSettings, DatabaseSource, DbCommand, DbListing,
     NewDatabase, PitrState,
@@ -175,9 +177,9 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon db add postgres:17          your app gets DATABASE_URL\n  pontoon db connect\n  pontoon db restore --time 14:02     restores a copy next to the original\n  pontoon db upgrade 18\n\nThese commands also work on a database in your own Compose file."
     )]
     Db(StackAction<DbCommand>),
-    /// Show or change the number of replicas
+    /// Show or change the number of replicas, and their memory and CPU limits
     #[command(
-        after_help = "Examples:\n  pontoon scale\n  pontoon scale web=3 worker=0\n\nDeploys and rollbacks keep the replica count that you set here, until you change the count in the Compose file or with --replicas."
+        after_help = "Examples:\n  pontoon scale\n  pontoon scale web=3 worker=0\n  pontoon scale web --memory 512M --cpus 1\n\nDeploys and rollbacks keep what you set here, until you change the same setting in the Compose file or with `pontoon deploy`."
     )]
     Scale(ScaleOptions),
     /// Restart services, without a build or a migration
@@ -258,6 +260,11 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon exec -it -- sh\n  pontoon exec --new web -- npm run seed\n  pontoon exec db --stack shop -- pg_dumpall -U postgres > all.sql"
     )]
     Exec(Exec),
+    /// Copy files and directories into or out of a container
+    #[command(
+        after_help = "Examples:\n  pontoon cp web:/app/report.csv .\n  pontoon cp ./uploads/. web:/data/uploads     copies the directory's contents\n  pontoon cp web.2:/var/log ./logs --stack shop\n\nThe image doesn't need tar or a shell. Files are read and written as the container's user."
+    )]
+    Cp(CopyOptions),
     /// Forward a local port to a service, such as a database
     #[command(
         after_help = "Examples:\n  pontoon port-forward db 5432\n  pontoon port-forward web 8080:80 --stack shop"

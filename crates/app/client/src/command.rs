@@ -6,6 +6,7 @@ pub mod backup;
 mod build;
 pub(crate) mod checkout;
 mod context;
+mod copy;
 mod db;
 mod deploy;
 pub mod dial_stdio;
@@ -93,6 +94,7 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Traffic(options) => traffic::run(global, &options).await?,
         ClientCommand::Requests(options) => requests::run(global, &options).await?,
         ClientCommand::Exec(options) => return exec::run(global, options).await,
+        ClientCommand::Cp(options) => return copy::run(global, options).await,
         ClientCommand::Status(cluster) => status::run(global, &cluster).await?,
         ClientCommand::Backup(options) => return backup::run(global, options).await,
         ClientCommand::Volume(options) => volume::run(global, options).await?,

@@ -66,7 +66,7 @@ impl Write for Stdout {
 }
 
 /// Whether one of the causes is [`StdoutClosed`].
-fn is_stdout_closed(error: &anyhow::Error) -> bool {
+pub(crate) fn is_stdout_closed(error: &anyhow::Error) -> bool {
     let has_marker = |cause: &(dyn std::error::Error + 'static)| {
         let inner = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         inner.is_some_and(|inner| inner.is::<StdoutClosed>())

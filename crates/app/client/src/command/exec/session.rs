@@ -104,6 +104,17 @@ pub(in crate::command) async fn pipe(
     stdout: &mut (impl AsyncWrite + Unpin),
     stderr: &mut (impl AsyncWrite + Unpin),
 ) -> anyhow::Result<ExitCode> {
+    exit_code(&pipe_status(client, options, input, stdout, stderr).await?)
+}
+
+/// Like [`pipe`], and returns the command's Status.
+pub(in crate::command) async fn pipe_status(
+    client: &DaemonClient,
+    options: &PodCommand,
+    input: Option<Box<dyn Read + Send>>,
+    stdout: &mut (impl AsyncWrite + Unpin),
+    stderr: &mut (impl AsyncWrite + Unpin),
+) -> anyhow::Result<Value> {
     let (sink, mut stream) = open(client, options).await?.split();
     // The pings go on for as long as this sender exists.
     let (to_pod, inputs) = mpsc::channel(16);
@@ -112,11 +123,15 @@ pub(in crate::command) async fn pipe(
         std::thread::spawn(move || read_input(input, &to_pod));
     }
 
-    let status = tokio::select! {
-        status = receive(&mut stream, stdout, stderr) => status?,
-        Err(error) = send(sink, inputs) => return Err(error.into()),
-    };
-    exit_code(&status)
+    tokio::select! {
+        status = receive(&mut stream, stdout, stderr) => status,
+        Err(error) = send(sink, inputs) => Err(error.into()),
+    }
+}
+
+/// The exit code after Ctrl-C.
+pub(in crate::command) fn interrupted() -> ExitCode {
+    ExitCode::from(INTERRUPTED)
 }
 
 /// Drops the work at Ctrl-C, which restores the terminal and disconnects from the command.
@@ -125,7 +140,7 @@ pub(in crate::command) async fn until_interrupted(
 ) -> anyhow::Result<ExitCode> {
     tokio::select! {
         biased;
-        () = terminal::interrupted() => Ok(ExitCode::from(INTERRUPTED)),
+        () = terminal::interrupted() => Ok(interrupted()),
         result = work => result,
     }
 }
