@@ -261,6 +261,20 @@ impl DaemonClient {
         namespace.filter(|namespace| *namespace != NAMESPACE_DEFAULT)
     }
 
+    /// The options that lead a suggested command to this cluster, each after a space.
+    pub(crate) fn advice(&self) -> String {
+        self.chosen_from.as_deref().map(|(_, choice)| choice.advice()).unwrap_or_default()
+    }
+
+    /// How a suggested command names a stack or service: with the namespace and the cluster, where
+    /// this user needs them.
+    pub(crate) fn argument(&self, namespace: &str, name: &str) -> String {
+        match namespace == NAMESPACE_DEFAULT && self.context_namespace().is_none() {
+            true => format!("{name}{}", self.advice()),
+            false => format!("{name} -n {namespace}{}", self.advice()),
+        }
+    }
+
     pub fn is_remote(&self) -> bool {
         self.remote.is_some()
     }

@@ -86,10 +86,8 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     let Some(written) = written else { return Ok(()) };
 
     if options.detach {
-        let text = format!(
-            "{name} is being deployed; see `pontoon stack history {}`",
-            client.id().argument()
-        );
+        let text =
+            format!("{name} is being deployed; see `pontoon stack history {}`", client.argument());
         return output::print_result(global.output, &json!({ "stack": name }), &text);
     }
     let is_commit = options.repository.git.is_some();
@@ -193,7 +191,7 @@ async fn send(
 
     let version = make_version(deployer, files, &present, options).await;
     if version.is_err() && options.preview.is_some() && !present.known.spec.version.has_source() {
-        let stack = client.id().argument();
+        let stack = client.argument();
         output::note(&format!("the preview is empty; remove it with `pontoon stack rm {stack}`"));
     }
 

@@ -49,7 +49,12 @@ impl Target {
         }
 
         let title = name.strip_prefix("stack/").unwrap_or(name);
-        let missing = || format!("pod or application {title:?} not found; see `pontoon ps -A`");
+        let missing = || {
+            format!(
+                "pod or application {title:?} not found; see `pontoon ps -A{}`",
+                client.advice()
+            )
+        };
         let found = Application::resolve(client, namespace, name).await?;
         Ok(Self::Service(found.with_context(missing)?.into_service()?))
     }
@@ -87,9 +92,9 @@ impl Target {
     }
 }
 
-pub(super) fn no_running_pod(namespace: &str, name: &str) -> String {
+pub(super) fn no_running_pod(client: &DaemonClient, namespace: &str, name: &str) -> String {
     let name = name.strip_prefix("stack/").unwrap_or(name);
-    let argument = StackName::new(namespace, name).argument();
+    let argument = client.argument(namespace, name);
     format!("{name} has no running pod; see `pontoon ps {argument}`")
 }
 

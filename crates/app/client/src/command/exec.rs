@@ -61,7 +61,7 @@ pub(super) async fn run(global: &Global, mut options: Exec) -> anyhow::Result<Ex
     }
 
     let pod = target.pod(&client).await?;
-    let pod = pod.with_context(|| no_running_pod(&options.namespace, &options.pod))?;
+    let pod = pod.with_context(|| no_running_pod(&client, &options.namespace, &options.pod))?;
     if let Some(name) = pod.metadata.name.filter(|name| *name != options.pod) {
         // Sidecars come after a service's own container.
         let own = pod.spec.and_then(|spec| spec.containers.into_iter().next());

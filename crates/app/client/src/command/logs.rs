@@ -61,7 +61,8 @@ async fn print(
         Err(error) => return Err(pod_problem::explain(client, namespace, name, error).await),
     };
     let Some(application) = &Application::resolve(client, namespace, name).await? else {
-        let error = explain_not_found("pod or application", target.title(), "ps -A")(missing);
+        let list = format!("ps -A{}", client.advice());
+        let error = explain_not_found("pod or application", target.title(), &list)(missing);
         return Err(pod_problem::explain(client, namespace, name, error).await);
     };
 
@@ -160,7 +161,8 @@ impl ApplicationLogs<'_> {
         let mut sources = sources::list(self.application, self.client, self.options).await?;
         if sources.is_empty() {
             let name = &self.application.name;
-            bail!("{name} has no matching logs yet; check its status with `pontoon ps`");
+            let argument = self.client.argument(&self.application.namespace, name);
+            bail!("{name} has no matching logs yet; check its status with `pontoon ps {argument}`");
         }
         if sources.len() > STREAMS_MAX {
             self.note_limit();

@@ -98,7 +98,7 @@ impl Forwarder {
         let pod = loop {
             let pod = self.target.pod(&self.client).await?;
             if pod.iter().any(|pod| self.target.is_served_by(pod)) || begun.elapsed() >= timeout {
-                break pod.with_context(|| no_running_pod(namespace, name))?;
+                break pod.with_context(|| no_running_pod(&self.client, namespace, name))?;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         };

@@ -197,7 +197,7 @@ impl Application {
         };
         let path = format!("{}/{}", collection(STACKS, &stack.namespace), encode(&stack.name));
         if client.get(&path).await.is_ok_and(|found| found["status"]["asleepSince"].is_string()) {
-            let (name, argument) = (&stack.name, stack.argument());
+            let (name, argument) = (&stack.name, client.argument(&stack.namespace, &stack.name));
             output::note(&format!(
                 "{name} is asleep; run `pontoon logs {argument} --since 1d` to see earlier logs"
             ));
@@ -261,7 +261,7 @@ async fn pod_by_full_name(
 
     let Some(found) = Application::resolve(client, namespace, name).await? else { return Ok(None) };
     let pods = found.into_service()?.pods(client).await?;
-    let argument = StackName::new(namespace, name).argument();
+    let argument = client.argument(namespace, name);
     let idle = || format!("{name} has no running pod; see `pontoon ps {argument}`");
     best_pod(&pods).with_context(idle).map(Some)
 }

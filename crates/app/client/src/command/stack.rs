@@ -152,7 +152,7 @@ async fn unfollow(
     is_implied: bool,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let (name, argument) = (client.name, client.id().argument());
+    let (name, argument) = (client.name, client.argument());
     let unfollow = |spec: &mut StackSpec| {
         ensure!(
             spec.version.is_deployable(),
@@ -161,7 +161,7 @@ async fn unfollow(
         spec.git.take().with_context(|| format!("{name} doesn't deploy from a Git branch"))
     };
     let url = unfollow(&mut client.get().await?.spec)?.url;
-    let effect = format!("This stops deploying {argument} from {url}. The stack keeps running.");
+    let effect = format!("This stops deploying {name} from {url}. The stack keeps running.");
     if confirm.ask(output, &Question::undoable(effect).implied(is_implied))?.is_dry_run() {
         return Ok(());
     }
@@ -298,7 +298,7 @@ async fn deploy_change_and_check(
         Some(host) => bail!(
             "{text}\nLater deploys may also fail until you remove the domain with `pontoon domain \
              rm --stack {} {host}`.",
-            client.id().argument()
+            client.argument()
         ),
         None => Err(error),
     }
@@ -372,7 +372,7 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
     })?;
     let history = client.history().await?;
 
-    let advice = format!("see `pontoon stack history {}`", client.id().argument());
+    let advice = format!("see `pontoon stack history {}`", client.argument());
     let wanted = match (options.to, options.restore_data) {
         (None, Some(migration)) => data::implied_target(&history, migration)?,
         (number, _) => number,

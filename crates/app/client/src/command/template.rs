@@ -173,7 +173,7 @@ pub(super) async fn deploy(
     }
     output::note(&format!(
         "to see the environment variables, run `pontoon env list --show-values --stack {}`",
-        client.id().argument()
+        client.argument()
     ));
     Ok(Some(written))
 }

@@ -80,7 +80,8 @@ async fn print(
     if !has_lines {
         output::note(&format!(
             "no matching log lines for {name:?} in the namespace {namespace}; check the name with \
-             `pontoon ps -A`"
+             `pontoon ps -A{}`",
+            client.advice()
         ));
     }
     Ok(())

@@ -42,6 +42,11 @@ impl StackClient<'_> {
         StackName::new(self.namespace, self.name)
     }
 
+    /// How a suggested command names the stack.
+    pub(in crate::command) fn argument(&self) -> String {
+        self.cluster.argument(self.namespace, self.name)
+    }
+
     fn collection(&self, plural: &str) -> String {
         format!("{API}/namespaces/{}/{plural}", self.namespace)
     }
@@ -68,7 +73,10 @@ impl StackClient<'_> {
 
     pub(in crate::command) fn not_found(&self) -> String {
         let (name, namespace) = (self.name, self.namespace);
-        format!("stack {name:?} not found in the namespace {namespace}; see `pontoon stack ls -A`")
+        format!(
+            "stack {name:?} not found in the namespace {namespace}; see `pontoon stack ls -A{}`",
+            self.cluster.advice()
+        )
     }
 
     /// The deployments, the oldest first.
@@ -148,7 +156,7 @@ impl StackClient<'_> {
                 return Err(anyhow!(
                     "{} is being removed; see `pontoon stack show {}`",
                     self.name,
-                    self.id().argument()
+                    self.argument()
                 ));
             }
             stack.metadata.name = Some(self.name.to_owned());

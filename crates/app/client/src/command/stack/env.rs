@@ -165,7 +165,7 @@ fn port_warning(version: &StackVersion, value: &str) -> Option<String> {
 }
 
 async fn unset(deployer: Deployer<'_>, names: &[String]) -> anyhow::Result<()> {
-    let argument = deployer.client.id().argument();
+    let argument = deployer.client.argument();
     let unset = |stack: &mut Stack| {
         let version = &mut stack.spec.version;
         for name in names {

@@ -53,7 +53,7 @@ pub(super) async fn revoke(
 ) -> anyhow::Result<()> {
     let revoke = |spec: &mut StackSpec| {
         for grant in grants {
-            let stack = client.id().argument();
+            let stack = client.argument();
             ensure!(
                 spec.granted().contains(grant),
                 "{} does not have the permission {grant}; see `pontoon stack show {stack}`",

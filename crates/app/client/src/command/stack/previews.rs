@@ -51,7 +51,7 @@ pub(in crate::command) async fn open(
     let stack = client.get().await?;
     let preview = stack.preview().filter(|found| found.parent == parent.name && found.name == name);
     let preview = preview.with_context(|| format!("{own} is taken; choose another --preview"))?;
-    let argument = parent.argument();
+    let argument = cluster.argument(&parent.namespace, &parent.name);
     output::note(&format!("this preview's stack is named {own}"));
     output::note(&format!(
         "previews don't load .env by default; set environment variables with `pontoon preview \
@@ -63,7 +63,7 @@ pub(in crate::command) async fn open(
              `pontoon preview ls --stack {argument}` to see the password"
         ));
     } else if settings.copy_volumes {
-        let remove = format!("pontoon stack rm {}", client.id().argument());
+        let remove = format!("pontoon stack rm {}", client.argument());
         output::note(&format!(
             "warning: --copy-volumes only applies to new previews; remove this preview with \
              `{remove}`, then deploy it again"
@@ -73,8 +73,7 @@ pub(in crate::command) async fn open(
 }
 
 fn are_off(client: StackClient<'_>) -> String {
-    let command =
-        format!("pontoon preview enable --stack {} --domain DOMAIN", client.id().argument());
+    let command = format!("pontoon preview enable --stack {} --domain DOMAIN", client.argument());
     format!("previews are off for {}; turn them on with `{command}`", client.name)
 }
 
@@ -110,7 +109,11 @@ async fn remove(
     });
     ensure!(found.len() < 2, "several previews are named {name}; use the full stack name instead");
     let stack = found.first().with_context(|| {
-        format!("{} has no preview {name:?}; see `pontoon preview ls`", parent.name)
+        format!(
+            "{} has no preview {name:?}; see `pontoon preview ls --stack {}`",
+            parent.name,
+            parent.argument()
+        )
     })?;
     // The command names the preview, even if its parent comes from the directory.
     let preview = stack.full_name();

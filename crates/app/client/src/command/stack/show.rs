@@ -163,7 +163,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         |number: u32| if number == 0 { String::new() } else { format!("deployment {number}") };
     let waiting = stack.status.git.as_ref().filter(|git| !git.needs.is_empty());
     let approval = waiting.map(|git| {
-        format!("pontoon stack grant {} {}", client.id().argument(), grant::arguments(&git.needs))
+        format!("pontoon stack grant {} {}", client.argument(), grant::arguments(&git.needs))
     });
 
     let fields = [
@@ -285,7 +285,7 @@ pub(super) async fn logs(
     number: Option<u32>,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let (name, status) = (client.id().argument(), client.get().await?.status);
+    let (name, status) = (client.argument(), client.get().await?.status);
     let mut deployment = client.deployment(number.unwrap_or(status.latest)).await?;
     if let Some(number) = number {
         let advice =

@@ -50,7 +50,7 @@ pub(crate) async fn keep_awake(
 }
 
 pub(super) async fn wake(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
-    let (name, argument) = (client.name, client.id().argument());
+    let (name, argument) = (client.name, client.argument());
     let before = client.get().await?;
     ensure!(
         !before.spec.version.stopped,

@@ -205,7 +205,7 @@ impl<'w> Waiter<'w> {
                     self.spinner.set_message(format!("{error:#}"));
                 }
                 result => {
-                    let name = self.client.id().argument();
+                    let name = self.client.argument();
                     return result.with_context(|| {
                         format!(
                             "could not check the deployment's progress; see `pontoon stack history \
@@ -218,7 +218,7 @@ impl<'w> Waiter<'w> {
     }
 
     fn after_interrupt(&self) -> String {
-        let name = self.client.id().argument();
+        let name = self.client.argument();
         match self.restore {
             Some(_) => format!(
                 "the rollback continues in the background; see `pontoon stack history {name}`"
@@ -301,7 +301,7 @@ impl<'w> Waiter<'w> {
                     "{}\nThe cluster will keep retrying. To cancel, run `pontoon stack {command} \
                      {}`.",
                     git.fetch_error,
-                    self.client.id().argument()
+                    self.client.argument()
                 );
             }
 
@@ -386,7 +386,7 @@ impl<'w> Waiter<'w> {
         format!(
             "a newer deployment has replaced this one ({detail}), and doesn't include your change; \
              see `pontoon stack history {}`",
-            self.client.id().argument()
+            self.client.argument()
         )
     }
 
@@ -497,13 +497,13 @@ async fn report_with(
             "The previous version is running, but your next deploy will still use the new \
              environment variables. Fix them with `pontoon env`, or discard them with `pontoon \
              rollback {} --exact`.",
-            client.id().argument()
+            client.argument()
         ),
         DeploymentPhase::RolledBack => "The previous version is running.".to_owned(),
         _ if deployment.is_adjustment() => {
-            format!("To find the cause, run `pontoon logs {}`.", client.id().argument())
+            format!("To find the cause, run `pontoon logs {}`.", client.argument())
         }
-        _ => failure_advice(status.takeover, &client.id().argument()),
+        _ => failure_advice(status.takeover, &client.argument()),
     };
     bail!("deployment {number} of {name} failed: {}\n{outcome}", status.cause)
 }
