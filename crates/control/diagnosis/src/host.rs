@@ -221,13 +221,8 @@ fn of_certificate(certificate: &CertificateSummary, clock: &Clock) -> Option<Fin
 
 /// `None` unless a person has to renew the certificate.
 fn renewal_advice(certificate: &CertificateSummary) -> Option<String> {
-    let (namespace, name) = certificate.secret.split_once('/')?;
-    (!certificate.is_managed).then(|| {
-        format!(
-            "replace it with `kubectl -n {namespace} create secret tls {name} --cert FILE --key \
-             FILE --dry-run=client -o yaml | kubectl apply -f -`"
-        )
-    })
+    const ADVICE: &str = "replace it with `pontoon domain cert DOMAIN --cert FILE --key FILE`";
+    (!certificate.is_managed).then(|| ADVICE.to_owned())
 }
 
 /// Whether no CA was meant to be asked. That is the default, so it is assumed during an upgrade,

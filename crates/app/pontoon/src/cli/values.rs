@@ -183,7 +183,7 @@ mod tests {
             ["node-role.kubernetes.io/control-plane=", "node-restriction.kubernetes.io/a=b"]
         {
             let error = start(label).err().map(|e| e.to_string()).unwrap_or_default();
-            assert!(error.contains("kubectl label node NAME"), "{error}");
+            assert!(error.contains("pontoon node label NAME"), "{error}");
         }
     }
 

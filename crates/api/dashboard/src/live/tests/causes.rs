@@ -286,14 +286,12 @@ fn hosts_name_their_causes() {
             (
                 secure(certificate(3)),
                 "warning | HTTPS | The certificate expires on 2027-01-18: replace it with \
-                 `kubectl -n shop create secret tls tls --cert FILE --key FILE --dry-run=client \
-                 -o yaml | kubectl apply -f -` | events",
+                 `pontoon domain cert DOMAIN --cert FILE --key FILE` | events",
             ),
             (
                 secure(certificate(-3)),
                 "failing | HTTPS | The certificate expired on 2027-01-12: replace it with \
-                 `kubectl -n shop create secret tls tls --cert FILE --key FILE --dry-run=client \
-                 -o yaml | kubectl apply -f -` | events",
+                 `pontoon domain cert DOMAIN --cert FILE --key FILE` | events",
             ),
             (
                 secure(object("Secret", "other", json!({}))),

@@ -24,7 +24,8 @@ pub(in crate::command) async fn run(
         DomainCommand::Cert(options) => certificate::run(global, &choice, &options).await,
         DomainCommand::Add { host, target, no_site_check, plan } => {
             let advice = choice.clone();
-            let chosen = ChosenStack::find(global, choice).await?;
+            let service = target.as_ref().map(|target| target.service.as_str());
+            let chosen = ChosenStack::with_service(global, choice, service).await?;
             let target = match target {
                 Some(mut target) => {
                     target.service = chosen.service_name(&target.service).await?;

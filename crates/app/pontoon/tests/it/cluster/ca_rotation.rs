@@ -316,7 +316,7 @@ fn finish_without_c(world: &World, others: &[&str]) {
         assert!(error.contains("run `pontoon leave --force` here"), "{error}");
     }
     world.pontoon("c", &["leave", "--force"]).expect_ok();
-    world.pontoon("a", &["node", "rm", "c", "--force"]).expect_ok();
+    world.pontoon("a", &["node", "rm", "c", "--force", "--yes"]).expect_ok();
     world.join("c", "a", "worker").expect_ok();
     world.wait_for_nodes("a", others.len() + 1);
 }

@@ -143,7 +143,7 @@ fn missing_objects_are_reported_with_advice(OneNode { world, .. }: &OneNode) {
             format!("error: {kind} \"nobody\" not found; see `pontoon {list_command}`\n");
         assert_eq!(error, expected, "{command}");
     }
-    let image_error = world.pontoon("a", &["image", "rm", "nobody:1"]).expect_error();
+    let image_error = world.pontoon("a", &["image", "rm", "nobody:1", "--yes"]).expect_error();
     assert!(image_error.contains("nobody:1\" not found; see `pontoon image ls`"), "{image_error}");
     let add_user = ["user", "add", "eve", "--role", "view", "--namespace", "nowhere"];
     let user_error = world.pontoon("a", &add_user).expect_error();
@@ -302,9 +302,9 @@ fn images_are_loaded_tagged_and_removed(OneNode { world, .. }: &OneNode) {
         let error = world.pontoon("a", &["image", "tag", source, target]).expect_error();
         assert!(error.contains(reason), "{source} as {target}: {error}");
     }
-    world.pontoon("a", &["image", "rm", "web:1"]).expect_ok();
+    world.pontoon("a", &["image", "rm", "web:1", "--yes"]).expect_ok();
     assert!(!has_image("web:1") && has_image("web:stable"), "only this name is removed");
-    let missing = world.pontoon("a", &["image", "rm", "web:1"]).expect_error();
+    let missing = world.pontoon("a", &["image", "rm", "web:1", "--yes"]).expect_error();
     assert!(missing.contains("web:1"), "{missing}");
     // No registry listens there.
     let pull_error = world.pontoon("a", &["image", "pull", "127.0.0.1:9/web:1"]).expect_error();

@@ -462,7 +462,7 @@ fn a_majority_survives_a_forced_manager() {
     assert!(config_maps.contains("kept"), "{config_maps:?}");
     wait_for_write(&world, "c", "after");
     // The commands that the warning recommends bring a back.
-    world.pontoon("b", &["node", "rm", "a", "--force"]).expect_ok();
+    world.pontoon("b", &["node", "rm", "a", "--force", "--yes"]).expect_ok();
     world.pontoon("a", &["leave", "--force"]).expect_ok();
     world.join("a", "b", "manager").expect_ok();
     world.wait_for_nodes("c", 3);

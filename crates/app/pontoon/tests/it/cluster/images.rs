@@ -94,7 +94,7 @@ fn images_survive_their_origin(Cluster { world, archive }: &Cluster) {
     import_late_image(world, archive);
     world.kill("c");
     wait_until("the remaining managers have a quorum", || {
-        world.pontoon("a", &["image", "rm", "box:1"]).ok.then_some(())
+        world.pontoon("a", &["image", "rm", "box:1", "--yes"]).ok.then_some(())
     });
     for node in ["a", "b"] {
         let pod = format!("late-{node}");
@@ -139,7 +139,7 @@ fn a_failed_pull_is_reported(Cluster { world, .. }: &Cluster) {
 /// The built-in image `pontoon.local/hello` is recreated after a removal, and never pulled. There
 /// is no other image below `pontoon.local/`.
 fn the_built_in_image_is_recreated(Cluster { world, .. }: &Cluster) {
-    world.pontoon("b", &["image", "rm", "pontoon.local/hello"]).expect_ok();
+    world.pontoon("b", &["image", "rm", "pontoon.local/hello", "--yes"]).expect_ok();
     let pod = |name: &str, image: &str| {
         json!({
             "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name },

@@ -182,7 +182,7 @@ fn after_a_lost_disk(world: &World) {
     world.let_daemon_restart("b");
     wait_until("its daemon is back", || world.is_up("b").then_some(()));
     assert!(world.json("b", &["status"])["cluster"].is_null(), "the node has not partly joined");
-    world.pontoon("a", &["node", "rm", "b", "--force"]).expect_ok();
+    world.pontoon("a", &["node", "rm", "b", "--force", "--yes"]).expect_ok();
     join_b(world);
 }
 
@@ -256,11 +256,11 @@ fn under_the_old_name(world: &World) {
     join_b(world);
     let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/b";
     wait_until("b has a Lease", || world.api_get("a", lease).map(drop));
-    let error = world.pontoon("a", &["node", "rm", "b"]).expect_error();
+    let error = world.pontoon("a", &["node", "rm", "b", "--yes"]).expect_error();
     assert!(error.contains("alive"), "{error}");
     world.kill("b");
     wait_until("the dead node is removed", || {
-        world.pontoon("a", &["node", "rm", "b"]).ok.then_some(())
+        world.pontoon("a", &["node", "rm", "b", "--yes"]).ok.then_some(())
     });
     assert_eq!(node_count(), 1);
     wait_until("its Lease is deleted", || {

@@ -7,6 +7,7 @@ mod foreign;
 mod grammar;
 mod logins;
 mod projects;
+mod remote;
 mod sites;
 
 use std::fs;
@@ -29,6 +30,9 @@ scenario!(one_manager: set_up => [
     admin::only_administrators_administer_the_cluster,
     admin::administration_keeps_the_callers_identity,
     admin::the_dashboard_is_forwarded_if_its_port_is_closed,
+    remote::images_are_loaded_from_a_pipe_by_administrators,
+    remote::a_label_is_kept_or_refused,
+    remote::a_deployer_brings_a_certificate_for_their_own_domain_only,
     sites::a_deploy_warns_about_dns_and_a_closed_port,
     logins::a_second_login_adds_no_role,
     logins::an_invitation_works_through_the_dashboard (after a_folder_is_deployed_and_entered_over_ssh),

@@ -124,7 +124,7 @@ fn nodes_follow_address_changes() {
 fn a_restored_disk_is_reported_until_deletions_resume(world: &World) {
     let is_reported = || world.pontoon("b", &["status"]).out.contains("disk of b went back");
     wait_until("the restored disk is a problem", || is_reported().then_some(()));
-    assert_eq!(world.json("a", &["node", "resume-deletions"])["wereHeld"], true);
+    assert_eq!(world.json("a", &["node", "resume-deletions", "--yes"])["wereHeld"], true);
     wait_until("the problem has ended", || (!is_reported()).then_some(()));
 }
 

@@ -146,7 +146,7 @@ fn a_partitioned_worker_cleans_up_later(Cluster { world, clean_state_of_b, .. }:
     });
     assert!(statuses.ends_with(&["suspect".to_owned(), "failed".to_owned()]), "{statuses:?}");
     wait_until("the lost node is removed", || {
-        world.pontoon("a", &["node", "rm", "b"]).ok.then_some(())
+        world.pontoon("a", &["node", "rm", "b", "--yes"]).ok.then_some(())
     });
     assert!(world.json("b", &["status"])["cluster"].is_string(), "b does not know it yet");
     assert!(!world.pod_processes("b").is_empty(), "its pods still run");

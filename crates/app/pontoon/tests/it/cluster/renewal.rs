@@ -196,7 +196,7 @@ fn a_worker_joins_again_long_after_the_expiry(Cluster { world, ca }: &Cluster) {
     });
     assert!(problem.contains("pontoon leave --force"), "{problem}");
     wait_until("b is removed from the cluster", || {
-        world.pontoon("a", &["node", "rm", "b", "--force"]).ok.then_some(())
+        world.pontoon("a", &["node", "rm", "b", "--force", "--yes"]).ok.then_some(())
     });
     world.pontoon("b", &["leave", "--force"]).expect_ok();
     world.join("b", "a", "worker").expect_ok();

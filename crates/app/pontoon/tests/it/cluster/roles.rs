@@ -219,7 +219,7 @@ fn a_dead_manager_is_replaced(world: &World) {
     assert_eq!(node(world, "b").unwrap()["role"], "manager", "the demotion did not start");
     // The command fails as long as gossip considers c alive.
     wait_until("the dead manager is removed", || {
-        world.pontoon("a", &["node", "rm", "c"]).ok.then_some(())
+        world.pontoon("a", &["node", "rm", "c", "--yes"]).ok.then_some(())
     });
     assert!(world.data_dir("c").join("store").exists());
     assert!(world.data_dir("c").join("admin.kubeconfig").exists());

@@ -205,7 +205,7 @@ fn a_removed_node_is_locked_out(mesh: &Mesh) {
     // Its tunnel goes on, with all its keys.
     world.keep_daemon_down("c");
     wait_until("the member connects", || connects().then_some(()));
-    world.pontoon("a", &["node", "rm", "c", "--force"]).expect_ok();
+    world.pontoon("a", &["node", "rm", "c", "--force", "--yes"]).expect_ok();
     wait_until("the peer is gone", || mesh.tunnel("b")["links"]["c"].is_null().then_some(()));
     assert!(!connects());
 

@@ -323,7 +323,7 @@ fn an_old_build_makes_way_for_an_import(kubectl: &Kubectl) {
     let rollback = || world.pontoon("a", &["rollback", "shop", "--to", "1", "--dry-run"]);
     rollback().expect_ok();
     let build = kubectl.field("stackdeployments", ".items[0].spec.version.builds.web.image");
-    world.pontoon("a", &["image", "rm", &build]).expect_ok();
+    world.pontoon("a", &["image", "rm", &build, "--yes"]).expect_ok();
     let error = rollback().expect_error();
     assert!(error.contains("no longer exists"), "{error}");
     kubectl.run("delete stack shop");

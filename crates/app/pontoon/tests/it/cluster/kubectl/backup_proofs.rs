@@ -103,7 +103,7 @@ pub(super) fn a_volume_is_rebuilt_from_its_dump(kubectl: &Kubectl) {
     kubectl.run("delete pod shop");
     // The nodes have different default registries, so b also has the image under its own name.
     for node in ["a", "b"] {
-        world.pontoon(node, &["image", "rm", "shop:1"]).expect_ok();
+        world.pontoon(node, &["image", "rm", "shop:1", "--yes"]).expect_ok();
     }
     wait_until("the image has left its node", || {
         (!world.pontoon("b", &["image", "ls"]).expect_ok().out.contains("shop")).then_some(())

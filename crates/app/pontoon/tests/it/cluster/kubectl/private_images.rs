@@ -142,7 +142,7 @@ fn publish(world: &World, version: &str) {
     let image = world.json("a", &["image", "import", &archive, "box:1", "--env", &variable]);
     let image_store = world.data_dir("a").join("images");
     fill_registry(&world.machine_dir("a").join("registry"), &image_store, &text(&image["digest"]));
-    world.pontoon("a", &["image", "rm", "box:1"]).expect_ok();
+    world.pontoon("a", &["image", "rm", "box:1", "--yes"]).expect_ok();
 }
 
 fn configure_registry(world: &World, listen_address: &str) {
@@ -186,7 +186,7 @@ fn a_manual_pull_needs_the_password(Cluster { kubectl, .. }: &Cluster) {
     let too_long = "x".repeat((64 << 10) + 1);
     assert_contains(&pull(kubectl, &too_long).expect_error(), "more than 65536 bytes");
     pull(kubectl, "open sesame\n").expect_ok();
-    kubectl.world.pontoon("a", &["image", "rm", IMAGE]).expect_ok();
+    kubectl.world.pontoon("a", &["image", "rm", IMAGE, "--yes"]).expect_ok();
 }
 
 /// A pod pulls the image with the secret `key`, which is created after the first attempt.

@@ -228,7 +228,7 @@ pub(super) fn loaded_image(Server { world, release }: &Server) {
 
 /// A backup has only the name. No command lists names without an image, but they can be removed.
 pub(super) fn name_of_the_loaded_image(world: &World) {
-    let remove = |name: &str| world.pontoon(NODE, &["image", "rm", name]);
+    let remove = |name: &str| world.pontoon(NODE, &["image", "rm", name, "--yes"]);
     let error = remove("note:2").expect_error();
     assert!(error.contains("note:2"), "{error}");
     wait_until("the cluster knows the image", || remove("note:1").ok.then_some(()));
