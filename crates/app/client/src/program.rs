@@ -8,28 +8,31 @@ use clap::{CommandFactory, Parser, Subcommand};
 use crate::cli::{ClientCommand, ClusterChoice, Global, help};
 use crate::{client, command, completion, output};
 
-/// The commands of the server's binary that the client lacks.
-pub const SERVER_COMMANDS: &[&str] = &[
-    "compose",
-    "daemon",
-    "demo",
-    "dial-stdio",
-    "doctor",
-    "etcd-env",
-    "firewall",
-    "hello",
-    "import",
-    "init",
-    "install",
-    "join",
-    "kv",
-    "leave",
-    "lock",
-    "machine",
-    "stop-pods",
-    "uninstall",
-    "up",
-    "upgrade",
+/// The commands of the server's binary that the client lacks, with their descriptions.
+pub const SERVER_COMMANDS: &[(&str, &str)] = &[
+    ("compose", "Convert a Compose file to Kubernetes manifests"),
+    ("daemon", "Run this node's daemon in the foreground, as systemd does"),
+    ("demo", "Run a failover demo that kills one of three local nodes"),
+    (
+        "dial-stdio",
+        "Connect standard input and output to a TCP port. The client runs this over SSH",
+    ),
+    ("doctor", "Check server requirements and node connectivity, and run a test pod"),
+    ("etcd-env", "Set up client certificates for etcdctl (on a manager)"),
+    ("firewall", "Add or remove the firewall rules that this server needs"),
+    ("hello", "Run the demo app from the built-in pontoon.local/hello image"),
+    ("import", "Import services from another cluster, such as Docker Swarm"),
+    ("init", "Create a cluster with this node as its first manager"),
+    ("install", "Install Pontoon as a system service and start or join a cluster"),
+    ("join", "Join this node to a cluster"),
+    ("kv", "Read and write Consul's key/value store"),
+    ("leave", "Leave the cluster and clean up this machine"),
+    ("lock", "Run a command while holding a Consul lock"),
+    ("machine", "Manage local test nodes and remote servers over SSH"),
+    ("stop-pods", "Gracefully stop this node's pods before a shutdown"),
+    ("uninstall", "Leave the cluster and uninstall Pontoon"),
+    ("up", "Run the daemon, and create or join a cluster"),
+    ("upgrade", "Upgrade Pontoon on this server while your apps keep running"),
 ];
 
 /// What Linux and macOS give the main thread. Windows gives it an eighth of that.
@@ -83,8 +86,11 @@ fn parse_and_run() -> anyhow::Result<ExitCode> {
     let arguments = Vec::from_iter(std::env::args_os());
     let program = match help::parse(&arguments) {
         Ok(program) => program,
-        Err(_) if is_server_command() => return Err(client::ssh_advice(&ClusterChoice::default())),
-        Err(error) => error.exit(),
+        Err(error) => {
+            let Some((name, about)) = server_command() else { error.exit() };
+            output::note(&format!("pontoon {name}: {about}"));
+            return Err(client::ssh_advice(&ClusterChoice::default()));
+        }
     };
 
     let runtime = tokio::runtime::Runtime::new().context("start")?;
@@ -95,11 +101,12 @@ fn parse_and_run() -> anyhow::Result<ExitCode> {
     result
 }
 
-fn is_server_command() -> bool {
-    let matches = ClientProgram::command().allow_external_subcommands(true).try_get_matches();
-    matches.is_ok_and(|matches| {
-        matches.subcommand_name().is_some_and(|name| SERVER_COMMANDS.contains(&name))
-    })
+/// The entry of [`SERVER_COMMANDS`] that the arguments of this process name.
+fn server_command() -> Option<(&'static str, &'static str)> {
+    let matches =
+        ClientProgram::command().allow_external_subcommands(true).try_get_matches().ok()?;
+    let typed = matches.subcommand_name()?;
+    SERVER_COMMANDS.iter().copied().find(|(name, _)| *name == typed)
 }
 
 async fn run(ClientProgram { global, command }: ClientProgram) -> anyhow::Result<ExitCode> {

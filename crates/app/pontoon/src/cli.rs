@@ -230,7 +230,10 @@ mod tests {
         });
 
         assert!(of_client.is_subset(&of_server));
-        assert_eq!(Vec::from_iter(&of_server - &of_client), SERVER_COMMANDS);
+        let about = |name| server.find_subcommand(name).unwrap().get_about().unwrap().to_string();
+        let missing = of_server.difference(&of_client).map(|name| (*name, about(*name)));
+        let listed = SERVER_COMMANDS.iter().map(|(name, about)| (*name, (*about).to_owned()));
+        assert_eq!(Vec::from_iter(missing), Vec::from_iter(listed));
         client.debug_assert();
     }
 
