@@ -60,6 +60,11 @@ pub(crate) async fn serve(
                 |report| async move { backups.change_password(request, report).await },
             ))
         }
+        (&Method::POST, ["prune", "preview"]) => backups.preview_prune().await.map(|v| json(&v)),
+        (&Method::POST, ["password", "preview"]) => {
+            backups.preview_password(read_json(body).await?).await.map(|v| json(&v))
+        }
+        (&Method::POST, ["off", "preview"]) => backups.preview_off().await.map(|v| json(&v)),
         (&Method::POST, ["off"]) => backups.turn_off().await.map(|v| json(&v)),
         _ => Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
     }

@@ -15,6 +15,7 @@ use pontoon_admin_types::data::volumes::{DeletedList, Volume, VolumeList};
 use pontoon_backup::offsite::partial_status;
 use pontoon_backup_types::moment::Moment;
 use pontoon_cluster::rpc::{RpcError, json, read_json};
+use pontoon_data_wire::CopyPurpose;
 use pontoon_http::{Body, UrlQuery};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS, STACKS};
@@ -83,8 +84,14 @@ pub(crate) async fn serve_volumes(
 ) -> Result<Response<Body>, RpcError> {
     let namespace = query.first("namespace").map(String::as_str);
 
-    match (&parts.method, path) {
+    // A preview needs the permissions of its request.
+    match (&parts.method, volumes::preview::split(path).0) {
         _ if caller.is_administrator() => {}
+        (&Method::GET, ["resolve"]) => return resolve(caller, namespace, query).await,
+        (&Method::POST, [namespace, name, request @ ("snapshot" | "remove-snapshot")]) => {
+            require_manual_snapshot(daemon, caller, (*namespace, *name, *request), query).await?;
+        }
+        (&Method::POST, [namespace, name, "set"]) => require_data(caller, namespace, name)?,
         (&Method::GET, []) => return Ok(json(&list(caller, namespace).await?)),
         (&Method::GET, ["deleted"]) => return Ok(json(&list_deleted(caller, namespace).await?)),
         (&Method::POST, [namespace, name, "remove"]) => {
@@ -107,6 +114,58 @@ pub(crate) async fn serve_volumes(
         _ => caller.require_everything()?,
     }
     volumes::serve(daemon, parts, path, query, body).await
+}
+
+async fn resolve(
+    caller: Caller<'_>,
+    namespace: Option<&str>,
+    query: &UrlQuery,
+) -> Result<Response<Body>, RpcError> {
+    let namespace = namespace.unwrap_or_default();
+    caller.require("list", PERSISTENT_VOLUME_CLAIMS, namespace)?;
+    let _turn = caller.take_turn("lists of backups", USER_LISTS_MAX)?;
+    let coordinator = &caller.manager.with_quorum()?.volumes;
+    Ok(json(&volumes::resolve(coordinator, query, caller.past_begins(namespace)).await?))
+}
+
+/// Users take snapshots on the volume's own node, and only delete those that were taken on request.
+/// The others are how an administrator undoes a user's mistake.
+async fn require_manual_snapshot(
+    daemon: &Arc<dyn Daemon>,
+    caller: Caller<'_>,
+    (namespace, name, request): (&str, &str, &str),
+    query: &UrlQuery,
+) -> Result<(), RpcError> {
+    if query.first("node").is_some() {
+        caller.require_everything()?;
+    }
+    let is_deployer = is_only_deployer(caller, namespace);
+    if is_deployer {
+        stack_volumes::require_own(daemon, caller, namespace, name).await?;
+    } else {
+        require_data(caller, namespace, name)?;
+    }
+    if request == "snapshot" {
+        return Ok(());
+    }
+
+    if query.pairs().iter().any(|(option, _)| option != "copy") {
+        caller.require_everything()?;
+    }
+    if is_deployer {
+        stack_volumes::require_own_snapshot(daemon, caller, namespace, name, query).await?;
+    }
+    let volumes = &caller.manager.with_quorum()?.volumes;
+    let claim = volumes.resolve(namespace, name).await?;
+    let wanted = query.first("copy").map(String::as_str);
+    let (_, copy) = Snapshots::new(volumes).choose_copy(&claim, wanted, true).await?;
+    if copy.created < caller.past_begins(namespace) {
+        return Err(no_such_source(name));
+    }
+    if copy.purpose != CopyPurpose::Manual {
+        caller.require_everything()?;
+    }
+    Ok(())
 }
 
 /// The namespaces whose volumes the caller may list. Fails if there are none.

@@ -1,19 +1,22 @@
 //! Volumes and their copies, on managers.
 
+pub(crate) mod preview;
+
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
 use http::{Method, Response, request};
-use pontoon_admin_types::data::volumes::RemovedVolume;
+use jiff::Timestamp;
+use pontoon_admin_types::data::volumes::{RemovedVolume, ResolvedVolume};
 use pontoon_cluster::rpc::{self, RpcError};
 use pontoon_data_wire::ClaimName;
 use pontoon_http::{Body, UrlQuery};
 use pontoon_volumes::restore::choice::Moment;
 use pontoon_volumes::{
     Archives, Claims, DataReplacement, DataSource, DeletedChoice, DeletedVolumes, LostNodes,
-    MigrationSnapshots, ReplicatedVolumes, ReportStep, RestoreOptions, Snapshots, UndeleteTarget,
-    VolumeCoordinator, VolumeMove, parse_pause, parse_rate,
+    ManualSnapshot, MigrationSnapshots, NameScope, ReplicatedVolumes, ReportStep, RestoreOptions,
+    SettingsChange, Snapshots, TypedVolume, UndeleteTarget, VolumeCoordinator, VolumeMove,
+    parse_pause, parse_rate,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -35,14 +38,16 @@ pub(crate) async fn serve(
 ) -> Result<Response<Body>, RpcError> {
     let volumes = daemon.member().await?.manager()?.with_quorum()?.volumes.clone();
     let option = |name: &str| query.first(name).cloned();
-    let missing = |name: &str| RpcError::bad_request(format!("the parameter {name} is missing"));
-    let required = |name: &str| option(name).ok_or_else(|| missing(name));
-    let rate = parse_option(query, "rate", parse_rate)?;
-    let pause = parse_option(query, "pause", parse_pause)?;
+    if let (path, true) = preview::split(path) {
+        return Box::pin(preview::serve(&volumes, path, query)).await.map(|v| rpc::json(&v));
+    }
     let (namespace, name, request) = match (&parts.method, path) {
         (&Method::GET, []) => {
             let list = Claims::new(&volumes).list(option("namespace").as_deref()).await?;
             return Ok(rpc::json(&list));
+        }
+        (&Method::GET, ["resolve"]) => {
+            return resolve(&volumes, query, Timestamp::MIN).await.map(|v| rpc::json(&v));
         }
         (_, ["deleted"] | ["deleted", _]) => {
             return serve_deleted(volumes, parts, path, query).await;
@@ -54,6 +59,24 @@ pub(crate) async fn serve(
         (method, _) => return Err(no_such_request(method, path)),
     };
     let claim = volumes.resolve(namespace, name).await?;
+    if let "snapshot" | "remove-snapshot" | "set" = request {
+        return serve_snapshots(volumes, claim, request, query).await;
+    }
+    serve_data(volumes, (claim, name), request, query, body).await
+}
+
+/// Handles a request that reads or replaces a volume's data. `name` is the claim's, as typed.
+async fn serve_data(
+    volumes: VolumeCoordinator,
+    (claim, name): (ClaimName, &str),
+    request: &str,
+    query: &UrlQuery,
+    body: Body,
+) -> Result<Response<Body>, RpcError> {
+    let option = |name: &str| query.first(name).cloned();
+    let required = |name: &str| required(query, name);
+    let rate = parse_option(query, "rate", parse_rate)?;
+    let pause = parse_option(query, "pause", parse_pause)?.map(|pause| pause.unsigned_abs());
     let (node, copy) = (option("node"), option("copy"));
     let is_restore = request == "restore";
     if let Some(copy) = copy.filter(|_| is_restore && name.starts_with('/')) {
@@ -71,7 +94,6 @@ pub(crate) async fn serve(
     let archives = Archives::new(&volumes);
     match request {
         "backup" => Ok(stream_progress(|report| async move {
-            let pause = pause.map(|pause| Duration::try_from(pause).unwrap_or_default());
             Archives::new(&volumes).prepare_backup(&claim, pause, rate, &*report).await
         })),
         "archive" => archives.archive(&claim, &required("node")?, &required("copy")?, rate).await,
@@ -95,6 +117,84 @@ pub(crate) async fn serve(
     }
 }
 
+/// Finds the volume that a typed name means. Nothing from before `since` counts.
+pub(crate) async fn resolve(
+    volumes: &VolumeCoordinator,
+    query: &UrlQuery,
+    since: Timestamp,
+) -> Result<ResolvedVolume, RpcError> {
+    let scope = match (query.first("stack"), query.first("project")) {
+        (Some(stack), _) => NameScope::Stack(stack),
+        (None, Some(stack)) => NameScope::Project(stack),
+        (None, None) => NameScope::Namespace,
+    };
+    let typed = TypedVolume {
+        namespace: &required(query, "namespace")?,
+        name: &required(query, "name")?,
+        scope,
+        includes_backups: is_set(query, "backups"),
+        since,
+    };
+    Box::pin(Claims::new(volumes).resolve_name(typed)).await
+}
+
+async fn serve_snapshots(
+    volumes: VolumeCoordinator,
+    claim: ClaimName,
+    request: &str,
+    query: &UrlQuery,
+) -> Result<Response<Body>, RpcError> {
+    let option = |name: &str| query.first(name).cloned();
+    Ok(match request {
+        "set" => {
+            let change =
+                SettingsChange { snapshots: option("snapshots"), backup: option("backup") };
+            rpc::json(&Box::pin(Claims::new(&volumes).change_settings(&claim, &change)).await?)
+        }
+        "remove-snapshot" => {
+            let name = required(query, "copy")?;
+            stream_progress(|_| async move {
+                Snapshots::new(&volumes).remove_snapshot(&claim, &name).await
+            })
+        }
+        _ => {
+            let node = option("node");
+            let pause = parse_option(query, "pause", parse_pause)?.map(|it| it.unsigned_abs());
+            stream_progress(|report| async move {
+                ManualSnapshot::perform(&volumes, claim, node, pause, report).await
+            })
+        }
+    })
+}
+
+fn required(query: &UrlQuery, name: &str) -> Result<String, RpcError> {
+    let missing = || RpcError::bad_request(format!("the parameter {name} is missing"));
+    query.first(name).cloned().ok_or_else(missing)
+}
+
+fn check_removable(name: &str) -> Result<(), RpcError> {
+    if !name.starts_with('/') {
+        return Ok(());
+    }
+    Err(RpcError::bad_request(format!(
+        "{name} is a host path, not a volume; to stop backing it up, run `pontoon volume set \
+         {name} --backup off`"
+    )))
+}
+
+fn deleted_choice(query: &UrlQuery) -> DeletedChoice {
+    let [namespace, name, id] = ["namespace", "name", "id"].map(|key| query.first(key).cloned());
+    DeletedChoice { namespace, name, id }
+}
+
+fn undelete_target(query: &UrlQuery) -> UndeleteTarget {
+    match query.first("as") {
+        Some(name) => UndeleteTarget::NewName(name.clone()),
+        None if is_set(query, "replace") => UndeleteTarget::Replace,
+        None => UndeleteTarget::OwnName,
+    }
+}
+
 fn replace(volumes: VolumeCoordinator, replacement: DataReplacement) -> Response<Body> {
     stream_progress(|report| async move { replacement.perform(&volumes, report).await })
 }
@@ -113,9 +213,7 @@ async fn remove(
     name: &str,
     query: &UrlQuery,
 ) -> Result<Response<Body>, RpcError> {
-    if name.starts_with('/') {
-        return Err(RpcError::bad_request(format!("{name} is a host path, not a volume")));
-    }
+    check_removable(name)?;
     let claim = volumes.resolve(namespace, name).await?;
     let is_forced = query.first("force").is_some_and(|value| value == "true");
     Ok(stream_progress(|_| async move {
@@ -149,8 +247,7 @@ async fn serve_deleted(
     path: &[&str],
     query: &UrlQuery,
 ) -> Result<Response<Body>, RpcError> {
-    let [namespace, name, id] = ["namespace", "name", "id"].map(|key| query.first(key).cloned());
-    let choice = DeletedChoice { namespace, name, id };
+    let choice = deleted_choice(query);
     let is_named = choice.namespace.is_some() && choice.name.is_some();
 
     match (&parts.method, path) {
@@ -163,11 +260,7 @@ async fn serve_deleted(
             }))
         }
         (&Method::POST, [_, "undelete"]) if is_named => {
-            let target = match query.first("as") {
-                Some(name) => UndeleteTarget::NewName(name.clone()),
-                None if is_set(query, "replace") => UndeleteTarget::Replace,
-                None => UndeleteTarget::OwnName,
-            };
+            let target = undelete_target(query);
             Ok(stream_progress(|report| async move {
                 DeletedVolumes::new(&volumes).undelete(&choice, &target, report).await
             }))

@@ -81,7 +81,7 @@ pub use traffic::{RequestsOptions, TrafficOptions};
 pub use ui::UiOptions;
 pub use updates::{ApplyUpdates, ScheduleUpdates, UpdatesCommand};
 pub use user::{NewUserOptions, UserCommand};
-pub use volume::{ClaimOptions, EraseOptions, UndeleteOptions, VolumeCommand, VolumeOptions};
+pub use volume::{EraseOptions, UndeleteOptions, VolumeCommand, VolumeOptions, VolumeRestore};
 pub use workload::{Logs, Ps};
 
 /// The default data directory.
@@ -275,9 +275,9 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon backup setup s3:https://s3.example.com/backups\n  pontoon backup now\n  pontoon backup status"
     )]
     Backup(BackupOptions),
-    /// List, export, restore, move, delete and undelete volumes
+    /// List, snapshot, export, restore, move and delete volumes
     #[command(
-        after_help = "Examples:\n  pontoon volume ls\n  pontoon volume export db-data --file db.tar\n  pontoon volume undelete db-data\n  pontoon volume move db-data b"
+        after_help = "Examples:\n  pontoon volume ls\n  pontoon volume snapshot data\n  pontoon volume export data --file data.tar\n  pontoon volume move data b\n\nA volume has a short name in its stack, such as `data`. Its full name, `shop_data`, works in any directory. Use NAME@NODE if a name exists on several nodes."
     )]
     Volume(VolumeOptions),
     /// List current and past problems in the cluster

@@ -189,7 +189,7 @@ impl<'a> BindClaims<'a> {
         Ok(())
     }
 
-    async fn delete_bind(self, name: &str) -> Result<(), Status> {
+    pub(crate) async fn delete_bind(self, name: &str) -> Result<(), Status> {
         let (objects, options) = (&self.coordinator.objects, DeleteOptions::default());
         objects.delete(PERSISTENT_VOLUME_CLAIMS, Some(NAMESPACE_SYSTEM), name, &options).await?;
         objects.delete(PERSISTENT_VOLUMES, None, name, &options).await.map(drop)

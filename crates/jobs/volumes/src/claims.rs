@@ -1,7 +1,9 @@
 //! Lists and deletes claims, and binds them to volumes that already have data.
 
 mod list;
+mod names;
 mod removal;
+mod settings;
 
 use std::time::Duration;
 
@@ -12,6 +14,8 @@ use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use pontoon_model::volumes::volume_name;
 use serde_json::{Value, json};
 
+pub use self::names::{NameScope, TypedVolume};
+pub use self::settings::SettingsChange;
 use crate::coordinator::VolumeCoordinator;
 
 /// How long the new volume may take to get its claim, and how often that is checked.

@@ -68,7 +68,7 @@ impl VolumeCoordinator {
             let found = self.objects.get_as::<PersistentVolumeClaim>(namespace, &claim.name).await;
             let found = found.map_err(|status| match status.is_not_found() {
                 true => RpcError::not_found(format!(
-                    "claim {:?} not found; see `pontoon volume ls -A`",
+                    "volume {:?} not found; see `pontoon volume ls -A`",
                     claim.name
                 )),
                 false => RpcError::from(status),
@@ -77,8 +77,7 @@ impl VolumeCoordinator {
                 found.spec.and_then(|spec| spec.volume_name).filter(|name| !name.is_empty());
             let volume = volume.ok_or_else(|| {
                 RpcError::conflict(format!(
-                    "the claim {claim} has no volume yet: the volume is created when a pod first \
-                     uses the claim"
+                    "{claim} has no data yet: the volume is created when a pod first uses it"
                 ))
             })?;
             let found = self.objects.get_as::<PersistentVolume>(None, &volume).await;

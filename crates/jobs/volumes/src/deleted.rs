@@ -11,13 +11,15 @@ use futures::{StreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use pontoon_admin_types::data::variant_name;
-use pontoon_admin_types::data::volumes::{DeletedEntry, DeletedList, ErasedVolumes};
-use pontoon_cache::Cache;
+use pontoon_admin_types::data::volumes::{DeletedEntry, DeletedList, ErasedVolumes, Preview};
+use pontoon_cache::{Cache, Key};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::deleted::{DeletedRequest, LISTED_MAX};
+use pontoon_model::resource::STACKS;
 use pontoon_model::volumes::{hold, is_provisioned_here, only_node};
 use pontoon_mounts::deleted::{DeletedKind, DeletedVolume, TakenData};
+use pontoon_units::format_size;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -75,6 +77,7 @@ impl Found {
         DeletedEntry {
             namespace: volume.namespace.clone(),
             name: volume.name.clone(),
+            stack: None,
             id: self.id(),
             node: self.node.clone(),
             kind: variant_name(volume.kind),
@@ -100,19 +103,60 @@ impl<'a> DeletedVolumes<'a> {
     /// The deleted volumes that can be brought back, the newest first.
     pub async fn list_deleted(self, choice: &DeletedChoice) -> DeletedList {
         let (all, warnings) = self.find_deleted(choice).await;
-        let volumes = Vec::from_iter(all.iter().map(Found::describe));
+        let cache = self.coordinator.view.read();
+        let volumes = Vec::from_iter(all.iter().map(Found::describe).map(|volume| {
+            let exists = |stack: &&str| {
+                cache.entry(&Key::new(STACKS, Some(&volume.namespace), stack)).is_some()
+            };
+            let stack = volume.name.split_once('_').map(|(stack, _)| stack).filter(exists);
+            DeletedEntry { stack: stack.map(str::to_owned), ..volume }
+        }));
         DeletedList { deleted: volumes, warning: joined(&warnings) }
     }
 
     /// The names of a namespace's deleted volumes, on the live nodes that answer within this time.
     pub async fn deleted_names(self, namespace: &str, max_wait: Duration) -> BTreeSet<String> {
+        self.deleted_in(namespace, max_wait).await.into_iter().map(|volume| volume.name).collect()
+    }
+
+    /// The same, with their descriptions.
+    pub(crate) async fn deleted_in(
+        self,
+        namespace: &str,
+        max_wait: Duration,
+    ) -> Vec<DeletedVolume> {
         let request = DeletedRequest::List { namespace: Some(namespace.to_owned()), name: None };
         let nodes = self.coordinator.live_nodes();
         let calls = Vec::from_iter(nodes.iter().map(|node| self.deleted_on(node, &request)));
 
         let answers = stream::iter(calls).buffer_unordered(NODES_ASKED);
         let answers: Vec<_> = answers.take_until(sleep(max_wait)).collect().await;
-        answers.into_iter().flatten().flatten().map(|volume| volume.name).collect()
+        answers.into_iter().flatten().flatten().collect()
+    }
+
+    /// What [`Self::erase_deleted`] would do.
+    ///
+    /// # Errors
+    /// When no deleted volume has the name.
+    pub async fn preview_erasure(self, choice: &DeletedChoice) -> Result<Preview, RpcError> {
+        let (all, warnings) = self.find_deleted(choice).await;
+        if all.is_empty() && choice.name.is_some() {
+            return Err(choice.not_found(&warnings));
+        }
+
+        let lines = all.iter().map(|Found { node, volume }| {
+            let DeletedVolume { namespace, name, id, deleted, .. } = volume;
+            let size = format_size(volume.bytes);
+            format!("\n  {namespace}/{name} ({id}, {size}) on node {node}, deleted {deleted:.0}")
+        });
+        let action = match all.is_empty() {
+            true => "erases nothing, because there are no deleted volumes".to_owned(),
+            false => format!(
+                "permanently erases these deleted volumes and their snapshots:{}",
+                String::from_iter(lines)
+            ),
+        };
+        Ok(Preview { action, permanent: !all.is_empty(), warning: joined(&warnings) })
     }
 
     /// Erases deleted volumes with their copies on the nodes.

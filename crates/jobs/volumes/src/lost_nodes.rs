@@ -86,16 +86,22 @@ impl<'a> LostNodes<'a> {
         )))
     }
 
+    /// A node that responds can't be declared off.
+    pub(crate) fn check_silent(self, node: &str) -> Result<(), RpcError> {
+        if !self.is_alive(node) {
+            return Ok(());
+        }
+        Err(RpcError::conflict(format!(
+            "node {node} still responds, so you can't use --node-is-off"
+        )))
+    }
+
     /// Declares that nothing runs on the node any more, as `kubectl taint` can.
     ///
     /// # Errors
     /// If the node responds, or the store can't be written.
     pub async fn declare_off(self, node: &str) -> Result<(), RpcError> {
-        if self.is_alive(node) {
-            return Err(RpcError::conflict(format!(
-                "node {node} still responds, so you can't use --node-is-off"
-            )));
-        }
+        self.check_silent(node)?;
         // The next steps read the view, so it must have the taint too.
         while !self.is_off(node) {
             self.add_off_taint(node).await?;

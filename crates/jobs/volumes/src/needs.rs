@@ -25,6 +25,7 @@ use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;
 use pontoon_model::volumes::{claim_names, hold, volume_name};
 
+pub(crate) use self::deletion::is_lost;
 pub use self::deletion::{
     Deletion, NodeDeletion, object_refusal, refusals_on_node, running_operations,
 };
@@ -154,8 +155,7 @@ impl<'c> VolumeNeeds<'c> {
         let locked = LockedVolume::of_claim(claim);
         let lock = self.locks.iter().find(|lock| lock.covers(&locked));
         // A manager of the previous release holds a volume without locking it.
-        let is_held =
-            || volume.is_some_and(|it| hold(it).is_some() && !deletion::is_lost(it, self.cache));
+        let is_held = || volume.is_some_and(|it| hold(it).is_some() && !is_lost(it, self.cache));
         let title = lock.map(|lock| lock.title.clone());
         title.or_else(|| is_held().then(|| "move or restore".to_owned())).map(Need::Operation)
     }

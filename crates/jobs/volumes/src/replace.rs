@@ -8,6 +8,7 @@ pub(crate) mod bind;
 mod existing;
 pub(crate) mod fill;
 pub(crate) mod new_volume;
+mod preview;
 
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use pontoon_admin_types::data::volumes::{ReplicaComparison, VolumePlacement};
+use pontoon_admin_types::data::volumes::{Preview, ReplicaComparison, VolumePlacement};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::replication::placement::{self, Wanted};
 use pontoon_data_wire::ClaimName;
@@ -219,8 +219,7 @@ impl<'a> ReplicatedVolumes<'a> {
             self.check_movable(volume).await?;
             seconds = Some(Move::new(self.coordinator, volume, &volume.node).run(report).await?);
         } else if !has_moved && self.coordinator.replication_of(volume).is_none() {
-            let name = self.coordinator.shown(&volume.claim);
-            return Err(RpcError::conflict(format!("{name} is not replicated")));
+            return Err(self.not_replicated(&volume.claim));
         }
 
         self.give_up_copies(volume, false).await?;
@@ -295,13 +294,7 @@ impl<'a> ReplicatedVolumes<'a> {
         repairs: bool,
         report: &ReportStep,
     ) -> Result<ReplicaComparison, RpcError> {
-        let volume = self.coordinator.find(claim).await?;
-        if !volume.data.is_replicated() {
-            return Err(RpcError::conflict(format!(
-                "{} is not replicated",
-                self.coordinator.shown(claim)
-            )));
-        }
+        let volume = self.find_replicated(claim).await?;
         if repairs {
             self.repair(&volume, report).await?;
         }
@@ -385,6 +378,64 @@ impl<'a> ReplicatedVolumes<'a> {
         };
         self.wait_for(&volume, &format!("node {node} has the volume"), has_it).await?;
         Ok(VolumePlacement { node: node.to_owned(), ..VolumePlacement::default() })
+    }
+
+    async fn find_replicated(self, claim: &ClaimName) -> Result<ClaimedVolume, RpcError> {
+        let volume = self.coordinator.find(claim).await?;
+        if !volume.data.is_replicated() {
+            return Err(self.not_replicated(claim));
+        }
+        Ok(volume)
+    }
+
+    fn not_replicated(self, claim: &ClaimName) -> RpcError {
+        RpcError::conflict(format!("{} is not replicated", self.coordinator.shown(claim)))
+    }
+
+    /// What `pontoon volume replicate --off` would do.
+    ///
+    /// # Errors
+    /// If the command would be refused.
+    pub async fn preview_unreplicate(self, claim: &ClaimName) -> Result<Preview, RpcError> {
+        let volume = self.coordinator.find(claim).await?;
+        if volume.data.is_replicated() {
+            self.check_movable(&volume).await?;
+        } else if self.coordinator.replication_of(&volume).is_none() {
+            return Err(self.not_replicated(claim));
+        }
+        let action = format!(
+            "stops replicating {}, and keeps it on node {} only. Your app stops briefly",
+            self.coordinator.shown(claim),
+            volume.node
+        );
+        Ok(Preview { action, ..Preview::default() })
+    }
+
+    /// What `pontoon volume verify --repair` would do.
+    ///
+    /// # Errors
+    /// If the volume isn't replicated.
+    pub async fn preview_repair(self, claim: &ClaimName) -> Result<Preview, RpcError> {
+        let volume = self.find_replicated(claim).await?;
+        let action = format!(
+            "permanently overwrites the mirror of {} with the data on node {}",
+            self.coordinator.shown(claim),
+            volume.node
+        );
+        Ok(Preview { action, permanent: true, warning: None })
+    }
+
+    /// What [`Self::promote`] would do.
+    ///
+    /// # Errors
+    /// If the command would be refused.
+    pub async fn preview_promote(self, claim: &ClaimName, node: &str) -> Result<Preview, RpcError> {
+        self.check_promotable(&self.coordinator.find(claim).await?, node)?;
+        let action = format!(
+            "fails {} over to node {node}, without the writes that haven't reached that node",
+            self.coordinator.shown(claim)
+        );
+        Ok(Preview { action, ..Preview::default() })
     }
 
     /// Fails unless the volume cannot go on by itself. Returns whether it is in a recovery.

@@ -3,6 +3,7 @@
 pub(crate) mod choice;
 mod daily;
 mod health;
+pub(crate) mod manual;
 pub(crate) mod rules;
 pub(crate) mod schedules;
 

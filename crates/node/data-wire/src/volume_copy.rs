@@ -22,15 +22,17 @@ pub enum CopyPurpose {
     Former,
     /// The data from before the steps of a stack's deployment, on the volume's own node.
     Migration,
+    /// A user has asked for it. It stays for as long as its volume exists.
+    Manual,
 }
 
 impl CopyPurpose {
-    /// When a copy that was created at this time expires. `None` for scheduled copies, which expire
-    /// after their schedule has ended.
+    /// When a copy that was created at this time expires. `None` for scheduled and manual copies,
+    /// which expire after their schedule or their volume has ended.
     #[must_use]
     pub fn expiry(self, created: Timestamp) -> Option<Timestamp> {
         match self {
-            Self::Schedule => None,
+            Self::Schedule | Self::Manual => None,
             Self::Backup => Some(created + BACKUP_KEPT),
             Self::Former | Self::Migration => Some(created + UNNEEDED_KEPT),
         }

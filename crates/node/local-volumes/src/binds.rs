@@ -31,7 +31,13 @@ impl LocalVolumes {
                 )));
             }
             Ok(found) if found.directory.exists() => return Ok(PathBuf::from(&directory.path)),
-            Ok(_) => format!("{} is missing", directory.path),
+            Ok(_) => {
+                return Err(io::Error::other(format!(
+                    "{path} is missing; if that is intended, run `pontoon volume set {path} \
+                     --backup off`",
+                    path = directory.path
+                )));
+            }
             Err(error) => error.to_string(),
         };
         Err(io::Error::other(format!(

@@ -83,8 +83,8 @@ impl VolumeStore {
             if old.size.is_some() {
                 // An empty directory in its place would hide the loss.
                 return Err(format!(
-                    "the directory {} is missing; restore the newest of `pontoon volume ls --copies` with \
-                     `pontoon volume restore --copy`, or delete the claim",
+                    "the directory {} is missing; restore a snapshot or backup with \
+                     `pontoon volume restore`, or delete the claim",
                     data.display()
                 ));
             }

@@ -77,7 +77,7 @@ pub fn missing(name: &str, record: &PersistentVolume) -> String {
     let claim = record.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.name.as_deref());
     format!(
         "the data of the volume {name} is missing on its node; bring it back with `pontoon volume \
-         restore {name}`, or start over with `kubectl delete pvc {}`",
+         restore {name}`, or start over with `pontoon volume rm --force {}`",
         claim.unwrap_or_default()
     )
 }

@@ -62,7 +62,7 @@ impl Hold {
         if !disks.is_empty() {
             sentences.push(format!(
                 "The disk of {}, so volumes there may have old data. Look for newer data with \
-                 `pontoon volume ls --copies` and `pontoon backup ls`, and bring it back with \
+                 `pontoon volume ls --snapshots` and `pontoon backup ls`, and bring it back with \
                  `pontoon volume restore`.",
                 disks.join(", ")
             ));

@@ -78,7 +78,7 @@ pub(super) async fn require_own_snapshot(
 ) -> Result<(), RpcError> {
     let is_plain = query.pairs().iter().all(|(option, _)| option == "copy" || option == "only");
     let Some(copy) = query.first("copy").filter(|_| is_plain) else {
-        let action = "restore anything but a snapshot (`--copy`, see `pontoon volume ls --copies`)";
+        let action = "restore anything but a snapshot that you name with `--snapshot`";
         return Err(needs_edit(caller, action, namespace));
     };
 

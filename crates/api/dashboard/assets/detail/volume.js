@@ -89,7 +89,7 @@ export function copies(volume, schedule) {
     rowButtons(at && name && mayUse(volume) ? actionButton(restore(volume, { copy: name }, `${noun} ${date(at)}`), '', name) : '')]);
   const [real, former] = [realCopies(volume), volume.copies.filter((copy) => copy.former)];
   const without = schedule ? note('No snapshots yet.') : html`${note('No snapshots. To keep snapshots on another node, run:')}
-    ${command(`kubectl annotate pvc ${volume.name} -n ${volume.namespace} pontoon.io/copies=every=1h,nodes=1,keep=3`)}`;
+    ${command(`pontoon volume set ${quote(volume.name)}${inNamespace(volume.namespace)} --snapshots every=1h,keep=3`)}`;
   return html`${section(volume.replicas ? 'Scheduled snapshots' : 'Snapshots', real.length ? table(['Node', 'Created', ''], rows(real, 'the snapshot from')) : without)}
     ${former.length ? section('Replaced data', html`${note('Data replaced by a restore, move or migration is kept for 7 days. It isn’t a snapshot of your current data.')}
       ${table(['Node', 'Replaced', ''], rows(former, 'the data that was replaced on'))}`) : ''}`;
@@ -125,7 +125,7 @@ function restore(volume, source, words, others = []) {
       : html`<p>${mark('warning', warning())}</p>
         <p>Apps that use it will stop briefly. The current data is kept on its node for 7 days.</p>
         ${others.length || source.copy ? tick('Only this volume', values, 'only') : ''}`}`,
-    command: () => `pontoon volume restore ${quote(volume.name)}${inNamespace(volume.namespace)}${flags({ ...options(), only: '' })}${options().only ? ' --only' : ''}`,
+    command: () => `pontoon volume restore ${quote(volume.name)}${inNamespace(volume.namespace)}${flags({ ...options(), copy: '', snapshot: source.copy ?? '', only: '' })}${options().only ? ' --only' : ''}`,
     async run(report) {
       const path = `volumes/${encodeURIComponent(volume.namespace)}/${encodeURIComponent(volume.name)}/restore`;
       await work(adminPath(path, options()), undefined, report);

@@ -49,9 +49,11 @@ impl Source for ManagerSource {
             let describe = all.map(|(node, copy)| CopyOfVolume {
                 namespace: copy.namespace,
                 claim: copy.claim,
-                node,
+                node: node.clone(),
                 name: copy.name,
-                is_former: matches!(copy.purpose, CopyPurpose::Former | CopyPurpose::Migration),
+                // A manual snapshot on the volume's own node is no second copy.
+                is_former: matches!(copy.purpose, CopyPurpose::Former | CopyPurpose::Migration)
+                    || (copy.purpose == CopyPurpose::Manual && copy.source == node),
                 at: copy.created.as_second(),
             });
             describe.collect()

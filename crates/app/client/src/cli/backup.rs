@@ -5,12 +5,10 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use jiff::civil::Time;
 use pontoon_backup_types::EVERY_SECONDS;
-use pontoon_backup_types::moment::Moment;
 use pontoon_model::copy_schedule;
 
 use super::restore::{BackupRestore, RehearsalCommand};
-use super::values;
-use super::{ClusterChoice, NamespaceChoice};
+use super::{BackupTime, ClusterChoice, Confirm, StackChoice, values};
 
 /// Options of `backup`.
 #[derive(Args)]
@@ -30,14 +28,16 @@ pub enum BackupCommand {
     )]
     Setup(Box<BackupSetup>),
     /// Back up everything now, or only the volumes you name
-    #[command(after_help = "Examples:\n  pontoon backup now\n  pontoon backup now chat_db")]
+    #[command(
+        after_help = "Examples:\n  pontoon backup now\n  pontoon backup now data\n  pontoon backup now --stack shop"
+    )]
     Now {
-        /// Docker volumes or PersistentVolumeClaims to back up. Volumes mounted by the same pod are
-        /// always backed up together [default: everything]
+        /// Volumes to back up. Volumes mounted by the same pod are
+        /// always backed up together [default: everything, or the volumes of --stack]
         #[arg(value_name = "VOLUME")]
         volumes: Vec<String>,
         #[command(flatten)]
-        namespace: NamespaceChoice,
+        choice: StackChoice,
     },
     /// Restore a whole cluster on this server, including images, volumes and containers
     #[command(
@@ -52,19 +52,19 @@ pub enum BackupCommand {
     Rehearsal(RehearsalCommand),
     /// Restore a database from a dump, replacing its current data
     #[command(
-        after_help = "Examples:\n  pontoon backup load shop_db\n  pontoon backup load shop_db --backup 2026-01-31 --as shop_db_january\n\nYour app keeps running while the dump loads into a temporary volume. The restored data then replaces the old data, which is kept on its node as a snapshot for 7 days."
+        after_help = "Examples:\n  pontoon backup load db\n  pontoon backup load db --backup 2026-01-31 --as january\n\nYour app keeps running while the dump loads into a temporary volume. The restored data then replaces the old data, which is kept on its node as a snapshot for 7 days."
     )]
     Load(BackupLoad),
     /// List the backups at the target
     #[command(
         visible_alias = "list",
-        after_help = "Examples:\n  pontoon backup ls\n  pontoon backup ls db-data -n shop"
+        after_help = "Examples:\n  pontoon backup ls\n  pontoon backup ls data --stack shop"
     )]
     Ls {
-        /// Only list backups of this Docker volume or PersistentVolumeClaim
+        /// Only list backups of this volume [default: all, or those of --stack]
         volume: Option<String>,
         #[command(flatten)]
-        namespace: NamespaceChoice,
+        choice: StackChoice,
     },
     /// Show what is and isn't backed up, and when. Exits with 1 if there is a problem
     #[command(
@@ -85,6 +85,8 @@ pub enum BackupCommand {
         /// File or directory, relative to the volume's root
         #[arg(default_value = "/")]
         path: String,
+        #[command(flatten)]
+        choice: StackChoice,
     },
     /// Download a file or directory from a backup, without changing the volume
     #[command(
@@ -101,6 +103,8 @@ pub enum BackupCommand {
         /// Write a tar archive that preserves owners, modes and times. Required for a directory
         #[arg(long)]
         tar: bool,
+        #[command(flatten)]
+        choice: StackChoice,
     },
     /// Check that backups are complete, read a sample of the data, and repair any damage
     #[command(
@@ -113,66 +117,77 @@ pub enum BackupCommand {
     },
     /// Test backups by restoring them to temporary volumes and starting your apps without a network
     #[command(
-        after_help = "Examples:\n  pontoon backup verify\n  pontoon backup verify chat_db\n\nWithout a volume name, the cluster state and images are tested too. Your running apps aren't affected. The PROOF column shows how far each test got: files, started, healthy or query. To test the restored data with your own query, set the pontoon.io/backup-verify label or annotation on a service or pod. The tests run automatically once a week."
+        after_help = "Examples:\n  pontoon backup verify\n  pontoon backup verify data\n\nWithout a volume name, the cluster state and images are tested too. Your running apps aren't affected. The PROOF column shows how far each test got: files, started, healthy or query. To test the restored data with your own query, set the pontoon.io/backup-verify label or annotation on a service or pod. The tests run automatically once a week."
     )]
     Verify {
-        /// Docker volumes or PersistentVolumeClaims to test. Other volumes in the same backup are
-        /// tested too [default: all]
+        /// Volumes to test. Other volumes in the same backup are
+        /// tested too [default: all, or the volumes of --stack]
         #[arg(value_name = "VOLUME")]
         volumes: Vec<String>,
         #[command(flatten)]
-        namespace: NamespaceChoice,
+        choice: StackChoice,
     },
     /// Delete expired backups to free up space
     #[command(
         after_help = "Examples:\n  pontoon backup prune\n\nThis runs automatically once a day."
     )]
-    Prune,
-    /// Change the password of all backups
+    Prune {
+        #[command(flatten)]
+        confirm: Confirm,
+    },
+    /// Change or show the password of all backups
     #[command(
-        after_help = "Examples:\n  pontoon backup password --new-password-file new.txt\n\nStore the new password outside the cluster first. If the command is interrupted, run it again. If other clusters back up to the same target, run `pontoon backup setup` on each of them with the new password."
+        after_help = "Examples:\n  pontoon backup password --new-password-file new.txt\n  pontoon backup password --show\n\nStore the new password outside the cluster first. If the command is interrupted, run it again. If other clusters back up to the same target, run `pontoon backup setup` on each of them with the new password."
     )]
     Password {
         /// File with the new password
-        #[arg(long, value_name = "FILE")]
-        new_password_file: PathBuf,
+        #[arg(long, value_name = "FILE", required_unless_present = "show")]
+        new_password_file: Option<PathBuf>,
+        /// Print the current password instead
+        #[arg(long, conflicts_with_all = ["new_password_file", "dry_run"])]
+        show: bool,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// Turn off backups. You can still restore existing backups
     #[command(
-        after_help = "Examples:\n  pontoon backup off\n\n`pontoon backup setup` turns them on again."
+        after_help = "Examples:\n  pontoon backup off\n\n`pontoon backup setup` turns them on again. To leave out only one volume, see `pontoon volume set`."
     )]
-    Off,
+    Off {
+        #[command(flatten)]
+        confirm: Confirm,
+    },
 }
 
 /// Options of `backup load`.
 #[derive(Args)]
 pub struct BackupLoad {
-    /// Docker volume or PersistentVolumeClaim that holds the database. Use NAME@NODE if the name
+    /// Volume that holds the database. Use NAME@NODE if the name
     /// exists on several nodes
     pub volume: String,
-    /// Dump to restore, as an ID from `pontoon backup ls`, a date or a time (UTC). A date or time
+    /// Dump to restore, as an ID from `pontoon backup ls`, a date or a time. A date or time
     /// selects the latest dump up to that point
     #[arg(long, value_name = "TIME", default_value = "latest")]
-    pub backup: Moment,
+    pub backup: BackupTime,
     /// Load into a new volume with this name, without changing the database
     #[arg(long = "as", value_name = "NAME")]
     pub new_name: Option<String>,
     #[command(flatten)]
-    pub namespace: NamespaceChoice,
+    pub confirm: Confirm,
+    #[command(flatten)]
+    pub choice: StackChoice,
 }
 
 /// Chooses one backup of a volume.
 #[derive(Args)]
 pub struct SavedVolumeOptions {
-    /// Docker volume or PersistentVolumeClaim that was backed up. You can also name a deleted
+    /// Volume that was backed up. You can also name a deleted
     /// volume
     pub volume: String,
-    /// Backup to read, as an ID, date or time (UTC). A date or time selects the latest backup up to
+    /// Backup to read, as an ID, date or time. A date or time selects the latest backup up to
     /// that point
     #[arg(long, value_name = "TIME", default_value = "latest")]
-    pub time: Moment,
-    #[command(flatten)]
-    pub namespace: NamespaceChoice,
+    pub time: BackupTime,
 }
 
 /// Options of `backup setup`.
@@ -182,13 +197,13 @@ pub struct BackupSetup {
     /// or a directory shared by all nodes [default: the current target]
     pub target: Option<String>,
     /// Time between backups, such as 1h or 7d [default: 24h]
-    #[arg(long, value_name = "TIME", value_parser = interval)]
+    #[arg(long, value_name = "DURATION", value_parser = interval)]
     pub every: Option<u32>,
     /// Time of day to back up, in UTC [default: the time you first ran setup]
     #[arg(long, value_name = "HH:MM", value_parser = time_of_day)]
     pub at: Option<Time>,
     /// Time between restore tests for each volume, or 0 to disable them [default: 7d]
-    #[arg(long, value_name = "TIME", value_parser = interval_or_zero)]
+    #[arg(long, value_name = "DURATION", value_parser = interval_or_zero)]
     pub verify_every: Option<u32>,
     /// Upload limit per job in bytes per second, such as 500K or 20M. Use 0 for no limit
     #[arg(long, value_name = "BYTES", value_parser = rate)]

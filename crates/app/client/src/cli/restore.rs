@@ -4,21 +4,20 @@ use std::net::IpAddr;
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, Subcommand};
-use pontoon_backup_types::moment::Moment;
 use pontoon_model::rehearsal::{ALL_OUTLETS, Outlet};
 use pontoon_model::validate::name::dns_label;
 
 use super::backup::TargetAccess;
-use super::values;
+use super::{BackupTime, Confirm, values};
 
 #[derive(Args)]
 pub struct BackupRestore {
     /// Backup target, as passed to `pontoon backup setup`
     pub target: String,
-    /// Restore to this date or time (UTC), or to the cluster snapshot with this ID. Databases with
+    /// Restore to this date or time, or to the cluster snapshot with this ID. Databases with
     /// point-in-time recovery are restored to exactly that time
     #[arg(long, value_name = "TIME", default_value = "latest")]
-    pub time: Moment,
+    pub time: BackupTime,
     /// Cluster to restore, if the target has more than one. Leave this out to list them
     #[arg(long, value_name = "ID")]
     pub cluster: Option<String>,
@@ -50,6 +49,8 @@ pub struct BackupRestore {
     #[arg(long, value_name = "NAME", value_parser = node_name)]
     pub node_name: Option<String>,
     #[command(flatten)]
+    pub confirm: Confirm,
+    #[command(flatten)]
     pub access: TargetAccess,
 }
 
@@ -67,12 +68,17 @@ pub enum RehearsalCommand {
         /// What to allow
         #[arg(value_name = "NAME", required = true, value_delimiter = ',', value_parser = outlet())]
         outlets: Vec<String>,
+        #[command(flatten)]
+        confirm: Confirm,
     },
     /// End the drill and lift its restrictions, so this cluster can replace the original cluster
     #[command(
         after_help = "Examples:\n  pontoon backup rehearsal promote\n\nStop the original cluster first."
     )]
-    Promote,
+    Promote {
+        #[command(flatten)]
+        confirm: Confirm,
+    },
 }
 
 fn node_name(text: &str) -> Result<String, String> {

@@ -2,30 +2,37 @@
 
 pub mod access;
 mod files;
+mod password;
 mod rehearsal;
+mod selection;
 mod setup;
 mod status;
 mod verify;
 
-use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
 use pontoon_admin_types::data::backups::{
-    BackedUpVolume, Backup, BackupList, BackupResult, BackupRun, CheckRequest, Checked,
-    PasswordRequest, PasswordResult, Pruned, TurnedOff, VolumeSelection,
+    BackedUpVolume, Backup, BackupList, BackupResult, BackupRun, CheckRequest, Checked, Pruned,
+    TurnedOff, VolumeSelection,
 };
-use pontoon_http::percent::encode;
+use pontoon_admin_types::data::volumes::short_name;
+use pontoon_model::stack::StackName;
 use pontoon_units::format_size;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::selection::select;
 pub(super) use self::status::summary;
-use super::namespace_choice::{Subject, choose};
+use super::stack_scope;
 use super::transfer::{run_operation, watch_stored, with_options};
-use crate::cli::{BackupCommand, BackupOptions, Global, NamespaceChoice, OutputFormat};
+use crate::cli::{
+    BackupCommand, BackupOptions, Confirm, Global, OutputFormat, PastTime, Question, StackChoice,
+};
 use crate::client::{DaemonClient, Whole, has_reason, ssh_advice};
 use crate::command::volume::cells::{age, cell, size};
+use crate::command::volume::confirm::{Consent, outline};
+use crate::command::volume::list::retain;
 use crate::output::{self, TextTable};
 
 const PATH: &str = "/pontoon/v1/backups";
@@ -46,16 +53,18 @@ pub(super) async fn run(global: &Global, options: BackupOptions) -> anyhow::Resu
     let (client, output) = (&DaemonClient::choose(global, &cluster).await?, global.output);
     match command {
         BackupCommand::Setup(options) => setup::run(client, output, &options).await?,
-        BackupCommand::Now { volumes, namespace } => {
-            now(client, output, &select(client, &namespace, volumes).await?).await?;
+        BackupCommand::Now { volumes, choice } => {
+            now(client, output, &select(client, &choice, &volumes).await?).await?;
         }
         BackupCommand::Restore(_) => unreachable!("a restore was refused above"),
         BackupCommand::Rehearsal(command) => rehearsal::run(client, output, command).await?,
         BackupCommand::Load(options) => super::volume::load_dump(client, output, options).await?,
-        BackupCommand::Ls { volume, namespace } => list(client, output, &namespace, volume).await?,
-        BackupCommand::Files { saved, path } => files::list(client, output, &saved, &path).await?,
-        BackupCommand::Get { saved, path, file, tar } => {
-            files::get(client, output, &saved, &path, file.as_deref(), tar).await?;
+        BackupCommand::Ls { volume, choice } => list(client, output, &choice, volume).await?,
+        BackupCommand::Files { saved, path, choice } => {
+            files::list(client, output, (&saved, &choice), &path).await?;
+        }
+        BackupCommand::Get { saved, path, file, tar, choice } => {
+            files::get(client, output, (&saved, &choice), &path, file.as_deref(), tar).await?;
         }
         BackupCommand::Status { node } => {
             // A user who may not see everything gets the status of their own volumes.
@@ -69,36 +78,49 @@ pub(super) async fn run(global: &Global, options: BackupOptions) -> anyhow::Resu
             let checked = work(client, "check", &CheckRequest { read_data }).await?;
             output::print_result(output, checked.document(), &check_message(&checked.known))?;
         }
-        BackupCommand::Verify { volumes, namespace } => {
-            let request = select(client, &namespace, volumes).await?;
+        BackupCommand::Verify { volumes, choice } => {
+            let request = select(client, &choice, &volumes).await?;
             verify::print(output, &work(client, "verify", &request).await?)?;
         }
-        BackupCommand::Prune => {
-            let pruned = work(client, "prune", &()).await?;
-            output::print_result(output, pruned.document(), &prune_message(&pruned.known))?;
+        BackupCommand::Prune { confirm } => prune(client, Consent { confirm, output }).await?,
+        BackupCommand::Password { new_password_file: Some(file), confirm, .. } => {
+            password::change(client, Consent { confirm, output }, &file).await?;
         }
-        BackupCommand::Password { new_password_file } => {
-            change_password(client, output, &new_password_file).await?
-        }
-        BackupCommand::Off => {
-            let result = client.post_as::<TurnedOff>(&format!("{PATH}/off"), &()).await?;
-            let message = format!(
-                "backups are off; existing backups in {} are kept. Run `pontoon backup setup` to turn backups on again",
-                result.known.settings.target
-            );
-            output::print_result(output, result.document(), &message)?;
-        }
+        BackupCommand::Password { .. } => password::show(client, output).await?,
+        BackupCommand::Off { confirm } => turn_off(client, Consent { confirm, output }).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn select(
-    client: &DaemonClient,
-    choice: &NamespaceChoice,
-    volumes: Vec<String>,
-) -> anyhow::Result<VolumeSelection> {
-    let namespace = choose(client, choice, Subject::Volumes(&volumes)).await?;
-    Ok(VolumeSelection { namespace, volumes })
+async fn prune(client: &DaemonClient, consent: Consent) -> anyhow::Result<()> {
+    let action = "deletes the backups that have expired, as the daily prune does";
+    // A script needs no list, and the prune itself records why it has failed.
+    let decision = if consent.confirm.dry_run || (Confirm::can_ask() && !consent.confirm.yes) {
+        consent.for_cluster(client, (&format!("{PATH}/prune"), &()), outline(action)).await?
+    } else {
+        consent.confirm.ask(consent.output, &Question::undoable(format!("This {action}.")))?
+    };
+    if decision.is_dry_run() {
+        return Ok(());
+    }
+
+    let pruned = work(client, "prune", &()).await?;
+    output::print_result(consent.output, pruned.document(), &prune_message(&pruned.known))
+}
+
+async fn turn_off(client: &DaemonClient, consent: Consent) -> anyhow::Result<()> {
+    let path = format!("{PATH}/off");
+    let outline = outline("turns off backups for the whole cluster");
+    if consent.for_cluster(client, (&path, &()), outline).await?.is_dry_run() {
+        return Ok(());
+    }
+
+    let result = client.post_as::<TurnedOff>(&path, &()).await?;
+    let message = format!(
+        "backups are off; existing backups in {} are kept. Run `pontoon backup setup` to turn backups on again",
+        result.known.settings.target
+    );
+    output::print_result(consent.output, result.document(), &message)
 }
 
 /// Starts long work, shows its progress and returns its result.
@@ -141,28 +163,6 @@ fn exposure(sentences: &[String]) -> String {
     sentences.iter().flat_map(|sentence| ["\n", sentence]).collect()
 }
 
-/// `pontoon backup password`.
-async fn change_password(
-    client: &DaemonClient,
-    output: OutputFormat,
-    file: &Path,
-) -> anyhow::Result<()> {
-    let request = PasswordRequest { password: access::read(file)?.trim().to_owned() };
-    let result = work::<PasswordResult>(client, "password", &request).await?;
-
-    let message = match result.known.changed {
-        true => {
-            "Changed the password for all backups. The old password no longer works. Store the new password outside the cluster."
-        }
-        false => "The backups already use this password.",
-    };
-    output::print_result(
-        output,
-        result.document(),
-        &format!("{message}{}", exposure(&result.known.exposure)),
-    )
-}
-
 /// `pontoon backup now`.
 async fn now(
     client: &DaemonClient,
@@ -200,14 +200,21 @@ async fn now(
 async fn list(
     client: &DaemonClient,
     output: OutputFormat,
-    choice: &NamespaceChoice,
+    choice: &StackChoice,
     volume: Option<String>,
 ) -> anyhow::Result<()> {
-    let namespace = &choose(client, choice, Subject::Volumes(volume.as_slice())).await?;
     let may_be_target = volume.as_deref().is_some_and(is_target);
-    let volume = volume.map(|volume| format!("&volume={}", encode(&volume))).unwrap_or_default();
+    let stack = match (&volume, &choice.stack) {
+        (None, Some(_)) => Some(stack_scope::require(client, choice).await?.stack),
+        _ => None,
+    };
+    let mut selected = match may_be_target {
+        true => selection::unresolved(choice, volume),
+        false => selection::by_name(client, choice, volume.as_slice()).await?,
+    };
+    let options = [("namespace", Some(selected.namespace)), ("volume", selected.volumes.pop())];
+    let path = with_options(format!("{PATH}/snapshots"), &options);
     let spinner = output::spinner("reading the list of backups");
-    let path = format!("{PATH}/snapshots?namespace={}{volume}", encode(namespace));
     let listed = client.get_as::<BackupList>(&path).await;
     drop(spinner);
 
@@ -221,18 +228,30 @@ async fn list(
         bail!("this node is not in a cluster; {NEW_SERVER_ADVICE}");
     }
 
-    let listed = listed?;
+    let mut listed = listed?;
+    if let Some(stack) = &stack {
+        let own = selection::claims_of(client, stack).await?;
+        let has_own = |backup: &Backup| {
+            backup.volumes.iter().any(|volume| {
+                short_in(volume, stack).is_some()
+                    || (volume.claim.namespace == stack.namespace
+                        && own.contains(&volume.claim.name))
+            })
+        };
+        let kept = listed.known.snapshots.iter().map(has_own).collect();
+        listed = Whole::new(retain(listed.document(), "snapshots", kept))?;
+    }
     output::print(output, listed.document(), |_| {
-        let headings =
-            ["SNAPSHOT", "TIME (UTC)", "AGE", "SIZE", "CONTENT", "NODE", "FILES", "ADDED"];
+        let headings = ["SNAPSHOT", "TIME", "AGE", "SIZE", "CONTENT", "NODE", "FILES", "ADDED"];
         let mut table = TextTable::new(&headings).with_wide_columns(3);
         for snapshot in &listed.known.snapshots {
             table.row(vec![
                 short_id(&snapshot.id),
-                snapshot.time.strftime("%F %T").to_string(),
+                PastTime::format(snapshot.time),
                 age(snapshot.time),
                 format_size(snapshot.bytes),
-                content(snapshot) + if snapshot.damaged { " (damaged)" } else { "" },
+                content(snapshot, stack.as_ref())
+                    + if snapshot.damaged { " (damaged)" } else { "" },
                 snapshot.node.clone(),
                 snapshot.files.to_string(),
                 format_size(snapshot.added),
@@ -252,10 +271,18 @@ fn short_id(id: &str) -> String {
     format!("{id:.8}")
 }
 
-/// What a snapshot holds.
-fn content(snapshot: &Backup) -> String {
-    let name = |BackedUpVolume { claim, docker_name, .. }: &BackedUpVolume| {
-        docker_name.clone().unwrap_or_else(|| format!("{}/{}", claim.namespace, claim.name))
+/// The name of a volume inside a stack, if it has one.
+fn short_in<'v>(volume: &'v BackedUpVolume, stack: &StackName) -> Option<&'v str> {
+    let name = volume.docker_name.as_ref().filter(|_| volume.claim.namespace == stack.namespace)?;
+    short_name(name, &stack.name)
+}
+
+/// What a snapshot holds. The volumes of `stack` have their short names.
+fn content(snapshot: &Backup, stack: Option<&StackName>) -> String {
+    let name = |volume: &BackedUpVolume| {
+        let BackedUpVolume { claim, docker_name, .. } = volume;
+        let name = stack.and_then(|stack| short_in(volume, stack)).or(docker_name.as_deref());
+        name.map_or_else(|| format!("{}/{}", claim.namespace, claim.name), str::to_owned)
     };
     match snapshot.kind.as_str() {
         "node" => format!("containers of {}", snapshot.node),

@@ -138,7 +138,7 @@ fn former_data_note(node: &str, volumes: &[Volume]) -> String {
     };
     format!(
         "volumes that were recovered on other nodes stay there, and {node} keeps their old data as \
-         snapshots for 7 days. {progress}. To list them, run `pontoon volume ls -A --copies`"
+         snapshots for 7 days. {progress}. To list them, run `pontoon volume ls -A --snapshots`"
     )
 }
 

@@ -15,7 +15,9 @@ use pontoon_operations::StoredOperation;
 use pontoon_stacks::StackHost;
 use pontoon_store::while_leading;
 use pontoon_supervisor::supervise;
-use pontoon_volumes::{DataReplacement, RecoverNode, VolumeCoordinator, VolumeMove, run_schedules};
+use pontoon_volumes::{
+    DataReplacement, ManualSnapshot, RecoverNode, VolumeCoordinator, VolumeMove, run_schedules,
+};
 use tokio::task::JoinSet;
 
 use super::{ClusterMember, overlay_policies, tunnel};
@@ -43,6 +45,7 @@ const JOBS: &[(&str, Job)] = &[
     ("cluster-restore", |parts| parts.once_synced(finish_restores(&parts.backups.volumes).boxed())),
     ("volume-moves", |parts| parts.operations::<VolumeMove>(&parts.volumes)),
     ("volume-restores", |parts| parts.operations::<DataReplacement>(&parts.volumes)),
+    ("volume-snapshots", |parts| parts.operations::<ManualSnapshot>(&parts.volumes)),
     ("node-recoveries", |parts| parts.operations::<RecoverNode>(&parts.volumes)),
     ("manual-backups", |parts| parts.operations::<ManualBackup>(&parts.backups)),
     ("database-operations", |parts| parts.operations::<DatabaseOperation>(&parts.databases)),

@@ -15,9 +15,9 @@ use pontoon_admin_types::data::restores::ClusterRestore;
 use pontoon_backup::restore_cluster::{
     ChosenBackup, NewManager, PROGRESS_KEY, RestorePlan, RestoreProgress, RestoreRequest,
 };
-use pontoon_client::cli::BackupRestore;
+use pontoon_client::cli::{BackupRestore, Decision, Question};
 use pontoon_client::command::backup::access::{GivenAccess, variable};
-use pontoon_config::images_in;
+use pontoon_config::{images_in, membership_in};
 use pontoon_daemon::dialects;
 use pontoon_http::full;
 use pontoon_image::ImageStore;
@@ -48,6 +48,11 @@ pub(super) async fn run(
     options: &BackupRestore,
 ) -> anyhow::Result<ExitCode> {
     let wanted = request_of(options)?;
+    if (options.replace || options.confirm.dry_run)
+        && confirm(global, client, options, &wanted).await?.is_dry_run()
+    {
+        return Ok(ExitCode::SUCCESS);
+    }
     if !client.is_up().await && !start_service(global)? {
         return without_daemon(global, options, wanted).await;
     }
@@ -97,6 +102,34 @@ pub(super) async fn run(
     Ok(if progress.is_complete() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+/// Opens the target and chooses the backup, without starting the daemon or downloading anything.
+async fn confirm(
+    global: &Global,
+    client: &DaemonClient,
+    options: &BackupRestore,
+    wanted: &RestoreRequest,
+) -> anyhow::Result<Decision> {
+    let is_member = membership_in(&global.data_dir).exists();
+    let may_resume = is_member && client.get(&status_path()).await.is_ok();
+    ensure!(
+        !is_member || may_resume || options.replace,
+        "this server is already in a cluster; to restore here anyway, add --replace"
+    );
+
+    let backup = ChosenBackup::open(wanted.clone(), &drop::<String>).await?.describe()?;
+    let consequence = match (is_member, options.replace) {
+        (_, true) => " It stops any pods here, and moves any existing cluster state aside.",
+        (false, false) => "",
+        (true, false) => " Without --replace, it only continues this server's earlier restore.",
+    };
+    let effect = format!("This restores the cluster on this server from {backup}.{consequence}");
+    options.confirm.ask(global.output, &Question::undoable(effect))
+}
+
+fn status_path() -> String {
+    format!("/api/v1/namespaces/{NAMESPACE_SYSTEM}/configmaps/{RESTORE_STATUS_NAME}")
+}
+
 fn request_of(options: &BackupRestore) -> anyhow::Result<RestoreRequest> {
     let GivenAccess { password, credentials, region, ca_certificate } =
         GivenAccess::read(&options.access, variable)?;
@@ -113,7 +146,7 @@ fn request_of(options: &BackupRestore) -> anyhow::Result<RestoreRequest> {
     Ok(RestoreRequest {
         repository: Repository { credentials, region, ca_certificate, ..plain },
         cluster: options.cluster.clone(),
-        moment: options.time.clone(),
+        moment: options.time.resolve()?,
         advertise_addr: options.advertise_addr,
         nodes: options.wait_for_nodes.into(),
         allow_empty: options.allow_empty,
@@ -188,7 +221,7 @@ async fn default_address() -> anyhow::Result<IpAddr> {
 
 /// Shows the leader's progress, until it has done all that it can.
 async fn follow(client: &DaemonClient, plan: &RestorePlan) -> anyhow::Result<RestoreProgress> {
-    let path = format!("/api/v1/namespaces/{NAMESPACE_SYSTEM}/configmaps/{RESTORE_STATUS_NAME}");
+    let path = status_path();
     let spinner = output::spinner("waiting for the manager");
     let (mut answered, mut shown, mut must_invite) = (Instant::now(), 0, plan.nodes > 1);
     loop {

@@ -112,7 +112,7 @@ def a_difference_is_found_and_repaired(cluster: Cluster, _: Client) -> None:
     found = cluster.manager.refusal(f"pontoon volume verify {CLAIM}")
     check("differ by 1 MiB" in found, found)
 
-    cluster.manager.sh(f"pontoon volume verify {CLAIM} --repair")
+    cluster.manager.sh(f"pontoon volume verify {CLAIM} --repair --yes")
 
 
 def a_wiped_writer_is_never_used(cluster: Cluster, _: Client) -> None:
@@ -167,8 +167,8 @@ def conversions_and_a_restore_keep_the_data(cluster: Cluster, client: Client) ->
     # The restore drops the rows since the archive, and its former data has them.
     cluster.scale(0)
     manager.sh(f"pontoon volume restore {CLAIM} db.tar")
-    former = manager.sh("pontoon volume ls --copies | awk '/former/ {print $2}' | sort | tail -1")
-    manager.sh(f"pontoon volume restore {CLAIM} --copy {former}")
+    former = manager.sh("pontoon volume ls --snapshots | awk '/former/ {print $2}' | sort | tail -1")
+    manager.sh(f"pontoon volume restore {CLAIM} --snapshot {former}")
     cluster.scale(1)
 
 

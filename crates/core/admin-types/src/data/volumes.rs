@@ -22,6 +22,9 @@ pub struct Volume {
     /// The name that commands accept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// The stack that created the volume or, failing that, mounts it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
     /// The name of the PersistentVolume.
     #[serde(skip_serializing_if = "Omittable::is_omitted")]
     pub volume: Omittable<String>,
@@ -45,6 +48,55 @@ pub struct Volume {
     pub problem: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<Vec<VolumeReplica>>,
+}
+
+/// A stack's volume `shop_data` is called `data` inside the stack `shop`.
+#[must_use]
+pub fn short_name<'n>(name: &'n str, stack: &str) -> Option<&'n str> {
+    name.strip_prefix(stack)?.strip_prefix('_').filter(|short| !short.is_empty())
+}
+
+/// The volume that a typed name means.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ResolvedVolume {
+    /// The name for other requests. It's the typed name if no volume matches.
+    pub name: String,
+    /// The claim of an existing volume with that name.
+    pub claim: Option<String>,
+    /// The volume's stack, if the typed name was the short one.
+    pub stack: Option<String>,
+}
+
+/// What a destructive request would do. It's the response if `/preview` is added to the path.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Preview {
+    /// The text after "This", as in `deletes the volume shop_data`.
+    pub action: String,
+    /// Whether it can't be undone.
+    pub permanent: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+/// A volume's options after `pontoon volume set`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct VolumeSettings {
+    /// The snapshot schedule.
+    pub schedule: Option<String>,
+    /// The value of `pontoon.io/backup`.
+    pub backup: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RemovedSnapshots {
+    /// One for each volume of the snapshot.
+    pub removed: Vec<VolumeSnapshot>,
 }
 
 /// One node's copy of a replicated volume.
@@ -72,7 +124,7 @@ pub struct VolumeSnapshot {
     /// The other claims that were captured at the same moment.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub set: Vec<String>,
-    /// `schedule`, `backup`, `former` or `migration`.
+    /// `manual`, `schedule`, `backup`, `former` or `migration`.
     pub purpose: String,
     /// The node that had the volume.
     pub source: String,
@@ -81,7 +133,7 @@ pub struct VolumeSnapshot {
     pub expires: Option<Timestamp>,
     pub consistent: bool,
     pub totals: FileTotals,
-    /// Only for an export.
+    /// Only for an export or a new manual snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -134,6 +186,9 @@ pub struct DeletedList {
 pub struct DeletedEntry {
     pub namespace: String,
     pub name: String,
+    /// The existing stack whose name the volume's starts with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
     pub id: String,
     pub node: String,
     pub kind: String,

@@ -11,6 +11,7 @@ use pontoon_admin_types::data::backups::{
     BackedUpVolume, Backup, BackupList, BackupResult, BackupRun, Checked, ClaimReference, Pruned,
 };
 use pontoon_admin_types::data::variant_name;
+use pontoon_admin_types::data::volumes::Preview;
 use pontoon_backup_types::{BackupSettings, FailureKind, JOB_CHECK, JOB_IMAGES};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::backup::requests::{JobError, Outcome, client};
@@ -294,6 +295,29 @@ impl BackupCoordinator {
     /// # Errors
     /// When backups are not set up, the target does not work, or the repository is damaged.
     pub async fn prune(&self, report: Arc<ReportStep>) -> Result<Pruned, RpcError> {
+        let occasion = self.begin_prune(report).await?;
+        let pruned = self.prune_now(&occasion).await;
+        let result = pruned.as_ref().map(|pruned| sized(pruned.size)).map_err(Clone::clone);
+        self.record_quietly(&Job::Prune, &result).await;
+        Ok(pruned?)
+    }
+
+    /// What [`Self::prune`] would do.
+    ///
+    /// # Errors
+    /// When it would fail before it deletes anything.
+    pub async fn preview_prune(&self) -> Result<Preview, RpcError> {
+        let occasion = self.begin_prune(Arc::new(drop::<String>)).await?;
+        let expired = self.list_expired(&occasion).await?;
+        let ids = expired.iter().map(|id| format!("\n  {:.8}", split_snapshot_id(id).0));
+        let action = match expired.is_empty() {
+            true => "deletes no backups, because none has expired. It frees unused data".to_owned(),
+            false => format!("deletes these expired backups:{}", String::from_iter(ids)),
+        };
+        Ok(Preview { action, ..Preview::default() })
+    }
+
+    async fn begin_prune(&self, report: Arc<ReportStep>) -> Result<Occasion, RpcError> {
         let occasion = self.begin(report).await?;
         if pontoon_deletions::are_held() {
             return Err(RpcError::conflict(pontoon_deletions::HELD_MESSAGE));
@@ -304,11 +328,7 @@ impl BackupCoordinator {
                  see how to repair it",
             ));
         }
-
-        let pruned = self.prune_now(&occasion).await;
-        let result = pruned.as_ref().map(|pruned| sized(pruned.size)).map_err(Clone::clone);
-        self.record_quietly(&Job::Prune, &result).await;
-        Ok(pruned?)
+        Ok(occasion)
     }
 
     /// Checks and repairs the repository. After damage, only a check of all data ends the problem.

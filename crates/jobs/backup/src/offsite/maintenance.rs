@@ -10,6 +10,8 @@ use pontoon_apiserver::ListOptions;
 use pontoon_backup_types::FailureKind;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::backup::requests::{JobError, client};
+use pontoon_data_wire::backup_layout::TaggedSnapshot;
+use pontoon_data_wire::wal_archive::ArchiveSnapshot;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_restic::{Client, Reason};
 use pontoon_store::Read;
@@ -63,6 +65,26 @@ impl BackupCoordinator {
         failure.map_or(Ok(total), |error| Err(error.into()))
     }
 
+    /// The snapshots that a prune would remove now. Changes nothing.
+    pub(super) async fn list_expired(&self, occasion: &Occasion) -> Result<Vec<String>, JobError> {
+        let repository = read_repository(&self.volumes.objects).await?;
+        let client = client(&repository, occasion.is_awaited, &occasion.report);
+        let inventory = self.inventory(&repository).await?;
+        let damage = self.known_damage().await?;
+
+        let Listing { snapshots, archives, mut vanished, .. } =
+            Listing::take(&client, &inventory).await?;
+        let confirmed = self.confirmed_losses().await?;
+        vanished.retain(|id| !confirmed.contains(id));
+        check_complete(&vanished)?;
+
+        let mut owner = self.owner().await?;
+        let now = pontoon_clock::expiry_time();
+        owner.missing = missing(&snapshots, &owner, now);
+        let archives = own_archives(&archives, &snapshots, &owner, now);
+        Ok(expired_ids(&snapshots, &archives, &owner, &damage, now))
+    }
+
     /// Applies the retention, and leaves exactly the retained snapshots in the inventory. Returns
     /// how many it has removed.
     async fn forget_expired(
@@ -78,14 +100,7 @@ impl BackupCoordinator {
         let (lost, unconfirmed): (Vec<_>, Vec<_>) =
             vanished.into_iter().partition(|id| confirmed.contains(id));
         inventory.remove_snapshots(&lost).await?;
-        if !unconfirmed.is_empty() {
-            let message = format!(
-                "{}, so nothing was pruned; put the missing files back on the backup target, or \
-                 run `pontoon backup check`",
-                describe_missing(&unconfirmed)
-            );
-            return Err(JobError::new(FailureKind::Damaged, message));
-        }
+        check_complete(&unconfirmed)?;
 
         let mut owner = self.owner().await?;
         let now = pontoon_clock::expiry_time();
@@ -95,11 +110,8 @@ impl BackupCoordinator {
             owner.missing = found;
         }
 
-        let mut forgotten = damage.spare_intact(&snapshots, |all| expired(all, &owner, now));
         let archives = own_archives(&archives, &snapshots, &owner, now);
-        forgotten.extend(
-            ArchiveRetention::new(&snapshots, &owner, now, &|id| damage.has(id)).expired(&archives),
-        );
+        let forgotten = expired_ids(&snapshots, &archives, &owner, damage, now);
 
         let settled = BTreeSet::from_iter(known.iter().chain(&forgotten));
         let own = own_snapshots(&snapshots, &owner, now).into_iter().map(|own| &own.snapshot.id);
@@ -161,6 +173,33 @@ impl BackupCoordinator {
         };
         Ok(())
     }
+}
+
+/// Nothing is pruned while snapshots are missing whose loss no check has confirmed.
+fn check_complete(unconfirmed: &[String]) -> Result<(), JobError> {
+    if unconfirmed.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "{}, so nothing was pruned; put the missing files back on the backup target, or run \
+         `pontoon backup check`",
+        describe_missing(unconfirmed)
+    );
+    Err(JobError::new(FailureKind::Damaged, message))
+}
+
+fn expired_ids(
+    snapshots: &[TaggedSnapshot],
+    archives: &[&ArchiveSnapshot],
+    owner: &Owner,
+    damage: &KnownDamage,
+    now: Timestamp,
+) -> Vec<String> {
+    let mut ids = damage.spare_intact(snapshots, |all| expired(all, owner, now));
+    ids.extend(
+        ArchiveRetention::new(snapshots, owner, now, &|id| damage.has(id)).expired(archives),
+    );
+    ids
 }
 
 /// Prunes one repository. The outer error is the store's, and the inner one the repository's.

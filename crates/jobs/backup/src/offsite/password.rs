@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pontoon_admin_types::data::backups::{self, PasswordResult};
+use pontoon_admin_types::data::volumes::Preview;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::backup::requests::{JobError, client};
 use pontoon_restic::{Repository, Secret};
@@ -17,7 +18,31 @@ const PASSWORD_BYTES_MAX: usize = 1024;
 
 pub type PasswordRequest = backups::PasswordRequest<Secret>;
 
+fn check_length(password: &Secret) -> Result<(), RpcError> {
+    if !(1..=PASSWORD_BYTES_MAX).contains(&password.expose().len()) {
+        return Err(RpcError::bad_request("the new password is empty, or over 1,024 bytes"));
+    }
+    Ok(())
+}
+
 impl BackupCoordinator {
+    /// What [`Self::change_password`] would do.
+    ///
+    /// # Errors
+    /// When backups are not set up, or the password is invalid.
+    pub async fn preview_password(&self, request: PasswordRequest) -> Result<Preview, RpcError> {
+        check_length(&request.password)?;
+        self.begin(Arc::new(drop::<String>)).await?;
+        let Repository { target, password, .. } = read_repository(&self.volumes.objects).await?;
+        let action = match password == request.password {
+            true => format!("keeps the password of the backups in {target}, which is the same"),
+            false => format!(
+                "changes the password of all backups in {target}. The old password stops working"
+            ),
+        };
+        Ok(Preview { action, ..Preview::default() })
+    }
+
     /// Replaces the password of all backups. A second call finishes an interrupted one.
     ///
     /// # Errors
@@ -27,9 +52,7 @@ impl BackupCoordinator {
         PasswordRequest { password }: PasswordRequest,
         report: Arc<ReportStep>,
     ) -> Result<PasswordResult, RpcError> {
-        if !(1..=PASSWORD_BYTES_MAX).contains(&password.expose().len()) {
-            return Err(RpcError::bad_request("the new password is empty, or over 1,024 bytes"));
-        }
+        check_length(&password)?;
         self.begin(Arc::clone(&report)).await?;
         let objects = &self.volumes.objects;
         let mut has_changed = self.remove_former_password(&report).await?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use pontoon_admin_types::data::backups::{self, SetupResult, TurnedOff};
+use pontoon_admin_types::data::volumes::Preview;
 use pontoon_backup_types::{BackupSettings, EVERY_SECONDS, VERIFY_SECONDS};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_data_wire::backup::requests::client;
@@ -242,6 +243,18 @@ impl BackupCoordinator {
         write_settings(&self.volumes.objects, &settings).await?;
         self.remove_caches().await;
         Ok(TurnedOff { settings })
+    }
+
+    /// What [`Self::turn_off`] would do.
+    ///
+    /// # Errors
+    /// When backups are not set up.
+    pub async fn preview_off(&self) -> Result<Preview, RpcError> {
+        let action = format!(
+            "turns off backups for the whole cluster. Existing backups in {} are kept",
+            self.settings().await?.target
+        );
+        Ok(Preview { action, ..Preview::default() })
     }
 }
 

@@ -1,6 +1,7 @@
 //! The first server's part of a restore. Nothing of the server changes before
 //! [`NewManager::install`], so a restore that fails until then leaves it as it was.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use pontoon_config::{membership_in, secrets_keys_in};
 use pontoon_data_wire::backup::staging::{Staging, remove_leftovers};
 use pontoon_data_wire::backup_layout::{
     BackupKind, CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, IMAGES_PATH, STORE_FILE,
-    TaggedSnapshot,
+    SavedVolume, TaggedSnapshot,
 };
 use pontoon_data_wire::wal_archive::ArchiveSnapshot;
 use pontoon_distribution::Images;
@@ -120,6 +121,23 @@ impl ChosenBackup {
         (plan.nodes, plan.allow_empty) = (request.nodes, request.allow_empty);
         plan.write(objects).await?;
         Ok(Some(json!(ClusterRestore { plan, ..Default::default() })))
+    }
+
+    /// Names the backup that would be restored, and lists its volumes.
+    ///
+    /// # Errors
+    /// When there is no such backup.
+    pub fn describe(&self) -> Result<String, RpcError> {
+        let state = self.state()?;
+        let saved = companions(&self.snapshots, state, &self.request.moment).into_iter();
+        let volumes = saved.flat_map(|saved| &saved.tags.volumes).map(SavedVolume::title);
+        let volumes = Vec::from_iter(volumes.collect::<BTreeSet<_>>());
+        Ok(format!(
+            "the backup {} of {:.0} (volumes with backups: {})",
+            short_id(&state.snapshot.id),
+            state.snapshot.time,
+            if volumes.is_empty() { "none".to_owned() } else { volumes.join(", ") }
+        ))
     }
 
     fn state(&self) -> Result<&TaggedSnapshot, RpcError> {

@@ -14,6 +14,7 @@ use pontoon_model::replicated::{Replication, is_replicated};
 use pontoon_model::volumes::{VolumeState, only_node};
 
 use super::Claims;
+use super::names::stack_of;
 use crate::coordinator::named::shown_name;
 use crate::needs::{Need, VolumeNeeds, running_operations};
 use crate::snapshots::describe_copy;
@@ -48,7 +49,9 @@ impl Claims<'_> {
                 name: claim.metadata.name.clone().unwrap_or_default(),
             };
             let mut item = describe(&claim, &volumes, copies.remove(&name).unwrap_or_default());
-            item.users = Some(users(needs.of(&claim)));
+            let needs = needs.of(&claim);
+            item.stack = stack_of(&claim, &needs, &cache);
+            item.users = Some(users(needs));
             items.push(item);
         }
         // The remaining copies belong to deleted claims.
@@ -96,6 +99,7 @@ fn describe(
         claim: claim.metadata.name.clone().unwrap_or_default(),
         copies,
         name: Some(shown_name(claim).to_owned()),
+        stack: None,
         volume: volume.cloned().into(),
         node: found.and_then(only_node).map(str::to_owned).into(),
         capacity: capacity.filter(|_| has_limit).map(|quantity| quantity.0.clone()).into(),

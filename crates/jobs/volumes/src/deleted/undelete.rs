@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pontoon_admin_types::data::Omittable;
-use pontoon_admin_types::data::volumes::{DeletedEntry, UndeletedVolume};
+use pontoon_admin_types::data::volumes::{DeletedEntry, Preview, UndeletedVolume};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::records_named;
 use pontoon_data_wire::ClaimName;
@@ -28,6 +28,14 @@ pub enum UndeleteTarget {
 }
 
 impl UndeleteTarget {
+    /// The name that the volume will have.
+    fn name<'n>(&'n self, choice: &'n DeletedChoice) -> &'n str {
+        match self {
+            Self::NewName(name) => name,
+            _ => choice.name_and_node().0.unwrap_or_default(),
+        }
+    }
+
     /// Fails unless the user has agreed to replace the data of the volume that has this name.
     fn check_replaces(&self, name: &str) -> Result<(), RpcError> {
         Err(RpcError::conflict(match self {
@@ -61,38 +69,15 @@ impl DeletedVolumes<'_> {
             warnings.push(format!("older deleted volumes have this name, too; {advice}"));
         }
 
-        let typed = choice.name_and_node().0.unwrap_or_default();
-        let name = match target {
-            UndeleteTarget::NewName(name) => name.as_str(),
-            _ => typed,
-        };
-        let namespace = choice.namespace.clone().unwrap_or_default();
-        let source = DataSource::Deleted {
-            name: typed.to_owned(),
-            id: newest.id(),
-            node: newest.node.clone(),
-            is_replicated: newest.volume.kind.is_image(),
-        };
-        let namesake = self.namesake(newest, &namespace, name).await?;
-        let replaced = namesake.is_some();
-        let replacement = match namesake {
-            Some(claim) => {
-                target.check_replaces(name).map(|()| DataReplacement::new(claim, source))?
-            }
-            None => {
-                let is_renamed = matches!(target, UndeleteTarget::NewName(_));
-                let destination = Destination::New { name: is_renamed.then(|| name.to_owned()) };
-                let claim = ClaimName { namespace, name: typed.to_owned() };
-                DataReplacement { destination, ..DataReplacement::new(claim, source) }
-            }
-        };
+        let replacement = self.plan(newest, choice, target).await?;
+        let replaced = replacement.destination == Destination::Existing;
         let restored = replacement.perform(self.coordinator, report).await?;
 
         warnings.extend(restored.warning.get().cloned());
         let former_copy = restored.undo.first().map(|undo| undo.copy.clone());
         Ok(UndeletedVolume {
             volume: DeletedEntry {
-                name: name.to_owned(),
+                name: target.name(choice).to_owned(),
                 node: restored.node,
                 ..newest.describe()
             },
@@ -101,6 +86,46 @@ impl DeletedVolumes<'_> {
             undo: restored.undo,
             warning: joined(&warnings),
         })
+    }
+
+    /// What [`Self::undelete`] would do.
+    ///
+    /// # Errors
+    /// When there is no such volume, or its name is taken.
+    pub async fn preview_undelete(
+        self,
+        choice: &DeletedChoice,
+        target: &UndeleteTarget,
+    ) -> Result<Preview, RpcError> {
+        let (all, warnings) = self.find_deleted(choice).await;
+        let newest = choose(&all, choice)?.ok_or_else(|| choice.not_found(&warnings))?;
+        let replacement = self.plan(newest, choice, target).await?;
+        Box::pin(replacement.preview(self.coordinator, false)).await
+    }
+
+    async fn plan(
+        self,
+        deleted: &Found,
+        choice: &DeletedChoice,
+        target: &UndeleteTarget,
+    ) -> Result<DataReplacement, RpcError> {
+        let typed = choice.name_and_node().0.unwrap_or_default();
+        let name = target.name(choice);
+        let namespace = choice.namespace.clone().unwrap_or_default();
+        let source = DataSource::Deleted {
+            name: typed.to_owned(),
+            id: deleted.id(),
+            node: deleted.node.clone(),
+            is_replicated: deleted.volume.kind.is_image(),
+        };
+        if let Some(claim) = self.namesake(deleted, &namespace, name).await? {
+            return target.check_replaces(name).map(|()| DataReplacement::new(claim, source));
+        }
+
+        let is_renamed = matches!(target, UndeleteTarget::NewName(_));
+        let destination = Destination::New { name: is_renamed.then(|| name.to_owned()) };
+        let claim = ClaimName { namespace, name: typed.to_owned() };
+        Ok(DataReplacement { destination, ..DataReplacement::new(claim, source) })
     }
 
     /// The claim of the volume that has this name now. If several nodes have such a volume of

@@ -90,8 +90,8 @@ fn way_out(data: &HeldData, node: &str) -> String {
     };
     format!(
         "its files return if node {node} does. Otherwise, restore an archive with `pontoon volume \
-         restore {}{namespace} FILE`, or start with an empty volume by running `kubectl delete pvc \
-         {}{namespace}`",
+         restore {}{namespace} FILE`, or start with an empty volume by running `pontoon volume rm \
+         {}{namespace} --force`",
         data.name, claim.name
     )
 }

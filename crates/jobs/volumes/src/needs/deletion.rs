@@ -102,7 +102,7 @@ pub async fn running_operations(
 
 /// Whether a volume has no data left that a deletion could lose. Deleting its claim is how users
 /// start over.
-pub(super) fn is_lost(volume: &PersistentVolume, cache: &Cache) -> bool {
+pub(crate) fn is_lost(volume: &PersistentVolume, cache: &Cache) -> bool {
     let mut annotations = volume.metadata.annotations.iter();
     annotations.any(|all| all.contains_key(ANNOTATION_AWAITS_RESTORE))
         || only_node(volume).is_some_and(|node| is_out_of_service(cache, node))

@@ -84,16 +84,8 @@ impl Attempt<'_> {
         overwrites: bool,
         is_done: bool,
     ) -> Result<RestoredVolume, RpcError> {
-        let backup = match self.request.source {
-            DataSource::Backup { .. } => {
-                Some(OpenedSource::open(self.volumes, self.request).await?)
-            }
-            _ => None,
-        };
-        let backup = match &backup {
-            Some(OpenedSource::Backup(backup)) => Some(&**backup),
-            _ => None,
-        };
+        let backup = self.bind_backup().await?;
+        let backup = backup.as_deref();
         let target = self.bind_target(backup, other_path)?;
         let node = &target.node;
         let path = &target.directory.path;
@@ -107,14 +99,7 @@ impl Attempt<'_> {
 
         self.lock_bind(&target).await?;
         let restorer = BindRestorer::new(self.volumes);
-        let found = restorer.ask_bind(&target, BindStep::Inspect).await?;
-        if found.has_files && !overwrites {
-            return Err(RpcError::conflict(format!(
-                "{path} has files on node {node}; add --overwrite to move the existing files \
-                 aside, or --as DIRECTORY to restore somewhere else"
-            )));
-        }
-        restorer.pods_to_stop(&target, &found)?;
+        let found = self.inspect_bind(&target, overwrites).await?;
 
         let report =
             |step: String| (self.report)(format!("restoring {path} on node {node}, {step}"));
@@ -132,11 +117,56 @@ impl Attempt<'_> {
         };
 
         result.undo = Vec::from_iter(former.as_deref().and_then(former_name).map(|copy| Undo {
-            command: format!("pontoon volume restore {path}@{node} --copy {copy}"),
+            command: format!("pontoon volume restore {path}@{node} --snapshot {copy}"),
             copy: copy.to_owned(),
         }));
         result.former = former.into();
         Ok(result)
+    }
+
+    /// Runs the checks of [`Self::replace_bind`], and names the directory and its node.
+    pub(super) async fn preview_bind(
+        &self,
+        other_path: Option<&str>,
+        overwrites: bool,
+    ) -> Result<String, RpcError> {
+        let backup = self.bind_backup().await?;
+        let target = self.bind_target(backup.as_deref(), other_path)?;
+        let found = self.inspect_bind(&target, overwrites).await?;
+        if backup.is_none() {
+            self.revert_step(&target, &found)?;
+        }
+        Ok(format!("{} on node {}", target.directory.path, target.node))
+    }
+
+    /// `None` if the directory gets its former files back.
+    async fn bind_backup(&self) -> Result<Option<Box<VolumeBackup>>, RpcError> {
+        if !matches!(self.request.source, DataSource::Backup { .. }) {
+            return Ok(None);
+        }
+        Ok(match OpenedSource::open(self.volumes, self.request).await? {
+            OpenedSource::Backup(backup) => Some(backup),
+            _ => None,
+        })
+    }
+
+    /// Fails unless the directory's files may be replaced.
+    async fn inspect_bind(
+        &self,
+        target: &BindTarget,
+        overwrites: bool,
+    ) -> Result<BindAnswer, RpcError> {
+        let restorer = BindRestorer::new(self.volumes);
+        let found = restorer.ask_bind(target, BindStep::Inspect).await?;
+        if found.has_files && !overwrites {
+            return Err(RpcError::conflict(format!(
+                "{} has files on node {}; add --overwrite to move the existing files aside, or \
+                 --as DIRECTORY to restore somewhere else",
+                target.directory.path, target.node
+            )));
+        }
+        restorer.pods_to_stop(target, &found)?;
+        Ok(found)
     }
 
     fn bind_target(
@@ -184,7 +214,7 @@ impl Attempt<'_> {
                 Ok(BindStep::Revert { name: name.clone() })
             }
             _ => Err(RpcError::not_found(format!(
-                "{} has no such copy on node {}; it has: {}",
+                "{} has no such snapshot on node {}; it has: {}",
                 target.directory.path,
                 target.node,
                 if found.formers.is_empty() { "none".to_owned() } else { found.formers.join(", ") }

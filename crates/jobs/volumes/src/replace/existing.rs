@@ -20,7 +20,9 @@ use crate::sets;
 impl Attempt<'_> {
     pub(super) async fn replace_existing(&self) -> Result<RestoredVolume, RpcError> {
         let source = OpenedSource::open(self.volumes, self.request).await?;
-        let volumes = self.lock_set(&source).await?;
+        let claims = self.claims_of(&source);
+        self.lock_claims(&claims).await?;
+        let volumes = self.find_set(&claims).await?;
         self.request.check_unrecovered(&volumes[0].node)?;
         Cutover::new(self.volumes).check_application(&volumes[0]).await?;
         let node = self.choose_node(&source, &volumes).await?;
@@ -63,15 +65,15 @@ impl Attempt<'_> {
             ReplicatedVolumes::new(self.volumes).replicate_again(&local, self.report).await;
 
         let former = "the operation was interrupted, so it can take 10 minutes until `pontoon \
-                      volume ls --copies` lists the replaced data";
+                      volume ls --snapshots` lists the replaced data";
         let mut result = self.result_for(&claims, &first.node);
         let lost_list = self.request.note_on_lost_list();
         add_warnings(&mut result, [unreplicated, leftover, lost_list, Some(former.to_owned())]);
         Ok(result)
     }
 
-    /// Locks and finds the claim's volume, and the others that the source has data for.
-    async fn lock_set(&self, source: &OpenedSource) -> Result<Vec<ClaimedVolume>, RpcError> {
+    /// The requested claim, followed by the others that the source has data for.
+    pub(super) fn claims_of(&self, source: &OpenedSource) -> Vec<ClaimName> {
         let claim = &self.request.claim;
         let mut claims = vec![claim.clone()];
         if let DataSource::Copy { only: false, .. } | DataSource::Backup { only: false, .. } =
@@ -79,8 +81,14 @@ impl Attempt<'_> {
         {
             claims.extend(source.other_claims(claim));
         }
-        self.lock_claims(&claims).await?;
+        claims
+    }
 
+    pub(super) async fn find_set(
+        &self,
+        claims: &[ClaimName],
+    ) -> Result<Vec<ClaimedVolume>, RpcError> {
+        let claim = &self.request.claim;
         let mut volumes = vec![self.volumes.find(claim).await?];
         for other in &claims[1..] {
             volumes.push(self.volumes.find(other).await.map_err(|error| {
@@ -94,7 +102,7 @@ impl Attempt<'_> {
         Ok(volumes)
     }
 
-    async fn choose_node(
+    pub(super) async fn choose_node(
         &self,
         source: &OpenedSource,
         volumes: &[ClaimedVolume],
@@ -199,7 +207,7 @@ fn undo(formers: &[VolumeCopy], typed_name: impl Fn(&VolumeCopy) -> String) -> V
         }
 
         let mut command =
-            format!("pontoon volume restore {} --copy {}", typed_name(copy), copy.name);
+            format!("pontoon volume restore {} --snapshot {}", typed_name(copy), copy.name);
         if !is_whole {
             command += " --only";
         }
@@ -233,12 +241,15 @@ mod tests {
     #[test]
     fn the_undo_brings_back_every_volume_of_a_set() {
         let together = [["data", "1", "a"], ["wal", "1", "a"]];
-        assert_eq!(commands("shop", &together), ["data --copy 1 -n shop"]);
+        assert_eq!(commands("shop", &together), ["data --snapshot 1 -n shop"]);
 
         let apart = [["data", "1", "a"], ["wal", "1", "b"]];
-        assert_eq!(commands("default", &apart), ["data --copy 1 --only", "wal --copy 1 --only"]);
+        assert_eq!(
+            commands("default", &apart),
+            ["data --snapshot 1 --only", "wal --snapshot 1 --only"]
+        );
 
         let replicated = [["data", "1", "a"], ["wal", "2", "a"]];
-        assert_eq!(commands("default", &replicated), ["data --copy 1", "wal --copy 2"]);
+        assert_eq!(commands("default", &replicated), ["data --snapshot 1", "wal --snapshot 2"]);
     }
 }

@@ -34,8 +34,8 @@ impl Snapshots<'_> {
         match silent.filter(|_| name.is_none()) {
             None => Ok(stored),
             Some(node) => Err(RpcError::unavailable(format!(
-                "node {node} is not responding, and may have a newer copy; try again, or choose a \
-                 copy with `pontoon volume restore --copy` (see `pontoon volume ls --copies`)"
+                "node {node} is not responding, and may have a newer snapshot; try again, or \
+                 choose one with --snapshot NAME (see `pontoon volume ls --snapshots`)"
             ))),
         }
     }
@@ -53,20 +53,20 @@ pub(crate) fn named_copy<'s>(
         let which = name.map_or_else(String::new, |name| format!(" {name:?}"));
         if newest_copy(stored, claim, name, true, now).is_some() {
             return RpcError::conflict(format!(
-                "the copy{which} of {claim} is missing other volumes that would be restored with \
-                 it; add --only to restore just this volume"
+                "the snapshot{which} of {claim} is missing other volumes that would be restored \
+                 with it; add --only to restore just this volume"
             ));
         }
         if let Some(former) = newest_former(stored, claim).filter(|_| name.is_none()) {
             return RpcError::conflict(format!(
-                "{claim} only has copies from before it was moved or restored; to restore the \
-                 newest one, use --copy {}",
+                "{claim} only has snapshots from before it was moved or restored; to restore the \
+                 newest one, use --snapshot {}",
                 former.name
             ));
         }
         RpcError::not_found(format!(
-            "copy{which} of {claim} not found on any reachable node; see `pontoon volume ls \
-             --copies`, or restore a backup with --backup"
+            "snapshot{which} of {claim} not found on any reachable node; see `pontoon volume ls \
+             --snapshots`, or restore a backup with --backup"
         ))
     })
 }

@@ -327,6 +327,13 @@ impl Schedules {
         daily::without_second_copy(&self.coordinator.view.read(), settings.as_ref())
     }
 
+    /// A manual snapshot only expires once its volume is deleted.
+    fn is_kept_on_request(&self, copy: &VolumeCopy) -> bool {
+        let cache = self.coordinator.view.read();
+        let exists = |name: &String| cache.get::<PersistentVolume>(None, name).is_some();
+        copy.purpose == CopyPurpose::Manual && copy.volume.iter().any(exists)
+    }
+
     /// Deletes expired copies, and updates the expiry times of other copies.
     async fn review(&self, scheduled: &[ScheduledSet], stored: &BTreeMap<String, StoredVolumes>) {
         let now = Timestamp::now();
@@ -346,7 +353,9 @@ impl Schedules {
         for (node, stored) in all_stored {
             let mut by_claim: BTreeMap<(ClaimName, bool), Vec<VolumeCopy>> = BTreeMap::new();
             for copy in &stored.copies {
-                if copy.is_automatic && copy.volume.iter().any(|it| kept_daily.contains(it)) {
+                let is_daily =
+                    copy.is_automatic && copy.volume.iter().any(|it| kept_daily.contains(it));
+                if is_daily || self.is_kept_on_request(copy) {
                     continue;
                 }
                 let key = (ClaimName::of(copy), sets::is_whole(copy, &stored.copies));

@@ -36,7 +36,7 @@ impl Candidates {
             }
             Err(error) => Err(RpcError::unavailable(format!(
                 "can't read the backups, which may have the newest data: {}; try again, or choose \
-                 a snapshot with `pontoon volume restore --copy`",
+                 a snapshot with `pontoon volume restore --snapshot`",
                 error.message
             ))),
         }

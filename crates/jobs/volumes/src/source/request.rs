@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_admin_types::data::restores::RestoredVolume;
+use pontoon_admin_types::data::volumes::Preview;
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::node_of_claim;
@@ -61,6 +62,19 @@ impl RestoreOptions {
             LostNodes::new(volumes).declare_off(&volumes.node_of(claim).await?).await?;
         }
         replacement.perform(volumes, report).await
+    }
+
+    /// What [`Self::restore`] would do.
+    ///
+    /// # Errors
+    /// If there is no such source, or the restore would be refused.
+    pub async fn preview(
+        &self,
+        volumes: &VolumeCoordinator,
+        claim: &ClaimName,
+    ) -> Result<Preview, RpcError> {
+        let replacement = Box::pin(self.plan(volumes, claim)).await?;
+        Box::pin(replacement.preview(volumes, self.node_is_off)).await
     }
 
     async fn plan(
@@ -141,7 +155,9 @@ impl RestoreOptions {
 /// Until the owner has reviewed it, the latest copy may therefore have that disk's old data.
 fn check_latest(wanted: Wanted<'_>, cache: &Cache) -> Result<(), RpcError> {
     let choice = match wanted {
-        Wanted::Snapshot { name: None, .. } => "--copy NAME (see `pontoon volume ls --copies`)",
+        Wanted::Snapshot { name: None, .. } => {
+            "--snapshot NAME (see `pontoon volume ls --snapshots`)"
+        }
         Wanted::Backup { moment: Moment::Newest, .. } => "its ID or time (see `pontoon backup ls`)",
         _ => return Ok(()),
     };
@@ -189,8 +205,8 @@ fn note_on_newer(wanted: Wanted<'_>, chosen: &Source<'_>, sources: &Sources<'_>)
             let former = newest_former(sources.nodes?, claim)?;
             (former.created > copy.created).then(|| {
                 format!(
-                    "there is a newer copy, kept when a move or restore replaced the volume's \
-                     data; to restore that copy, use --copy {}",
+                    "there is a newer snapshot, kept when a move or restore replaced the volume's \
+                     data; to restore it, use --snapshot {}",
                     former.name
                 )
             })

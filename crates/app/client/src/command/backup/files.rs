@@ -6,7 +6,6 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use http::Method;
 use http_body_util::BodyExt;
-use jiff::Timestamp;
 use pontoon_admin_types::data::backups::{FileEntry, FileList};
 use pontoon_backup_types::moment::Moment;
 use pontoon_http::full;
@@ -14,33 +13,34 @@ use pontoon_http::percent::encode;
 use pontoon_units::{format_progress, format_size};
 use serde_json::json;
 
-use crate::cli::{OutputFormat, SavedVolumeOptions};
+use crate::cli::{OutputFormat, PastTime, SavedVolumeOptions, StackChoice};
 use crate::client::{DaemonClient, Whole, error_for_status, request};
 use crate::command::new_file::NewFile;
 use crate::command::transfer::TO_FILE;
-use crate::command::volume::VolumeClaim;
 use crate::command::volume::cells::{cell, size};
+use crate::command::volume::choice::{ChosenVolume, Lookup};
 use crate::output::{self, Stdout, TextTable};
 
 /// `pontoon backup files`.
 pub(super) async fn list(
     client: &DaemonClient,
     output: OutputFormat,
-    saved: &SavedVolumeOptions,
+    (saved, choice): (&SavedVolumeOptions, &StackChoice),
     path: &str,
 ) -> anyhow::Result<()> {
-    let volume = VolumeClaim::choose(client, saved.namespace.clone(), saved.volume.clone()).await?;
-    let response = look_up(&volume, &saved.time, path).await?;
+    let moment = saved.time.resolve()?;
+    let volume = ChosenVolume::choose(client, choice, &saved.volume, Lookup::Backups).await?;
+    let response = look_up(&volume, &moment, path).await?;
     let listed = &response.known;
     output::print(output, response.document(), |_| {
         output::note(&format!("in {}:", origin(listed)));
-        let mut table = TextTable::new(&["MODE", "OWNER", "SIZE", "MODIFIED (UTC)", "NAME"]);
+        let mut table = TextTable::new(&["MODE", "OWNER", "SIZE", "MODIFIED", "NAME"]);
         for file in &listed.files {
             table.row(vec![
                 format!("{:04o}", file.mode),
                 format!("{}:{}", file.uid, file.gid),
                 size(file.bytes),
-                time(file.modified),
+                PastTime::format(file.modified),
                 name(file),
             ]);
         }
@@ -52,7 +52,7 @@ pub(super) async fn list(
 pub(super) async fn get(
     client: &DaemonClient,
     output: OutputFormat,
-    saved: &SavedVolumeOptions,
+    (saved, choice): (&SavedVolumeOptions, &StackChoice),
     path: &str,
     file: Option<&Path>,
     tar: bool,
@@ -61,10 +61,10 @@ pub(super) async fn get(
         file.is_some() || !io::stdout().is_terminal(),
         "refusing to write a file to the terminal; add {TO_FILE}"
     );
-    let volume =
-        &VolumeClaim::choose(client, saved.namespace.clone(), saved.volume.clone()).await?;
+    let moment = saved.time.resolve()?;
+    let volume = &ChosenVolume::choose(client, choice, &saved.volume, Lookup::Backups).await?;
     let new_file = file.map(NewFile::create).transpose()?;
-    let listed = look_up(volume, &saved.time, path).await?.known;
+    let listed = look_up(volume, &moment, path).await?.known;
     let kind = &listed.kind;
     ensure!(tar || kind == "file", "{path} is a {kind}; add --tar to get it as an archive");
 
@@ -86,7 +86,7 @@ pub(super) async fn get(
     output::print_result(output, &result, &message)
 }
 
-fn url(action: &str, volume: &VolumeClaim<'_>, moment: &str, path: &str) -> String {
+fn url(action: &str, volume: &ChosenVolume<'_>, moment: &str, path: &str) -> String {
     let (namespace, name) = (encode(&volume.namespace), encode(&volume.name));
     let (moment, path) = (encode(moment), encode(path));
     format!(
@@ -95,7 +95,7 @@ fn url(action: &str, volume: &VolumeClaim<'_>, moment: &str, path: &str) -> Stri
 }
 
 async fn look_up(
-    volume: &VolumeClaim<'_>,
+    volume: &ChosenVolume<'_>,
     time: &Moment,
     path: &str,
 ) -> anyhow::Result<Whole<FileList>> {
@@ -129,11 +129,7 @@ async fn download(
 }
 
 fn origin(listed: &FileList) -> String {
-    format!("the backup {} of {} UTC", listed.backup, time(listed.time))
-}
-
-fn time(time: Timestamp) -> String {
-    time.strftime("%F %T").to_string()
+    format!("the backup {} of {}", listed.backup, PastTime::format(listed.time))
 }
 
 fn name(file: &FileEntry) -> String {

@@ -5,12 +5,13 @@ use pontoon_model::names::{ANNOTATION_REHEARSAL, NAMESPACE_SYSTEM};
 use pontoon_model::rehearsal::{Outlet, Rehearsal};
 use serde_json::json;
 
-use crate::cli::{OutputFormat, RehearsalCommand};
+use crate::cli::{OutputFormat, Question, RehearsalCommand};
 use crate::client::DaemonClient;
 use crate::output::{self, TextTable};
 
 const NO_REHEARSAL: &str =
     "this cluster is not in a disaster recovery drill, so nothing is blocked";
+const PROMOTION: &str = "This ends the drill for good, so this cluster can change the original cluster's storage and other external systems.";
 const ENDED: &str = "the disaster recovery drill has ended, and nothing is blocked anymore; if backups are off, run `pontoon backup setup`";
 
 /// Changes what the rehearsal allows if asked to, and lists that.
@@ -25,14 +26,24 @@ pub(super) async fn run(
     let path = format!("/api/v1/namespaces/{NAMESPACE_SYSTEM}");
     let metadata = client.get(&path).await?["metadata"].take();
     let before = metadata["annotations"][ANNOTATION_REHEARSAL].as_str().map(Rehearsal::parse);
-    let after = match command {
-        RehearsalCommand::Status => before.clone(),
-        RehearsalCommand::Allow { outlets } => {
-            Some(before.clone().context(NO_REHEARSAL)?.allowing(outlets))
+    let (after, change) = match command {
+        RehearsalCommand::Status => (before.clone(), None),
+        RehearsalCommand::Allow { outlets, confirm } => {
+            let effect = format!(
+                "This allows {} for the rest of the drill, with the original cluster's Secrets.",
+                outlets.join(", ")
+            );
+            (Some(before.clone().context(NO_REHEARSAL)?.allowing(outlets)), Some((confirm, effect)))
         }
-        RehearsalCommand::Promote => None,
+        RehearsalCommand::Promote { confirm } => (None, Some((confirm, PROMOTION.to_owned()))),
     };
 
+    // Without a change, a dry run is the same as a real one.
+    if let Some((confirm, effect)) = change.filter(|_| after != before)
+        && confirm.ask(output, &Question::permanent(effect))?.is_dry_run()
+    {
+        return Ok(());
+    }
     if after != before {
         let annotations = json!({ANNOTATION_REHEARSAL: after.as_ref().map(Rehearsal::to_string)});
         let version = &metadata["resourceVersion"];

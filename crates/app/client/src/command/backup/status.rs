@@ -285,7 +285,7 @@ fn volume_state(volume: &VolumeStatus, status: &BackupStatus) -> String {
     let skipped = record.skipped.as_ref().filter(|_| status.summary.enabled);
     match (volume.protection.as_str(), skipped) {
         ("optedOut", _) => "opted out".to_owned(),
-        ("copies", _) => "only copied".to_owned(),
+        ("copies", _) => "snapshots only".to_owned(),
         ("backups", Some(why)) => format!("skipped: {why}"),
         ("backups", None) => state(record, status),
         (_, Some(why)) => format!("unprotected: {why}"),

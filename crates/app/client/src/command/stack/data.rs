@@ -20,7 +20,7 @@ use serde_json::json;
 use super::client::{StackClient, new_request};
 use super::plan::Deployer;
 use super::{set_rollback, wait};
-use crate::command::volume::VolumeClaim;
+use crate::command::volume::choice::ChosenVolume;
 use crate::output;
 
 /// The first deployment after `target` that has run steps, and so has copied the data as the target
@@ -137,7 +137,7 @@ async fn for_each_copy<T: Serialize + DeserializeOwned>(
     let mut results = Vec::new();
     for copy in copies(migration) {
         let (namespace, name) = (client.namespace.to_owned(), copy.claim.clone());
-        let claim = VolumeClaim { client: client.cluster, namespace, name };
+        let claim = ChosenVolume::exact(client.cluster, namespace, name);
         let result = claim.work::<T>(action, &[("copy", Some(copy.name.clone()))]).await;
         let result = result.with_context(|| format!("restore {}", copy.volumes.join(", ")))?;
         output::print_warning(result.document());

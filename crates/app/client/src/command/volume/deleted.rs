@@ -1,105 +1,132 @@
 //! The commands of `pontoon volume` for deleted volumes.
 
+use anyhow::ensure;
 use pontoon_admin_types::data::volumes::{
-    DeletedEntry, DeletedList, ErasedVolumes, RemovedVolume, UndeletedVolume,
+    DeletedEntry, ErasedVolumes, Preview, RemovedVolume, UndeletedVolume,
 };
 use pontoon_units::format_size;
 
 use super::cells::age;
-use super::{VolumeClaim, expiry, get_list, table_of, undo_lines};
-use crate::cli::{EraseOptions, NamespaceOptions, OutputFormat, UndeleteOptions};
-use crate::client::{DaemonClient, Whole};
-use crate::command::namespace_choice::{Subject, choose_scope};
-use crate::command::namespaces::Listing;
+use super::choice::{ChosenVolume, Lookup, Origin, flag};
+use super::confirm::{Consent, outline};
+use super::undo_lines;
+use crate::cli::{EraseOptions, OutputFormat, StackChoice, UndeleteOptions};
+use crate::client::DaemonClient;
+use crate::command::namespace_choice::{self, Subject};
 use crate::command::transfer::{run_operation, watch_stored, with_options};
-use crate::output;
+use crate::output::{self, UsageError};
 
-const PATH: &str = "/pontoon/v1/volumes/deleted";
-
-pub(super) async fn list(
-    client: &DaemonClient,
-    output: OutputFormat,
-    scope: &NamespaceOptions,
-) -> anyhow::Result<()> {
-    let Listing { document, has_namespaces } = get_list(client, scope, PATH, "deleted").await?;
-    let list = Whole::<DeletedList>::new(document)?;
-    output::print(output, list.document(), |_| {
-        let headings = ["NAME", "ID", "NODE", "KIND", "SIZE", "DELETED", "EXPIRES"];
-        let mut table = table_of(&headings, has_namespaces);
-        for volume in &list.known.deleted {
-            let mut row = Vec::from_iter(has_namespaces.then(|| volume.namespace.clone()));
-            row.extend([&volume.name, &volume.id, &volume.node, &volume.kind].map(String::clone));
-            let deleted = age(volume.deleted) + " ago";
-            row.extend([format_size(volume.bytes), deleted, expiry(volume.expires)]);
-            table.row(row);
-        }
-        table
-    })?;
-
-    output::print_warning(list.document());
-    let is_table = matches!(output, OutputFormat::Table | OutputFormat::Wide);
-    if is_table && !has_namespaces && list.known.deleted.is_empty() {
-        output::note("no deleted volumes found; use -A to list volumes in all namespaces");
-    }
-    Ok(())
-}
+pub(super) const PATH: &str = "/pontoon/v1/volumes/deleted";
 
 pub(super) async fn remove(
-    claim: &VolumeClaim<'_>,
+    consent: Consent,
+    volume: &ChosenVolume<'_>,
     is_forced: bool,
-    output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let result: Whole<RemovedVolume> =
-        claim.work("remove", &[("force", is_forced.then(|| "true".to_owned()))]).await?;
+    let parameters = [("force", flag(is_forced))];
+    let outline = outline(format!("deletes the volume {volume}"));
+    if consent.for_volume(volume, ("remove", &parameters), outline).await?.is_dry_run() {
+        return Ok(());
+    }
+
+    let result = volume.work::<RemovedVolume>("remove", &parameters).await?;
     let message = format!(
-        "deleted {}; `pontoon volume ls --deleted -A` lists the volumes that you can undelete",
-        claim.name
+        "deleted {volume}; `pontoon volume ls --deleted -A` lists the volumes that you can undelete"
     );
-    output::print_result(output, result.document(), &message)
+    output::print_result(consent.output, result.document(), &message)
 }
 
 pub(super) async fn undelete(
     client: &DaemonClient,
     output: OutputFormat,
+    choice: &StackChoice,
     options: UndeleteOptions,
 ) -> anyhow::Result<()> {
-    let volume = VolumeClaim::choose(client, options.namespace, options.volume).await?;
-    let options = [
-        ("namespace", Some(volume.namespace)),
-        ("name", Some(volume.name)),
+    let volume = ChosenVolume::choose(client, choice, &options.volume, Lookup::Volumes).await?;
+    let parameters = [
+        ("namespace", Some(volume.namespace.clone())),
+        ("name", Some(volume.name.clone())),
         ("id", options.id),
         ("as", options.new_name),
-        ("replace", options.replace.then(|| "true".to_owned())),
+        ("replace", flag(options.replace)),
     ];
-    let path = with_options(format!("{PATH}/undelete"), &options);
+    if options.replace || options.confirm.dry_run {
+        let consent = Consent { confirm: options.confirm, output };
+        let path = with_options(format!("{PATH}/undelete/preview"), &parameters);
+        let outline = outline(format!("replaces the data of {volume} with the deleted data"));
+        let preview = consent.fetch(client, &path, &(), outline).await?;
+        if consent.ask(&preview, volume.origin)?.is_dry_run() {
+            return Ok(());
+        }
+    }
+
+    let path = with_options(format!("{PATH}/undelete"), &parameters);
     let result =
         watch_stored(run_operation::<UndeletedVolume>(client, &path, String::new())).await?;
-
-    let DeletedEntry { namespace, name, node, deleted, bytes, .. } = &result.known.volume;
-    let deleted = age(*deleted);
+    let DeletedEntry { name, node, deleted, bytes, .. } = &result.known.volume;
     let mut message = format!(
-        "{namespace}/{name} has the data that was deleted {deleted} ago ({}), on node {node}",
+        "{} has the data that was deleted {} ago ({}), on node {node}",
+        volume.beside(name),
+        age(*deleted),
         format_size(*bytes)
     );
     if result.known.replaced {
         message += "; the replaced data stays for 7 days";
-        message += &undo_lines(&result.known.undo);
+        message += &undo_lines(&result.known.undo, &choice.cluster);
     }
     output::print_result(output, result.document(), &message)
+}
+
+/// The namespace and the name to erase. `None` means all.
+async fn choose_erasure(
+    client: &DaemonClient,
+    choice: &StackChoice,
+    options: &EraseOptions,
+) -> anyhow::Result<(Option<String>, Option<String>, Origin)> {
+    if let Some(typed) = &options.volume {
+        let volume = ChosenVolume::choose(client, choice, typed, Lookup::Erasure).await?;
+        return Ok((Some(volume.namespace), Some(volume.name), volume.origin));
+    }
+    let advice = "--all erases the deleted volumes of every stack, so it doesn't take --stack";
+    ensure!(choice.stack.is_none(), UsageError(advice.to_owned()));
+
+    let namespace = match options.all_namespaces {
+        true => None,
+        false => {
+            Some(namespace_choice::choose(client, &choice.namespace, Subject::Erasure(None)).await?)
+        }
+    };
+    Ok((namespace, None, Origin::CommandLine))
 }
 
 pub(super) async fn erase(
     client: &DaemonClient,
     output: OutputFormat,
+    choice: &StackChoice,
     options: EraseOptions,
 ) -> anyhow::Result<()> {
-    let all = ("all", options.all.then(|| "true".to_owned()));
-    let subject = Subject::Erasure(options.volume.as_deref());
-    let namespace = choose_scope(client, &options.scope, subject).await?;
-    let options = [("namespace", namespace), ("name", options.volume), ("id", options.id), all];
-    let path = with_options(format!("{PATH}/erase"), &options);
-    let result = run_operation::<ErasedVolumes>(client, &path, String::new()).await?;
+    let (namespace, name, origin) = choose_erasure(client, choice, &options).await?;
+    let what = name.as_ref().map_or_else(|| "s".to_owned(), |name| format!(" {name}"));
+    let action = format!("permanently erases the deleted volume{what}");
+    let outline = Preview { permanent: true, ..outline(action) };
+    let parameters =
+        [("namespace", namespace), ("name", name), ("id", options.id), ("all", flag(options.all))];
 
+    let consent = Consent { confirm: options.confirm, output };
+    let path = with_options(format!("{PATH}/erase/preview"), &parameters);
+    let preview = consent.fetch(client, &path, &(), outline).await?;
+    // An empty list needs no consent, so a volume that is deleted meanwhile must not be erased.
+    if !preview.permanent && !options.confirm.dry_run {
+        let nothing = ErasedVolumes { warning: preview.warning, ..ErasedVolumes::default() };
+        let nothing = serde_json::to_value(nothing)?;
+        return output::print_result(output, &nothing, "no deleted volumes found");
+    }
+    if consent.ask(&preview, origin)?.is_dry_run() {
+        return Ok(());
+    }
+
+    let path = with_options(format!("{PATH}/erase"), &parameters);
+    let result = run_operation::<ErasedVolumes>(client, &path, String::new()).await?;
     let erased = result.known.erased.as_slice();
     let what = match erased {
         [] => return output::print_result(output, result.document(), "no deleted volumes found"),
@@ -107,7 +134,7 @@ pub(super) async fn erase(
         _ => format!("{} deleted volumes", erased.len()),
     };
     let size = format_size(erased.iter().map(|volume| volume.bytes).sum());
-    let copies = if result.known.copies == 0 { "" } else { " and the copies on the nodes" };
+    let copies = if result.known.copies == 0 { "" } else { " and the snapshots on the nodes" };
     output::print_result(
         output,
         result.document(),

@@ -18,6 +18,7 @@ scenario!(two_nodes: set_up => [
     a_service_follows_its_volume,
     a_class_is_a_driver,
     only_a_manager_removes_a_needed_volume,
+    a_snapshot_is_taken_restored_and_deleted_by_a_short_name,
     a_service_waits_for_lost_data,
 ]);
 
@@ -144,11 +145,13 @@ fn a_volume_of_compose_is_saved_and_restored(world: &World) {
     wait_for_entry(world, "chat_Db", "users", &json!(["chat-db-1"]));
     assert!(pontoon(world, "volume undelete chat_Db").expect_error().contains("--replace"));
     let undeleted = pontoon(world, "volume undelete chat_Db --replace").expect_ok().out;
-    assert!(undeleted.contains("run: pontoon volume restore chat_Db --copy 2"), "{undeleted}");
+    assert!(undeleted.contains("run: pontoon volume restore chat_Db --snapshot 2"), "{undeleted}");
     wait_for_log(world, "b", "chat_Db", "start\nmistake\nstart\nstart\n");
 
     compose("down --volumes").expect_ok();
-    pontoon(world, "volume erase chat_Db").expect_ok();
+    pontoon(world, "volume erase chat_Db --dry-run").expect_ok();
+    assert!(pontoon(world, "volume erase chat_Db").expect_error().contains("--yes"));
+    pontoon(world, "volume erase chat_Db --yes").expect_ok();
     assert!(pontoon(world, "volume undelete chat_Db").expect_error().contains("not found"));
 }
 
@@ -247,7 +250,7 @@ fn a_class_is_a_driver(world: &World) {
     let claim = text(&listed(world, "bank_db")[0]["claim"]);
     world.kubectl("a", &["delete", "pvc", &claim]).expect_ok();
     wait_until("the volume is listed as deleted", || {
-        pontoon(world, "volume ls --deleted").out.contains("bank_db").then_some(())
+        pontoon(world, "volume ls --deleted -o json").out.contains("bank_db").then_some(())
     });
     pontoon(world, "volume undelete bank_db").expect_ok();
     assert!(pontoon(world, "volume export bank_db").expect_ok().out.contains("start\n"));
@@ -275,6 +278,51 @@ fn only_a_manager_removes_a_needed_volume(world: &World) {
     pontoon(world, "volume rm --force diary_db").expect_ok();
     docker(world, "b", "volume inspect diary_db").expect_error();
     pontoon(world, "stack rm diary").expect_ok();
+}
+
+fn a_snapshot_is_taken_restored_and_deleted_by_a_short_name(world: &World) {
+    let mut service = appender("data");
+    service["deploy"] = json!({
+        "placement": {"constraints": ["node.hostname == b"]}, "update_config": {"monitor": "1ms"},
+    });
+    let directory = world.machine_dir("a").join("atlas");
+    fs::create_dir_all(&directory).unwrap();
+    let file = json!({"services": {"db": service}, "volumes": {"data": {}}});
+    fs::write(directory.join("compose.yaml"), file.to_string()).unwrap();
+    pontoon(world, &format!("deploy {}", directory.display())).expect_ok();
+    wait_for_log(world, "b", "atlas_data", "start\n");
+    wait_for_entry(world, "atlas_data", "stack", &json!("atlas"));
+    let volume = |line: &str| pontoon(world, &format!("volume {line} --stack atlas"));
+    assert!(volume("ls").expect_ok().out.contains("\ndata "));
+
+    let taken = world.json("a", &["volume", "snapshot", "data", "--stack", "atlas"]);
+    assert_eq!([&taken["purpose"], &taken["node"]], ["manual", "b"]);
+    let name = text(&taken["name"]);
+
+    // A schedule neither counts nor expires it.
+    volume("set data --snapshots 1h,keep=1").expect_ok();
+    let snapshots = || listed(world, "atlas_data")[0]["copies"].as_array().unwrap().clone();
+    wait_until("the schedule has taken a snapshot", || {
+        world.run_leader_job("copy-schedules");
+        snapshots().into_iter().find(|snapshot| snapshot["purpose"] == "schedule")
+    });
+    volume("set data --snapshots off").expect_ok();
+    world.run_leader_job("copy-schedules");
+    let manual = snapshots().into_iter().find(|snapshot| snapshot["name"] == name.as_str());
+    assert_eq!(manual.unwrap().get("expires"), None);
+
+    let log = world.data_dir("b").join("docker-volumes/atlas_data/_data/log");
+    fs::write(&log, "spoiled\n").unwrap();
+    let restore = format!("restore data --snapshot {name}");
+    assert!(volume(&format!("{restore} --dry-run")).expect_ok().out.contains(&name));
+    assert_eq!(fs::read_to_string(&log).unwrap(), "spoiled\n");
+    volume(&restore).expect_ok();
+    wait_for_log(world, "b", "atlas_data", "start\nstart\n");
+
+    assert!(volume(&format!("rm data --snapshot {name}")).expect_error().contains("--yes"));
+    volume(&format!("rm data --snapshot {name} --yes")).expect_ok();
+    assert!(!volume("ls --snapshots").expect_ok().out.contains(&name));
+    pontoon(world, "stack rm atlas").expect_ok();
 }
 
 fn a_service_waits_for_lost_data(world: &World) {

@@ -158,7 +158,7 @@ fn a_hook_runs_first_and_a_claim_opts_out(site: &Site) {
     site.kubectl("a", "annotate pod a-0 pontoon.io/backup-hook-").expect_ok();
 
     write(site, "b", "private");
-    site.kubectl("c", "annotate pvc b pontoon.io/backup=false").expect_ok();
+    site.pontoon("c", "volume set b --backup off").expect_ok();
     wait_until("the manager knows of it", || {
         let status = site.backup_status("c");
         let volume = status["volumes"].as_array()?.iter().find(|it| it["claim"] == "b")?.clone();
@@ -248,7 +248,7 @@ fn assert_enclosed_until_allowed(site: &Site) {
     let refusal = connect("a").expect_error();
     assert!(refusal.contains("refused"), "{refusal}");
 
-    site.pontoon("r", "backup rehearsal allow network").expect_ok();
+    site.pontoon("r", "backup rehearsal allow network --yes").expect_ok();
     once_it_works("the pod reaches the original", || connect("a"));
     assert_eq!(site.world.json("r", &["status"])["rehearsal"]["allowed"], json!(["network"]));
 }

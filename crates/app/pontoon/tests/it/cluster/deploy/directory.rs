@@ -174,7 +174,7 @@ pub(super) fn a_compose_file_has_steps_sidecars_and_files(cluster: &Cluster) {
     cluster.wait_for_page("https://shop.test/banner", "closed");
 
     cluster.remove("shop");
-    assert!(cluster.root("volume ls").contains("shop_data"));
+    assert!(cluster.root("volume ls -o json").contains("shop_data"));
 }
 
 pub(super) fn a_deployer_gets_no_more_than_the_role(cluster: &Cluster) {

@@ -238,7 +238,7 @@ fn only_an_unused_volume_is_removed(cluster: &Cluster) {
         cluster.root("volume ls").contains("removed stack shop").then_some(())
     });
     remove().expect_ok();
-    assert!(!cluster.root("volume ls").contains("shop_data"));
+    assert!(!cluster.root("volume ls -o json").contains("shop_data"));
 
     let directory = write_shop(cluster, "again");
     let plan = cluster.dev(&directory, "deploy --dry-run").expect_ok();

@@ -65,7 +65,7 @@ pub(super) fn a_rollback_can_undo_a_migration(cluster: &Cluster) {
 
     deploy("old");
     wait_until("the volume has a claim", || {
-        cluster.root("volume ls").contains("accounts_rows").then_some(())
+        cluster.root("volume ls -o json").contains("accounts_rows").then_some(())
     });
     let shown = deploy("new");
     assert!(shown.contains("saved a snapshot of accounts_"), "{shown}");
@@ -83,8 +83,16 @@ pub(super) fn a_rollback_can_undo_a_migration(cluster: &Cluster) {
     let (undo, _) = undo.expect(&shown);
     let dev = |line: &str| cluster.dev(Path::new("/"), line);
     dev(undo).expect_ok();
-    assert_refused(dev("volume restore accounts_rows --backup"), &["--copy", "`edit`"]);
+    assert_refused(dev("volume restore accounts_rows --backup"), &["--snapshot", "`edit`"]);
     assert_eq!(schema(), "old\nnew\n");
+
+    // She takes and deletes her own snapshots, but not those that undo a deploy or a restore.
+    let taken = dev("volume snapshot rows --stack accounts").expect_ok().out;
+    let name = taken.rsplit(' ').next().unwrap().trim();
+    dev(&format!("volume rm rows --stack accounts --snapshot {name} --yes")).expect_ok();
+    let removal = undo.replacen("volume restore", "volume rm --yes", 1);
+    assert_refused(dev(&removal), &["cluster-admin"]);
+
     cluster.root("stack grant accounts host-path=/srv");
     assert_refused(dev(undo), &["host-path=/srv"]);
     cluster.root("stack revoke accounts host-path=/srv");

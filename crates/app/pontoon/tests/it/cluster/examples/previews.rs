@@ -84,7 +84,7 @@ fn add(world: &World, host: &str, login: &str, note: &str) -> String {
 /// The objects and images of both stacks, and all directories of volumes and of their copies.
 fn inventory(world: &World) -> BTreeSet<String> {
     let objects = world.kubectl("a", &["get", KINDS, "-o", "name"]).expect_ok().out;
-    let lists = ["image ls", "volume ls --deleted"];
+    let lists = ["image ls", "volume ls --deleted -o yaml"];
     let lists = lists.map(|line| world.pontoon("a", &split_words(line)).expect_ok().out);
     let words = lists.iter().chain([&objects]).flat_map(|list| list.split_whitespace());
     let names = words.filter(|word| word.contains("notes") || word.contains("/pvc-"));

@@ -231,7 +231,10 @@ fn a_prune_keeps_the_newest_backups(kubectl: &Kubectl) {
     wait_for_round(kubectl);
 
     let newest = save_volumes(kubectl);
+    let expired = backup(kubectl, &["prune", "--dry-run"]).expect_ok().out;
+    assert_eq!(expired.lines().filter(|line| line.starts_with("  ")).count(), 2, "{expired}");
     assert_eq!(kubectl.world.json("a", &["backup", "prune"])["forgotten"], 2);
+    assert_eq!(backup(kubectl, &["password", "--show"]).expect_ok().out.trim(), password(kubectl));
 
     let listed = kubectl.world.json("a", &["backup", "ls"]);
     let listed = listed["snapshots"].as_array().unwrap();

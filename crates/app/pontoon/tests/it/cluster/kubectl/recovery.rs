@@ -194,7 +194,7 @@ fn an_archive_and_a_move_keep_the_data(kubectl: &Kubectl) {
     assert_eq!(in_pod(kubectl, "db", "cat /data/file"), "saved\n");
     assert_eq!(kubectl.field("pod db-0", ".spec.nodeName"), other);
     let advice = pontoon(kubectl, "volume restore data-db-0").expect_error();
-    assert!(advice.contains("to restore the newest one, use --copy 2"), "{advice}");
+    assert!(advice.contains("to restore the newest one, use --snapshot 2"), "{advice}");
     assert_all_data_is_there(kubectl);
 }
 
@@ -228,7 +228,7 @@ fn the_claims_of_a_pod_are_restored_together(kubectl: &Kubectl) {
     let lost = kubectl.field("pod two-0", ".spec.nodeName");
     kubectl.world.kill(&lost);
     kubectl.world.wait_for_nodes("a", 2);
-    pontoon(kubectl, "volume restore data-two-0 --node-is-off --copy none").expect_error();
+    pontoon(kubectl, "volume restore data-two-0 --node-is-off --snapshot none").expect_error();
     let recover = format!("node recover {lost}");
     let plan = pontoon(kubectl, &format!("{recover} --dry-run"));
     assert!(plan.out.contains("wal-two-0") && plan.out.contains("snapshot 2"), "{plan:?}");

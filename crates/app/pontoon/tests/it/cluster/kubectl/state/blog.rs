@@ -171,7 +171,7 @@ pub(super) fn a_volume_is_backed_up_moved_and_restored(kubectl: &Kubectl) {
     volume(kubectl, "move", &["a"]).expect_ok();
     assert_contains(&kubectl.world.pontoon(SERVER, &["operations"]).expect_ok().out, "to node a");
     assert_posts(kubectl, &["first", "second"]);
-    let copies = kubectl.world.pontoon(SERVER, &["volume", "ls", "--copies"]).expect_ok();
+    let copies = kubectl.world.pontoon(SERVER, &["volume", "ls", "--snapshots"]).expect_ok();
     assert_contains(&copies.out, "former");
     volume(kubectl, "restore", &[archive]).expect_ok();
     assert_posts(kubectl, &["first"]);
@@ -213,7 +213,7 @@ pub(super) fn a_volume_without_backups_gets_a_daily_snapshot(kubectl: &Kubectl) 
 /// Has the volume copied to another node.
 pub(super) fn copies_are_scheduled(kubectl: &Kubectl) {
     add_post(kubectl, "third");
-    kubectl.run("annotate pvc posts pontoon.io/copies=every=1h,nodes=1,keep=2");
+    volume(kubectl, "set", &["--snapshots", "every=1h,nodes=1,keep=2"]).expect_ok();
 }
 
 /// Waits for the copy. The next post is not in it.
@@ -232,7 +232,7 @@ pub(super) fn restore_lost_volume(kubectl: &Kubectl) {
         Some(volume(kubectl, "restore", &["--node-is-off"])).filter(|result| result.ok)
     });
     // The name of a copy begins with the year.
-    assert_contains(&restored.out, "from copy 20");
+    assert_contains(&restored.out, "from snapshot 20");
     assert_posts(kubectl, &["first", "third"]);
 }
 
