@@ -3,10 +3,9 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use jiff::Timestamp;
 use pontoon_model::sleep::SLEEP_AFTER_SECONDS;
 use pontoon_model::validate::name::dns_subdomain;
-use pontoon_units::{parse_duration, parse_seconds};
+use pontoon_units::parse_seconds;
 
 /// A whole number of an unsigned type.
 pub fn number<T: FromStr>(text: &str) -> Result<T, String> {
@@ -47,18 +46,6 @@ pub fn time_to_live(text: &str) -> Result<u32, String> {
 pub(crate) fn idle_time(text: &str) -> Result<u32, String> {
     let seconds = time_to_live(text).ok().filter(|seconds| SLEEP_AFTER_SECONDS.contains(seconds));
     seconds.ok_or_else(|| format!("{text:?} is not a duration from 3s to 7d, such as 30m"))
-}
-
-/// A time: so long ago, a day or time in UTC, or one with its offset.
-pub fn past(text: &str) -> Result<Timestamp, String> {
-    // jiff would read a time of day, such as 12:30:00, as a duration.
-    let ago = parse_duration(text).filter(|_| !text.contains(':'));
-    let ago = ago.and_then(|ago| Timestamp::now().checked_sub(ago.abs()).ok());
-    let in_utc = |end: &str| format!("{}{end}", text.trim_end_matches(" UTC")).parse().ok();
-    let time = ago.or(text.parse().ok()).or(in_utc("Z")).or(in_utc("T00:00Z"));
-    time.ok_or_else(|| {
-        format!("{text:?} is not a time such as 30m, 2d, 2026-01-31 or 2026-01-31T12:00Z")
-    })
 }
 
 /// A host or user for ssh, which must not look like an option.
