@@ -6,7 +6,8 @@ use std::process::Command;
 use serde_json::json;
 
 use super::{
-    Cluster, QUICK, SITE, assert_refused, build_box, changes, guides, procfile, protection, removal,
+    Cluster, QUICK, SITE, assert_refused, build_box, changes, copies, guides, outcomes, procfile,
+    protection, removal, scaling,
 };
 use crate::cluster::kubectl::clients::{DEADLINE, with_deadline};
 use crate::harness::{require, scenario};
@@ -19,6 +20,10 @@ scenario!(one_server: set_up => [
     protection::a_new_domain_leaves_no_way_around,
     changes::seven_deploys_are_seven_entries_that_outlive_the_stack,
     changes::kubectl_and_docker_are_recorded,
+    copies::files_go_in_and_out_as_the_containers_user,
+    outcomes::a_command_reports_the_deployment_with_its_change,
+    outcomes::a_refused_value_does_not_stay,
+    scaling::limits_reach_the_container_and_outlast_a_deploy,
     a_terminal_asks_first,
     every_command_finds_the_same_service,
     adjustments_run_no_migration_and_last,
