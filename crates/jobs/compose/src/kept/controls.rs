@@ -25,10 +25,7 @@ pub enum AdjustmentError {
     UnnamedService(String),
     #[error(transparent)]
     Limit(#[from] LimitError),
-    #[error(
-        "{name} is a database, whose caches depend on its memory limit; run `pontoon db set {name} \
-         --memory {size}` instead"
-    )]
+    #[error("{name} is a database, whose caches depend on its memory limit")]
     DatabaseMemory { name: String, size: String },
     #[error("{name} is a sidecar of {host}; run this command on {host} instead")]
     Sidecar { name: String, host: String },

@@ -1,7 +1,7 @@
 //! Gives each new version its controls. They come from the stack's history and never from a client,
 //! so a failed adjustment leaves nothing behind.
 
-use pontoon_compose::load_kept;
+use pontoon_compose::{AdjustmentError, load_kept};
 use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_stack_types::rollback::has_same_source;
 use pontoon_stack_types::{Adjustment, Stack, StackControls, StackDeployment, StackVersion};
@@ -110,7 +110,13 @@ pub async fn adjust(
     let running = running.clone();
     let adjusted = off_runtime(move || {
         let app = completed_app(&running)?;
-        app.adjust(&mut version.controls, &adjustment).map_err(|why| why.to_string())?;
+        app.adjust(&mut version.controls, &adjustment).map_err(|why| match &why {
+            AdjustmentError::DatabaseMemory { name: database, size } => format!(
+                "{why}; run `pontoon db set {database} --memory {size} --stack {}` instead",
+                name.argument()
+            ),
+            _ => why.to_string(),
+        })?;
         Ok(version)
     });
     let version = adjusted.await.map_err(NotAdjustable::Invalid)?;
