@@ -207,7 +207,7 @@ impl<'a> DeletedVolumes<'a> {
     /// The chosen volumes, the newest first, and why there may be others.
     async fn find_deleted(self, choice: &DeletedChoice) -> (Vec<Found>, Vec<String>) {
         let (live, namespace) = (self.coordinator.live_nodes(), choice.namespace.clone());
-        self.wait_briefly(|cache| !is_deleting(cache, namespace.as_deref(), &live)).await;
+        self.wait_for_deletions(namespace.as_deref()).await;
 
         let (name, at) = choice.name_and_node();
         let request = DeletedRequest::List { namespace, name: name.map(str::to_owned) };
@@ -316,6 +316,12 @@ impl<'a> DeletedVolumes<'a> {
         } else {
             self.ask(found, DeletedRequest::PutBack(found.id(), taken.clone())).await
         }
+    }
+
+    /// Waits for the nodes to set aside the volumes whose claims were just deleted.
+    pub(crate) async fn wait_for_deletions(self, namespace: Option<&str>) {
+        let live = self.coordinator.live_nodes();
+        self.wait_briefly(|cache| !is_deleting(cache, namespace, &live)).await;
     }
 
     /// Waits until the view meets a condition, and returns whether it does.

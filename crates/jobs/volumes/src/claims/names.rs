@@ -94,6 +94,12 @@ impl Claims<'_> {
             is_full && known.iter().any(|volume| volume.is_called(name))
         };
         if !is_settled(&known) {
+            if choose(&known, typed.namespace, name, typed.scope).is_ok_and(|it| it.claim.is_none())
+            {
+                DeletedVolumes::new(self.coordinator)
+                    .wait_for_deletions(Some(typed.namespace))
+                    .await;
+            }
             known.extend(self.deleted(typed).await);
         }
         if typed.includes_backups && !is_settled(&known) {

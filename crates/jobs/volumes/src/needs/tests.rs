@@ -214,10 +214,10 @@ fn an_operation_needs_the_volumes_that_it_has_locked() {
 fn a_volume_is_only_lost_once_its_node_is_known_to_be_off() {
     let mut cache = cluster(&json!({}));
     let volume = cache.get::<PersistentVolume>(None, "id").unwrap().clone();
-    assert!(!deletion::is_lost(&volume, &cache));
+    assert!(!is_lost(&volume, &cache));
 
     cache.apply(NODES, None, "a", None).unwrap();
-    assert!(deletion::is_lost(&volume, &cache));
+    assert!(is_lost(&volume, &cache));
 }
 
 #[test]

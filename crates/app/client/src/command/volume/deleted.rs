@@ -31,7 +31,10 @@ pub(super) async fn remove(
 
     let result = volume.work::<RemovedVolume>("remove", &parameters).await?;
     let message = format!(
-        "deleted {volume}; `pontoon volume ls --deleted -A` lists the volumes that you can undelete"
+        "deleted {volume}; `pontoon volume ls --deleted -n {}{}` lists the volumes that you can \
+         undelete",
+        volume.namespace,
+        volume.client.advice()
     );
     output::print_result(consent.output, result.document(), &message)
 }

@@ -136,7 +136,7 @@ fn missing_objects_are_reported_with_advice(OneNode { world, .. }: &OneNode) {
         ("exec nobody -- true", "pod or application", "ps -A"),
         ("ps nobody", "application", "stack ls -A"),
         ("service rm nobody", "service", "service ls"),
-        ("volume export nobody", "claim", "volume ls -A"),
+        ("volume export nobody", "volume", "volume ls -A"),
     ] {
         let error = world.pontoon("a", &command.split(' ').collect::<Vec<_>>()).expect_error();
         let expected =
