@@ -200,7 +200,7 @@ async fn route_images(
         }
         (&Method::POST, ["restore"]) => restore::serve(daemon, body).await,
         (_, ["volumes", rest @ ..]) => {
-            volumes::serve(daemon, parts, rest, query, boxed(body)).await
+            volumes::serve(daemon, &Identity::admin().user, parts, rest, query, boxed(body)).await
         }
         (method, _) => Err(RpcError::not_found(format!(
             "{method} {}: this daemon ({}) does not know this request; check that `pontoon \

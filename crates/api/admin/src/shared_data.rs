@@ -113,7 +113,7 @@ pub(crate) async fn serve_volumes(
         }
         _ => caller.require_everything()?,
     }
-    volumes::serve(daemon, parts, path, query, body).await
+    volumes::serve(daemon, &caller.user.user, parts, path, query, body).await
 }
 
 async fn resolve(

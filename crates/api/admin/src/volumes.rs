@@ -8,9 +8,11 @@ use futures::FutureExt;
 use http::{Method, Response, request};
 use jiff::Timestamp;
 use pontoon_admin_types::data::volumes::{RemovedVolume, ResolvedVolume};
+use pontoon_apiserver::ObjectRef;
 use pontoon_cluster::rpc::{self, RpcError};
 use pontoon_data_wire::ClaimName;
 use pontoon_http::{Body, UrlQuery};
+use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
 use pontoon_volumes::restore::choice::Moment;
 use pontoon_volumes::{
     Archives, Claims, DataReplacement, DataSource, DeletedChoice, DeletedVolumes, LostNodes,
@@ -31,6 +33,7 @@ const PROGRESS_BUFFER: usize = 16;
 /// Handles a request. `path` has the segments after `volumes`. Only an upload has a body.
 pub(crate) async fn serve(
     daemon: &Arc<dyn Daemon>,
+    user: &str,
     parts: &request::Parts,
     path: &[&str],
     query: &UrlQuery,
@@ -53,7 +56,7 @@ pub(crate) async fn serve(
             return serve_deleted(volumes, parts, path, query).await;
         }
         (&Method::POST, [namespace, name, "remove"]) => {
-            return remove(volumes, namespace, name, query).await;
+            return remove(volumes, user, namespace, name, query).await;
         }
         (&Method::POST, [namespace, name, request]) => (*namespace, *name, *request),
         (method, _) => return Err(no_such_request(method, path)),
@@ -209,6 +212,7 @@ fn parse_option<T>(
 
 async fn remove(
     volumes: VolumeCoordinator,
+    user: &str,
     namespace: &str,
     name: &str,
     query: &UrlQuery,
@@ -216,8 +220,12 @@ async fn remove(
     check_removable(name)?;
     let claim = volumes.resolve(namespace, name).await?;
     let is_forced = query.first("force").is_some_and(|value| value == "true");
+    let user = user.to_owned();
     Ok(stream_progress(|_| async move {
-        Claims::new(&volumes).remove(&claim, is_forced).await?;
+        let namespace = Some(claim.namespace.as_str());
+        let target = ObjectRef { resource: PERSISTENT_VOLUME_CLAIMS, namespace, name: &claim.name };
+        let removal = Claims::new(&volumes).remove(&claim, is_forced);
+        volumes.objects.deleting_for(&user, target, removal).await?;
         Ok(RemovedVolume { namespace: claim.namespace, claim: claim.name })
     }))
 }
