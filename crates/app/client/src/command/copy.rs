@@ -55,7 +55,7 @@ pub(super) async fn run(global: &Global, options: CopyOptions) -> anyhow::Result
     client.announce();
     let _awake = target.wake(&client).await?;
     let pod = target.pod(&client).await?;
-    let pod = pod.with_context(|| no_running_pod(&chosen.namespace, &chosen.name))?;
+    let pod = pod.with_context(|| no_running_pod(&client, &chosen.namespace, &chosen.name))?;
     let sidecar = match &target {
         Target::Service(service) => service.sidecar.clone(),
         Target::Pod(_) => None,
