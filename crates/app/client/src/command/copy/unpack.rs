@@ -202,7 +202,8 @@ impl Staged {
     }
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use tar::{Builder, Header};
 
