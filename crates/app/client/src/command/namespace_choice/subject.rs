@@ -58,10 +58,6 @@ impl Found {
 }
 
 impl<'s> Subject<'s> {
-    pub(in crate::command) fn application_or_listing(name: Option<&'s str>) -> Self {
-        name.map_or(Self::Listing, Self::Application)
-    }
-
     pub(in crate::command) fn stack_or_listing(name: Option<&'s str>) -> Self {
         name.map_or(Self::Listing, Self::Stack)
     }
