@@ -15,7 +15,7 @@ use pontoon_admin_types::data::restores::ClusterRestore;
 use pontoon_backup::restore_cluster::{
     ChosenBackup, NewManager, PROGRESS_KEY, RestorePlan, RestoreProgress, RestoreRequest,
 };
-use pontoon_client::cli::{BackupRestore, Decision, Question};
+use pontoon_client::cli::{BackupRestore, Confirm, Decision, Question};
 use pontoon_client::command::backup::access::{GivenAccess, variable};
 use pontoon_config::{images_in, membership_in};
 use pontoon_daemon::dialects;
@@ -116,7 +116,11 @@ async fn confirm(
         "this server is already in a cluster; to restore here anyway, add --replace"
     );
 
-    let backup = ChosenBackup::open(wanted.clone(), &drop::<String>).await?.describe()?;
+    // Only somebody who can still decide needs to know the backup beforehand.
+    let backup = match options.confirm.dry_run || (Confirm::can_ask() && !options.confirm.yes) {
+        true => ChosenBackup::open(wanted.clone(), &drop::<String>).await?.describe()?,
+        false => wanted.repository.target.to_string(),
+    };
     let consequence = match (is_member, options.replace) {
         (_, true) => " It stops any pods here, and moves any existing cluster state aside.",
         (false, false) => "",
