@@ -58,7 +58,7 @@ pub fn script(shell: Shell) -> Vec<u8> {
 
     let mut script = Vec::new();
     // Writing to a vector can't fail.
-    let _ = completer.write_registration(VARIABLE, "pontoon", "pontoon", "pontoon", &mut script);
+    drop(completer.write_registration(VARIABLE, "pontoon", "pontoon", "pontoon", &mut script));
     script.extend(ending.as_bytes());
     script
 }
