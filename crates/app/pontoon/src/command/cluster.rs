@@ -11,6 +11,7 @@ use pontoon_admin_types::cluster::membership::{
 };
 use pontoon_admin_types::cluster::status::Status;
 use pontoon_client::cli::admin::JoinTokenOptions;
+use pontoon_client::cli::{Confirm, Question};
 use pontoon_client::command::admin::join_token;
 use pontoon_join::host;
 use pontoon_join::trial::addresses::describe_choice;
