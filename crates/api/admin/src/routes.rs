@@ -157,7 +157,9 @@ async fn route(
         }
         (&Method::DELETE, ["nodes", name]) => {
             let force = query.first("force").is_some_and(|force| force == "true");
-            nodes::remove_node(&daemon.member().await?, name, force).await.map(|v| json(&v))
+            nodes::remove_node(&daemon.member().await?, &Identity::admin().user, name, force)
+                .await
+                .map(|v| json(&v))
         }
         (&Method::POST, ["force-new-cluster"]) => cluster::force(daemon).await.map(|v| json(&v)),
         _ if daemon.is_dialect_path(parts.uri.path()) => {
@@ -198,7 +200,7 @@ async fn route_images(
         }
         (&Method::POST, ["restore"]) => restore::serve(daemon, body).await,
         (_, ["volumes", rest @ ..]) => {
-            volumes::serve(daemon, parts, rest, query, boxed(body)).await
+            volumes::serve(daemon, &Identity::admin().user, parts, rest, query, boxed(body)).await
         }
         (method, _) => Err(RpcError::not_found(format!(
             "{method} {}: this daemon ({}) does not know this request; check that `pontoon \

@@ -6,17 +6,23 @@ mod backup;
 mod build;
 mod cluster;
 mod confirm;
+mod copy;
 mod db;
 mod deploy;
+mod domain;
 pub mod environment;
 mod everyday;
 mod exec;
 pub mod help;
 pub mod hints;
+mod history;
+mod image;
+mod ingress;
 mod names;
 mod namespace;
 mod node;
 mod notify;
+mod policy;
 mod previews;
 mod restore;
 mod service;
@@ -42,6 +48,7 @@ pub use build::{BuildOptions, SecretSource};
 use clap::{Args, Subcommand, ValueEnum};
 pub use cluster::{ClusterChoice, ClusterCommand, ContextCommand, LoginOptions};
 pub use confirm::{Confirm, Decision, Question};
+pub use copy::{CopyLocation, CopyOptions};
 pub use db::{
     DatabaseChange, DatabaseChoice, DatabaseSettings, DatabaseSource, DbCommand, DbListing,
     NewDatabase, PitrState,
@@ -50,17 +57,19 @@ pub use deploy::{
     AppOptions, DeployOptions, DockerfileOptions, GitOptions, KeptOption, PlanOptions,
     RegistryCommand, RegistryOptions, RollbackOptions, TemplateCommand, TemplateOptions,
 };
+pub use domain::{CertificateOptions, DomainCommand};
 pub use everyday::{
-    DomainCommand, EnvCommand, MaintenanceCommand, PreviewCommand, PromoteOptions, RestartOptions,
-    ScaleOptions,
+    EnvCommand, MaintenanceCommand, PreviewCommand, PromoteOptions, RestartOptions, ScaleOptions,
 };
 pub use exec::{Exec, PortForward};
+pub use history::{ChangesOptions, ProblemsOptions};
+pub use image::ImageCommand;
+pub use ingress::{IngressCommand, IngressLogs};
 pub use names::{NameKind, NamesOptions};
 pub use namespace::{NamespaceChoice, NamespaceOptions};
-pub use node::NodeCommand;
-pub use notify::{
-    ChannelName, HistoryOptions, NewChannel, NotifyCommand, NotifyOptions, SilenceSubject,
-};
+pub use node::{LabelChange, NodeCommand};
+pub use notify::{ChannelName, NewChannel, NotifyCommand, NotifyOptions, SilenceSubject};
+pub use policy::{PolicyCommand, PolicyQuestion};
 pub use previews::PreviewChanges;
 pub use restore::{BackupRestore, RehearsalCommand};
 pub use service::{ServiceCommand, ServiceRemoval};
@@ -72,7 +81,7 @@ pub use traffic::{RequestsOptions, TrafficOptions};
 pub use ui::UiOptions;
 pub use updates::{ApplyUpdates, ScheduleUpdates, UpdatesCommand};
 pub use user::{NewUserOptions, UserCommand};
-pub use volume::{ClaimOptions, EraseOptions, UndeleteOptions, VolumeCommand, VolumeOptions};
+pub use volume::{EraseOptions, UndeleteOptions, VolumeCommand, VolumeOptions, VolumeRestore};
 pub use workload::{Logs, Ps};
 
 /// The default data directory.
@@ -168,18 +177,16 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon db add postgres:17          your app gets DATABASE_URL\n  pontoon db connect\n  pontoon db restore --time 14:02     restores a copy next to the original\n  pontoon db upgrade 18\n\nThese commands also work on a database in your own Compose file."
     )]
     Db(StackAction<DbCommand>),
-    /// Show or change the number of replicas
+    /// Show or change the number of replicas, and their memory and CPU limits
     #[command(
-        after_help = "Examples:\n  pontoon scale\n  pontoon scale web=3 worker=0\n\nDeploys and rollbacks keep the replica count that you set here, until you change the count in the Compose file or with --replicas."
+        after_help = "Examples:\n  pontoon scale\n  pontoon scale web=3 worker=0\n  pontoon scale web --memory 512M --cpus 1\n\nDeploys and rollbacks keep what you set here, until you change the same setting in the Compose file or with `pontoon deploy`."
     )]
     Scale(ScaleOptions),
     /// Restart services, without a build or a migration
     #[command(after_help = "Examples:\n  pontoon restart\n  pontoon restart worker --stack shop")]
     Restart(RestartOptions),
-    /// List, add and remove custom domains, with HTTPS
-    #[command(
-        after_help = "Examples:\n  pontoon domain list\n  pontoon domain add www.example.com"
-    )]
+    /// Manage custom domains and their HTTPS certificates
+    #[command(after_help = "Examples:\n  pontoon domain ls\n  pontoon domain add www.example.com")]
     Domain(StackAction<DomainCommand>),
     /// Manage preview environments for branches
     #[command(
@@ -253,6 +260,11 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon exec -it -- sh\n  pontoon exec --new web -- npm run seed\n  pontoon exec db --stack shop -- pg_dumpall -U postgres > all.sql"
     )]
     Exec(Exec),
+    /// Copy files and directories into or out of a container
+    #[command(
+        after_help = "Examples:\n  pontoon cp web:/app/report.csv .\n  pontoon cp ./uploads/. web:/data/uploads     copies the directory's contents\n  pontoon cp web.2:/var/log ./logs --stack shop\n\nThe image doesn't need tar or a shell. Files are read and written as the container's user."
+    )]
+    Cp(CopyOptions),
     /// Forward a local port to a service, such as a database
     #[command(
         after_help = "Examples:\n  pontoon port-forward db 5432\n  pontoon port-forward web 8080:80 --stack shop"
@@ -263,19 +275,19 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon backup setup s3:https://s3.example.com/backups\n  pontoon backup now\n  pontoon backup status"
     )]
     Backup(BackupOptions),
-    /// List, export, restore, move, delete and undelete volumes
+    /// List, snapshot, export, restore, move and delete volumes
     #[command(
-        after_help = "Examples:\n  pontoon volume ls\n  pontoon volume export db-data --file db.tar\n  pontoon volume undelete db-data\n  pontoon volume move db-data b"
+        after_help = "Examples:\n  pontoon volume ls\n  pontoon volume snapshot data\n  pontoon volume export data --file data.tar\n  pontoon volume move data b\n\nA volume has a short name in its stack, such as `data`. Its full name, `shop_data`, works in any directory. Use NAME@NODE if a name exists on several nodes."
     )]
     Volume(VolumeOptions),
     /// List current and past problems in the cluster
     #[command(after_help = "Examples:\n  pontoon problems\n  pontoon problems --since 7d -n shop")]
-    Problems(HistoryOptions),
-    /// List recent rollouts, deployments and node changes
+    Problems(ProblemsOptions),
+    /// List deploys, scaling, drains and deletions, and who made them
     #[command(
-        after_help = "Examples:\n  pontoon changes\n  pontoon changes cart --since 30d -n shop"
+        after_help = "Examples:\n  pontoon changes\n  pontoon changes web --stack shop --since 30d\n  pontoon changes -A"
     )]
-    Changes(HistoryOptions),
+    Changes(ChangesOptions),
     /// List running and recent backups, volume moves and volume restores
     #[command(after_help = "Example:\n  pontoon operations")]
     Operations(ClusterChoice),
@@ -284,11 +296,22 @@ pub enum ClientCommand {
         after_help = "Examples:\n  pontoon notify add ntfy https://ntfy.example.com/alerts\n  pontoon notify ls\n  pontoon notify silence b --for 2h"
     )]
     Notify(NotifyOptions),
-    /// List, drain, promote and remove nodes (servers)
+    /// List, label, drain, promote and remove nodes (servers)
     #[command(
         after_help = "Examples:\n  pontoon node ls\n  pontoon node drain b && pontoon node rm b --force"
     )]
     Node(ClusterCommand<NodeCommand>),
+    /// List, pull, load and remove container images
+    #[command(
+        after_help = "Examples:\n  docker save web:1 | pontoon image load -\n  pontoon image ls"
+    )]
+    Image(ClusterCommand<ImageCommand>),
+    /// Show Ingress domains, HTTPS certificates and access logs
+    #[command(after_help = "Examples:\n  pontoon ingress ls\n  pontoon ingress logs --follow")]
+    Ingress(ClusterCommand<IngressCommand>),
+    /// Check which connections NetworkPolicies allow
+    #[command(after_help = "Examples:\n  pontoon policy explain web-0 db-0 --port 5432")]
+    Policy(ClusterCommand<PolicyCommand>),
     /// Print a one-time sign-in link for the dashboard
     #[command(
         after_help = "Examples:\n  pontoon ui                            as yourself, or as the administrator on a manager\n  pontoon ui --user eve                 with the roles of a user\n  pontoon ui --read-only --for 90d      for a wall display\n  pontoon ui --host ui.example.com      publishes the dashboard with a trusted certificate\n  pontoon ui --sign-out-all"

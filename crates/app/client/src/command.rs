@@ -6,14 +6,18 @@ pub mod backup;
 mod build;
 pub(crate) mod checkout;
 mod context;
+mod copy;
 mod db;
 mod deploy;
 pub mod dial_stdio;
 mod dockerfile;
+mod dry_run;
 mod entry;
 pub mod exec;
 pub mod git_head;
 mod history;
+mod image;
+mod ingress;
 pub mod kubeconfig_file;
 pub mod licenses;
 mod login;
@@ -27,6 +31,7 @@ mod notify;
 mod operations;
 mod period;
 mod pod_problem;
+mod policy;
 mod port_forward;
 mod project;
 mod ps;
@@ -89,6 +94,7 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Traffic(options) => traffic::run(global, &options).await?,
         ClientCommand::Requests(options) => requests::run(global, &options).await?,
         ClientCommand::Exec(options) => return exec::run(global, options).await,
+        ClientCommand::Cp(options) => return copy::run(global, options).await,
         ClientCommand::Status(cluster) => status::run(global, &cluster).await?,
         ClientCommand::Backup(options) => return backup::run(global, options).await,
         ClientCommand::Volume(options) => volume::run(global, options).await?,
@@ -98,6 +104,9 @@ async fn dispatch(global: &Global, command: ClientCommand) -> anyhow::Result<Exi
         ClientCommand::Changes(options) => history::changes(global, &options).await?,
         ClientCommand::Notify(options) => notify::run(global, options).await?,
         ClientCommand::Node(options) => node::run(global, options).await?,
+        ClientCommand::Image(options) => image::run(global, options).await?,
+        ClientCommand::Ingress(options) => ingress::run(global, options).await?,
+        ClientCommand::Policy(options) => policy::run(global, options).await?,
         ClientCommand::Ui(options) => ui::run(global, &options).await?,
         ClientCommand::User(options) => user::run(global, options).await?,
         ClientCommand::Names(options) => names::run(global, options).await?,

@@ -4,14 +4,12 @@ use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use pontoon_model::ingress_label::port_number;
-use pontoon_stack_types::DomainTarget;
 
 use super::confirm::Confirm;
 use super::deploy::PlanOptions;
 use super::previews::PreviewChanges;
 use super::stack_choice::StackChoice;
-use super::values::{host_name, replicas, variable};
+use super::values::{replicas, variable};
 
 #[derive(Subcommand)]
 pub enum EnvCommand {
@@ -19,9 +17,13 @@ pub enum EnvCommand {
     #[command(
         name = "ls",
         visible_alias = "list",
-        after_help = "Examples:\n  pontoon env ls --show-values"
+        after_help = "Examples:\n  pontoon env ls --show-values\n  pontoon env ls DATABASE_URL"
     )]
+    #[command(alias = "get")]
     List {
+        /// Print only this variable's value
+        #[arg(conflicts_with = "removed")]
+        name: Option<String>,
         /// Also print the values, which may be secret
         #[arg(long)]
         show_values: bool,
@@ -51,11 +53,11 @@ pub enum EnvCommand {
     },
     /// Set all the variables in an env file, and redeploy without a build
     #[command(
-        after_help = "Examples:\n  pontoon env import .env.production\n  heroku config --json | pontoon env import -"
+        after_help = "Examples:\n  pontoon env import .env.production\n  heroku config --json | pontoon env import"
     )]
     Import {
-        /// File with NAME=VALUE lines or a JSON object, or - for standard input
-        file: PathBuf,
+        /// File with NAME=VALUE lines or a JSON object, or - for standard input [default: a pipe]
+        file: Option<PathBuf>,
         #[command(flatten)]
         plan: PlanOptions,
     },
@@ -63,22 +65,29 @@ pub enum EnvCommand {
 
 #[derive(Args)]
 pub struct ScaleOptions {
-    /// Replica counts to set. Leave out SERVICE= if the stack has only one service
-    #[arg(value_name = "SERVICE=COUNT", value_parser = service_count)]
-    pub counts: Vec<(String, u32)>,
+    /// Services to change, with their new replica counts. Leave out the name if the stack has only
+    /// one service
+    #[arg(value_name = "SERVICE[=COUNT]", value_parser = service_count)]
+    pub services: Vec<(String, Option<u32>)>,
+    /// Memory limit for each replica, such as 512M or 2G, or 0 to remove the limit
+    #[arg(long, value_name = "SIZE")]
+    pub memory: Option<String>,
+    /// CPU limit for each replica, such as 0.5 or 2, or 0 to remove the limit
+    #[arg(long, value_name = "NUMBER")]
+    pub cpus: Option<String>,
     #[command(flatten)]
     pub plan: PlanOptions,
     #[command(flatten)]
     pub choice: StackChoice,
 }
 
-fn service_count(text: &str) -> Result<(String, u32), String> {
+fn service_count(text: &str) -> Result<(String, Option<u32>), String> {
     match text.split_once('=') {
-        Some((service, count)) => Ok((service.to_owned(), replicas(count)?)),
-        None => {
-            let count = replicas(text).map_err(|_| "write SERVICE=COUNT, such as web=3")?;
-            Ok((String::new(), count))
+        Some((service, count)) => Ok((service.to_owned(), Some(replicas(count)?))),
+        None if text.bytes().all(|byte| byte.is_ascii_digit()) => {
+            Ok((String::new(), Some(replicas(text)?)))
         }
+        None => Ok((text.to_owned(), None)),
     }
 }
 
@@ -91,50 +100,6 @@ pub struct RestartOptions {
     pub plan: PlanOptions,
     #[command(flatten)]
     pub choice: StackChoice,
-}
-
-#[derive(Subcommand)]
-pub enum DomainCommand {
-    /// List the stack's domains
-    #[command(visible_alias = "ls", after_help = "Examples:\n  pontoon domain list")]
-    List,
-    /// Add a custom domain, with HTTPS
-    #[command(
-        after_help = "Examples:\n  pontoon domain add www.example.com\n  pontoon domain add api.example.com api:8000"
-    )]
-    Add {
-        /// Domain name
-        #[arg(value_parser = host_name)]
-        host: String,
-        /// Service and container port to send requests to [default: the stack's web service]
-        #[arg(value_name = "SERVICE:PORT", value_parser = domain_target)]
-        target: Option<DomainTarget>,
-        /// Don't request the domain from this computer after adding it
-        #[arg(long)]
-        no_site_check: bool,
-        #[command(flatten)]
-        plan: PlanOptions,
-    },
-    /// Remove a custom domain
-    #[command(
-        visible_alias = "remove",
-        after_help = "Examples:\n  pontoon domain rm www.example.com"
-    )]
-    Rm {
-        /// Domain name
-        #[arg(value_parser = host_name)]
-        host: String,
-        #[command(flatten)]
-        plan: PlanOptions,
-    },
-}
-
-fn domain_target(text: &str) -> Result<DomainTarget, String> {
-    let parts = text.rsplit_once(':').filter(|(service, _)| !service.is_empty());
-    let target = parts.and_then(|(service, port)| {
-        Some(DomainTarget { service: service.to_owned(), port: port_number(port)? })
-    });
-    target.ok_or_else(|| format!("{text:?} is not SERVICE:PORT, such as web:8000"))
 }
 
 #[derive(Subcommand)]
@@ -179,7 +144,7 @@ pub enum MaintenanceCommand {
 #[derive(Args)]
 pub struct PromoteOptions {
     /// Stack whose images to deploy, such as your staging stack
-    #[arg(value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub source: String,
     /// Stack to deploy the images to [default: --stack, or the stack of the current directory]
     #[arg(long, value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]

@@ -13,7 +13,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACKS;
-use pontoon_model::stack::{ANNOTATION_LIMITED_WRITER, StackName};
+use pontoon_model::stack::{ANNOTATION_LIMITED_WRITER, DeploymentPhase, StackName};
 use pontoon_stack_types::plan::DeploymentPlan;
 use pontoon_stack_types::requests::VersionOrder;
 use pontoon_stack_types::{Checkout, RetainedVariables, Stack, StackSpec, StackVersion};
@@ -25,6 +25,7 @@ use super::namespace_choice::{Subject, choose, read_stack_name};
 use super::project::SharedFiles;
 use super::stack::client::{StackClient, new_request};
 use super::stack::plan::Deployer;
+use super::stack::written::Written;
 use super::stack::{grants, previews, retained, wait};
 use super::{checkout, registry, resolver};
 use crate::cli::{AppOptions, DeployOptions, Global, KeptOption};
@@ -58,7 +59,7 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     let mut name = name(cluster, files, &options).await?;
     files.check_context(true);
     if let Some(why) = (STACKS.validate_name)(&name).first() {
-        return Err(anyhow!("the name {name:?} {why}; choose another with --name"));
+        return Err(anyhow!("the name {name:?} {why}; choose another with --stack"));
     }
     let namespace = choose(cluster, &options.namespace, Subject::Stack(&name)).await?;
     let id = StackName::new(&namespace, &name);
@@ -78,24 +79,22 @@ pub(super) async fn run(global: &Global, mut options: DeployOptions) -> anyhow::
     let is_implied = names.iter().all(|name| name.is_none());
     let deployer = Deployer::new(client, options.plan, global.output).implied(is_implied);
     let written = match (&options.repository.git, &options.template) {
-        (Some(url), _) => git::follow(deployer, &options, url).await?,
+        (Some(url), _) => git::follow(deployer, &options, url).await?.map(Written::without_version),
         (None, Some(template)) => super::template::deploy(deployer, &options, template).await?,
         (None, None) => send(deployer, files, &options).await?,
     };
-    let Some(stack) = written else { return Ok(()) };
+    let Some(written) = written else { return Ok(()) };
 
     if options.detach {
-        let text = format!(
-            "{name} is being deployed; see `pontoon stack history {}`",
-            client.id().argument()
-        );
+        let text =
+            format!("{name} is being deployed; see `pontoon stack history {}`", client.argument());
         return output::print_result(global.output, &json!({ "stack": name }), &text);
     }
     let is_commit = options.repository.git.is_some();
     match (options.no_site_check, is_commit) {
-        (false, _) => wait::for_sites(client, &stack, is_commit, None, global.output).await,
-        (true, true) => wait::for_commit(client, &stack, global.output).await,
-        (true, false) => wait::for_version(client, &stack, global.output).await,
+        (false, _) => wait::for_sites(client, &written, is_commit, None, global.output).await,
+        (true, true) => wait::for_commit(client, &written.stack, global.output).await,
+        (true, false) => wait::for_version(client, &written, global.output).await,
     }
 }
 
@@ -180,7 +179,7 @@ async fn send(
     deployer: Deployer<'_>,
     files: &mut SharedFiles<'_>,
     options: &DeployOptions,
-) -> anyhow::Result<Option<Stack>> {
+) -> anyhow::Result<Option<Written>> {
     let client = deployer.client;
     let present = client.find_whole().await?.unwrap_or_default();
     if let Some(git) = &present.known.spec.git {
@@ -192,7 +191,7 @@ async fn send(
 
     let version = make_version(deployer, files, &present, options).await;
     if version.is_err() && options.preview.is_some() && !present.known.spec.version.has_source() {
-        let stack = client.id().argument();
+        let stack = client.argument();
         output::note(&format!("the preview is empty; remove it with `pontoon stack rm {stack}`"));
     }
 
@@ -252,6 +251,9 @@ async fn make_version(
     let present = stack.version();
     let mut project = project_of(options)?;
     let mut earlier = present.known.clone();
+    if let Some(running) = rolled_back_to(client, &stack.known).await? {
+        settings::discard_failed_sizes(&mut earlier, &running, options);
+    }
     settings::update_version(&mut earlier, options);
     settings::inherit(&mut project, &earlier, options)?;
 
@@ -316,6 +318,17 @@ async fn make_version(
     Ok(NewVersion { version, supplied_logins, found })
 }
 
+/// The version that runs, if the last deployment was rolled back.
+async fn rolled_back_to(
+    client: StackClient<'_>,
+    stack: &Stack,
+) -> anyhow::Result<Option<StackVersion>> {
+    if stack.status.phase != Some(DeploymentPhase::RolledBack) {
+        return Ok(None);
+    }
+    Ok(client.deployment(stack.status.current).await?.map(|running| running.spec.version))
+}
+
 /// Lets the project be read with the variables that it had before its stack was removed. The
 /// manager adds them to the stack itself. Returns the stack with the user who may have set them.
 async fn restore_variables(
@@ -362,6 +375,13 @@ fn check_version(
         has_arguments || options.app.args.is_empty(),
         "this cluster is too old for arguments after --; upgrade it, or set `command` in a \
          Compose file"
+    );
+
+    let has_limits = version.app.as_ref().is_some_and(|app| !app.limits.is_empty());
+    ensure!(
+        has_limits || (options.app.memory.is_none() && options.app.cpus.is_none()),
+        "this cluster is too old for --memory and --cpus; upgrade it, or set `mem_limit` and \
+         `cpus` in a Compose file"
     );
 
     for name in version.environment.keys().filter(|name| std::env::var(name).is_err()) {

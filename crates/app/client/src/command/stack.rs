@@ -18,8 +18,9 @@ mod site_check;
 pub(crate) mod sleep;
 pub(super) mod updates;
 pub(super) mod wait;
+pub(super) mod written;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
 use pontoon_model::stack::{DeploymentPhase, StackName};
 use pontoon_stack_types::plan::ANNOTATION_EXACT;
 use pontoon_stack_types::rollback::{has_only_lasting_changes, rollback_target};
@@ -28,8 +29,10 @@ use serde_json::json;
 
 use self::client::{StackClient, new_request};
 use self::plan::{Deployer, accept};
+use self::written::Written;
 use super::deploy::git::NextCommit;
 use super::namespace_choice::{Subject, choose_scope};
+use super::resolver;
 use super::stack_scope::{self, StackScope};
 use crate::cli::{
     Confirm, Global, NamespaceOptions, OutputFormat, Question, RollbackOptions, StackArgument,
@@ -72,6 +75,10 @@ pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Resul
     let StackScope { stack, is_implied } =
         stack_scope::require(cluster, &choice.with_argument(&argument)?).await?;
     let client = StackClient { cluster, namespace: &stack.namespace, name: &stack.name };
+    if matches!(command, StackCommand::Stop { .. } | StackCommand::Start { .. }) && !is_implied {
+        let is_stop = matches!(command, StackCommand::Stop { .. });
+        refuse_service(client, &choice, u32::from(!is_stop)).await?;
+    }
     let deployer = |plan| Deployer::new(client, plan, output).implied(is_implied);
     match command {
         StackCommand::Ls { .. } => unreachable!("the list was printed above"),
@@ -108,6 +115,26 @@ async fn list(
     show::list(cluster, namespace.as_ref(), output).await
 }
 
+/// Explains how to stop or start one service, if the user has named that instead of a stack.
+async fn refuse_service(
+    client: StackClient<'_>,
+    choice: &StackChoice,
+    replicas: u32,
+) -> anyhow::Result<()> {
+    let StackClient { cluster, name, .. } = client;
+    if client.find().await?.is_none()
+        && let Ok(Some(StackScope { stack, .. })) = stack_scope::find(cluster, choice).await
+        && resolver::full_service_name(cluster, &stack, name).await?.is_some()
+    {
+        bail!(
+            "{name} is a service of {}, not a stack; run `pontoon scale {name}={replicas} {}`",
+            stack.name,
+            choice.advice(&stack)
+        );
+    }
+    Ok(())
+}
+
 /// In `stack logs 7`, the only argument is a deployment if something else chooses the stack.
 async fn take_number(
     cluster: &DaemonClient,
@@ -125,7 +152,7 @@ async fn unfollow(
     is_implied: bool,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let (name, argument) = (client.name, client.id().argument());
+    let (name, argument) = (client.name, client.argument());
     let unfollow = |spec: &mut StackSpec| {
         ensure!(
             spec.version.is_deployable(),
@@ -134,7 +161,7 @@ async fn unfollow(
         spec.git.take().with_context(|| format!("{name} doesn't deploy from a Git branch"))
     };
     let url = unfollow(&mut client.get().await?.spec)?.url;
-    let effect = format!("This stops deploying {argument} from {url}. The stack keeps running.");
+    let effect = format!("This stops deploying {name} from {url}. The stack keeps running.");
     if confirm.ask(output, &Question::undoable(effect).implied(is_implied))?.is_dry_run() {
         return Ok(());
     }
@@ -253,27 +280,60 @@ async fn deploy_change_and_check(
         Ok(())
     };
 
-    let Some(stack) = deployer.submit(requested).await? else { return Ok(()) };
-    let StackSpec { version, git, .. } = &stack.spec;
+    let Some(written) = deployer.submit(requested).await? else { return Ok(()) };
+    let StackSpec { version, git, .. } = &written.stack.spec;
     let is_commit = !version.has_source() && (git.is_some() || !version.has_only_databases());
     let result = match (domain, is_commit) {
-        (Some(_), _) => wait::for_sites(client, &stack, is_commit, domain, output).await,
-        (None, true) => wait::for_commit(client, &stack, output).await,
-        (None, false) => wait::for_version(client, &stack, output).await,
+        (Some(_), _) => wait::for_sites(client, &written, is_commit, domain, output).await,
+        (None, true) => wait::for_commit(client, &written.stack, output).await,
+        (None, false) => wait::for_version(client, &written, output).await,
     };
+    let Err(error) = result else { return Ok(()) };
 
-    result.map_err(|error| {
-        let text = format!("{error:#}");
-        let mut domains = stack.spec.version.domains.keys();
-        match domains.find(|host| text.contains(&format!("the site {host}"))) {
-            Some(host) => anyhow!(
-                "{text}\nLater deploys may also fail until you remove the domain with `pontoon \
-                 domain rm --stack {} {host}`.",
-                client.id().argument()
-            ),
-            None => error,
-        }
-    })
+    let text = format!("{error:#}");
+    if withdraw_domain(client, &written).await.unwrap_or(false) {
+        bail!("{text}\nThe domain wasn't saved.");
+    }
+    match version.domains.keys().find(|host| text.contains(&format!("the site {host}"))) {
+        Some(host) => bail!(
+            "{text}\nLater deploys may also fail until you remove the domain with `pontoon domain \
+             rm --stack {} {host}`.",
+            client.argument()
+        ),
+        None => Err(error),
+    }
+}
+
+/// Takes back a domain whose deployment was rolled back, or it would fail the next deploy too.
+/// Returns whether it has done that.
+async fn withdraw_domain(client: StackClient<'_>, written: &Written) -> anyhow::Result<bool> {
+    let Written { stack: own, replaced } = written;
+    let mut domains = own.spec.version.domains.iter();
+    let is_added = domains.any(|(host, to)| replaced.version.domains.get(host) != Some(to));
+    // Otherwise the stack has other changes that are pending.
+    if !is_added || own.status.phase != Some(DeploymentPhase::Succeeded) {
+        return Ok(false);
+    }
+
+    let is_own_failure = |last: &StackDeployment| {
+        last.spec.request == own.spec.request && last.status.phase == DeploymentPhase::RolledBack
+    };
+    if !client.history().await?.last().is_some_and(is_own_failure) {
+        return Ok(false);
+    }
+
+    let request = new_request();
+    let withdraw = |stack: &mut Stack| {
+        ensure!(stack.spec.request == own.spec.request, "the stack has changed");
+        let annotations = stack.metadata.annotations.get_or_insert_default();
+        annotations.insert(ANNOTATION_EXACT.to_owned(), "true".to_owned());
+        stack.spec.version.clone_from(&replaced.version);
+        stack.spec.request.clone_from(&request);
+        stack.spec.rollback_to = Some(stack.status.current);
+        Ok(())
+    };
+    wait::until_ended(client, &client.change_version(None, withdraw).await?).await?;
+    Ok(true)
 }
 
 async fn redeploy(deployer: Deployer<'_>) -> anyhow::Result<()> {
@@ -312,7 +372,7 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
     })?;
     let history = client.history().await?;
 
-    let advice = format!("see `pontoon stack history {}`", client.id().argument());
+    let advice = format!("see `pontoon stack history {}`", client.argument());
     let wanted = match (options.to, options.restore_data) {
         (None, Some(migration)) => data::implied_target(&history, migration)?,
         (number, _) => number,

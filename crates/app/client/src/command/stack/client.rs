@@ -8,6 +8,7 @@ use pontoon_model::stack::{LABEL_STACK, StackName};
 use pontoon_stack_types::plan::{ANNOTATION_PLAN, DeploymentPlan};
 use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
 
+use super::written::Written;
 use crate::client::Whole;
 use crate::client::{DaemonClient, already_exists, is_conflict, is_not_found, suggest_namespace};
 use crate::output;
@@ -41,6 +42,11 @@ impl StackClient<'_> {
         StackName::new(self.namespace, self.name)
     }
 
+    /// How a suggested command names the stack.
+    pub(in crate::command) fn argument(&self) -> String {
+        self.cluster.argument(self.namespace, self.name)
+    }
+
     fn collection(&self, plural: &str) -> String {
         format!("{API}/namespaces/{}/{plural}", self.namespace)
     }
@@ -67,7 +73,10 @@ impl StackClient<'_> {
 
     pub(in crate::command) fn not_found(&self) -> String {
         let (name, namespace) = (self.name, self.namespace);
-        format!("stack {name:?} not found in the namespace {namespace}; see `pontoon stack ls -A`")
+        format!(
+            "stack {name:?} not found in the namespace {namespace}; see `pontoon stack ls -A{}`",
+            self.cluster.advice()
+        )
     }
 
     /// The deployments, the oldest first.
@@ -109,7 +118,7 @@ impl StackClient<'_> {
         &self,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Stack> {
-        self.change_version(None, change).await
+        Ok(self.change_version(None, change).await?.stack)
     }
 
     /// Like [`Self::change`], for a change that may put a new `version` in place.
@@ -117,10 +126,10 @@ impl StackClient<'_> {
         &self,
         version: Option<&Whole<StackVersion>>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Stack> {
-        let (stack, before) = self.write("", version, change).await?;
-        note_grants(&stack, &before);
-        Ok(stack)
+    ) -> anyhow::Result<Written> {
+        let written = self.write("", version, change).await?;
+        note_grants(&written.stack, &written.replaced.granted());
+        Ok(written)
     }
 
     /// The plan of a change, which is not made. `None` if it deploys nothing.
@@ -129,18 +138,17 @@ impl StackClient<'_> {
         version: Option<&Whole<StackVersion>>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Option<DeploymentPlan>> {
-        let (stack, _) = self.write("?dryRun=All", version, change).await?;
+        let stack = self.write("?dryRun=All", version, change).await?.stack;
         let plan = stack.metadata.annotations.and_then(|mut all| all.remove(ANNOTATION_PLAN));
         Ok(plan.as_deref().map(serde_json::from_str).transpose()?)
     }
 
-    /// Returns the result, and the grants that the stack had before.
     async fn write(
         &self,
         query: &str,
         version: Option<&Whole<StackVersion>>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
-    ) -> anyhow::Result<(Stack, Grants)> {
+    ) -> anyhow::Result<Written> {
         for _ in 0..ATTEMPTS {
             let present = self.find_whole().await?.unwrap_or_default();
             let mut stack = present.known.clone();
@@ -148,11 +156,10 @@ impl StackClient<'_> {
                 return Err(anyhow!(
                     "{} is being removed; see `pontoon stack show {}`",
                     self.name,
-                    self.id().argument()
+                    self.argument()
                 ));
             }
             stack.metadata.name = Some(self.name.to_owned());
-            let before = stack.spec.granted();
             change(&mut stack)?;
 
             // A version has its own unknown fields, and not those of the version that it replaces.
@@ -168,7 +175,10 @@ impl StackClient<'_> {
             };
             match self.cluster.call(method, &(path + query), Some(&document)).await {
                 Err(error) if is_conflict(&error) || already_exists(&error) => {}
-                written => return Ok((serde_json::from_value(written?)?, before)),
+                written => {
+                    let stack = serde_json::from_value(written?)?;
+                    return Ok(Written { stack, replaced: present.known.spec });
+                }
             }
         }
         Err(anyhow!("someone else is changing {}; try again", self.name))

@@ -163,7 +163,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         |number: u32| if number == 0 { String::new() } else { format!("deployment {number}") };
     let waiting = stack.status.git.as_ref().filter(|git| !git.needs.is_empty());
     let approval = waiting.map(|git| {
-        format!("pontoon stack grant {} {}", client.id().argument(), grant::arguments(&git.needs))
+        format!("pontoon stack grant {} {}", client.argument(), grant::arguments(&git.needs))
     });
 
     let fields = [
@@ -182,6 +182,7 @@ pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyh
         ("Builds", joined(images)),
         ("Files", joined(files)),
         ("Settings", version.app.as_ref().map(|app| json!(app).to_string()).unwrap_or_default()),
+        ("Scale", super::adjust::describe_scale(&version.controls)),
         ("Variables", joined(version.variables.keys())),
         ("Domains", Vec::from_iter(domains).join(", ")),
         ("Grants", joined(summary.grants.unwrap_or_default())),
@@ -284,7 +285,7 @@ pub(super) async fn logs(
     number: Option<u32>,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let (name, status) = (client.id().argument(), client.get().await?.status);
+    let (name, status) = (client.argument(), client.get().await?.status);
     let mut deployment = client.deployment(number.unwrap_or(status.latest)).await?;
     if let Some(number) = number {
         let advice =

@@ -1,7 +1,9 @@
 //! `pontoon deploy` from another computer, kept stacks, deployments from Git, and the registry.
 
+mod changes;
 mod compose;
 mod container_files;
+mod copies;
 mod differential;
 mod directory;
 mod everyday;
@@ -11,6 +13,7 @@ mod guests;
 mod guides;
 mod namespaces;
 mod neighbors;
+mod outcomes;
 mod placement;
 mod plans;
 mod procfile;
@@ -18,6 +21,7 @@ mod protection;
 mod registry;
 mod removal;
 pub(super) mod repository;
+mod scaling;
 mod semantics;
 mod sequences;
 mod sleep;
