@@ -26,10 +26,7 @@ cargo() { test "$*" = build; }
 "#;
 /// Runs before the block that deploys the application.
 const LOAD_IMAGES: &str = r#"
-for image in miniflux postgres; do
-    loaded=$(pontoon machine ssh a -- pontoon image load "$PONTOON_IMAGES/$image.tar" 2>&1) ||
-        { echo "$loaded"; exit 1; }
-done
+loaded=$(pontoon image load "$PONTOON_IMAGES/nginx.tar" 2>&1) || { echo "$loaded"; exit 1; }
 "#;
 
 tests![its_commands_print_what_it_shows, other_output_is_noticed];
@@ -94,7 +91,7 @@ fn steps(page: &str) -> Vec<Step<'_>> {
 fn script(steps: &[Step<'_>]) -> String {
     let mut script = PROLOGUE.to_owned();
     for step in steps {
-        if step.commands.contains("pontoon deploy") {
+        if step.commands.contains("FROM nginx") {
             script += LOAD_IMAGES;
         }
         script += &format!("{}printf %s '{END_OF_BLOCK}'\n", step.commands);
@@ -149,9 +146,7 @@ impl Computer {
         let Some(images) = std::env::var_os("PONTOON_IMAGES").map(PathBuf::from) else {
             skip("the images are missing: `cargo xtask test` makes them")
         };
-        for client in ["curl", "kubectl"] {
-            require(client);
-        }
+        require("curl");
         let dir = tempfile::Builder::new().prefix("pontoon-it-").tempdir_in("/tmp").unwrap();
         let build_dir = dir.path().join("target/host/debug");
         fs::create_dir_all(&build_dir).unwrap();
@@ -168,7 +163,7 @@ impl Computer {
         command.env("PATH", std::env::var_os("PATH").unwrap()).env("SHELL", bash).env("HOME", dir);
         command.env("PONTOON_DATA_DIR", dir).env("PONTOON_IMAGES", &self.images);
         // Nothing listens at this proxy, so that the nodes never contact Docker Hub.
-        command.env("HTTPS_PROXY", "http://127.0.0.1:9").env("NO_PROXY", "10.0.0.0/8,feeds.test");
+        command.env("HTTPS_PROXY", "http://127.0.0.1:9").env("NO_PROXY", "10.0.0.0/8,site.test");
         run(command).out
     }
 }
