@@ -14,6 +14,8 @@ mod forwarding;
 #[cfg(test)]
 mod grammar;
 mod install;
+#[cfg(test)]
+mod lists;
 mod local;
 mod machine;
 #[cfg(test)]

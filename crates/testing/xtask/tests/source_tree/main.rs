@@ -5,6 +5,7 @@
 mod dialects;
 mod documents;
 mod import_circles;
+mod manual;
 mod planes;
 mod programs;
 mod purity;
