@@ -4,6 +4,10 @@
 //! nothing be overwritten. Some other servers compare no hash, and obey headers that are not
 //! signed. So a lender also refuses to sign a write to a file that exists, and adds [`GUARDS`].
 
+// SeaweedFS 4.18 is such a server. If a server obeys unsigned headers and also rejects an empty
+// `x-amz-copy-source`, a borrower can copy any file that the credentials can read, if it guesses the
+// name. So users should give Pontoon credentials that only reach the backups.
+
 use std::time::Duration;
 
 use bytes::Bytes;
