@@ -3,7 +3,15 @@
 //! Without ACLs, Consul lets everybody who reaches its port do everything. On loopback that is
 //! every user of the machine. So changes of the cluster and its nodes are reserved for root there,
 //! and the kernel's table of connections tells whose connection it is. Other hosts are only
-//! served while ACLs are on. `docs/decisions/0017-who-operates-by-consuls-port.md` has the reasons.
+//! served while ACLs are on.
+
+// Consul without ACLs lets anyone do anything, so any local user, or a web page whose name resolves
+// to loopback, could make the node leave. Asking the kernel for the socket's owner keeps the stock
+// `consul` command working for root, which a flag or a Unix socket wouldn't. So nothing may connect
+// as root on behalf of others, and probes use sockets of `nobody`. A worker's verdict only counts
+// for that worker, or one compromised worker would compromise all. The default policy `allow` gives
+// nobody what only root could do before. The ACL setting is in the store, so all managers agree,
+// and outside Consul's snapshots, so a restore can't plant a token.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};

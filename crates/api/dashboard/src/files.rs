@@ -1,6 +1,11 @@
 //! Serves the files below `assets`, which `build.rs` has compressed. Their path has the digest of
 //! all of them, so that browsers keep them for good. The documents name that path.
 
+// The assets are ES modules with `lit-html` and no build step, because `cargo build` must not need
+// Node.js, and generated files in Git go stale. That was the only reason to prefer them to Preact.
+// A first visit has a budget of 90 kB. `tsc` checks JSDoc types and the expressions in templates,
+// but only the browser tests check markup.
+
 use std::io::{Read, Write};
 use std::sync::{LazyLock, OnceLock};
 

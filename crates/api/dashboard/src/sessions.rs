@@ -1,6 +1,13 @@
 //! A manager's sessions. It checks them in its own copy of the store, so that they work without a
 //! quorum. Only a new session needs one.
 
+// The dashboard has its own port, because the API port proxies pods' content into its origin and
+// asks for client certificates. Browsers send a cookie to every port of a host, including a pod's
+// node port, so a request also needs a key from `localStorage`. Sessions are checked against the
+// manager's own copy of the store, because the dashboard is needed most without a quorum. So a
+// manager that is cut off doesn't learn that a session has ended. `Host` isn't checked, because
+// tunnels change it, and a browser has neither half for another name.
+
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;

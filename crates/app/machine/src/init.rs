@@ -2,6 +2,10 @@
 //! exits, reaps orphans, and forwards SIGTERM to the daemon. When it exits, the kernel kills all
 //! other processes of the machine.
 
+// A machine is a PID namespace with its own init, because tests need a real power-off: killing PID
+// 1 makes the kernel kill everything else at once, and devices and mounts go with their namespaces.
+// Machines still share the host's kernel and root file system.
+
 use std::env::ArgsOs;
 use std::ffi::{CStr, OsString};
 use std::io::{self, Write};

@@ -5,6 +5,10 @@
 //! This crate knows nothing about clusters: a local machine runs one command, its daemon, under its
 //! own init process.
 
+// This crate uses no cluster code and can run any binary as its daemon, so cluster logic can't leak
+// into the simulated server. Likewise, `image` knows nothing about containers and `container`
+// nothing about images, so each can be tested alone.
+
 mod cgroup;
 mod disk;
 mod enter;

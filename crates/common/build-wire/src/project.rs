@@ -1,6 +1,13 @@
 //! The messages of `pontoon-project/1`. The client sends an order, and the manager asks for what it
 //! needs of the project. The answers come in the order of the questions.
 
+// The manager loads projects, because the loader needs most of the server's crates, and an old
+// client would read a file differently. No request here writes an object: the client writes the
+// resulting version, so roles, grants and the audit log work as for `kubectl`. A load never waits
+// for a client. It's repeated until it lacks nothing, at one round trip for each level of files.
+// The client checks each path where it opens the file, because any stored variable can end up in a
+// path.
+
 pub(crate) mod client;
 #[cfg(test)]
 mod fuzz;

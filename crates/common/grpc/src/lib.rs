@@ -5,6 +5,10 @@
 //! response ends with trailers that contain the status; an error before the first message is sent
 //! as headers only.
 
+// We don't use `tonic`. It needs `protoc` or generated files, brings `tower`, and boxes each call's
+// service, body and future, and the cost of a call is what store benchmarks measure. There is no
+// compression, which etcd clients don't request by default.
+
 mod call;
 pub mod client;
 mod framing;

@@ -4,6 +4,10 @@
 //! each response becomes a write of its own, which is most of the cost of a small request. Here,
 //! all requests that can make progress are polled first, and their responses are written together.
 
+// By default hyper spawns a task per HTTP/2 call, so each response is a separate write from another
+// thread. On etcd's API with 64 clients, `writev` then took 44% of the time, and a read cost 62 µs
+// instead of 33. In return a connection uses at most one core.
+
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::pin::Pin;
 use std::sync::Arc;

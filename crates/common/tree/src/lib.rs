@@ -10,6 +10,12 @@
 //!
 //! Nothing here syncs the disk: callers do that before they publish a tree.
 
+// Layers, `docker cp` and backups share this code, so that each confinement fix is needed once.
+// Neither `pathrs` nor `cap-std` can refuse mount points or has all our symlink modes, and the
+// `tar` crate checks a path before it uses it, which is a race in a running container. Unpacking
+// rules only choose what is written. The kernel confines the write, so a wrong rule can't escape.
+// This needs `openat2` and `/proc`, and has no fallback.
+
 mod attributes;
 mod blocks;
 mod content;

@@ -4,6 +4,13 @@
 //! at a time, and keeps nothing between two steps: the caller stores the [`Record`], so that
 //! another process can take the next step.
 
+// Only the leader orders, and never in response to a handshake, so proxies need no lock or shared
+// storage. Each step is stored before anything depends on it, in Secrets in `kube-system`, which
+// get encryption and backups and which tenants can't read. An HTTP-01 response is the token plus
+// the account's thumbprint, so no tokens are distributed. ACME has no idempotency key, so a leader
+// that dies while ordering can leave one unused order, or use up a single-use account binding.
+// Nothing is ordered without a quorum.
+
 mod client;
 mod dns;
 mod keys;

@@ -1,6 +1,13 @@
 //! The controller of load balancers: gives Services of the type LoadBalancer the addresses of the
 //! nodes or one of the pool, and names the node that holds the latter. It writes only their status.
 
+// A load balancer is an entry in each node's Service table, because a pod per Service would hide
+// the clients' addresses. Statuses are the only record of who has an address: an annotation would
+// need a second write, and `kubectl replace` would remove it. The holder needs no quorum, or the
+// data path would fail with the control plane, so both sides of a partition may hold an address.
+// Spreading one address over nodes would need BGP, and surviving a failover shared connection
+// tracking.
+
 mod ingress_service;
 mod nodes;
 mod pool;

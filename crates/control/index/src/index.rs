@@ -1,6 +1,12 @@
 //! Keeps the rows current: a change marks the rows that depend on its object, and these are
 //! computed again, a few at a time. Pure; the cache may be ahead of the changes that were noted.
 
+// The CLI, the dashboard, metrics and alerts all read this index, because two lists of problems
+// drift apart. It has a row for every object, since an app's cause comes from its pods. A follower
+// builds it on demand, at a cost that grows with the cluster. If nothing can be stored, as without
+// a quorum, a manager sends the alarm itself, so those messages aren't in the history. Incidents of
+// an unknown topic are skipped and kept, so the index needs no protocol version.
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 

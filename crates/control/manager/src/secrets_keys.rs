@@ -4,6 +4,16 @@
 //! Managers get the keys from each other before they join the raft group, and a new key encrypts
 //! Secrets only when all managers have it. So every manager can read all Secrets.
 
+// The keys are in a file, because a key in the replicated state would be in every snapshot.
+// Encryption is opt-in, because a snapshot alone then can't restore the Secrets. A manager fetches
+// the keys before it joins Raft, and a key is only used once all managers have saved it. Without
+// its keys, a manager fails lists of Secrets, since informers would take omitted ones for deleted.
+// Only an administrator removes a key, because older snapshots need it. The CA key and join tokens
+// stay in plain text, because a restore needs them before it can ask for a key.
+//
+// A value is `pontoon:encrypted:1:ID:`, a salt and the ciphertext. Each value's key is derived from
+// its salt, so nonces can't repeat, and the object's store key is authenticated too.
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,6 +4,16 @@
 //! [`Bindings`], which borrow JSON, and takes its cost from a [`Budget`]. The crate's README has
 //! the limits, and the differences from Kubernetes.
 
+// Expressions run on a manager, so they must be bounded in time, memory and stack. The crates
+// `cel`, `kube-cel` and `cel-core` have no cost meter, and their parsers can overflow the stack.
+// Our cost is at most Kubernetes', and steps are counted beside it, because Kubernetes undercharges
+// some work. Cost isn't estimated in advance, since a high estimate would refuse real definitions.
+// Where Kubernetes and the specification differ, Kubernetes is right.
+//
+// Of the 1,481 applicable cases of cel-spec (commit 508bd98), 1,379 pass, 66 are refused by the
+// checker, and 36 differ as in Kubernetes. kube-apiserver 1.34.3 accepted none that we refuse, and
+// charged at least our cost in 131 comparisons.
+
 mod access;
 mod check;
 mod compare;

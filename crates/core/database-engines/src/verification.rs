@@ -1,6 +1,12 @@
 //! What a test restore knows about databases: the files that mark them, and how to read their
 //! tables.
 
+// Databases are dumped, because without reflinks a file backup's pause grows with the changes, and
+// intact files don't prove that a server starts. A dump is always loaded aside, so no app sees a
+// half-loaded database. The verification container is built from a list of what is allowed, rather
+// than from a pod with things removed, so no controller sees it, and a recipe from a hacked node
+// can name nothing on a host. A load needs the image, so each dump includes it.
+
 use std::collections::BTreeSet;
 
 use crate::{ENGINES, Engine};

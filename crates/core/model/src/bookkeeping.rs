@@ -4,6 +4,12 @@
 //! have them. The Kubernetes API neither shows them nor lets a client change them, because tools
 //! such as OpenTofu treat every annotation that they didn't write as drift.
 
+// OpenTofu treats unknown annotations as drift, but these records must change in the same
+// transaction as their object, so the API hides them. A separate field would need a migration, and
+// the `kubernetes.io` prefix is reserved. Hiding isn't access control, so admission also enforces
+// the records that matter for security. Webhooks, admission policies and the downward API see the
+// stored form, and tools that back up through the API lose the records.
+
 use serde_json::Value;
 
 use crate::object::Object;

@@ -1,6 +1,13 @@
-//! Docker's named volumes in the cluster (decision 43). Each one on a node has a *record*: a
+//! Docker's named volumes in the cluster. Each one on a node has a *record*: a
 //! PersistentVolume, and a claim in the namespace `default`. Managers write both as the node
 //! reports, and deleting them deletes no data.
+
+// Docker volumes can't simply be claims: `docker run -v` must work without a quorum, tools expect
+// `volumes/NAME/_data`, and each node may have its own volume of one name. So the record follows
+// the volume. Deleting it deletes no data, and an absent volume is a problem rather than a removal.
+// The claim's name derives from Docker's, so a recreated volume finds its backups. The record names
+// the task slots that used it, because task history can be erased. Kubernetes pods can't mount
+// these claims, since `docker volume rm` and pauses wouldn't know of them.
 
 use std::collections::BTreeMap;
 

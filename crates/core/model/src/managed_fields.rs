@@ -6,6 +6,12 @@
 //! compared as they are, without converting the object, so a field that has another name in another
 //! version counts as another field.
 
+// `managedFields` is stored in the object, as the first member of `metadata`, so that decoding can
+// skip it. A separate store key would shorten lists, but clients expect the field and each write
+// would need two keys. Our own writes use the names of Kubernetes' components, because tools such
+// as Argo CD are configured with them. Our Events and Leases have none, since they're numerous and
+// nobody applies to them.
+
 mod apply;
 mod changes;
 mod entry;

@@ -2,6 +2,12 @@
 //! attaches and which references it may use, and send nodes the result as [`Served`]. Nodes
 //! translate its rules, and join the routes with the Ingresses of the same hosts.
 
+// Gateways share the nodes' proxy, because small clusters have no address to spare for each.
+// Managers decide where a route attaches, so nodes get no grants or namespace labels. The Gateway
+// API merges all namespaces' routes on a host, which lets one team take another's requests with a
+// longer path, so here a host belongs to its oldest claimant. Without a pool, two Gateways can't
+// differ on one host, port and path, which one conformance test needs.
+
 mod filters;
 pub mod hostname;
 mod join;

@@ -1,6 +1,12 @@
 //! Parses files with variables: `.env`, and those in `env_file`. As in Compose, values can be
 //! quoted, and variables in them are expanded except in single quotes.
 
+// `.env` is usually not in Git, so production would get the values of whoever deployed last. We
+// can't stop reading it, because one person with one file and a CI job that writes it are both
+// correct. So stack variables act as its last lines, and each version records its checkout, so that
+// the plan can question another checkout's values. The client reports its own checkout, so this
+// prevents mistakes and isn't access control.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_text::INVALID;

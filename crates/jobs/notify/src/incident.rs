@@ -1,5 +1,12 @@
 //! A problem from its beginning to its end, as the store keeps it.
 
+// Incidents are stored before any channel hears of them, and are also the history, so the
+// dashboard, the CLI and messages never disagree. They're store keys rather than objects, whose
+// readers would see causes that their roles hide. A channel has no queue, only the incidents that
+// it has been told, so an outage costs no space. A message is recorded after its delivery, so it
+// may be sent twice but is never lost. There are no thresholds or routing rules, which Prometheus
+// and Alertmanager provide.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,6 +1,13 @@
 //! The second layer: what a deployment would change. It asks the view, the registries and the
 //! nodes, and changes none of the stack's objects.
 
+// A valid, healthy version can still be destructive, which no health check sees. The manager plans
+// when a `Stack` is written, so all clients share one plan, and a refused deployment changes not
+// even a variable. Consent names each destructive change, so it doesn't cover one that appeared
+// after the user read the plan. Only a result that is likely wrong counts as destructive, or every
+// script would pass `--yes`. A plan needs the images, so a dry run builds them. It reserves
+// nothing, and doesn't see ports that host programs hold.
+
 pub(crate) mod changes;
 pub(crate) mod container_files;
 pub(crate) mod database_rollback;

@@ -1,5 +1,13 @@
 //! Takes, finds and deletes the snapshots of volumes that nodes keep.
 
+// Local volumes are copied as directory trees, because that needs no storage system or kernel
+// module, and ext4 has no snapshots. The wire format is our own, to preserve hard links, holes and
+// extended attributes in bounded memory. All of a pod's volumes are copied in one pause and
+// restored in one transaction, so a database never starts with data and log from different moments.
+// The store doesn't record which snapshots exist. The leader asks the nodes, so the answer is right
+// after a disk replacement or a restore. An unneeded snapshot expires a week after that is noticed,
+// whatever its age, because the claim may have been deleted by mistake.
+
 pub(crate) mod choice;
 mod daily;
 mod health;

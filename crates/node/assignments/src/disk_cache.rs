@@ -4,6 +4,12 @@
 //!
 //! The first line of the file is a [`snapshot`], and each further line a batch of the [`journal`].
 
+// This file keeps DNS and sites working if the daemon restarts while no manager responds. It never
+// starts or stops pods. After a power-off, no pod runs until a manager answers, because the cluster
+// may have moved it, and because every node would otherwise have to keep its pods' Secrets, tokens
+// and policies on disk. Routes that the kernel or the proxy still has may be newer than the file,
+// so they stay until they lead to a failed node.
+
 mod journal;
 mod snapshot;
 

@@ -1,5 +1,12 @@
 //! Builds images from Dockerfiles. The README of this crate says how.
 
+// BuildKit in a pod would need Docker Hub and a privileged container, and would store each layer
+// again. buildx sends no build graph, so we can serve it, but must refuse what needs one. The
+// parser is ours, because `parse-dockerfile` neither splits `ENV` nor expands variables. A new
+// layer is packed and then unpacked like a pulled one, which reads each file twice, so that the
+// building node runs the same files as all others. BuildKit's protocol isn't stable, so a test runs
+// a real buildx.
+
 mod archive;
 mod build;
 mod builder;

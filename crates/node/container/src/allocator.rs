@@ -1,4 +1,11 @@
 //! Keeps the allocator from holding memory without need: free pages, and huge ones.
+
+// We use mimalloc because glibc's allocator took a quarter of the CPU time of a put (37 µs instead
+// of 27, with 256 clients). jemalloc needs `make`, and musl's allocator is slower. Transparent huge
+// pages made an empty store take 52 MB instead of 32, and no faster. The feature `no_thp` only
+// stops asking for them, so we also use `MADV_NOHUGEPAGE`, which unlike `PR_SET_THP_DISABLE` isn't
+// inherited by containers.
+
 #![expect(unsafe_code, reason = "the allocator's crate does not offer these calls")]
 
 use std::cell::Cell;

@@ -4,6 +4,11 @@
 //! It is single-threaded, with a poll loop and no async runtime, so that it can safely fork the
 //! containers' processes.
 
+// The shim unshares a pod's namespaces itself, and overlay mounts live in its private mount
+// namespace. Engines that pin namespaces with bind mounts leak them after a crash. Here the kernel
+// removes everything when the last process exits, except for cgroups, files and interface names,
+// which the next start removes. The price is that a dead shim takes its pod with it.
+
 mod attached;
 mod cgroupfs;
 mod client;

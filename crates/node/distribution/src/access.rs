@@ -4,6 +4,15 @@
 //! copies an image from. It does so before it stores the image, so that no pod finds a private
 //! image that looks unrestricted.
 
+// A private image stays on its node, where any pod could name it. Asking the registry at each start
+// would break failovers during an outage or after a token expires. So a namespace must have proven
+// access, whatever the pull policy: the registry accepts the pod's credentials now, or the digest
+// is on the namespace's list. The list is a ConfigMap, so it's backed up and reaches a node before
+// the pods. Revoking credentials therefore doesn't take away versions that a namespace has run. An
+// image whose visibility is unknown counts as public, or clusters without internet access would
+// stop. Copied credentials live in `kube-system`, because the `edit` role could read them in the
+// namespace.
+
 use std::sync::Arc;
 use std::time::Duration;
 

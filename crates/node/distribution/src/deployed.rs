@@ -7,6 +7,13 @@
 //! A spare copy is stored under its digest, so no tag finds it. For workloads that name a tag, the
 //! leader [records](tags) the digest for their namespace.
 
+// A CI token ends with its job, so a failover can't rely on the registry. Nodes copy images from
+// each other, so no other node sees the credentials, and a hash ranks the nodes, so no list of
+// copies is stored. The registry confirms a tag's digest with the pod's credentials before it's
+// recorded, so a compromised worker can only name another image of that repository. A node uses the
+// record only after its own pull fails, so a tag keeps its meaning. The copy is made in the
+// background, so a failure within seconds of a deploy still needs the registry.
+
 pub mod tags;
 
 use std::sync::Arc;

@@ -1,5 +1,10 @@
 //! Other nodes as image sources.
 
+// Only managers may say which digest a tag has. A digest verifies its content whoever sends it, but
+// a compromised or removed worker could answer any tag with its own image. So an image that is
+// loaded on a worker is known only there, and a node that hasn't heard from a manager since its
+// start exchanges images only with managers.
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

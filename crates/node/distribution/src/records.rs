@@ -1,6 +1,12 @@
 //! Images that were loaded for all nodes: each name and its digest. Only managers write them, since
 //! a compromised worker could replace any image.
 
+// Without a record, nodes would keep an older image under the same tag, and a name without a
+// registry could be a stranger's image on Docker Hub. So a record overrides every pull policy, and
+// a registry's image is never substituted, even if both copies are lost. Each node derives from a
+// hash whether it keeps a copy, so no list of copies is stored. The records are in the cluster
+// state, but the images aren't.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

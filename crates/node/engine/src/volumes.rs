@@ -1,4 +1,4 @@
-//! Keeps a record in the cluster for each named volume of this node (decision 43), and follows what
+//! Keeps a record in the cluster for each named volume of this node, and follows what
 //! a move or restore has made of the record. No container waits for its volume's record.
 
 mod containers;

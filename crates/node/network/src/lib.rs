@@ -5,6 +5,12 @@
 //! [`ServiceRules`] act on the namespace in which they were created, whatever thread calls them
 //! later. Code for another namespace runs on a short-lived thread of its own ([`Netns::run`]).
 
+// An IPv6 address is the cluster's prefix followed by the IPv4 address, so nothing more is
+// allocated or sent, and one setting turns on dual stack. In return IPv6 adds no addresses, and
+// pods can't be IPv6-only. Neighbors have permanent entries, so no pod can answer for another.
+// Nodes with only IPv4 and with only IPv6 can't share a cluster, because managers would need two
+// addresses.
+
 mod attachment;
 pub mod bridges;
 mod connections;

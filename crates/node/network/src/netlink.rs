@@ -1,5 +1,10 @@
 //! Netlink: requests, dumps and batches over one socket.
 
+// One blocking encoder serves rtnetlink, nftables and conntrack. The `rtnetlink` crate is
+// asynchronous, and its connection stays in the namespace of the thread that opened it, while much
+// of our work runs on short-lived threads in a pod's namespace. nftables needs an encoder anyway.
+// Attributes that we don't use aren't decoded.
+
 mod attribute;
 mod message;
 pub(crate) mod nfta;

@@ -1,6 +1,13 @@
 //! nftables over netlink, without the `nft` program: an encoder for its messages, and the tables of
 //! a node.
 
+// NetworkPolicies are enforced in nftables, because a filter in user space fails open. There is no
+// "accept established" rule, which would keep a newly forbidden connection alive, and no rule per
+// policy, which would slow new connections. Each packet is judged by its connection, with a cache
+// that any restricting change empties. Managers and nodes derive a set's name from the selector's
+// text, so that derivation is part of the protocol. Forbidden packets are dropped rather than
+// rejected, so a peer that a node learns of late gets through on TCP's retry.
+
 mod admission;
 mod balance;
 mod batch;

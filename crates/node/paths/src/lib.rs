@@ -1,6 +1,13 @@
 //! Decides which probes a node sends to the others, and what follows from the answers. Pure: the
 //! time and the packets are arguments.
 
+// Gossip uses other ports, sizes and firewall chains than pods, so the pod network can be cut while
+// every node is ready. Probes therefore go between endpoints that are attached like pods. Daemons
+// send small TCP segments to each other, because joins must cross a narrow path before it's
+// measured. Direct routes have their own mark and table, so VXLAN takes over if those are lost.
+// Masqueraded connections and node ports stay on VXLAN, since the kernel ends the former when their
+// device changes, and firewalls would have to forward the latter. A cut evicts nothing.
+
 mod direct;
 mod liveness;
 pub mod packet;

@@ -1,5 +1,12 @@
 //! The proxy's process: gives up root's privileges, starts the workers, and obeys the daemon.
 
+// The proxy is a separate, unprivileged process, because restarting the daemon must not interrupt
+// sites, and because it parses whatever the internet sends. The listeners never close, so replacing
+// it refuses no connection. Each node compiles the route table itself, so its format can change
+// between versions. We use hyper and rustls with a runtime per core, since Pingora would bring
+// OpenSSL and its own process model. Every serving node has all sites' keys on disk, so that it can
+// serve after booting without managers.
+
 use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;

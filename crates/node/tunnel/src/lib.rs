@@ -1,6 +1,14 @@
 //! WireGuard between the nodes. The [`Tunnel`] keeps this node's key and device, and chooses the
 //! path to each other node. It knows nodes, but neither pods nor Services.
 
+// VXLAN stays inside WireGuard, because return paths depend on its MACs and networks on its VNIs,
+// and packets are dropped rather than sent in plain text if the device is missing. The two headers
+// cost 130 bytes. Tunnel addresses come from class E, which networks rarely use. Joins and requests
+// to managers stay outside, so the tunnel doesn't depend on itself. Keys are in the nodes' records,
+// since in gossip any node can speak for another. Paths are probed with ICMP, which kernels answer
+// while a daemon is down. A relay can read what it forwards, so only managers relay: a second layer
+// would cost 80 more bytes.
+
 mod batch;
 mod control;
 mod device;

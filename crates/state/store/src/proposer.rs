@@ -1,6 +1,11 @@
 //! The queue of commands that wait to be proposed, with limits for their number and bytes, and the
 //! batches that are formed from it.
 
+// Waiting transactions share one log entry, so that they share its header, encoding and
+// replication. Each keeps its own revision. Retries are recognized by session and sequence number,
+// so the state machine needs no clock. The first response of a batch waits until the whole entry is
+// applied.
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -3,6 +3,12 @@
 //! Every checkout, and CI's clone, is built in the same directory: its files are copied to `source`
 //! there, and cargo writes to `target`. So nothing is compiled twice for being in another checkout.
 
+// Every checkout is copied to one fixed path, because Cargo can't share a build otherwise: it
+// compares file times, `CARGO_MANIFEST_DIR` keeps the first build's path, and features follow the
+// selected packages. Only files whose content differs are written. Tasks therefore wait for each
+// other, and a test that rewrites a file changes the copy, which `PONTOON_UPDATE=1` brings back
+// unless the file is new. CI runs every test once, because a retry would hide races.
+
 mod mirror;
 
 use std::env;

@@ -1,4 +1,4 @@
-//! Writes the records of a node's named volumes as the node reports them (decision 43). A node
+//! Writes the records of a node's named volumes as the node reports them. A node
 //! changes only its own records, and no report deletes data.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};

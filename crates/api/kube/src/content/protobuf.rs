@@ -2,6 +2,10 @@
 //! kinds (`kubectl create`, `auth can-i`). Responses are always JSON, which those clients accept,
 //! too.
 
+// kubectl sends protobuf for `create` and `auth can-i`, and doesn't fall back to JSON, so we must
+// read it. Every client accepts JSON responses, so we never write it. Fields that are newer than
+// the table of field numbers are dropped.
+
 mod messages;
 mod unset;
 mod wire;

@@ -1,6 +1,17 @@
 //! Cleans up after the node was removed from its cluster, which it may learn only later from a
 //! manager: stops the pods, removes what the member created, and saves the reason.
 
+// A removed node may be off, and keeps its keys and certificate, so a manager must tell it. A
+// manager answers "removed" only if a linearizable read finds `/pontoon/removed/NUMBER`, so a
+// manager that is cut off, behind or restored can't dismiss a node. That key outlives all of the
+// node's certificates. One manager can split off by mistake, so a manager believes its own removal
+// only if no majority of the managers disagrees, and silence counts as disagreeing.
+//
+// A removal also rotates the gossip key, but rotating a join token doesn't, because a token never
+// revealed that key. An expired worker certificate can only be renewed for a limited time, because
+// an old disk shouldn't be a way in forever. Overlay packets aren't authenticated, so whoever can
+// send from a node's address still reaches the overlay.
+
 use std::fs;
 use std::io;
 use std::sync::Arc;

@@ -4,6 +4,12 @@
 //! A certificate is one like those of `pontoon user add`: it has a checked name and group, and is
 //! in the list of those that can be revoked before anybody gets it.
 
+// Kubernetes copies a request's subject and names into the certificate. Our CA also signs nodes,
+// whose subject says who is a manager, so we copy only the public key, and rebuild the subject
+// under the rules for user names. A certificate is listed before it's issued, so it can always be
+// revoked, and its serial number is random, so reusing a key can't revive a revoked one. It has one
+// group, where Kubernetes allows several.
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;

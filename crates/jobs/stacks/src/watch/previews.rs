@@ -2,6 +2,12 @@
 //! the stacks for them. Each of those has a reconciler of its own. A webhook only starts a round
 //! early.
 
+// A preview runs files that anybody with a branch has written, so it can get no grant. It's an
+// ordinary stack in its parent's namespace, because the parent's roles, quota and policies wouldn't
+// apply in another. The leader creates its claims before any task and erases only those. Following
+// branches works with every Git host and never builds a fork, but adds no comment to a pull
+// request.
+
 mod branches;
 pub(crate) mod child;
 mod databases;

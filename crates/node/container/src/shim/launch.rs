@@ -5,6 +5,12 @@
 //! the start. Its socket to the shim is closed by `execve`, which tells the shim that the program
 //! runs.
 
+// We don't use libcontainer. It needs a C library for seccomp, drops `CAP_SYS_ADMIN` before a
+// filter can be installed without `no_new_privs`, and took a third of a container's start time. In
+// return we have no user namespaces, hooks or SELinux labels. Mounts are created detached and
+// attached by descriptor, and paths are resolved with `openat2`, so no symlink escapes. Shims are
+// forked from an idle process, because executing the binary would cost 2 ms and a megabyte per pod.
+
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, RawFd};

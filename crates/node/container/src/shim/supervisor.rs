@@ -9,6 +9,11 @@
 //!
 //! It has the command's user, root directory and seccomp filter, and no more capabilities.
 
+// When a command is killed, process 1 inherits its children, and PostgreSQL takes a failed child
+// for a crashed backend and drops every session. Killing the process group doesn't help, and adding
+// an init would restart every database. The supervisor costs a fork and a PID, and unlike in Docker
+// it's visible in the container.
+
 use std::io::{self, Read as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;

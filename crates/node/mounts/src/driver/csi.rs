@@ -1,9 +1,15 @@
-//! The driver of the volumes that CSI drivers provide
-//! ([decision 44](../../../../../docs/decisions/0044-csi-on-the-node.md)).
+//! The driver of the volumes that CSI drivers provide.
 //!
 //! A CSI driver is a pod itself, so it can be missing, or hang, at any time. Nothing here waits for
 //! it. A pod only states whether it wants a volume, and is told how far that has come. The volume's
 //! [task](task) makes the calls, and wakes the pod's worker when there is news.
+
+// Drivers' manifests name `/var/lib/kubelet`, but a host can have several nodes, so one has the
+// real directory and the others translate paths. The layout is the kubelet's, because drivers and
+// backup tools rely on it. A record is durable before the call that may mount, since a call that
+// times out may still succeed. Each volume has its own task, so that nothing waits for a hanging
+// driver. Nothing there is deleted recursively. Unlike the kubelet, we don't hold block devices
+// open, because managers only detach a volume in use from a fenced node.
 
 mod drivers;
 mod marks;

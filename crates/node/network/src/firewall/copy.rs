@@ -2,6 +2,13 @@
 //! never reach them ([`crate::AdmissionGuard`]). Expressions are copied as they are, so the copy
 //! matches whatever the original does: addresses, devices, sets, rate limits and extensions.
 
+// A published port is forwarded, so it never passes the input rules that `ufw allow` writes.
+// Simulating packets can only approximate those rules, and a relay would hide clients' addresses
+// and stop at each restart. So the kernel runs a copy. If the rules can't be copied, nothing is
+// guessed: the last copy stays, and new ports stay closed. The copy lags behind, counts rate limits
+// separately, turns `reject` into `drop`, and treats a queue with bypass as accepting. Exceptions
+// live in the node's data directory, so they need no manager.
+
 mod legacy;
 mod rule;
 mod set;

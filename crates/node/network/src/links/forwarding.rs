@@ -6,6 +6,11 @@
 //! not use. New links inherit both from `default`. So a node that starts later can tell its own
 //! settings from those of the host.
 
+// We enable forwarding per device and leave `ip_forward` alone, because other programs that find it
+// on silently come to rely on it, so `leave` couldn't restore it. It also still tells us whether
+// anyone else wants a router. Someone who enables forwarding for one device later needs
+// `--forward-from`. Local machines do set `ip_forward`, as Docker does, and it stays on.
+
 use super::Links;
 use crate::sysctl::{self, Setting};
 use crate::{HostForwarding, NetworkError, Result};

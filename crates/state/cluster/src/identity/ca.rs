@@ -1,6 +1,12 @@
 //! The cluster's certificate authority. Signs certificates of nodes and users. From a request it
 //! takes only the public key, never names or extensions.
 
+// During a rotation, nodes and joining servers that only trust the old CA get the new CA
+// cross-signed. API clients can't use that, because the first CA allows no intermediates and Go
+// checks this. They get a second certificate, chosen by SNI: each new CA has its own name, which
+// kubeconfigs carry in `tls-server-name`. A rotation never ends by a timer, which would lock out
+// old kubeconfigs, and can't be reversed, because the old key may be compromised.
+
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 

@@ -49,12 +49,15 @@ fn pages_are_linked_instead_of_quoted() {
 
 #[test]
 fn the_index_lists_every_page() {
-    let (manual, decisions) = ("docs/README.md", "docs/decisions/README.md");
+    let (manual, decisions) = ("docs/README.md", "decisions/README.md");
     let pages = pages();
     let mut faults = Vec::new();
-    for name in pages.keys().filter(|name| name.starts_with("docs/") && *name != manual) {
-        let is_decision = name.starts_with("docs/decisions/") && name != decisions;
-        let index = if is_decision { decisions } else { manual };
+    for name in pages.keys().filter(|name| *name != manual && *name != decisions) {
+        let index = match name.split_once('/') {
+            Some(("docs", _)) => manual,
+            Some(("decisions", _)) => decisions,
+            _ => continue,
+        };
         let links = pages.get(index).into_iter().flat_map(|page| &page.links);
         let mut listed = links.filter_map(|link| resolve(index, link.split('#').next().unwrap()));
         if !listed.any(|path| path == *name) {
