@@ -4,6 +4,11 @@ Each side runs in a network namespace, and they take turns. The pods are bound t
 measures what a user's role and `managedFields` cost Pontoon.
 """
 
+# The client uses HTTP/2 and an administrator certificate. Pods are assigned to a node that only
+# exists as an API object, so they never run. Pontoon runs as a full node, including controllers and
+# the audit log, while the peer is just kube-apiserver and etcd. The two sides take turns, and share
+# the same two cores with the client.
+
 import base64
 import contextlib
 import copy

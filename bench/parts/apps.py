@@ -4,6 +4,11 @@
 builds from Debian's packages.
 """
 
+# This is closer to what you'll see. The server runs three Miniflux apps with PostgreSQL, two
+# WordPress sites with MariaDB, two nginx sites with Redis, and three more nginx sites, all with
+# HTTPS. The benchmark takes a backup, waits 60 s, and then measures for 60 s without traffic. The
+# results exclude the apps' own processes.
+
 # The other parts have no annotations.
 # mypy: allow-untyped-calls
 

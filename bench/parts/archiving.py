@@ -3,6 +3,11 @@
 `$PONTOON_POSTGRES_IMAGE` is an archive with the image postgres:17, as from `docker save`.
 """
 
+# pgbench runs for 60 s without archiving and then with it, and the result is the median of three
+# rounds. The base backup and the restore are timed once. Pontoon runs PostgreSQL 17 in a container,
+# while pgBackRest runs it directly on the host. Both sides compress and encrypt their backups, and
+# store them on the same disk.
+
 # The other parts have no annotations.
 # mypy: allow-untyped-calls
 

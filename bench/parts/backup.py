@@ -4,6 +4,9 @@
 PROGRAM is `pontoon`, or the example `restic_job` of the crate `pontoon-restic`.
 """
 
+# Each job runs once, with the repository on the same disk as the data. Memory is the process's peak
+# RSS.
+
 import json
 import os
 import random

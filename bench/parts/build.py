@@ -1,5 +1,9 @@
 """Builds beside BuildKit, and the time from a changed line to three nodes."""
 
+# The build context contains 500 files of 4 KiB each, and the Dockerfile has two `COPY` and two
+# `RUN` steps. The "changed" builds edit one line that only affects the last two steps. BuildKit is
+# always invoked with `docker build`.
+
 # The other modules have no annotations.
 # mypy: allow-untyped-calls
 

@@ -4,6 +4,11 @@ The servers of both sides run in the same network: one network namespace per nod
 Pontoon uses TLS, Consul does not. Both acknowledge a write when it is on the disks of two servers.
 """
 
+# The keys and procedure are the same as for etcd. Every write uses a new value, because both sides
+# skip writes that change nothing. Pontoon uses TLS between servers, while Consul doesn't. Each
+# blocking query has a separate connection, and the result includes the time for a single client to
+# read all responses. CPU time for an unrelated change is averaged over 100 changes.
+
 import contextlib
 import functools
 import http.client

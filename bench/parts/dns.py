@@ -4,6 +4,9 @@ Both have the same services in their catalogs. Pontoon runs as the example `cons
 of one member. Consul runs as a single server.
 """
 
+# A single-threaded `dnsperf` queries 50 services over UDP on loopback, alternating between Pontoon
+# and the peer.
+
 import json
 import re
 import shutil

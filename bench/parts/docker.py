@@ -1,6 +1,11 @@
 """Docker's API, with the `docker` command, beside Docker Swarm: services, containers, killed tasks, lost nodes and
 memory."""
 
+# Both sides use the same `docker` CLI. Killed tasks restart with no delay, and nodes are killed the
+# same way as in the power failure benchmark.
+#
+# `docker run --rm` spends much of its time in the `docker` CLI itself.
+
 import contextlib
 import functools
 import http.client

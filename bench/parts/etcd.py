@@ -5,6 +5,21 @@ plaintext only to root on loopback, so on both sides the clients run in the lead
 Between nodes Pontoon uses TLS, etcd does not.
 """
 
+# The benchmark uses 10,000 keys with 256 B values, and reports the median of three 1 s runs. Both
+# clusters are up at the same time, and the same clients alternate between them through the same
+# NAT. Pontoon uses TLS between nodes, while etcd doesn't. Pontoon also runs full nodes, including
+# the Kubernetes API, controllers and agent.
+#
+# Watch latency is the time from a put request to the matching event, with one put every 20 ms.
+# Leader failover is measured the same way as in the power failure benchmark. etcd's RSS includes
+# its memory-mapped database file.
+#
+# The etcd API on three nodes spends most of its time on HTTP/2, socket I/O and memory allocation.
+# Linearizable reads wait for a heartbeat round, which is shared by all pending reads. You can skip
+# that wait with `--etcd-lease-reads` (see Durability).
+#
+# The cluster store keeps all keys and values in memory.
+
 import contextlib
 import copy
 import functools

@@ -1,6 +1,11 @@
 """The time from a power loss of a manager until its pods run on other nodes, and the time without an acknowledged write.
 Measured for followers and the leader of three managers with six pods."""
 
+# The cluster has 3 managers and 6 pods, and the image is already on every node. The benchmark sends
+# SIGKILL to every process on a node, or just to the daemons in Swarm's case. Time to the next write
+# is the longest interval between acknowledged writes, as seen by one client connected to another
+# manager.
+
 import contextlib
 import http.client
 import subprocess

@@ -4,6 +4,13 @@ Each kind of change is repeated in a window of its own, which ends with a pause 
 The CPU time of an idle window is subtracted.
 """
 
+# The cluster has a real manager and a real worker with two pods and a proxy. It also has 100 or
+# 1,000 simulated nodes, 500 or 5,000 Services, and the same number of Secrets. Each result is the
+# CPU time that all processes on a server spend on one change, minus their idle usage. "Under" means
+# that the result was too small to separate from noise. Encryption is off, and simulated nodes
+# aren't probed. The Services use plain ports, and some other changes do cost more in a large
+# cluster.
+
 # The other parts have no annotations.
 # mypy: allow-untyped-calls
 

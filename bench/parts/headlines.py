@@ -18,6 +18,29 @@ README_ROWS = {
     "TCP between two nodes, pod network": "TCP between two nodes, pod network on one LAN",
     "TCP between two nodes, overlay network": "TCP between two nodes, overlay network",
 }
+# The rows of the benchmarks page, besides those in which a peer is ahead.
+PAGE_ROWS = {
+    *README_ROWS,
+    "leader powered off → its pods run elsewhere",
+    "a site with 2 replicas and a 500 MB image loses a node: downtime",
+    "a pod's shim: PSS",
+    "a Deployment of 30 pods: changed → rolled out",
+    "a worker powered off → its pods are ready elsewhere",
+    "5,000 simulated nodes: one powered off → its pods run elsewhere (modelled gossip)",
+    "5,000 simulated nodes: a tenth powered off → their pods run elsewhere (modelled gossip)",
+    "5,000 simulated nodes: peak RSS of the largest manager",
+    "`docker run --rm` of `true`, network bridge",
+    "`docker build` of 500 files, first",
+    "a changed line → its deployment has succeeded",
+    "proxy on one core: TLS",
+    "get a pod; 16 clients",
+    "100,000 small files: first backup",
+    "a replicated volume: writer powered off → next commit",
+    "search 1,000 MB of logs on 3 nodes",
+    "from a crash to the webhook's message",
+    "puts, 3 nodes; 256 clients",
+    "puts, 3 servers; 64 clients",
+}
 # The benchmarks whose rows are all shown.
 SHOWN_WHOLE = {"growth", "scale", "build", "replication", "visitors", "apps", "kubernetes"}
 HEADLINES = {

@@ -4,6 +4,16 @@ Each side has one manager and two workers, with its default settings, and gets t
 The sides run one after the other. Kubernetes runs no add-ons, so it has no DNS, ingress or metrics.
 """
 
+# Each side has 1 manager and 2 workers with default settings, and the sides run one after the
+# other. Kubernetes runs etcd, its control plane, kubelet, kube-proxy and containerd. It has no
+# add-ons, so unlike Pontoon it provides no DNS or metrics. Neither side's figures include an
+# ingress proxy. Memory and CPU usage are the totals for a node's daemons. RSS counts a shared page
+# once for each process, and the kernel can reclaim the part that comes from the programs' files.
+#
+# The image is already on every node, and failover is measured once. By default, Kubernetes waits 50
+# s for a silent node, and another 300 s before it evicts the pods. You can shorten both delays, so
+# the failover row compares the defaults and not the best that Kubernetes can do.
+
 # The other parts have no annotations.
 # mypy: allow-untyped-calls
 

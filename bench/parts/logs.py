@@ -1,6 +1,10 @@
 """A search through the old logs of three nodes beside grep, and the time from a crash until a
 webhook has its message."""
 
+# The log files are in the page cache, and one line in 10,000 matches the search. The three grep
+# processes run in parallel, and don't have to merge their output or send it over TLS. Alert latency
+# includes a deliberate 5 s delay that filters out brief failures.
+
 # The other parts have no annotations.
 # mypy: allow-untyped-calls
 

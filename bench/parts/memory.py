@@ -1,5 +1,21 @@
 """Memory and idle CPU usage of managers, workers and pod shims, against dockerd, containerd and its shims."""
 
+# Memory is measured 45 s after the last change, in a cluster with 3 managers and 1 worker. The peer
+# is a single Swarm manager that's either empty or running 50 tasks, so the rows for a worker or for
+# 12 pods favor Pontoon. Docker's API has a row with one node and 50 tasks on both sides.
+#
+# Each node has a separate copy of the binary, as it would on a real server. Non-anonymous RSS
+# consists of pages from that binary, which the kernel can reclaim. Shims on the same node share
+# most of their pages, so the shim result uses PSS.
+#
+# Treat the results for idle nodes as the best case, because the binary's link order comes from
+# profiling the same cluster setup. RSS grows as you use more features, such as encryption, IPv6 or
+# backups.
+#
+# Manager memory covers a full node, even when the peer is just etcd. The heap holds recent store
+# revisions, an hour of Events, and partly used pages left over from peak load. About two thirds of
+# the RSS is the binary's code and data, which profile-guided optimization makes larger.
+
 import os
 import re
 import statistics

@@ -1,6 +1,14 @@
 """TCP throughput between containers on two nodes, in turn with Docker's overlay network and a bare VXLAN. The speed of a virtual
 machine changes within minutes, so results of separate runs cannot be compared."""
 
+# A single TCP stream runs for 2 s over each network in turn. Each pair of nodes is connected by a
+# bridge with no firewall rules, and packets never leave the kernel.
+#
+# Pods with direct routes are slower than a bare VXLAN between two hosts, because each packet also
+# crosses a bridge and connection tracking on both nodes. The benchmark's kernel has `br_netfilter`
+# enabled, which costs more than Pontoon's own rules. Pontoon doesn't need that module, but Docker
+# may load it.
+
 import contextlib
 import json
 import pathlib

@@ -1,14 +1,15 @@
 """Writes results into the docs: the benchmarks page, its CSV file and chart, and the README."""
 
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import data
 import report
 import versions
 from catalog import GROUPS, LABELS
-from headlines import README_ROWS, WITHOUT_PEER
-from report import Row
+from headlines import PAGE_ROWS, README_ROWS, WITHOUT_PEER
+from report import BASELINES, Row
 from results import Refusal, Results, build_info
 
 PAGE, README = "docs/benchmarks.md", "README.md"
@@ -88,15 +89,25 @@ def readme(rows: list[Row], results: Results) -> list[str]:
     return lines
 
 
+def tables(rows: list[Row]) -> list[str]:
+    """Each row at most once, and without its details, which the CSV file has."""
+    brief = [replace(row, ours=main_figure(row.ours), peer=main_figure(row.peer)) for row in rows]
+    behind = [row for row in brief if row.is_behind()]
+    others = [row for row in brief if not (row.is_behind() or row.peer.startswith(BASELINES))]
+    shown = [row for row in others if row.what in PAGE_ROWS]
+    lines = report.table("Where a peer is ahead", behind) + report.table("Other results", shown)
+    if any(row.mark() for row in behind + shown):
+        lines += ["", "† Measured while the machine was running other work."]
+    return lines
+
+
 def write(root: Path, results: Results) -> None:
     rows = report.in_order([Row(*(row[key] for key in CELLS)) for row in results.rows()], GROUPS)
     if not rows:
         raise Refusal(f"there are no results in {results.dir}")
 
-    # Other pages link to the titles.
-    tables = report.markdown(rows, GROUPS, is_short=True, has_all_titles=True)
     texts = {
-        PAGE: with_section(root / PAGE, header(results) + tables),
+        PAGE: with_section(root / PAGE, header(results) + tables(rows)),
         README: with_section(root / README, readme(rows, results)),
         CHART: report.chart(rows, LABELS),
     }

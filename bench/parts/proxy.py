@@ -4,6 +4,26 @@ route answers, and memory.
 The proxies run in turn on the first core of one machine, with the same backend, key and headers.
 The client and the backend, an nginx, share the second core."""
 
+# Pontoon's proxy, nginx and haproxy take turns on one core. The tables compare Pontoon with
+# whichever of the other two is faster. The client keeps 64 requests in flight and shares the second
+# core with the backend, which limits the TLS connection rate.
+#
+# - Access logs are off, except in the rows that mention them. Those rows use Pontoon's default, and
+#   compare it only with nginx, which writes the `combined` format through a 64 KiB buffer.
+# - All three proxies use X25519 for the TLS key exchange. The p99 latency for TLS includes the
+#   initial handshakes.
+# - nginx has one server block per route. Memory is the total for the master and worker processes
+#   after the reloads.
+# - The browser test adds 12 request headers and 6 response headers, and uses a 2 KiB body.
+# - For large bodies, nginx uses four 64 KiB buffers and no temporary files, and haproxy uses
+#   splicing.
+# - In the "connection each" tests, the client sends `Connection: close`.
+# - Debian and conda-forge both build nginx with `--with-debug`, but debug logging is off.
+#
+# New TLS connections take less CPU time than in nginx, but the benchmark's client limits the rate.
+# The cause of the higher p99 latency isn't known. If a client chooses P-384 instead of X25519,
+# Pontoon is slower than nginx.
+
 # The other parts have no annotations.
 # mypy: allow-untyped-calls
 

@@ -1,5 +1,8 @@
 """The time from the creation of replicas until all run, on one and three machines, against Docker Swarm."""
 
+# The busybox image is already on every node. The client uses a watch to detect when the replicas
+# are ready.
+
 import concurrent.futures
 import time
 

@@ -1,6 +1,17 @@
 """Replicated volumes beside DRBD set up by hand. They need a kernel with DRBD, so this runs the
 lab's scenario `speed` on User-Mode Linux, and makes rows of what that prints."""
 
+# The same binary runs on three User-Mode Linux 6.12 servers in the test lab. The peer is DRBD on
+# dedicated disks, with default settings and protocol C. Rates are the median of three runs, and
+# memory is the daemon's anonymous RSS. Appends are measured on a new volume, and again on reused
+# blocks after the volume has been filled and emptied. Each server has one slow CPU, so pgbench may
+# hide overhead that you would see on real hardware.
+#
+# Replicated volumes are stored as files on the node's file system, while the DRBD peer has a
+# dedicated disk. The first write to each block also commits the node's journal, which doubles the
+# number of disk flushes. Pontoon could avoid that by filling new volumes with zeros, but a large
+# volume would then take minutes to create. Writes to reused blocks don't have this cost.
+
 # The other modules have no annotations.
 # mypy: allow-untyped-calls
 

@@ -96,12 +96,7 @@ def in_order(rows: list[Row], groups: dict[str, tuple[str, ...]]) -> list[Row]:
     return [row for names in groups.values() for name in names for row in of(name, rows)]
 
 
-def markdown(
-    rows: list[Row],
-    groups: dict[str, tuple[str, ...]],
-    is_short: bool,
-    has_all_titles: bool = False,
-) -> list[str]:
+def markdown(rows: list[Row], groups: dict[str, tuple[str, ...]], is_short: bool) -> list[str]:
     """A table of the rows in which a competitor is ahead, and one for each group of benchmarks.
     If `is_short`, the groups have only their headlines."""
     rows = in_order(rows, groups)
@@ -110,8 +105,7 @@ def markdown(
 
     lines = table("Where a peer is ahead", behind)
     for title, names in groups.items():
-        empty = ["", f"### {title}", "", "Not measured."] if has_all_titles else []
-        lines += table(title, [row for row in shown if row.benchmark in names]) or empty
+        lines += table(title, [row for row in shown if row.benchmark in names])
 
     most = max((row.others for row in behind + shown), default=0)
     if most > OTHERS_MAX:

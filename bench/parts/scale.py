@@ -7,6 +7,15 @@ drop most of the pods' normal events, as their limit demands.
 A phase that does not end in time gets a row that says so, and the later phases are not tried.
 """
 
+# Real managers share the CPU with the node simulator. No containers actually run: each pod takes 1
+# s to start, and gossip delay is modeled without packet loss. The pods belong to 1,000 Deployments,
+# each with a Service. `store-quota` is 8Gi, rebalancing is off, and the managers' rate limit drops
+# most normal events. See Large clusters for what the simulation doesn't cover.
+#
+# Large clusters take most of a minute to recover from losing the leader or a tenth of the nodes.
+# Every replaced pod is an endpoint that goes to every node, and the three managers share two cores
+# with the simulator.
+
 # The other parts have no annotations.
 # mypy: allow-untyped-calls
 

@@ -6,6 +6,17 @@ The peer is kube-scheduler with kube-apiserver and etcd. Its nodes are only obje
 all pods exist, so they need no affinity.
 """
 
+# A single process simulates all nodes. The simulated nodes use the real protocol, send a heartbeat
+# every 10 s, and report each pod as running after one second. For kube-scheduler, the nodes are
+# just API objects and send no status reports. It runs with kube-apiserver and etcd, with its
+# request rate limit turned off.
+#
+# The scheduling rate is measured from when the first pod reaches a node until the last pod does. It
+# excludes placement decisions, which happen earlier, and most status reports and `Scheduled`
+# events, which happen later. The two latency results start when the pods become schedulable, so
+# they include placement decisions and the scheduler's 0.1 s delay. CPU time also includes status
+# reports and events.
+
 import concurrent.futures
 import contextlib
 import json

@@ -1,5 +1,8 @@
 """Deploys a project with a large `./data` directory, beside `cp -a` of that directory."""
 
+# Uploading a volume's initial files takes several times as long as `cp -a`. The files are hashed on
+# both the client and the node, and written to disk on both the manager and the node.
+
 # The other parts have no annotations.
 # mypy: allow-untyped-calls
 

@@ -1,5 +1,9 @@
 """The time until a new Service works on another node, and its CPU cost for the daemons, in a cluster with many Services."""
 
+# The cluster has one manager and one worker. A new Service counts as ready when its name resolves
+# on the worker and its address accepts connections. The client alternates between connecting to the
+# Service and directly to the pod. Swarm's virtual IPs aren't available on this kernel.
+
 import concurrent.futures
 import json
 import os

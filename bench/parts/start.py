@@ -1,5 +1,7 @@
 """Creates, runs and removes a container: the example `start_latency` against `crun run` and `runc run`."""
 
+# Each container runs busybox `true` in its own network namespace and cgroups, without a daemon.
+
 import re
 import subprocess
 

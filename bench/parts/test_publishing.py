@@ -101,7 +101,6 @@ class Publishing(unittest.TestCase):
         page = self.written(pages.PAGE)
         self.assertRegex(page, r"Old peers.*: etcd 3.4.30 \([\d.]+\)\.\n")
         self.assertRegex(page, "Not measured,.*`replication`")
-        self.assertIn("### Replicated volumes\n\nNot measured.", page)
 
     def test_no_row_of_the_readme_vanishes(self):
         for name in BENCHMARKS[1:]:

@@ -1,6 +1,12 @@
 """TCP throughput between pods of two nodes with encryption, in turn with a WireGuard link that is
 made by hand, and the failover of pods. Both use the kernel's WireGuard if it has one."""
 
+# The same stream runs between two pods. For `wireguard-go`, it runs between two hosts, without
+# VXLAN or firewall rules. The sender and receiver share the machine's two cores.
+#
+# The userspace tunnel is limited to one core, while `wireguard-go` can use all cores. Throughput
+# also depends on the kernel's offload support. The kernel tunnel hasn't been measured.
+
 # The other modules have no annotations.
 # mypy: allow-untyped-calls
 

@@ -5,6 +5,11 @@ some nodes have the image and some don't. Each run has a new cluster, because a 
 image. The visitors use a node that keeps its power.
 """
 
+# The site is deployed with the default settings on a new cluster of 3 managers and 2 workers, so
+# only some nodes have its 500 MB image. A node that runs a replica then loses power, while a client
+# sends 20 requests per second to another node. A request fails if it gets an error or no response
+# within 30 s. Downtime is the longest interval between successful responses.
+
 # The other parts have no annotations.
 # mypy: allow-untyped-calls
 

@@ -1,6 +1,22 @@
 #!/usr/bin/env python3
 """Builds the docs site in target/site with mdBook, and fails on a broken link or anchor."""
 
+# The docs site is built with mdBook. Both of these commands build it, check every link and anchor,
+# and print the path to open in your browser:
+#
+#     cargo xtask lint site  # installs mdBook for you
+#     docs/site/build.py  # if you already have mdBook 0.5 in your PATH
+#
+# The sidebar is generated from the docs index. To add a page, add a list item there that starts
+# with a link to it.
+#
+# Use relative links, even for files outside the docs. The build points those at
+# `PONTOON_SOURCE_URL`, or at the local source if that isn't set.
+#
+# A workflow (`.github/workflows/docs.yml`) publishes the site to GitHub Pages on every push to
+# `main`. It hasn't run yet. To enable it, choose GitHub Actions as the Pages source in the
+# repository settings.
+
 import argparse
 import os
 import re

@@ -6,6 +6,15 @@
 //! - [`KubernetesApi`] and [`CatalogApi`] let one dialect serve the API of another.
 //! - [`OpenPort`], [`RetryingListener`] and [`origin`] help a dialect serve its port.
 
+// A dialect is a compatibility API, like the Docker, Consul and etcd APIs.
+//
+// 1. Create a crate next to the etcd crate (`crates/api/etcd`). Keep all state in the store or
+// `apiserver`, don't depend on other dialects, and log requests with `audit` (`crates/api/audit`).
+// 2. Implement `Dialect`, using etcd (`crates/api/etcd/src/dialect.rs`) as an example. Open your
+// port there, and return it from `listeners` so that a Service can't claim it.
+// 3. Add it to the daemon's dialect list (`crates/app/daemon/src/dialects.rs`), the API README and
+// the dialect check (`crates/testing/xtask/tests/source_tree/dialects.rs`).
+
 mod context;
 mod dialect;
 mod leave;

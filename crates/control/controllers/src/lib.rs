@@ -5,6 +5,17 @@
 //! Reconcilers are level-triggered: they see the state and no events, may run at any time and any
 //! number of times, and plan nothing once their plan is carried out.
 
+// To add a controller:
+//
+// 1. Create `crates/control/controllers/src/NAME.rs` with `reconcile(now, key, &Cache) -> Plan` and
+// `keys(&CacheChange, &Cache) -> Vec<Key>`. Base the plan on the current state rather than on
+// events, and make it idempotent.
+// 2. Add the controller to `ALL` (`crates/control/controllers/src/lib.rs`).
+// 3. Add test cases (`crates/control/controllers/cases`), and cover it in the convergence tests
+// (`crates/control/controllers/src/convergence`).
+//
+// You don't need to change the controller runtime.
+
 mod account_secrets;
 mod api_service;
 mod attachments;

@@ -1,5 +1,65 @@
 //! The built-in resource kinds, one per file.
 
+// To add a kind:
+//
+// 1. Create `crates/core/model/src/kinds/NAME.rs` and define a `Resource`
+// (`crates/core/model/src/resource.rs`). You only need to set the fields that differ from the
+// defaults.
+//
+//     //! Leases.
+//
+//     /// The resource `leases`.
+//     pub const LEASES: &Resource = &RESOURCE;
+//
+//     static RESOURCE: Resource = Resource {
+//         role_access: RoleAccess::Edit,
+//         printer: Printer {
+//             columns: &[NAME, string("Holder", "Who holds the lease."), AGE],
+//             cells: |lease, now| {
+//                 vec![name(lease), text(lease, "/spec/holderIdentity").into(), age(lease, now)]
+//             },
+//             row_conditions: |_| None,
+//         },
+//         strategy: typed::<Lease>(),
+//         ..resource!("coordination.k8s.io", "v1", "Lease", "lease", "leases")
+//     };
+//
+//     impl Typed for Lease {
+//         const RESOURCE: &'static Resource = LEASES;
+//
+//         fn validate(&self, errors: &mut ErrorList) { … }
+//     }
+//
+// 2. Add it to the list of kinds (`crates/core/model/src/kinds.rs`). Register the type with the
+// Kubernetes codecs (`crates/core/codec/src/kubernetes.rs`), or in the model
+// (`crates/core/model/src/lib.rs`) if it's specific to Pontoon. A large type that changes often
+// gets a crate of its own, like the stack kinds (`crates/core/stack-types/src/lib.rs`). Its
+// `Resource` stays in the model with a `LinkedStrategy`
+// (`crates/core/model/src/resource/linked.rs`), and its crate supplies the validation at link time
+// with `inventory::submit!(LinkedType::of::<Type>())`. A program or test that doesn't link that
+// crate rejects every object of the kind. `cargo fmt` skips modules declared by macros, so run
+// `rustfmt --edition 2024 crates/core/model/src/kinds/*.rs`.
+// 3. Add tests to the case files (`crates/core/model/testdata`), and an example to the metadata
+// test (`crates/app/pontoon/tests/it/cluster/kubectl/metadata.yaml`).
+// 4. Add the documentation and schema. Tests fail if these are missing:
+// - List the kind in the Kubernetes reference. When it first ships, add it to the released kinds
+//   (`crates/api/kube/testdata/kinds.json`).
+// - For a Kubernetes kind, add the type to the schema generator (`crates/api/kube/schema`), and
+//   copy the field numbers (`crates/api/kube/src/content/field_numbers.txt`) from its
+//   `generated.proto`.
+// - For a `pontoon.io` kind, add a schema (`crates/api/kube/src/openapi/own_kinds.json`) for
+//   `kubectl explain`.
+//
+// You get API paths, discovery, storage, watches, patches, tables, quotas, garbage collection and
+// namespace deletion automatically.
+//
+// Set `role_access` to give the default roles access, or only administrators will be able to use
+// the kind. If you need cluster state, for example to allocate an address or look up another
+// object, declare an `Admission` for `apiserver` to run.
+//
+// CustomResourceDefinitions need no code, because managers create their `Resource`s at runtime. In
+// a test without controllers, create the definition and call `Objects::establish`.
+
 use crate::resource::Resource;
 
 /// Declares the module of each kind, exports its resource, and lists them in [`ALL`]. `cargo fmt`

@@ -4,6 +4,22 @@
 //! An ordinary test run gives it only its seeds. `cargo xtask fuzz` builds the same test with
 //! coverage counters and libFuzzer, so a target can use the private items of its crate.
 
+// Parsers that read untrusted input have fuzz targets. If you change one of these parsers, run its
+// target:
+//
+//     cargo xtask fuzz  # every target, for ten minutes each
+//     cargo xtask fuzz compose recipes --seconds 60  # an unknown name prints the list
+//
+// You need `g++`. The command downloads libFuzzer from Debian and only instruments the target's own
+// crate. It prints the path of any input that panics, overflows a 2 MiB stack, runs for a minute or
+// uses 2 GiB of memory. Fix the bug, then add a minimized input to the target's seeds. CI runs the
+// seeds as unit tests, but doesn't fuzz.
+//
+// To add a target, create a test module next to the parser and call `fuzz_target!`
+// (`crates/testing/support/src/fuzz.rs`). Assert a property if you can. For example, the proxy
+// target (`crates/node/proxy/src/edge/requests/fuzz.rs`) checks that hyper finds the same request
+// boundaries.
+
 use std::ffi::{CString, c_char, c_int};
 use std::sync::OnceLock;
 use std::{env, fs, slice};

@@ -14,7 +14,7 @@ use crate::cost::Cost;
 /// too.
 pub(crate) const RECORDED: &str = ".ci/times.txt";
 const HEADER: &str =
-    "# Seconds of wall and CPU time. CONTRIBUTING.md says how to record them again.\n";
+    "# Seconds of wall and CPU time. To renew them, copy times.txt from the build directory.\n";
 
 /// The time of these steps depends on what earlier runs have left.
 const CACHED_STEPS: [&str; 4] = ["setup", "build", "clippy", "lab::runtime"];

@@ -3,6 +3,11 @@
 //! They are made of the licence files of the linked crates, and of `packaging/notices`: an
 //! introduction, and a directory of texts for each library that is not a crate.
 
+// After you change a dependency, run `cargo deny check licenses bans sources` and `cargo xtask
+// notices`. Notices for what Cargo doesn't track are in `packaging/notices`. Update them when you
+// copy data or code from another project, add a crate with C code, or change the toolchain. An
+// Apache or MIT crate without a license file gets the standard text, and any other fails.
+
 mod crates;
 mod document;
 mod texts;

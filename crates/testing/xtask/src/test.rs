@@ -3,6 +3,39 @@
 //! This module starts the test programs itself, to time them. The cluster tests run last and alone.
 //! Beside busy unit tests they would end sooner, but now and then run into a timeout.
 
+// `cargo xtask` downloads the clients, servers and linters it needs from Debian, conda-forge, pip,
+// npm and rustup. For conda-forge, you need `micromamba` in your `PATH`. The first test run also
+// builds the client libraries, and downloads QEMU and a kernel.
+//
+// When you run the tests as root, xtask lists and installs any missing system packages
+// (`crates/testing/xtask/src/tools/system.rs`), such as `nftables` and Chromium. It never upgrades
+// a package. The tests themselves run in a network namespace with no internet access.
+//
+// Unit tests run first, while the lab repeats the container runtime tests on a kernel with only
+// cgroup v2. Cluster tests run last. The summary includes the binary's code size, so you can spot
+// bloat from generic functions.
+//
+// If a test needs root or a missing program, it's skipped and listed in the summary. Otherwise, the
+// last line is `Nothing was skipped.` Setting `CI=true` turns skips into failures, and is the only
+// difference in CI.
+//
+// This table shows how many minutes `.ci/run` takes on two cores of a 2.0 GHz Xeon. Each number
+// comes from a single run on a shared host, and can vary by up to a third.
+//
+// - Lints: 13 (empty cache); 4 (after adding a `const` to `model`)
+// - Tools and build: 36 (empty cache); 3 (after adding a `const` to `model`)
+// - Unit tests, client libraries and the `runtime` lab scenario: 5 (empty cache); 7 (after adding a
+//   `const` to `model`)
+// - Cluster tests: 21 (empty cache); 22 (after adding a `const` to `model`)
+//
+// After a one-line change, `cargo xtask test -p CRATE` takes 13 seconds for `agent`, 38 for
+// `controllers` and 66 for `kube`. About 10 seconds of that is compilation.
+//
+// A full run starts the slowest tests first, and compares wall-clock and CPU times with a baseline
+// (`.ci/times.txt`). The summary flags any step, test binary or scenario that is new or 50% slower.
+// If the extra time is justified, update the baseline by copying `times.txt` from the build
+// directory.
+
 mod cgroup_v2;
 mod doc_examples;
 mod libraries;

@@ -3,6 +3,24 @@
 //! Every checkout, and CI's clone, is built in the same directory: its files are copied to `source`
 //! there, and cargo writes to `target`. So nothing is compiled twice for being in another checkout.
 
+// The directory is `/var/cache/pontoon-build` for root and `~/.cache/pontoon-build` for other
+// users. Set `PONTOON_BUILD_DIR` to move it. It uses about 25 GB, mostly for incremental
+// compilation, and xtask clears that cache when you have less than 15 GiB free. When no task is
+// running, you can safely delete any of these entries:
+//
+// - `source`: The copy of your checkout
+// - `target/TRIPLE`: Cargo's output. The binary under test is `debug/pontoon`
+// - `target/tools`: Clients, servers, linters, images and the lab
+// - `target/site`: The docs site
+// - `fuzz`: The binary, corpus and log for each fuzz target
+// - `xtask`: The build of xtask that `.ci/run` uses
+// - `times.txt`: Timings from the last full runs
+//
+// Tests use the `test` profile (`Cargo.toml`), which enables debug assertions and optimizes the
+// daemon's hot crates and libraries. Most of their unit tests
+// (`crates/testing/xtask/rustc-wrapper`) stay unoptimized. Debug info is always off, so set
+// `CARGO_PROFILE_DEV_DEBUG=true` if you need a debugger.
+
 // Every checkout is copied to one fixed path, because Cargo can't share a build otherwise: it
 // compares file times, `CARGO_MANIFEST_DIR` keeps the first build's path, and features follow the
 // selected packages. Only files whose content differs are written. Tasks therefore wait for each

@@ -15,7 +15,7 @@ use super::grammar::commands;
 
 /// Tests and these pages name removed and mistyped commands on purpose.
 const SKIPPED: &[&str] =
-    &["tests", "tests.rs", "testing", "target", "node_modules", "upgrade-notes.md", "decisions"];
+    &["tests", "tests.rs", "testing", "target", "node_modules", "CHANGELOG.md", "decisions"];
 
 fn parse_error(line: &str) -> Option<clap::Error> {
     let words = Vec::from_iter(line.split_whitespace().map(OsString::from));

@@ -2,6 +2,28 @@
 //! check is a test of its own all the same: it can be run alone, and if it fails, the others go on
 //! with a new cluster. The command line is that of Rust's own harness.
 
+// Cluster tests (`crates/app/pontoon/tests/it`) use a custom harness
+// (`crates/app/pontoon/tests/it/harness.rs`). Instead of adding `#[test]`, list your function in
+// one of these macros:
+//
+//     tests![a_full_disk_refuses_writes];                // a function that makes its own cluster
+//
+//     scenario!(two_managers: set_up => [                // checks that share the cluster which `set_up` returns
+//      keys_are_shared,
+//      a_rotation_starts,
+//      a_rotation_finishes (after a_rotation_starts),
+//     ]);
+//
+// Each check in a scenario is a separate test. If you run it alone, the harness first runs `set_up`
+// and any checks listed in `after`. If a check fails, the rest continue on a new cluster. Your
+// check therefore has to pass both on its own and after any earlier check.
+//
+// The harness runs four scenarios in parallel, or up to ten if there is spare CPU. Use
+// `--test-threads N` to override this. If your test needs a program such as curl, call
+// `require("curl")` to skip it when the program is missing.
+//
+// A panic in any daemon's log fails the test, or the last check in a scenario.
+
 mod admission;
 mod guarantees;
 mod run;

@@ -4,6 +4,17 @@
 //! A local machine (`pontoon machine create`) is a set of namespaces with its own init, daemon and
 //! address. All machines share the file system of the host, so a path is valid on each of them.
 
+// When a test fails, it prints the end of each node's log and removes the nodes. Set `PONTOON_KEEP`
+// to leave them running instead. The test prints their data directory so that you can inspect them:
+//
+//     PONTOON_KEEP=1 PONTOON_LOG=info,pontoon_daemon=debug cargo xtask test -p pontoon --test it NAME
+//     alias it='/var/cache/pontoon-build/target/*/debug/pontoon --data-dir /tmp/pontoon-it-…'
+//     it machine ls
+//     it machine ssh a -- pontoon status  # any command in node a; without one, a shell
+//     less /tmp/pontoon-it-…/machines/a/machine.log  # the daemon's log; its data is in `data`
+//     kubectl --kubeconfig /tmp/pontoon-it-…/machines/a/data/admin.kubeconfig get pods -A
+//     it machine rm --all && rm -r /tmp/pontoon-it-…
+
 mod jobs;
 mod panics;
 mod pod_connection;

@@ -1,6 +1,15 @@
 //! Checks that the product, the tests of one crate and all tests enable the same features, so that
 //! one build stands for all three.
 
+// These commands share one build of the dependencies. If your tests need an extra Cargo feature,
+// also add it to the `features` crate (`crates/testing/features/Cargo.toml`), or `cargo xtask lint
+// features` will fail.
+//
+// That lint also fails if a production dependency has a feature that only tests enable. Either
+// enable the feature in production too, or add it to `ONLY_IN_TESTS`
+// (`crates/testing/xtask/src/lint/features.rs`) and list the items it provides in
+// `test_features.rs` (`crates/testing/xtask/tests/source_tree/test_features.rs`).
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};

@@ -1,6 +1,9 @@
 //! What daemons use while nothing happens. RSS is left to the benchmarks: most of it is clean pages
 //! of the binary, which come and go with the kernel's page cache.
 
+// Only raise a limit if your feature is worth it. This test catches a larger heap or frequent
+// polling, but misses slow leaks and infrequent work, which `bench/run growth` measures.
+
 use std::fs;
 use std::time::{Duration, Instant};
 

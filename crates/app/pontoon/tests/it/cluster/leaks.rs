@@ -1,6 +1,17 @@
 //! The leak check: repeating an operation must not raise any count of what the nodes hold, and a
 //! restart of the daemons must not change the kernel's state.
 
+// The leak check (`crates/app/pontoon/tests/it/cluster/leaks.rs`) repeats deploys, jobs, previews,
+// `exec`, backups and `docker run` on two nodes. After each round, it counts nftables objects,
+// routes, links, mounts, cgroups, processes, file descriptors, files, tasks, store keys and map
+// entries. It fails if a count keeps growing, or if restarting the daemons changes kernel state.
+// Run it with `cargo xtask test -p pontoon --test it leaks`.
+//
+// If you add an operation that creates something on a node, add it to this test. If you add a map
+// with per-pod or per-request entries, wrap it in `Counted` (`crates/common/metrics/src/maps.rs`)
+// so the test can see it. The counts come from `/pontoon/v1/debug/counts` on the daemon's socket,
+// which isn't a stable API.
+
 mod inventory;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,12 @@
 //! Runs the daemons' periodic jobs without waiting for their timers. A job only does the work that
 //! is due, and may not have seen a very recent write yet, so poll for the result that you expect.
 
+// Instead of waiting for a timer, call `world.run_leader_job("copy-schedules")` or
+// `world.run_job("a", "conditions")`. These helpers (`crates/app/pontoon/tests/it/world/jobs.rs`)
+// wake the job and return when it's idle. They send `POST /pontoon/v1/debug/jobs/NAME/run` to the
+// daemon's socket, which lists the node's jobs if the name is unknown. To add a job, give its loop
+// a `PeriodicJob` (`crates/common/supervisor/src/periodic.rs`).
+
 use serde_json::Value;
 
 use super::{World, wait_until};

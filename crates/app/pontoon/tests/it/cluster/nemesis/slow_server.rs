@@ -2,6 +2,20 @@
 //! timeouts, the backup target fills up, and the daemon restarts. None of that may restart or crash
 //! a database, end a session, or leave a process behind.
 
+// The slow server test (`crates/app/pontoon/tests/it/cluster/nemesis/slow_server.rs`) runs
+// PostgreSQL, MariaDB and Redis under writes, with backups on. It stalls their logins, freezes the
+// node's disk, and saturates their CPU quota. Meanwhile, it runs `db` commands, fills the backup
+// target and restarts the daemon. It fails if a database restarts or logs a crash, if a session
+// that was opened at the start ends, or if a process leaks.
+//
+// CI runs each stall once, for 15 seconds. If you change how Pontoon runs or cancels commands in a
+// container, run it for longer, which adds stalls of up to 130 seconds:
+//
+//     PONTOON_NEMESIS_SECONDS=1200 cargo xtask test -p pontoon --test it slow_server -- --nocapture
+//
+// Set `PONTOON_NEMESIS_SEED` to the printed value to repeat a run's random choices. The stalls only
+// affect the test's own loop device and cgroups, and they end even if you kill the test.
+
 mod databases;
 mod processes;
 mod stalls;
