@@ -148,7 +148,7 @@ fn generated_version(
         DatabaseEngine::Redis | DatabaseEngine::Valkey => (redis(engine), "REDIS_PASSWORD"),
     };
     service["image"] = json!(data.image);
-    // A deploy of the app must not restart the database. `pontoon update` gets a newer image.
+    // A deploy of the app must not restart the database. `pontoon updates` gets a newer image.
     service["pull_policy"] = json!("missing");
     service["stop_grace_period"] = json!("1m");
     service["volumes"] = json!([{"type": "volume", "source": data.volume, "target": data.path}]);
