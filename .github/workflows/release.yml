@@ -1,5 +1,36 @@
 # Builds a tagged version, signs it, tests the signed files, and publishes them if every test passes.
 # The secret RELEASE_KEY of the environment `release` is a private SSH key without a passphrase.
+
+# Push a `vVERSION` tag to start this workflow. It builds
+# and signs the x86-64 and arm64 packages and the clients, and publishes them if these checks pass:
+#
+# - CI (`.github/workflows/ci.yml`): A Debian container. Runs the linters and all tests,
+#   after freeing disk space (`.ci/free-disk`).
+# - Deploy smoke test (`packaging/smoke/deploy`): Plain Ubuntu, x86-64 and arm64. Installs
+#   the signed server and client, logs in over SSH, deploys an app and changes it.
+# - Client smoke test (`packaging/smoke/client.py`): macOS (Apple silicon and Intel) and Windows.
+#   Installs the signed client, and checks its help, HTTPS to a mock API, and that it
+#   starts `ssh`.
+#
+# Before the first release, create a GitHub environment named `release`, with a private SSH key in
+# the secret `RELEASE_KEY`. To approve each release by hand, add a required reviewer to that
+# environment.
+#
+# No workflow has run on GitHub yet. The smoke tests have only run on x86-64 Debian, with the Linux
+# client. To run them yourself, use `cargo xtask lab --namespaces release`. Check changes to the
+# workflows with `actionlint`.
+#
+# The x86-64 binary uses a recorded link order to save memory, and a recorded profile to save CPU
+# time. If you add daemon code that most clusters will run, exercise it in the recorded workload
+# (`packaging/order/workload.py`). Run `bench/publish` to update the benchmark results.
+#
+# `packaging/client` builds every client on Linux. `.ci/run` only builds the Linux client, so run
+# the script for `macos` and `windows` if you change the client's dependencies or platform-specific
+# code. If you have Wine, you can test login, deploy and exec with the Windows client:
+#
+#     export PONTOON_WINDOWS_CLIENT=$PWD/target/x86_64-pc-windows-gnu/client/pontoon-client.exe
+#     cargo xtask test -p pontoon --test it an_invitation_works_through_the_dashboard
+
 name: release
 
 on:
