@@ -149,6 +149,32 @@ pub enum DbCommand {
     },
 }
 
+impl DbCommand {
+    #[must_use]
+    pub fn is_dry_run(&self) -> bool {
+        match self {
+            Self::Rm { confirm, .. } | Self::Set(DatabaseSettings { confirm, .. }) => {
+                confirm.dry_run
+            }
+            Self::Detach(change)
+            | Self::ResetPassword(change)
+            | Self::Pitr { change, .. }
+            | Self::Import { change, .. }
+            | Self::Clone { change, .. }
+            | Self::Upgrade { change, .. }
+            | Self::Restore { change, .. }
+            | Self::Switch(DataSwitch { change, .. })
+            | Self::Undo { options: DataSwitch { change, .. }, .. } => change.confirm.dry_run,
+            Self::Ls(_)
+            | Self::Add(_)
+            | Self::Connect { .. }
+            | Self::Attach { .. }
+            | Self::Rotate(_)
+            | Self::Export { .. } => false,
+        }
+    }
+}
+
 #[derive(Args, Default)]
 pub struct DbListing {
     /// List the databases of all stacks in the namespace

@@ -56,6 +56,7 @@ pub(super) async fn run(
     };
     let _awake = match command {
         DbCommand::Ls(_) => KeptAwake::default(),
+        _ if command.is_dry_run() => KeptAwake::default(),
         _ => wake(&client).await?,
     };
     match dispatch(&client, command).await {
