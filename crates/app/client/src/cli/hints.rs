@@ -156,6 +156,9 @@ pub const HINTS: &[Hint] = &[
         "declare the volume in your Compose file, or run `pontoon deploy --volume data:/data`",
     ),
     hint("volume", &["inspect", "show"], "to see volume details, run `pontoon volume ls -o yaml`"),
+    hint("volume", &["--copies"], "to list snapshots, run `pontoon volume ls --snapshots`"),
+    hint("volume", &["--copy"], "to restore a snapshot, use --snapshot NAME"),
+    hint("backup", &["create"], "to take a backup, run `pontoon backup now`"),
     hint("machine", &["status"], "`pontoon machine ls` shows the status of each machine"),
     hint("machine", &["url"], "`pontoon machine env NAME` prints the address as DOCKER_HOST"),
     hint(

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pontoon_admin_types::data::volumes::VolumeList;
+use pontoon_admin_types::data::volumes::{VolumeList, short_name};
 use pontoon_http::percent::encode;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::stack::StackName;
@@ -91,7 +91,11 @@ async fn volumes(client: &DaemonClient, choice: &StackChoice) -> anyhow::Result<
     let path = format!("/pontoon/v1/volumes?namespace={}", encode(namespace));
     let volumes = client.get_as::<VolumeList>(&path).await?.known.volumes;
 
-    let prefix = stack.map(|stack| format!("{}_", stack.name)).unwrap_or_default();
-    let names = volumes.iter().filter_map(|volume| volume.claim.strip_prefix(&prefix));
+    let stack = stack.as_ref().map(|stack| stack.name.as_str());
+    let names = volumes.iter().filter_map(|volume| {
+        let name = volume.name.as_deref().unwrap_or(&volume.claim);
+        let Some(stack) = stack else { return Some(name) };
+        short_name(name, stack).or((volume.stack.as_deref() == Some(stack)).then_some(name))
+    });
     Ok(names.map(str::to_owned).collect())
 }
