@@ -30,7 +30,7 @@ const STARTED: &str =
   - run `pontoon login` again on each computer
   - restart pods that use the Kubernetes API and read its ca.crt only at startup
   - wait until `pontoon ca status` shows all nodes as ready
-Then run `pontoon ca rotate --finish`.";
+Then run `pontoon ca rotate --finish`, with your new kubeconfig or login if you use one.";
 /// The message after the end of a rotation.
 const FINISHED: &str = "The old certificate authority is no longer trusted. Run `pontoon kubeconfig` to get a \
          valid kubeconfig. Take a new backup too, because older backups contain the old CA.";
