@@ -44,7 +44,7 @@ impl<'q> Selection<'q> {
 
     fn has(&self, subject: &Subject, needs: &[String], at: Timestamp) -> bool {
         self.namespace.is_none_or(|namespace| *namespace == subject.namespace)
-            && self.name.is_none_or(|name| subject.is_called(name))
+            && self.name.is_none_or(|name| filter::has_name(subject, name))
             && self.may_see(subject, needs, at)
     }
 

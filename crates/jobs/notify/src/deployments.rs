@@ -47,6 +47,10 @@ fn id(deployment: &Object) -> String {
 
 fn entry(object: &Object) -> Option<HistoryEntry> {
     let StackDeployment { spec, status, .. } = object.typed().ok()?;
+    // This number only holds the settings that a removed stack leaves behind.
+    if spec.number == 0 {
+        return None;
+    }
     let outcome = match status.phase {
         DeploymentPhase::Succeeded => "succeeded",
         DeploymentPhase::RolledBack => "failed, and was rolled back",
@@ -228,6 +232,7 @@ mod tests {
 
         assert_eq!(describe_deployment(Some(&new), &rolling), None);
         assert_eq!(describe_deployment(Some(&done), &done), None);
+        assert_eq!(describe_deployment(None, &deployment(0, "Preparing", json!({}))), None);
         assert_eq!(first.key(), last.key());
         assert_eq!(last.what, "deployment 3 succeeded: env KEY changed, web updated (variables)");
         assert_eq!((&*last.user, &last.services[..]), ("ann", &["shop_web".to_owned()][..]));

@@ -115,12 +115,7 @@ impl Objects {
         let additions = self.take_disruption(&current, namespace, options, read).await?;
         let dry_run = options.delete.dry_run;
         match self.writer().write(&current, write, additions, read, dry_run).await? {
-            WriteOutcome::Done(evicted) => {
-                if !dry_run {
-                    self.writer().history.record_drain(&evicted).await;
-                }
-                Ok(Some(evicted))
-            }
+            WriteOutcome::Done(evicted) => Ok(Some(evicted)),
             WriteOutcome::Conflict | WriteOutcome::Allocated(..) => Ok(None),
         }
     }

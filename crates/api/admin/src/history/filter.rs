@@ -1,6 +1,7 @@
 //! Which entries of the history a request asks for. Pure.
 
 use pontoon_apiserver::history::HistoryEntry;
+use pontoon_index::problem::Subject;
 
 #[derive(Default)]
 pub(super) struct ChangeFilter<'q> {
@@ -13,6 +14,13 @@ pub(super) struct ChangeFilter<'q> {
 /// `web` in `shop_web`.
 fn short_name<'t>(stack: &str, title: &'t str) -> Option<&'t str> {
     title.strip_prefix(stack)?.strip_prefix('_')
+}
+
+/// Whether a problem is about this object or stack, or about a service or volume with this short
+/// name in any stack.
+pub(super) fn has_name(subject: &Subject, name: &str) -> bool {
+    subject.is_called(name)
+        || subject.title.strip_suffix(name).is_some_and(|stack| stack.ends_with('_'))
 }
 
 /// Volumes, and the entries of release 0.6.0, only have their stack in their title.
@@ -49,6 +57,13 @@ impl ChangeFilter<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_problem_is_found_by_its_short_name() {
+        let subject = Subject { title: "shop_web".to_owned(), ..Subject::default() };
+        let found = ["web", "shop", "shop_web", "eb"].map(|name| has_name(&subject, name));
+        assert_eq!(found, [true, true, true, false]);
+    }
 
     #[test]
     fn a_service_has_its_own_changes_and_the_deployments_that_concern_it() {

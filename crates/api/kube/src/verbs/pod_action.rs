@@ -3,10 +3,12 @@
 use http::{Response, StatusCode};
 use pontoon_apiserver::{EvictOptions, PodBinding};
 use pontoon_http::Body;
-use pontoon_model::resource::PODS;
+use pontoon_model::resource::{NODES, PODS};
 use pontoon_model::status::Status;
+use pontoon_rbac::AccessRequest;
 use serde_json::Value;
 
+use crate::authorize::has_role_for;
 use crate::call::ResourceCall;
 use crate::options::{self, CREATE_OPTIONS};
 use crate::query::KubeQuery;
@@ -50,8 +52,19 @@ pub(super) async fn evict(mut call: ResourceCall) -> Result<Response<Body>, Stat
     options.dry_run |= options::write(CREATE_OPTIONS, &call.query)?.dry_run;
     let options = EvictOptions { delete: options, ..EvictOptions::default() };
     let namespace = call.target.namespace().unwrap_or_default();
-    call.objects().evict(namespace, call.target.name(), &options).await?;
+    let evicted = call.objects().evict(namespace, call.target.name(), &options).await?;
+    if !options.delete.dry_run && may_drain(&call, &evicted.field("spec.nodeName")) {
+        call.objects().record_drain(&evicted).await;
+    }
     created_status(call.target.name())
+}
+
+/// A user who only evicts their own pod from a cordoned node hasn't drained it.
+fn may_drain(call: &ResourceCall, node: &str) -> bool {
+    let (group, resource) = (NODES.group, NODES.plural);
+    let request =
+        AccessRequest::Resource { verb: "patch", group, resource, subresource: "", name: node };
+    call.identity.is_master() || has_role_for(&call.shared, &call.identity, "", &request)
 }
 
 /// The response to a binding or eviction: 201 with a success Status, which has no details.

@@ -110,13 +110,8 @@ impl<'s> Recorder<'s> {
         HISTORY_RETENTION.value(annotations) > 0
     }
 
-    /// Records a drain when a client first evicts a pod from a cordoned node. `kubectl drain` and
-    /// `pontoon node drain` send nothing else that tells a drain from a cordon.
-    pub(crate) fn record_drain(self, evicted: &'s Object) -> BoxFuture<'s, ()> {
+    fn record_drain(self, evicted: &'s Object) -> BoxFuture<'s, ()> {
         Box::pin(async move {
-            if self.caller.client.is_none() {
-                return;
-            }
             let name = evicted.field("spec.nodeName");
             let node = self.storage.load(NODES, None, &name, Read::Local).await.ok();
             let entry = node.and_then(|node| rules::drain(&node, self.actor(), Timestamp::now()));
@@ -137,6 +132,13 @@ impl<'s> Recorder<'s> {
 }
 
 impl Objects {
+    /// Records a drain if this is the first eviction from a cordoned node. `kubectl drain` and
+    /// `pontoon node drain` send nothing else that tells a drain from a cordon. The caller checks
+    /// that the user may drain nodes.
+    pub fn record_drain<'a>(&'a self, evicted: &'a Object) -> BoxFuture<'a, ()> {
+        self.writer().history.record_drain(evicted)
+    }
+
     /// Runs `deletion`, in which the cluster or a node deletes this node or claim, and attributes
     /// it to `user` in the history. The deletion also runs if that can't be noted.
     pub async fn deleting_for<T>(

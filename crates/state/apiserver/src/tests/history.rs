@@ -42,7 +42,8 @@ async fn a_drain_and_a_removal_are_recorded_once_with_their_user() {
         for name in names {
             cordon(&ann, true, false).await;
             fixture.make(PODS, pod(name)).await.unwrap();
-            ann.evict("default", name, &EvictOptions::default()).await.unwrap();
+            let evicted = ann.evict("default", name, &EvictOptions::default()).await.unwrap();
+            ann.record_drain(&evicted).await;
         }
         cordon(&ann, false, false).await;
     }
