@@ -180,7 +180,11 @@ async fn reset(deployer: Deployer<'_>) -> anyhow::Result<()> {
     let (stack, name) = (client.get().await?, client.name);
     let current = client.deployment(stack.status.current).await?;
     let current = current.with_context(|| format!("no deployment of {name} has succeeded"))?;
-    deployer.confirm_target("discards all changes since the last successful deployment of")?;
+    deployer.confirm(format!(
+        "This discards all changes to the stack {} since deployment {}.",
+        client.id().argument(),
+        current.spec.number
+    ))?;
     if current.spec.version != stack.spec.version {
         output::note(&format!("discarding the changes from deployment {}", stack.status.latest));
     }
@@ -225,7 +229,8 @@ async fn set_stopped(deployer: Deployer<'_>, is_stopped: bool) -> anyhow::Result
     }
 
     if is_stopped {
-        deployer.confirm_target("stops all replicas of")?;
+        deployer
+            .confirm(format!("This stops all replicas of the stack {}.", client.id().argument()))?;
     }
 
     let set = |Stack { spec, .. }: &mut Stack| {

@@ -241,7 +241,11 @@ pub(super) async fn roll_back(
 ) -> anyhow::Result<()> {
     let (client, request) = (deployer.client, new_request());
     check(client, migration).await.context("nothing has changed")?;
-    deployer.confirm_target("replaces the data of")?;
+    deployer.confirm(format!(
+        "This replaces data of the stack {} with {}.",
+        client.id().argument(),
+        describe(migration)
+    ))?;
     let action = if deployer.options.dry_run { "this would stop" } else { "stopping" };
     output::note(&format!(
         "{action} the stack to restore {}; a snapshot of the current data will be kept for 7 days",

@@ -50,14 +50,13 @@ impl<'d> Deployer<'d> {
         Self { is_implied, ..self }
     }
 
-    /// Asks before a destructive command, if its stack came from the directory alone. The stack's
-    /// name completes the `action`.
-    pub(super) fn confirm_target(&self, action: &str) -> anyhow::Result<()> {
-        if !self.is_implied || self.options.dry_run {
+    /// Asks before a destructive command. In a dry run, the plan says what would happen.
+    pub(super) fn confirm(&self, effect: String) -> anyhow::Result<()> {
+        if self.options.dry_run {
             return Ok(());
         }
-        let effect = format!("This {action} the stack {}.", self.client.id().argument());
-        self.options.ask(self.output, &Question::undoable(effect).implied(true)).map(drop)
+        let question = Question::undoable(effect).implied(self.is_implied);
+        self.options.ask(self.output, &question).map(drop)
     }
 
     /// Changes the stack if its plan allows that. `None` after a dry run.
