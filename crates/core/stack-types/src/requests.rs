@@ -15,10 +15,11 @@ use crate::HostKey;
 
 /// An order is a `POST` to its kind below this path, with `?namespace=` and `&stack=`.
 pub const PROJECTS_PATH: &str = "/pontoon/v1/projects/";
-pub const ONLY_FOR_APPS: &str = "--host, --port, --publish, --replicas, --pre-deploy, \
-    --health-path, --target, --volume, --network, --stop-grace-period and --procfile are for a \
-    project without a Compose file; write `x-ports`, `ports`, `deploy.replicas`, `x-pre_deploy`, \
-    `healthcheck`, `build.target`, `volumes`, `networks`, `stop_grace_period` or more services there";
+pub const ONLY_FOR_APPS: &str = "--host, --port, --publish, --replicas, --memory, --cpus, \
+    --pre-deploy, --health-path, --target, --volume, --network, --stop-grace-period and --procfile \
+    are for a project without a Compose file; write `x-ports`, `ports`, `deploy.replicas`, \
+    `mem_limit`, `cpus`, `x-pre_deploy`, `healthcheck`, `build.target`, `volumes`, `networks`, \
+    `stop_grace_period` or more services there";
 
 pub trait ProjectOrder: Serialize + DeserializeOwned {
     const KIND: &'static str;
