@@ -118,7 +118,6 @@ fn of_nodes() -> impl Iterator<Item = NodeCause> {
         NodeCause::NotReady(text()),
         NodeCause::Silent { node: text(), is_off: false },
         NodeCause::OutOfService(text()),
-        NodeCause::WasLost,
         NodeCause::Expiry(Box::new(ExpiryCause {
             credential: Credential::Authority,
             end: Timestamp::UNIX_EPOCH,

@@ -20,8 +20,6 @@ pub enum NodeCause {
     },
     /// This node was declared off, and responds again.
     OutOfService(String),
-    /// It became silent at the time of the finding, and may have returned since.
-    WasLost,
     Unhealthy(ConditionKind, String),
     Paths(Arc<PathCause>),
     Expiry(Box<ExpiryCause>),
@@ -44,7 +42,6 @@ impl NodeCause {
                 "The node is back, but runs nothing because it was declared off. To use it again, \
                  run `pontoon node activate {node}`"
             ),
-            Self::WasLost => "The node stopped responding".to_owned(),
             Self::Unhealthy(kind, why) => format!("{}{}", kind.meaning(), because(why)),
             Self::Paths(cause) => cause.sentence(),
             Self::Expiry(cause) => cause.sentence(),

@@ -196,7 +196,7 @@ fn of_app(cause: &AppCause) -> &'static str {
 fn of_node(cause: &NodeCause) -> &'static str {
     match cause {
         NodeCause::NotReported | NodeCause::NotReady(_) => "Not ready",
-        NodeCause::Silent { .. } | NodeCause::WasLost => "Not responding",
+        NodeCause::Silent { .. } => "Not responding",
         NodeCause::OutOfService(_) => "Out of service",
         NodeCause::Unhealthy(condition_kind, _) => condition_kind.verdict(),
         NodeCause::Paths(cause) => cause.verdict(),
