@@ -41,7 +41,7 @@ pub enum BackupCommand {
     },
     /// Restore a whole cluster on this server, including images, volumes and containers
     #[command(
-        after_help = "Examples:\n  export RESTIC_PASSWORD=… AWS_ACCESS_KEY_ID=… AWS_SECRET_ACCESS_KEY=…\n  pontoon backup restore s3:https://s3.example.com/backups\n  pontoon backup restore /mnt/backups --wait-for-nodes 3\n  pontoon backup restore /mnt/backups --time 2026-01-31T14:30 --rehearsal\n\nIf the restore is interrupted or incomplete (exit code 1), run the command again. To restore a single volume, see `pontoon volume restore`."
+        after_help = "Examples:\n  export RESTIC_PASSWORD=… AWS_ACCESS_KEY_ID=… AWS_SECRET_ACCESS_KEY=…\n  pontoon backup restore s3:https://s3.example.com/backups\n  pontoon backup restore /mnt/backups --wait-for-nodes 3\n  pontoon backup restore /mnt/backups --time 2026-01-31T14:30Z --rehearsal\n\nIf the restore is interrupted or incomplete (exit code 1), run the command again. To restore a single volume, see `pontoon volume restore`."
     )]
     Restore(Box<BackupRestore>),
     /// Manage a disaster recovery drill (a cluster restored with --rehearsal)
@@ -52,7 +52,7 @@ pub enum BackupCommand {
     Rehearsal(RehearsalCommand),
     /// Restore a database from a dump, replacing its current data
     #[command(
-        after_help = "Examples:\n  pontoon backup load db\n  pontoon backup load db --backup 2026-01-31 --as january\n\nYour app keeps running while the dump loads into a temporary volume. The restored data then replaces the old data, which is kept on its node as a snapshot for 7 days."
+        after_help = "Examples:\n  pontoon backup load db\n  pontoon backup load db --backup '2026-01-31 UTC' --as january\n\nYour app keeps running while the dump loads into a temporary volume. The restored data then replaces the old data, which is kept on its node as a snapshot for 7 days."
     )]
     Load(BackupLoad),
     /// List the backups at the target
@@ -77,7 +77,7 @@ pub enum BackupCommand {
     },
     /// List the files in a volume's backup
     #[command(
-        after_help = "Examples:\n  pontoon backup files uploads\n  pontoon backup files uploads photos/2026 --time 2026-01-31"
+        after_help = "Examples:\n  pontoon backup files uploads\n  pontoon backup files uploads photos/2026 --time '2026-01-31 UTC'"
     )]
     Files {
         #[command(flatten)]
@@ -90,7 +90,7 @@ pub enum BackupCommand {
     },
     /// Download a file or directory from a backup, without changing the volume
     #[command(
-        after_help = "Examples:\n  pontoon backup get uploads photos/cat.jpg --file cat.jpg\n  pontoon backup get uploads photos --tar --time 2026-01-31 | tar -x\n  pontoon backup get uploads photos --tar | docker cp -a - web:/uploads"
+        after_help = "Examples:\n  pontoon backup get uploads photos/cat.jpg --file cat.jpg\n  pontoon backup get uploads photos --tar --time '2026-01-31 UTC' | tar -x\n  pontoon backup get uploads photos --tar | docker cp -a - web:/uploads"
     )]
     Get {
         #[command(flatten)]

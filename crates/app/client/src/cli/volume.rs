@@ -115,7 +115,7 @@ pub enum VolumeCommand {
     },
     /// Restore a volume from a snapshot, backup or archive, replacing its data
     #[command(
-        after_help = "Examples:\n  pontoon volume restore data                 the latest snapshot\n  pontoon volume restore data --node-is-off   the newest data of any kind, if its node is lost\n  pontoon volume restore data --snapshot 20261123T100000Z-3f2a\n  pontoon volume restore data --backup        the latest backup, even of a deleted volume\n  pontoon volume restore data --backup 2026-01-31 --as january\n  pontoon volume restore /srv/photos --overwrite\n  pontoon volume restore /srv/photos --as /srv/photos-restored\n  pontoon volume restore data data.tar.zst\n  ssh backup cat data.tar | pontoon volume restore data - --yes\n\nYour app stops briefly. The old data stays on its node for 7 days, and the command prints how to get it back."
+        after_help = "Examples:\n  pontoon volume restore data                 the latest snapshot\n  pontoon volume restore data --node-is-off   the newest data of any kind, if its node is lost\n  pontoon volume restore data --snapshot 20261123T100000Z-3f2a\n  pontoon volume restore data --backup        the latest backup, even of a deleted volume\n  pontoon volume restore data --backup '2026-01-31 UTC' --as january\n  pontoon volume restore /srv/photos --overwrite\n  pontoon volume restore /srv/photos --as /srv/photos-restored\n  pontoon volume restore data data.tar.zst\n  ssh backup cat data.tar | pontoon volume restore data - --yes\n\nYour app stops briefly. The old data stays on its node for 7 days, and the command prints how to get it back."
     )]
     Restore(VolumeRestore),
     /// Move a volume to another node. Your app only stops for the final sync

@@ -109,7 +109,7 @@ async fn deployed_project(
 }
 
 /// `None` outside of a project, and for a user who may not have a Compose file read.
-async fn project_name(
+pub(super) async fn project_name(
     client: &DaemonClient,
     choice: &StackChoice,
 ) -> anyhow::Result<Option<String>> {

@@ -31,6 +31,8 @@ struct Removal {
     /// The node and name of a named volume. Its claim is only a record, which follows the volume.
     named: Option<(String, String)>,
     is_permanent: bool,
+    /// Whether its data is lost, so that its pods get an empty volume.
+    starts_over: bool,
 }
 
 impl Claims<'_> {
@@ -43,10 +45,15 @@ impl Claims<'_> {
         claim: &ClaimName,
         is_forced: bool,
     ) -> Result<Preview, RpcError> {
-        let permanent = self.plan_removal(claim, is_forced).await?.is_permanent;
+        let Removal { is_permanent: permanent, starts_over, .. } =
+            self.plan_removal(claim, is_forced).await?;
 
         let name = self.coordinator.shown(claim);
         let action = match permanent {
+            true if starts_over => format!(
+                "gives up the lost volume {name}, although its node may have the only copy of the \
+                 data. Apps that use it start with an empty volume"
+            ),
             true => format!("deletes the volume {name}, and you won't be able to undelete it"),
             false => format!("deletes the volume {name}. You can undelete it for 7 days"),
         };
@@ -161,5 +168,11 @@ fn plan(
     // The record of a removed or lost node has no volume left to follow.
     let named = named.filter(|(node, _)| cache.node(node).is_some() && !starts_over);
     let named = named.map(|(node, name)| (node.to_owned(), name.to_owned()));
-    Ok(Removal { uid: claim.metadata.uid.clone(), volume: volume.cloned(), named, is_permanent })
+    Ok(Removal {
+        uid: claim.metadata.uid.clone(),
+        volume: volume.cloned(),
+        named,
+        is_permanent,
+        starts_over,
+    })
 }

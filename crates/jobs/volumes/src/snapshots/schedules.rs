@@ -327,11 +327,24 @@ impl Schedules {
         daily::without_second_copy(&self.coordinator.view.read(), settings.as_ref())
     }
 
-    /// A manual snapshot only expires once its volume is deleted.
+    /// A manual snapshot only expires while its volume is deleted. An undeleted volume has its
+    /// claim's name again, but another PersistentVolume.
     fn is_kept_on_request(&self, copy: &VolumeCopy) -> bool {
         let cache = self.coordinator.view.read();
         let exists = |name: &String| cache.get::<PersistentVolume>(None, name).is_some();
-        copy.purpose == CopyPurpose::Manual && copy.volume.iter().any(exists)
+        let claim = cache.get::<PersistentVolumeClaim>(Some(&copy.namespace), &copy.claim);
+        copy.purpose == CopyPurpose::Manual && (claim.is_some() || copy.volume.iter().any(exists))
+    }
+
+    /// Clears the expiry of a snapshot whose volume is back, so that a later deletion starts anew.
+    async fn cancel_expiry(&self, node: &str, copy: &VolumeCopy) {
+        if copy.expires.is_none() {
+            return;
+        }
+        let kept = VolumeCopy { expires: None, ..copy.clone() };
+        if let Err(error) = self.coordinator.call::<_, ()>(node, "describe", &kept).await {
+            tracing::warn!(error = error.message, "cannot cancel the expiry of a snapshot");
+        }
     }
 
     /// Deletes expired copies, and updates the expiry times of other copies.
@@ -353,9 +366,11 @@ impl Schedules {
         for (node, stored) in all_stored {
             let mut by_claim: BTreeMap<(ClaimName, bool), Vec<VolumeCopy>> = BTreeMap::new();
             for copy in &stored.copies {
-                let is_daily =
-                    copy.is_automatic && copy.volume.iter().any(|it| kept_daily.contains(it));
-                if is_daily || self.is_kept_on_request(copy) {
+                if copy.is_automatic && copy.volume.iter().any(|it| kept_daily.contains(it)) {
+                    continue;
+                }
+                if self.is_kept_on_request(copy) {
+                    self.cancel_expiry(node, copy).await;
                     continue;
                 }
                 let key = (ClaimName::of(copy), sets::is_whole(copy, &stored.copies));

@@ -6,6 +6,7 @@ use std::fmt;
 use pontoon_admin_types::data::volumes::{ResolvedVolume, short_name};
 use pontoon_http::percent::encode;
 use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::stack::StackName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -118,7 +119,14 @@ impl<'c> ChosenVolume<'c> {
             None => {}
         }
 
-        let found = request.send(&namespace, typed, None).await?;
+        // Nor does it in a project that isn't deployed, whose own volumes may still exist.
+        let project = match failure {
+            None => stack_scope::project_name(client, choice).await?,
+            Some(_) => None,
+        };
+        let scope = project
+            .map(|name| StackScope { stack: StackName::new(&namespace, &name), is_implied: true });
+        let found = request.send(&namespace, typed, scope.as_ref()).await?;
         if found.origin == Origin::OnlyMatch {
             failure.map_or(Ok(()), Err)?;
             output::note(&format!("volume: {}", found.name));

@@ -8,7 +8,6 @@ use serde::Serialize;
 use super::choice::{ChosenVolume, Origin, Parameters};
 use crate::cli::{Confirm, Decision, OutputFormat, Question};
 use crate::client::{DaemonClient, is_not_found, is_refusal};
-use crate::output;
 
 /// What a command needs to ask its question.
 #[derive(Clone, Copy)]
@@ -48,7 +47,6 @@ impl Consent {
         body: &impl Serialize,
         outline: Preview,
     ) -> anyhow::Result<Preview> {
-        let _spinner = output::spinner("checking");
         let error = match client.post_as::<Preview>(path, body).await {
             Ok(preview) => return Ok(preview.known),
             Err(error) => error,
