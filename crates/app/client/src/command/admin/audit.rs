@@ -10,8 +10,8 @@ use pontoon_http::full;
 use pontoon_model::names::{ANNOTATION_AUDIT_API, ANNOTATION_AUDIT_COUNT};
 use serde_json::Value;
 
-use crate::cli::OutputFormat;
 use crate::cli::admin::AuditOptions;
+use crate::cli::{OutputFormat, PastTime};
 use crate::client::{DaemonClient, error_for_status, request};
 use crate::output::{self, Stdout, text};
 
@@ -107,13 +107,24 @@ fn print_row(manager: Option<&str>, row: &str) -> std::io::Result<()> {
 
 /// One line with these cells. Widths are fixed, because `--follow` prints events as they come.
 fn columns([time, api, address, user, verb, code, request]: [&str; 7]) -> String {
-    format!("{time:<20}  {api:<10}  {address:<15}  {user:<20}  {verb:<11}  {code:<4}  {request}")
+    format!("{time:<25}  {api:<10}  {address:<15}  {user:<20}  {verb:<11}  {code:<4}  {request}")
+}
+
+/// The query of an `exec` can hold a whole script. `--output json` has all of it.
+fn shortened(uri: String) -> String {
+    const QUERY_CHARS_MAX: usize = 120;
+    match uri.split_once('?') {
+        Some((path, query)) if query.chars().count() > QUERY_CHARS_MAX => {
+            format!("{path}?{query:.QUERY_CHARS_MAX$}…")
+        }
+        _ => uri,
+    }
 }
 
 /// An event on one line.
 fn row(event: &Value) -> String {
     let time = text(&event["stageTimestamp"]);
-    let time = format!("{}Z", time.split('.').next().unwrap_or_default());
+    let time = time.parse().map_or(time, PastTime::format);
     let user = text(&event["user"]["username"]);
     let user = match event["impersonatedUser"]["username"].as_str() {
         Some(other) => format!("{user} as {other}"),
@@ -122,7 +133,7 @@ fn row(event: &Value) -> String {
     let object = match event["objectRef"]["resource"].as_str() {
         // The path of these calls is always the same.
         Some("keys") => text(&event["objectRef"]["name"]),
-        _ => text(&event["requestURI"]),
+        _ => shortened(text(&event["requestURI"])),
     };
     let object = match event["annotations"][ANNOTATION_AUDIT_COUNT].as_str() {
         Some(count) => format!("{object} ({count} counted)"),
@@ -158,7 +169,9 @@ mod tests {
             "requestURI": "/api/v1/nodes/a", "responseStatus": {"code": 200},
             "annotations": {"pontoon.io/api": "kubernetes"}, "sourceIPs": ["192.0.2.1"],
         });
-        let expected = "2026-01-02T10:00:00Z  kubernetes  192.0.2.1        admin as eve          delete       200   /api/v1/nodes/a";
-        assert_eq!(row(&event), expected);
+        let time = PastTime::format("2026-01-02T10:00:00Z".parse().unwrap());
+        let rest =
+            "kubernetes  192.0.2.1        admin as eve          delete       200   /api/v1/nodes/a";
+        assert_eq!(row(&event), format!("{time}  {rest}"));
     }
 }

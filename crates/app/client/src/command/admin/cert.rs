@@ -5,8 +5,8 @@ use pontoon_admin_types::cluster::certificates::{
 };
 
 use super::{confirm_permanent, post_revocation};
-use crate::cli::OutputFormat;
 use crate::cli::admin::CertCommand;
+use crate::cli::{OutputFormat, PastTime};
 use crate::client::{DaemonClient, Whole};
 use crate::output::{self, TextTable, or_dash};
 
@@ -53,8 +53,8 @@ fn table(list: &ClientCertificates) -> TextTable {
             certificate.serial.clone(),
             or_dash(certificate.manager.as_ref()),
             or_dash(certificate.user.as_ref()),
-            or_dash(certificate.expires),
-            or_dash(certificate.revoked),
+            or_dash(certificate.expires.map(PastTime::format)),
+            or_dash(certificate.revoked.map(PastTime::format)),
         ]);
     }
     table
