@@ -13,9 +13,9 @@ use pontoon_client::cli::hints::HINTS;
 use super::Cli;
 use super::grammar::commands;
 
-/// Tests and these pages name removed and mistyped commands on purpose.
+/// Tests and these pages name removed, mistyped and internal commands on purpose.
 const SKIPPED: &[&str] =
-    &["tests", "tests.rs", "testing", "target", "node_modules", "upgrade-notes.md", "decisions"];
+    &["tests", "tests.rs", "testing", "target", "node_modules", "daemon/README.md", "decisions"];
 
 fn parse_error(line: &str) -> Option<clap::Error> {
     let words = Vec::from_iter(line.split_whitespace().map(OsString::from));
@@ -40,16 +40,13 @@ fn every_hint_is_shown() {
 }
 
 #[test]
-fn every_command_has_examples_that_parse() {
+fn examples_parse() {
     let mut problems = Vec::new();
-    for (name, command) in commands() {
+    for (_, command) in commands() {
         let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
         let examples = help.lines().filter_map(|line| line.strip_prefix("  "));
         // An explanation follows after several spaces.
         let examples = Vec::from_iter(examples.filter_map(|line| line.trim().split("  ").next()));
-        if examples.is_empty() {
-            problems.push(format!("{name} has no example"));
-        }
 
         // The other examples need a shell, or leave something out.
         let is_plain = |line: &&str| {
@@ -144,7 +141,10 @@ fn unknown_word<'l>(parser: &Command, line: &'l str) -> Option<&'l str> {
     while let Some(word) = words.next() {
         if let Some(option) = word.strip_prefix("--") {
             let name = option.split(['=', '{', '$', '\\', '"', ',', ']']).next()?;
-            let known = command.get_arguments().find(|known| known.get_long() == Some(name));
+            let known = command.get_arguments().find(|known| {
+                known.get_long() == Some(name)
+                    || known.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
+            });
             match known {
                 None if is_name(name) => return Some(word),
                 Some(known) if known.get_action().takes_values() && name == option => {

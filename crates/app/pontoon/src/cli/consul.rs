@@ -83,6 +83,7 @@ pub(crate) enum KvCommand {
     },
     /// List the keys directly under a prefix, like files in a directory
     #[command(
+        visible_alias = "list",
         after_help = "Examples:\n  pontoon kv ls\n  pontoon kv ls app/\n  pontoon kv ls --separator \"\" app/     all keys below app/"
     )]
     Ls {

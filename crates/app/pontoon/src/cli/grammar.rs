@@ -35,6 +35,7 @@ const NOT_ON_A_CLUSTER: Exceptions = &[
         &["completion", "compose", "context", "demo", "licenses", "login", "machine"],
     ),
     ("It writes certificates for the etcd port, which is local by default", &["etcd-env"]),
+    ("It connects the Docker sockets of two clusters", &["import"]),
     ("Like `consul`, they take the address of Consul's API", &["kv", "lock"]),
 ];
 
@@ -48,7 +49,6 @@ const NOT_ON_AN_APP: Exceptions = &[(
         "build",
         "ca",
         "cert",
-        "etcd-env",
         "image",
         "ingress",
         "join-token",
@@ -61,7 +61,6 @@ const NOT_ON_AN_APP: Exceptions = &[(
         "registry",
         "secrets-key",
         "settings",
-        "stack ls",
         "status",
         "store",
         "template",
@@ -107,10 +106,16 @@ const NOT_DESTRUCTIVE: Exceptions = &[
     ),
 ];
 
-const OWN_CONFIRMATION: Exceptions = &[];
+const OWN_CONFIRMATION: Exceptions = &[("It only adds services", &["import swarm"])];
+
+const OTHER_STACK: Exceptions = &[("The argument is a second stack", &["db attach", "db clone"])];
+
+const OTHER_WORDS: Exceptions = &[("A Compose project needn't be a stack", &["service rm"])];
 
 /// Options whose names suggest a point in time.
 const TIME_OPTIONS: &[&str] = &["since", "until", "time", "before", "backup"];
+
+const NOT_A_TIME: Exceptions = &[("Its --backup is on or off", &["volume set"])];
 
 /// Every command that can run, with its name, such as `stack rm`. Hidden ones are left out.
 pub(super) fn commands() -> Vec<(String, Command)> {
@@ -193,7 +198,7 @@ fn a_command_that_names_a_part_of_a_stack_takes_a_stack() {
 
 #[test]
 fn no_command_requires_the_name_of_its_own_stack() {
-    assert_rule(&[], |_, command| {
+    assert_rule(OTHER_STACK, |_, command| {
         let mut required = command.get_positionals().filter(|name| name.is_required_set());
         required.all(|name| kind_of(name) != Some(NameKind::Stack))
     });
@@ -203,7 +208,7 @@ fn no_command_requires_the_name_of_its_own_stack() {
 fn every_point_in_time_has_a_shared_type() {
     let shared =
         [TypeId::of::<PastTime>(), TypeId::of::<BackupTime>(), TypeId::of::<RestoreTime>()];
-    assert_rule(&[], |_, command| {
+    assert_rule(NOT_A_TIME, |_, command| {
         command.get_arguments().all(|argument| {
             let parser = argument.get_value_parser().type_id();
             let is_time = argument.get_long().is_some_and(|name| TIME_OPTIONS.contains(&name))
@@ -242,7 +247,7 @@ fn lists_have_one_name_and_print_json() {
 
 #[test]
 fn arguments_use_one_word_for_each_thing() {
-    assert_rule(&[], |_, command| {
+    assert_rule(OTHER_WORDS, |_, command| {
         let placeholders = command.get_arguments().flat_map(Arg::get_value_names).flatten();
         let options = command.get_arguments().filter_map(Arg::get_long);
         let words = placeholders.map(|name| name.as_str()).chain(options);

@@ -152,6 +152,10 @@ fn item(arg: &Arg) -> String {
     let details = [
         ("Values", quoted(values.map(|value| value.get_name().to_owned()))),
         ("Default", defaults),
+        (
+            "Alias",
+            quoted(arg.get_visible_aliases().into_iter().flatten().map(|a| format!("--{a}"))),
+        ),
         ("Environment", quoted(arg.get_env().map(|name| name.to_string_lossy().into_owned()))),
     ];
     let mut sentences = vec![help.trim_end_matches('.').to_owned()];

@@ -268,7 +268,7 @@ mod tests {
         if !help.contains("Example") {
             missing.push(path.clone());
         }
-        for subcommand in command.get_subcommands().filter(|c| c.get_name() != "help") {
+        for subcommand in command.get_subcommands().filter(|c| !c.is_hide_set()) {
             without_example(subcommand, &path, missing);
         }
     }
