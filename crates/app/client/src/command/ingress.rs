@@ -112,9 +112,6 @@ pub(super) fn certificate_cell(host: &ListedHost) -> String {
 pub(super) fn describe_certificate(certificate: &HostCertificate) -> String {
     let HostCertificate { issuer, self_signed, not_after, automatic, .. } = certificate;
     let is_own = *automatic == Some(false);
-    if *self_signed && !is_own {
-        return "self-signed".to_owned();
-    }
     let issuer = if *self_signed { "self-signed" } else { issuer };
     let source = if is_own { " (your own)" } else { "" };
     let end = if *not_after <= Timestamp::now() { "expired" } else { "until" };
@@ -202,7 +199,7 @@ mod tests {
             }}))
         };
         assert_eq!(with(true, false, 3000), "CA, until 3000-01-02");
-        assert_eq!(with(true, true, 3000), "self-signed");
+        assert_eq!(with(true, true, 3000), "self-signed, until 3000-01-02");
         assert_eq!(with(false, false, 2000), "CA (your own), expired 2000-01-02");
         assert_eq!(cell(json!({"noCertificate": "HTTP only"})), "none (HTTP only)");
     }
