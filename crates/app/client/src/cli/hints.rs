@@ -145,7 +145,6 @@ pub const HINTS: &[Hint] = &[
         "`pontoon stack reset` undoes manual changes to a stack. To restore data, use `pontoon \
          volume restore` or `pontoon db restore`",
     ),
-    hint("env", &["get"], "`pontoon env ls --show-values` prints the values"),
     hint("env", &["rm"], "to remove a variable, run `pontoon env unset NAME`"),
     hint("db", &["create"], "to add a database, run `pontoon db add postgres`"),
     hint("db", &["psql", "shell", "console"], "`pontoon db connect` opens the database's client"),
@@ -156,6 +155,9 @@ pub const HINTS: &[Hint] = &[
         "declare the volume in your Compose file, or run `pontoon deploy --volume data:/data`",
     ),
     hint("volume", &["inspect", "show"], "to see volume details, run `pontoon volume ls -o yaml`"),
+    hint("volume", &["--copies"], "to list snapshots, run `pontoon volume ls --snapshots`"),
+    hint("volume", &["--copy"], "to restore a snapshot, use --snapshot NAME"),
+    hint("backup", &["create"], "to take a backup, run `pontoon backup now`"),
     hint("machine", &["status"], "`pontoon machine ls` shows the status of each machine"),
     hint("machine", &["url"], "`pontoon machine env NAME` prints the address as DOCKER_HOST"),
     hint(
