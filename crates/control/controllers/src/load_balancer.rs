@@ -7,6 +7,9 @@
 // data path would fail with the control plane, so both sides of a partition may hold an address.
 // Spreading one address over nodes would need BGP, and surviving a failover shared connection
 // tracking.
+//
+// The holder's daemon renews the address's short lifetime, so the kernel answers ARP during a
+// restart, but a node without a daemon can't keep the address.
 
 mod ingress_service;
 mod nodes;

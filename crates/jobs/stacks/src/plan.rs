@@ -7,6 +7,9 @@
 // after the user read the plan. Only a result that is likely wrong counts as destructive, or every
 // script would pass `--yes`. A plan needs the images, so a dry run builds them. It reserves
 // nothing, and doesn't see ports that host programs hold.
+//
+// A project that replaces another is recognized by a different origin and a dropped site, so
+// replacing a stack without sites isn't stopped.
 
 pub(crate) mod changes;
 pub(crate) mod container_files;

@@ -13,6 +13,9 @@
 // recorded, so a compromised worker can only name another image of that repository. A node uses the
 // record only after its own pull fails, so a tag keeps its meaning. The copy is made in the
 // background, so a failure within seconds of a deploy still needs the registry.
+//
+// The copies take up to twice the disk space in a small cluster. A failover of a tagged image waits
+// for its pull to fail and needs a manager, while stacks name digests and ask other nodes first.
 
 pub mod tags;
 

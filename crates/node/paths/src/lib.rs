@@ -7,6 +7,9 @@
 // measured. Direct routes have their own mark and table, so VXLAN takes over if those are lost.
 // Masqueraded connections and node ports stay on VXLAN, since the kernel ends the former when their
 // device changes, and firewalls would have to forward the latter. A cut evicts nothing.
+//
+// A join tries the real port with a raw socket, because VXLAN and WireGuard own their ports and
+// answer no stranger. Probes don't find a provider's filter on single ports of a direct route.
 
 mod direct;
 mod liveness;
