@@ -1,28 +1,24 @@
 """The rows that `bench/run --print` shows, besides those in which a peer is ahead. They are chosen
 by what a user does most, not by their ratio."""
 
-SITE_DOWNTIME = "a site with 1 replica and a 500 MB image loses a node: downtime"
 MEMORY_WITH_APPS = "one server with 10 apps and backups, idle: the daemon's RSS"
 # The README's other rows must have a peer.
-WITHOUT_PEER = {SITE_DOWNTIME, MEMORY_WITH_APPS}
+WITHOUT_PEER = {MEMORY_WITH_APPS}
 # The rows of the project's README, with their names there.
 README_ROWS = {
     "follower powered off → its pods run elsewhere": "Failover after a power loss, image preloaded",
-    SITE_DOWNTIME: "Downtime when a one-replica site (500 MB image) loses its node",
-    "50 replicas created → running, 1 node": "Start 50 replicas on one node",
     "an idle worker's daemons: RSS": "Memory of an idle worker (RSS)",
-    "an idle manager's daemons: RSS": "Memory of an idle manager (RSS)",
     MEMORY_WITH_APPS: "Memory of the daemon with ten apps and backups (RSS)",
-    "create a pod; 16 clients": "Pods created through the API, 16 clients",
     "proxy on one core: a browser's headers, with access logs": "Proxy throughput, one core",
-    "TCP between two nodes, pod network": "TCP between two nodes, pod network on one LAN",
-    "TCP between two nodes, overlay network": "TCP between two nodes, overlay network",
 }
 # The rows of the benchmarks page, besides those in which a peer is ahead.
 PAGE_ROWS = {
     *README_ROWS,
     "leader powered off → its pods run elsewhere",
+    "a site with 1 replica and a 500 MB image loses a node: downtime",
     "a site with 2 replicas and a 500 MB image loses a node: downtime",
+    "50 replicas created → running, 1 node",
+    "an idle manager's daemons: RSS",
     "a pod's shim: PSS",
     "a Deployment of 30 pods: changed → rolled out",
     "a worker powered off → its pods are ready elsewhere",
@@ -32,7 +28,10 @@ PAGE_ROWS = {
     "`docker run --rm` of `true`, network bridge",
     "`docker build` of 500 files, first",
     "a changed line → its deployment has succeeded",
+    "TCP between two nodes, pod network",
+    "TCP between two nodes, overlay network",
     "proxy on one core: TLS",
+    "create a pod; 16 clients",
     "get a pod; 16 clients",
     "100,000 small files: first backup",
     "a replicated volume: writer powered off → next commit",
@@ -48,8 +47,11 @@ HEADLINES = {
     # Containers and nodes
     "container, create → running → removed",
     "1 replica created → running, 1 node",
+    "50 replicas created → running, 1 node",
     "30 replicas created → running, 3 nodes",
+    "a site with 1 replica and a 500 MB image loses a node: downtime",
     "leader powered off → its pods run elsewhere",
+    "an idle manager's daemons: RSS",
     "leader, idle, no pods: RSS",
     "worker, idle, no pods: RSS",
     "a pod's shim: PSS",
@@ -59,6 +61,8 @@ HEADLINES = {
     "`docker run --rm` of `true`, network bridge",
     "daemon after these tests, with 50 tasks: RSS",
     # Services
+    "TCP between two nodes, pod network",
+    "TCP between two nodes, overlay network",
     "TCP between two nodes, encrypted",
     "proxy on one core: plain",
     "proxy on one core: a browser's headers",
@@ -69,6 +73,7 @@ HEADLINES = {
     # Kubernetes' API
     "get a pod; 16 clients",
     "list 500 pods; 16 clients",
+    "create a pod; 16 clients",
     "create a pod; 1 client",
     "a change reaches 10,000 watchers",
     # Backups

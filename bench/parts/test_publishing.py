@@ -13,6 +13,7 @@ import pages
 import publishing
 from catalog import BENCHMARKS
 from headlines import MEMORY_WITH_APPS
+from report import BASELINES
 from results import EXAMPLES, Refusal, Results, commit_of
 
 WORKER = "an idle worker's daemons: RSS"
@@ -105,21 +106,21 @@ class Publishing(unittest.TestCase):
     def test_no_row_of_the_readme_vanishes(self):
         for name in BENCHMARKS[1:]:
             self.measure(name, row(name, "renamed"))
-        self.assertIn("overlay network | not measured |", self.written(pages.README))
+        self.assertIn("one core | not measured |", self.written(pages.README))
 
         self.measure(BENCHMARKS[0], row(BENCHMARKS[0], "renamed"))
         with self.assertRaisesRegex(Refusal, "no benchmark has the README's row"):
             self.written(pages.README)
 
     def test_only_the_listed_rows_of_the_readme_may_lack_a_peer(self):
-        network = "TCP between two nodes, overlay network"
+        proxy = "proxy on one core: a browser's headers, with access logs"
         self.measure("apps", row("apps", MEMORY_WITH_APPS, "–", "–"), row("apps", WORKER, "–", "–"))
-        self.measure("policies", row("policies", network, peer="a bare VXLAN 40 MB"))
+        self.measure("proxy", row("proxy", proxy, peer=f"{BASELINES[0]} 40 MB"))
         readme = self.written(pages.README)
 
         self.assertIn("ten apps and backups (RSS) | 20 MB | – | – |", readme)
         self.assertIn("idle worker (RSS) | not measured |", readme)
-        self.assertIn("overlay network | not measured |", readme)
+        self.assertIn("one core | not measured |", readme)
 
     def test_the_text_around_the_results_stays(self):
         before = (self.root / pages.README).read_text()
