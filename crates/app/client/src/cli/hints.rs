@@ -145,7 +145,6 @@ pub const HINTS: &[Hint] = &[
         "`pontoon stack reset` undoes manual changes to a stack. To restore data, use `pontoon \
          volume restore` or `pontoon db restore`",
     ),
-    hint("env", &["rm"], "to remove a variable, run `pontoon env unset NAME`"),
     hint("db", &["create"], "to add a database, run `pontoon db add postgres`"),
     hint("db", &["psql", "shell", "console"], "`pontoon db connect` opens the database's client"),
     hint("db", &["dump", "backup"], "`pontoon db export --file FILE` saves a dump"),
