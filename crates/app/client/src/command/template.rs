@@ -172,7 +172,7 @@ pub(super) async fn deploy(
         output::note(&output::one_line(&note.replace("STACK", client.name)));
     }
     output::note(&format!(
-        "to see the environment variables, run `pontoon env list --show-values --stack {}`",
+        "to see the environment variables, run `pontoon env ls --show-values --stack {}`",
         client.argument()
     ));
     Ok(Some(written))

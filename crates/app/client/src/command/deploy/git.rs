@@ -81,6 +81,12 @@ fn source(present: &StackSpec, options: &DeployOptions, url: &str) -> anyhow::Re
         && present.version.app.is_none()
         && !git.app.as_ref().is_some_and(AppSettings::names_source);
     ensure!(!has_compose_file || options.app == AppOptions::default(), ONLY_FOR_APPS);
+    // The manager would refuse to send the token, but only after it has been saved.
+    ensure!(
+        options.repository.git_token_file.is_none() || !url.starts_with("http://"),
+        "credentials are sent only to a URL with https://; change the URL, or leave out \
+         --git-token-file"
+    );
     let has_key = !git.secret_name.is_empty() || options.repository.git_key_file.is_some();
     ensure!(
         git.ssh_authority().is_none() || has_key,
@@ -254,4 +260,27 @@ fn credentials(options: &GitOptions) -> anyhow::Result<SecretData> {
         .into_iter()
         .filter_map(|(key, value)| Some((key.to_owned(), ByteString(value?.into_bytes()))))
         .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn a_token_for_plain_http_is_refused_before_it_is_saved() {
+        let is_accepted = |url: &str, rest: &[&str]| {
+            let command = DeployOptions::augment_args(Command::new("deploy"));
+            let words = ["deploy", "--git", url].into_iter().chain(rest.iter().copied());
+            let matches = command.try_get_matches_from(words).unwrap();
+            let options = DeployOptions::from_arg_matches(&matches).unwrap();
+            source(&StackSpec::default(), &options, url).is_ok()
+        };
+        let token = ["--git-token-file", "token.txt"];
+
+        assert!(!is_accepted("http://git.test/shop", &token));
+        assert!(is_accepted("http://git.test/shop", &[]));
+        assert!(is_accepted("https://git.test/shop", &token));
+    }
 }

@@ -175,10 +175,7 @@ async fn unset(deployer: Deployer<'_>, names: &[String]) -> anyhow::Result<()> {
                 "can't unset {name}, because an earlier deploy read it from the shell. To clear \
                  all saved shell variables, run `pontoon deploy --reset shell`"
             );
-            ensure!(
-                was_set,
-                "variable {name} not found; see `pontoon env list --stack {argument}`"
-            );
+            ensure!(was_set, "variable {name} not found; see `pontoon env ls --stack {argument}`");
         }
         Ok(())
     };

@@ -32,7 +32,7 @@ pub(in crate::command) async fn read(
     }
 }
 
-/// `pontoon env list --removed`.
+/// `pontoon env ls --removed`.
 pub(super) async fn list(
     global: &Global,
     choice: StackChoice,

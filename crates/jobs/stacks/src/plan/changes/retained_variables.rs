@@ -90,7 +90,7 @@ fn locked_data(
     let message = format!(
         "the volume {} has the data of a removed stack that was deployed {source}, and this \
          deploy doesn't get that stack's values of {}. For a different app, choose another --name. \
-         For the same app, pass the values with --env; to see them, run `pontoon env list \
+         For the same app, pass the values with --env; to see them, run `pontoon env ls \
          --removed --show-values --stack {}`",
         volume.name,
         cut(&list(lacking)),

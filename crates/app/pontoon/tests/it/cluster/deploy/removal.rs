@@ -21,7 +21,7 @@ volumes: {{data: {{}}}}",
 
     assert_refused(cluster.dev(&other, "deploy"), &["KEY"]);
     let refused = cluster.dev(&other, "deploy --env KEY=fresh");
-    assert_refused(refused, &["vault_data", "KEY", "env list --removed"]);
+    assert_refused(refused, &["vault_data", "KEY", "env ls --removed"]);
     let listed = cluster.dev(&other, "env list --removed --show-values").expect_ok().out;
     assert!(listed.contains("unlocks"), "{listed}");
 
