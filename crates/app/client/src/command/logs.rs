@@ -161,6 +161,9 @@ impl ApplicationLogs<'_> {
         let mut sources = sources::list(self.application, self.client, self.options).await?;
         if sources.is_empty() {
             let name = &self.application.name;
+            if self.options.previous {
+                bail!("{name} has no earlier run, because none of its containers has restarted");
+            }
             let argument = self.client.argument(&self.application.namespace, name);
             bail!("{name} has no matching logs yet; check its status with `pontoon ps {argument}`");
         }
