@@ -167,7 +167,9 @@ def conversions_and_a_restore_keep_the_data(cluster: Cluster, client: Client) ->
     # The restore drops the rows since the archive, and its former data has them.
     cluster.scale(0)
     manager.sh(f"pontoon volume restore {CLAIM} db.tar")
-    former = manager.sh("pontoon volume ls --snapshots | awk '/former/ {print $2}' | sort | tail -1")
+    former = manager.sh(
+        "pontoon volume ls --snapshots | awk '/former/ {print $2}' | sort | tail -1"
+    )
     manager.sh(f"pontoon volume restore {CLAIM} --snapshot {former}")
     cluster.scale(1)
 
