@@ -76,11 +76,11 @@ fn serves_own_certificate(laptop: &Laptop) -> bool {
 
 pub(super) fn a_deployer_brings_a_certificate_for_their_own_domain_only(laptop: &Laptop) {
     laptop.close_port(6443);
-    laptop.world.api_create("a", "/api/v1/namespaces", &json!({"metadata": {"name": "rivals"}}));
+    laptop.world.api_create("a", "/api/v1/namespaces", &json!({"metadata": {"name": "neighbors"}}));
     let dev = |line: &str| laptop.pontoon_as("certified", line);
-    let rival = |line: &str| laptop.pontoon_as("rival", line);
+    let neighbor = |line: &str| laptop.pontoon_as("neighbor", line);
     dev("login root@my-server --role pontoon:deployer --namespace default").expect_ok();
-    rival("login root@my-server --role admin --namespace rivals").expect_ok();
+    neighbor("login root@my-server --role admin --namespace neighbors").expect_ok();
     dev("deploy --image pontoon.local/hello --port 8080 --name own --host own.test").expect_ok();
     let certificate =
         || parsed(dev("domain ls --stack own -o json"))["domains"][0]["certificate"].take();
@@ -93,8 +93,8 @@ pub(super) fn a_deployer_brings_a_certificate_for_their_own_domain_only(laptop: 
     };
     assert_refused(dev(&upload("own", "other")), "is not the key");
     assert_refused(dev(&upload("other", "other")), "must cover own.test");
-    assert_refused(rival(&upload("own", "own")), "isn't one of your HTTPS domains");
-    assert!(!rival("domain ls -A").expect_ok().out.contains("own.test"));
+    assert_refused(neighbor(&upload("own", "own")), "isn't one of your HTTPS domains");
+    assert!(!neighbor("domain ls -A").expect_ok().out.contains("own.test"));
     dev(&format!("{} --dry-run", upload("own", "own"))).expect_ok();
     assert_eq!(certificate()["automatic"], true);
 
@@ -119,11 +119,11 @@ fn requests_and_policies_follow_the_roles(laptop: &Laptop) {
         let log = laptop.pontoon("ingress logs own.test").expect_ok().out;
         log.contains(" GET own.test/ ").then_some(())
     });
-    assert_refused(laptop.pontoon_as("rival", "ingress logs"), "in all namespaces");
+    assert_refused(laptop.pontoon_as("neighbor", "ingress logs"), "in all namespaces");
 
     let answer = parsed(laptop.pontoon("policy explain 192.0.2.7 own_web --port 8080 -o json"));
     assert_eq!(answer["allowed"], true);
     let line =
         format!("policy explain 192.0.2.7 {} --port 8080", answer["server"].as_str().unwrap());
-    assert_refused(laptop.pontoon_as("rival", &line), "cannot list pods");
+    assert_refused(laptop.pontoon_as("neighbor", &line), "cannot list pods");
 }
