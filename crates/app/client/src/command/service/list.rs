@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::is_service;
 use crate::cli::{OutputFormat, StackChoice};
-use crate::client::DaemonClient;
+use crate::client::{DaemonClient, is_refusal};
 use crate::command::namespace_choice::{Subject, choose};
 use crate::command::namespaces::{self, Listing};
 use crate::command::resolver::{KINDS, Workload, items};
@@ -108,7 +108,14 @@ async fn read(
     let segment = namespaces::segment(namespace);
     let paths = KINDS.map(|kind| format!("/apis/{}{segment}/{}", kind.api_version(), kind.plural));
     let lists = try_join_all(paths.iter().map(|path| client.get(path))).await?;
-    let endpoints = client.get(&format!("/api/v1{segment}/services")).await?;
+    let endpoints = match client.get(&format!("/api/v1{segment}/services")).await {
+        // A deployer may read workloads, but not Kubernetes Services.
+        Err(error) if is_refusal(&error) => {
+            output::warn_once("published ports aren't shown, because you may not list Services");
+            Value::Null
+        }
+        endpoints => endpoints?,
+    };
 
     let mut services = Vec::new();
     for (resource, list) in KINDS.into_iter().zip(&lists) {

@@ -106,7 +106,8 @@ fn every_command_finds_the_same_service(cluster: &Cluster) {
     assert!(inside("ps").expect_ok().out.contains("south"), "a broken project limits no list");
     deploy("north");
 
-    for line in ["stack rm", "stack stop", "service rm clock"] {
+    assert!(cluster.root("service rm clock --stack north --dry-run").contains("north_clock"));
+    for line in ["stack rm", "stack stop"] {
         assert_refused(inside(line), &["north", "--yes"]);
     }
     assert!(inside("stack rm --dry-run").expect_ok().out.contains("removes the stack north"));
