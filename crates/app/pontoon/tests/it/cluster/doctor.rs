@@ -177,7 +177,7 @@ fn the_self_test_finds_what_the_rules_hide(world: &World) {
                 .then_some(())
         });
         let refusal = world.run_inside("a", &["pontoon", "firewall", "remove"]).expect_error();
-        assert!(refusal.contains("pass --yes"), "{refusal}");
+        assert!(refusal.contains("add --yes"), "{refusal}");
         world.run_inside("a", &["pontoon", "firewall", "remove", "--yes"]).expect_ok();
         let left = world.run_inside("a", &["nft", "list table ip test"]).expect_ok().out;
         assert!(!left.contains("comment"), "{left}");
