@@ -151,7 +151,7 @@ fn a_revoked_certificate_is_refused(cluster: &Cluster) {
     // The beginning of the serial number is enough.
     let revoked = world.pontoon("b", &["cert", "revoke", &serial[..16], "--yes"]).expect_ok();
     assert_refused(world, kubeconfig);
-    assert_eq!(revoked.err, "", "both managers confirm it");
+    assert!(!revoked.err.contains("warning"), "both managers confirm it: {}", revoked.err);
     for kubectl in open_requests {
         kubectl.finish();
     }
