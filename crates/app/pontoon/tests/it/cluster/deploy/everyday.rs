@@ -82,15 +82,15 @@ fn every_command_finds_the_same_service(cluster: &Cluster) {
         ["", "web", "web.1", "north_web", "north_web.1", "default/north_web", workload, &pod]
     {
         for result in [
-            inside(&format!("exec {name} -- printenv OWNER")),
-            outside(&format!("exec {name} --stack north -- printenv OWNER")),
+            inside(&format!("exec {name} -- env")),
+            outside(&format!("exec {name} --stack north -- env")),
         ] {
-            assert_eq!(result.expect_ok().out, "north\n", "{name}");
+            assert!(result.expect_ok().out.contains("OWNER=north\n"), "{name}");
         }
         let pods = inside(&format!("ps {name}")).expect_ok().out;
         assert!(pods.contains("\nweb.1 ") && !pods.contains("south"), "{name}: {pods}");
     }
-    assert_eq!(inside("exec south_web printenv OWNER").expect_ok().out, "south\n");
+    assert!(inside("exec south_web env").expect_ok().out.contains("OWNER=south\n"));
     assert_refused(inside("exec south_web --stack north -- true"), &["north has no service"]);
     wait_until("both services have logged", || {
         let log = inside("logs").expect_ok().out;
