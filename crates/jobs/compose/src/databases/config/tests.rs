@@ -93,7 +93,7 @@ fn unsafe_settings_are_refused() {
         ("postgres", "max_wal_senders=0", "at least 4"),
         ("postgres", "1g shared_buffers=2GB", "less than the memory limit"),
         ("postgres", "memory=1g", "--memory"),
-        ("postgres", "512", "at least 128m"),
+        ("postgres", "64m", "at least 128m"),
         ("postgres", "-D=/tmp", "not the name of a setting"),
         ("mariadb", "loose-skip-grant-tables=1", "accepts logins"),
         ("redis", "appendonly=no", "must be yes"),
