@@ -13,7 +13,7 @@ fn the_source_executes_only_allowed_programs() {
     // What follows `Command::new(` where a file executes this executable itself: by its path, or by
     // a file descriptor of it.
     let this_executable =
-        ["\"/proc/self/exe\"", "std::env::current_exe()?", "format!(\"/proc/self/fd/{}\""];
+        ["\"/proc/self/exe\"", "std::env::current_exe()", "format!(\"/proc/self/fd/{}\""];
     // The files that execute the other programs.
     let allowed_files = [
         "api/consul/src/agent/probe/script.rs",
