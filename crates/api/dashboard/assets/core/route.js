@@ -1,6 +1,7 @@
 // The address bar holds the view, its filter and order, and the object that is open.
 
 import { redraw } from './frame.js';
+import { mayGoTo } from './unsaved.js';
 
 /** @import { Ref } from '../api/types.js' */
 /** @typedef {Record<string, string | undefined>} Params */
@@ -49,8 +50,21 @@ export function opened() {
   return name.length ? { kind, namespace, name: name.join('/') } : undefined;
 }
 
+/** The address that is shown. After Back, the address bar already has the next. */
+let here = '';
+
+/** @param {string} link */
+function mayShow(link) {
+  const { pathname, searchParams } = new URL(link, location.href);
+  const next = Object.fromEntries(searchParams);
+  // A list of choices goes back to the one that stays.
+  redraw();
+  return mayGoTo(next, pathname !== here.split('?')[0] || next.open !== route.params.open || next.tab !== route.params.tab);
+}
+
 /** @param {string} link */
 export function go(link) {
+  if (!mayShow(link)) return;
   const before = route.params;
   if (link !== location.pathname + location.search) history.pushState(null, '', link);
   read();
@@ -60,6 +74,7 @@ export function go(link) {
 
 /** Changes parameters without a step in the history. @param {Params} changes */
 export function set(changes) {
+  if (!mayShow(linkWith(changes))) return;
   history.replaceState(null, '', linkWith(changes));
   read();
 }
@@ -89,6 +104,7 @@ function read() {
     history.replaceState(null, '', fromConsul(parts) + location.hash);
     return read();
   }
+  here = location.pathname + location.search;
   const isKnown = VIEWS.includes(parts[0]);
   route.view = isKnown ? parts[0] : VIEWS[0];
   route.section = (isKnown && parts[1]) || '';
@@ -98,6 +114,7 @@ function read() {
 
 read();
 addEventListener('popstate', () => {
+  if (!mayShow(location.href)) return history.pushState(null, '', here);
   route.shellFor = '';
   read();
 });

@@ -4,6 +4,7 @@ import { consul } from '../api/consul.js';
 import { canWrite } from '../api/live.js';
 import { afterDraw, asError, redraw } from '../core/frame.js';
 import { html, keyed } from '../core/html.js';
+import { forgetText, mayCloseDialog } from '../core/unsaved.js';
 import { command, failure, tell } from './pieces.js';
 
 /** @import { View } from '../core/html.js' */
@@ -37,6 +38,7 @@ export function show(label, view, style = '') {
 
 export function close() {
   shown = undefined;
+  forgetText(true);
   // This gives the focus back.
   element()?.close();
   redraw();
@@ -53,10 +55,27 @@ export function dialog() {
     shown.hasFocused = true;
     first.focus();
   });
-  const closed = () => shown?.number === number && close();
-  return keyed(String(number), html`<dialog class=${style} aria-label=${label} @close=${closed}
+  // A browser lets a page refuse only the first Esc. After the second, the next frame opens the dialog again.
+  const dismiss = (/** @type {Event} */ event) => {
+    if (shown?.number !== number || (event.type === 'cancel' && !event.cancelable)) return;
+    event.preventDefault();
+    (mayCloseDialog() ? close : redraw)();
+  };
+  return keyed(String(number), html`<dialog class=${style} aria-label=${label} @cancel=${dismiss} @close=${dismiss}
     closedby=${style === 'search' ? 'any' : undefined}>${view()}</dialog>`);
 }
+
+// The second click of a double click would repeat the action, or press whatever the first has put
+// under the pointer, such as Deploy in place of Check. So would an Enter that is held down.
+addEventListener('click', (event) => {
+  const button = /** @type {Element} */ (event.target).closest('button:not([aria-pressed], [role=columnheader] *)');
+  if (event.detail < 2 || !button) return;
+  event.preventDefault();
+  event.stopPropagation();
+}, true);
+addEventListener('keydown', (event) => {
+  if (event.repeat && event.key === 'Enter' && !(event.target instanceof HTMLTextAreaElement)) event.preventDefault();
+}, true);
 
 /** @param {string} line */
 export const inShell = (line) => html`<div><p class="label">Equivalent command</p>${command(line)}</div>`;

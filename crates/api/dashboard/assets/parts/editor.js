@@ -29,7 +29,7 @@ export function editor(label, draft, placeholder) {
     redraw();
   };
   return html`<textarea class="editor" aria-label=${label} placeholder=${placeholder} spellcheck="false" wrap="off"
-    autocapitalize="off" .value=${current(draft.text)} @input=${onInput}></textarea>`;
+    autocapitalize="off" ?data-kept=${[...drafts.values()].includes(draft)} .value=${current(draft.text)} @input=${onInput}></textarea>`;
 }
 
 /** A field has only line feeds; this gives a text with CRLF its own back. @param {Draft} draft */

@@ -27,12 +27,20 @@ export const browser = await chromium.launch({
 /** Exceptions, violations of the dashboard's policy, and requests to other hosts. @type {string[]} */
 export const faults = [];
 
+/** What the browser has asked before something typed is lost, and what it's told. */
+export const questions = { asked: /** @type {string[]} */ ([]), answer: true };
+
 /** A browser without cookies. @param {BrowserContextOptions} [options] */
 export async function freshPage(options) {
   const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: WIDE, timezoneId: 'Asia/Kolkata', ...options });
   context.setDefaultTimeout(TIMEOUT_MS);
   if (ASSETS) await context.route('**/ui/assets/**', (route) => route.fulfill({ path: join(ASSETS, route.request().url().replace(/.*?\/ui\/assets\/\w+/, '')) }));
   const page = await context.newPage();
+  page.on('dialog', (question) => {
+    questions.asked.push(question.message() || question.type());
+    (questions.answer ? question.accept() : question.dismiss()).catch(() => {});
+  });
+  Object.assign(questions, { asked: [], answer: true });
   page.on('pageerror', (error) => faults.push(String(error.stack)));
   page.on('console', (message) => /Content Security Policy|Trusted/.test(message.text()) && faults.push(message.text()));
   page.on('requestfailed', (request) => request.failure()?.errorText.includes('NETWORK_CHANGED') && faults.push('the network has changed'));
