@@ -70,8 +70,8 @@ impl Conversation {
 
         let found = references.iter().map(Ref::unpack).find(|(each, ..)| *each == name.as_str());
         let id = found.and_then(|(_, id, _)| id).ok_or_else(|| match branch {
-            "" => "the repository has no default branch; name one with --branch".to_owned(),
-            branch => format!("branch {branch} not found; `--branch ''` follows the default one"),
+            "" => "the repository has no default branch; name a branch".to_owned(),
+            branch => format!("branch {branch} not found; an empty name follows the default one"),
         })?;
         Ok(id.to_owned())
     }
