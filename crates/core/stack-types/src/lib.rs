@@ -11,6 +11,7 @@ mod commit;
 mod controls;
 mod database;
 mod deployment;
+pub mod failure;
 mod git;
 mod images;
 mod logins;
