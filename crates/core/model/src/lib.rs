@@ -58,6 +58,7 @@ pub mod replicated;
 pub mod resource;
 pub mod runtime_class;
 pub mod selector;
+pub mod service_removal;
 pub mod settings;
 pub mod signal;
 pub mod sleep;

@@ -25,7 +25,7 @@ mod update;
 pub use apply::{AppliedObject, ApplyError, LiveObject, apply};
 pub use entry::{SentManagedFields, differ_only_in_times};
 pub use merge::merge_configuration;
-pub use schema::{MergeRules, MergeSchema};
+pub use schema::{MergeRules, MergeSchema, ValueRules};
 pub use update::{FieldManager, after_create, after_update};
 
 #[cfg(test)]

@@ -53,6 +53,49 @@ impl<'r> From<&'r Resource> for MergeRules<'r> {
     }
 }
 
+/// How one value of an object is divided, for merges outside of server-side apply.
+#[derive(Clone, Copy)]
+pub struct ValueRules<'r>(Schema<'r>);
+
+impl<'r> From<MergeRules<'r>> for ValueRules<'r> {
+    fn from(rules: MergeRules<'r>) -> Self {
+        Self(rules.schema())
+    }
+}
+
+impl ValueRules<'_> {
+    /// The rules for a field of a map.
+    #[must_use]
+    pub fn field(self, name: &str) -> Self {
+        Self(self.0.field(name))
+    }
+
+    /// The rules for the items of a list.
+    #[must_use]
+    pub fn item(self) -> Self {
+        Self(self.0.item())
+    }
+
+    /// Whether a map is only replaced as a whole.
+    pub fn is_atomic_map(self) -> bool {
+        self.0.is_atomic_map()
+    }
+
+    /// The items of a list with their keys, such as `[name="web"]`. `None` if the list is atomic,
+    /// or if its keys don't tell the items apart.
+    pub fn keyed_items(self, items: &[Value]) -> Option<Vec<(String, &Value)>> {
+        if !self.0.has_items() {
+            return None;
+        }
+        let items = self.0.items(items).ok()?;
+        let keys = BTreeSet::from_iter(items.iter().map(|(key, _)| key));
+        if keys.len() < items.len() {
+            return None;
+        }
+        Some(items.into_iter().map(|(key, item)| (path::display(&[key]), item)).collect())
+    }
+}
+
 /// What is known about a value. Unless it says otherwise, lists are atomic, and maps are not.
 #[derive(Clone, Copy)]
 pub(super) enum Schema<'s> {
