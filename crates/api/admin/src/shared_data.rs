@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use http::{Method, Response, request};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Namespace;
 use pontoon_admin_types::data::backups::{Backup, BackupList, VolumeSelection};
 use pontoon_admin_types::data::volumes::{DeletedList, Volume, VolumeList};
 use pontoon_backup::offsite::partial_status;
@@ -18,7 +19,7 @@ use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_data_wire::CopyPurpose;
 use pontoon_http::{Body, UrlQuery};
 use pontoon_model::names::NAMESPACE_DEFAULT;
-use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PODS, STACKS};
+use pontoon_model::resource::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PODS, STACKS};
 use pontoon_volumes::{Claims, DeletedChoice, DeletedVolumes, Snapshots};
 
 use crate::caller::Caller;
@@ -94,6 +95,7 @@ pub(crate) async fn serve_volumes(
         (&Method::POST, [namespace, name, "set"]) => require_data(caller, namespace, name)?,
         (&Method::GET, []) => return Ok(json(&list(caller, namespace).await?)),
         (&Method::GET, ["deleted"]) => return Ok(json(&list_deleted(caller, namespace).await?)),
+        (&Method::POST, ["deleted", "undelete"]) => require_undelete(caller, query).await?,
         (&Method::POST, [namespace, name, "remove"]) => {
             require_data(caller, namespace, name)?;
             require_claim(caller, "delete", namespace, name)?;
@@ -234,6 +236,28 @@ async fn require_restore(
     match query.first("backup") {
         Some(moment) => require_own_backup(caller, namespace, name, moment).await,
         None => require_own_copy(caller, namespace, name, query).await,
+    }
+}
+
+/// Whoever may create a claim and mount it may also bring one back, if it was their namespace's.
+async fn require_undelete(caller: Caller<'_>, query: &UrlQuery) -> Result<(), RpcError> {
+    let choice = volumes::deleted_choice(query);
+    let namespace = choice.namespace.as_deref().unwrap_or_default();
+    let name = choice.name.as_deref().unwrap_or_default();
+    require_data(caller, namespace, name)?;
+    require_claim(caller, "create", namespace, query.first("as").map_or(name, String::as_str))?;
+    if caller.manager.view.read().get::<Namespace>(None, namespace).is_none() {
+        caller.require("create", NAMESPACES, "")?;
+    }
+
+    // The newest one is the one that comes back.
+    let deleted = DeletedVolumes::new(&caller.manager.with_quorum()?.volumes);
+    let newest = deleted.list_deleted(&choice).await.deleted.into_iter().next();
+    match newest {
+        Some(volume) if volume.deleted >= caller.past_begins(namespace) => Ok(()),
+        _ => Err(RpcError::not_found(format!(
+            "deleted volume {name:.253} not found; see `pontoon volume ls --deleted`"
+        ))),
     }
 }
 

@@ -107,7 +107,10 @@ async fn serve_data(
                 node: required("archive")?,
                 operation: required("operation")?,
             };
-            Ok(replace(volumes, DataReplacement { node, ..DataReplacement::new(claim, source) }))
+            let replacement = DataReplacement { node, ..DataReplacement::new(claim, source) };
+            Ok(stream_progress(|report| async move {
+                replacement.perform_and_wait(&volumes, report).await
+            }))
         }
         "move" => {
             let node = required("node")?;
@@ -185,7 +188,7 @@ fn check_removable(name: &str) -> Result<(), RpcError> {
     )))
 }
 
-fn deleted_choice(query: &UrlQuery) -> DeletedChoice {
+pub(crate) fn deleted_choice(query: &UrlQuery) -> DeletedChoice {
     let [namespace, name, id] = ["namespace", "name", "id"].map(|key| query.first(key).cloned());
     DeletedChoice { namespace, name, id }
 }
@@ -219,7 +222,10 @@ async fn remove(
 ) -> Result<Response<Body>, RpcError> {
     check_removable(name)?;
     let claim = volumes.resolve(namespace, name).await?;
-    let is_forced = query.first("force").is_some_and(|value| value == "true");
+    if let Some(reviewed) = query.first("volume") {
+        Claims::new(&volumes).check_same_volume(&claim, reviewed).await?;
+    }
+    let is_forced = is_set(query, "force");
     let user = user.to_owned();
     Ok(stream_progress(|_| async move {
         let namespace = Some(claim.namespace.as_str());

@@ -57,7 +57,8 @@ pub fn pods_using_claim(cache: &Cache, namespace: &str, claim: &str) -> Vec<Arc<
 }
 
 /// The pods that have a claim among their volumes.
-fn pods_naming_claim(cache: &Cache, namespace: &str, claim: &str) -> Vec<Arc<Pod>> {
+#[must_use]
+pub fn pods_naming_claim(cache: &Cache, namespace: &str, claim: &str) -> Vec<Arc<Pod>> {
     let relation = Relation::UserOf(namespace.to_owned(), claim.to_owned());
     cache.related::<Pod>(&relation).cloned().collect()
 }

@@ -180,10 +180,12 @@ pub fn of_volume(
     let record = JobRecord::of_volume(volume, ANNOTATION_BACKUP_STATUS);
     let annotations = claim.metadata.annotations.as_ref();
     let has_schedule = annotations.is_some_and(|all| all.contains_key(ANNOTATION_COPIES));
-    let copies = JobRecord::of_volume(volume, ANNOTATION_COPIES_STATUS).failure;
-    let copies = copies.filter(|_| has_schedule);
+    let schedule = JobRecord::of_volume(volume, ANNOTATION_COPIES_STATUS);
+    let copies = schedule.failure.filter(|_| has_schedule);
 
-    let is_copied = (has_schedule && copies.is_none()) || is_replicated(volume);
+    // In a cluster of one node, the snapshots are on the volume's own disk.
+    let leaves_node = has_schedule && copies.is_none() && schedule.skipped.is_none();
+    let is_copied = leaves_node || is_replicated(volume);
     let mut protection = match (is_copied, options.is_opted_out) {
         (true, _) => Protection::Copies,
         (false, true) => Protection::OptedOut,
@@ -344,6 +346,16 @@ mod tests {
         ] {
             assert_eq!(diagnose(true, json!({}), record, json!({})), expected);
         }
+    }
+
+    #[test]
+    fn snapshots_on_the_only_node_are_no_problem_and_no_second_copy() {
+        let hourly = || json!({ANNOTATION_COPIES: "every=1h"});
+        assert_eq!(diagnose(false, hourly(), json!({}), json!({})), "Copies");
+        assert_eq!(
+            diagnose(false, hourly(), json!({}), json!({"skipped": "alone"})),
+            "Unprotected"
+        );
     }
 
     #[test]

@@ -148,6 +148,11 @@ pub enum ClaimCause {
     NodeLost {
         node: String,
     },
+    /// The same without the node's name, for a volume that nobody misses, and for users who may
+    /// not list nodes.
+    Unreachable,
+    /// The claim was deleted, and waits for these pods to end.
+    Deleting(Vec<String>),
     Unusable(String),
     /// A replicated volume has one current copy, or none.
     Unreplicated(String),
@@ -175,6 +180,12 @@ impl ClaimCause {
                 let advice = node::recovery_advice(node);
                 format!("The data is on node {node}, which is not responding. {advice}")
             }
+            Self::Unreachable => "The data is on a node that is not responding".to_owned(),
+            Self::Deleting(pods) => format!(
+                "The volume was deleted while in use by {}. It goes away when its pods stop, and \
+                 no new pod can start with it",
+                pods.join(", ")
+            ),
             Self::Unusable(why) => format!("The node cannot provide the volume{}", because(why)),
             Self::Split(places) => format!(
                 "Services that share the volume do not see the same files: {}. Stop the stack and \

@@ -3,22 +3,27 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_cache::Cache;
-use pontoon_controllers::volumes::{duplicate_in_use, is_split, services_by_node};
+use pontoon_controllers::volumes::{
+    duplicate_in_use, is_split, pods_naming_claim, services_by_node,
+};
 use pontoon_model::conditions::{self, ConditionExt};
 use pontoon_model::docker_volumes;
 use pontoon_model::node_state::NodeExt;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::replicated::{Phase, Replication, Trouble, is_replicated, is_replicated_class};
-use pontoon_model::resource::{NODES, PERSISTENT_VOLUMES};
+use pontoon_model::resource::{NODES, PERSISTENT_VOLUMES, PODS};
 use pontoon_model::volumes::{self, VolumeState};
 
 use crate::cause::{Cause, ClaimCause};
 use crate::clock::Clock;
 use crate::finding::{Finding, Show, State};
-use crate::words::{quote, seconds};
+use crate::words::{quote, seconds, text};
 
 /// How long a claim may wait for a volume that it should get at once.
 const SETTLING_SECONDS: i64 = 30;
-/// The most nodes, and the most services on each, that the cause of a split volume names.
+/// How long the pods of a deleted claim may keep running. `kubectl delete -f` deletes them too.
+const DELETION_SECONDS: i64 = 10;
+/// The most nodes, services or pods that a cause names.
 const NAMES_MAX: usize = 4;
 
 /// `volume` is the one that is bound to the claim.
@@ -32,7 +37,46 @@ pub fn findings(
         .and_then(|volume| of_copies(cache, claim, volume).or_else(|| of_volume(cache, volume)));
     let of_volume =
         of_volume.or_else(|| split(cache, volume?)).or_else(|| duplicate(cache, volume?));
-    unbound(claim, clock).into_iter().chain(of_volume).chain(unattached(claim, clock)).collect()
+    let all = [
+        deleting(cache, claim, clock),
+        unbound(claim, clock),
+        of_volume,
+        unattached(claim, clock),
+        volume.and_then(|volume| unreachable(cache, volume)),
+    ];
+    all.into_iter().flatten().collect()
+}
+
+/// Kubernetes keeps a deleted claim for its pods, so the app only fails at its next restart.
+fn deleting(cache: &Cache, claim: &PersistentVolumeClaim, clock: &Clock) -> Option<Finding> {
+    let meta = &claim.metadata;
+    let since = seconds(&meta.deletion_timestamp)?;
+    let mut pods = pods_naming_claim(cache, text(&meta.namespace), text(&meta.name));
+    pods.retain(|pod| pod.node_name().is_some());
+    if pods.is_empty() {
+        return None;
+    }
+
+    let stays = pods.iter().any(|pod| !pod.is_terminating());
+    let is_stuck = stays && clock.has_passed(Some(since), DELETION_SECONDS);
+    let state = if is_stuck { State::Warning } else { State::Pending };
+    let mut names = Vec::from_iter(pods.iter().map(|pod| text(&pod.metadata.name).to_owned()));
+    names.sort();
+    names.truncate(NAMES_MAX);
+    let cause = Cause::Claim(ClaimCause::Deleting(names));
+    Some(Finding::new(state, Show::Pods, cause).since(Some(since)).read_from(PODS))
+}
+
+/// Whoever sees the claim sees this. It's no problem of its own: the node has that.
+fn unreachable(cache: &Cache, volume: &PersistentVolume) -> Option<Finding> {
+    let has_one_copy = volumes::is_kept_by_node(volume) && !is_replicated(volume);
+    let node = volumes::only_node(volume).filter(|_| has_one_copy)?;
+    let cause = Cause::Claim(ClaimCause::Unreachable);
+    is_away(cache, node).then(|| Finding::new(State::Unknown, Show::Pods, cause))
+}
+
+fn is_away(cache: &Cache, node: &str) -> bool {
+    cache.node(node).is_none_or(|node| node.is_recorded_down())
 }
 
 /// Only the volume on the first node has the finding, so that there is one problem.
@@ -130,7 +174,7 @@ fn of_volume(cache: &Cache, volume: &PersistentVolume) -> Option<Finding> {
     let is_missed = volumes::is_provisioned_here(volume)
         || (docker_volumes::is_record(volume) && docker_volumes::is_worth_restoring(volume));
     let node = volumes::only_node(volume).filter(|_| is_missed);
-    let away = node.filter(|node| cache.node(node).is_none_or(|node| node.is_recorded_down()));
+    let away = node.filter(|node| is_away(cache, node));
 
     let finding = match away {
         Some(node) => {

@@ -86,6 +86,7 @@ pub(crate) fn mark_dependents(
         }
         let is_app = change.states().any(|pod| workload::parent(key, pod.meta()).is_none());
         outdated.mark(List::Apps, is_app.then(|| key.clone()));
+        outdated.mark(List::Volumes, volumes::terminating_claims(cache, change));
     } else if key.is(SERVICES) || key.is(ENDPOINTS) || key.is(SECRETS) {
         outdated.mark(List::Hosts, ingress::users_of(cache, key));
         let service = Key { resource: SERVICES, ..key.clone() };

@@ -10,7 +10,7 @@ pub(crate) mod recover;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Taint};
-use pontoon_cluster::rpc::RpcError;
+use pontoon_cluster::rpc::{RpcError, RpcReason};
 use pontoon_controllers::fencing::{is_out_of_service, recover_command};
 use pontoon_model::names::TAINT_OUT_OF_SERVICE;
 use pontoon_model::status::Status;
@@ -67,11 +67,12 @@ impl<'a> LostNodes<'a> {
         if self.is_alive(node) || self.is_off(node) {
             return Ok(());
         }
-        Err(RpcError::conflict(format!(
+        let message = format!(
             "node {node} is not responding, and its pods may still be writing to {data}; if {node} \
              is powered off, add --node-is-off, or recover all its data with `{}`",
             recover_command(node)
-        )))
+        );
+        Err(RpcError::conflict(message).with_reason(RpcReason::VolumeNodeSilent))
     }
 
     /// # Errors

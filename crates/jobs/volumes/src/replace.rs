@@ -9,6 +9,7 @@ mod existing;
 pub(crate) mod fill;
 pub(crate) mod new_volume;
 mod preview;
+mod restart;
 
 use std::sync::Arc;
 

@@ -10,7 +10,7 @@
 
 pub(crate) mod choice;
 mod daily;
-mod health;
+pub(crate) mod health;
 pub(crate) mod manual;
 pub(crate) mod rules;
 pub(crate) mod schedules;

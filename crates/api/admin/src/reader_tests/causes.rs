@@ -142,6 +142,8 @@ fn of_claims() -> impl Iterator<Item = ClaimCause> {
         ClaimCause::AwaitsConsumer,
         ClaimCause::AwaitsVolume(text()),
         ClaimCause::NodeLost { node: text() },
+        ClaimCause::Unreachable,
+        ClaimCause::Deleting(vec![text()]),
         ClaimCause::Unusable(text()),
         ClaimCause::Unreplicated(text()),
         ClaimCause::Split(vec![text()]),

@@ -11,6 +11,7 @@ mod properties;
 mod stacks;
 mod streams;
 mod swarm;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

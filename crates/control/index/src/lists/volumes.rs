@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_controllers::volumes::{records_named, volumes_on, would_mount};
 use pontoon_diagnosis::backup;
+use pontoon_diagnosis::cause::{Cause, ClaimCause};
 use pontoon_diagnosis::words::cut;
 use pontoon_model::docker_volumes::{self, VolumeUse, is_record};
 use pontoon_model::replicated::{Replication, is_replicated};
@@ -33,6 +34,15 @@ pub(super) fn claims_on(cache: &Cache, node: &str) -> Vec<Key> {
         .iter()
         .filter_map(|key| claim_of(cache.entry(key)?.get::<PersistentVolume>()?))
         .collect()
+}
+
+/// The deleted claims that wait for a changed pod.
+pub(super) fn terminating_claims(cache: &Cache, change: &CacheChange) -> Vec<Key> {
+    let pods = change.states().filter_map(|state| state.get::<Pod>());
+    let names = pods.flat_map(|pod| volumes::claim_names(pod));
+    let keys =
+        names.map(|name| Key::new(PERSISTENT_VOLUME_CLAIMS, Some(change.key.namespace()), &name));
+    keys.filter(|key| cache.entry(key).is_some_and(|it| it.meta().is_terminating())).collect()
 }
 
 /// The tasks and containers that gain or lose a claim by a change of a named volume's record.
@@ -101,7 +111,12 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
     let mut findings =
         pontoon_diagnosis::claim::findings(context.cache, claim, volume, &context.clock);
     findings.extend(backups.into_iter().flat_map(|backups| backups.findings));
-    let status = if entry.meta().is_terminating() { "Terminating" } else { phase };
+    let unreachable = Cause::Claim(ClaimCause::Unreachable);
+    let status = match findings.iter().any(|finding| finding.cause == unreachable) {
+        _ if entry.meta().is_terminating() => "Terminating",
+        true => "Unreachable",
+        false => phase,
+    };
     let row = Row::new(List::Volumes, key, status, Fields::Volume(Box::new(fields)));
     let title = named.map(cut).or_else(|| docker_title(entry.meta()));
     Some(row.titled(title).created(entry.meta()).finish(findings))

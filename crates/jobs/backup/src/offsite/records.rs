@@ -14,7 +14,10 @@ use pontoon_data_wire::backup::requests::{JobError, Outcome};
 use pontoon_diagnosis::backup::archives::JOB_ARCHIVES;
 use pontoon_diagnosis::backup::jobs;
 use pontoon_manager::events::EventDetails;
-use pontoon_model::names::{ANNOTATION_BACKUP_STATUS, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM};
+use pontoon_model::names::{
+    ANNOTATION_AWAITS_RESTORE, ANNOTATION_BACKUP_STATUS, ANNOTATION_RESTORE_STATUS,
+    BACKUP_STATUS_NAME, NAMESPACE_SYSTEM,
+};
 use pontoon_model::resource::{CONFIG_MAPS, PERSISTENT_VOLUMES, Resource};
 use pontoon_model::status::Status;
 use pontoon_model::text::cut_at;
@@ -125,6 +128,19 @@ impl BackupCoordinator {
         if let Err(status) = self.write_status(entries).await {
             tracing::warn!(error = status.message, "cannot update the status of the backups");
         }
+
+        let volumes =
+            Vec::from_iter(self.volumes.view.read().list::<PersistentVolume>(None).filter_map(
+                |volume| volume.metadata.name.clone().filter(|_| has_outdated_record(volume)),
+            ));
+        // An empty record still says that the volume's data is worth restoring.
+        let annotations = json!({ANNOTATION_BACKUP_STATUS: "{}", ANNOTATION_RESTORE_STATUS: null});
+        for volume in volumes {
+            let change = json!({"metadata": {"annotations": annotations}});
+            if let Err(status) = self.patch(PERSISTENT_VOLUMES, None, &volume, change).await {
+                tracing::warn!(volume, error = status.message, "cannot reset a backup's record");
+            }
+        }
     }
 
     /// Another job may have written it since this one was planned.
@@ -200,6 +216,13 @@ impl BackupCoordinator {
         let event = EventDetails { kind, reason, message, at, component: COMPONENT, host: None };
         self.recorder.record(volume.reference(), event);
     }
+}
+
+/// Whether a volume's record describes the former repository. A volume that awaits its data from
+/// there keeps the record.
+fn has_outdated_record(volume: &PersistentVolume) -> bool {
+    let has = |name: &str| volume.metadata.annotations.iter().any(|all| all.contains_key(name));
+    has(ANNOTATION_BACKUP_STATUS) && !has(ANNOTATION_AWAITS_RESTORE)
 }
 
 /// The result for the images, if this job backs them up. They fail together with their state.

@@ -7,11 +7,12 @@ use pontoon_admin_types::data::variant_name;
 use pontoon_admin_types::data::volumes::{Volume, VolumeList, VolumeReplica, VolumeSnapshot};
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_controllers::fencing::recover_command;
 use pontoon_data_wire::ClaimName;
 use pontoon_model::binds::SavedBind;
 use pontoon_model::docker_volumes::{VolumeUse, is_record};
 use pontoon_model::replicated::{Replication, is_replicated};
-use pontoon_model::volumes::{VolumeState, only_node};
+use pontoon_model::volumes::{VolumeState, is_kept_by_node, only_node, volume_name};
 
 use super::Claims;
 use super::names::stack_of;
@@ -40,6 +41,7 @@ impl Claims<'_> {
             }
         }
         let locks = running_operations(&self.coordinator.objects, &self.coordinator.view).await?;
+        let live_nodes = self.coordinator.live_nodes();
         let cache = self.coordinator.view.read();
         let needs = VolumeNeeds::new(&cache, &locks);
         let mut items = Vec::new();
@@ -51,7 +53,13 @@ impl Claims<'_> {
             let mut item = describe(&claim, &volumes, copies.remove(&name).unwrap_or_default());
             let needs = needs.of(&claim);
             item.stack = stack_of(&claim, &needs, &cache);
-            item.users = Some(users(needs));
+            let users = users(needs);
+            let volume = volume_name(&claim).and_then(|name| volumes.get(name));
+            item.problem = volume
+                .and_then(|volume| node_problem(volume, &live_nodes))
+                .or_else(|| deletion_problem(&claim, &users))
+                .or(item.problem);
+            item.users = Some(users);
             items.push(item);
         }
         // The remaining copies belong to deleted claims.
@@ -64,6 +72,23 @@ impl Claims<'_> {
         }));
         Ok(VolumeList { volumes: items })
     }
+}
+
+/// A replicated volume shows the state of each copy instead.
+fn node_problem(volume: &PersistentVolume, live_nodes: &[String]) -> Option<String> {
+    let node = only_node(volume).filter(|_| is_kept_by_node(volume) && !is_replicated(volume))?;
+    live_nodes.iter().all(|live| live != node).then(|| {
+        format!(
+            "its data is on node {node}, which is not responding; start the node, or if it is \
+             powered off for good, run `{}`",
+            recover_command(node)
+        )
+    })
+}
+
+fn deletion_problem(claim: &PersistentVolumeClaim, users: &[String]) -> Option<String> {
+    let user = users.first().filter(|_| claim.metadata.deletion_timestamp.is_some())?;
+    Some(format!("it was deleted while in use by {user}, and goes away when its pods stop"))
 }
 
 /// A stack or a workload is only named while no pod stands for it.
@@ -128,6 +153,21 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_volume_on_a_dead_node_has_a_problem() {
+        let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["b"]});
+        let terms = json!({"nodeSelectorTerms": [{"matchExpressions": [host]}]});
+        let volume = json!({
+            "metadata": {"annotations": {"pv.kubernetes.io/provisioned-by": "pontoon.io/local"}},
+            "spec": {"nodeAffinity": {"required": terms}},
+        });
+        let volume = serde_json::from_value(volume).unwrap();
+
+        let problem = node_problem(&volume, &["a".to_owned()]).unwrap();
+        assert!(problem.starts_with("its data is on node b, which is not responding"), "{problem}");
+        assert_eq!(node_problem(&volume, &["b".to_owned()]), None);
+    }
 
     #[test]
     fn an_invalid_schedule_is_listed_with_its_problem() {

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_admin_types::data::volumes::Preview;
 use pontoon_apiserver::DeleteOptions;
 use pontoon_cache::Cache;
-use pontoon_cluster::rpc::RpcError;
+use pontoon_cluster::rpc::{RpcError, RpcReason};
 use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::host::HostChange;
 use pontoon_model::docker_volumes::{is_record, recorded_name};
@@ -19,7 +19,7 @@ use crate::coordinator::ClaimedVolume;
 use crate::coordinator::named::shown_name;
 use crate::hosts::Hosts;
 use crate::locks::VolumeLock;
-use crate::needs::{Deletion, VolumeNeeds, is_lost, release, running_operations};
+use crate::needs::{Deletion, Need, VolumeNeeds, is_lost, release, running_operations};
 
 /// How long to wait for the claim to go away, and how often to check.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,20 +33,27 @@ struct Removal {
     is_permanent: bool,
     /// Whether its data is lost, so that its pods get an empty volume.
     starts_over: bool,
+    /// Who would still mount the volume.
+    warning: Option<String>,
 }
 
 impl Claims<'_> {
     /// What [`Self::remove`] would do.
     ///
     /// # Errors
-    /// If the volume is missing or needed.
+    /// If the volume is missing or needed. The reason says whether `is_forced` would help.
     pub async fn preview_removal(
         self,
         claim: &ClaimName,
         is_forced: bool,
     ) -> Result<Preview, RpcError> {
-        let Removal { is_permanent: permanent, starts_over, .. } =
-            self.plan_removal(claim, is_forced).await?;
+        let planned = self.plan_removal(claim, is_forced).await;
+        let needs_force = planned.is_err() && self.plan_removal(claim, true).await.is_ok();
+        let Removal { is_permanent: permanent, starts_over, warning, .. } =
+            planned.map_err(|error| match needs_force {
+                true => error.with_reason(RpcReason::VolumeNeedsForce),
+                false => error,
+            })?;
 
         let name = self.coordinator.shown(claim);
         let action = match permanent {
@@ -57,7 +64,21 @@ impl Claims<'_> {
             true => format!("deletes the volume {name}, and you won't be able to undelete it"),
             false => format!("deletes the volume {name}. You can undelete it for 7 days"),
         };
-        Ok(Preview { action, permanent, warning: None })
+        Ok(Preview { action, permanent, warning })
+    }
+
+    /// Makes sure that a claim still has the PersistentVolume that the user has seen.
+    ///
+    /// # Errors
+    /// If another volume has taken its name.
+    pub async fn check_same_volume(self, claim: &ClaimName, volume: &str) -> Result<(), RpcError> {
+        match self.coordinator.claim(claim).await? {
+            Some(found) if volume_name(&found) != Some(volume) => Err(RpcError::conflict(format!(
+                "another volume has the name {} now; check it, and try again",
+                shown_name(&found)
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Deletes a volume. `is_forced` accepts a stopped service, a deletion without an undo, and an
@@ -174,5 +195,10 @@ fn plan(
         named,
         is_permanent,
         starts_over,
+        warning: needs.iter().find_map(|need| match need {
+            Need::Stack(_) => Some(format!("the {need} mounts {shown}, and would lose this data")),
+            Need::Workload(_) => Some(format!("{need} mounts {shown}, and would lose this data")),
+            _ => None,
+        }),
     })
 }

@@ -21,6 +21,7 @@ use crate::bind_records::BindClaims;
 use crate::coordinator::named::user_name;
 use crate::locks::{LockedVolume, VolumeLocks};
 use crate::sets;
+use crate::snapshots::health::has_one_node;
 use crate::snapshots::rules::CopySchedule;
 
 const OFF: &str = "off";
@@ -122,10 +123,17 @@ impl Claims<'_> {
 
     /// Why a valid schedule may not protect the app.
     fn schedule_warning(self, name: &ClaimName) -> Option<String> {
+        if has_one_node(&self.coordinator.view.read()) {
+            return Some(
+                "the cluster has one node, so the snapshots are on the same disk as the volume; \
+                 only backups protect your data if that disk fails"
+                    .to_owned(),
+            );
+        }
         if self.coordinator.live_nodes().len() < 2 {
             return Some(
                 "scheduled snapshots are stored on other nodes, so none are taken until another \
-                 node is up; `pontoon volume snapshot` works on one node"
+                 node is up"
                     .to_owned(),
             );
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use pontoon_admin_types::data::Omittable;
 use pontoon_admin_types::data::volumes::{DeletedEntry, Preview, UndeletedVolume};
-use pontoon_cluster::rpc::RpcError;
+use pontoon_cluster::rpc::{RpcError, RpcReason};
 use pontoon_controllers::volumes::records_named;
 use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::deleted::DeletedRequest;
@@ -38,7 +38,7 @@ impl UndeleteTarget {
 
     /// Fails unless the user has agreed to replace the data of the volume that has this name.
     fn check_replaces(&self, name: &str) -> Result<(), RpcError> {
-        Err(RpcError::conflict(match self {
+        let message = match self {
             Self::Replace => return Ok(()),
             Self::OwnName => format!(
                 "a new volume named {name} already exists; recover the deleted volume under \
@@ -46,7 +46,8 @@ impl UndeleteTarget {
                  Overwritten data is kept for 7 days"
             ),
             Self::NewName(_) => format!("a volume {name} exists; choose another name"),
-        }))
+        };
+        Err(RpcError::conflict(message).with_reason(RpcReason::VolumeNameTaken))
     }
 }
 
@@ -71,7 +72,7 @@ impl DeletedVolumes<'_> {
 
         let replacement = self.plan(newest, choice, target).await?;
         let replaced = replacement.destination == Destination::Existing;
-        let restored = replacement.perform(self.coordinator, report).await?;
+        let restored = replacement.perform_and_wait(self.coordinator, report).await?;
 
         warnings.extend(restored.warning.get().cloned());
         let former_copy = restored.undo.first().map(|undo| undo.copy.clone());

@@ -2,7 +2,7 @@
 //! where their pods can run.
 
 use pontoon_admin_types::data::restores::{RestoredVolume, Undo};
-use pontoon_cluster::rpc::RpcError;
+use pontoon_cluster::rpc::{RpcError, RpcReason};
 use pontoon_controllers::volumes::{records_named, why_pods_avoid};
 use pontoon_data_wire::{ClaimName, VolumeCopy};
 use pontoon_model::names::NAMESPACE_DEFAULT;
@@ -92,11 +92,12 @@ impl Attempt<'_> {
         let mut volumes = vec![self.volumes.find(claim).await?];
         for other in &claims[1..] {
             volumes.push(self.volumes.find(other).await.map_err(|error| {
-                RpcError::conflict(format!(
+                let message = format!(
                     "{}; that volume was copied together with {claim}. To restore just {claim}, \
                      add --only",
                     error.message
-                ))
+                );
+                RpcError::conflict(message).with_reason(RpcReason::VolumeSetIncomplete)
             })?);
         }
         Ok(volumes)

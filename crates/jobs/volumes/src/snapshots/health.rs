@@ -1,11 +1,11 @@
 //! Notices that the scheduled copies of a volume have stopped. Copies are recorded only on their
 //! nodes, so the leader puts the cause in the PersistentVolume, where the diagnosis finds it. While
-//! copies work, nothing is written.
+//! copies to another node work, nothing is written.
 
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_backup_types::{Failure, FailureKind, JobRecord};
 use pontoon_cache::Cache;
@@ -23,6 +23,13 @@ use crate::coordinator::{VolumeCoordinator, location};
 /// The least time for which a copy may be late without a known cause.
 const GRACE_MIN: SignedDuration = SignedDuration::from_mins(10);
 
+/// Tells the diagnosis that the copies don't survive the loss of the volume's disk.
+const ON_SAME_NODE: &str = "the cluster has one node, so the snapshots are on the volume's disk";
+
+pub(crate) fn has_one_node(cache: &Cache) -> bool {
+    cache.list::<Node>(None).take(2).count() == 1
+}
+
 /// What the leader knows about the claims that have a schedule.
 #[derive(Default)]
 pub(crate) struct CopyHealth(BTreeMap<ClaimName, Known>);
@@ -35,6 +42,8 @@ struct Known {
     newest: Option<Timestamp>,
     /// Why the last attempt failed.
     error: Option<String>,
+    /// Whether the cluster has no other node.
+    is_alone: bool,
 }
 
 impl CopyHealth {
@@ -81,6 +90,7 @@ impl CopyHealth {
         now: Timestamp,
     ) -> Vec<(String, Option<JobRecord>)> {
         let (mut before, mut changes) = (std::mem::take(&mut self.0), Vec::new());
+        let is_alone = has_one_node(cache);
         for claim in cache.list::<PersistentVolumeClaim>(None) {
             let Some(name) = volume_name(claim) else { continue };
             let Some(volume) = cache.get::<PersistentVolume>(None, name) else { continue };
@@ -92,7 +102,8 @@ impl CopyHealth {
             let recorded = JobRecord::of_volume(volume, ANNOTATION_COPIES_STATUS);
             let annotations = claim.metadata.annotations.as_ref();
             let Some(schedule) = annotations.and_then(|all| all.get(ANNOTATION_COPIES)) else {
-                changes.extend(recorded.failure.is_some().then(|| (name.to_owned(), None)));
+                let has_record = recorded.failure.is_some() || recorded.skipped.is_some();
+                changes.extend(has_record.then(|| (name.to_owned(), None)));
                 continue;
             };
 
@@ -102,12 +113,17 @@ impl CopyHealth {
             };
             let node = location(volume).map(|(node, _)| node);
             let mut known = before.remove(&claim).unwrap_or_else(|| Known::new(&recorded, now));
-            known.newest = known.newest.max(newest_copy(stored, &claim, node, now));
+            if known.is_alone != is_alone {
+                known = Known { since: now, newest: None, is_alone, ..known };
+            }
+            let ignored = node.filter(|_| !is_alone);
+            known.newest = known.newest.max(newest_copy(stored, &claim, ignored, now));
 
             let why = known.why_stopped(schedule, node, stored, now);
-            if why.as_ref() != recorded.failure.as_ref().map(|failure| &failure.message) {
+            let is_same = why.as_ref() == recorded.failure.as_ref().map(|it| &it.message);
+            if !is_same || is_alone != recorded.skipped.is_some() {
                 let since = recorded.failure.as_ref().map_or(now, |failure| failure.since);
-                changes.push((name.to_owned(), why.map(|why| known.record(why, since, now))));
+                changes.push((name.to_owned(), known.record(why, since, now)));
             }
             self.0.insert(claim, known);
         }
@@ -119,7 +135,12 @@ impl Known {
     /// What a former leader has recorded stays a problem until there is a new copy.
     fn new(recorded: &JobRecord, now: Timestamp) -> Self {
         let failure = recorded.failure.as_ref().filter(|it| it.kind == FailureKind::Node);
-        Self { since: now, newest: recorded.succeeded, error: failure.map(|it| it.message.clone()) }
+        Self {
+            since: now,
+            newest: recorded.succeeded,
+            error: failure.map(|it| it.message.clone()),
+            is_alone: recorded.skipped.is_some(),
+        }
     }
 
     /// `node` has the volume; `None` if it is on other storage.
@@ -144,7 +165,7 @@ impl Known {
         if !stored.contains_key(node) {
             return Some(format!("node {node} has the volume, and does not respond"));
         }
-        if stored.len() == 1 {
+        if stored.len() == 1 && !self.is_alone {
             return Some("no other node responds".to_owned());
         }
         let age = now.duration_since(self.newest.unwrap_or(self.since));
@@ -152,15 +173,18 @@ impl Known {
         self.error.clone().or_else(|| is_late.then(|| "the next copy is overdue".to_owned()))
     }
 
-    fn record(&self, message: String, since: Timestamp, at: Timestamp) -> JobRecord {
-        let is_error = self.error.as_ref() == Some(&message);
-        let kind = if is_error { FailureKind::Node } else { FailureKind::Other };
-        let failure = Some(Failure { since, at, attempts: 1, kind, message });
-        JobRecord { succeeded: self.newest, failure, ..JobRecord::default() }
+    /// `None` if there is nothing to report.
+    fn record(&self, why: Option<String>, since: Timestamp, at: Timestamp) -> Option<JobRecord> {
+        let kind = if why == self.error { FailureKind::Node } else { FailureKind::Other };
+        let failure = why.map(|message| Failure { since, at, attempts: 1, kind, message });
+        let skipped = self.is_alone.then(|| ON_SAME_NODE.to_owned());
+        let is_needed = failure.is_some() || skipped.is_some();
+        let succeeded = self.newest.filter(|_| failure.is_some());
+        is_needed.then_some(JobRecord { succeeded, failure, skipped, ..JobRecord::default() })
     }
 }
 
-/// The time of the newest scheduled copy on another node than the volume's.
+/// The time of the newest scheduled copy on any node but `node`.
 fn newest_copy(
     stored: &BTreeMap<String, StoredVolumes>,
     claim: &ClaimName,
@@ -185,7 +209,7 @@ mod tests {
         let why = |newest: Option<i64>, error: Option<&str>, nodes: &[&str], schedule: &str| {
             let (newest, error) = (newest.map(minute), error.map(str::to_owned));
             let stored = nodes.iter().map(|node| ((*node).to_owned(), StoredVolumes::default()));
-            let known = Known { since: minute(-5), newest, error };
+            let known = Known { since: minute(-5), newest, error, is_alone: false };
             known.why_stopped(schedule, Some("a"), &stored.collect(), minute(0)).unwrap_or_default()
         };
 
@@ -197,5 +221,16 @@ mod tests {
         assert_eq!(why(Some(-91), None, &["a", "b"], "every=1h"), "the next copy is overdue");
         assert!(why(Some(-61), None, &["b"], "every=1h").starts_with("node a has the volume"));
         assert!(why(Some(0), None, &["a", "b"], "keep=1").contains("needs an interval"));
+    }
+
+    #[test]
+    fn the_only_node_of_a_cluster_misses_no_other_node() {
+        let now = Timestamp::UNIX_EPOCH;
+        let known = Known { since: now, newest: None, error: None, is_alone: true };
+        let stored = BTreeMap::from([("a".to_owned(), StoredVolumes::default())]);
+
+        assert_eq!(known.why_stopped("every=1h", Some("a"), &stored, now), None);
+        assert_eq!(known.record(None, now, now).unwrap().skipped.as_deref(), Some(ON_SAME_NODE));
+        assert_eq!(Known { is_alone: false, ..known }.record(None, now, now), None);
     }
 }

@@ -1,6 +1,6 @@
 //! Copies volumes to other nodes by the schedules of their claims, while this manager is the
 //! leader, and deletes expired copies. The copies are recorded only on their nodes, so the
-//! leader asks the nodes for them.
+//! leader asks the nodes for them. In a cluster of one node, the copies stay on that node.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::slice::from_ref;
@@ -21,7 +21,7 @@ use pontoon_supervisor::PeriodicJob;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::health::CopyHealth;
+use super::health::{CopyHealth, has_one_node};
 use super::rules::{
     CopyChange, CopySchedule, CopyTarget, KeptCopies, choose_targets, is_due, review_copies,
 };
@@ -99,6 +99,8 @@ struct ScheduledSet {
     references: Vec<ObjectReference>,
     /// The nodes on which the pods could not start.
     avoided: BTreeSet<String>,
+    /// Whether the cluster has no other node, so that the snapshots stay on the volumes' own.
+    is_alone: bool,
 }
 
 impl ScheduledSet {
@@ -192,6 +194,7 @@ impl Schedules {
         let live_nodes = self.coordinator.live_nodes();
         let cache = self.coordinator.view.read();
         let reported = std::mem::take(&mut self.reported);
+        let is_alone = has_one_node(&cache);
         let mut scheduled = BTreeMap::new();
         for claim in cache.list::<PersistentVolumeClaim>(None) {
             let annotations = claim.metadata.annotations.as_ref();
@@ -217,7 +220,8 @@ impl Schedules {
             };
             let avoided = live_nodes.iter().filter(avoids).cloned().collect();
             let volumes = vec![ClaimedVolume { claim: name.clone(), data, node: node.to_owned() }];
-            let set = ScheduledSet { volumes, schedule, references: vec![reference], avoided };
+            let references = vec![reference];
+            let set = ScheduledSet { volumes, schedule, references, avoided, is_alone };
             scheduled.insert((name, node.to_owned()), set);
         }
         let linked = |set: &ScheduledSet| {
@@ -479,8 +483,8 @@ fn choose_nodes(
     stored: &BTreeMap<String, StoredVolumes>,
     now: Timestamp,
 ) -> Vec<String> {
-    let others = stored.iter().filter(|(node, _)| **node != set.volumes[0].node);
-    let targets = others.map(|(node, stored)| CopyTarget {
+    let suitable = stored.iter().filter(|(node, _)| set.is_alone || **node != set.volumes[0].node);
+    let targets = suitable.map(|(node, stored)| CopyTarget {
         node: node.clone(),
         can_run_pods: !set.avoided.contains(node),
         newest: set.newest_copy(stored, now),

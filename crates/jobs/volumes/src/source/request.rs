@@ -45,8 +45,8 @@ pub struct RestoreOptions {
 }
 
 impl RestoreOptions {
-    /// Chooses the source, submits the restore and waits for it. A restore that can't begin changes
-    /// nothing, and doesn't declare a node off.
+    /// Chooses the source, submits the restore and waits for it and the app. A restore that can't
+    /// begin changes nothing, and doesn't declare a node off.
     ///
     /// # Errors
     /// If there is no such source, or the restore fails.
@@ -61,7 +61,7 @@ impl RestoreOptions {
         if self.node_is_off && replacement.destination == Destination::Existing {
             LostNodes::new(volumes).declare_off(&volumes.node_of(claim).await?).await?;
         }
-        replacement.perform(volumes, report).await
+        replacement.perform_and_wait(volumes, report).await
     }
 
     /// What [`Self::restore`] would do.

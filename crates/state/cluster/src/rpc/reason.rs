@@ -16,6 +16,14 @@ pub enum RpcReason {
     NotInCluster,
     /// A volume changes so fast that its snapshot needs a longer pause than is allowed.
     PauseTooShort,
+    /// A volume can only be deleted with `force`.
+    VolumeNeedsForce,
+    /// Another volume has the name of a deleted volume now.
+    VolumeNameTaken,
+    /// A volume's node doesn't respond, and its pods may still write to the volume.
+    VolumeNodeSilent,
+    /// Another volume of a snapshot or backup is gone, so the restore needs `only`.
+    VolumeSetIncomplete,
     /// A reason of a later version.
     #[serde(other)]
     Other,

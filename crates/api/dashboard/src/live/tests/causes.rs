@@ -263,7 +263,7 @@ fn nodes_services_and_volumes_name_their_causes() {
             ([&bound_claim("a")[..], &[node("a")]].concat(), "fine | Bound"),
             (
                 [&bound_claim("a")[..], &[lost_node("a", 5)]].concat(),
-                "failing | Bound | The data is on node a, which is not responding. If it is powered off for good, recover its \
+                "failing | Unreachable | The data is on node a, which is not responding. If it is powered off for good, recover its \
                  data with `pontoon node recover a --node-is-off` | pods",
             ),
         ],

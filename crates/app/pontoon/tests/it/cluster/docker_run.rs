@@ -102,7 +102,22 @@ fn files_and_volumes_are_kept(world: &World) {
     assert!(output(world, "diff files").contains("A /tmp/copied"));
     output(world, "rm files");
     assert_eq!(output(world, "run --rm --volume data:/data box:1 cat /data/kept"), back);
+    the_only_node_keeps_scheduled_snapshots(world, "data");
     output(world, "volume rm data");
+}
+
+fn the_only_node_keeps_scheduled_snapshots(world: &World, volume: &str) {
+    let set = wait_until("the volume has a claim", || {
+        Some(world.pontoon("a", &["volume", "set", volume, "--snapshots", "1h"])).filter(|it| it.ok)
+    });
+    assert!(set.err.contains("on the same disk as the volume"), "{set:?}");
+    wait_until("the schedule has taken a snapshot", || {
+        world.run_leader_job("copy-schedules");
+        let listed = world.pontoon("a", &["volume", "ls", "--snapshots"]).expect_ok().out;
+        listed.contains(" schedule ").then_some(())
+    });
+    let problems = world.pontoon("a", &["problems"]).out;
+    assert!(!problems.contains("no other node"), "{problems}");
 }
 
 /// A published port is reached from outside, and a container by its name in their network.

@@ -358,6 +358,10 @@ fn a_service_waits_for_lost_data(world: &World) {
     // The whole node is lost.
     world.kill("b");
     wait_for_task("waiting for node b, which has the volume mail");
+    wait_until("the list names the dead node", || {
+        let note = "mail: its data is on node b, which is not responding";
+        pontoon(world, "volume ls").err.contains(note).then_some(())
+    });
     pontoon(world, &format!("volume restore mail {saved} --node-is-off")).expect_ok();
     wait_for_log(world, "a", "mail", "start\nstart\n");
     world.start("b");

@@ -249,6 +249,10 @@ fn only_an_unused_volume_is_removed(cluster: &Cluster) {
     let directory = write_shop(cluster, "again");
     let plan = cluster.dev(&directory, "deploy --dry-run").expect_ok();
     assert!(format!("{}{}", plan.out, plan.err).contains("shop_data starts empty"), "{}", plan.err);
+    assert_refused(
+        cluster.dev(&directory, "volume undelete shop_data"),
+        &["persistentvolumeclaims"],
+    );
     cluster.root("volume undelete shop_data");
     cluster.dev(&directory, "deploy").expect_ok();
 }

@@ -310,6 +310,7 @@ fn a_worker_reaches_a_new_directory_only_through_the_manager(kubectl: &Kubectl) 
 
     backup(kubectl, &["setup", &directory, "--password-file", &password]).expect_ok();
     assert_eq!(exposure(), json!([]));
+    assert_no_backup_is_from_the_old_target(&world.json_or_null("a", &["backup", "status"]));
     kubectl
         .run("exec db -- sh -c 'head -c 3000000 /dev/urandom >/data/large; echo kept >/data/last'");
     backup(kubectl, &["now", "data"]).expect_ok();
@@ -320,6 +321,14 @@ fn a_worker_reaches_a_new_directory_only_through_the_manager(kubectl: &Kubectl) 
     let restore = ["volume", "restore", "data", "--backup", "--as", "lent", "--node", "b"];
     world.pontoon("a", &restore).expect_ok();
     assert_eq!(world.run_inside("b", &["ls", &directory]).expect_ok().out, "");
+}
+
+fn assert_no_backup_is_from_the_old_target(status: &Value) {
+    let time = |value: &Value| value.as_str()?.parse::<jiff::Timestamp>().ok();
+    let since = time(&status["settings"]["since"]).unwrap();
+    for volume in status["volumes"].as_array().unwrap() {
+        assert!(time(&volume["record"]["succeeded"]).is_none_or(|at| at >= since), "{volume}");
+    }
 }
 
 fn packs(kubectl: &Kubectl) -> Vec<PathBuf> {

@@ -187,8 +187,7 @@ fn an_archive_and_a_move_keep_the_data(kubectl: &Kubectl) {
     pontoon(kubectl, &format!("volume export data-db-0 --file {archive}")).expect_ok();
     in_pod(kubectl, "db", "echo spoiled > /data/file");
     pontoon(kubectl, &format!("volume restore data-db-0 {archive}")).expect_ok();
-    // The new pod has no node until the scheduler has seen the end of the restore.
-    in_pod(kubectl, "db", "cat /data/file");
+    assert_eq!(kubectl.field("pod db-0", ".status.containerStatuses[0].ready"), "true");
     let other = if kubectl.field("pod db-0", ".spec.nodeName") == "b" { "c" } else { "b" };
     pontoon(kubectl, &format!("volume move data-db-0 {other}")).expect_ok();
     assert_eq!(in_pod(kubectl, "db", "cat /data/file"), "saved\n");
