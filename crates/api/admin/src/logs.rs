@@ -1,5 +1,7 @@
 //! Searches the logs on all nodes, on managers.
 
+mod name;
+
 use std::io;
 
 use futures::StreamExt;
@@ -9,12 +11,15 @@ use http::{HeaderValue, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use k8s_openapi::api::core::v1::Node;
+use pontoon_admin_types::workload_names::{KINDS, split_namespace};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_http::Body;
 use pontoon_logs::LogQuery;
 use pontoon_logs::cluster::{Found, search};
 use pontoon_model::node_state::NodeExt;
+use pontoon_model::resource::PODS;
 
+use self::name::{Meaning, without_kind};
 use crate::caller::Caller;
 
 /// The most lines in one frame of the response.
@@ -23,8 +28,11 @@ const FRAME_LINES_MAX: usize = 256;
 const USER_SEARCHES_MAX: usize = 4;
 
 /// Streams the lines as JSON. It needs no quorum.
-pub(crate) fn serve(caller: Caller<'_>, query: &str) -> Result<Response<Body>, RpcError> {
+pub(crate) async fn serve(caller: Caller<'_>, query: &str) -> Result<Response<Body>, RpcError> {
     let mut query = LogQuery::parse(query).map_err(RpcError::bad_request)?;
+    if query.resolves_name {
+        take_namespace(&mut query)?;
+    }
     caller.require_logs(&query.namespace)?;
     let turn = caller.take_turn("searches of logs", USER_SEARCHES_MAX)?;
     let begin = caller.past_begins(&query.namespace);
@@ -40,6 +48,10 @@ pub(crate) fn serve(caller: Caller<'_>, query: &str) -> Result<Response<Body>, R
         }
     }
 
+    if query.resolves_name && !query.name.is_empty() {
+        resolve(caller, &mut query, &alive, gaps.is_empty()).await?;
+    }
+
     let found = stream::iter(gaps).chain(search(&caller.manager.dialer, alive, &query));
     let frames = found.ready_chunks(FRAME_LINES_MAX).map(move |lines| {
         let (mut json, _turn) = (Vec::new(), &turn);
@@ -52,4 +64,62 @@ pub(crate) fn serve(caller: Caller<'_>, query: &str) -> Result<Response<Body>, R
     let mut response = Response::new(BodyExt::boxed_unsync(StreamBody::new(frames)));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
     Ok(response)
+}
+
+/// Moves the namespace of `NAMESPACE/NAME` to its own field, and drops spaces around the name.
+fn take_namespace(query: &mut LogQuery) -> Result<(), RpcError> {
+    let typed = std::mem::take(&mut query.name);
+    let (namespace, name) = split_namespace(typed.trim());
+    name.clone_into(&mut query.name);
+    if let Some(namespace) = namespace {
+        namespace.clone_into(&mut query.namespace);
+        // The nodes would refuse a namespace that is not valid.
+        LogQuery::parse(&query.to_url()).map_err(RpcError::bad_request)?;
+    }
+    Ok(())
+}
+
+/// Replaces the name by that which the nodes know. As in `pontoon logs`, the name as typed comes
+/// first, since its app may be deleted.
+async fn resolve(
+    caller: Caller<'_>,
+    query: &mut LogQuery,
+    nodes: &[String],
+    are_all_up: bool,
+) -> Result<(), RpcError> {
+    let namespace = query.namespace.clone();
+    let mut kinds = Vec::from_iter(KINDS.into_iter().chain([PODS]));
+    kinds.retain(|kind| caller.may("list", kind, &namespace));
+    let meaning = name::look_up(&caller.manager.view.read(), &kinds, &namespace, &query.name);
+    query.name = without_kind(&query.name).to_owned();
+    if meaning == Meaning::Itself {
+        return Ok(());
+    }
+
+    let any = LogQuery { grep: String::new(), is_regex: false, tail: Some(1), ..query.clone() };
+    let found: Vec<Found> = search(&caller.manager.dialer, nodes.to_vec(), &any).collect().await;
+    if found.iter().any(|found| matches!(found, Found::Line(_))) {
+        return Ok(());
+    }
+
+    let typed = &query.name;
+    match meaning {
+        Meaning::Other { name, container } => {
+            query.name = name;
+            if query.container.is_empty() {
+                query.container = container.unwrap_or_default();
+            }
+            Ok(())
+        }
+        Meaning::Ambiguous(names) => Err(RpcError::conflict(format!(
+            "{typed} could mean {}; specify which one",
+            Vec::from_iter(names).join(" or ")
+        ))),
+        Meaning::Unknown if are_all_up && found.is_empty() => Err(RpcError::not_found(format!(
+            "no app, stack or pod is called {typed:?} in the namespace {namespace}, and no logs \
+             from this period have that name"
+        ))),
+        // A node that doesn't answer may have its logs.
+        Meaning::Unknown | Meaning::Itself => Ok(()),
+    }
 }

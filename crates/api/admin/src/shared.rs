@@ -80,7 +80,7 @@ pub(crate) async fn route(
 
     let value = match (&parts.method, &segments[..]) {
         (&Method::GET, ["logs"]) => {
-            return logs::serve(caller, parts.uri.query().unwrap_or_default());
+            return logs::serve(caller, parts.uri.query().unwrap_or_default()).await;
         }
         (&Method::GET, ["traffic" | "requests", ..]) => {
             return traffic::serve(caller, &segments, query).await;

@@ -9,3 +9,4 @@ pub mod data;
 pub mod databases;
 pub mod operations;
 pub mod services;
+pub mod workload_names;

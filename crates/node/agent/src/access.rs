@@ -138,11 +138,14 @@ impl Agent {
         let dirs = PodDirs::new(&config.data_dir, &config.run_dir, &uid);
         // Each run has its own log, numbered by the restarts before it.
         let kept = kept::ContainerDirectory::of_pod(&config.data_dir, &snapshot.pod);
+        let has_one_log = kept.is_some();
         let newest_log =
             kept.map_or_else(|| dirs.log(container, restarts), |directory| directory.log());
         let (pod, container) = (pod.to_owned(), container.to_owned());
         let path = match status_of(&snapshot, &container).and_then(previous_run) {
             None if options.previous => return Err(AccessError::NoPrevious { pod, container }),
+            // All runs of a container of `docker run` write to the same file.
+            _ if has_one_log => newest_log,
             // During its restart a container has no log yet: use that of the previous run.
             Some(run) if run < restarts && (options.previous || !newest_log.exists()) => {
                 dirs.log(&container, run)

@@ -382,6 +382,10 @@ impl Agent {
         &self.inner.log_archive
     }
 
+    pub(crate) fn newest_assignments(&self) -> Arc<Assignments> {
+        Arc::clone(&self.inner.assigned.lock().borrow())
+    }
+
     fn lock(&self) -> MutexGuard<'_, HashMap<String, PodHandle>> {
         // Each change is a single map operation, so a panic leaves the map consistent.
         self.inner.pods.lock()

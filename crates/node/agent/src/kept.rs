@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_image::Image;
+use pontoon_logs::LogOrigin;
 use pontoon_model::docker::{ContainerSettings, annotation};
 use pontoon_model::names::{
     ANNOTATION_CONTAINER, DOCKER_CONTAINERS_DIRECTORY, LABEL_DOCKER_CONTAINER, NAMESPACE_DEFAULT,
@@ -17,6 +18,8 @@ use crate::docker_root::{DockerRoot, is_container_id, or_missing};
 use crate::images::{LocalImage, local_image};
 use crate::mount_points;
 
+/// The name of the container in its pod.
+const CONTAINER: &str = "main";
 const IMAGE: &str = "image.json";
 /// The file with the name of the pod that is the current run.
 const POD: &str = "pod";
@@ -31,6 +34,15 @@ const SECRET_VARIABLES: &str = "secret-variables.json";
 pub struct ContainerDirectory(PathBuf);
 
 impl ContainerDirectory {
+    /// The file in which Docker's API has its record of the container.
+    pub const RECORD: &'static str = "container.json";
+
+    /// The directories of all containers, whether they run or not.
+    pub(crate) fn all(data_dir: &Path) -> impl Iterator<Item = Self> + use<> {
+        let entries = fs::read_dir(data_dir.join(DOCKER_CONTAINERS_DIRECTORY));
+        entries.into_iter().flatten().flatten().map(|entry| Self(entry.path()))
+    }
+
     /// The directory of the container with this id; `None` if the text is not an id.
     #[must_use]
     pub fn new(data_dir: &Path, id: &str) -> Option<Self> {
@@ -71,6 +83,18 @@ impl ContainerDirectory {
     #[must_use]
     pub fn log(&self) -> PathBuf {
         self.root().log(self.id().unwrap_or_default())
+    }
+
+    /// Whose log it is. `None` if the container has not run yet, or is being removed.
+    pub(crate) fn log_origin(&self) -> Option<LogOrigin> {
+        #[derive(serde::Deserialize)]
+        struct Record {
+            name: String,
+        }
+
+        let record = fs::read(self.0.join(Self::RECORD)).ok()?;
+        let Record { name } = serde_json::from_slice(&record).ok()?;
+        LogOrigin::new(NAMESPACE_DEFAULT, &name, &self.pod()?, CONTAINER)
     }
 
     fn root(&self) -> DockerRoot {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::Assignments;
-use pontoon_agent_state::pod_spec::containers;
 use pontoon_logs::{ArchiveLimits, LogOrigin};
 use pontoon_model::settings::{LOG_BUDGET, LOG_RETENTION};
 use pontoon_mounts::PodDirs;
@@ -83,13 +82,22 @@ impl Agent {
         let (config, mut logs) = (self.config(), Vec::new());
         for pod in self.pod_snapshots().into_iter().map(|snapshot| snapshot.pod) {
             logs.extend(runs_of(config, &pod));
-
-            // The log of `docker run` is never archived, because `docker rm` must remove it.
-            let kept = ContainerDirectory::of_pod(&config.data_dir, &pod).map(|kept| kept.log());
-            let origin = containers(&pod).first().and_then(|main| LogOrigin::of(&pod, &main.name));
-            logs.extend(origin.zip(kept));
         }
+        let containers = ContainerDirectory::all(&config.data_dir);
+        logs.extend(containers.filter_map(|kept| Some((kept.log_origin()?, kept.log()))));
         logs
+    }
+
+    /// Keeps the log of a container of `docker run` that is about to be removed. It covers all runs,
+    /// so it enters the archive only then. A failure must not keep the container. Blocking.
+    pub fn archive_container_log(&self, container: &ContainerDirectory) {
+        let is_on = self.log_limits(&self.newest_assignments()).is_some_and(|it| it.bytes > 0);
+        if is_on
+            && let Some(origin) = container.log_origin()
+            && let Err(error) = self.log_archive().keep(&origin, &container.log())
+        {
+            warn!(path = %container.log().display(), %error, "cannot keep a log");
+        }
     }
 
     /// Archives the files that containers have filled, and trims the archive. Never returns.

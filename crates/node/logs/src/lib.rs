@@ -18,7 +18,7 @@ use futures::stream::BoxStream;
 use jiff::Timestamp;
 
 pub use archive::{ArchiveLimits, LogArchive};
-pub use origin::LogOrigin;
+pub use origin::{LogOrigin, means_pod};
 pub use query::LogQuery;
 use read::{LogSource, stream};
 pub use search::{SEARCH_PATH, search};

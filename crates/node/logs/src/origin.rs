@@ -29,10 +29,22 @@ impl LogOrigin {
         let mut apps = in_docker.map(String::as_str).into_iter().chain(workload(pod));
         let app = apps.find(|app| is_safe_file_name(app)).unwrap_or(name);
 
-        let names = [meta.namespace.as_deref()?, app, name, container];
+        Self::new(meta.namespace.as_deref()?, app, name, container)
+    }
+
+    /// `None` if a name is not valid.
+    #[must_use]
+    pub fn new(namespace: &str, app: &str, pod: &str, container: &str) -> Option<Self> {
+        let names = [namespace, app, pod, container];
         let [namespace, app, pod, container] = names.map(str::to_owned);
         names.into_iter().all(is_safe_file_name).then_some(Self { namespace, app, pod, container })
     }
+}
+
+/// Whether a search for this name finds the logs of a pod.
+#[must_use]
+pub fn means_pod(name: &str, pod: &Pod) -> bool {
+    LogOrigin::of(pod, "any").is_some_and(|origin| is_meant(name, &origin.app, &origin.pod))
 }
 
 /// A node has only the pod, so the name of its outermost controller follows from that of the next.

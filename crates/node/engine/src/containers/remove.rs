@@ -55,6 +55,7 @@ pub async fn remove(
         }
         end(engine, container, None, Some(SIGKILL)).await?;
     }
+    keep_log(engine, container).await;
     forget(engine, container, volumes);
 
     // The client may use the name again, even if the daemon dies now.
@@ -66,6 +67,18 @@ pub async fn remove(
             container.id
         ))
     })
+}
+
+/// Lets `pontoon logs` find the container's lines afterwards. One with `--rm` leaves nothing behind.
+async fn keep_log(engine: &Engine, container: &DockerContainer) {
+    let directory = container.directory.clone();
+    let is_scratch = container.read(|record| record.request.host().auto_remove);
+    if is_scratch || !directory.log().exists() {
+        return;
+    }
+    if let Ok(agent) = engine.host.agent().await {
+        tokio::task::spawn_blocking(move || agent.archive_container_log(&directory)).await.ok();
+    }
 }
 
 /// Removes a stopped container from the table, unless another request has done so. Its files are

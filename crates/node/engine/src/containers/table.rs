@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use super::ports::StartingPorts;
 use super::record::{ContainerRecord, DockerRun, RunPhase};
 
-const RECORD: &str = "container.json";
+const RECORD: &str = ContainerDirectory::RECORD;
 /// Marks a container with `--rm`, whose record may be empty after a power failure.
 const AUTO_REMOVE: &str = "auto-remove";
 /// How long a container may take to start. Its image is here already.

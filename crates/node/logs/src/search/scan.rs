@@ -10,6 +10,7 @@ use std::vec;
 
 use memchr::memmem::Finder;
 use memchr::{memchr, memrchr};
+use regex::bytes::Regex;
 
 use super::file::{LogFile, entries};
 use super::{TIME_BYTES, Time, time_text};
@@ -27,6 +28,8 @@ pub(super) struct Filter {
     text: Finder<'static>,
     /// The text as Docker's JSON has it, if that differs.
     escaped: Option<Finder<'static>>,
+    /// With a regular expression, the text is empty.
+    pattern: Option<Regex>,
 }
 
 /// An exact search of a lowercase copy is several times faster than an automaton for both cases.
@@ -38,15 +41,17 @@ impl Filter {
     pub(super) fn of(query: &LogQuery) -> io::Result<Self> {
         let finder =
             |text: &str| Finder::new(&*fold_case(text.as_bytes(), query.ignores_case)).into_owned();
-        let quoted = serde_json::to_string(&query.grep)?;
+        let text = if query.is_regex { "" } else { query.grep.as_str() };
+        let quoted = serde_json::to_string(text)?;
         let escaped = &quoted[1..quoted.len() - 1];
 
         Ok(Self {
             since: query.since.map(time_text),
             until: query.until.map(time_text),
             ignores_case: query.ignores_case,
-            text: finder(&query.grep),
-            escaped: (escaped != query.grep).then(|| finder(escaped)),
+            text: finder(text),
+            escaped: (escaped != text).then(|| finder(escaped)),
+            pattern: query.pattern().map_err(io::Error::other)?,
         })
     }
 
@@ -73,6 +78,7 @@ impl Filter {
             && self.since.is_none_or(|since| entry.time >= &since[..])
             && self.until.is_none_or(|until| entry.time <= &until[..])
             && self.text.find(&fold_case(entry.text, self.ignores_case)).is_some()
+            && self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(entry.text))
     }
 }
 

@@ -127,6 +127,24 @@ fn entries_are_found_across_blocks_in_each_format() {
     }
 }
 
+#[test]
+fn a_text_is_a_regular_expression_only_on_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let (archive, log) = (LogArchive::new(dir.path()), dir.path().join("0.log"));
+    let all = lines(&[(1, "für Order=10"), (2, "für order=100"), (3, "für order=(10|20)$")]);
+
+    for format in 0..3 {
+        write(&log, format, &all);
+        let search = |is_regex| {
+            let grep = "für order=(10|20)$".to_owned();
+            let query = LogQuery { grep, is_regex, ignores_case: true, ..query() };
+            found(&archive, &[(origin("shop", "p"), log.clone())], &query)
+        };
+        assert_eq!(search(true), ["p für Order=10"]);
+        assert_eq!(search(false), ["p für order=(10|20)$"]);
+    }
+}
+
 proptest! {
     #[test]
     fn a_search_finds_what_a_filter_of_all_lines_does(

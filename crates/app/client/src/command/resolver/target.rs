@@ -7,13 +7,13 @@ use std::fmt;
 
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_admin_types::workload_names::split_namespace;
 use pontoon_model::names::{ANNOTATION_SLOT, LABEL_DOCKER_SERVICE, NAMESPACE_DEFAULT};
-use pontoon_model::resource::{PODS, Resource};
 use pontoon_model::stack::StackName;
 use serde_json::json;
 
 use super::short_name::{enclosing_stack, is_in_project, namesakes};
-use super::{Application, KINDS, Workload, best_pod, items};
+use super::{Application, Workload, best_pod, items};
 use crate::cli::{NamespaceChoice, StackChoice};
 use crate::client::{DaemonClient, is_not_found, is_refusal, suggest_namespace};
 use crate::command::entry::pod_path;
@@ -329,21 +329,6 @@ fn split_replica(name: &str) -> Option<(&str, &str)> {
     })
 }
 
-/// The namespace in `NAMESPACE/NAME`, and the rest. A kind stays, unless it's that of pods.
-fn split_namespace(typed: &str) -> (Option<&str>, &str) {
-    let is_kind = |word: &str, kind: &Resource| {
-        [kind.singular, kind.plural].contains(&word) || kind.short_names.contains(&word)
-    };
-    match typed.split_once('/') {
-        Some((word, name)) if is_kind(word, PODS) => (None, name),
-        Some((word, _)) if word == "stack" || KINDS.iter().any(|kind| is_kind(word, kind)) => {
-            (None, typed)
-        }
-        Some((namespace, name)) if !namespace.is_empty() => (Some(namespace), name),
-        _ => (None, typed),
-    }
-}
-
 /// Moves the namespace of `NAMESPACE/NAME` into the options.
 fn with_namespace<'t>(
     choice: &StackChoice,
@@ -399,19 +384,5 @@ mod tests {
             assert_eq!(found(&services[..2], name), expected, "{name}");
         }
         assert_eq!(found(&services[..], "shop_web"), "shop_web", "the file's name comes first");
-    }
-
-    #[test]
-    fn a_name_may_follow_its_kind_or_its_namespace() {
-        assert_eq!(
-            ["web", "deploy/web", "stack/web", "pod/web", "shop/web"].map(split_namespace),
-            [
-                (None, "web"),
-                (None, "deploy/web"),
-                (None, "stack/web"),
-                (None, "web"),
-                (Some("shop"), "web")
-            ]
-        );
     }
 }

@@ -1,21 +1,19 @@
 //! A workload, with its names in Kubernetes, in Docker and in its stack.
 
 use futures::future::try_join_all;
+pub use pontoon_admin_types::workload_names::KINDS;
+use pontoon_admin_types::workload_names::WorkloadNames;
 use pontoon_http::percent::encode;
-use pontoon_model::docker::ContainerSettings;
 use pontoon_model::names::{
     ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS, ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE,
     LABEL_DOCKER_STACK,
 };
-use pontoon_model::resource::{CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, Resource, STATEFUL_SETS};
+use pontoon_model::resource::{CRON_JOBS, Resource};
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::LABEL_ADDED_DATABASE;
 use serde_json::Value;
 
 use crate::client::{DaemonClient, is_not_found};
-
-/// A CronJob counts if it is a service of Swarm: nothing else selects its pods.
-pub const KINDS: [&Resource; 5] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, JOBS, CRON_JOBS];
 
 #[derive(Clone)]
 pub struct Workload {
@@ -74,24 +72,24 @@ impl Workload {
         Ok(lists.await?.into_iter().flatten().collect())
     }
 
-    /// Its stack, and its name in the stack's file.
-    pub fn stack_service(&self) -> Option<(StackName, &str)> {
-        let namespace = self.object["metadata"]["namespace"].as_str()?;
-        let stack = StackName::of_label(namespace, self.label(LABEL_DOCKER_STACK)?)?;
-        let service = self.docker_name()?.strip_prefix(&stack.name)?.strip_prefix('_')?;
-        Some((stack, service))
+    fn names(&self) -> WorkloadNames<'_> {
+        let of_pods = &self.object["spec"]["template"]["metadata"]["annotations"];
+        WorkloadNames {
+            resource: self.resource,
+            namespace: self.namespace(),
+            name: self.name(),
+            docker_name: self.docker_name(),
+            stack_label: self.label(LABEL_DOCKER_STACK),
+            settings: of_pods[ANNOTATION_CONTAINER].as_str(),
+        }
     }
 
-    /// The container of the sidecar with this name in the stack's file, or as `STACK_NAME`.
+    pub fn stack_service(&self) -> Option<(StackName, &str)> {
+        self.names().stack_service()
+    }
+
     pub(super) fn sidecar(&self, name: &str) -> Option<String> {
-        let annotations = &self.object["spec"]["template"]["metadata"]["annotations"];
-        let settings: ContainerSettings =
-            serde_json::from_str(annotations[ANNOTATION_CONTAINER].as_str()?).ok()?;
-        let (stack, _) = self.stack_service()?;
-        settings.sidecars.into_iter().find_map(|(container, sidecar)| {
-            let service = sidecar.compose?.service;
-            (name == service || name == format!("{}_{service}", stack.name)).then_some(container)
-        })
+        self.names().sidecar(name)
     }
 
     /// Whether `pontoon db` has created it.
@@ -106,19 +104,12 @@ impl Workload {
         self.object.pointer("/spec/template/spec/containers/0/image")?.as_str()
     }
 
-    /// Its name in its stack's file, or else in Docker, or else in Kubernetes.
     pub fn short_name(&self) -> &str {
-        let in_stack = self.stack_service().map(|(_, service)| service);
-        in_stack.or(self.docker_name()).unwrap_or(self.name())
+        self.names().short_name()
     }
 
-    /// Whether this is one of its names, alone or as `KIND/NAME`.
     pub(super) fn is_called(&self, typed: &str) -> bool {
-        let (kind, name) = typed.split_once('/').unwrap_or(("", typed));
-        let Resource { singular, plural, short_names, .. } = self.resource;
-        (["", *singular, *plural].contains(&kind) || short_names.contains(&kind))
-            && ([self.short_name(), self.name()].contains(&name)
-                || self.docker_name() == Some(name))
+        self.names().is_called(typed)
     }
 
     pub fn namespace(&self) -> &str {
@@ -142,10 +133,8 @@ impl Workload {
         format!("{}/{}", collection(self.resource, self.namespace()), encode(self.name()))
     }
 
-    /// A name that a command resolves to this workload.
     pub fn title(&self) -> String {
-        let with_kind = || format!("{}/{}", self.resource.singular, self.name());
-        self.docker_name().map_or_else(with_kind, str::to_owned)
+        self.names().title()
     }
 
     pub(super) fn selector(&self) -> Option<String> {
