@@ -91,7 +91,7 @@ async fn route(
         (&Method::POST, ["certificates", "revoke", "check"]) => {
             return Ok(json(&certificates::check(daemon, serial, body).await?));
         }
-        (method, ["users", rest @ ..]) => users::serve(daemon, method, rest, body).await?,
+        (method, ["users", rest @ ..]) => users::serve(daemon, (method, rest, query), body).await?,
         (_, ["encryption", rest @ ..]) => encryption::serve(daemon, parts, rest, query).await?,
         (&Method::POST, ["acl"]) => {
             let request = Request::from_parts(parts.clone(), body);

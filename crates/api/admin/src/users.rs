@@ -1,5 +1,7 @@
 //! Users of the Kubernetes API, on managers. Each has a client certificate and roles.
 
+mod roles;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -7,7 +9,7 @@ use std::sync::Arc;
 use http::{Method, Response};
 use jiff::Timestamp;
 use pontoon_admin_types::services::users::{
-    AddedUser, HostAccessList, ListedUser, NewUser, RemovedUser, UserList, UserRole,
+    AddedUser, HostAccessList, ListedUser, NewUser, RemovedUser, RoleReach, UserList, UserRole,
 };
 use pontoon_api_kube::kubeconfig;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, WriteOptions};
@@ -18,12 +20,10 @@ use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::{self, RpcError, read_json};
 use pontoon_cluster::users::check_user;
 use pontoon_dashboard::sessions::end_sessions;
-use pontoon_http::Body;
+use pontoon_http::{Body, UrlQuery};
 use pontoon_migrations::HostAccessExceptions;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, Resource};
-use pontoon_rbac::host_access::administrator_notice;
-use pontoon_rbac::rules_of;
 use pontoon_store::Read;
 use serde_json::{Value, json};
 
@@ -35,14 +35,18 @@ const CREATED_BY: (&str, &str) = ("pontoon.io/created-by", "user-add");
 /// Handles a request. `path` has the segments after `users`.
 pub(crate) async fn serve(
     daemon: &Arc<dyn Daemon>,
-    method: &Method,
-    path: &[&str],
+    (method, path, query): (&Method, &[&str], &UrlQuery),
     body: Body,
 ) -> Result<Response<Body>, RpcError> {
     let value = match (method, path) {
         (&Method::GET, []) => list(daemon).await?,
         (&Method::POST, []) => add(daemon, read_json(body).await?).await?,
         (&Method::GET | &Method::POST, ["host-access"]) => host_access(daemon, method).await?,
+        (&Method::GET, ["roles"]) => {
+            let member = daemon.member().await?;
+            let objects = &member.manager()?.with_quorum()?.objects;
+            json!(roles::list(objects, query.first("namespace").map(String::as_str)).await?)
+        }
         (&Method::DELETE, [name]) => remove(daemon, name).await?,
         _ => return Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
     };
@@ -67,19 +71,25 @@ pub(crate) async fn add(daemon: &Arc<dyn Daemon>, new: NewUser) -> Result<Value,
         None => membership.addresses().public.to_string(),
     };
     let namespace = namespace.as_deref();
-    let mut notice = None;
+    let mut reach = RoleReach::default();
     if let Some(role) = &role {
-        let found = find_role(&manager.objects, role).await?;
+        let rules = roles::read_rules(&manager.objects, role).await?;
+        let scope = roles::Scope::read(&manager.objects, namespace).await?;
         bind(&manager.objects, &user.name, role, namespace).await?;
-        let rules = found.value().ok().and_then(|role| rules_of(&role).ok()).unwrap_or_default();
-        notice = administrator_notice(&user.name, role, &rules, namespace);
+        reach = scope.reach(&user.name, role, &rules);
     }
     let certificates = manager.records.admin_certificates(Read::Linearizable).await?;
     let other_groups = other_groups(&certificates, &user, Timestamp::now().as_second());
     let config = issue(&manager.records, membership.addresses().public, &user).await?;
     let config = kubeconfig::with_contexts(&config, &host, managers, api_port, namespace)?;
     let other_groups = other_groups.into_iter().map(str::to_owned).collect();
-    Ok(json!(AddedUser { user: user.name, kubeconfig: config, other_groups, notice }))
+    Ok(json!(AddedUser {
+        user: user.name,
+        kubeconfig: config,
+        other_groups,
+        role_description: reach.description,
+        notice: reach.notice,
+    }))
 }
 
 /// Lists the host access that the owner hasn't reviewed since an upgrade. `POST` confirms it.
@@ -105,15 +115,6 @@ fn other_groups<'a>(
     let of_user = certificates.of_users(now).filter(|(_, user)| user.name == new.name);
     let groups = of_user.filter_map(|(_, user)| user.group.as_deref());
     groups.filter(|group| new.group.as_deref() != Some(*group)).collect()
-}
-
-async fn find_role(objects: &Objects, role: &str) -> Result<Object, RpcError> {
-    objects.get(CLUSTER_ROLES, None, role).await.map_err(|status| match status.is_not_found() {
-        true => RpcError::not_found(format!(
-            "ClusterRole {role:?} not found; see `kubectl get clusterroles`"
-        )),
-        false => RpcError::from(status),
-    })
 }
 
 /// Gives the user a ClusterRole, in a namespace or in the whole cluster.

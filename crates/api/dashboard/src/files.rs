@@ -23,7 +23,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
 /// The paths below `/ui` that `assets/api/types.js` names. They are not views of the dashboard.
-const REQUESTS: [&str; 11] = [
+const REQUESTS: &[&str] = &[
     "/ui/session",
     "/ui/oidc",
     "/ui/live",
@@ -32,7 +32,6 @@ const REQUESTS: [&str; 11] = [
     "/ui/tunnel",
     "/ui/disks",
     "/ui/paths",
-    "/ui/invitations",
     "/ui/stack",
     "/ui/templates",
 ];

@@ -276,7 +276,7 @@ impl Ledger {
 
 /// The error for a link that does not sign in.
 pub(crate) fn used_link() -> Status {
-    unauthorized("this link was used already, or has expired; `pontoon ui` prints a new one")
+    unauthorized("this link was used already, or has expired; ask an administrator for a new one")
 }
 
 #[cfg(test)]

@@ -257,9 +257,10 @@ impl DashboardServer {
     async fn sign_in(
         &self,
         connection: &DashboardConnection,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Status> {
         let back = redirect_uri(&request);
+        let former = take_credentials(request.headers_mut(), &self.cookie_name);
         let body = read(request.into_body(), SIGN_IN_BYTES_MAX).await?;
         let usage = "the body must be {\"once\": SECRET}, or have a code, a state and a verifier";
         let session = match serde_json::from_slice(&body).map_err(|_| Status::bad_request(usage))? {
@@ -269,12 +270,24 @@ impl DashboardServer {
             }
         };
         (connection.on_signed_in)();
+        self.end_replaced(connection, &former, &session).await;
         let mut response = respond::json(self.describe(&session).to_string());
         let cookie = session.ledger.cookie(&session.id);
         self.set_cookie(&mut response, &cookie, session.record.ends - now());
         let client = DashboardClient { grant: &session.record.grant, address: connection.address };
         self.audit_session(client, &Method::POST, &response);
         Ok(response)
+    }
+
+    /// Ends the session that the browser had before it signed in, since its user can no longer sign
+    /// out of it. A ticket continues the same session.
+    async fn end_replaced(&self, connection: &DashboardConnection, former: &Halves, new: &Session) {
+        let found = self.sessions.authenticate(&former.cookies, former.key.as_deref()).await;
+        if let Some(former) = found.ok().filter(|former| former.id != new.id) {
+            let client =
+                DashboardClient { grant: &former.record.grant, address: connection.address };
+            self.sign_out(client, &former).await;
+        }
     }
 
     /// Responds with 202 if the other managers learn of it only when there is a quorum again.

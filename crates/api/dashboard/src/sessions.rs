@@ -363,7 +363,10 @@ fn store_error(error: impl std::fmt::Display) -> Status {
 }
 
 pub(crate) fn not_signed_in() -> Status {
-    unauthorized("you are not signed in; run `pontoon ui` on a manager to get a sign-in link")
+    unauthorized(
+        "you are not signed in; ask an administrator for a sign-in link, or run `pontoon ui` on a \
+         manager",
+    )
 }
 
 pub(crate) fn now() -> i64 {

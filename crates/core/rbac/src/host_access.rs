@@ -115,7 +115,9 @@ fn allows_on_workloads(rule: &PolicyRule, verb: &str) -> bool {
     WORKLOADS.iter().any(|resource| allows(rule, &request(verb, resource, "")))
 }
 
-fn creates_pods(rule: &PolicyRule) -> bool {
+/// Whether a rule allows creating pods, directly or through a controller.
+#[must_use]
+pub fn creates_pods(rule: &PolicyRule) -> bool {
     allows_on_workloads(rule, "create")
 }
 

@@ -1,24 +1,23 @@
-//! The requests of `pontoon ui`, and the dashboard's own for a link.
+//! The requests of `pontoon ui`. The dashboard asks for links in the same way.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
-use http::{Method, Request, Response};
+use http::{Method, Request};
 use jiff::Timestamp;
 use pontoon_admin_types::services::dashboard::{
     ChangedHost, EndedSessions, NewHost, NewLink, SignInLink,
 };
-use pontoon_cluster::rpc::{RpcError, decode_json, read_json};
+use pontoon_cluster::admins::AdminCertificates;
+use pontoon_cluster::records::ClusterRecords;
+use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_cluster::users::check_user;
 use pontoon_config::is_host;
 use pontoon_dialect::no_such_request;
 use pontoon_http::Body;
-use pontoon_model::status::Status;
 use pontoon_rbac::{AUTHENTICATED, Identity, MASTERS};
 use pontoon_store::Read;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::backend::ManagerBackend;
@@ -26,16 +25,12 @@ use super::publish;
 use crate::ledger::{Grant, LINK_SECONDS, Ledger};
 use crate::login::revoke_certificates;
 use crate::server::{DashboardBackend, link};
-use crate::sessions::Sessions;
-use crate::sessions::end_sessions;
-use crate::{Action, DashboardUser, Endpoint, respond};
+use crate::sessions::{Sessions, end_sessions, now};
 
 const LINKS: &str = "/pontoon/v1/page-links";
 const SESSIONS: &str = "/pontoon/v1/page-sessions";
 const HOST: &str = "/pontoon/v1/page-host";
 pub(super) const PATHS: &[&str] = &[LINKS, SESSIONS, HOST];
-const INVITATIONS: &str = "/ui/invitations";
-const INVITATION_SECONDS: u32 = 3 * 86_400;
 /// The user and the group of `--read-only`. Default bindings give the group its roles.
 const VIEWER: (&str, &str) = ("pontoon:viewer", "pontoon:viewers");
 
@@ -55,8 +50,11 @@ impl DashboardCommands {
         let store = &self.backend.manager.store;
         match (request.method(), request.uri().path()) {
             (&Method::POST, LINKS) => {
-                let new = for_caller(read_json(request.into_body()).await?, caller)?;
-                self.link(new, own).await
+                let new = read_json(request.into_body()).await?;
+                let records = ClusterRecords::new(store.clone());
+                let certificates = records.admin_certificates(Read::Linearizable).await?;
+                let new = with_listed_groups(new, &certificates, now());
+                self.link(for_caller(new, caller)?, own).await
             }
             (&Method::DELETE, SESSIONS) => {
                 let sessions = end_sessions(store, None).await?;
@@ -124,49 +122,15 @@ impl DashboardCommands {
     }
 }
 
-impl Endpoint for DashboardCommands {
-    fn paths(&self) -> &'static [&'static str] {
-        &[INVITATIONS]
+/// Gives a link for a named user the groups that `pontoon user ls` shows, unless it names its own.
+fn with_listed_groups(new: NewLink, certificates: &AdminCertificates, now: i64) -> NewLink {
+    if !new.groups.is_empty() {
+        return new;
     }
-
-    fn handle(
-        self: Arc<Self>,
-        user: DashboardUser,
-        request: Request<Bytes>,
-    ) -> BoxFuture<'static, Result<Response<Body>, Status>> {
-        #[derive(Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct Invitation {
-            user: String,
-        }
-
-        Box::pin(async move {
-            if request.method() != Method::POST {
-                return Err(respond::method_not_allowed(request.method(), INVITATIONS));
-            }
-            // The link has whatever roles its user has, or gets later.
-            if !user.permissions.allows(&Action::ANYTHING) {
-                return Err(respond::forbidden("you need the cluster-admin role to invite users"));
-            }
-
-            let invited = async {
-                let Invitation { user } = decode_json(request.body())?;
-                let new = NewLink {
-                    user: Some(user),
-                    valid: Some(INVITATION_SECONDS),
-                    ..NewLink::default()
-                };
-                let ledger = self.sessions.ledger(Read::Local).await?;
-                let own = ledger.addresses.get(self.sessions.manager()).copied();
-                self.link(new, own.ok_or_else(String::new)).await
-            };
-            let refused = |error: RpcError| Status {
-                code: error.status,
-                ..Status::bad_request(error.message)
-            };
-            Ok(respond::json(invited.await.map_err(refused)?.to_string()))
-        })
-    }
+    let holders = certificates.of_users(now).map(|(_, holder)| holder);
+    let own = holders.filter(|holder| new.user.as_ref() == Some(&holder.name));
+    let groups = BTreeSet::from_iter(own.filter_map(|holder| holder.group.clone()));
+    NewLink { groups: Vec::from_iter(groups), ..new }
 }
 
 /// Makes a link without a user sign in as the caller. A link for the built-in administrator would
@@ -215,7 +179,29 @@ fn with_port(server: &str, port: u16) -> String {
 
 #[cfg(test)]
 mod tests {
+    use pontoon_cluster::admins::{AdminCertificate, CertificateUser};
+
     use super::*;
+
+    #[test]
+    fn a_link_keeps_the_groups_of_the_users_valid_certificates() {
+        let mut certificates = AdminCertificates::default();
+        for (name, group, expires) in
+            [("gus", "devs", 60), ("gus", "devs", 90), ("gus", "former", 10), ("ann", "ops", 60)]
+        {
+            let user = CertificateUser { name: name.to_owned(), group: Some(group.to_owned()) };
+            let user = Some(user);
+            certificates.list.push(AdminCertificate { user, expires, ..Default::default() });
+        }
+        let groups = |options: Value| {
+            with_listed_groups(serde_json::from_value(options).unwrap(), &certificates, 30).groups
+        };
+        assert_eq!(groups(json!({"user": "gus"})), ["devs"]);
+        assert_eq!(groups(json!({"user": "gus", "groups": ["qa"]})), ["qa"]);
+        for options in [json!({"user": "eve"}), json!({"readOnly": true}), json!({})] {
+            assert!(groups(options).is_empty());
+        }
+    }
 
     #[test]
     fn only_a_link_without_options_is_an_administrators() {

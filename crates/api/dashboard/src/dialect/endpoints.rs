@@ -22,7 +22,6 @@ pub(super) fn all(
     let manager = &commands.backend.manager;
     vec![
         live,
-        commands.clone(),
         Arc::new(Converter::new(manager.objects.clone())),
         Arc::new(Disks::new(manager.view.clone(), manager.dialer.clone())),
         Arc::new(PathsOfNode(manager.dialer.clone())),

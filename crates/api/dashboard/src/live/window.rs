@@ -57,7 +57,7 @@ pub(super) fn sources(list: &List) -> &[List] {
     }
 }
 
-/// Why a user gets nothing of a list.
+/// Why a user gets nothing of a list. It depends only on roles, so it reveals nothing that exists.
 pub(super) fn check_permissions(query: &Query, access: &Access) -> Result<(), String> {
     let resources: &[&Resource] = match query.list {
         List::Apps => &[
@@ -78,12 +78,10 @@ pub(super) fn check_permissions(query: &Query, access: &Access) -> Result<(), St
         List::Networks => &[NETWORKS],
         List::Configs => &[CONFIG_MAPS, SECRETS],
         List::Stacks => &[STACKS],
-        List::Changes
-        | List::Moves
-        | List::Problems
-        | List::Search
-        | List::Kinds
-        | List::Custom => return Ok(()),
+        List::Changes | List::Moves | List::Problems | List::Search | List::Kinds => {
+            return check_namespace(query, access);
+        }
+        List::Custom => return Ok(()),
     };
     let check = |resources: &[&Resource], namespace: Option<&str>| {
         let sight = namespace.map_or_else(|| access.somewhere(), |one| access.within(one));
@@ -94,12 +92,24 @@ pub(super) fn check_permissions(query: &Query, access: &Access) -> Result<(), St
         let place = place.map(|one| format!(" in the namespace {one}")).unwrap_or_default();
         Err(cut(&format!("You may not list {}{place}", resources[0].plural)))
     };
-    check(resources, query.namespace.as_deref())?;
+    check(resources, query.namespace_of_rows())?;
     match (query.list, &query.of) {
         (List::Fit, Some(pod)) if pod.kind == PODS.kind => check(&[PODS], Some(&pod.namespace)),
         (List::Fit, _) => Err("The list `fit` is of a pod".to_owned()),
         _ => Ok(()),
     }
+}
+
+/// A list of many kinds is refused if the user may list none of them in its namespace.
+fn check_namespace(query: &Query, access: &Access) -> Result<(), String> {
+    let Some(namespace) = query.namespace_of_rows() else { return Ok(()) };
+    let sees_built_in = access.within(namespace).resources().any(|resource| resource.namespaced);
+    let sees_custom = matches!(query.list, List::Kinds | List::Search)
+        && access.custom.values().flatten().any(|one| one.is_empty() || one == namespace);
+    if sees_built_in || sees_custom {
+        return Ok(());
+    }
+    Err(cut(&format!("You may not list anything in the namespace {namespace}")))
 }
 
 /// `fit` has the rows of that list, which are not kept.

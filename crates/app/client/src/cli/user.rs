@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use pontoon_admin_types::services::users::BUILT_IN_ROLES;
 
 use super::Confirm;
 
@@ -10,15 +11,7 @@ use super::Confirm;
 #[derive(Subcommand)]
 pub enum UserCommand {
     /// Add a user with a role, and print their kubeconfig
-    #[command(
-        after_help = "Examples:\n  pontoon user add eve --role pontoon:deployer --namespace shop \
-             --file eve.yaml\n  pontoon user add eve --role view > eve.yaml\n  pontoon user add \
-             eve --group devs --role view\n\nUse the `pontoon:deployer` role for people and CI jobs \
-             that deploy stacks, and `view` for read-only access. `edit` can change Kubernetes \
-             objects and read Secrets, but can't run `pontoon deploy`. The `admin` role can also grant permissions, and \
-             `cluster-admin` can do everything. To list all roles, run `kubectl get \
-             clusterroles`."
-    )]
+    #[command(after_help = add_help())]
     Add(NewUserOptions),
     /// List the users with their roles
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon user ls")]
@@ -42,6 +35,16 @@ pub enum UserCommand {
         #[arg(long)]
         confirm: bool,
     },
+}
+
+fn add_help() -> String {
+    let roles = BUILT_IN_ROLES.map(|(role, can)| format!("`{role}` can {can}."));
+    format!(
+        "Examples:\n  pontoon user add eve --role pontoon:deployer --namespace shop --file \
+         eve.yaml\n  pontoon user add eve --role view > eve.yaml\n  pontoon user add eve --group \
+         devs --role view\n\n{} To list all roles, run `kubectl get clusterroles`.",
+        roles.join(" ")
+    )
 }
 
 /// Options of `user add`.

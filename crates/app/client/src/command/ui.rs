@@ -88,7 +88,11 @@ async fn print_link(
     // Only the link goes to standard output, for `xdg-open "$(pontoon ui)"`.
     output::print_result(output, &document, &url)?;
     if matches!(output, OutputFormat::Table | OutputFormat::Wide) {
-        let user = &link.known.user;
+        let SignInLink { user, groups, .. } = &link.known;
+        let user = match options.user.is_some() && !groups.is_empty() {
+            true => format!("{user}, in {}", groups.join(", ")),
+            false => user.clone(),
+        };
         let end = options.valid.map_or("within five minutes".to_owned(), |_| {
             format!("until {}", text(&json!(link.known.expires)))
         });

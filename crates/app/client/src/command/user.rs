@@ -85,13 +85,14 @@ async fn add(
         server: server.clone().or_else(|| reachable_server(client)),
     };
     let response = client.post_as::<AddedUser>(PATH, &body).await?;
-    let AddedUser { kubeconfig: config, other_groups, notice, .. } = &response.known;
+    let AddedUser { kubeconfig: config, other_groups, role_description, notice, .. } =
+        &response.known;
     ensure!(!config.is_empty(), "the daemon's response has no kubeconfig");
     if file.is_some() || output != OutputFormat::Json {
         output::print_warning(response.document());
     }
-    if let Some(notice) = notice {
-        output::note(notice);
+    for note in [role_description, notice].into_iter().flatten() {
+        output::note(note);
     }
     if !other_groups.is_empty() {
         output::note(&format!(

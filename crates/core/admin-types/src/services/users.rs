@@ -3,6 +3,41 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+/// The roles to choose from, each with what it can do. The first one suits most users.
+pub const BUILT_IN_ROLES: [(&str, &str); 5] = [
+    (
+        "pontoon:deployer",
+        "deploy and remove stacks, read their logs and environment variables, manage their \
+         databases and open a console",
+    ),
+    ("view", "see apps and read logs, but not Secrets or stack settings"),
+    (
+        "edit",
+        "change Kubernetes objects and stacks, read Secrets and run commands in pods, but not \
+         build images or deploy from Git",
+    ),
+    ("admin", "do what edit can, and give other users access"),
+    ("cluster-admin", "do everything"),
+];
+
+/// The response to `GET /users/roles?namespace=NAME`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RoleList {
+    pub roles: Vec<RoleReach>,
+}
+
+/// What a role lets a user reach in one namespace, or in the whole cluster.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RoleReach {
+    pub name: String,
+    /// Only built-in roles have one.
+    pub description: Option<String>,
+    /// Says so if the role makes the user an administrator.
+    pub notice: Option<String>,
+}
+
 /// The body of `POST /users`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -25,6 +60,9 @@ pub struct AddedUser {
     pub kubeconfig: String,
     /// The groups that only the user's other certificates have.
     pub other_groups: Vec<String>,
+    /// What a built-in role lets the user reach.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role_description: Option<String>,
     /// Says so if the role makes the user an administrator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,

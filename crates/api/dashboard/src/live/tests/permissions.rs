@@ -98,6 +98,28 @@ fn permissions_are_by_namespace_and_checked_for_each_line() {
 }
 
 #[test]
+fn a_forbidden_namespace_is_refused_whether_or_not_it_exists() {
+    let cluster = cluster();
+    let own = |action: &Action<'_>| action.namespace == "shop" || action.resource == "nodes";
+    let lists = LISTS.into_iter().filter(|list| !["nodes", "zones"].contains(list));
+    for list in lists.chain(["stacks", "search"]) {
+        let queries = |namespace: &str| {
+            let of = json!({"kind": "Pod", "namespace": namespace, "name": "only-in-bank"});
+            [json!({"list": list, "namespace": namespace}), json!({"list": list, "of": of})]
+        };
+        for (existing, missing) in queries("bank").into_iter().zip(queries("nowhere")) {
+            let refusal = cluster.result(existing, &own).to_string();
+            assert!(refusal.contains("You may not list"), "{list}: {refusal}");
+            let other = cluster.result(missing, &own).to_string();
+            assert_eq!(refusal.replace("bank", "nowhere"), other);
+        }
+        for query in queries("shop") {
+            assert_eq!(cluster.result(query, &own)["error"], Value::Null, "{list}");
+        }
+    }
+}
+
+#[test]
 fn fit_shows_what_others_request_only_with_the_right_to_list_all_pods() {
     let cluster =
         Cluster::of([super::objects::node("a"), pod("bank/other"), unschedulable("p", "")]);

@@ -129,7 +129,11 @@ fn without_a_level_host_access_needs_a_grant(world: &World) {
     };
     let ann = |line: &str| kubectl(world, &format!("--as ann -n shop {line}"));
     kubectl(world, "create namespace shop").expect_ok();
-    assert!(!add_ann("shop").contains("administrator"));
+    let notes = add_ann("shop");
+    assert!(notes.contains("no access to the servers") && !notes.contains("administrator"));
+    let mount = r#"{"spec":{"volumes":[{"name":"v","hostPath":{"path":"/srv/ann"}}]}}"#;
+    let run = format!("run mounts --image pontoon.local/hello --overrides {mount}");
+    assert!(ann(&run).expect_error().contains("host-path=/srv/ann"));
     ann("create deployment agent --image pontoon.local/hello --replicas 0").expect_ok();
 
     let patch = r#"patch deployment agent -p {"spec":{"template":{"spec":{"hostIPC":true}}}}"#;

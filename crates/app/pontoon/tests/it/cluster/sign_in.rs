@@ -95,7 +95,7 @@ fn a_link_signs_in_once_on_any_manager(world: &World) {
     let (won, lost): (Vec<_>, Vec<_>) = replies.iter().partition(|(reply, _)| reply.code == 200);
     assert_eq!(won.len(), 1);
     for (reply, _) in lost {
-        reply.assert_refused(401, "`pontoon ui` prints a new one");
+        reply.assert_refused(401, "ask an administrator for a new one");
     }
     let (reply, tab) = won[0];
     assert!(reply.header("set-cookie").ends_with("Path=/; Secure; HttpOnly; SameSite=Strict"));
@@ -238,6 +238,18 @@ fn signing_out_ends_streams_and_terminals(world: &World) {
     Tab::at(world, "b").sign_in(&tickets[0]).assert_refused(401, "was used already");
     assert!(kept.is_running() && other.get(PODS).code == 200);
 
+    let replaced = Tab::signed_in(world, "a", &[]);
+    let mut next = replaced.clone();
+    next.sign_in(&tickets[0]).assert_refused(401, "was used already");
+    assert_eq!(replaced.get(PODS).code, 200);
+    assert_eq!(next.sign_in(&link(world, "a", &["--read-only"])).code, 200);
+    replaced.get(PODS).assert_refused(401, "not signed in");
+    // A ticket continues its session, also where the browser has that already.
+    let mut moved = next.moved_to(world, "b");
+    let ticket = others(&next).into_iter().find(|url| url.starts_with(&moved.origin)).unwrap();
+    assert_eq!(moved.sign_in(&ticket).code, 200);
+    assert_eq!(moved.get(PODS).code, 200);
+
     let unused = link(world, "a", &[]);
     world.pontoon("c", &["ui", "--sign-out-all"]).expect_ok();
     other.get(PODS).assert_refused(401, "not signed in");
@@ -255,8 +267,9 @@ fn removed_users_are_signed_out(world: &World) {
     eve.get(SESSION).assert_refused(401, "not signed in");
     watch.finish();
 
-    world.pontoon("a", &["user", "add", "lee"]).expect_ok();
+    world.pontoon("a", &["user", "add", "lee", "--group", "devs"]).expect_ok();
     let lee = Tab::signed_in(world, "b", &["--user", "lee"]);
+    assert_eq!(lee.get(SESSION).json()["groups"], serde_json::json!(["devs"]));
     let listed = world.pontoon("a", &["cert", "ls"]).expect_ok().out;
     let line = listed.lines().find(|line| line.contains("lee")).unwrap();
     world
