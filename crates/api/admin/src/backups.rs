@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use http::{Method, Response};
+use http_body_util::BodyExt;
 use pontoon_admin_types::data::backups::{CheckRequest, VolumeSelection};
-use pontoon_backup::offsite::{ManualBackup, SetupRequest};
+use pontoon_backup::offsite::{BackupCoordinator, ManualBackup, SetupClient, SetupRequest};
 use pontoon_cluster::rpc::{RpcError, json, read_json};
 use pontoon_http::{Body, UrlQuery};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_operations::perform;
 use pontoon_volumes::{BackupReader, VolumeCoordinator};
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::caller::Turn;
@@ -43,7 +45,10 @@ pub(crate) async fn serve(
         }
         (&Method::POST, ["setup"]) => {
             let request = setup_request(read_json(body).await?)?;
-            Ok(stream_progress(|report| async move { backups.set_up(request, report).await }))
+            Ok(set_up(backups, request, query.first("form").is_some()))
+        }
+        (&Method::POST, ["setup", "password"]) => {
+            Ok(json(&ProposedPassword { password: backups.propose_password().await? }))
         }
         (&Method::POST, ["now"]) => back_up(member.manager()?, read_json(body).await?, None),
         (&Method::POST, ["check"]) => {
@@ -68,6 +73,24 @@ pub(crate) async fn serve(
         (&Method::POST, ["off"]) => backups.turn_off().await.map(|v| json(&v)),
         _ => Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
     }
+}
+
+#[derive(Serialize)]
+struct ProposedPassword {
+    password: Option<String>,
+}
+
+/// Starts a setup, and streams its progress. The setup notices when the response is dropped.
+fn set_up(backups: BackupCoordinator, request: SetupRequest, is_form: bool) -> Response<Body> {
+    let client = SetupClient { is_form, ..SetupClient::default() };
+    let connected = client.left.clone().drop_guard();
+    let response =
+        stream_progress(|report| async move { backups.set_up(request, client, report).await });
+    let hold = move |frame| {
+        let _connected = &connected;
+        frame
+    };
+    response.map(|body| body.map_frame(hold).boxed_unsync())
 }
 
 /// Decoded from a value, an invalid target has an error without a position in the JSON.

@@ -1,11 +1,15 @@
 //! `/v1/health/`: the health of nodes and services.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
 use crate::call::ConsulCall;
 use crate::catalog::CatalogQuery;
 use crate::catalog::node::CatalogNode;
 use crate::catalog::record::CheckStatus;
 use crate::catalog::respond::respond;
-use crate::catalog::state::worst_status;
+use crate::catalog::state::{Catalog, worst_status};
 use crate::catalog::views::{CheckView, ServiceHealth};
 use crate::error::ApiError;
 use crate::filter::item_types;
@@ -47,6 +51,9 @@ pub(crate) async fn of_service(call: ConsulCall) -> Result<ApiResponse, ApiError
 pub(crate) async fn state(call: ConsulCall) -> Result<ApiResponse, ApiError> {
     let status = call.path_param("Missing check state")?;
     let query = CatalogQuery::of(&call, &item_types::CHECK)?;
+    if call.query.has("by-service") {
+        return respond(&call, |catalog| call.encode(&summarize(&query, catalog))).await;
+    }
     respond(&call, |catalog| {
         let mut entries: Vec<_> =
             catalog.nodes().filter(|entry| query.selects(&entry.node)).collect();
@@ -56,6 +63,39 @@ pub(crate) async fn state(call: ConsulCall) -> Result<ApiResponse, ApiError> {
         call.encode(&query.filtered(selected)?)
     })
     .await
+}
+
+/// The instances of one service.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ServiceSummary<'c> {
+    instances: usize,
+    passing: usize,
+    critical: usize,
+    is_kubernetes: bool,
+    tags: BTreeSet<&'c str>,
+}
+
+/// `?by-service`, for the dashboard's list. Consul's own lists of checks leave out the instances
+/// that have none, and its lists of instances take one request for each service.
+fn summarize<'c>(
+    query: &CatalogQuery<'_>,
+    catalog: &'c Catalog,
+) -> BTreeMap<&'c str, ServiceSummary<'c>> {
+    let mut summaries = BTreeMap::<&str, ServiceSummary<'_>>::new();
+    for entry in catalog.nodes().filter(|entry| query.selects(&entry.node)) {
+        for service in entry.services.values().filter(|service| query.can_read(service)) {
+            let status = worst_status(entry.checks_of(service));
+            let summary = summaries.entry(&service.name).or_default();
+            summary.instances += 1;
+            summary.passing += usize::from(status == CheckStatus::Passing);
+            summary.critical += usize::from(status == CheckStatus::Critical);
+            summary.is_kubernetes |=
+                service.meta.get("external-source").is_some_and(|source| source == "kubernetes");
+            summary.tags.extend(service.tags.iter().map(String::as_str));
+        }
+    }
+    summaries
 }
 
 /// The visible checks of a node.

@@ -359,9 +359,7 @@ impl Client {
                 }
                 (Event::Sign(question), _) => {
                     let Some(signer) = &self.signer else {
-                        return Ok(Some(Err(Error::crashed(
-                            "the temporary access to the repository has ended",
-                        ))));
+                        return Ok(Some(Err(Error::crashed(crate::signing::CONNECTION_LOST))));
                     };
                     replies.push(question.put_to(&**signer));
                     continue;

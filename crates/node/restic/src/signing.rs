@@ -20,6 +20,9 @@ use crate::storage::Listed;
 /// The most bytes of a file in one [`Action`] or [`Permit`].
 pub(crate) const PIECE_BYTES: u64 = 1 << 20;
 
+/// Why a borrower's access has ended early.
+pub(crate) const CONNECTION_LOST: &str = "the node lost its connection to the manager";
+
 /// What a borrower wants to do. Paths are relative to the repository.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -140,7 +143,7 @@ impl Signer for RemoteSigner {
             self.close();
         }
 
-        let gone = |_| Error::crashed("the manager that signs its requests is gone");
+        let gone = |_| Error::crashed(CONNECTION_LOST);
         Box::pin(async move { reply.await.map_err(gone)? })
     }
 }

@@ -93,7 +93,8 @@ impl User {
         let request = json!({"target": target, "password": PASSWORD, "verifySeconds": 0});
         let request = serde_json::from_value(request).unwrap();
         let backups = &self.cluster.follower().backups;
-        backups.set_up(request, Arc::new(log_progress)).await.unwrap();
+        let client = pontoon_backup::offsite::SetupClient::default();
+        backups.set_up(request, client, Arc::new(log_progress)).await.unwrap();
     }
 
     /// The database's recovery windows, as `db ls` shows them.

@@ -28,6 +28,29 @@ async fn register_redis(fixture: &ConsulFixture, node: &str, status: &str) {
 }
 
 #[tokio::test]
+async fn a_summary_counts_instances_without_checks_and_the_checks_of_nodes() {
+    let fixture = fixture().await;
+    register_redis(&fixture, "failing", "critical").await;
+    for node in ["first", "second"] {
+        let body = json!({"Node": node, "Address": "10.1.1.2", "Service": {"Service": "redis"}});
+        register(&fixture, body).await;
+    }
+    let on_a_failing_node = json!({
+        "Node": "down", "Address": "10.1.1.3", "Service": {"Service": "mail"},
+        "Check": {"CheckID": "ping", "Name": "ping", "Status": "critical"},
+    });
+    register(&fixture, on_a_failing_node).await;
+
+    assert!(fixture.get("/v1/health/state/any").await.json().is_array());
+    let summaries = fixture.get("/v1/health/state/any?by-service").await.json();
+    let counts = |name: &str| {
+        ["instances", "passing", "critical"].map(|count| summaries[name][count].as_u64().unwrap())
+    };
+    assert_eq!(counts("redis"), [3, 2, 1]);
+    assert_eq!(counts("mail"), [1, 0, 1]);
+}
+
+#[tokio::test]
 async fn registrations_are_listed_like_in_consul() {
     let fixture = fixture().await;
     register_redis(&fixture, "ext", "passing").await;

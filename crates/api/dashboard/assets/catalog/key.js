@@ -79,14 +79,14 @@ function save(name, draft, entry, stored) {
   };
 }
 
-/** @param {Entry} entry @returns {Action} */
-const remove = ({ Key: name, ModifyIndex: index }) => ({
-  label: 'Delete', title: `Delete ${cut(name, 100)}?`, isDangerous: true,
+/** A key whose name ends with a slash is an empty folder. @param {Entry} entry @returns {Action} */
+export const remove = ({ Key: name, ModifyIndex: index }) => ({
+  label: name.endsWith('/') ? 'Delete folder' : 'Delete', title: `Delete ${cut(name, 100)}?`, isDangerous: true,
   command: () => `consul kv delete -cas -modify-index=${index} ${quote(name)}`,
   async run() {
     if (!await write('DELETE', name, index)) throw new Error(CHANGED);
-    go(linkWith(CLOSED));
-    return 'Deleted the key';
+    go(linkWith(name.endsWith('/') ? { ...CLOSED, folder: name.replace(/[^/]*\/$/, '') } : CLOSED));
+    return `Deleted ${cut(name, 100)}`;
   },
 });
 

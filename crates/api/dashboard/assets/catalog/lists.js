@@ -1,8 +1,8 @@
 // The Catalog, in Consul's words: services, nodes, checks, keys, and sessions with their locks.
 
-import { consul, consulAllows, useToken } from '../api/consul.js';
+import { askConsul, consul, consulAllows, useToken } from '../api/consul.js';
 import { hasStatus } from '../api/http.js';
-import { keep } from '../core/frame.js';
+import { keep, load } from '../core/frame.js';
 import { cut, html } from '../core/html.js';
 import { linkOpen, linkTo, linkWith, route } from '../core/route.js';
 import { actionButton, close, show } from '../parts/dialog.js';
@@ -11,7 +11,7 @@ import { icon } from '../parts/icons.js';
 import { command, empty, none, tabs } from '../parts/pieces.js';
 import { isFiltered, listQuery, matcher, noMatch, toolbar, whole, worstFirst } from '../parts/toolbar.js';
 import { name, status } from '../views/columns.js';
-import { newKey } from './key.js';
+import { newKey, remove } from './key.js';
 import * as rows from './rows.js';
 
 /** @import { View } from '../core/html.js' */
@@ -44,12 +44,12 @@ const SECTIONS = {
   nodes: {
     title: 'Nodes', list: rows.nodes,
     columns: [name('Node'), status, text('Address', 0, 2, 1, 'mono'), text('Checks', 1, 2, 2)],
-    lesson: ['No nodes found', 'Your token needs permission to read nodes.', 'consul catalog nodes'],
+    lesson: ['No nodes found', 'To list them, run:', 'consul catalog nodes'],
   },
   checks: {
     title: 'Checks', list: rows.checks,
     columns: [name('Service or node'), status, text('Check', 0, 2, 1), text('Node', 1, 1, 3), text('Output', 2, 4, 2, 'mono')],
-    lesson: ['No checks found', 'Your token needs permission to read their nodes and services.', 'curl 127.0.0.1:8500/v1/health/state/any'],
+    lesson: ['No checks found', 'To list them, run:', 'curl 127.0.0.1:8500/v1/health/state/any'],
   },
   keys: {
     title: 'Keys', list: rows.keys,
@@ -77,14 +77,29 @@ export function catalog() {
   }
   const { rows: all, error } = list();
   const result = { ...selected(section, all), error: error && !(all && hasStatus(error, 0)) ? error.message : undefined };
-  const more = isKeys && consulAllows('writeKeys') ? actionButton(newKey(route.params.folder ?? '')) : '';
+  const more = isKeys && consulAllows('writeKeys') ? keyButtons(route.params.folder ?? '') : '';
   return html`${top}${toolbar(title.toLowerCase(), result, more, { failing: 'critical', fine: 'passing' })}
     ${isKeys ? folders() : ''}
     ${grid({
       id: `catalog-${section}`, label: title, columns, rows: () => (result.error ? { ...result, total: 0 } : result),
       link: isKeys ? (row) => (row.isFolder ? linkWith({ folder: row.name, q: '' }) : linkOpen(row)) : undefined,
-      empty: () => (isFiltered() ? noMatch() : empty(lesson[0], lesson[1], command(lesson[2]))),
+      empty: () => (isFiltered() ? noMatch() : nothing(title, lesson)),
     })}`;
+}
+
+/** Consul leaves out what a token may not read, and doesn't say so. @param {string} title @param {string[]} lesson */
+function nothing(title, lesson) {
+  const { value: hasAcls } = load('consul ACLs', async (signal) =>
+    (await askConsul('acl/token/self', { signal, accept: [401, 403] })).status !== 401, 60_000);
+  if (!hasAcls) return hasAcls === undefined ? '' : empty(lesson[0], lesson[1], command(lesson[2]));
+  return empty(`No ${title.toLowerCase()} are visible ${consul.token ? 'with this token' : 'without a token'}`,
+    'Consul’s ACLs are on, and hide whatever you may not read. Choose Token to enter a token with more permissions.');
+}
+
+/** @param {string} folder */
+function keyButtons(folder) {
+  const [own, ...inside] = rows.keysBelow(folder).entries.value ?? [];
+  return html`${own?.Key === folder && !inside.length ? actionButton(remove(own)) : ''}${actionButton(newKey(folder))}`;
 }
 
 /** Filters and sorts as the manager does for its lists. @param {string} section @param {CatalogRow[] | undefined} all */

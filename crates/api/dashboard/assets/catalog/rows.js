@@ -10,6 +10,7 @@ import { decoded } from '../parts/editor.js';
 /** @import { Common } from '../api/types.js' */
 /** @typedef {Common & {texts: string[], isFolder?: boolean, lock?: string, check?: Check}} CatalogRow */
 /** @typedef {{rows?: CatalogRow[], error?: Error}} CatalogList */
+/** @typedef {{instances: number, passing: number, critical: number, isKubernetes: boolean, tags: string[]}} ServiceSummary */
 /** @typedef {{Key: string, Value: string | null, Flags: number, ModifyIndex: number, LockIndex: number, Session?: string}} Entry */
 /**
  * @typedef {{ID: string, Name: string, Node: string, TTL: string, Behavior: string, LockDelay: number,
@@ -34,16 +35,6 @@ export const keyPath = (key) => `kv/${encodeURIComponent(key).replaceAll('%2F', 
 export const worstStatus = (checks) =>
   ['critical', 'warning'].find((status) => checks.some((check) => check.Status === status)) ?? 'passing';
 
-/** @template T @param {T[]} items @param {(item: T) => string} key */
-function grouped(items, key) {
-  /** @type {Map<string, T[]>} */
-  const groups = new Map();
-  for (const item of items) {
-    if (!groups.get(key(item))?.push(item)) groups.set(key(item), [item]);
-  }
-  return groups;
-}
-
 /**
  * Makes the rows again only when a response has changed.
  * @param {{value?: unknown, error?: Error}[]} sources The first is needed, the others may be late.
@@ -62,28 +53,15 @@ function derived(sources, make, key = '') {
 /** @returns {{value?: Check[] | null, error?: Error}} */
 const allChecks = () => watch('health/state/any');
 
-/** It counts instances, not checks. An instance is no better than its node. */
 export function services() {
-  /** @type {{value?: Record<string, string[]> | null, error?: Error}} */
-  const names = watch('catalog/services');
-  const checks = allChecks();
-  return derived([names, checks], () => {
-    const byService = grouped(checks.value ?? [], (check) => check.ServiceName);
-    const ofNodes = grouped(byService.get('') ?? [], (check) => check.Node);
-    return Object.entries(names.value ?? {}).map(([name, tags]) => {
-      const instances = [...grouped(byService.get(name) ?? [], (check) => `${check.Node} ${check.ServiceID}`).values()];
-      const statuses = instances.map((own) => worstStatus([...own, ...(ofNodes.get(own[0].Node) ?? [])]));
-      const passing = statuses.filter((status) => status === 'passing').length;
-      const isDown = statuses.length && statuses.every((status) => status === 'critical');
-      const isOurs = instances.some(([check]) => isOfPod(check));
-      return {
-        id: name, kind: 'CatalogService', namespace: '', name, title: isOurs ? titleOf(name) : name,
-        state: isDown ? 'failing' : passing < statuses.length ? 'warning' : 'fine',
-        status: statuses.length ? `${passing}/${statuses.length} passing` : 'no checks',
-        texts: [isOurs ? 'Kubernetes' : name === 'consul' ? 'the managers' : 'registered', (tags ?? []).slice(0, 20).join(', ')],
-      };
-    });
-  });
+  /** @type {{value?: Record<string, ServiceSummary> | null, error?: Error}} */
+  const all = watch('health/state/any?by-service');
+  return derived([all], () => Object.entries(all.value ?? {}).map(([name, { instances, passing, critical, isKubernetes, tags }]) => ({
+    id: name, kind: 'CatalogService', namespace: '', name, title: isKubernetes ? titleOf(name) : name,
+    state: critical === instances ? 'failing' : passing < instances ? 'warning' : 'fine',
+    status: `${passing}/${instances} passing`,
+    texts: [isKubernetes ? 'Kubernetes' : name === 'consul' ? 'the managers' : 'registered', tags.slice(0, 20).join(', ')],
+  })));
 }
 
 export function nodes() {
@@ -91,7 +69,7 @@ export function nodes() {
   const all = watch('catalog/nodes');
   const checks = allChecks();
   return derived([all, checks], () => {
-    const byNode = grouped(checks.value ?? [], (check) => check.Node);
+    const byNode = Map.groupBy(checks.value ?? [], (check) => check.Node);
     return (all.value ?? []).map(({ Node: name, Address: address }) => {
       const own = byNode.get(name) ?? [];
       const status = worstStatus(own.filter((check) => !check.ServiceID));
@@ -124,10 +102,10 @@ export function keys() {
     const byName = new Map(entries.value?.map((entry) => [entry.Key, entry]));
     const below = (names.value ?? []).filter((name) => name !== folder);
     const firstPart = (/** @type {string} */ name) => (q ? name : name.slice(0, name.indexOf('/', folder.length) + 1 || undefined));
-    return [...grouped(below, firstPart)].map(([name, inside]) => {
+    return [...Map.groupBy(below, firstPart)].map(([name, inside]) => {
       const { Value: value, Session: lock } = byName.get(name) ?? {};
       const isFolder = name.endsWith('/');
-      const text = isFolder ? count(inside.length, 'key') : (decoded(value ?? '')?.slice(0, 200) ?? '(binary)');
+      const text = isFolder ? count(inside.filter((key) => key !== name).length, 'key') : (decoded(value ?? '')?.slice(0, 200) ?? '(binary)');
       return { id: name, kind: 'Key', namespace: '', name, state: 'fine', status: '', isFolder, lock, texts: [text] };
     });
   }, `${folder} ${Boolean(q)}`);
@@ -138,7 +116,7 @@ export function locks() {
   const sessions = watch('session/list');
   const { entries = {} } = sessions.value?.length ? keysBelow('') : {};
   return derived([sessions, entries], () => {
-    const held = grouped(entries.value ?? [], (entry) => entry.Session ?? '');
+    const held = Map.groupBy(entries.value ?? [], (entry) => entry.Session ?? '');
     return (sessions.value ?? []).map(({ ID: id, Name: name, Node: node, TTL: ttl }) => ({
       id, kind: 'Session', namespace: '', name: id, state: 'fine', status: '',
       texts: [name, held.get(id)?.map((entry) => entry.Key).join(', ') ?? '', node, ttl],

@@ -41,8 +41,8 @@ const machine = (args, input) => run('nsenter', [
 /** @param {string[]} args */
 export const pontoon = (...args) => run(variable('PONTOON_BINARY'), ['--run-dir', join(MACHINES, 'a/run'), ...args]);
 
-/** A command in machine a. @param {string[]} args @param {string} [input] */
-export const inside = (args, input) => machine(['ssh', 'a', '--', ...args], input);
+/** A command in a machine. @param {string[]} args @param {string} [input] */
+export const inside = (args, input, name = 'a') => machine(['ssh', name, '--', ...args], input);
 
 /** @param {string} line Words without spaces. @param {string} [input] */
 export const kubectl = (line, input) => run(variable('PONTOON_KUBECTL'), [

@@ -121,15 +121,9 @@ async function inAShell(page, line, answer) {
 /** @param {Page} page */
 async function backUpAndRestore(page) {
   await inAShell(page, 'echo first >/data/a; cat /data/a', /^first/);
-  await find(page, 'notes_data', 'Volume');
-  await press(button(page, 'Set up backups'));
   mkdirSync(`${SHARED}/backups`, { recursive: true });
-  await fill(page, { Target: `${SHARED}/backups` });
-  await press(button(dialog(page), 'Set up'));
-  await sees(dialog(page), 'Keep this password');
-  const { data } = await get('secret pontoon-backup -n kube-system');
-  await sees(dialog(page), atob(data.RESTIC_PASSWORD));
-  await submit(page, 'Done');
+  await pontoon('backup', 'setup', `${SHARED}/backups`);
+  await find(page, 'notes_data', 'Volume');
   await press(button(page, 'Back up now'));
   await submit(page, 'Back up now');
 

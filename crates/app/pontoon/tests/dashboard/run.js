@@ -5,7 +5,9 @@ import assert from 'node:assert/strict';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
+import { backupsGoToABucketFromABusyServer } from './backups.js';
 import { browser, faults, signedIn } from './browser.js';
+import { theCatalogShowsWhatIsThere } from './catalog.js';
 import { powerOn } from './cluster.js';
 import { aCertificateSaysWhyItIsNotReady } from './custom.js';
 import { aDatabaseIsAddedAndRemoved } from './databases.js';
@@ -41,6 +43,7 @@ const JOURNEYS = [
   [work.aLinkShowsTheSame, OTHER],
   [work.aChangedKeyIsNotOverwritten, MAIN],
   [work.consulsPortShowsTheCatalog, MAIN],
+  [theCatalogShowsWhatIsThere, MAIN],
   [safety.aViewerSeesNoSecret, MAIN],
   [safety.anotherSiteCannotAct, MAIN],
   [safety.anAddressAloneDoesNothing, MAIN],
@@ -51,6 +54,7 @@ const JOURNEYS = [
   [views.axeFindsNothingInOtherSizes, OTHER],
   [safety.hostileTextStaysText, MAIN],
   [work.anEditSurvivesAnothersChange, MAIN],
+  [backupsGoToABucketFromABusyServer, MAIN],
   [jobs.aPhoneRunsAStack, MAIN],
   [jobs.aPhoneChangesAnAppAndASecret, MAIN],
   [jobs.aPhoneAddsANodeAndAUser, MAIN],

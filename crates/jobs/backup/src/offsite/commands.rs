@@ -28,6 +28,7 @@ use super::jobs::{Occasion, sized};
 use super::paths::{self, Reports};
 use super::plan::{Job, Plan, is_damaged};
 use super::records::images_result;
+use super::retry::Retries;
 use crate::restore_cluster::is_rehearsal;
 
 pub(super) const REHEARSAL_REFUSAL: &str = "this cluster is a rehearsal (a disaster recovery \
@@ -195,6 +196,7 @@ impl BackupCoordinator {
     /// Runs jobs as the schedule would, and describes the results in their order.
     async fn run_all(&self, jobs: Vec<Job>, occasion: &Occasion) -> Vec<BackupResult> {
         let total = jobs.len();
+        let retries = Retries::new(self.live_nodes());
         let mut waiting: BTreeMap<usize, Job> = jobs.into_iter().enumerate().collect();
         let (mut running, mut tasks) = (BTreeMap::<usize, Job>::new(), FuturesUnordered::new());
         let mut results = BTreeMap::new();
@@ -204,7 +206,9 @@ impl BackupCoordinator {
                 let fits = job.fits_beside(running.values());
                 if fits {
                     let prefix = format!("{} of {total}, {}", index + 1, job_title(job));
-                    tasks.push(self.run_one(*index, job.clone(), prefix, occasion).boxed());
+                    tasks.push(
+                        self.run_one(*index, job.clone(), prefix, occasion, &retries).boxed(),
+                    );
                     running.insert(*index, job.clone());
                 }
                 !fits
@@ -223,16 +227,20 @@ impl BackupCoordinator {
         job: Job,
         prefix: String,
         occasion: &Occasion,
+        retries: &Retries,
     ) -> (usize, Vec<BackupResult>) {
         let report = Arc::clone(&occasion.report);
         let report = Arc::new(move |step: String| report(format!("{prefix}: {step}")));
-        let result = self.run(&job, &Occasion { report, ..occasion.clone() }).await;
+        let occasion = Occasion { report, ..occasion.clone() };
+        let node = job.node().unwrap_or(&self.node);
+        let is_alive = || self.check_node(node).is_ok();
+        let attempt = || self.run(&job, &occasion).boxed();
+        let result = retries.run(node, is_alive, attempt, &*occasion.report).await;
         // Waiting for a move does not count as a failed backup.
         if !matches!(&job, Job::Volumes(set) if set.is_held) {
             self.record_quietly(&job, &result).await;
         }
 
-        let node = job.node().unwrap_or(&self.node);
         let images = images_result(&job, &result).cloned();
         let images = images.and_then(|images| describe_result(JOB_IMAGES, node, images));
         (index, describe_result(&job_title(&job), node, result).into_iter().chain(images).collect())

@@ -121,9 +121,10 @@ impl BackupCoordinator {
 }
 
 fn silent(node: &str) -> JobError {
-    JobError::new(FailureKind::Node, format!("node {node} has stopped responding"))
+    JobError::interrupted(format!("node {node} has stopped responding"))
 }
 
 fn of_node(node: &str, error: &RpcError) -> JobError {
-    JobError::new(FailureKind::Node, format!("ask node {node}: {}", error.message))
+    let message = format!("ask node {node}: {}", error.message);
+    JobError { is_interrupted: error.status >= 500, ..JobError::new(FailureKind::Node, message) }
 }

@@ -82,7 +82,10 @@ impl BackupCoordinator {
                 AccessIssuer::new(&self.volumes).lend(node, &nested, purpose).await
             }
         };
-        access.map_err(|error| JobError::new(FailureKind::Node, error.message))
+        access.map_err(|error| JobError {
+            is_interrupted: error.status >= 500,
+            ..JobError::new(FailureKind::Node, error.message)
+        })
     }
 
     /// A set has the repository of its oldest volume, so that a further volume uploads only itself.

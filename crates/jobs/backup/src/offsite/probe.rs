@@ -18,6 +18,7 @@ use pontoon_volumes::backup_sets::BackupVolumes;
 
 use super::coordinator::BackupCoordinator;
 use super::isolation::is_directory;
+use super::setup::SetupClient;
 
 /// How many nodes try the target at the same time, and how long each may take.
 const NODES_PROBED: usize = 16;
@@ -29,6 +30,7 @@ impl BackupCoordinator {
         &self,
         repository: &Repository,
         force: bool,
+        requester: &SetupClient,
     ) -> Result<Vec<String>, RpcError> {
         let marker = match repository.target.clone() {
             Target::Directory(directory) => Some(Marker::create(directory).await?),
@@ -57,7 +59,11 @@ impl BackupCoordinator {
                 Ok(warning) => warnings.extend(warning),
                 Err(error) if force => warnings.push(error.message),
                 Err(error) => {
-                    let message = format!("{}; --force accepts the target anyway", error.message);
+                    let message = format!(
+                        "{}; {} accepts the target anyway",
+                        error.message,
+                        requester.force_option()
+                    );
                     return Err(RpcError::conflict(message));
                 }
             }

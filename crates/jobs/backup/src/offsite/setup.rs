@@ -21,6 +21,7 @@ use pontoon_volumes::backup_sets::BackupVolumes;
 use rand::seq::IndexedRandom;
 use serde::Deserialize;
 use serde_json::json;
+use tokio_util::sync::CancellationToken;
 
 use super::commands::REHEARSAL_REFUSAL;
 use super::coordinator::BackupCoordinator;
@@ -43,6 +44,36 @@ impl Deref for SetupRequest {
     fn deref(&self) -> &Self::Target {
         &self.0
     }
+}
+
+/// Who has requested a setup.
+#[derive(Debug, Default)]
+pub struct SetupClient {
+    /// Advice names the fields of the dashboard's form, instead of options.
+    pub is_form: bool,
+    /// Cancelled when the client no longer waits for the result.
+    pub left: CancellationToken,
+}
+
+impl SetupClient {
+    pub(super) fn force_option(&self) -> &'static str {
+        if self.is_form { "selecting \"Skip the checks\"" } else { "--force" }
+    }
+
+    /// Backups can't be restored without their password, so they stay off if nobody would get it.
+    fn check_delivery(&self, shows_password: bool) -> Result<(), RpcError> {
+        if shows_password && self.left.is_cancelled() {
+            return Err(RpcError::conflict(
+                "the client disconnected before it got the password, so backups stay off",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Whether a setup has ended, and so has delivered the password. One that failed may have stored it.
+fn was_finished(present: Option<&Repository>, has_settings: bool) -> bool {
+    has_settings && present.is_some_and(|it| it.id.is_some())
 }
 
 impl SetupRequest {
@@ -77,10 +108,9 @@ impl SetupRequest {
         Ok((repository, is_random))
     }
 
-    /// Whether the user has yet to see the password. A setup that failed may have stored it.
+    /// Whether the user has yet to see the password.
     fn shows_password(&self, present: Option<&Repository>, has_settings: bool) -> bool {
-        let was_finished = has_settings && present.is_some_and(|it| it.id.is_some());
-        self.password.is_none() && !was_finished
+        self.password.is_none() && !was_finished(present, has_settings)
     }
 
     fn settings(
@@ -133,6 +163,28 @@ fn random_password() -> Secret {
 }
 
 impl BackupCoordinator {
+    /// The password for the user to store before a first setup. `None` once backups are set up.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn propose_password(&self) -> Result<Option<String>, RpcError> {
+        let present = self.present_repository().await?;
+        let settings = read_settings(&self.volumes.objects).await.ok().flatten();
+        if was_finished(present.as_ref(), settings.is_some()) {
+            return Ok(None);
+        }
+        let password = present.map_or_else(random_password, |repository| repository.password);
+        Ok(Some(password.expose().to_owned()))
+    }
+
+    /// Missing or invalid objects are replaced, but no password is for lack of a quorum.
+    async fn present_repository(&self) -> Result<Option<Repository>, RpcError> {
+        match read_repository(&self.volumes.objects).await {
+            Err(error) if error.status >= 500 => Err(error),
+            read => Ok(read.ok()),
+        }
+    }
+
     /// Tests the target, creates its repository if there is none, and starts the schedule.
     ///
     /// # Errors
@@ -140,31 +192,29 @@ impl BackupCoordinator {
     pub async fn set_up(
         &self,
         request: SetupRequest,
+        requester: SetupClient,
         report: Arc<ReportStep>,
     ) -> Result<SetupResult, RpcError> {
         let objects = &self.volumes.objects;
-        // Missing or invalid objects are replaced, but no password is for lack of a quorum.
-        let present = match read_repository(objects).await {
-            Err(error) if error.status >= 500 => return Err(error),
-            read => read.ok(),
-        };
+        let present = self.present_repository().await?;
         let former_id = present.as_ref().and_then(|it| it.id.clone());
         let before = read_settings(objects).await.ok().flatten();
         let shows_password = request.shows_password(present.as_ref(), before.is_some());
         let (mut repository, is_random) = request.repository(present.clone())?;
         request.settings(before.as_ref(), &repository.target, Timestamp::now())?;
 
-        repository.is_root = self.choose_layout(&request, &repository, &report).await?;
+        repository.is_root = self.choose_layout(&request, &requester, &repository, &report).await?;
         report("checking that the nodes can reach the backup target".to_owned());
-        let mut warnings = self.try_from_nodes(&repository, request.force).await?;
+        let mut warnings = self.try_from_nodes(&repository, request.force, &requester).await?;
 
         // Stored first, so that no failure leaves a repository whose password nobody has.
         if is_random {
             write_repository(objects, &repository).await?;
         }
         let client = client(&repository, true, &report).retry_timeout(FIRST_WRITE_TIMEOUT);
-        let opened = client.init().await.map_err(|error| refusal(error, &request, &repository))?;
-        check_expiration(opened.expiration.as_deref(), request.force)?;
+        let opened = client.init().await;
+        let opened = opened.map_err(|error| refusal(error, &request, &requester, &repository))?;
+        check_expiration(opened.expiration.as_deref(), request.force, &requester)?;
         (repository.id, repository.is_root) = (Some(opened.id), opened.is_root);
         let reports = self.record_paths(&repository.target.to_string()).await;
 
@@ -173,6 +223,7 @@ impl BackupCoordinator {
         settings.isolation = isolation_of(&repository, present.as_ref().zip(before.as_ref()));
         settings.same_disk_node = self.same_disk_node(&repository.target).await;
         let replaced = read_former_password(objects).await.ok().flatten();
+        requester.check_delivery(shows_password)?;
         match replaced.filter(|_| former_id == repository.id) {
             Some(replaced) => write_password(objects, &repository, &replaced).await?,
             None => write_repository(objects, &repository).await?,
@@ -213,6 +264,7 @@ impl BackupCoordinator {
     async fn choose_layout(
         &self,
         request: &SetupRequest,
+        requester: &SetupClient,
         repository: &Repository,
         report: &Arc<ReportStep>,
     ) -> Result<bool, RpcError> {
@@ -230,7 +282,7 @@ impl BackupCoordinator {
                 let can_be_lent = repository.credentials.is_some() || is_directory(repository);
                 Ok(can_be_lent && !request.single_repository)
             }
-            Err(error) => Err(refusal(error, request, repository)),
+            Err(error) => Err(refusal(error, request, requester, repository)),
         }
     }
 
@@ -259,18 +311,34 @@ impl BackupCoordinator {
 }
 
 /// Every backup depends on old objects, so a bucket that expires them loses new backups too.
-fn check_expiration(expiration: Option<&str>, force: bool) -> Result<(), RpcError> {
+fn check_expiration(
+    expiration: Option<&str>,
+    force: bool,
+    requester: &SetupClient,
+) -> Result<(), RpcError> {
     let Some(expiration) = expiration.filter(|_| !force) else { return Ok(()) };
     Err(RpcError::conflict(format!(
         "a lifecycle rule of the bucket deletes the objects at this target ({expiration}), which \
          would destroy all backups. Limit the rule to noncurrent versions, or choose another \
-         bucket or prefix. If you have just changed the rule, add --force"
+         bucket or prefix. If you have just changed the rule, {} accepts the target anyway",
+        requester.force_option()
     )))
 }
 
 /// The error for a target that does not work.
-fn refusal(error: pontoon_restic::Error, request: &SetupRequest, tried: &Repository) -> RpcError {
+fn refusal(
+    error: pontoon_restic::Error,
+    request: &SetupRequest,
+    requester: &SetupClient,
+    tried: &Repository,
+) -> RpcError {
     let advice = match error.reason {
+        Reason::WrongPassword if requester.is_form => {
+            "; the target already has backups, so enter their password, or choose an empty target"
+        }
+        Reason::Denied if requester.is_form => {
+            "; check the access key ID and the secret access key"
+        }
         Reason::WrongPassword if request.password.is_none() => {
             "; the target already has a repository, so give its password in RESTIC_PASSWORD or with --password-file"
         }
@@ -313,10 +381,21 @@ mod tests {
     #[test]
     fn a_bucket_that_expires_objects_is_refused() {
         let expiration = Some(r#"rule-id="old""#);
-        let refusal = check_expiration(expiration, false).unwrap_err();
+        let client = SetupClient::default();
+        let refusal = check_expiration(expiration, false, &client).unwrap_err();
         assert!(refusal.message.contains(r#"rule-id="old""#), "{}", refusal.message);
-        check_expiration(expiration, true).unwrap();
-        check_expiration(None, false).unwrap();
+        check_expiration(expiration, true, &client).unwrap();
+        check_expiration(None, false, &client).unwrap();
+    }
+
+    #[test]
+    fn backups_stay_off_if_nobody_gets_the_password() {
+        let client = SetupClient::default();
+        client.check_delivery(true).unwrap();
+
+        client.left.cancel();
+        assert_eq!(client.check_delivery(true).unwrap_err().status, 409);
+        client.check_delivery(false).unwrap();
     }
 
     #[test]

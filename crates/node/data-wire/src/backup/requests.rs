@@ -159,6 +159,9 @@ pub struct JobError {
     /// After a pause that was too short: the volumes that nothing but the hooks has written to.
     #[serde(default)]
     pub hook_output: Vec<ClaimName>,
+    /// Whether the job's connection or process ended early, so that another attempt may succeed.
+    #[serde(default)]
+    pub is_interrupted: bool,
     /// What was saved instead: the files after a refused dump, or a dump without its image.
     #[serde(skip)]
     pub fallback: Option<Box<Outcome>>,
@@ -166,7 +169,13 @@ pub struct JobError {
 
 impl JobError {
     pub fn new(kind: FailureKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), hook_output: Vec::new(), fallback: None }
+        let message = message.into();
+        Self { kind, message, hook_output: Vec::new(), is_interrupted: false, fallback: None }
+    }
+
+    /// The connection to a node failed.
+    pub fn interrupted(message: impl Into<String>) -> Self {
+        Self { is_interrupted: true, ..Self::new(FailureKind::Node, message) }
     }
 
     /// A node cannot do something on its own disk.
@@ -184,7 +193,8 @@ impl From<pontoon_restic::Error> for JobError {
             Reason::Invalid | Reason::Crashed | Reason::NotFound => FailureKind::Other,
             _ => FailureKind::Target,
         };
-        Self::new(kind, error.message)
+        let is_interrupted = matches!(error.reason, Reason::Crashed);
+        Self { is_interrupted, ..Self::new(kind, error.message) }
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) fn tsc(workspace: &Workspace, node: &Path, files: &[&str]) -> Result<
     let dir = install(workspace, node)?;
     let mut tsc = with_node(workspace, node, &dir.join("node_modules/.bin/tsc"))?;
     tsc.args(["--noEmit", "--strict", "--allowJs", "--checkJs", "--skipLibCheck"]);
-    tsc.args(["--target", "es2023", "--module", "nodenext", "--moduleDetection", "force"]);
+    tsc.args(["--target", "es2024", "--module", "nodenext", "--moduleDetection", "force"]);
     // tsc also looks for imported packages in these.
     let mut type_roots = dir.join("node_modules/@types").into_os_string();
     type_roots.push(",");

@@ -5,7 +5,7 @@ mod faults;
 mod gate;
 mod hacked_worker;
 mod lost_cluster;
-mod s3;
+pub(super) mod s3;
 
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard};

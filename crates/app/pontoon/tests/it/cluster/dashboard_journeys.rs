@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use super::backups::s3::{self, S3};
 use super::kubectl::box_archive;
 use crate::harness::{require, skip, tests};
 use crate::world::{binary, machines_with_variable};
@@ -35,6 +36,11 @@ fn a_browser_completes_the_journeys() {
         std::fs::write(world.data_dir(name).join("access-exceptions/open-consul-api"), "").unwrap();
     }
     world.form_cluster(&names[..3]);
+    // The server checks the signature of each request.
+    let bucket = S3::beside(&world, "a");
+    node.env("PONTOON_BUCKET", s3::target_at(bucket.address));
+    node.env("PONTOON_BUCKET_KEY_ID", s3::ACCESS_KEY_ID);
+    node.env("PONTOON_BUCKET_KEY", s3::SECRET_ACCESS_KEY);
     // Chromium aborts its requests whenever an address of its network namespace changes, as other
     // tests do on the host. So it runs in that of a machine that is in no cluster.
     node.arg(format!("--net=/proc/{}/ns/net", world.pid("desk"))).arg(script_runner);

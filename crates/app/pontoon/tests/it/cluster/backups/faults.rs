@@ -22,6 +22,7 @@ scenario!(three_managers: set_up => [
     a_full_target_and_a_wrong_password_are_problems,
     a_rehearsal_leaves_the_original_alone,
     the_target_loses_power,
+    a_backup_continues_after_its_daemon_restarts,
     the_node_loses_power,
     the_leader_loses_power,
 ]);
@@ -275,6 +276,17 @@ fn the_target_loses_power(site: &Site) {
     site.gate.open();
     assert_backups_recover(site, "during-the-cut");
     site.assert_repository_is_sound();
+}
+
+fn a_backup_continues_after_its_daemon_restarts(site: &Site) {
+    write(site, "a", "before-the-restart");
+    let restart = || {
+        site.world.kill_daemon("a");
+        site.gate.open();
+    };
+    interrupt_backup(site, restart).expect_ok();
+    assert_eq!(saved(site, "a", "file"), "before-the-restart");
+    site.world.wait_for_nodes("c", 3);
 }
 
 fn the_node_loses_power(site: &Site) {

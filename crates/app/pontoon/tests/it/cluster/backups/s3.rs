@@ -11,15 +11,15 @@ use crate::harness::require;
 use crate::world::{CommandOutput, World, run, wait_until};
 
 pub(super) const BUCKET: &str = "backups";
-pub(super) const ACCESS_KEY_ID: &str = "tester";
-pub(super) const SECRET_ACCESS_KEY: &str = "the-key-of-the-tester";
+pub(crate) const ACCESS_KEY_ID: &str = "tester";
+pub(crate) const SECRET_ACCESS_KEY: &str = "the-key-of-the-tester";
 pub(super) const PASSWORD: &str = "only the tester knows these words";
 
 /// The server's parts. Each has a port for HTTP, and one for gRPC.
 const PARTS: [&str; 4] = ["s3", "master", "volume", "filer"];
 
 /// The server with its files. It is killed when this is dropped.
-pub(super) struct S3 {
+pub(crate) struct S3 {
     pub address: SocketAddr,
     /// Two for each of [`PARTS`]. The server names sockets in `/tmp` after them, so servers at
     /// different addresses cannot have the same ones.
@@ -30,7 +30,7 @@ pub(super) struct S3 {
 
 impl S3 {
     /// Starts a server with an empty bucket.
-    pub(super) fn beside(world: &World, machine: &str) -> Self {
+    pub(crate) fn beside(world: &World, machine: &str) -> Self {
         let [a, b, c, _] = world.address(machine).octets();
         let bind = |_| TcpListener::bind("0.0.0.0:0").unwrap();
         let free: Vec<TcpListener> = (0..2 * PARTS.len()).map(bind).collect();
@@ -156,7 +156,7 @@ impl Drop for S3 {
 }
 
 /// The target, if the server or its gate is reached at this address.
-pub(super) fn target_at(address: SocketAddr) -> String {
+pub(crate) fn target_at(address: SocketAddr) -> String {
     format!("s3:http://{address}/{BUCKET}/cluster")
 }
 
