@@ -45,6 +45,10 @@ fn a_browser_completes_the_journeys() {
     // tests do on the host. So it runs in that of a machine that is in no cluster.
     node.arg(format!("--net=/proc/{}/ns/net", world.pid("desk"))).arg(script_runner);
     node.env("PONTOON_HOST_NETWORK", format!("/proc/{}/ns/net", std::process::id()));
+    // For the OpenID Connect issuer, which the journeys serve on that machine.
+    let issuer = rcgen::generate_simple_self_signed([world.address("desk").to_string()]).unwrap();
+    node.env("PONTOON_ISSUER_CERTIFICATE", issuer.cert.pem());
+    node.env("PONTOON_ISSUER_KEY", issuer.signing_key.serialize_pem());
     world.pontoon("a", &["image", "import", &box_archive(&world), "box:1"]).expect_ok();
     let machine = world.machine_dir("a");
     node.env("PONTOON_BINARY", binary()).env("PONTOON_MACHINES", machine.parent().unwrap());
