@@ -118,7 +118,7 @@ export function setUpBackups(settings, done) {
         password: values.password || undefined, region: values.region || undefined, caCertificate: values.ca || undefined,
       }, report);
       done?.();
-      return warning ? { title: 'Saved, with a warning', view: html`<p>${mark('warning', prose(warning))}</p>` } : 'Saved; a backup has started';
+      return warning ? { title: 'Saved, with a warning', view: html`<p>${prose(warning)}</p>` } : 'Saved; a backup has started';
     },
   };
 }
