@@ -27,6 +27,7 @@ mod login;
 pub mod objects;
 pub mod oidc;
 mod paths;
+mod removal;
 pub mod respond;
 pub mod server;
 pub mod sessions;

@@ -22,6 +22,7 @@ mod deprecated_kinds;
 mod dialect;
 mod discovery;
 mod driver_tokens;
+mod edit;
 mod escalation;
 mod flow_control;
 mod foreign;

@@ -7,6 +7,7 @@ mod cluster;
 mod content;
 mod custom;
 mod documents;
+mod edit;
 mod escalation;
 mod extension_server;
 mod fake_node;

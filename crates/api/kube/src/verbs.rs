@@ -2,6 +2,7 @@
 
 mod connect;
 mod container;
+mod edit;
 mod feed;
 mod log;
 mod node_client;
@@ -23,6 +24,7 @@ use pontoon_model::resource::NODES;
 use pontoon_model::status::Status;
 
 use crate::call::ResourceCall;
+use crate::content;
 
 /// Handles an authorized request. All but reads of one object have a task of their own: they take
 /// far longer than it takes to start one, and a client may send many over its only connection.
@@ -44,6 +46,9 @@ async fn route(call: ResourceCall) -> Result<Response<Body>, Status> {
         (None, "watch") => watch::watch(call).await,
         (None, "create") => write::create(call).await,
         (None | Some("status" | "approval" | "finalize"), "update") => write::update(call).await,
+        (None, "patch") if content::media_type(&call.headers) == crate::edit::CONTENT_TYPE => {
+            edit::edit(call).await
+        }
         (None | Some("status" | "approval"), "patch") => write::patch(call).await,
         (None, "delete") => write::delete(call).await,
         (None, "deletecollection") => write::delete_collection(call).await,

@@ -10,6 +10,7 @@ use crate::disks::Disks;
 use crate::live::Live;
 use crate::objects::Converter;
 use crate::paths::PathsOfNode;
+use crate::removal::RemovalPlans;
 use crate::stacks::StackForms;
 use crate::tunnel::TunnelLinks;
 
@@ -25,6 +26,7 @@ pub(super) fn all(
         Arc::new(Converter::new(manager.objects.clone())),
         Arc::new(Disks::new(manager.view.clone(), manager.dialer.clone())),
         Arc::new(PathsOfNode(manager.dialer.clone())),
+        Arc::new(RemovalPlans(manager.objects.clone())),
         Arc::new(StackForms::new(manager.view.clone())),
         Arc::new(TunnelLinks {
             node: context.membership.node.clone(),

@@ -70,7 +70,7 @@ pub(super) async fn update(mut call: ResourceCall) -> Result<Response<Body>, Sta
 }
 
 /// The server records their events as itself, since the client may not be allowed to.
-async fn foreign_warnings(
+pub(super) async fn foreign_warnings(
     call: &ResourceCall,
     object: &Object,
     options: &WriteOptions,

@@ -5,9 +5,10 @@ mod list;
 
 use anyhow::{Context, bail, ensure};
 use http::Method;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_http::percent::encode;
-use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK};
-use pontoon_model::resource::DEPLOYMENTS;
+use pontoon_model::resource::{INGRESSES, Resource, SERVICES};
+use pontoon_model::service_removal::{self, ServiceObjects};
 use pontoon_model::stack::StackName;
 use serde_json::{Value, json};
 
@@ -39,9 +40,13 @@ pub(super) async fn run(
     }
 }
 
-/// Whether `pontoon service` covers a workload: a service of Swarm or of a stack, or a Deployment.
+/// Whether `pontoon service` covers a workload.
 fn is_service(workload: &Workload) -> bool {
-    workload.resource.kind == DEPLOYMENTS.kind || workload.label(LABEL_DOCKER_SERVICE).is_some()
+    service_removal::is_service(workload.resource, &metadata(&workload.object))
+}
+
+fn metadata(object: &Value) -> ObjectMeta {
+    serde_json::from_value(object["metadata"].clone()).unwrap_or_default()
 }
 
 /// A service that is about to be removed.
@@ -103,11 +108,9 @@ async fn prepare(
 ) -> anyhow::Result<Removal> {
     let target = Target::choose(client, choice, Some(typed)).await?;
     let (namespace, mut is_implied) = (&target.namespace, target.is_implied);
-    let service_path =
-        |name: &str| format!("/api/v1/namespaces/{}/services/{}", encode(namespace), encode(name));
 
     // A Kubernetes Service can be left without its workload.
-    let has_service = find(client, &service_path(&target.name)).await?.is_some();
+    let has_service = find(client, &path_of(SERVICES, namespace, &target.name)).await?.is_some();
     let mut found = Application::find(client, namespace, &target.name).await?;
     if found.is_none() && !has_service {
         found = Application::find_service(client, namespace, &target.name).await?;
@@ -131,15 +134,7 @@ async fn prepare(
     let found = found.filter(|found| !found.is_stack);
     let workload = found.and_then(|mut found| found.workloads.pop()).filter(is_service);
     let own_name = workload.as_ref().map_or(target.name.as_str(), Workload::name);
-    let mut objects = Vec::from_iter(own_ingress(client, namespace, own_name).await?);
-    if find(client, &service_path(own_name)).await?.is_some() {
-        objects.push(("service", service_path(own_name)));
-    }
-    objects.extend(workload.iter().map(|workload| {
-        // By default, the pods of a Job outlive it.
-        (workload.resource.singular, format!("{}?propagationPolicy=Background", workload.path()))
-    }));
-
+    let (objects, is_in_stack) = plan(client, namespace, own_name, workload.as_ref()).await?;
     if objects.is_empty() {
         let is_pod = find(client, &pod_path(namespace, &target.name)).await?.is_some();
         let what = if is_pod { "is a replica; name its service" } else { "not found" };
@@ -149,7 +144,7 @@ async fn prepare(
     Ok(Removal {
         name: workload.as_ref().and_then(Workload::docker_name).unwrap_or(own_name).to_owned(),
         objects,
-        is_in_stack: workload.iter().any(|workload| workload.label(LABEL_DOCKER_STACK).is_some()),
+        is_in_stack,
         is_implied,
     })
 }
@@ -161,29 +156,46 @@ async fn find(client: &DaemonClient, path: &str) -> anyhow::Result<Option<Value>
     }
 }
 
-/// The kind and path of the Ingress with this name, if it belongs to the Deployment.
-async fn own_ingress(
+fn path_of(resource: &Resource, namespace: &str, name: &str) -> String {
+    let root = if resource.group.is_empty() { "api" } else { "apis" };
+    let version = resource.api_version();
+    format!(
+        "/{root}/{version}/namespaces/{}/{}/{}",
+        encode(namespace),
+        resource.plural,
+        encode(name)
+    )
+}
+
+/// The kinds and paths of the objects to delete, and whether a stack will recreate them.
+async fn plan(
     client: &DaemonClient,
     namespace: &str,
     name: &str,
-) -> anyhow::Result<Option<(&'static str, String)>> {
-    let path = format!(
-        "/apis/networking.k8s.io/v1/namespaces/{}/ingresses/{}",
-        encode(namespace),
-        encode(name)
-    );
-    let ingress = find(client, &path).await.with_context(|| format!("read the ingress {name}"))?;
-    let Some(ingress) = ingress else { return Ok(None) };
+    workload: Option<&Workload>,
+) -> anyhow::Result<(Vec<(&'static str, String)>, bool)> {
+    let ingress = find(client, &path_of(INGRESSES, namespace, name)).await;
+    let ingress = ingress.with_context(|| format!("read the ingress {name}"))?;
+    let objects = ServiceObjects {
+        name: name.to_owned(),
+        workload: workload.map(|workload| (workload.resource, metadata(&workload.object))),
+        has_service: find(client, &path_of(SERVICES, namespace, name)).await?.is_some(),
+        ingress: ingress.as_ref().map(metadata),
+    };
 
-    let owner = &ingress["metadata"]["ownerReferences"][0];
-    let is_own = owner["kind"] == "Deployment" && owner["name"] == name;
-    if !is_own {
+    let removal = objects.removal();
+    if removal.keeps_ingress {
         output::note(&format!(
             "the Ingress {name} is kept because it doesn't belong to the service. To remove it, \
              run `kubectl delete ingress {name} --namespace {namespace}`"
         ));
     }
-    Ok(is_own.then_some(("ingress", path)))
+    let paths = removal.resources.iter().map(|resource| {
+        // By default, the pods of a Job outlive it.
+        let path = path_of(resource, namespace, name);
+        (resource.singular, format!("{path}?propagationPolicy=Background"))
+    });
+    Ok((paths.collect(), removal.is_in_stack))
 }
 
 /// Checks that no stack owns the objects with this project label.
