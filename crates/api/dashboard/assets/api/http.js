@@ -17,10 +17,11 @@ const BODY_BYTES_MAX = 32 << 20;
  */
 
 export class Refusal extends Error {
-  /** @param {number} status @param {string} message */
-  constructor(status, message) {
+  /** @param {number} status @param {string} message @param {string} [reason] Tells refusals with one status apart. */
+  constructor(status, message, reason) {
     super(message);
     this.status = status;
+    this.reason = reason;
   }
 }
 
@@ -54,15 +55,17 @@ export async function request(path, options = {}) {
   const response = await fetch(path, { method, headers, body, signal, redirect: 'error', cache: 'no-store' })
     .catch(() => Promise.reject(new Refusal(0, 'The manager isn’t responding.')));
   if (response.ok || accept?.includes(response.status)) return response;
-  throw new Refusal(response.status, messageOf(await response.text()) || `Error ${response.status}`);
+  const { message, reason } = errorOf(await response.text());
+  throw new Refusal(response.status, message || `Error ${response.status}`, reason);
 }
 
-/** @param {string} body A `Status` of Kubernetes in JSON or YAML, or a sentence. */
-function messageOf(body) {
+/** @param {string} body A `Status` of Kubernetes in JSON or YAML, or a sentence. @returns {{message: string, reason?: string}} */
+function errorOf(body) {
   try {
-    return String(JSON.parse(body).message ?? body);
+    const { message, reason } = JSON.parse(body);
+    return { message: String(message ?? body), reason };
   } catch {
-    return (/^message: (.*(\n .*)*)/m.exec(body)?.[1].replace(/^[>|]-?\n/, '') ?? body).trim();
+    return { message: (/^message: (.*(\n .*)*)/m.exec(body)?.[1].replace(/^[>|]-?\n/, '') ?? body).trim() };
   }
 }
 

@@ -10,6 +10,7 @@ import { actionButton } from '../parts/dialog.js';
 import { fullName, kindWord, nameOf } from '../parts/pieces.js';
 import { withPlan } from '../stack/change.js';
 import { changeImage, stackOfApp } from './settings.js';
+import { removeVolumes } from './volume-actions.js';
 
 /** @import { KubeObject } from '../api/kube.js' */
 /** @import { Action } from '../parts/dialog.js' */
@@ -23,7 +24,6 @@ const NAMES_MAX = 100;
 /** @type {Record<string, string>} */
 const CONSEQUENCES = {
   Pod: 'The containers stop. A pod that belongs to an app is replaced.',
-  PersistentVolumeClaim: 'The data is also deleted, unless the storage class retains it. Data in named Docker volumes is kept.',
   ...Object.fromEntries([...SCALABLE, 'DaemonSet', 'Job', 'CronJob'].map((kind) => [kind, 'All pods stop. Services and volumes are kept.'])),
 };
 
@@ -138,6 +138,7 @@ function removeCommand(refs) {
 
 /** @param {Ref[]} refs @param {() => void} [done] @returns {Action} */
 export function remove(refs, done) {
+  if (refs[0].kind === 'PersistentVolumeClaim') return removeVolumes(refs, done);
   const what = refs.length > 1 ? count(refs.length, refs.every((ref) => ref.kind === 'Pod') ? 'pod' : 'app') : nameOf(refs[0]);
   // A second try after an error must not delete what has been made anew.
   const left = new Set(refs);

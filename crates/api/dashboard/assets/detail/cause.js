@@ -11,6 +11,7 @@ import { actionButton } from '../parts/dialog.js';
 import { icon } from '../parts/icons.js';
 import { ago, awaited, failure, fullName, nodeLink, none, prose } from '../parts/pieces.js';
 import { silenceButton } from '../setup/silences.js';
+import { missingVolumes } from '../views/deleted-volumes.js';
 import { undo } from './actions.js';
 import { events } from './events.js';
 import { facts, labelTags, mono, table } from './frame.js';
@@ -31,7 +32,7 @@ export function cause(row) {
   // Channels hear of an app, not of its pods, and of no custom object.
   const isProblem = ['failing', 'warning'].includes(row.state) && !('plural' in row) && !('app' in row);
   const shows = {
-    fit: () => fit(row, pod),
+    fit: () => html`${missingVolumes(pod)}${fit(row, pod)}`,
     log: () => lastLines(pod, evidence),
     image: () => image(row),
     events: () => events(evidence?.pod ? pod : row, true),

@@ -21,7 +21,7 @@ import { facts, labelTags, mono, section, table, tags } from './frame.js';
 import { paths } from './paths.js';
 import { shortPodName } from './pods.js';
 import { maskedParts, stackOfApp } from './settings.js';
-import { backups, copies, neededBy } from './volume.js';
+import { backups, neededBy, snapshots } from './volume.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { KubeObject } from '../api/kube.js' */
@@ -82,16 +82,16 @@ const PARTS = {
       [hostLink(host), mark(host.state, statusOf(host)), mono(routesOf(host).join('\n')), certificate(host)]))),
     facts: [['Apps', links([...new Map(own.flatMap((host) => host.apps ?? []).map((app) => [refText(app), app])).values()])]],
   }),
-  volumes: (volume, object) => ({
+  volumes: (volume) => ({
     first: html`${volume.replicas && section('Replication', table(['Node', 'Role', 'State'], volume.replicas.map(({ node, writer, state, progress }) =>
         [nodeLink(node), writer ? 'writer' : 'mirror', progress === undefined ? state : `${state}, ${progress}%`])))}
-      ${backups(volume)}${copies(volume, object?.metadata.annotations?.['pontoon.io/copies'])}`,
+      ${backups(volume)}${volume.node || volume.replicas ? snapshots(volume) : ''}`,
     facts: [
       ['Node', nodeLink(volume.node)],
       [volume.docker ? 'Used' : 'Size', volume.size && bytes(volume.size)],
+      ['Kind', volume.docker ? 'Named volume' : 'PersistentVolumeClaim'],
       ['Class', volume.class],
       ['Claim', volume.docker ? mono(volume.name) : undefined],
-      ['Copying', mono(object?.metadata.annotations?.['pontoon.io/copies'])],
       ['Volume', mono(volume.volume)],
       ['Used by', links(volume.apps)],
       ['Needed by', neededBy(volume)],

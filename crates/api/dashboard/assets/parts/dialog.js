@@ -17,6 +17,7 @@ import { command, failure, tell } from './pieces.js';
  * @property {(report: (step: string) => void) => Promise<string | Outcome>} run Returns what has happened.
  * @property {string} [verb] Of the dialog's button, if that differs.
  * @property {() => View} [body]
+ * @property {() => boolean} [isBlocked] Whether it can't be confirmed yet. It's called after `body`.
  * @property {boolean} [isDangerous]
  * @property {boolean} [isWide]
  */
@@ -115,7 +116,7 @@ export function ask(action) {
     <footer>${failure(state.error)}<small role="status">${state.step}</small>
       <button type="button" ?autofocus=${action.isDangerous} @click=${close}>${state.step ? 'Hide' : 'Cancel'}</button>
       <button class=${action.isDangerous ? 'danger' : 'primary'} aria-busy=${Boolean(state.isBusy)}
-        ?disabled=${!isWritable()}>${action.verb ?? action.label}</button>
+        ?disabled=${!isWritable() || action.isBlocked?.()}>${action.verb ?? action.label}</button>
     </footer>
   </form>`, action.isWide ? 'wide' : '');
 }

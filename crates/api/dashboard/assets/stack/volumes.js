@@ -3,6 +3,7 @@
 import { isAdministrator } from '../api/admin.js';
 import { may } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
+import { claimsIn } from '../api/volumes.js';
 import { bytes } from '../core/format.js';
 import { html } from '../core/html.js';
 import { linkOpen } from '../core/route.js';
@@ -10,7 +11,7 @@ import { note, rowButtons, section, table } from '../detail/frame.js';
 import { backUpButton, neededBy } from '../detail/volume.js';
 import { backupOf } from '../parts/backups.js';
 import { mark } from '../parts/icons.js';
-import { ago, awaited, nameOf, nodeLink, none, refLink } from '../parts/pieces.js';
+import { ago, awaited, nameOf, nodeLink, none, refLink, statusOf } from '../parts/pieces.js';
 
 /** @import { Lists } from '../api/types.js' */
 
@@ -22,14 +23,14 @@ const volumesOf = (row) => rowsOf('itsVolumes', 'volumes', { of: row, limit: 100
 /** @param {Lists['stacks']} row */
 export function stackVolumes(row) {
   const { rows, asked, error } = volumesOf(row);
-  if (!may('list', { kind: 'PersistentVolumeClaim', namespace: row.namespace, name: '' })) return section('Volumes', note(UNSEEN));
+  if (!may('list', claimsIn(row.namespace))) return section('Volumes', note(UNSEEN));
   if (!rows.length) return asked && !error ? section('Volumes', note('No volumes. Files that your services write are lost when a replica is replaced.')) : awaited(error);
   const measure = rows.every((volume) => volume.docker) ? 'Used' : 'Size';
-  return section('Volumes', table(['Volume', 'Node', measure, 'Needed by', 'Backup', ''], rows.map((volume) => [
-    refLink(volume), nodeLink(volume.node), volume.size === undefined ? none : bytes(volume.size),
+  return section('Volumes', table(['Volume', 'Status', 'Node', measure, 'Needed by', 'Backup', ''], rows.map((volume) => [
+    refLink(volume), mark(volume.state, statusOf(volume)), nodeLink(volume.node), volume.size === undefined ? none : bytes(volume.size),
     neededBy(volume) ?? none, backupOf(volume.backup),
     rowButtons(backUpButton(volume, nameOf(volume)),
-      volume.backup?.at ? html`<a class="button" href=${linkOpen(volume)} aria-label="Backups of ${nameOf(volume)}">Backups</a>` : '')])));
+      html`<a class="button" href=${linkOpen(volume)} aria-label="Restore points of ${nameOf(volume)}">Restore points</a>`)])));
 }
 
 /** For the overview. @param {Lists['stacks']} row */

@@ -27,7 +27,9 @@ export function apps() {
   const sections = SECTIONS.filter((section) => section !== 'stacks' || hasStacks).map((section) => ({
     title: capital(section), link: linkTo(section === 'apps' ? 'apps' : `apps/${section}`), isCurrent: section === list,
   }));
-  const content = list === 'custom' ? lazy('custom', () => import('./custom.js'), (module) => module.custom()) : listing(list);
+  const content = list === 'custom' ? lazy('custom', () => import('./custom.js'), (module) => module.custom())
+    : list === 'volumes' && route.params.deleted ? lazy('deleted volumes', () => import('./deleted-volumes.js'), (module) => module.deletedVolumes())
+      : listing(list);
   return html`${tabs('Lists', sections)}${content}`;
 }
 
@@ -39,7 +41,7 @@ function listing(list) {
   // Nothing stays selected that a filter has hidden.
   /** @type {Map<string, Common>} */
   const selection = keep(`selection ${list} ${namespace} ${query.filter} ${query.state}`, () => new Map());
-  const kind = { pods: 'Pod', apps: 'Deployment' }[/** @type {string} */ (list)];
+  const kind = { pods: 'Pod', apps: 'Deployment', volumes: 'PersistentVolumeClaim' }[/** @type {string} */ (list)];
   const isSelectable = kind && may('delete', { kind, namespace: namespace ?? '', name: '' });
   /** @type {Rows<Common>} */
   let result = whole([]);
@@ -52,7 +54,8 @@ function listing(list) {
     empty: () => (isFiltered() ? noMatch() : lazy('teach', () => import('./teach.js'), (module) => module.teach(list))),
   });
   const internal = hasInternal ? toggle('Show system resources', Boolean(query.internal), (isOn) => set({ internal: isOn ? '1' : '' })) : '';
-  return html`${toolbar(list, result, selection.size ? selected(selection) : internal)}${rows}`;
+  const deleted = list === 'volumes' ? html`<a class="button" href=${linkTo('apps/volumes', { deleted: '1' })}>Deleted volumes</a>` : '';
+  return html`${toolbar(list, result, selection.size ? selected(selection) : internal || deleted)}${rows}`;
 }
 
 /** @param {Map<string, Common>} selection */

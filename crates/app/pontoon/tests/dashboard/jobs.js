@@ -131,10 +131,11 @@ async function backUpAndRestore(page) {
   await find(page, 'notes_data', 'Volume');
   // The oldest: the round that the setup has begun may come to the volume late.
   await press(button(page, /^Restore /).last());
-  await sees(dialog(page), 'This replaces all data in notes_data');
+  await sees(dialog(page), 'This replaces the data of notes_data with the backup');
   await audit(page, 'the restore');
-  await submit(page, 'Restore');
-  await sees(details(page), /Snapshots\s*No snapshots.*Replaced data/s);
+  await press(button(dialog(page), 'Restore'));
+  await submit(page, 'Done');
+  await sees(details(page), /No snapshots yet.*Replaced data/s);
   await inAShell(page, 'cat /data/a', /^first/);
 }
 

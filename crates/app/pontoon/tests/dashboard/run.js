@@ -20,6 +20,7 @@ import * as safety from './safety.js';
 import * as stacks from './stacks.js';
 import * as traffic from './traffic.js';
 import * as views from './views.js';
+import * as volumes from './volumes.js';
 import * as work from './work.js';
 
 const [MAIN, OTHER] = [true, false];
@@ -63,6 +64,8 @@ const JOURNEYS = [
   [stacks.aDestructiveChangeNeedsConsent, MAIN],
   [aDatabaseIsAddedAndRemoved, MAIN],
   [stacks.aTeamDeploysInItsNamespace, MAIN],
+  [volumes.aTeamRestoresAndUndeletesItsVolume, MAIN],
+  [volumes.namedVolumesAreDeletedTogether, MAIN],
   [stacks.aCatalogIsSearched, OTHER],
   [stacks.anImageBecomesAStack, OTHER],
   [stacks.aBuildFromGitIsWatched, OTHER],
