@@ -14,6 +14,7 @@ use pontoon_admin_types::services::traffic::{
 };
 use pontoon_cluster::rpc::{RpcError, json};
 use pontoon_http::{Body, UrlQuery};
+use pontoon_index::downtime::planned_downtime;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::settings::INGRESS_ACCESS_LOG;
 use pontoon_model::stack::StackName;
@@ -62,8 +63,11 @@ async fn report(caller: Caller<'_>, query: &UrlQuery) -> Result<TrafficReport, R
     };
     let _turn = caller.take_turn("traffic queries", USER_QUERIES_MAX)?;
     let (nodes, down) = nodes(caller);
-    let mut report =
-        ClusterStats::collect(&caller.manager.dialer, &nodes, &query).await.into_report();
+    let stats = ClusterStats::collect(&caller.manager.dialer, &nodes, &query).await;
+    let namespace = parameters.namespace()?;
+    let stack = parameters.text("stack").map(|name| StackName::new(namespace, name));
+    let downtime = stack.map(|stack| planned_downtime(&caller.manager.view.read(), &stack));
+    let mut report = stats.into_report(&downtime.unwrap_or_default());
     report.missing_nodes.extend(down);
     Ok(report)
 }
@@ -83,7 +87,8 @@ async fn summary(caller: Caller<'_>, query: &UrlQuery) -> Result<TrafficSummary,
     let _turn = caller.take_turn("traffic queries", USER_QUERIES_MAX)?;
     let (nodes, down) = nodes(caller);
     let stats = ClusterStats::collect(&caller.manager.dialer, &nodes, &query).await;
-    let mut summary = stats.into_summary(&caller.manager.view.read());
+    let cache = caller.manager.view.read();
+    let mut summary = stats.into_summary(&cache, |stack| planned_downtime(&cache, stack));
     summary.missing_nodes.extend(down);
     Ok(summary)
 }

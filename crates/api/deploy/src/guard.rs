@@ -13,6 +13,7 @@ mod plan;
 mod previews;
 mod restore;
 mod retained;
+mod rollback;
 mod rules;
 mod semantics;
 

@@ -89,9 +89,13 @@ impl Cause {
     }
 }
 
+/// As the dashboard shows it.
 impl Serialize for Cause {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.sentence())
+        serializer.serialize_str(&match self {
+            Self::App(cause) => cut(&cause.dashboard_sentence()),
+            _ => self.sentence(),
+        })
     }
 }
 

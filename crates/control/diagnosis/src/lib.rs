@@ -23,6 +23,7 @@ pub mod node;
 pub mod paths;
 pub mod pod;
 pub mod pod_reason;
+mod printed;
 pub mod routes;
 pub mod service;
 mod sight;

@@ -11,6 +11,7 @@ use pontoon_stack_types::{LoginState, ServerRestart, Stack, UpdateFailure};
 
 use crate::cause::{AppCause, Cause};
 use crate::finding::{Finding, Show, State};
+use crate::printed::error_line;
 
 /// A longer command would be cut off with its sentence, and then grant something else.
 const GRANTS_BYTES_MAX: usize = 600;
@@ -23,8 +24,7 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
         finding.remark("not deployed").since(since.map(Timestamp::as_second)).read_from(STACKS)
     };
     let finding = |what: String, why: &str, since: Option<Timestamp>| {
-        let why = why.lines().next().unwrap_or_default().trim_end_matches(", after printing:");
-        warning(AppCause::NotDeployed { stack: name.clone(), what, why: why.to_owned() }, since)
+        warning(not_deployed(&name, what, why), since)
     };
 
     let mut all = Vec::new();
@@ -89,6 +89,15 @@ pub fn findings(stack: &Stack) -> Vec<Finding> {
         all.push(lasting(AppCause::StaleIndexes(stale.join(". "))));
     }
     all
+}
+
+fn not_deployed(stack: &str, what: String, cause: &str) -> AppCause {
+    let first = cause.lines().next().unwrap_or_default();
+    let (why, printed) = match first.strip_suffix(", after printing:") {
+        Some(why) => (why, error_line(cause)),
+        None => (first, None),
+    };
+    AppCause::NotDeployed { stack: stack.to_owned(), what, why: why.to_owned(), printed }
 }
 
 /// The servers whose indexes have another sort order than their image, each with a description.
@@ -274,6 +283,22 @@ mod tests {
     use pontoon_stack_types::{ServerStatus, UpdateStatus};
 
     use super::*;
+
+    #[test]
+    fn the_apps_error_leads_in_the_dashboard_and_stays_out_of_alerts() {
+        let mut stack = Stack::default();
+        stack.metadata.name = Some("blog".to_owned());
+        stack.status.latest = 2;
+        stack.status.phase = Some(DeploymentPhase::Failed);
+        stack.status.cause = "web failed, after printing:\n  ImportError: no flask".to_owned();
+
+        let Cause::App(cause) = &findings(&stack)[0].cause else { panic!("another cause") };
+
+        let shown = "ImportError: no flask (deployment 2 has failed: web failed)";
+        assert_eq!(cause.dashboard_sentence(), shown);
+        let sent = "Deployment 2 has failed: web failed. See `pontoon stack logs blog`";
+        assert_eq!(findings(&stack)[0].cause.sentence(), sent);
+    }
 
     #[test]
     fn one_restarted_database_does_not_hide_another() {

@@ -6,6 +6,7 @@ pub mod backups;
 pub mod custom;
 mod demand;
 pub mod deployment;
+pub mod downtime;
 pub mod feed;
 pub mod fields;
 pub mod host_errors;

@@ -32,6 +32,12 @@ pub struct Release {
     /// When it succeeded, unless it only scaled, restarted or switched maintenance mode.
     #[serde(skip)]
     pub(crate) shipped_at: Option<i64>,
+    /// When it succeeded, whatever it did.
+    #[serde(skip)]
+    pub(crate) succeeded_at: Option<i64>,
+    /// Whether the stack was stopped or in maintenance mode.
+    #[serde(skip)]
+    pub(crate) closes_sites: bool,
     /// Whether it ran the app: it wasn't stopped, and had more than databases.
     #[serde(skip)]
     pub(crate) runs_app: bool,
@@ -99,8 +105,8 @@ impl Release {
         let Stored { spec: Spec { user, rollback_to, version }, status } =
             stored.unwrap_or_default();
         let Version { commit, message, origin, builds, controls, stopped, files, app } = version;
-        let is_shipped =
-            status.phase == DeploymentPhase::Succeeded && controls.adjustment.is_none();
+        let has_succeeded = status.phase == DeploymentPhase::Succeeded;
+        let succeeded_at = status.finished_at.filter(|_| has_succeeded).map(Timestamp::as_second);
         let version = StackVersion { commit, message, origin, ..StackVersion::default() };
 
         Some(Self {
@@ -109,7 +115,9 @@ impl Release {
             user: cut_at(&user, TEXT_MAX),
             commit: Commit::of(&version),
             builds: builds.into_values().map(|build| build.image).collect(),
-            shipped_at: status.finished_at.filter(|_| is_shipped).map(Timestamp::as_second),
+            shipped_at: succeeded_at.filter(|_| controls.adjustment.is_none()),
+            succeeded_at,
+            closes_sites: stopped || controls.maintenance,
             runs_app: !stopped && (files.is_some() || app.is_some()),
             rollback_to,
         })

@@ -2,6 +2,7 @@
 //! and the grants that they need, and finds what follows from the history.
 
 pub(crate) mod apps;
+pub(crate) mod attempt;
 pub(crate) mod checkout;
 pub(crate) mod controls;
 pub(crate) mod databases;

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use jiff::Timestamp;
 use pontoon_admin_types::services::traffic::{
@@ -10,6 +11,7 @@ use pontoon_admin_types::services::traffic::{
 };
 use pontoon_cache::Cache;
 use pontoon_cluster::dialer::NodeDialer;
+use pontoon_model::stack::StackName;
 use pontoon_route_stats::history::OTHER;
 use pontoon_route_stats::query::{Stats, StatsQuery, Window};
 use pontoon_route_stats::tally::Tally;
@@ -44,11 +46,12 @@ impl ClusterStats {
         Self { window: query.window, by_ingress, missing_nodes }
     }
 
+    /// Errors in the seconds of `downtime` were planned, so they make no route a failing one.
     #[must_use]
-    pub fn into_report(self) -> TrafficReport {
+    pub fn into_report(self, downtime: &[Range<i64>]) -> TrafficReport {
         let mut sum = Stats::default();
         self.by_ingress.into_values().for_each(|stats| sum.add(stats));
-        let mut routes = worst_first(&sum);
+        let mut routes = worst_first(&sum, unplanned_errors(self.window, &sum, downtime));
         let omitted_routes = routes.len().saturating_sub(ROUTES_MAX);
         routes.truncate(ROUTES_MAX);
         TrafficReport {
@@ -62,7 +65,11 @@ impl ClusterStats {
 
     /// Groups the Ingresses by stack. The query must have been per Ingress.
     #[must_use]
-    pub fn into_summary(self, cache: &Cache) -> TrafficSummary {
+    pub fn into_summary(
+        self,
+        cache: &Cache,
+        downtime_of: impl Fn(&StackName) -> Vec<Range<i64>>,
+    ) -> TrafficSummary {
         let mut by_app = BTreeMap::<_, Stats>::new();
         for (ingress, stats) in self.by_ingress {
             let Some((namespace, name)) = ingress.split_once('/') else { continue };
@@ -74,15 +81,31 @@ impl ClusterStats {
             by_app.entry(app).or_default().add(stats);
         }
         let apps = by_app.into_iter().map(|((namespace, name, is_stack), stats)| {
+            let downtime = match is_stack && overall(&stats).server_errors > 0 {
+                true => downtime_of(&StackName::new(&namespace, &name)),
+                false => Vec::new(),
+            };
             let (stack, ingress) = if is_stack { (Some(name), None) } else { (None, Some(name)) };
-            AppTraffic { namespace, stack, ingress, ..app_traffic(self.window, &stats) }
+            AppTraffic { namespace, stack, ingress, ..app_traffic(self.window, &stats, &downtime) }
         });
         TrafficSummary { apps: apps.collect(), missing_nodes: self.missing_nodes }
     }
 }
 
-fn app_traffic(window: Window, stats: &Stats) -> AppTraffic {
-    let routes = worst_first(stats);
+/// The server errors in the steps that no downtime touches. Routes have no steps, so this is the
+/// most unplanned errors that any of them can have.
+fn unplanned_errors(window: Window, stats: &Stats, downtime: &[Range<i64>]) -> u64 {
+    let step = i64::from(window.step_seconds());
+    let is_planned = |index: u16| {
+        let start = window.start_second() + i64::from(index) * step;
+        downtime.iter().any(|period| period.start < start + step && start <= period.end)
+    };
+    let unplanned = stats.steps.iter().filter(|(index, _)| !is_planned(**index));
+    unplanned.map(|(_, tally)| tally.server_errors).sum()
+}
+
+fn app_traffic(window: Window, stats: &Stats, downtime: &[Range<i64>]) -> AppTraffic {
+    let routes = worst_first(stats, unplanned_errors(window, stats, downtime));
     let slowest = routes.iter().max_by_key(|route| p95_micros(route));
     AppTraffic {
         totals: overall(stats),
@@ -125,10 +148,11 @@ fn p95_micros(route: &RouteTraffic) -> u64 {
 }
 
 /// Failing routes by their errors, then slow routes by their latency, then the rest by requests.
-fn worst_first(stats: &Stats) -> Vec<RouteTraffic> {
+fn worst_first(stats: &Stats, errors_max: u64) -> Vec<RouteTraffic> {
     let mut routes = Vec::new();
     for (host, paths) in &stats.routes {
-        routes.extend(paths.iter().map(|(path, tally)| route(host, path, totals(tally))));
+        routes
+            .extend(paths.iter().map(|(path, tally)| route(host, path, totals(tally), errors_max)));
     }
     routes.sort_by_key(|route| {
         let errors = route.is_failing.then_some(route.totals.server_errors);
@@ -138,8 +162,8 @@ fn worst_first(stats: &Stats) -> Vec<RouteTraffic> {
     routes
 }
 
-fn route(host: &str, path: &str, totals: TrafficTotals) -> RouteTraffic {
-    let errors = totals.server_errors;
+fn route(host: &str, path: &str, totals: TrafficTotals, errors_max: u64) -> RouteTraffic {
+    let errors = totals.server_errors.min(errors_max);
     RouteTraffic {
         host: host.to_owned(),
         path: if path == OTHER { OTHER_PATHS } else { path }.to_owned(),
@@ -177,7 +201,8 @@ mod tests {
     fn failing_and_slow_routes_come_first() {
         let window = Window::covering(6_000, 120, 100);
         let by_ingress = [(String::new(), shop())].into();
-        let report = ClusterStats { window, by_ingress, missing_nodes: Vec::new() }.into_report();
+        let report =
+            ClusterStats { window, by_ingress, missing_nodes: Vec::new() }.into_report(&[]);
         let paths = Vec::from_iter(report.routes.iter().map(|route| route.path.as_str()));
         assert_eq!(paths, ["/checkout", "/report", "/search", "/", "/about", "(other)"]);
         assert_eq!(report.routes[2].totals.p95_ms, Some(1_200.0));
@@ -189,10 +214,22 @@ mod tests {
     #[test]
     fn an_app_names_a_failing_route_only_if_it_has_one() {
         let window = Window::covering(6_000, 120, 30);
-        let app = app_traffic(window, &shop());
+        let app = app_traffic(window, &shop(), &[]);
         assert_eq!(app.failing_route.unwrap().path, "/checkout");
         assert_eq!(app.slowest_route.unwrap().path, "/report");
         let healthy = stats(0, &[("/", 200, 5, 99), ("/", 500, 5, 1)]);
-        assert_eq!(app_traffic(window, &healthy).failing_route, None);
+        assert_eq!(app_traffic(window, &healthy, &[]).failing_route, None);
+    }
+
+    #[test]
+    fn visits_to_a_stopped_stack_make_no_route_fail() {
+        let window = Window::covering(6_000, 120, 30);
+        let downtime = [5_000..5_100, 5_890..5_910];
+        let mut all = stats(0, &[("/", 200, 5, 100), ("/", 503, 1, 50)]);
+        assert!(app_traffic(window, &all, &[]).failing_route.is_some());
+        assert_eq!(app_traffic(window, &all, &downtime).failing_route, None);
+
+        all.add(stats(2, &[("/checkout", 500, 9, 3)]));
+        assert_eq!(app_traffic(window, &all, &downtime).failing_route.unwrap().path, "/checkout");
     }
 }

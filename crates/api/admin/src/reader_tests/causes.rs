@@ -101,7 +101,7 @@ fn of_apps() -> impl Iterator<Item = AppCause> {
         AppCause::JobFailed(text()),
         AppCause::LastJobFailed(text()),
         AppCause::AutoscalerFailed(text()),
-        AppCause::NotDeployed { stack: text(), what: text(), why: text() },
+        AppCause::NotDeployed { stack: text(), what: text(), why: text(), printed: None },
         AppCause::NotUpdated { what: text(), why: text(), advice: text() },
         AppCause::AwaitsApproval { commit: text(), command: text() },
         AppCause::Drifted { stack: text(), differences: text() },

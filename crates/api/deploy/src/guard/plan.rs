@@ -13,8 +13,8 @@ use pontoon_stacks::{
 };
 use serde_json::json;
 
-use super::StackGuard;
 use super::images::PlanKey;
+use super::{StackGuard, rollback};
 
 pub(super) fn take_annotation(stack: &mut Stack, name: &str) -> Option<String> {
     stack.metadata.annotations.as_mut()?.remove(name)
@@ -93,7 +93,11 @@ impl StackGuard {
 
         let host = self.host.get().filter(|_| is_dry_run).and_then(std::sync::Weak::upgrade);
         let planner = Planner { reader: &self.reader, stack: new, history };
-        match (planner.plan(host.as_deref()).await, is_dry_run) {
+        let mut forecast = planner.plan(host.as_deref()).await;
+        if let (Ok(Forecast { plan, .. }), Some(old)) = (&mut forecast, old) {
+            rollback::explain(&old.spec, &new.spec, history, plan);
+        }
+        match (forecast, is_dry_run) {
             (Ok(Forecast { mut plan, digests }), true) => {
                 let before = old.map(|old| old.spec.granted()).unwrap_or_default();
                 plan.grants = grant::texts(&(&new.spec.granted() - &before));

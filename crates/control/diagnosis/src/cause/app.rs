@@ -1,6 +1,11 @@
 //! The causes that a workload has apart from those of its pods.
 
+use pontoon_model::text::cut_at;
+
 use crate::words::{clause, sentence};
+
+/// Leaves room in a sentence for the advice that follows a cause.
+const WHY_MAX: usize = 700;
 
 /// An unnamed text is the message of a controller.
 #[derive(Clone, Debug, PartialEq, Eq, strum::EnumCount)]
@@ -31,6 +36,9 @@ pub enum AppCause {
         stack: String,
         what: String,
         why: String,
+        /// The app's own error, if it has printed one. Alerts only have logs if a channel asks for
+        /// them, so this is only for the dashboard.
+        printed: Option<String>,
     },
     /// A scheduled image update has failed, or was skipped.
     NotUpdated {
@@ -59,6 +67,18 @@ pub enum AppCause {
 }
 
 impl AppCause {
+    /// The dashboard links to a deployment's log, so it needs no command for that. Its rows are
+    /// short, so the app's own error comes first.
+    pub(crate) fn dashboard_sentence(&self) -> String {
+        match self {
+            Self::NotDeployed { what, why, printed: Some(line), .. } => {
+                format!("{line} ({}: {})", clause(what), clause(why))
+            }
+            Self::NotDeployed { what, why, .. } => format!("{what}: {}", clause(why)),
+            _ => self.sentence(),
+        }
+    }
+
     pub(super) fn sentence(&self) -> String {
         let noun = |is_of_swarm: &bool| if *is_of_swarm { "tasks" } else { "pods" };
         match self {
@@ -79,8 +99,9 @@ impl AppCause {
             Self::RepositoryUnreadable(why) => {
                 format!("The repository cannot be read: {}", clause(why))
             }
-            Self::NotDeployed { stack, what, why } => {
-                format!("{what} (see `pontoon stack logs {stack}`): {}", clause(why))
+            Self::NotDeployed { stack, what, why, .. } => {
+                let why = clause(&cut_at(why, WHY_MAX));
+                format!("{what}: {why}. See `pontoon stack logs {stack}`")
             }
             // A long cause is cut, so the advice comes first.
             Self::NotUpdated { what, why, advice } => {

@@ -18,6 +18,7 @@ use pontoon_stack_types::Stack;
 
 use super::context::{Context, Rows};
 use super::routes;
+use crate::downtime::planned_downtime;
 use crate::fields::{Certificate, Fields, HostFields, Ref};
 use crate::host_errors::Errors;
 use crate::row::{List, Row, id_of};
@@ -25,6 +26,8 @@ use crate::words::{ITEMS_MAX, items};
 
 /// The most hosts of one Ingress that have a row.
 pub(crate) const HOSTS_MAX: usize = 200;
+/// The counters of a host date a request by the start of its step, which is at most this long.
+const STEP_SECONDS: i64 = 60;
 
 pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
     let object = entry.get::<Ingress>()?;
@@ -41,7 +44,7 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
             (true, None) => ("HTTP", served()),
             (true, Some(_)) => ("HTTPS", served()),
         };
-        findings.extend(of_requests(context, key, &summary).filter(|_| !is_stopped));
+        findings.extend(of_requests(context, key, entry, &summary).filter(|_| !is_stopped));
         if is_served && !is_stopped && !findings.iter().any(lacks_replicas) {
             // Visitors notice this, so it goes before other warnings.
             findings.splice(..0, of_routes(context, key, entry, &summary));
@@ -107,12 +110,24 @@ fn fields(context: &Context, key: &Key, summary: &HostSummary) -> HostFields {
     }
 }
 
-fn of_requests(context: &Context, key: &Key, summary: &HostSummary) -> Option<Finding> {
+fn of_requests(
+    context: &Context,
+    key: &Key,
+    entry: &CachedObject,
+    summary: &HostSummary,
+) -> Option<Finding> {
     let Context { cache, paths, host_errors, .. } = context;
     let Errors { percent, since, last } = *host_errors.get(&(key.clone(), summary.host.clone()))?;
     let finding = host::server_errors(cache, key.namespace(), &summary.host, percent, since);
     if matches!(finding.cause, Cause::Host(HostCause::ServerErrors { closed: Some(_), .. })) {
         return Some(finding);
+    }
+
+    // After a start, the latest requests may still be those to the stopped stack.
+    let stack = stack_of(cache, entry).and_then(|stack| stack.get::<Stack>());
+    let downtime = stack.map(|stack| planned_downtime(cache, &stack.full_name()));
+    if downtime.iter().flatten().any(|it| it.start - STEP_SECONDS < last && last <= it.end) {
+        return None;
     }
 
     if let Some(problem) = paths.cutting_off(cache, summary) {

@@ -5,6 +5,7 @@ mod databases;
 mod sites;
 mod takeover;
 mod volumes;
+mod withdrawal;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,6 +137,9 @@ impl Run<'_> {
                     .unwrap_or(DeploymentPhase::Failed),
                 _ => return Ok(()),
             };
+            if next == DeploymentPhase::RolledBack {
+                Box::pin(self.withdraw_settings()).await;
+            }
 
             self.status.send_modify(|status| {
                 (status.phase, status.finished_at) = (next, next.is_final().then(Timestamp::now));

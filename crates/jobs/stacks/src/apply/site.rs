@@ -49,7 +49,7 @@ pub(crate) struct RunningService {
     uid: String,
     pub routes: Vec<LabelRoute>,
     /// The routes that its workload has now, which differ from `routes` before the rollout.
-    deployed_routes: Vec<LabelRoute>,
+    pub deployed_routes: Vec<LabelRoute>,
     /// The TCP ports that are open on all nodes.
     pub ports: Vec<u16>,
     replicas: Vec<Replica>,

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_model::stack::{ANNOTATION_CHANGED_BY, DeploymentPhase, LABEL_STACK};
+use pontoon_stack_types::failure::running_instead;
 pub(crate) use pontoon_stack_types::rollback::current;
 use pontoon_stack_types::rollback::{current_release, has_same_source, rollback_target};
 use pontoon_stack_types::{DeploymentSpec, Stack, StackDeployment, StackVersion, deployment_name};
@@ -73,7 +74,9 @@ pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDe
             && spec.version.is_equivalent(&last.spec.version)
             && last.status.phase != DeploymentPhase::Superseded
     };
-    if !spec.version.is_deployable() || last.is_some_and(is_done) {
+    // The leader may have taken the settings of a failed deployment out of the stack.
+    let has_failed = running_instead(spec, history).is_some();
+    if !spec.version.is_deployable() || last.is_some_and(is_done) || has_failed {
         return None;
     }
 
@@ -150,7 +153,7 @@ pub(crate) fn partition(
 
 #[cfg(test)]
 mod tests {
-    use pontoon_stack_types::{Adjustment, ServiceImage};
+    use pontoon_stack_types::{Adjustment, ImageRequest, ServiceImage};
 
     use super::*;
 
@@ -231,6 +234,18 @@ mod tests {
 
         stack.spec.version = version('a');
         assert_eq!(next(&stack, &history).unwrap().spec.rollback_to, Some(1));
+    }
+
+    #[test]
+    fn taking_back_a_failed_variable_starts_no_deployment() {
+        let mut history = history("aA");
+        history[1].spec.version.variables.insert("MODE".to_owned(), "bad".to_owned());
+        history[1].spec.images = Some(ImageRequest::keep(""));
+        let mut stack = stack('a');
+        assert_eq!(next(&stack, &history), None);
+
+        stack.spec.version.variables.insert("MODE".to_owned(), "good".to_owned());
+        assert!(next(&stack, &history).is_some());
     }
 
     #[test]

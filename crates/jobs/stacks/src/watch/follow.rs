@@ -16,7 +16,6 @@ use jiff::Timestamp;
 use pontoon_backoff::Schedule;
 use pontoon_compose::{ProjectOptions, has_compose_file};
 use pontoon_git::GitCommit;
-use pontoon_image::Digest;
 use pontoon_model::grant;
 use pontoon_model::stack::StackName;
 use pontoon_model::stack_git::project_name;
@@ -35,6 +34,7 @@ use self::publish::Publication;
 use self::requester::RequesterLogins;
 use self::setback::Setback;
 use crate::apply::handle::StackHandle;
+use crate::read::attempt::attempt;
 use crate::read::history;
 use crate::read::source::development::ignore_development_file;
 use crate::read::source::{Source, SourceBuilder};
@@ -114,16 +114,6 @@ async fn follow(handle: &StackHandle, git: &GitSource) {
 
 fn is_answered(stack: &Stack, git: &GitSource) -> bool {
     stack.status.git.as_ref().is_some_and(|status| status.request == git.request)
-}
-
-/// What tells the attempts to deploy a commit apart. One that has failed is repeated when the
-/// stack's settings change. One that has succeeded is not, so that a rollback lasts.
-fn attempt(git: &GitSource, commit: &str, failed_with: Option<&StackVersion>) -> String {
-    let settings =
-        failed_with.map(|version| json!([version.variables, version.domains, version.app]));
-    let source = GitSource { secret_name: String::new(), poll_seconds: None, ..git.clone() };
-    let key = json!([source, commit, settings]);
-    Digest::of(key.to_string().as_bytes()).short()
 }
 
 /// Deploys the newest commit, unless it has had its attempt. Attempts have failed since `began`.

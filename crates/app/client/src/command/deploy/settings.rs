@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use pontoon_build_wire::wire_path;
+use pontoon_stack_types::failure::discard_sizes;
 use pontoon_stack_types::requests::ProjectChoice;
 use pontoon_stack_types::{AppProcesses, AppSettings, GitSource, StackVersion};
 
@@ -126,27 +127,24 @@ pub(super) fn update_version(version: &mut StackVersion, options: &DeployOptions
     update_app(&mut version.app, options);
 }
 
-/// As with `scale`, a replica count or a limit only stays if its deployment has succeeded.
+/// Warns of each discarded option that this deploy doesn't set again.
 pub(super) fn discard_failed_sizes(
     failed: &mut StackVersion,
     running: &StackVersion,
     options: &DeployOptions,
 ) {
     let Some((app, running)) = failed.app.as_mut().zip(running.app.as_ref()) else { return };
-    let (given, limits) = (&options.app, &running.limits);
-    for (option, differs, is_given) in [
-        ("replicas", app.replicas != running.replicas, given.replicas.is_some()),
-        ("memory", app.limits.memory != limits.memory, given.memory.is_some()),
-        ("cpus", app.limits.cpus != limits.cpus, given.cpus.is_some()),
-    ] {
-        if differs && !is_given {
-            output::note(&format!(
-                "warning: --{option} of the last deploy wasn't saved, because that deploy failed"
-            ));
-        }
+    let given = &options.app;
+    let is_given = |option: &str| match option {
+        "replicas" => given.replicas.is_some(),
+        "memory" => given.memory.is_some(),
+        _ => given.cpus.is_some(),
+    };
+    for option in discard_sizes(app, running).into_iter().filter(|option| !is_given(option)) {
+        output::note(&format!(
+            "warning: --{option} of the last deploy wasn't saved, because that deploy failed"
+        ));
     }
-    app.replicas = running.replicas;
-    app.limits.clone_from(limits);
 }
 
 /// Gives a project the files and profiles of the earlier version, unless an option or a variable of

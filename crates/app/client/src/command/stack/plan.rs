@@ -216,7 +216,8 @@ pub(super) fn describe(stack: &str, plan: &DeploymentPlan) -> String {
     let widths = detailed.map(|change| shown_name(stack, change).chars().count());
     let width = widths.filter(|width| *width <= NAME_WIDTH_MAX).max().unwrap_or(0);
     let share_line = |a: &PlannedChange, b: &PlannedChange| {
-        a.kind == PlannedKind::Variable && (a.kind, a.action) == (b.kind, b.action)
+        a.kind == PlannedKind::Variable
+            && (a.kind, a.action, &a.detail) == (b.kind, b.action, &b.detail)
     };
     for group in plan.changes.chunk_by(share_line) {
         let PlannedChange { action, kind, detail, gap, .. } = &group[0];

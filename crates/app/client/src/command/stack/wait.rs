@@ -493,12 +493,9 @@ async fn report_with(
         DeploymentPhase::RolledBack if is_stopped(client).await => {
             "The stack is still stopped.".to_owned()
         }
-        DeploymentPhase::RolledBack if changes_variables(&deployment) => format!(
-            "The previous version is running, but your next deploy will still use the new \
-             environment variables. Fix them with `pontoon env`, or discard them with `pontoon \
-             rollback {} --exact`.",
-            client.argument()
-        ),
+        DeploymentPhase::RolledBack if changes_variables(&deployment) => {
+            variables_advice(client, &deployment).await
+        }
         DeploymentPhase::RolledBack => "The previous version is running.".to_owned(),
         _ if deployment.is_adjustment() => {
             format!("To find the cause, run `pontoon logs {}`.", client.argument())
@@ -506,6 +503,23 @@ async fn report_with(
         _ => failure_advice(status.takeover, &client.argument()),
     };
     bail!("deployment {number} of {name} failed: {}\n{outcome}", status.cause)
+}
+
+/// Says whether the stack still has the variables of a deployment that was rolled back.
+async fn variables_advice(client: StackClient<'_>, failed: &StackDeployment) -> String {
+    let is_withdrawn = |stack: Stack| {
+        stack.spec.request == failed.spec.request
+            && stack.spec.version.variables != failed.spec.version.variables
+    };
+    if client.get().await.is_ok_and(is_withdrawn) {
+        return "The previous version is running with its environment variables.".to_owned();
+    }
+    format!(
+        "The previous version is running, but your next deploy will still use the new environment \
+         variables. Change them with `pontoon deploy --env`, or discard them with `pontoon \
+         rollback {} --exact`.",
+        client.argument()
+    )
 }
 
 /// What runs after a deployment has failed without a rollback, and what to do.

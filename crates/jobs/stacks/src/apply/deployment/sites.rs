@@ -69,7 +69,10 @@ impl Run<'_> {
     }
 
     pub(super) fn urls(&self, service: &RunningService) -> Vec<String> {
-        let sites = service.routes.iter().map(|route| {
+        // A stopped stack keeps its domains, although nothing checks them.
+        let is_stopped = self.deployment.spec.version.stopped;
+        let routes = if is_stopped { &service.deployed_routes } else { &service.routes };
+        let sites = routes.iter().map(|route| {
             let scheme = if route.scheme == Scheme::Http { "http" } else { "https" };
             format!("{scheme}://{}{}", route.host, route.path.trim_end_matches('/'))
         });

@@ -129,6 +129,15 @@ fn a_deployment_that_would_wait_for_a_lost_node_is_refused() {
 }
 
 #[test]
+fn a_variable_that_stays_saved_is_not_said_to_be_removed() {
+    let [old, new] = ["web: {image: a, environment: [A]}", "web: {image: a}"].map(|services| {
+        StackVersion { variables: [("A".to_owned(), "1".to_owned())].into(), ..version(services) }
+    });
+    let lines = lines(&plan(&old, &new));
+    assert!(lines.ends_with("; Change A stays saved, but a service no longer gets it"), "{lines}");
+}
+
+#[test]
 fn it_has_the_names_of_variables_without_their_values() {
     let [old, new] = ["A=hush\nB=hush\nSAME=hush", "B=hush2\nC=hush\nSAME=hush"].map(|text| {
         let mut version = version("web: {image: a, env_file: live.env}");

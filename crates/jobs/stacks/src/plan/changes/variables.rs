@@ -7,7 +7,7 @@ use pontoon_cache::{Cache, Key};
 use pontoon_compose::DesiredStack;
 use pontoon_docker_types::app::AppService;
 use pontoon_model::resource::SECRETS;
-use pontoon_stack_types::plan::{PlannedChange, PlannedKind};
+use pontoon_stack_types::plan::{PlannedAction, PlannedChange, PlannedKind};
 use pontoon_stack_types::{StackVersion, VARIABLE_COMMIT};
 
 use super::{Specs, Transition, differences};
@@ -34,8 +34,15 @@ pub(super) fn changes(
         }
     }
 
-    let line =
-        |(name, action): (String, _)| PlannedChange::new(action, PlannedKind::Variable, &name, "");
+    let line = |(name, action): (String, PlannedAction)| {
+        let (action, detail) = match action {
+            PlannedAction::Remove if transition.new.variables.contains_key(&name) => {
+                (PlannedAction::Change, "stays saved, but a service no longer gets it")
+            }
+            _ => (action, ""),
+        };
+        PlannedChange::new(action, PlannedKind::Variable, &name, detail)
+    };
     actions.into_iter().map(line).collect()
 }
 
