@@ -90,6 +90,11 @@ impl Caller<'_> {
         )
     }
 
+    pub(crate) fn require_evictions(self) -> Result<(), RpcError> {
+        let is_allowed = self.allows("create", ["", "pods", "eviction"], "");
+        self.or_refuse(is_allowed, "create pods/eviction", "")
+    }
+
     /// For what gives control of the cluster, such as a join token.
     pub(crate) fn require_everything(self) -> Result<(), RpcError> {
         let refusal =

@@ -1,22 +1,19 @@
-//! The channels of notifications and their silences, on managers. A channel is a Secret, so the
-//! permissions on Secrets decide.
+//! Alert channels, on managers. A channel is a Secret, so the permissions on Secrets decide.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use pontoon_admin_types::services::alerts::{
-    ChannelId, ChannelList, ListedChannel, NewSilence, Silence, SilenceList,
-};
+use pontoon_admin_types::services::alerts::{ChannelId, ChannelList, Failure, ListedChannel};
 use pontoon_apiserver::{DeleteOptions, ListOptions};
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_dashboard::sessions::dashboard_url;
 use pontoon_http::{Body, UrlQuery};
-use pontoon_model::names::NAMESPACE_SYSTEM;
-use pontoon_model::resource::{NAMESPACES, PODS, SECRETS};
+use pontoon_model::resource::{NAMESPACES, SECRETS};
 use pontoon_model::status::Status;
 use pontoon_model::validate::name::dns_label;
 use pontoon_notify::channel::{CHANNELS_MAX, Channel, ChannelData, SECRET_PREFIX, StoredChannel};
@@ -29,8 +26,6 @@ use tokio::time::{Instant, sleep};
 use crate::caller::Caller;
 use crate::history::response::variant_name;
 
-const SILENCE_SECONDS_MAX: u32 = 365 * 86_400;
-const TEXT_BYTES_MAX: usize = 256;
 const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 const VIEW_PAUSE: Duration = Duration::from_millis(10);
 /// How many test messages are under way at once.
@@ -73,9 +68,14 @@ async fn list(caller: Caller<'_>) -> Result<Value, RpcError> {
         return Err(RpcError::unavailable("this manager is starting; try again"));
     }
 
-    let outboxes = Records::new(&caller.manager.store).outboxes(Read::Local).await?;
+    let records = Records::new(&caller.manager.store);
+    let outboxes = records.outboxes(caller.manager.best_read()).await?;
     let mut all = StoredChannel::all(&caller.manager.view.read());
     all.retain(|stored| caller.may("list", SECRETS, &stored.namespace));
+    let mut failures = BTreeMap::new();
+    for StoredChannel { uid, .. } in &all {
+        failures.insert(uid.clone(), records.last_failure(uid, Read::Local).await?);
+    }
 
     let describe = |StoredChannel { namespace, name, uid, channel }| {
         let (outbox, valid) =
@@ -92,7 +92,9 @@ async fn list(caller: Caller<'_>) -> Result<Value, RpcError> {
                 .zip(outbox)
                 .and_then(|(channel, outbox)| channel.describe_refusals(&outbox.refused)),
             last_sent: outbox.and_then(|outbox| outbox.last_sent),
-            failure: outbox.and_then(|outbox| outbox.failure.clone()),
+            failure: outbox
+                .and_then(|outbox| outbox.failure.clone())
+                .or_else(|| failures.get(&uid)?.clone()),
         }
     };
     Ok(json!(ChannelList { channels: all.into_iter().map(describe).collect() }))
@@ -144,7 +146,11 @@ impl OneChannel<'_> {
             )));
         }
         if is_tested {
-            self.test(&channel, ", so the channel was not saved").await?;
+            self.test(&channel).await?.map_err(|Failure { message, .. }| {
+                RpcError::conflict(format!(
+                    "the test message failed, so the channel was not saved: {message}"
+                ))
+            })?;
         }
 
         let mut secret = existing.unwrap_or_default();
@@ -156,8 +162,19 @@ impl OneChannel<'_> {
             Some(_) => objects.update_as(&secret).await?,
             None => objects.create_as(&secret).await?,
         };
+        if let Some(uid) = written.metadata.uid.as_ref().filter(|_| is_tested) {
+            self.record_test(uid, None).await;
+        }
         self.wait_until_listed_as(StoredChannel::of(written)).await;
         Ok(())
+    }
+
+    /// The user gets a test's result even if it can't be stored, as without a quorum.
+    async fn record_test(&self, uid: &str, failure: Option<Failure>) {
+        let Ok(manager) = self.caller.manager.with_quorum() else { return };
+        if let Err(error) = Records::new(&manager.store).set_last_failure(uid, failure).await {
+            tracing::warn!(channel = self.name, error = error.message, "cannot record a test");
+        }
     }
 
     /// The list is made from the view, which is a moment behind the store.
@@ -176,22 +193,22 @@ impl OneChannel<'_> {
         let found =
             self.caller.manager.objects.get_as(Some(self.namespace), &self.secret_name()).await;
         let stored = StoredChannel::of(found.map_err(|status| self.explain(status))?);
-        let channel = stored.map_or(Err(String::new()), |stored| stored.channel);
-        self.test(
-            &channel.map_err(|why| RpcError::conflict(format!("the channel is invalid: {why}")))?,
-            "",
-        )
-        .await
+        let invalid = |why: String| RpcError::conflict(format!("the channel is invalid: {why}"));
+        let StoredChannel { uid, channel, .. } = stored.ok_or_else(|| invalid(String::new()))?;
+        let result = self.test(&channel.map_err(invalid)?).await?;
+        self.record_test(&uid, result.clone().err()).await;
+        result.map_err(|Failure { message, .. }| {
+            RpcError::conflict(format!("the test message failed: {message}"))
+        })
     }
 
-    async fn test(&self, channel: &Channel, consequence: &str) -> Result<(), RpcError> {
+    /// The outer error means that no message was sent.
+    async fn test(&self, channel: &Channel) -> Result<Result<(), Failure>, RpcError> {
         let _turn = self.caller.take_turn("test messages", TESTS_PER_USER)?;
         let (manager, _permit) = (self.caller.manager, TESTS.acquire().await);
         let dashboard = dashboard_url(&manager.store, self.node).await;
         let sent = pontoon_notify::send_test(&manager.view, channel, dashboard).await;
-        sent.map_err(|why| {
-            RpcError::conflict(format!("the test message failed{consequence}: {why}"))
-        })
+        Ok(sent.map_err(|message| Failure { since: Timestamp::now(), message }))
     }
 
     async fn delete(&self) -> Result<(), RpcError> {
@@ -206,44 +223,4 @@ impl OneChannel<'_> {
         self.wait_until_listed_as(None).await;
         Ok(())
     }
-}
-
-/// The silences of the namespaces whose apps the user sees.
-pub(crate) async fn silences(caller: Caller<'_>) -> Result<Value, RpcError> {
-    let mut all = Records::new(&caller.manager.store).silences(caller.manager.best_read()).await?;
-    all.retain(|it| caller.may("list", PODS, it.namespace.as_deref().unwrap_or_default()));
-    Ok(json!(SilenceList { silences: all }))
-}
-
-pub(crate) async fn silence(caller: Caller<'_>, new: NewSilence) -> Result<Value, RpcError> {
-    let [namespace, name, comment] =
-        [new.namespace, new.name, new.comment].map(|it| it.filter(|it| !it.is_empty()));
-    caller.require("update", SECRETS, namespace.as_deref().unwrap_or(NAMESPACE_SYSTEM))?;
-    if new.seconds > SILENCE_SECONDS_MAX {
-        return Err(RpcError::bad_request("a silence can't last longer than 365d"));
-    }
-    if [&namespace, &name, &comment].into_iter().flatten().any(|text| text.len() > TEXT_BYTES_MAX) {
-        return Err(RpcError::bad_request(format!(
-            "a name or comment can have at most {TEXT_BYTES_MAX} bytes"
-        )));
-    }
-
-    let silence = Silence {
-        since: Timestamp::now(),
-        until: Timestamp::now() + SignedDuration::from_secs(new.seconds.into()),
-        comment: comment.unwrap_or_default(),
-        user: caller.user.user.clone(),
-        is_of_cluster: caller.may("update", SECRETS, NAMESPACE_SYSTEM),
-        namespace,
-        name,
-    };
-    let had_one =
-        Records::new(&caller.manager.with_quorum()?.store).set_silence(silence.clone()).await?;
-    if new.seconds == 0 && !had_one {
-        return Err(RpcError::not_found(
-            "silence not found, or you don't have permission to end it. If `pontoon notify ls` \
-             shows the silence in a namespace, add -n NAMESPACE",
-        ));
-    }
-    Ok(json!(silence))
 }

@@ -36,6 +36,7 @@ mod restore;
 mod routes;
 mod shared;
 mod shared_data;
+mod silences;
 mod status;
 mod store;
 mod traffic;
@@ -46,6 +47,7 @@ mod volumes;
 
 pub use daemon::{Daemon, JoinOutcome, NodeStatus};
 pub use member::{Manager, Member, RunningMember};
+pub use nodes::drain::DrainNode;
 pub use nodes::{remove_node, set_role};
 pub use routes::handle;
 pub use shared::share;

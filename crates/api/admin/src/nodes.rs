@@ -1,11 +1,13 @@
 //! The nodes of the cluster, on managers.
 
+pub(crate) mod drain;
+pub(crate) mod maintenance;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::{Response, StatusCode};
 use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_admin_types::cluster::nodes::{
     ChangedRole, CheckedChange, NodeList, NodeSummary, RemovedNode, ResumedDeletions, Role,
     RoleOptions,
@@ -21,6 +23,7 @@ use pontoon_cluster::{roles, tags};
 use pontoon_controllers::replication::placement::only_copy_on;
 use pontoon_diagnosis::cause::ConditionKind;
 use pontoon_http::{Body, UrlQuery};
+use pontoon_index::availability::Availability;
 use pontoon_manager::node_removal::redundancy_warning_without;
 use pontoon_model::names;
 use pontoon_model::node_state::NodeExt;
@@ -100,10 +103,7 @@ fn describe(member: &Member, record: &NodeRecord, object: Option<&Node>) -> Node
     let spec = object.and_then(|node| node.spec.as_ref());
     let status = object.and_then(|node| node.status.as_ref());
     let (readiness, keeps_pods) = readiness(object);
-    let is_cordoned = spec.and_then(|spec| spec.unschedulable).unwrap_or(false);
-    let mut taints = spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-    let is_off = taints.any(|taint| taint.key == names::TAINT_OUT_OF_SERVICE);
-    let (pods, evictable_pods) = count_pods(member, &record.name);
+    let (pods, availability) = load(member, &record.name, object);
     let node_info = status.and_then(|status| status.node_info.as_ref());
     let (pontoon_version, protocol_version) = versions_in_gossip(member, &record.name).unzip();
     NodeSummary {
@@ -111,7 +111,7 @@ fn describe(member: &Member, record: &NodeRecord, object: Option<&Node>) -> Node
         status: readiness.to_owned(),
         pressure: object.into_iter().flat_map(pressure).map(str::to_owned).collect(),
         keeps_pods,
-        availability: Some(availability(is_off, is_cordoned, evictable_pods).to_owned()),
+        availability: Some(availability.as_str().to_owned()),
         role: record.role.to_string(),
         manager_status: manager_status(member, record, object).map(str::to_owned),
         version: node_info.map(|info| info.kubelet_version.clone()),
@@ -151,12 +151,12 @@ fn pressure(node: &Node) -> Vec<&'static str> {
     known_conditions.filter(|kind| kind.is_pressure()).map(ConditionKind::condition).collect()
 }
 
-/// How many pods are on a node, and how many of them a drain would evict.
-fn count_pods(member: &Member, node: &str) -> (usize, usize) {
-    let Ok(manager) = member.manager() else { return (0, 0) };
+/// How many pods are on a node, and whether it takes more.
+fn load(member: &Member, name: &str, object: Option<&Node>) -> (usize, Availability) {
+    let Ok(manager) = member.manager() else { return (0, Availability::Active) };
     let view = manager.view.read();
-    let evictable = view.pods_on(node).filter(|pod| is_evictable(&pod.metadata));
-    (view.pods_on(node).count(), evictable.count())
+    let availability = object.map(|node| Availability::of(node, &view)).unwrap_or_default();
+    (view.pods_on(name).count(), availability)
 }
 
 /// A node's version of Pontoon and the newest protocol version that it supports, from gossip.
@@ -165,23 +165,6 @@ fn versions_in_gossip(member: &Member, node: &str) -> Option<(String, u32)> {
     let gossip_members = gossip_members.borrow();
     let found = gossip_members.iter().find(|member| member.name == node)?;
     Some((found.meta.version.clone(), tags::protocol(found)))
-}
-
-/// `Active` takes pods, `Cordoned` takes no new ones, and `Drained` also has none left to evict.
-/// `OutOfService` was declared off, and runs no pods even if it is back.
-fn availability(is_off: bool, is_cordoned: bool, evictable_pods: usize) -> &'static str {
-    match (is_cordoned, evictable_pods) {
-        _ if is_off => "OutOfService",
-        (false, _) => "Active",
-        (true, 0) => "Drained",
-        (true, _) => "Cordoned",
-    }
-}
-
-/// Whether a drain evicts the pod. Pods of DaemonSets stay.
-fn is_evictable(pod: &ObjectMeta) -> bool {
-    let owner = pod.owner_references.as_ref().and_then(|owners| owners.first());
-    owner.is_none_or(|owner| owner.kind != "DaemonSet")
 }
 
 /// A manager's state in the raft group; `None` for a worker.
@@ -269,7 +252,7 @@ async fn promote(member: &Member, name: &str) -> Result<ChangedRole, RpcError> {
 async fn demote(member: &Member, name: &str) -> Result<ChangedRole, RpcError> {
     let records = &member.manager()?.with_quorum()?.records;
     let nodes_before = records.nodes(Read::Linearizable).await?;
-    let node = records.demote(name, |manager| is_manager_alive(member, manager)).await?;
+    let node = records.demote(name, |manager| is_node_alive(member, manager)).await?;
     let warning = redundancy_warning_without(&nodes_before, &node.name);
     Ok(ChangedRole { name: node.name, role: node.role.to_string(), warning: warning.into() })
 }
@@ -304,7 +287,10 @@ pub(crate) async fn check_removal(
     check_volumes(manager, name, force)?;
     let (gossip, this_node) = (&member.context.gossip, &member.membership.node);
     let checked = manager.removal.check(gossip, this_node, name, force).await;
-    Ok(CheckedChange { consequence: checked.map_err(for_check)?.1 })
+    let (record, consequence) = checked.map_err(for_check)?;
+    let alive = is_node_alive(member, &record).then(|| format!("node {name} is still running"));
+    let risks = alive.into_iter().chain(only_copy_risk(manager, name)).collect();
+    Ok(CheckedChange { consequence, risks })
 }
 
 /// Runs the checks of a demotion, and changes nothing.
@@ -312,8 +298,8 @@ pub(crate) async fn check_demotion(member: &Member, name: &str) -> Result<Checke
     let nodes = member.manager()?.with_quorum()?.records.nodes(Read::Linearizable).await?;
     let node = nodes.iter().find(|node| node.name == name);
     let node = node.ok_or_else(|| for_check(no_such_node(name)))?;
-    node.check_demotion(nodes.iter(), |manager| is_manager_alive(member, manager))?;
-    Ok(CheckedChange { consequence: redundancy_warning_without(&nodes, name) })
+    node.check_demotion(nodes.iter(), |manager| is_node_alive(member, manager))?;
+    Ok(CheckedChange { consequence: redundancy_warning_without(&nodes, name), risks: Vec::new() })
 }
 
 /// A check never returns 404, so that the client can tell it from a daemon that has no such check.
@@ -324,22 +310,26 @@ pub(crate) fn for_check(error: RpcError) -> RpcError {
     }
 }
 
-fn is_manager_alive(member: &Member, manager: &NodeRecord) -> bool {
+fn is_node_alive(member: &Member, node: &NodeRecord) -> bool {
     let gossip_members = member.context.gossip.members();
-    gossip_members.borrow().iter().any(|m| m.name == manager.name && is_alive(m))
+    gossip_members.borrow().iter().any(|m| m.name == node.name && is_alive(m))
+}
+
+fn only_copy_risk(manager: &Manager, name: &str) -> Option<String> {
+    let view = manager.view.read();
+    let claim = only_copy_on(&view, name)?;
+    let volume = format!("{}/{}", claim.namespace(), claim.name);
+    Some(format!("node {name} has the only current copy of the volume {volume}"))
 }
 
 fn check_volumes(manager: &Manager, name: &str, force: bool) -> Result<(), RpcError> {
-    if let Some(claim) = only_copy_on(&manager.view.read(), name).filter(|_| !force) {
-        return Err(RpcError::conflict(format!(
-            "node {name} has the only current copy of the volume {}/{}. Wait until `pontoon \
-             volume ls` shows a second copy, or add --force to remove the node and risk losing \
-             data",
-            claim.namespace(),
-            claim.name
-        )));
+    match only_copy_risk(manager, name) {
+        Some(risk) if !force => Err(RpcError::conflict(format!(
+            "{risk}. Wait until `pontoon volume ls` shows a second copy, or add --force to remove \
+             the node and risk losing data"
+        ))),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -367,15 +357,5 @@ mod tests {
             assert_eq!(readiness(Some(&node)), expected, "{reason} {effects:?}");
         }
         assert_eq!(readiness(None), ("Joining", false));
-    }
-
-    #[test]
-    fn availability_shows_cordons_and_drains() {
-        for (is_cordoned, evictable_pods, expected) in
-            [(false, 3, "Active"), (true, 3, "Cordoned"), (true, 0, "Drained")]
-        {
-            assert_eq!(availability(false, is_cordoned, evictable_pods), expected);
-            assert_eq!(availability(true, is_cordoned, evictable_pods), "OutOfService");
-        }
     }
 }

@@ -148,7 +148,8 @@ async fn route(
         (&Method::GET, ["access-log"]) => {
             traffic::whole_log_for_root(daemon, query).await.map(|v| json(&v))
         }
-        (&Method::GET, ["nodes", _, "removal" | "demotion"] | ["resume-deletions"]) => {
+        (_, ["nodes", _, "drain" | "activate" | "operations"])
+        | (&Method::GET, ["nodes", _, "removal" | "demotion"] | ["resume-deletions"]) => {
             shared::route(daemon, &Identity::admin(), parts, boxed(body)).await
         }
         (&Method::GET, ["nodes"]) => nodes::list(daemon).await.map(|v| json(&v)),

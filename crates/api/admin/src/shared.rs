@@ -16,7 +16,7 @@ use crate::daemon::Daemon;
 use crate::routes::{PREFIX, parse_query, segments, when_enforced};
 use crate::{
     administration, channels, cluster, firewall, history, images, ingress, logs, nodes, pods,
-    policies, shared_data, status, traffic,
+    policies, shared_data, silences, status, traffic,
 };
 
 /// The first segments of the paths that only this module serves.
@@ -100,8 +100,8 @@ pub(crate) async fn route(
                 &pontoon_operations::list(&caller.manager.with_quorum()?.store).await?,
             ));
         }
-        (&Method::GET, ["silences"]) => channels::silences(caller).await?,
-        (&Method::PUT, ["silences"]) => channels::silence(caller, read_json(body).await?).await?,
+        (&Method::GET, ["silences"]) => silences::list(caller).await?,
+        (&Method::PUT, ["silences"]) => silences::set(caller, read_json(body).await?).await?,
         (method, ["channels", rest @ ..]) => {
             channels::serve(caller, &member.membership.node, (method, rest, query), body).await?
         }
@@ -171,6 +171,9 @@ async fn serve_nodes(
     body: Body,
 ) -> Result<Response<Body>, RpcError> {
     match (method, path) {
+        (_, ["nodes", name, action @ ("drain" | "activate" | "operations")]) => {
+            return Box::pin(nodes::maintenance::serve(caller, method, name, action)).await;
+        }
         (&Method::GET, ["nodes" | "disks"]) => caller.require("list", NODES, "")?,
         _ => caller.require_everything()?,
     }

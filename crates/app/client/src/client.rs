@@ -473,6 +473,17 @@ pub async fn error_for_status(response: Response<Incoming>) -> anyhow::Result<Re
 /// The daemon's error, or that the response is cut off.
 pub async fn follow_progress(response: Response<Incoming>) -> anyhow::Result<Value> {
     let spinner = spinner("");
+    follow_steps(response, |step| spinner.set_message(step)).await
+}
+
+/// Like [`follow_progress`], but the caller shows each step.
+///
+/// # Errors
+/// The daemon's error, or that the response is cut off.
+pub async fn follow_steps(
+    response: Response<Incoming>,
+    show: impl Fn(String),
+) -> anyhow::Result<Value> {
     let (mut body, mut buffer, mut last_line) = (response.into_body(), Vec::new(), Value::Null);
     let mut error = None;
     while let Some(frame) = body.frame().await {
@@ -486,7 +497,7 @@ pub async fn follow_progress(response: Response<Incoming>) -> anyhow::Result<Val
                 ProgressLine::deserialize(&last_line).context("read the daemon's response")?;
             error = line.error;
             if let Some(progress) = line.progress {
-                spinner.set_message(progress);
+                show(progress);
             }
         }
     }

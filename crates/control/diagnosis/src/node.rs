@@ -15,6 +15,10 @@ use crate::words::{cut, quote, seconds, text};
 
 /// A running node's certificate has at least 30 days left, and can be renewed for 30 more.
 const RENEWABLE_SECONDS: i64 = 60 * 86_400;
+/// How long a new node may take to get its pod range and its tunnel.
+const JOINING_SECONDS: i64 = 60;
+/// The reasons of the condition `Ready` while it waits for them.
+const JOINING_REASONS: [&str; 2] = ["NetworkNotReady", "TunnelNotReady"];
 
 /// What a node finds wrong with itself or the cluster at one moment, with a message for each kind
 /// of condition.
@@ -91,8 +95,8 @@ pub fn known_conditions(node: &Node) -> impl Iterator<Item = (ConditionKind, &No
 }
 
 fn not_ready(node: &Node, clock: &Clock) -> Option<Finding> {
+    let created = seconds(&node.metadata.creation_timestamp);
     let Some(ready) = node.ready_condition() else {
-        let created = seconds(&node.metadata.creation_timestamp);
         let is_long = clock.has_passed(created, LONG_SECONDS);
         let cause = Cause::Node(NodeCause::NotReported);
         return Some(
@@ -114,5 +118,9 @@ fn not_ready(node: &Node, clock: &Clock) -> Option<Finding> {
         true => (Show::Events, NodeCause::NotReady(quote(&ready.message))),
         false => (Show::Moved, NodeCause::Silent { node: name(), is_off }),
     };
-    Some(Finding::new(State::Failing, show, Cause::Node(cause)).since(since))
+    let is_joining = ready.is_false()
+        && JOINING_REASONS.contains(&ready.reason())
+        && !clock.has_passed(created, JOINING_SECONDS);
+    let state = if is_joining { State::Pending } else { State::Failing };
+    Some(Finding::new(state, show, Cause::Node(cause)).since(since))
 }

@@ -34,6 +34,8 @@ pub struct PodCase<'c> {
     /// The [first failure](Self::first_failure) in the last diagnosis of this task. No event
     /// reports the crashes of tasks, so only the caller can remember when they began.
     pub known_failure: Option<i64>,
+    /// When it crashed again after it had recovered. Its events also count the earlier crashes.
+    pub relapse: Option<i64>,
     warnings: &'c Warnings,
     clock: &'c Clock,
 }
@@ -60,7 +62,8 @@ impl<'c> PodCase<'c> {
     pub fn new(pod: &'c Pod, warnings: &'c Warnings, clock: &'c Clock) -> Option<Self> {
         let labels = pod.metadata.labels.as_ref();
         let is_task = labels.is_some_and(|labels| labels.contains_key(LABEL_DOCKER_SERVICE));
-        Some(Self { pod, spec: pod.spec.as_ref()?, is_task, known_failure: None, warnings, clock })
+        let spec = pod.spec.as_ref()?;
+        Some(Self { pod, spec, is_task, known_failure: None, relapse: None, warnings, clock })
     }
 
     pub fn findings(&self) -> Vec<Finding> {
@@ -102,8 +105,15 @@ impl<'c> PodCase<'c> {
             let repeats = matches!(worst.evidence.show, Show::Log | Show::Image);
             let warning = self.warning(Topic::Failure, "").filter(|_| repeats);
             let warned = warning.map(|warning| warning.first);
-            warned.into_iter().chain(worst.since).min().filter(|_| worst.is_problem)
+            let first = warned.into_iter().chain(worst.since).min();
+            first.max(self.relapse).filter(|_| worst.is_problem)
         })
+    }
+
+    /// When a container last ended.
+    pub fn last_end(&self) -> Option<i64> {
+        let states = self.statuses().into_iter().flat_map(|it| [&it.state, &it.last_state]);
+        states.filter_map(|state| seconds(&state.as_ref()?.terminated.as_ref()?.finished_at)).max()
     }
 
     /// `None` for a pod that is being stopped, since its app does not wait for it.

@@ -18,6 +18,7 @@ use pontoon_model::stack::DeploymentPhase;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
+use crate::availability::Availability;
 use crate::backups::{BackupFields, ScheduleFields};
 use crate::deployment::Deployment;
 use crate::release::{Commit, Release};
@@ -217,8 +218,14 @@ pub struct PodFacts {
     /// Its place among the pods of its app that are not fine.
     pub trouble: Option<Trouble>,
     pub first_failure: Option<i64>,
-    /// If its node was lost: the uid of the controller that replaces it, and when that was.
-    pub stranded: Option<(String, i64)>,
+    /// When it crashed again after it had recovered.
+    pub relapse: Option<i64>,
+    /// The uid of the controller that would replace it on another node.
+    pub replacer: Option<String>,
+    /// When its node was lost.
+    pub lost_at: Option<i64>,
+    /// When it was asked to stop.
+    pub deleted_at: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -227,7 +234,7 @@ pub struct NodeFields {
     pub role: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    pub cordoned: bool,
+    pub availability: Availability,
     pub pods: i64,
     pub cpu: Amount,
     pub memory: Amount,
@@ -262,6 +269,9 @@ pub struct ChangeFields {
     /// The titles of the services that a deployment changed. Empty if it may concern any of them.
     #[serde(skip)]
     pub services: Vec<String>,
+    /// For a replica that has moved: the node that it left, and the node that it's on.
+    #[serde(skip)]
+    pub nodes: Vec<String>,
 }
 
 impl ChangeFields {
@@ -277,6 +287,8 @@ pub struct MoveFields {
     pub from: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
+    #[serde(skip)]
+    pub app: Ref,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]

@@ -17,11 +17,12 @@ use pontoon_diagnosis::warnings::{Warning, Warnings};
 use pontoon_diagnosis::words::Labels;
 use pontoon_model::resource::{NAMESPACES, NODES, PODS};
 
+use crate::availability::is_cordoned;
 use crate::fields::{Fields, PodFields};
 use crate::host_errors::{Counters, HostErrors};
 use crate::lists::context::Context;
 use crate::lists::{self, apps, cluster, moves};
-use crate::losses::Losses;
+use crate::losses::{Departure, Losses};
 use crate::outdated::{Outdated, Task};
 use crate::paths::Paths;
 use crate::recent_changes::{RecentChanges, RecentEntries};
@@ -308,16 +309,36 @@ impl Index {
         cache: &Cache,
         now: i64,
     ) {
+        let is_kept = old.zip(new).is_some_and(|(old, new)| old.facts.uid == new.facts.uid);
         if let Some(old) = old
-            && let Some((controller, _)) = &old.facts.stranded
+            && let Some(controller) = &old.facts.replacer
         {
-            self.losses.end(controller, &old.facts.uid, now);
+            // A pod can stop so quickly that no row shows it stopping.
+            if !is_kept && old.facts.lost_at.or(old.facts.deleted_at).is_none() {
+                self.remember_departure(old, Some(now), cache);
+            }
+            if !is_kept || old.facts.lost_at.is_some() {
+                self.losses.end(controller, &old.facts.uid, now);
+            }
         }
-        if let Some(new) = new
-            && let Some(((controller, at), node)) =
-                new.facts.stranded.as_ref().zip(new.node.as_ref())
-            && self.losses.add(controller, &new.facts.uid, node, *at)
-        {
+        if let Some(new) = new {
+            self.remember_departure(new, new.facts.deleted_at, cache);
+        }
+    }
+
+    /// Remembers a pod whose node is lost, or which was deleted from a cordoned node.
+    fn remember_departure(&mut self, pod: &PodFields, deleted_at: Option<i64>, cache: &Cache) {
+        let Some((controller, node)) = pod.facts.replacer.as_ref().zip(pod.node.as_ref()) else {
+            return;
+        };
+        let is_drained =
+            || !pod.facts.is_finished && cache.node(node).is_some_and(|node| is_cordoned(node));
+        let departure = match (pod.facts.lost_at, deleted_at) {
+            (Some(at), _) => (Departure::Loss, at),
+            (None, Some(at)) if is_drained() => (Departure::Drain, at),
+            _ => return,
+        };
+        if self.losses.add(controller, &pod.facts.uid, node, departure) {
             let pods = cache.dependents(controller).map(|(key, _)| key).filter(|key| key.is(PODS));
             self.outdated.mark(List::Pods, pods.cloned());
         }

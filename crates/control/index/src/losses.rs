@@ -1,5 +1,5 @@
-//! Which pods a lost node had. They are deleted once they are replaced, so the index remembers
-//! those that it has seen. Of a loss before the index was built, only the time is known.
+//! Which pods a lost or drained node had. They are deleted once they are replaced, so the index
+//! remembers those that it has seen. Of a loss before the index was built, only the time is known.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -11,9 +11,17 @@ const EARLY_SECONDS: i64 = 5;
 /// It is created at most this long after the lost pod has gone, or after an earlier loss.
 const LATE_SECONDS: i64 = 30;
 
+/// Why a pod had to leave its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Departure {
+    Loss,
+    Drain,
+}
+
 #[derive(Clone, Debug)]
 struct LostPod {
     node: String,
+    departure: Departure,
     at: i64,
     /// `None` while it exists, and its node is away.
     gone: Option<i64>,
@@ -31,6 +39,7 @@ pub(crate) struct Losses {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Origin<'l> {
     pub node: &'l str,
+    pub departure: Departure,
     pub lost_at: i64,
     /// Otherwise it is concluded from the times alone.
     pub was_seen: bool,
@@ -42,10 +51,16 @@ impl Losses {
     }
 
     /// Returns whether it is the first lost pod of its controller at this time.
-    pub(crate) fn add(&mut self, controller: &str, pod: &str, node: &str, at: i64) -> bool {
+    pub(crate) fn add(
+        &mut self,
+        controller: &str,
+        pod: &str,
+        node: &str,
+        (departure, at): (Departure, i64),
+    ) -> bool {
         let pods = self.seen.entry(controller.to_owned()).or_default();
         let is_first = pods.values().all(|pod| pod.at != at);
-        pods.insert(pod.to_owned(), LostPod { node: node.to_owned(), at, gone: None });
+        pods.insert(pod.to_owned(), LostPod { node: node.to_owned(), departure, at, gone: None });
         is_first
     }
 
@@ -72,9 +87,10 @@ impl Losses {
                 && pod.gone.is_none_or(|gone| created <= gone + LATE_SECONDS)
         });
         if let Some(pod) = replaced.max_by_key(|pod| pod.at) {
-            return Some(Origin { node: &pod.node, lost_at: pod.at, was_seen: true });
+            let LostPod { node, departure, at, .. } = pod;
+            return Some(Origin { node, departure: *departure, lost_at: *at, was_seen: true });
         }
         let (at, node) = self.earlier.range(created - LATE_SECONDS..=created + 1).next_back()?;
-        Some(Origin { node, lost_at: *at, was_seen: false })
+        Some(Origin { node, departure: Departure::Loss, lost_at: *at, was_seen: false })
     }
 }

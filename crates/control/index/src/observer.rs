@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pontoon_apiserver::history::HistoryEntry;
 use pontoon_diagnosis::Finding;
 
 use crate::demand::Need;
+use crate::lists::moves;
 use crate::problem::{Problem, is_from_counters};
 use crate::problem_rows;
 use crate::row::List;
@@ -19,6 +21,8 @@ const LINGER: Duration = Duration::from_secs(60);
 pub struct ProblemUpdate {
     pub former: Vec<Problem>,
     pub present: Vec<Problem>,
+    /// The replicas that have moved. Some may be in the history already.
+    pub moves: Vec<HistoryEntry>,
 }
 
 pub struct Observer {
@@ -59,7 +63,10 @@ impl Observer {
             let rows = ids.iter().filter_map(|id| tables.row(List::Problems, id));
             rows.flat_map(|row| problem_rows::of_findings(tables, row, is_wanted)).collect()
         });
-        Some(ProblemUpdate { former, present })
+        let changed = self.problems.changed_since(&old, List::Moves).into_iter();
+        let listed = changed.filter_map(|row| self.problems.row(List::Moves, &row.id));
+        let moves = listed.filter_map(|row| moves::history_entry(row)).collect();
+        Some(ProblemUpdate { former, present, moves })
     }
 }
 

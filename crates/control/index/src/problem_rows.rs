@@ -92,7 +92,7 @@ fn is_unmeasured(tables: &Tables, problem: &Problem) -> bool {
     is_away(&problem.subject.name) || problem.nodes.iter().filter(|node| !is_away(node)).count() < 2
 }
 
-fn subject(row: &Row) -> Subject {
+pub(crate) fn subject(row: &Row) -> Subject {
     let title = match &row.fields {
         Fields::Host(host) => host.host.clone(),
         _ if *row.id == id_of(&settings_key()) => Subject::cluster().title,
@@ -123,8 +123,9 @@ fn changes_of<'t>(tables: &'t Tables, app: &Row) -> Vec<(&'t Row, &'t ChangeFiel
 fn changes_before(tables: &Tables, apps: &[&Row], since: Option<Timestamp>) -> Vec<Change> {
     let mut all = Vec::from_iter(apps.iter().flat_map(|app| changes_of(tables, app)));
     all.retain(|(_, fields)| {
-        // An autoscaler would crowd out the changes that people made.
+        // An autoscaler or moved replicas would crowd out the changes that people made.
         fields.user.as_ref().is_none_or(|(user, _)| user != AUTOSCALER)
+            && fields.nodes.is_empty()
             && since.is_none_or(|since| fields.at <= since.as_second())
     });
     all.sort_by_key(|&(row, fields)| std::cmp::Reverse((fields.at, fields.revision, &row.id)));

@@ -112,6 +112,7 @@ fn row(entry: &HistoryEntry, key: &Key, part: &str) -> Option<Arc<Row>> {
         commit: text(&entry.commit),
         revision: entry.revision,
         services: entry.services.clone(),
+        nodes: entry.nodes.clone(),
     };
     let title = (entry.title != entry.name).then(|| entry.title.clone());
     let mut row = Row::new(List::Changes, key, &entry.what, Fields::Change(Box::new(fields)));

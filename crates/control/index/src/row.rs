@@ -11,6 +11,7 @@ use pontoon_model::object::Meta;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::fields::Fields;
+use crate::problem_rows::subject;
 
 /// The lists of `types.js`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -52,6 +53,9 @@ pub struct Row {
     /// A few words for the first finding, if that is a problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verdict: Option<&'static str>,
+    /// If the first finding is a problem: the name that silences it, in the row's namespace.
+    #[serde(rename = "silenceAs", skip_serializing_if = "Option::is_none")]
+    pub silence_as: Option<String>,
     /// Whether the cluster has made the object for its own use.
     #[serde(skip)]
     pub is_internal: bool,
@@ -105,6 +109,7 @@ impl Row {
             state: State::Fine,
             status: cut(status),
             verdict: None,
+            silence_as: None,
             is_internal: false,
             findings: Vec::new(),
             created: None,
@@ -147,7 +152,18 @@ impl Row {
         let text = format!("{}/{} {}", self.namespace, self.name, texts.join(" ")).to_lowercase();
         (self.uses, self.text, self.findings) = (uses, text.into(), findings);
         self.cause = cause.into();
+        self.silence_as = self.alert_subject();
         Arc::new(self)
+    }
+
+    /// Channels get alerts about an app instead of its pods, and none about custom objects.
+    fn alert_subject(&self) -> Option<String> {
+        match (&self.fields, self.list) {
+            _ if !self.is_problem() => None,
+            (Fields::Pod(pod), _) => Some(pod.app.1.as_ref().unwrap_or(&pod.app.0.name).clone()),
+            (_, List::Custom | List::Kinds | List::Fit | List::Zones | List::Networks) => None,
+            _ => Some(subject(self).title),
+        }
     }
 
     pub fn is_problem(&self) -> bool {

@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::demand::{Demand, Need};
-use crate::problem::Problem;
+use crate::problem::{Problem, Subject};
+use crate::row::List;
 use crate::source::Source;
 use crate::tables::Tables;
 use crate::{feed, problem_rows};
@@ -76,13 +77,30 @@ impl SharedIndex {
 
     /// The problems after all changes that the view has now. `None` if the index is not ready soon.
     pub async fn problems(self: &Arc<Self>) -> Option<Vec<Problem>> {
+        Some(problem_rows::problems(&self.current().await?))
+    }
+
+    /// Whether something that can have a problem is wanted. `None` if the index is not ready soon.
+    pub async fn has_subject(
+        self: &Arc<Self>,
+        is_wanted: impl Fn(&Subject) -> bool,
+    ) -> Option<bool> {
+        use List::{Apps, Configs, Hosts, Nodes, Problems, Services, Stacks, Volumes};
+        let tables = self.current().await?;
+        let lists = [Problems, Nodes, Stacks, Apps, Hosts, Volumes, Services, Configs];
+        let rows = lists.into_iter().flat_map(|list| tables.rows(list, ""));
+        let mut subjects = rows.map(|row| problem_rows::subject(row)).chain([Subject::cluster()]);
+        Some(subjects.any(|subject| is_wanted(&subject)))
+    }
+
+    async fn current(self: &Arc<Self>) -> Option<Tables> {
         self.demand.send_modify(|demand| demand.requests += 1);
         let request = self.demand.borrow().requests;
         let mut reader = self.read(Need::Objects, COMMAND_LINGER);
 
         let answer = reader.tables.wait_for(|tables| tables.answered >= request);
         let tables = timeout(COMMAND_TIMEOUT, answer).await.ok()?.ok()?.clone();
-        Some(problem_rows::problems(&tables))
+        Some(tables)
     }
 
     pub fn is_running(&self) -> bool {

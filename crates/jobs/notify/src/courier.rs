@@ -96,8 +96,10 @@ impl Courier {
 
             let live = outbox.next_live(self.stacks()).filter(|_| batch.is_empty());
             let is_idle = batch.is_empty() && live.is_none();
-            // Nothing is tried again, so nothing would end the failure.
-            outbox.failure.take_if(|_| is_idle && alerts.is_empty());
+            // Nothing is tried again, so nothing would end the failure's problem.
+            if let Some(failure) = outbox.failure.take_if(|_| is_idle && alerts.is_empty()) {
+                records.set_last_failure(&self.uid, Some(failure)).await?;
+            }
 
             let news = outbox.fingerprint(&all, live.as_deref());
             // Alerts that are not sent again would expire, as if they were resolved.
@@ -122,7 +124,7 @@ impl Courier {
                 outbox.record_live(stack);
             }
             self.note(&mut outbox, &batch, result);
-            records.save_outbox(&outbox, &mut stored).await?;
+            self.save_result(records, &outbox, &mut stored).await?;
             sleep(pause).await;
         }
     }
@@ -152,9 +154,23 @@ impl Courier {
             let result = send(&self.manager.view, &self.channel, &message).await;
             self.note(&mut outbox, &[], result);
             outbox.last_sent = None;
-            records.save_outbox(&outbox, &mut stored).await?;
+            self.save_result(records, &outbox, &mut stored).await?;
             tokio::time::sleep_until(next).await;
         }
+    }
+
+    /// A delivery also ends the failure of an earlier test.
+    async fn save_result(
+        &self,
+        records: &Records,
+        outbox: &Outbox,
+        stored: &mut Versioned<Outbox>,
+    ) -> Result<(), RpcError> {
+        records.save_outbox(outbox, stored).await?;
+        if outbox.failure.is_none() {
+            records.set_last_failure(&self.uid, None).await?;
+        }
+        Ok(())
     }
 
     fn note(

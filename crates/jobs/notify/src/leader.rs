@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Namespace;
+use pontoon_apiserver::history::HistoryEntry;
 use pontoon_backoff::{Backoff, Schedule};
 use pontoon_cache::CachedObject;
 use pontoon_cluster::rpc::RpcError;
@@ -109,8 +110,11 @@ impl<'m> Leader<'m> {
             let (now, retention) =
                 (Timestamp::now(), self.manager.view.read().setting(HISTORY_RETENTION));
             self.follow_channels();
-            self.observe(retention > 0);
+            let moves = self.observe(retention > 0);
             self.record_incidents(now).await?;
+            if retention > 0 {
+                self.records.add_changes(&moves).await?;
+            }
 
             tick += 1;
             if tick == 1 && retention > 0 {
@@ -164,13 +168,13 @@ impl<'m> Leader<'m> {
         Running { stored, _task: task }
     }
 
-    /// The diagnosis runs only for a history or a channel.
-    fn observe(&mut self, has_history: bool) {
+    /// The diagnosis runs only for a history or a channel. Returns the replicas that have moved.
+    fn observe(&mut self, has_history: bool) -> Vec<HistoryEntry> {
         let has_channels = !self.channels.is_empty();
         if !has_history && !has_channels {
             (self.observer, self.has_problems) = (None, true);
             self.tracker.replace_all(Vec::new());
-            return;
+            return Vec::new();
         }
 
         let need = if has_channels { Need::Counters } else { Need::Objects };
@@ -179,12 +183,14 @@ impl<'m> Leader<'m> {
             self.has_problems = false;
             self.tracker.replace_all(Vec::new());
         }
-        if let Some(mut update) = self.observer.as_mut().and_then(Observer::problems) {
-            // That is the alarm's message. A leader that can store it has a quorum again.
-            update.present.retain(|problem| problem.topic != Topic::Quorum);
-            self.tracker.update(&update.former, update.present);
-            self.has_problems = true;
-        }
+        let Some(mut update) = self.observer.as_mut().and_then(Observer::problems) else {
+            return Vec::new();
+        };
+        // That is the alarm's message. A leader that can store it has a quorum again.
+        update.present.retain(|problem| problem.topic != Topic::Quorum);
+        self.tracker.update(&update.former, update.present);
+        self.has_problems = true;
+        update.moves
     }
 
     async fn record_incidents(&mut self, now: Timestamp) -> Result<(), RpcError> {

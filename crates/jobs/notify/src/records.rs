@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use pontoon_admin_types::services::alerts::Failure;
 use pontoon_apiserver::history::{self, EntryKey, HistoryEntry};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_store::{Allowance, Compare, DeleteRange, KeyValue, Op, Put, Range, Read, Store, Txn};
@@ -23,6 +24,9 @@ const INCIDENTS: &str = "/pontoon/history/incidents/";
 const HEAD: &str = "/pontoon/history/head";
 /// The uid of a channel's Secret follows.
 const OUTBOXES: &str = "/pontoon/notify/outboxes/";
+/// The uid of a channel's Secret follows. The key exists if the last message failed and isn't being
+/// retried, such as a test. It's apart from the outbox, which only the channel's courier writes.
+const FAILURES: &str = "/pontoon/notify/failures/";
 const SILENCES: &str = "/pontoon/notify/silences";
 
 const CHANGES_MAX: usize = 5_000;
@@ -42,6 +46,10 @@ pub struct Records(Store);
 
 fn put(key: String, value: &impl Serialize) -> Op {
     Put::new(key, serde_json::to_vec(value).expect("plain data becomes JSON")).into()
+}
+
+fn put_if_absent(entry: &HistoryEntry) -> Op {
+    Op::Txn(Box::new(Txn::new().when(Compare::absent(entry.key())).then(entry.put())))
 }
 
 fn decoded<T: DeserializeOwned>(all: &[Arc<KeyValue>]) -> impl Iterator<Item = T> {
@@ -133,12 +141,16 @@ impl Records {
         history::read(&self.0, since, read).await.map_err(failed)
     }
 
+    /// Adds the entries that the history doesn't have yet.
+    pub(crate) async fn add_changes(&self, entries: &[HistoryEntry]) -> Result<(), RpcError> {
+        let additions = entries.iter().map(put_if_absent).collect();
+        self.write(additions).await
+    }
+
     pub(crate) async fn correct_changes(&self, corrections: Corrections) -> Result<(), RpcError> {
         let Corrections { missing, ended, repeated } = corrections;
         // A deployment that runs now may have just written its outcome.
-        let additions = missing.iter().map(|entry| {
-            Op::Txn(Box::new(Txn::new().when(Compare::absent(entry.key())).then(entry.put())))
-        });
+        let additions = missing.iter().map(put_if_absent);
         let outcomes = ended.iter().map(|entry| entry.put().into());
         let deletions = repeated.into_iter().map(|key| DeleteRange::key(key).into());
         self.write(additions.chain(outcomes).chain(deletions).collect()).await
@@ -182,10 +194,37 @@ impl Records {
     }
 
     pub(crate) async fn delete_outboxes(&self, uids: Vec<String>) -> Result<(), RpcError> {
-        self.write(
-            uids.iter().map(|uid| DeleteRange::key(format!("{OUTBOXES}{uid}")).into()).collect(),
-        )
-        .await
+        let mut deletions = Vec::new();
+        for uid in uids {
+            for prefix in [OUTBOXES, FAILURES] {
+                deletions.push(DeleteRange::key(format!("{prefix}{uid}")).into());
+            }
+        }
+        self.write(deletions).await
+    }
+
+    /// Why a channel's last message failed, if that message isn't being retried.
+    ///
+    /// # Errors
+    /// If the store cannot be read.
+    pub async fn last_failure(&self, uid: &str, read: Read) -> Result<Option<Failure>, RpcError> {
+        Ok(self.get::<Option<Failure>>(format!("{FAILURES}{uid}"), read).await?.value)
+    }
+
+    /// Records such a failure, or with `None` that the channel has got a message.
+    ///
+    /// # Errors
+    /// If the store cannot be written.
+    pub async fn set_last_failure(&self, uid: &str, new: Option<Failure>) -> Result<(), RpcError> {
+        let key = format!("{FAILURES}{uid}");
+        let operation = match (self.last_failure(uid, Read::Linearizable).await?, new) {
+            (None, None) => return Ok(()),
+            (Some(_), None) => DeleteRange::key(key).into(),
+            (old, Some(new)) => {
+                put(key, &Failure { since: old.map_or(new.since, |old| old.since), ..new })
+            }
+        };
+        self.write(vec![operation]).await
     }
 
     /// The silences that have not ended.

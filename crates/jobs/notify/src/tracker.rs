@@ -391,11 +391,18 @@ impl Tracker {
         let parent = self.parent_of(key, &pending);
         let Pending { first, worst: mut problem, .. } = pending;
         let first = Timestamp::from_second(first).unwrap_or(now);
-        problem.since = Some(problem.since.map_or(first, |since| since.min(first)));
+        // A cause may date from before the last recovery, as when a pod crashes again.
+        let is_same =
+            |it: &&Arc<Incident>| (&it.problem.subject, it.problem.topic) == (&key.0, key.1);
+        let previous = self.incidents.values().rfind(is_same);
+        let recovered = previous.filter(|it| it.outcome == Some(Outcome::Resolved));
+        let since =
+            problem.since.filter(|since| recovered.is_none_or(|it| it.ended <= Some(*since)));
+        problem.since = Some(since.map_or(first, |since| since.min(first)));
         let is_repeated = |earlier: &&Arc<Incident>| {
             let ended = earlier.ended.filter(|_| earlier.outcome == Some(Outcome::Resolved));
             ended.is_some_and(|ended| now.as_second() - ended.as_second() < REPEAT_WINDOW)
-                && (&earlier.problem.subject, earlier.problem.topic) == (&key.0, key.1)
+                && is_same(earlier)
         };
         let repeats = self.incidents.values().rfind(is_repeated).map_or(0, |it| it.repeats + 1);
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use pontoon_admin_types::operations::OperationSummary;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_store::Store;
 use serde::Serialize;
@@ -75,8 +76,34 @@ pub async fn perform<O: StoredOperation>(
     let records = OperationRecords::of(store, O::KIND);
     let request = serde_json::to_value(&operation).map_err(|error| RpcError::internal(&error))?;
     records.create(&OperationRecord::new(&id, operation.title(host), request)).await?;
-    let output = records.follow(&id, &*report).await?;
+    follow::<O>(store, &id, &*report).await
+}
+
+/// Reports all steps of a stored operation, and waits for its result.
+///
+/// # Errors
+/// The operation's error, or that it couldn't be watched.
+pub async fn follow<O: StoredOperation>(
+    store: &Store,
+    id: &str,
+    report: &ReportStep,
+) -> Result<O::Output, RpcError> {
+    let output = OperationRecords::of(store, O::KIND).follow(id, report).await?;
     serde_json::from_value(output).map_err(|error| RpcError::internal(&error))
+}
+
+/// The running and recent operations of one kind, in the order in which they were stored.
+///
+/// # Errors
+/// When the store can't be read.
+pub async fn recent<O: StoredOperation>(
+    store: &Store,
+) -> Result<Vec<(O, OperationSummary)>, RpcError> {
+    let records = OperationRecords::of(store, O::KIND).all().await?;
+    let parse = |mut record: OperationRecord| {
+        Some((serde_json::from_value(record.request.take()).ok()?, record.summary()))
+    };
+    Ok(records.into_iter().filter_map(parse).collect())
 }
 
 /// The IDs of the unfinished operations of all kinds. An operation that has ended never runs again.

@@ -49,7 +49,7 @@ impl OperationRecord {
         Self { id: id.to_owned(), title, request, submitted: now, updated: now, ..Self::default() }
     }
 
-    fn summary(self) -> OperationSummary {
+    pub(crate) fn summary(self) -> OperationSummary {
         let (state, detail) = match self.outcome {
             None => ("running", self.log.text.lines().last().unwrap_or_default().to_owned()),
             Some(Ok(_)) => ("finished", String::new()),

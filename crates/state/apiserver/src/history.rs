@@ -1,7 +1,8 @@
 //! The history of changes: deploys, scales, drains and deletions, with who made them.
 //!
 //! An entry is written in the transaction of its change, so it exists exactly once, whichever API
-//! or manager made the change. Entries are plain keys and not objects, so no client can write them.
+//! or manager made the change. Only the moves of replicas are no single write, so the leader adds
+//! those. Entries are plain keys and not objects, so no client can write them.
 //! Release 0.6.0 reads and expires the same keys, and ignores the newer fields.
 
 mod recorder;
@@ -58,13 +59,16 @@ pub struct HistoryEntry {
     /// The titles of the services that a deployment changed. Empty if it may concern any of them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<String>,
+    /// For a replica that has moved: the node that it left, and the node that it's on.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<String>,
     /// The message of a deployment's commit.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
     /// Whether it's a deployment that has no outcome yet. No other entry ever changes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_running: bool,
-    /// Further resources that a reader must be allowed to list. Only release 0.6.0 sets this.
+    /// Further resources that a reader must be allowed to list.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<String>,
     /// Unique within its second and namespace. It has no slash.

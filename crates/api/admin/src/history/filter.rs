@@ -50,6 +50,7 @@ impl ChangeFilter<'_> {
             || is_named(&entry.title)
             || is_in_stack(entry, name)
             || entry.services.iter().any(is_named)
+            || entry.nodes.iter().any(|node| node == name)
             || may_concern
     }
 }
@@ -82,16 +83,17 @@ mod tests {
             entry("PersistentVolumeClaim", "shop_data", "", &[]),
             entry("Stack", "shop_old", "shop_old", &[]),
             entry("Node", "a", "", &[]),
+            HistoryEntry { nodes: vec!["a".to_owned()], ..entry("Deployment", "moved", "", &[]) },
         ];
         for (stack, name, expected) in [
-            (None, None, &[0, 1, 2, 3, 4, 5][..]),
+            (None, None, &[0, 1, 2, 3, 4, 5, 6][..]),
             (Some("shop"), None, &[0, 1, 2, 3]),
             (Some("shop"), Some("shop"), &[0, 1, 2, 3]),
             (None, Some("shop"), &[0, 1, 2, 3]),
             (Some("shop"), Some("web"), &[0, 2]),
             (None, Some("shop_web"), &[0, 2]),
             (Some("shop"), Some("data"), &[3]),
-            (None, Some("a"), &[5]),
+            (None, Some("a"), &[5, 6]),
         ] {
             let filter = ChangeFilter { stack, name, ..ChangeFilter::default() };
             let found = Vec::from_iter((0..all.len()).filter(|at| filter.has(&all[*at])));

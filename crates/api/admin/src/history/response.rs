@@ -56,7 +56,7 @@ pub(super) fn entry(entry: HistoryEntry) -> ListedChange {
     ListedChange { subject, at, what, user, stack, commit }
 }
 
-fn subject(Subject { kind, namespace, name, title }: Subject) -> ListedSubject {
+pub(crate) fn subject(Subject { kind, namespace, name, title }: Subject) -> ListedSubject {
     ListedSubject { kind, namespace, name, title }
 }
 

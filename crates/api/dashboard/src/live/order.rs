@@ -9,7 +9,7 @@ use super::samples::Samples;
 /// The fields by which rows can be sorted, separated by spaces. A list counts as its first item.
 const SORTABLE: &str = "id kind namespace name state status cause since created list detail ready \
     desired updated images hosts schedule container app node containers restarts restarted ip cpu \
-    memory memoryLimit role zone cordoned pods address podRange version at from to user commit fitsIf \
+    memory memoryLimit role zone availability pods address podRange version at from to user commit fitsIf \
     volume class size apps host backends certificate type addresses ports subnet members \
     internal keys group objects";
 
@@ -122,7 +122,7 @@ fn of_others<'r>(fields: &'r Fields, field: &str) -> Option<SortKey<'r>> {
     match (fields, field) {
         (Fields::Node(node), "role") => word(node.role),
         (Fields::Node(node), "zone") => word(text(&node.zone)),
-        (Fields::Node(node), "cordoned") => number(node.cordoned),
+        (Fields::Node(node), "availability") => word(node.availability.as_str()),
         (Fields::Node(node), "pods") => number(node.pods),
         (Fields::Node(node), "cpu") => share(&node.cpu),
         (Fields::Node(node), "memory") => share(&node.memory),

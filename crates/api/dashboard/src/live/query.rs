@@ -113,6 +113,7 @@ impl Subject {
         let is_among = |apps: &[Ref]| apps.iter().any(|app| self.is(&app.0));
         let belongs = match &row.fields {
             Fields::Pod(pod) => self.is(&pod.app.0) || is_node(&pod.node),
+            Fields::Change(change) => self.kind == NODES.kind && change.nodes.contains(&self.name),
             Fields::Move(moved) => self.kind == NODES.kind && moved.from == self.name,
             Fields::Volume(volume) => is_among(&volume.apps) || is_node(&volume.node),
             Fields::Host(host) => is_among(&host.apps),

@@ -45,12 +45,17 @@ fn cores(nanocores: u64) -> f64 {
 }
 
 impl Samples {
-    /// A node's CPU and memory, with what it uses.
+    /// A node's CPU and memory, with what it uses. The last sample of a lost node outlives it. A
+    /// sample is of the whole server, which can use more than its pods may request.
     pub(super) fn amounts(&self, name: &str, node: &NodeFields) -> (Amount, Amount) {
-        let usage = self.nodes.get(name);
+        let usage = self.nodes.get(name).filter(|_| node.is_ready);
+        let with_use = |amount: Amount, used: Option<f64>| Amount {
+            used: used.map(|used| used.min(amount.capacity)),
+            ..amount
+        };
         (
-            Amount { used: usage.map(|usage| cores(usage.cpu_nanocores)), ..node.cpu },
-            Amount { used: usage.map(|usage| usage.memory_bytes as f64), ..node.memory },
+            with_use(node.cpu, usage.map(|usage| cores(usage.cpu_nanocores))),
+            with_use(node.memory, usage.map(|usage| usage.memory_bytes as f64)),
         )
     }
 

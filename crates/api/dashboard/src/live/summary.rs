@@ -77,15 +77,18 @@ pub(super) fn cluster(scene: Scene<'_>) -> Cluster {
     }
 }
 
+/// Only ready nodes have capacity.
 fn of_nodes(scene: Scene<'_>) -> (Readiness, Amount, Amount) {
     let (mut readiness, mut cpu, mut memory) = <(Readiness, Amount, Amount)>::default();
     for row in scene.tables.rows(List::Nodes, "") {
         let Fields::Node(node) = &row.fields else { continue };
         readiness.ready += i64::from(node.is_ready);
         readiness.total += 1;
-        let amounts = scene.samples.amounts(&row.name, node);
-        cpu.add(amounts.0);
-        memory.add(amounts.1);
+        if node.is_ready {
+            let amounts = scene.samples.amounts(&row.name, node);
+            cpu.add(amounts.0);
+            memory.add(amounts.1);
+        }
     }
     (readiness, cpu, memory)
 }

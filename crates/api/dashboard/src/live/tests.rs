@@ -4,6 +4,7 @@ mod backups;
 mod causes;
 mod changes;
 mod custom;
+mod nodes;
 mod objects;
 mod paths;
 mod permissions;

@@ -23,9 +23,11 @@ pub(super) fn rows<'r>(
     for row in nodes {
         let Fields::Node(node) = &row.fields else { continue };
         let (zone, rows) = zones.entry(text(&node.zone)).or_default();
-        let (cpu, memory) = samples.amounts(&row.name, node);
-        zone.cpu.add(cpu);
-        zone.memory.add(memory);
+        if node.is_ready {
+            let (cpu, memory) = samples.amounts(&row.name, node);
+            zone.cpu.add(cpu);
+            zone.memory.add(memory);
+        }
         rows.push(row);
     }
     zones.into_iter().map(|(name, (fields, nodes))| row(name, fields, nodes)).collect()

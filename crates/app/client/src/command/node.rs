@@ -3,18 +3,15 @@
 mod drain;
 mod label;
 mod membership;
+mod previous_release;
 mod recover;
 
 use pontoon_admin_types::cluster::nodes::{NodeList, NodeSummary, Role};
 use pontoon_admin_types::data::disks::DiskList;
-use pontoon_admin_types::data::volumes::{Volume, VolumeList};
 use pontoon_http::percent::encode;
-use pontoon_model::names::ANNOTATION_PINS;
-use pontoon_model::stack_volumes::Pins;
 use pontoon_units::format_size;
-use serde_json::json;
 
-use crate::cli::{ClusterCommand, Confirm, Global, NodeCommand, OutputFormat, Question};
+use crate::cli::{ClusterCommand, Global, NodeCommand, OutputFormat};
 use crate::client::{DaemonClient, explain_not_found};
 use crate::output::{self, TextTable, or_dash};
 
@@ -33,7 +30,7 @@ pub(super) async fn run(
         NodeCommand::Ls => list(client, output).await,
         NodeCommand::Df { name } => show_disks(client, output, name.as_deref()).await,
         NodeCommand::Inspect { name } => {
-            let node = client.get(&format!("/api/v1/nodes/{}", encode(&name))).await;
+            let node = client.get(&object_path(&name)).await;
             let node = node.map_err(explain_not_found("node", &name, "node ls"))?;
             let output =
                 if output == OutputFormat::Json { OutputFormat::Json } else { OutputFormat::Yaml };
@@ -41,18 +38,9 @@ pub(super) async fn run(
         }
         NodeCommand::Label { name, changes } => label::run(client, output, &name, &changes).await,
         NodeCommand::Drain { name, confirm } => {
-            drain(client, output, &name, confirm, cluster).await
+            drain::run(client, output, &name, confirm, cluster).await
         }
-        NodeCommand::Activate { name } => {
-            if drain::activate(client, &name).await? {
-                note_former_data(client, &name).await;
-            }
-            output::print_result(
-                output,
-                &json!({ "node": name, "active": true }),
-                &format!("{name} takes pods again"),
-            )
-        }
+        NodeCommand::Activate { name } => drain::activate(client, output, &name).await,
         NodeCommand::Recover { name, node_is_off, confirm } => {
             recover::run(client, output, &name, node_is_off, confirm, cluster).await
         }
@@ -71,92 +59,9 @@ pub(super) async fn run(
     }
 }
 
-/// `pontoon node drain`. `cluster` has the options for a suggested command.
-async fn drain(
-    client: &DaemonClient,
-    output: OutputFormat,
-    name: &str,
-    confirm: Confirm,
-    cluster: &str,
-) -> anyhow::Result<()> {
-    let count = drain::check(client, name).await?;
-    let pods = if count == 1 { "pod" } else { "pods" };
-    let effect = format!("This evicts {count} {pods} from node {name}, and keeps new pods off it.");
-    note_volumes(client, name).await;
-    note_host_paths(client, name).await;
-    if confirm.ask(output, &Question::undoable(effect))?.is_dry_run() {
-        return Ok(());
-    }
-
-    drain::cordon(client, name).await?;
-    drain::evict_all(client, name).await?;
-    output::print_result(
-        output,
-        &json!({ "node": name, "drained": true }),
-        &format!(
-            "{name} is drained; run `pontoon node activate {name}{cluster}` to let it run pods \
-             again"
-        ),
-    )
-}
-
-/// Names the volumes that stay on a drained node, if the user may list them.
-async fn note_volumes(client: &DaemonClient, node: &str) {
-    let Ok(list) = client.get_as::<VolumeList>("/pontoon/v1/volumes").await else { return };
-    let stays = |volume: &Volume| {
-        volume.node.get().is_some_and(|name| name == node) && volume.replicas.is_none()
-    };
-
-    let volumes = list.known.volumes.into_iter().filter(stays);
-    let names = Vec::from_iter(volumes.filter_map(|volume| volume.name)).join(", ");
-    if !names.is_empty() {
-        output::note(&format!(
-            "these volumes stay on {node}: {names}. Pods that use them can't start on other \
-             nodes. To move a volume, run `pontoon volume move VOLUME NODE`"
-        ));
-    }
-}
-
-/// Says where the data is that a node had before it was declared off.
-async fn note_former_data(client: &DaemonClient, node: &str) {
-    let list = client.get_as::<VolumeList>("/pontoon/v1/volumes").await;
-    let volumes = list.map(|list| list.known.volumes).unwrap_or_default();
-    output::note(&former_data_note(node, &volumes));
-}
-
-/// A node that has just returned may not have turned all of its old data into snapshots yet.
-fn former_data_note(node: &str, volumes: &[Volume]) -> String {
-    let is_kept = |volume: &&Volume| {
-        volume.node.get().is_some_and(|present| present != node)
-            && volume.copies.iter().any(|copy| copy.node == node && copy.purpose == "former")
-    };
-    let kept = volumes.iter().filter(is_kept).filter_map(|volume| volume.name.as_deref());
-    let names = Vec::from_iter(kept).join(", ");
-    let progress = match names.is_empty() {
-        true => "They appear within a few minutes of its return".to_owned(),
-        false => format!("So far, it has snapshots of {names}"),
-    };
-    format!(
-        "volumes that were recovered on other nodes stay there, and {node} keeps their old data as \
-         snapshots for 7 days. {progress}. To list them, run `pontoon volume ls -A --snapshots`"
-    )
-}
-
-/// Names the host paths that pin services to a drained node, if the user may list stacks.
-async fn note_host_paths(client: &DaemonClient, node: &str) {
-    let Ok(list) = client.get("/apis/pontoon.io/v1/stacks").await else { return };
-    for stack in list["items"].as_array().into_iter().flatten() {
-        let pins = stack["metadata"]["annotations"][ANNOTATION_PINS].as_str().unwrap_or_default();
-        for (service, pin) in serde_json::from_str::<Pins>(pins).unwrap_or_default() {
-            if !pin.data.is_empty() && pin.nodes.iter().all(|name| name == node) {
-                let paths = Vec::from_iter(pin.data).join(", ");
-                output::note(&format!(
-                    "{service} stores data in {paths} on {node}, so it can't run until {node} is \
-                     active again"
-                ));
-            }
-        }
-    }
+/// The node in the Kubernetes API.
+fn object_path(node: &str) -> String {
+    format!("/api/v1/nodes/{}", encode(node))
 }
 
 /// `pontoon node df`. Prints the nodes that respond, and then fails if any didn't.
@@ -251,27 +156,4 @@ fn cells(node: &NodeSummary) -> Vec<String> {
         or_dash(node.protocol),
         or_dash(node.tunnel.as_ref()),
     ]
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_old_data_of_volumes_that_left_the_node_is_named() {
-        let volume = |[name, node, copy_node, purpose]: [&str; 4]| -> Volume {
-            let copies = json!([{"node": copy_node, "purpose": purpose}]);
-            serde_json::from_value(json!({"name": name, "node": node, "copies": copies})).unwrap()
-        };
-        let volumes = [
-            ["recovered", "a", "b", "former"],
-            ["stayed", "b", "b", "former"],
-            ["scheduled", "a", "b", "schedule"],
-            ["unrelated", "a", "c", "former"],
-        ]
-        .map(volume);
-
-        assert!(former_data_note("b", &volumes).contains("it has snapshots of recovered. "));
-        assert!(former_data_note("b", &volumes[1..]).contains("within a few minutes"));
-    }
 }

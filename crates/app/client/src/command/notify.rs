@@ -5,7 +5,7 @@ mod settings;
 use http::Method;
 use jiff::Timestamp;
 use pontoon_admin_types::services::alerts::{
-    ChannelList, ListedChannel, NewSilence, Silence, SilenceList,
+    ChannelList, ListedChannel, ListedSilence, NewSilence, Silence, SilenceList,
 };
 use pontoon_http::percent::encode;
 use pontoon_model::names::NAMESPACE_SYSTEM;
@@ -136,7 +136,7 @@ async fn list(
                 "no alert channels are set up; to add one, see `pontoon notify add --help`",
             );
         }
-        for silence in &silences {
+        for ListedSilence { silence, .. } in &silences {
             let Silence { user, until, comment, .. } = silence;
             let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
             let line =
@@ -219,11 +219,13 @@ async fn silence(
 ) -> anyhow::Result<()> {
     let (namespace, name) = find_subject(client, subject).await?;
     let body = json!(NewSilence { namespace, name, seconds, comment });
-    let result = Whole::<Silence>::new(client.call(Method::PUT, SILENCES, Some(&body)).await?)?;
+    let response = client.call(Method::PUT, SILENCES, Some(&body)).await?;
+    let result = Whole::<ListedSilence>::new(response)?;
+    let ListedSilence { silence, .. } = &result.known;
 
     let message = match seconds {
-        0 => format!("removed the silence for {}", silenced(&result.known)),
-        _ => format!("silenced {} until {:.0}", silenced(&result.known), result.known.until),
+        0 => format!("removed the silence for {}", silenced(silence)),
+        _ => format!("silenced {} until {:.0}", silenced(silence), silence.until),
     };
     output::print_result(output, result.document(), &message)
 }

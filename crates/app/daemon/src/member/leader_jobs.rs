@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
+use pontoon_admin::DrainNode;
 use pontoon_api_kube::KubeApi;
 use pontoon_backup::offsite::{
     BackupCoordinator, ManualBackup, run_archives, run_schedule, sweep_clones,
@@ -46,6 +47,7 @@ const JOBS: &[(&str, Job)] = &[
     ("volume-moves", |parts| parts.operations::<VolumeMove>(&parts.volumes)),
     ("volume-restores", |parts| parts.operations::<DataReplacement>(&parts.volumes)),
     ("volume-snapshots", |parts| parts.operations::<ManualSnapshot>(&parts.volumes)),
+    ("node-drains", |parts| parts.operations::<DrainNode>(&parts.volumes.objects)),
     ("node-recoveries", |parts| parts.operations::<RecoverNode>(&parts.volumes)),
     ("manual-backups", |parts| parts.operations::<ManualBackup>(&parts.backups)),
     ("database-operations", |parts| parts.operations::<DatabaseOperation>(&parts.databases)),

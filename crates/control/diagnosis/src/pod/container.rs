@@ -126,7 +126,8 @@ impl<'c> PodCase<'c> {
         afterwards: Afterwards,
     ) -> Vec<Finding> {
         let mut exited = self.exited(status, end, times, afterwards);
-        exited.since = self.known_failure.or(self.failure_from_start(end, times)).or(exited.since);
+        let first = self.known_failure.or(self.relapse).or(self.failure_from_start(end, times));
+        exited.since = first.or(exited.since);
 
         let ended_at = seconds(&end.finished_at).unwrap_or(0);
         let lacked_memory = matches!(self.exit_kind(status, end), ExitKind::OutOfMemory { .. });
@@ -140,17 +141,18 @@ impl<'c> PodCase<'c> {
 
         // The status has only the time of the last crash.
         let warning = self.warning(Topic::Failure, "").filter(|_| times > 1);
-        let since_first =
-            warning.map(|warning| exited.clone().since(Some(warning.first)).read_from(EVENTS));
+        let since_first = warning.map(|warning| {
+            exited.clone().since(Some(warning.first).max(self.relapse)).read_from(EVENTS)
+        });
         killed.into_iter().chain(since_first).chain([exited]).collect()
     }
 
-    /// The creation of a task, if runs like its last one fill the time since then.
+    /// The creation of a task, if its last run was short, and such runs fill the time since then.
     fn failure_from_start(&self, end: &ContainerStateTerminated, times: i64) -> Option<i64> {
         let (created, finished) = (self.created()?, seconds(&end.finished_at)?);
-        let cycle = finished - seconds(&end.started_at).unwrap_or(finished) + RESTART_SECONDS;
-        (self.is_task && times > 1 && finished - created <= times.saturating_mul(cycle))
-            .then_some(created)
+        let run = finished - seconds(&end.started_at).unwrap_or(finished);
+        let is_filled = finished - created <= times.saturating_mul(run + RESTART_SECONDS);
+        (self.is_task && times > 1 && run <= STARTING_SECONDS && is_filled).then_some(created)
     }
 
     fn exited(

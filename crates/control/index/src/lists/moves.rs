@@ -1,20 +1,23 @@
-//! The list `moves`: the pods that have replaced those of a lost node in the last hour.
+//! The list `moves`: the pods that have replaced those of a lost or drained node in the last hour.
+//! A row goes with its pod, so the leader also records each move in the history.
 
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use pontoon_apiserver::history::HistoryEntry;
 use pontoon_cache::{CachedObject, Key};
 use pontoon_diagnosis::Sight;
 use pontoon_diagnosis::words::created;
 use pontoon_model::docker::annotation;
 use pontoon_model::names::ANNOTATION_OUTAGES;
 use pontoon_model::object::Meta;
-use pontoon_model::resource::{DAEMON_SETS, NODES};
+use pontoon_model::resource::{DAEMON_SETS, NODES, PODS};
 use serde::Deserialize;
 
 use super::context::Context;
-use crate::fields::{Fields, MoveFields, PodFields};
-use crate::losses::HISTORY_SECONDS;
+use crate::fields::{Fields, MoveFields, PodFields, Ref};
+use crate::losses::{Departure, HISTORY_SECONDS};
+use crate::problem::plurals;
 use crate::row::{List, Row};
 
 /// When a node was last lost.
@@ -51,12 +54,35 @@ pub(super) fn row(
     let status = match to {
         Some(to) if origin.was_seen => format!("moved from {from} to {to}"),
         Some(to) => format!("started on {to} when {from} was lost"),
+        None if origin.departure == Departure::Drain => {
+            format!("waits for a node since {from} was drained")
+        }
         None => format!("waits for a node since {from} was lost"),
     };
-    let fields = MoveFields { at, from: from.to_owned(), to: pod.node.clone() };
+    let fields =
+        MoveFields { at, from: from.to_owned(), to: pod.node.clone(), app: pod.app.clone() };
     let mut row = Row::new(List::Moves, key, &status, Fields::Move(Box::new(fields)));
     if !origin.was_seen {
         row.needs = row.needs | Sight::of(NODES);
     }
     Some(row.titled(title.map(str::to_owned)).finish(Vec::new()))
+}
+
+/// The entry in the history of the pod's app. `None` while the pod waits for a node.
+pub(crate) fn history_entry(row: &Row) -> Option<HistoryEntry> {
+    let Fields::Move(moved) = &row.fields else { return None };
+    let Ref(app, title) = &moved.app;
+    let entry = HistoryEntry {
+        kind: app.resource.kind.to_owned(),
+        namespace: row.namespace.clone(),
+        name: app.name.clone(),
+        title: title.as_ref().unwrap_or(&app.name).clone(),
+        at: Timestamp::from_second(moved.at).ok()?,
+        what: format!("{} {}", row.title.as_ref().unwrap_or(&row.name), row.status),
+        nodes: vec![moved.from.clone(), moved.to.clone()?],
+        needs: plurals(row.needs | Sight::of(PODS)),
+        id: format!("{}-move", row.name),
+        ..HistoryEntry::default()
+    };
+    Some(entry.bounded())
 }

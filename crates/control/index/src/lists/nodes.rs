@@ -10,6 +10,7 @@ use pontoon_model::node_state::NodeExt;
 use pontoon_scheduler::Resources;
 
 use super::context::Context;
+use crate::availability::Availability;
 use crate::fields::{Amount, Fields, NodeFields};
 use crate::row::{List, Row};
 
@@ -22,7 +23,7 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
     let fields = NodeFields {
         role: if labels.contains_key(LABEL_CONTROL_PLANE) { "manager" } else { "worker" },
         zone: labels.get(LABEL_ZONE).cloned(),
-        cordoned: spec.is_some_and(|spec| spec.unschedulable == Some(true)),
+        availability: Availability::of(node, context.cache),
         pods: load.pods,
         cpu: Amount::cpu(allocatable.cpu_millis, load.cpu_millis),
         memory: Amount::memory(allocatable.memory_bytes, load.memory_bytes),
@@ -43,7 +44,10 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
     }
 
     let readiness = if fields.is_ready { "Ready" } else { "NotReady" };
-    let status = format!("{readiness}{}", if fields.cordoned { ",SchedulingDisabled" } else { "" });
+    let status = match fields.availability {
+        Availability::Active => readiness.to_owned(),
+        other => format!("{readiness},{}", other.as_str()),
+    };
     let row = Row::new(List::Nodes, key, &status, Fields::Node(Box::new(fields)));
     Some(row.created(entry.meta()).finish(findings))
 }

@@ -21,7 +21,7 @@ use crate::words::ITEMS_MAX;
 pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
     let pod = entry.get::<Pod>()?;
     let mut case = PodCase::new(pod, context.warnings, &context.clock)?;
-    case.known_failure = case.is_task.then(|| known_failure(context, key, entry)).flatten();
+    recall_failures(&mut case, context, key, entry);
     let spec = case.spec;
     let findings = case.findings();
     let (statuses, init_containers) = (case.statuses(), spec.init_containers.as_deref());
@@ -55,11 +55,16 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     Some(Rows { own: vec![row.created(entry.meta()).finish(findings)], moved })
 }
 
-/// The first failure in the pod's former row, which has it until the pod is fine again.
-fn known_failure(context: &Context, key: &Key, entry: &CachedObject) -> Option<i64> {
-    let row = context.tables.row(List::Pods, &id_of(key))?;
-    let Fields::Pod(former) = &row.fields else { return None };
-    former.facts.first_failure.filter(|_| former.facts.uid == entry.meta().uid)
+/// Takes from the pod's former row when its failures began. A row has that until the pod is fine.
+fn recall_failures(case: &mut PodCase, context: &Context, key: &Key, entry: &CachedObject) {
+    let Some(row) = context.tables.row(List::Pods, &id_of(key)) else { return };
+    let Fields::Pod(former) = &row.fields else { return };
+    if former.facts.uid != entry.meta().uid {
+        return;
+    }
+    case.known_failure = former.facts.first_failure.filter(|_| case.is_task);
+    let had_recovered = row.findings.is_empty() && former.restarts > 0;
+    case.relapse = if had_recovered { case.last_end() } else { former.facts.relapse };
 }
 
 /// The name of a container, or of a task: its service with its slot, or else with its node.
@@ -137,6 +142,10 @@ fn facts(
         has_local_volume: !is_finished && docker::local_volume(&pod.metadata).is_some(),
         trouble: worst.and_then(|worst| case.trouble(worst)),
         first_failure: worst.and_then(|worst| case.first_failure(worst)),
-        stranded: case.lost_at().and_then(|at| Some((replacer?.uid.clone(), at))),
+        relapse: case.relapse.filter(|_| worst.is_some()),
+        replacer: replacer.map(|controller| controller.uid.clone()),
+        lost_at: case.lost_at(),
+        deleted_at: seconds(&pod.metadata.deletion_timestamp)
+            .map(|at| at.saturating_sub(pod.metadata.deletion_grace_period_seconds.unwrap_or(0))),
     }
 }

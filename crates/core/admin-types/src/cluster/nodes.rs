@@ -91,6 +91,49 @@ pub struct RemovedNode {
 pub struct CheckedChange {
     /// What the cluster would lose, such as its fault tolerance.
     pub consequence: Option<String>,
+    /// What a removal overrides with `force`. Without that, each is a refusal.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub risks: Vec<String>,
+}
+
+/// The response to `GET nodes/NAME/drain`, which fails if the drain would be refused.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DrainPlan {
+    /// The pods to evict.
+    pub pods: Vec<String>,
+    /// The evicted pods that no controller replaces.
+    pub unmanaged: Vec<String>,
+    /// The volumes that stay on the node.
+    pub volumes: Vec<String>,
+    /// The services that store data in the node's host paths.
+    pub pinned: Vec<PinnedService>,
+}
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PinnedService {
+    pub service: String,
+    pub paths: Vec<String>,
+}
+
+/// The result of `POST nodes/NAME/drain`.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DrainedNode {
+    pub node: String,
+    /// False if someone activated the node before the drain finished.
+    pub drained: bool,
+}
+
+/// The response to `POST nodes/NAME/activate`.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ActivatedNode {
+    /// Whether the node had been declared off.
+    pub was_off: bool,
+    /// The recovered volumes whose old data the node has turned into snapshots so far.
+    pub former_volumes: Vec<String>,
 }
 
 /// The response to `POST resume-deletions`. `GET` only asks whether deletions are on hold.

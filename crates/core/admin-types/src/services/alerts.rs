@@ -3,6 +3,8 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::history::ListedSubject;
+
 /// The response to `GET /channels`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -54,7 +56,21 @@ pub struct ChannelId {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SilenceList {
-    pub silences: Vec<Silence>,
+    pub silences: Vec<ListedSilence>,
+}
+
+/// A silence in a list, or the response to `PUT /silences`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ListedSilence {
+    #[serde(flatten)]
+    pub silence: Silence,
+    /// The subjects of the current problems that it covers. Only a list has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<ListedSubject>,
+    /// Says that a new silence matches nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A period in which some problems send no alerts. The store also uses this format.

@@ -96,6 +96,17 @@ fn a_problem_is_one_message_and_a_blip_is_none() {
 }
 
 #[test]
+fn a_problem_that_returns_does_not_date_from_before_its_last_end() {
+    let mut world = World::new(None);
+    let web = [Problem { since: Some(at(-100)), ..problem("shop/web") }];
+    world.run(60, &web);
+    world.run(60, &[]);
+    world.run(60, &web);
+    let starts = Vec::from_iter(world.tracker.incidents.values().map(|it| it.began()));
+    assert_eq!(starts, [at(-100), at(121)]);
+}
+
+#[test]
 fn an_attempt_is_neither_a_problem_nor_its_end() {
     let (mut world, failed) = (World::new(None), [problem("shop/web")]);
     world.outcome = None;

@@ -31,7 +31,7 @@ const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 /// Restores all data of a lost node on the other nodes.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RecoverNode {
-    node: String,
+    pub node: String,
 }
 
 impl RecoverNode {

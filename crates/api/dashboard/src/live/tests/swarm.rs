@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::objects::{
     NOW, ago, cart, created, endpoints, ingress, object, of_swarm, owned, pod, pod_with, service,
-    waiting, with, without_image,
+    waiting, warning, with, without_image,
 };
 use super::{Cluster, show};
 use crate::endpoint::Action;
@@ -113,4 +113,39 @@ fn the_first_failure_of_a_task_does_not_move() {
     check(&cluster, 40);
     // The dashboard is opened after the sixth crash of a task that has never worked.
     check(&Cluster::of(web_shop(created(crashed(5, 2), 36))), 36);
+}
+
+#[test]
+fn a_returning_crash_has_its_own_start() {
+    let crashed = |restarts: i64, run: i64, age: i64| {
+        let end = json!({"exitCode": 3, "startedAt": ago(age + run), "finishedAt": ago(age)});
+        let status = json!({"restartCount": restarts, "state": {"terminated": end}});
+        created(pod_with("cart-a", status), 600)
+    };
+    let running = json!({"running": {"startedAt": ago(60)}});
+    let recovered = pod_with("cart-a", json!({"ready": true, "restartCount": 9, "state": running}));
+    let of_deployment: fn(Value) -> Vec<Value> = |pod| cart(0, 1, [pod]);
+    let expected = [(NOW - 15).to_string()];
+    let problems = json!({"list": "problems"});
+
+    for app in [web_shop, of_deployment] {
+        let mut cluster = Cluster::of(app(recovered.clone()));
+        cluster.put(warning(&recovered, "BackOff", "earlier crashes"));
+        for pod in [crashed(9, 45, 15), crashed(10, 1, 5)] {
+            cluster.put(app(pod).remove(2));
+            cluster.settle();
+            assert_eq!(cluster.show(problems.clone(), &["since"]), expected);
+        }
+    }
+    // The dashboard is opened after a long run, which doesn't mean that the task never worked.
+    assert_eq!(Cluster::of(web_shop(crashed(9, 240, 15))).show(problems, &["since"]), expected);
+}
+
+#[test]
+fn a_pod_is_silenced_by_the_name_of_its_app() {
+    let objects = web_shop(without_image("cart-a")).into_iter().chain([without_image("solo")]);
+    let cluster = Cluster::of(objects.chain([pod("fine")]));
+    let names = |list| cluster.show(json!({"list": list, "sort": "name"}), &["name", "silenceAs"]);
+    assert_eq!(names("pods"), ["cart-a | Web_shop", "fine", "solo | solo"]);
+    assert_eq!(names("problems"), ["cart | Web_shop", "solo | solo"]);
 }

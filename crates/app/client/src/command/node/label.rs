@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 
-use super::drain::path;
+use super::object_path as path;
 use crate::cli::{LabelChange, OutputFormat};
 use crate::client::{DaemonClient, explain_not_found};
 use crate::output::{self, TextTable};

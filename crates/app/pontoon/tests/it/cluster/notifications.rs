@@ -152,6 +152,9 @@ fn every_channel_gets_a_test_message(cluster: &Cluster) {
     assert_eq!(count("email"), 2);
     let error = cluster.pontoon(&format!("notify test {LATE}")).expect_error();
     assert!(error.contains("503"), "{error}");
+    let channels = cluster.list("notify ls", "channels");
+    let late = channels.iter().find(|channel| channel["name"] == LATE).unwrap();
+    assert!(text(&late["failure"]["message"]).contains("503"), "{late}");
 
     // A channel whose test fails is not saved.
     let mail = cluster.receivers.arguments("email");
@@ -178,6 +181,17 @@ fn every_channel_gets_a_test_message(cluster: &Cluster) {
 
 fn each_problem_is_one_message(cluster: &Cluster) {
     assert!(cluster.wait_for_incident("noisy")["silencedUntil"].is_string());
+    wait_until("the silence names its problem", || {
+        let silences = cluster.list("notify ls", "silences");
+        (silences.first()?["problems"][0]["title"] == "noisy").then_some(())
+    });
+    wait_until("a mistyped silence has a warning", || {
+        let notes = cluster.pontoon("notify silence noisey -n bank").expect_ok().err;
+        notes.contains("matches nothing").then_some(())
+    });
+    cluster.pontoon("notify unsilence noisey -n bank").expect_ok();
+    let notes = cluster.pontoon("notify silence noisy -n bank --for 1h").expect_ok().err;
+    assert!(!notes.contains("matches nothing"), "{notes}");
     for channel in CHANNELS {
         cluster.assert_told(channel, &PROBLEMS, &[]);
     }

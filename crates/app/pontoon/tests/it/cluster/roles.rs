@@ -118,13 +118,25 @@ fn a_drain_waits_for_the_disruption_budget(Cluster { world, .. }: &Cluster) {
         "spec": { "minAvailable": 5, "selector": { "matchLabels": { "app": "hello" } } },
     });
     world.api_create("a", budgets, &budget);
-    let mut command = world.pontoon_on_host_command(&["--run-dir"]);
-    command.arg(world.run_dir("a")).args(["node", "drain", "b"]);
-    let drain = Background::spawn(&mut command);
-    wait_until("the drain names the budget", || {
-        let line = drain.err.next_line().expect("the drain waits");
-        line.contains("The disruption budget all ").then_some(())
-    });
+    let start_drain = || {
+        let mut command = world.pontoon_on_host_command(&["--run-dir"]);
+        command.arg(world.run_dir("a")).args(["node", "drain", "b"]);
+        let drain = Background::spawn(&mut command);
+        wait_until("the drain names the budget", || {
+            let line = drain.err.next_line().expect("the drain waits");
+            line.contains("The disruption budget all ").then_some(())
+        });
+        drain
+    };
+    let canceled = start_drain();
+    world.pontoon("a", &["node", "activate", "b"]).expect_ok();
+    assert_eq!(canceled.finish().code, Some(1));
+
+    // The drain continues without its client, and the next client follows it.
+    drop(start_drain());
+    let drain = start_drain();
+    let operations = world.pontoon("a", &["operations"]).expect_ok().out;
+    assert_eq!(operations.matches("drain node b").count(), 2, "{operations}");
     let (code, response) =
         world.api_request("a", "DELETE", &format!("{budgets}/all"), &json!(null)).unwrap();
     assert_eq!(code, 200, "{response}");
@@ -133,6 +145,11 @@ fn a_drain_waits_for_the_disruption_budget(Cluster { world, .. }: &Cluster) {
     wait_until("all pods run on a and c", || {
         let pods = world.ready_pods("a", "hello");
         (pods.len() == 5 && pods.iter().all(|(_, node)| node != "b")).then_some(())
+    });
+    wait_until("the node's history has the drain and the moves", || {
+        let changes = world.pontoon("a", &["changes", "b"]).expect_ok().out;
+        let expected = ["cordoned", "activated", "drained", "moved from b to"];
+        expected.iter().all(|what| changes.contains(what)).then_some(())
     });
 }
 
