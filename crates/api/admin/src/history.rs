@@ -12,7 +12,7 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_http::UrlQuery;
 use pontoon_index::problem::{Origin, Problem, Subject};
 use pontoon_model::names::NAMESPACE_SYSTEM;
-use pontoon_model::resource::{INGRESSES, SECRETS, SERVICES, STACK_DEPLOYMENTS};
+use pontoon_model::resource::{self, INGRESSES, SECRETS, SERVICES, STACK_DEPLOYMENTS};
 use pontoon_model::settings::HISTORY_RETENTION;
 use pontoon_notify::incident::{Incident, Incidents};
 use pontoon_notify::records::Records;
@@ -39,7 +39,17 @@ impl<'q> Selection<'q> {
         let since = since.map_err(|_| {
             RpcError::bad_request("since must be a time such as 2026-01-31T12:00:00Z")
         })?;
-        Ok(Self { caller, namespace: option("namespace"), name: option("name"), since })
+        let namespace = option("namespace");
+        // An empty list would read as an all-clear.
+        let is_hidden = |namespace: &&String| {
+            !resource::ALL.iter().any(|kind| kind.namespaced && caller.may("list", kind, namespace))
+        };
+        if let Some(hidden) = namespace.filter(is_hidden) {
+            let user = &caller.user.user;
+            let refusal = format!("{user} cannot list anything in the namespace {hidden:.63}");
+            return Err(RpcError::forbidden(refusal));
+        }
+        Ok(Self { caller, namespace, name: option("name"), since })
     }
 
     fn has(&self, subject: &Subject, needs: &[String], at: Timestamp) -> bool {

@@ -3,22 +3,22 @@
 import { consul, criticalChecks } from './api/consul.js';
 import { listOf, may, ownNamespace, stackRef } from './api/kube.js';
 import { link, stayLive } from './api/live.js';
-import { access, declineLink, goToIssuer, renew, useLink } from './api/session.js';
+import { access } from './api/session.js';
 import { age, number, time } from './core/format.js';
-import { afterDraw, keep, lazy, loading } from './core/frame.js';
+import { afterDraw, keep, lazy } from './core/frame.js';
 import { html, keyed } from './core/html.js';
 import { CLOSED, isCatalogOnly, linkTo, opened, refText, route, set } from './core/route.js';
 import { dialog, isWritable } from './parts/dialog.js';
 import { icon } from './parts/icons.js';
-import { choice, command, failure, notice, prose } from './parts/pieces.js';
+import { choice, notice, prose } from './parts/pieces.js';
 import { apps } from './views/apps.js';
+import { door, LOGO, sessionEnded } from './views/door.js';
 import { nodes } from './views/nodes.js';
 import { now } from './views/now.js';
 import { openAccount, openDeploy, openSearch } from './views/overlays.js';
 
 /** @import { View } from './core/html.js' */
 
-const LOGO = new URL('icon.svg', import.meta.url).href;
 const catalog = () => lazy('catalog', () => import('./catalog/lists.js'), (module) => module.catalog());
 /** @type {Record<string, [string, () => View]>} */
 export const VIEWS = {
@@ -33,7 +33,7 @@ export const VIEWS = {
 
 export function page() {
   if (!isCatalogOnly && (!access.session || access.offer)) return door();
-  if (!isCatalogOnly) stayLive();
+  if (!isCatalogOnly && !access.isSignedOut) stayLive();
   const [title, view] = VIEWS[route.view];
   const problems = isCatalogOnly ? 0 : (link.cluster?.problems ?? 0) + criticalChecks().length;
   const ref = opened();
@@ -44,7 +44,7 @@ export function page() {
       <div class="view" id="view">${keyed(route.view, view())}</div>
       ${ref && keyed(refText(ref), aside(ref))}
     </main>
-    ${dialog()}
+    ${dialog()}${access.isSignedOut ? sessionEnded() : ''}
     <div class="notice" role="status">${notice.text && html`<p>${notice.text}</p>`}</div>`;
 }
 
@@ -123,23 +123,4 @@ function warning() {
   return banner('warning', `No quorum${down.length ? `: ${down.join(' and ')} ${down.length > 1 ? 'are' : 'is'} missing` : ''}.`,
     'You’re seeing this manager’s last known state, and can’t make changes.',
     html`<details><summary>What to do</summary>${prose(link.cluster.noQuorum)}</details>`);
-}
-
-/** Without a session, or with a link that would replace it. */
-function door() {
-  const { session, offer, isSignedOut, refusal, error, issuer, issuerError } = access;
-  if (!isSignedOut && !error && !offer) return loading;
-  document.title = 'Sign in · Pontoon';
-  const content = session && offer
-    ? html`<h1>You are signed in as ${session.user}</h1>
-      <p>This link starts a new session, possibly as a different user. Only use it if you requested it.</p>${failure(refusal)}
-      <div class="buttons"><button class="primary" @click=${declineLink}>Continue as ${session.user}</button>
-        <button @click=${() => useLink(offer)}>Use the link</button></div>`
-    : isSignedOut
-      ? html`<h1>${refusal ? 'This sign-in link didn’t work' : 'Sign in'}</h1>${failure(refusal || issuerError || error)}
-        ${issuer && html`<div class="buttons"><button class="primary" @click=${goToIssuer}>Sign in with ${issuer.split('/')[2]}</button></div>`}
-        <p>${issuer ? 'Or run' : 'Run'} this command on a manager to get a one-time sign-in link.</p>${command('pontoon ui')}`
-      : html`<h1>No connection</h1>${failure(error)}<button @click=${() => renew()}>Try again</button>`;
-  return html`<main class="door"><div><img src=${LOGO} alt="Pontoon">${content}
-    <p class="quiet" role="status">${notice.text}</p></div></main>`;
 }

@@ -15,13 +15,10 @@ import { access } from './session.js';
 const TOKEN_NAME = 'pontoon.consul-token';
 
 /** `lostAt` is when port 8500 last responded, if it no longer does. */
-export const consul = { token: sessionStorage.getItem(TOKEN_NAME) ?? '', lostAt: 0 };
+export const consul = { get token() { return sessionStorage.getItem(TOKEN_NAME) ?? ''; }, lostAt: 0 };
 
-/** @param {string} token It lasts as long as the tab. */
-export function useToken(token) {
-  consul.token = token;
-  sessionStorage.setItem(TOKEN_NAME, token);
-}
+/** @param {string} token It lasts as long as the tab and its session. */
+export const useToken = (token) => sessionStorage.setItem(TOKEN_NAME, token);
 
 /** @param {'read' | 'readKeys' | 'writeKeys'} right */
 export const consulAllows = (right) => isCatalogOnly || Boolean(access.session?.consul[right]);

@@ -1,6 +1,6 @@
 // Signing in and out.
 
-import { asError, redraw } from '../core/frame.js';
+import { asError, redraw, start } from '../core/frame.js';
 import { hasStatus, KEY_NAME, request, requestJson, sessionKey, storeKey } from './http.js';
 
 /** @import { Departure, Issuer, Session } from './types.js' */
@@ -11,19 +11,46 @@ const OIDC_PATH = '/ui/oidc';
 const RETURN_PATH = '/ui/signed-in';
 /** What a tab keeps while its user is at the issuer. */
 const DEPARTURE_NAME = 'pontoon.departure';
+/** The session to which the tab's storage belongs, and what to say after signing out. */
+const OWNER_NAME = 'pontoon.session';
+const FAREWELL_NAME = 'pontoon.farewell';
 const RENEW_MS = 60_000;
 
 /**
  * `offer` is the secret of a link that would replace the session. `issuer` is where users can sign in.
+ * A session that has ended on the server stays here, so that its user can come back to this tab.
  * @type {{session?: Session, isSignedOut?: boolean, offer?: string, refusal?: string, error?: string,
- *   issuer?: string, issuerError?: string}}
+ *   issuer?: string, issuerError?: string, farewell?: string}}
  */
-export const access = {};
+export const access = { farewell: sessionStorage.getItem(FAREWELL_NAME) ?? '' };
+
+let isStartingOver = false;
+
+/** Drops all that this tab has loaded, typed or stored. It isn't the next user's to keep, so nobody is asked. */
+function startOver() {
+  if (isStartingOver) return;
+  isStartingOver = true;
+  sessionStorage.clear();
+  start(() => '');
+  addEventListener('beforeunload', (event) => event.stopImmediatePropagation(), true);
+  location.reload();
+}
 
 /** @param {Session} session @param {boolean} storesKey */
 function accept(session, storesKey) {
   if (session.key && storesKey) storeKey(session.key);
-  Object.assign(access, { session, isSignedOut: false, error: '', issuerError: '' });
+  if (access.session && access.session.user !== session.user) return startOver();
+  const [id] = sessionKey().split('.');
+  if (sessionStorage.getItem(OWNER_NAME) !== id) sessionStorage.clear();
+  sessionStorage.setItem(OWNER_NAME, id);
+  Object.assign(access, { session, isSignedOut: false, error: '', issuerError: '', farewell: '' });
+}
+
+/** Only signing out removes the key. Any other end leaves the tab to its user. */
+function loseSession() {
+  if (access.session && !sessionKey()) return startOver();
+  if (!sessionKey()) sessionStorage.clear();
+  Object.assign(access, { isSignedOut: true, offer: undefined });
 }
 
 /** Also gets fresh links to the other managers. @param {boolean} [storesKey] */
@@ -36,7 +63,7 @@ export async function renew(storesKey = true) {
     if (key === sessionKey()) accept(session, storesKey);
   } catch (error) {
     if (!hasStatus(error, 401)) access.error = asError(error).message;
-    else if (key === sessionKey()) Object.assign(access, { session: undefined, isSignedOut: true });
+    else if (key === sessionKey()) loseSession();
   }
   redraw();
   if (access.isSignedOut) findIssuer();
@@ -79,17 +106,17 @@ async function returnFromIssuer() {
   }
 }
 
-/** @param {string} once */
+/** @param {string} link */
+export const secretOf = (link) => new URLSearchParams(link.split('#')[1]).get('once') ?? '';
+
+/** The manager ends the session that this replaces. @param {string} once */
 export async function useLink(once) {
-  const hadSession = Boolean(access.session);
   try {
     accept(await requestJson(PATH, { method: 'POST', json: { once } }), true);
-    // Nothing that the former user could read stays.
-    if (hadSession) return location.reload();
-    access.refusal = '';
+    Object.assign(access, { offer: undefined, refusal: '' });
   } catch (error) {
     access.refusal = asError(error).message;
-    if (!hadSession) await renew();
+    if (!access.session) await renew();
   }
   redraw();
 }
@@ -105,11 +132,11 @@ export function declineLink() {
  */
 async function signIn() {
   if (location.pathname === RETURN_PATH) return returnFromIssuer();
-  const once = new URLSearchParams(location.hash.slice(1)).get('once');
+  const once = secretOf(location.hash);
   if (!once) return renew();
   history.replaceState(null, '', location.pathname + location.search);
   if (sessionKey()) await renew();
-  if (!access.session) return useLink(once);
+  if (!access.session || access.isSignedOut) return useLink(once);
   Object.assign(access, { offer: once, refusal: '' });
   redraw();
 }
@@ -118,19 +145,19 @@ async function signIn() {
 export async function signOut() {
   const { status } = await request(PATH, { method: 'DELETE', accept: [401] });
   storeKey('');
-  if (status !== 202) return location.assign('/ui/');
-  const error = 'You are signed out on this manager. The other managers will sign you out once they have a quorum.';
-  Object.assign(access, { session: undefined, isSignedOut: true, refusal: '', error });
-  redraw();
+  history.replaceState(null, '', '/ui/');
+  startOver();
+  if (status !== 202) return;
+  sessionStorage.setItem(FAREWELL_NAME, 'You are signed out on this manager. The other managers will sign you out once they have a quorum.');
 }
 
 export function keepSignedIn() {
   signIn();
   addEventListener('hashchange', signIn);
   // Another tab has signed in or out. To store a key here would make that tab do the same.
-  addEventListener('storage', ({ key }) => key === KEY_NAME && renew(false));
+  addEventListener('storage', ({ key, newValue }) => key === KEY_NAME && (newValue ? renew(false) : access.session && startOver()));
   // A hidden tab does not keep the session alive.
-  const renewInSight = () => access.isSignedOut || document.hidden || renew();
+  const renewInSight = () => document.hidden || renew();
   document.addEventListener('visibilitychange', renewInSight);
-  setInterval(renewInSight, RENEW_MS);
+  setInterval(() => access.isSignedOut || renewInSight(), RENEW_MS);
 }

@@ -333,6 +333,4 @@
  *   roundTripMs: number | null, mtu: number | null, isNarrow: boolean}} PathStatus
  */
 
-/** POST /ui/invitations with `{"user": NAME}`: a link that signs in once. @typedef {{url: string, expires: string}} Invitation */
-
 export {};

@@ -37,6 +37,9 @@ export function hold(question, survives = () => true) {
   }).survives = survives;
 }
 
+/** Whether anything would object to leaving the dashboard. */
+export const wouldLoseWork = () => !dispatchEvent(new Event('beforeunload', { cancelable: true }));
+
 export const mayCloseDialog = () => !hasText(true) || confirm(DISCARD);
 
 /** A dialog stays open at any address. @param {Params} next @param {boolean} isOtherView */

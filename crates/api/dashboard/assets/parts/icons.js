@@ -29,7 +29,7 @@ const PATHS = {
 export const icon = (name) =>
   html`<svg class="icon ${name}" viewBox="0 0 16 16" aria-hidden="true">${svg`<path d=${PATHS[name]}/>`}</svg>`;
 
-/** @param {State} state @param {string} words */
+/** @param {State} state @param {import('../core/html.js').View} words */
 export const mark = (state, words) =>
   html`<span class="mark ${state}">${icon(state)}<span>${words}</span></span>`;
 

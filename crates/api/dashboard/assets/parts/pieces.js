@@ -4,7 +4,7 @@ import { age, date, percent } from '../core/format.js';
 import { loading, redraw } from '../core/frame.js';
 import { current, cut, html, valueOf } from '../core/html.js';
 import { linkOpen } from '../core/route.js';
-import { icon } from './icons.js';
+import { icon, mark } from './icons.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { Amount, Ref } from '../api/types.js' */
@@ -58,6 +58,10 @@ export const prose = (text) => cut(text, 20_000).split(/`([^`\n]+)`/).map((part,
 export const failure = (error) => (error
   ? html`<p class="error" role="alert">${icon('failing')}<span>${prose(typeof error === 'string' ? error : error.message)}</span></p>`
   : '');
+
+/** A warning, such as the manager's, as a sentence. @param {string | null | undefined} text */
+export const caution = (text) =>
+  (text ? html`<p class="long">${mark('warning', prose(`${text[0].toUpperCase()}${text.slice(1)}.`))}</p>` : '');
 
 /** @param {number | undefined} at @param {string} [suffix] */
 export const ago = (at, suffix = '') => (at ? html`<span title=${date(at)}>${age(at)}${suffix}</span>` : '');

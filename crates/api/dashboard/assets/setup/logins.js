@@ -1,7 +1,7 @@
 // The logins to registries that a namespace keeps for its images. No password is ever read back.
 
 import { polled } from '../api/admin.js';
-import { request } from '../api/http.js';
+import { request, requestJson } from '../api/http.js';
 import { inNamespace, knowsRules, may, ownNamespace, pathPart } from '../api/kube.js';
 import { minute, quote, seconds } from '../core/format.js';
 import { loading } from '../core/frame.js';
@@ -10,7 +10,7 @@ import { chapter, note, rowButtons, table } from '../detail/frame.js';
 import { actionButton } from '../parts/dialog.js';
 import { beside, field } from '../parts/form.js';
 import { mark } from '../parts/icons.js';
-import { awaited, none } from '../parts/pieces.js';
+import { awaited, caution, none } from '../parts/pieces.js';
 
 /** @import { Loaded } from '../core/frame.js' */
 /** @import { Action } from '../parts/dialog.js' */
@@ -57,9 +57,11 @@ function add(namespace, all, reload) {
       + ` --username ${quote(values.username || 'USER')} --password-stdin < FILE`,
     async run() {
       const { registry, username, password } = values;
-      await request(pathOf(namespace, registry), { method: 'PUT', json: { username, password } });
+      /** @type {{warning?: string}} */
+      const { warning } = await requestJson(pathOf(namespace, registry), { method: 'PUT', json: { username, password } });
       reload();
-      return `Saved the credentials for ${registry}`;
+      if (!warning) return `Saved the credentials for ${registry}`;
+      return { title: 'Saved, but not verified', view: html`${caution(warning)}<p>Check that ${registry} is the right address.</p>` };
     },
   };
 }

@@ -57,7 +57,7 @@ export function silences() {
     minute(seconds(silence.until)), silence.user, silence.comment || none,
     rowButtons(mayEnd(silence) ? actionButton(end(silence, reload), '', `for ${wordsOf(silence)}`) : '')]);
   return chapter('Silences', !cells ? awaited(error) : cells.length ? table(['Of', 'Until', 'By', 'Comment', ''], cells)
-    : note('Nothing is silenced. Add a silence to mute alerts during planned maintenance.'),
+    : note(`Nothing is silenced${mayNotify('list', '') ? '' : ' in the namespaces that you can see'}. A silence mutes alerts during planned maintenance.`),
   places.length ? actionButton({ ...begin({ namespace: places[0][0] }, reload, places), label: 'Add a silence' }) : '');
 }
 

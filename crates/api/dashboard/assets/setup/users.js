@@ -6,25 +6,21 @@ import { link } from '../api/live.js';
 import { flags, minute, quote, seconds } from '../core/format.js';
 import { asError } from '../core/frame.js';
 import { html } from '../core/html.js';
+import { route } from '../core/route.js';
 import { chapter, note, rowButtons, table } from '../detail/frame.js';
 import { actionButton } from '../parts/dialog.js';
 import { difference } from '../parts/editor.js';
-import { beside, field, pick } from '../parts/form.js';
-import { awaited, copyable, failure, none, saveFile } from '../parts/pieces.js';
+import { beside, field, more, pick } from '../parts/form.js';
+import { awaited, caution, copyable, failure, none, saveFile } from '../parts/pieces.js';
 
 /** @import { Loaded } from '../core/frame.js' */
-/** @import { Invitation } from '../api/types.js' */
 /** @import { Action } from '../parts/dialog.js' */
 /** @typedef {{name: string, namespace: string | null}} Role */
 /** @typedef {{name: string, groups: string[], roles: Role[], expires: string | null}} User */
+/** @typedef {{name: string, description: string, notice: string | null}} RoleReach */
+/** @typedef {{url: string, expires: string}} Invitation */
 
-/** @type {Record<string, string>} */
-const ROLES = {
-  view: 'Can view apps and logs, but not Secrets or stacks.',
-  edit: 'Can also change apps, read Secrets and open terminals.',
-  admin: 'Can also grant permissions to others.',
-  'cluster-admin': 'Can do everything.',
-};
+const LINK_SECONDS = 3 * 86_400;
 
 /** @param {Role} role */
 const roleWords = ({ name, namespace }) => `${name} in ${namespace || 'the whole cluster'}`;
@@ -44,7 +40,7 @@ export function users() {
 }
 
 /** @param {string} user @returns {Promise<Invitation>} */
-const invitation = (user) => requestJson('/ui/invitations', { method: 'POST', json: { user } });
+const invitation = (user) => requestJson(adminPath('page-links'), { method: 'POST', json: { user, valid: LINK_SECONDS } });
 
 /** @param {string} name */
 const linkCommand = (name) => `pontoon ui --user ${quote(name)} --valid 3d`;
@@ -55,28 +51,37 @@ const linkView = (name, { url, expires }) =>
 
 /** @param {User[]} all @param {() => void} reload @returns {Action} */
 function invite(all, reload) {
-  const values = { name: '', role: 'view', namespace: '' };
-  const namespaces = [['', 'The whole cluster'], ...(link.cluster?.namespaces ?? []).map((name) => [name])];
+  const values = { name: '', role: 'pontoon:deployer', namespace: route.params.ns || 'default', group: '' };
+  let roles = [[values.role]];
+  const namespaces = [...new Set([...(link.cluster?.namespaces ?? []), values.namespace])].map((name) => [name]);
   return {
     label: 'Invite a user', verb: 'Invite', title: 'Invite a user',
     body() {
+      /** @type {Loaded<{roles: RoleReach[]}>} */
+      const { value, error } = polled(adminPath('users/roles', { namespace: values.namespace }), 60_000);
+      roles = value?.roles.map(({ name }) => [name]) ?? roles;
+      const reach = value?.roles.find(({ name }) => name === values.role);
       const before = all.find(({ name }) => name === values.name)?.roles.map(roleWords);
       const after = new Set([...(before ?? []), roleWords({ name: values.role, namespace: values.namespace })]);
       return html`${field('Name', values, 'name', { isRequired: true, isFirst: true, example: 'eve@example.com' })}
-        ${beside(pick('Role', values, 'role', Object.keys(ROLES).map((role) => [role]), ROLES[values.role]), pick('Namespace', values, 'namespace', namespaces))}
+        ${beside(pick('Role', values, 'role', roles), pick('Namespace', values, 'namespace', [...namespaces, ['', 'The whole cluster']]))}
+        <div aria-live="polite">${reach ? html`${note(reach.description)}${caution(reach.notice)}` : awaited(error)}</div>
+        ${more('More options', field('Group', values, 'group', { hint: 'The user also gets the roles of this group.' }))}
         ${before && html`${note(`${values.name} already exists, and will keep their other roles.`)}${difference(before.join('\n'), [...after].join('\n'))}`}`;
     },
-    command: () => `pontoon user add ${quote(values.name || 'NAME')}${flags({ role: values.role, namespace: values.namespace })}\n${linkCommand(values.name || 'NAME')}`,
+    command: () => `pontoon user add ${quote(values.name || 'NAME')}${flags({ role: values.role, namespace: values.namespace, group: values.group })}\n${linkCommand(values.name || 'NAME')}`,
     async run() {
-      const { name, role, namespace } = values;
-      /** @type {{kubeconfig: string, notice?: string}} */
-      const { kubeconfig, notice } = await requestJson(adminPath('users'), { method: 'POST', json: { name, role, namespace: namespace || undefined } });
+      const { name, role, namespace, group } = values;
+      const json = { name, role, namespace: namespace || undefined, group: group || undefined };
+      /** @type {{kubeconfig: string, otherGroups: string[], notice?: string, warning?: string}} */
+      const { kubeconfig, otherGroups, notice, warning } = await requestJson(adminPath('users'), { method: 'POST', json });
       reload();
       // The kubeconfig cannot be fetched again, so it is shown in any case.
       const shown = await invitation(name).then((its) => linkView(name, its), (error) => failure(asError(error)));
       return {
         title: `${name} is invited`,
-        view: html`${notice ? note(`Note that ${notice}.`) : ''}${shown}<p>For <code>kubectl</code>, send the kubeconfig, too. It is not shown again.</p>
+        view: html`${caution(notice)}${caution(warning)}${shown}<p>For <code>kubectl</code>, send the kubeconfig, too. It is not shown again.</p>
+          ${otherGroups.length ? caution(`Unlike the link, this kubeconfig isn’t in ${otherGroups.join(', ')}. For one that is, invite ${name} again with that group`) : ''}
           <div class="buttons"><button @click=${() => saveFile(`${name}.yaml`, [kubeconfig])}>Save the kubeconfig</button></div>`,
       };
     },
@@ -86,7 +91,7 @@ function invite(all, reload) {
 /** @param {string} name @returns {Action} */
 const newLink = (name) => ({
   label: 'New link', verb: 'Create link', title: `A new link for ${name}`,
-  body: () => html`<p>This one-time link signs in as ${name}, and expires in three days.</p>`,
+  body: () => html`<p>This one-time link signs in as ${name}, with the same roles and groups, and expires in three days.</p>`,
   command: () => linkCommand(name),
   run: async () => ({ title: `The link for ${name}`, view: linkView(name, await invitation(name)) }),
 });
@@ -97,10 +102,10 @@ const remove = ({ name }, reload) => ({
   body: () => html`<p>This revokes the user’s kubeconfigs, sessions and sign-in links, and removes the roles they were invited with.</p>`,
   command: () => `pontoon user rm ${quote(name)}`,
   async run() {
-    /** @type {{otherBindings: string[]}} */
-    const { otherBindings } = await requestJson(adminPath(`users/${encodeURIComponent(name)}`), { method: 'DELETE' });
+    /** @type {{otherBindings: string[], warning?: string}} */
+    const { otherBindings, warning } = await requestJson(adminPath(`users/${encodeURIComponent(name)}`), { method: 'DELETE' });
     reload();
-    if (!otherBindings.length) return `Removed ${name}`;
-    return { title: `Removed ${name}`, view: html`<p>A new user of this name would get the roles of ${otherBindings.join(', ')}.</p>` };
+    const kept = otherBindings.length ? `A new user of this name would get the roles of ${otherBindings.join(', ')}` : '';
+    return kept || warning ? { title: `Removed ${name}`, view: html`${caution(warning)}${caution(kept)}` } : `Removed ${name}`;
   },
 });

@@ -4,6 +4,7 @@ import { access, signOut } from '../api/session.js';
 import { html } from '../core/html.js';
 import { isCatalogOnly } from '../core/route.js';
 import { remember, settings } from '../core/settings.js';
+import { wouldLoseWork } from '../core/unsaved.js';
 import { close } from '../parts/dialog.js';
 import { iconButton, tell, toggle } from '../parts/pieces.js';
 import { openKeys } from './overlays.js';
@@ -18,6 +19,7 @@ const head = (title) => html`<header><h2>${title}</h2>${iconButton('close', 'Clo
 
 function leave() {
   close();
+  if (wouldLoseWork() && !confirm('Sign out, and discard what you typed?')) return;
   signOut().catch((error) => tell(`You are still signed in. ${error.message}`));
 }
 

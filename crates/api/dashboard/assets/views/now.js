@@ -12,7 +12,7 @@ import { rowHeight } from '../core/settings.js';
 import { backupsOfCluster } from '../parts/backups.js';
 import { grid } from '../parts/grid.js';
 import { icon, shape } from '../parts/icons.js';
-import { ago, command, empty, fullName, kindWord, prose, statusOf } from '../parts/pieces.js';
+import { ago, command, empty, failure, fullName, kindWord, prose, statusOf } from '../parts/pieces.js';
 import { sparkline } from '../parts/sparkline.js';
 import { whole, worstFirst } from '../parts/toolbar.js';
 import { appList, readApps } from './app-list.js';
@@ -47,10 +47,11 @@ export function now() {
   const changes = changesOf();
   const checks = namespace ? [] : criticalChecks();
   if (!cluster || !problems.asked) return loading;
+  if (problems.error) return html`<div class="body">${failure(problems.error)}</div>`;
   // Everybody whom the issuer knows can sign in.
-  if (!cluster.nodes && !cluster.namespaces.length && !problems.total && !problems.error) {
-    return empty('You don’t have access to anything here', 'Ask an administrator for a role. For example, this gives you read access to most objects:',
-      command(`kubectl create clusterrolebinding NAME --clusterrole view --user ${quote(access.session?.user ?? '')}`));
+  if (!cluster.nodes && !cluster.namespaces.length && !problems.total) {
+    return empty('You don’t have access to anything here', 'Ask an administrator for a role. For example, this lets you deploy in the default namespace:',
+      command(`kubectl create rolebinding NAME --clusterrole pontoon:deployer --user ${quote(access.session?.user ?? '')}`));
   }
   const total = problems.total + checks.length;
   const rows = [...problems.rows, ...checks.slice(0, PROBLEMS_MAX).map(checkRow)].sort(worstFirst);
@@ -59,7 +60,7 @@ export function now() {
       <h2 id="problems-title" aria-live="polite">${total ? count(total, 'problem') : 'No problems'}</h2>
       ${grid({
         id: 'problems', label: 'Problems', columns: COLUMNS, rowsMax: 10, height: isNarrow() ? 74 : rowHeight() + 24,
-        rows: () => ({ ...whole(rows, problems.asked), error: problems.error }), empty: () => calm(apps),
+        rows: () => whole(rows, problems.asked), empty: () => calm(apps),
       })}
       ${total > rows.length ? html`<p class="note">Showing the ${rows.length} most severe problems.
         <a href=${linkTo('apps')}>Apps</a> and <a href=${linkTo('nodes')}>Nodes</a> show the rest.</p>` : ''}

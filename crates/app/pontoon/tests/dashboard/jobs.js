@@ -205,7 +205,10 @@ export async function aPhoneAddsANodeAndAUser() {
 
   await press(page.getByRole('link', { name: 'Users' }));
   await press(button(page, 'Invite a user'));
-  await fill(page, { Name: 'ann', Role: 'edit', Namespace: 'shop' });
+  await sees(dialog(page), /In the namespace default, pontoon:deployer can deploy.*no access to the servers/);
+  await fill(page, { Name: 'ann', Role: 'cluster-admin', Namespace: 'shop' });
+  await sees(dialog(page), /In the namespace shop, cluster-admin can.*as root on your nodes/s);
+  await fill(page, { Role: 'edit' });
   await audit(page, 'the invitation');
   await press(button(dialog(page), 'Invite'));
   await reach(button(page, 'Save the kubeconfig'));

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { backupsGoToABucketFromABusyServer } from './backups.js';
+import * as access from './access.js';
 import { browser, faults, signedIn } from './browser.js';
 import { theCatalogShowsWhatIsThere } from './catalog.js';
 import { powerOn } from './cluster.js';
@@ -48,6 +49,8 @@ const JOURNEYS = [
   [safety.aViewerSeesNoSecret, MAIN],
   [safety.anotherSiteCannotAct, MAIN],
   [safety.anAddressAloneDoesNothing, MAIN],
+  [access.aSessionEndsWithoutLosingText, MAIN],
+  [access.anIssuerSignsUsersIn, MAIN],
   [traffic.aFailingRouteAndASlowOneAreTwoClicksAway, MAIN],
   [traffic.limitedUsersSeeOnlyTheirApps, MAIN],
   [views.aNodeShowsItsPaths, MAIN],

@@ -192,7 +192,9 @@ async function keepALogin(page) {
   await visit(page, 'setup/registries');
   await button(page, 'Add credentials').click();
   await fillDialog(page, { Registry: 'registry.test:5000/team', User: '<b>robot</b>', 'Token or password': 'hunter2' });
-  await confirm(page, 'Save');
+  await button(page, 'Save').click();
+  await sees(page.getByRole('dialog'), 'The credentials were saved, but could not be verified: ');
+  await confirm(page, 'Done');
   await sees(page.getByRole('row'), /registry.test:5000\/team\s*<b>robot<\/b>.*tom/s);
   await audit(page, 'the logins');
   assert.equal(await statusOf(page, '/logins/default'), 403);

@@ -13,7 +13,9 @@ use crate::harness::require;
 use crate::world::{CURL_FOR_REFUSAL, run, text};
 
 /// Requests that an administrator may send, and that change nothing.
-const FORBIDDEN: [(&str, &str, &str); 11] = [
+const FORBIDDEN: [(&str, &str, &str); 13] = [
+    ("GET", "problems?namespace=bank", ""),
+    ("GET", "changes?namespace=nowhere", ""),
     ("GET", "logs?namespace=bank&tail=1", ""),
     ("PUT", "channels/shop/none", "{}"),
     ("POST", "channels/shop/none/test", ""),
