@@ -4,6 +4,9 @@ export const KEY_NAME = 'pontoon.key';
 const TIMEOUT_MS = 30_000;
 /** No response takes more of the browser's memory. */
 const BODY_BYTES_MAX = 32 << 20;
+const NO_ANSWER = 'The manager isn’t responding.';
+/** A write that is cut off may still take effect. */
+const UNKNOWN_OUTCOME = 'Your change may or may not have been saved. Try again when the manager is back.';
 
 /**
  * @typedef {object} Options
@@ -13,6 +16,7 @@ const BODY_BYTES_MAX = 32 << 20;
  * @property {Record<string, string>} [headers]
  * @property {AbortSignal} [signal]
  * @property {boolean} [lasts] Whether it may take any time.
+ * @property {boolean} [isRead] Whether it changes nothing, despite its method. Requests below /ui never do.
  * @property {number[]} [accept] Statuses that are no error.
  */
 
@@ -51,12 +55,15 @@ export async function request(path, options = {}) {
   const body = json === undefined ? options.body : JSON.stringify(json);
   const limits = [options.signal ?? [], lasts ? [] : AbortSignal.timeout(TIMEOUT_MS)].flat();
   const signal = limits.length > 1 ? AbortSignal.any(limits) : limits[0];
+  const isWrite = method && method !== 'GET' && !options.isRead && !path.startsWith('/ui/');
   // A redirect would lead a write to another key.
   const response = await fetch(path, { method, headers, body, signal, redirect: 'error', cache: 'no-store' })
-    .catch(() => Promise.reject(new Refusal(0, 'The manager isn’t responding.')));
+    .catch(() => Promise.reject(new Refusal(0, isWrite ? `${NO_ANSWER} ${UNKNOWN_OUTCOME}` : NO_ANSWER)));
   if (response.ok || accept?.includes(response.status)) return response;
-  const { message, reason } = errorOf(await response.text());
-  throw new Refusal(response.status, message || `Error ${response.status}`, reason);
+  const { message, reason } = errorOf(await response.text().catch(() => ''));
+  const text = message || `Error ${response.status}`;
+  const isCutOff = isWrite && (response.status === 504 || reason === 'ServiceUnavailable');
+  throw new Refusal(response.status, isCutOff ? `${text.replace(/\.$/, '')}. ${UNKNOWN_OUTCOME}` : text, reason);
 }
 
 /** @param {string} body A `Status` of Kubernetes in JSON or YAML, or a sentence. @returns {{message: string, reason?: string}} */
@@ -72,9 +79,8 @@ function errorOf(body) {
 /** @param {Response} response @returns {AsyncGenerator<string>} */
 async function* chunks(response) {
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
-  for (let next = await reader?.read(); next && !next.done; next = await reader?.read()) {
-    yield next.value;
-  }
+  const read = () => reader?.read().catch(() => Promise.reject(new Refusal(0, 'The manager’s response was cut off.')));
+  for (let next = await read(); next && !next.done; next = await read()) yield next.value;
 }
 
 /** @param {Response} response */

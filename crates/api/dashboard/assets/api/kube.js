@@ -62,7 +62,7 @@ export const kindRef = (name) => ({ kind: 'Kind', namespace: '', name });
 export const stackRef = ({ namespace, name = '' }) => ({ kind: 'Stack', namespace, name });
 
 /** The group and resource. Of a custom object, only its row has the latter. @param {Ref} ref */
-const resourceOf = ({ kind, plural }) => KINDS.get(kind) ?? [customGroup(kind), plural];
+export const resourceOf = ({ kind, plural }) => KINDS.get(kind) ?? [customGroup(kind), plural];
 
 /** The browser would resolve dots, and a link could then lead a request elsewhere. @param {string} text */
 export const pathPart = (text) => (/^\.\.?$/.test(text) ? '-' : encodeURIComponent(text));

@@ -1,21 +1,23 @@
 // Scale, restart, roll back, cordon and delete, each with the command that does the same.
 
 import { hasStatus, request, requestJson } from '../api/http.js';
-import { inNamespace, kubectl, may, patch, pathOf } from '../api/kube.js';
-import { argumentOf, deployChange } from '../api/stacks.js';
+import { inNamespace, kubectl, may, patch, pathOf, resourceOf } from '../api/kube.js';
+import { argumentOf } from '../api/stacks.js';
 import { count, quote, shortImage } from '../core/format.js';
+import { load } from '../core/frame.js';
 import { html, valueOf } from '../core/html.js';
 import { CLOSED, go, linkWith, refText, route } from '../core/route.js';
 import { actionButton } from '../parts/dialog.js';
-import { fullName, kindWord, nameOf } from '../parts/pieces.js';
+import { awaited, fullName, kindWord, nameOf } from '../parts/pieces.js';
 import { withPlan } from '../stack/change.js';
+import { editAction } from './edit.js';
 import { changeImage, stackOfApp } from './settings.js';
 import { removeVolumes } from './volume-actions.js';
 
-/** @import { KubeObject } from '../api/kube.js' */
 /** @import { Action } from '../parts/dialog.js' */
 /** @import { Lists, Ref, Row } from '../api/types.js' */
 /** @typedef {Lists['apps']} App */
+/** What is deleted with an object, from POST /ui/removal. @typedef {{uid?: string, parts: {kind: string, uid: string}[], keepsIngress: boolean, isInStack: boolean}} Removal */
 
 const SCALABLE = ['Deployment', 'StatefulSet', 'ReplicaSet', 'ReplicationController'];
 const RESTARTABLE = ['Deployment', 'StatefulSet', 'DaemonSet'];
@@ -24,7 +26,7 @@ const NAMES_MAX = 100;
 /** @type {Record<string, string>} */
 const CONSEQUENCES = {
   Pod: 'The containers stop. A pod that belongs to an app is replaced.',
-  ...Object.fromEntries([...SCALABLE, 'DaemonSet', 'Job', 'CronJob'].map((kind) => [kind, 'All pods stop. Services and volumes are kept.'])),
+  ...Object.fromEntries([...SCALABLE, 'DaemonSet', 'Job', 'CronJob'].map((kind) => [kind, 'All pods stop. Volumes are kept.'])),
 };
 
 /** Docker's clients know no namespaces, so its name there begins with any but `default`. @param {App} app */
@@ -38,7 +40,7 @@ export function buttonsFor(row) {
   return [
     isApp && SCALABLE.includes(row.kind) && may('patch', row, 'scale') && scale(row),
     isApp && changeImage(row),
-    isApp && RESTARTABLE.includes(row.kind) && mayPatch && restart(row),
+    isApp && RESTARTABLE.includes(row.kind) && row.desired > 0 && mayPatch && restart(row),
     isApp && row.undo && mayPatch && !stackOfApp(row).open && undo(row, row.undo),
     may('delete', row) && remove([row]),
   ].map((action) => (action ? actionButton(action) : ''));
@@ -50,9 +52,7 @@ function scale(app) {
   const { swarm, autoscale } = app;
   const { open, waits } = stackOfApp(app);
   if (waits) return undefined;
-  // Scaling the stack would discard a failed version's settings.
-  const hasFailed = ['Failed', 'RolledBack'].includes(open?.stack.status?.phase ?? '');
-  const service = open?.mayEdit && !autoscale && !hasFailed && open.service;
+  const service = open?.mayEdit && !autoscale && open.service;
   const form = {
     label: 'Scale',
     title: `Scale ${nameOf(app)}`,
@@ -60,14 +60,13 @@ function scale(app) {
       value=${app.desired} @focus=${(/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).select()}
       @input=${(/** @type {Event} */ event) => (replicas = Number(valueOf(event)))}></label>
       ${autoscale && html`<p>An autoscaler keeps this between ${autoscale.min} and ${autoscale.max}, and will change it again.</p>`}
-      ${open && !service ? html`<p class="note">The next deploy of ${open.name} may revert this change. To keep it, use <code>pontoon scale</code>.</p>` : ''}`,
+      ${open && !service ? html`<p class="note">The next deploy of ${open.name} may revert this change.</p>` : ''}`,
   };
   if (open && service) {
     return withPlan(open, {
       ...form,
       command: () => `pontoon scale ${quote(service)}=${replicas} --stack ${argumentOf(open)}`,
-      inputs: () => ({ replicas }),
-      write: (options) => deployChange(open, () => {}, { ...options, adjustment: { scale: { [service]: replicas } } }),
+      edit: () => ({ adjust: { scale: { [service]: replicas } } }),
       done: () => `Scaling ${nameOf(app)} to ${count(replicas, 'replica')}`,
     });
   }
@@ -81,35 +80,39 @@ function scale(app) {
   };
 }
 
-/** @param {App} app @returns {Action} */
-const restart = (app) => ({
-  label: 'Restart',
-  title: `Restart ${nameOf(app)}`,
-  body: () => html`<p>All ${app.swarm ? 'replicas' : 'pods'} will be replaced, just like during an update.</p>`,
-  command: () => (app.swarm ? `docker service update --force ${dockerName(app)}` : kubectl('rollout restart', app)),
-  async run() {
-    const annotations = { 'kubectl.kubernetes.io/restartedAt': new Date().toISOString().replace(/\.\d+/, '') };
-    await patch(pathOf(app), { spec: { template: { metadata: { annotations } } } });
-    return `Restarting ${nameOf(app)}`;
-  },
-});
+/** @param {App} app @returns {Action | undefined} */
+function restart(app) {
+  const { open, waits } = stackOfApp(app);
+  if (waits) return undefined;
+  const form = {
+    label: 'Restart',
+    title: `Restart ${nameOf(app)}`,
+    body: () => html`<p>All ${app.swarm ? 'replicas' : 'pods'} will be replaced, just like during an update.</p>`,
+    done: () => `Restarting ${nameOf(app)}`,
+  };
+  const service = open?.mayEdit && open.service;
+  if (open && service) {
+    const command = () => `pontoon restart ${quote(service)} --stack ${argumentOf(open)}`;
+    return withPlan(open, { ...form, command, edit: () => ({ adjust: { restart: [service] } }) });
+  }
+  const at = new Date().toISOString();
+  return editAction(app, {
+    ...form,
+    command: () => (app.swarm ? `docker service update --force ${dockerName(app)}` : kubectl('rollout restart', app)),
+    edit: () => ({ change: { form: { restart: { at } } } }),
+  });
+}
 
 /** @param {App} app @param {NonNullable<App['undo']>} to @returns {Action} */
 export function undo(app, { replicaSet, revision, images }) {
   const target = images.join() === app.images.join() ? `revision ${revision}` : images.map(shortImage).join(', ');
-  return {
-    label: 'Roll back',
-    title: `Roll back ${nameOf(app)} to ${target}`,
+  return editAction(app, {
+    label: 'Roll back', title: `Roll back ${nameOf(app)} to ${target}`, needsReview: true,
     body: () => html`<p>All ${app.swarm ? 'replicas' : 'pods'} will use the template from revision ${revision}.</p>`,
     command: () => `${kubectl('rollout undo', app)} --to-revision ${revision}`,
-    async run() {
-      /** @type {KubeObject} */
-      const { spec: { template } } = await requestJson(pathOf({ kind: 'ReplicaSet', namespace: app.namespace, name: replicaSet }));
-      delete template.metadata.labels['pod-template-hash'];
-      await patch(pathOf(app), [{ op: 'replace', path: '/spec/template', value: template }]);
-      return `Rolling back ${nameOf(app)} to ${target}`;
-    },
-  };
+    edit: () => ({ change: { form: { rollBack: { replicaSet } } } }),
+    done: () => `Rolling back ${nameOf(app)} to ${target}`,
+  });
 }
 
 /** @param {Lists['nodes']} node @returns {Action} */
@@ -136,25 +139,56 @@ function removeCommand(refs) {
   return namespaces.map((namespace) => `kubectl delete ${names(namespace)}${inNamespace(namespace)}`).join('\n');
 }
 
+/** @param {Ref[]} refs @returns {Promise<Removal[]>} */
+function planRemoval(refs) {
+  const json = refs.map((ref) => ({ group: resourceOf(ref)[0], resource: resourceOf(ref)[1], namespace: ref.namespace, name: ref.name }));
+  return requestJson('/ui/removal', { method: 'POST', json });
+}
+
+/** The UID keeps a second attempt from deleting an object that was created again. @param {Ref} ref @param {string} uid */
+async function deleteOnce(ref, uid) {
+  try {
+    await request(pathOf(ref), { method: 'DELETE', json: { propagationPolicy: 'Background', preconditions: { uid } }, accept: [404] });
+  } catch (error) {
+    if (!hasStatus(error, 409) || (await planRemoval([ref]))[0].uid === uid) throw error;
+  }
+}
+
+/** @param {Ref} ref @param {Removal} [plan] */
+const partsOf = ({ namespace, name }, plan) => plan?.parts.map((part) => ({ ...part, namespace, name })) ?? [];
+
+/** @param {Ref} ref @param {Removal} [plan] */
+const removalLine = (ref, plan) => html`<li>${fullName(ref)}
+  <small>${kindWord(ref)}${plan?.parts.length ? `, with its ${plan.parts.map(({ kind }) => kind).join(' and ')}` : ''}${plan?.keepsIngress ? '; the Ingress of the same name is kept' : ''}</small></li>`;
+
 /** @param {Ref[]} refs @param {() => void} [done] @returns {Action} */
 export function remove(refs, done) {
   if (refs[0].kind === 'PersistentVolumeClaim') return removeVolumes(refs, done);
   const what = refs.length > 1 ? count(refs.length, refs.every((ref) => ref.kind === 'Pod') ? 'pod' : 'app') : nameOf(refs[0]);
-  // A second try after an error must not delete what has been made anew.
-  const left = new Set(refs);
+  /** @type {Removal[] | undefined} */
+  let plans;
   return {
     label: 'Delete',
     title: `Delete ${what}?`,
     isDangerous: true,
-    body: () => html`<p>${refs[0].plural ? 'Any objects it owns are also deleted.' : CONSEQUENCES[refs[0].kind]} This cannot be undone.</p>
-      <ul class="names">${refs.slice(0, NAMES_MAX).map((ref) => html`<li>${fullName(ref)} <small>${kindWord(ref)}</small></li>`)}
-      ${refs.length > NAMES_MAX ? html`<li>and ${refs.length - NAMES_MAX} more</li>` : ''}</ul>`,
-    command: () => removeCommand(refs),
+    body() {
+      const loaded = plans ? undefined : load('removal', () => planRemoval(refs));
+      plans ??= loaded?.value;
+      return html`<p>${refs[0].plural ? 'Any objects it owns are also deleted.' : CONSEQUENCES[refs[0].kind]} This cannot be undone.</p>
+        <ul class="names">${refs.slice(0, NAMES_MAX).map((ref, at) => removalLine(ref, plans?.[at]))}
+        ${refs.length > NAMES_MAX ? html`<li>and ${refs.length - NAMES_MAX} more</li>` : ''}</ul>
+        ${plans?.some((plan) => plan.isInStack) ? html`<p>The next deploy recreates a stack’s service, unless you also remove it from the Compose file.</p>` : ''}
+        ${plans ? '' : awaited(loaded?.error)}`;
+    },
+    command: () => removeCommand(refs.flatMap((ref, at) => [...partsOf(ref, plans?.[at]), ref])),
     async run() {
-      for (const ref of left) {
-        await request(`${pathOf(ref)}?propagationPolicy=Background`, { method: 'DELETE' })
-          .catch((error) => hasStatus(error, 404) || Promise.reject(error));
-        left.delete(ref);
+      if (!plans) {
+        plans = await planRemoval(refs);
+        if (plans.some(({ parts }) => parts.length)) throw new Error('Not deleted yet. Review the list above, then press Delete again.');
+      }
+      for (const [at, plan] of plans.entries()) {
+        for (const part of partsOf(refs[at], plan)) await deleteOnce(part, part.uid);
+        if (plan.uid) await deleteOnce(refs[at], plan.uid);
       }
       done?.();
       if (refs.some((ref) => refText(ref) === route.params.open)) go(linkWith(CLOSED));

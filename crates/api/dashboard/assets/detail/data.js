@@ -1,15 +1,15 @@
 // The values of a ConfigMap or Secret, read and edited as text.
 
-import { requestJson } from '../api/http.js';
-import { kubectl, may, objectOf, patch, pathOf } from '../api/kube.js';
+import { kubectl, may, objectOf, pathOf } from '../api/kube.js';
 import { bytes, quote } from '../core/format.js';
 import { focusSoon, keep, redraw } from '../core/frame.js';
-import { cut, html, valueOf } from '../core/html.js';
+import { cut, html, repeat, valueOf } from '../core/html.js';
 import { actionButton, isWritable } from '../parts/dialog.js';
-import { decoded, difference, discard, drafts, editor, encoded, savedText } from '../parts/editor.js';
+import { decoded, discard, drafts, editor, savedText } from '../parts/editor.js';
+import { mark } from '../parts/icons.js';
 import { awaited, copy, failure, iconButton, toggle } from '../parts/pieces.js';
+import { editAction, reviewDraft } from './edit.js';
 
-/** @import { KubeObject } from '../api/kube.js' */
 /** @import { Action } from '../parts/dialog.js' */
 /** @import { Draft } from '../parts/editor.js' */
 /** @import { Ref } from '../api/types.js' */
@@ -24,15 +24,21 @@ export function data(ref) {
   const config = { ref, isSecret: ref.kind === 'Secret', mayEdit: may('patch', ref) && !object?.immutable, shown, reload };
   if (!object) return awaited(error);
   const entries = Object.entries(object.data ?? {});
+  const prefix = `${pathOf(ref)} `;
+  const edited = [...drafts.keys()].flatMap((key) => (key.startsWith(prefix) ? key.slice(prefix.length) : []));
+  // An editor keeps its place, and so its focus, when someone removes its key.
+  const keys = [...new Set([...entries.slice(0, KEYS_MAX).map(([key]) => key), ...edited])].sort();
+  const stored = new Map(entries);
   return html`${object.immutable ? html`<p class="note">This object is immutable.</p>` : ''}
-    ${entries.slice(0, KEYS_MAX).map(([key, stored]) => entry(config, key, stored))}
+    ${repeat(keys, (key) => key, (key) => entry(config, key, stored.get(key)))}
     ${entries.length > KEYS_MAX ? html`<p class="note">The YAML has ${entries.length - KEYS_MAX} more keys.</p>` : ''}
     ${Object.keys(object.binaryData ?? {}).map((key) => html`<div class="card"><header><h3>${key}</h3><small>binary</small></header></div>`)}
-    ${config.mayEdit ? html`<div class="buttons">${actionButton(addKey(config))}</div>` : ''}`;
+    ${config.mayEdit ? html`<div class="buttons">${actionButton(addKey(config, object.data))}</div>` : ''}`;
 }
 
-/** @param {Config} config @param {string} key @param {string} stored */
-function entry(config, key, stored) {
+/** @param {Config} config @param {string} key @param {string} [found] */
+function entry(config, key, found) {
+  const stored = found ?? '';
   const { isSecret, shown } = config;
   const draftKey = `${pathOf(config.ref)} ${key}`;
   const draft = drafts.get(draftKey);
@@ -48,30 +54,26 @@ function entry(config, key, stored) {
     redraw();
   };
   const buttons = draft
-    ? html`<button @click=${() => discard(draftKey)}>Discard</button>${actionButton(save(config, key, draft, stored), 'primary')}`
+    ? html`<button @click=${() => discard(draftKey)}>Discard</button>
+      <button class="primary" ?disabled=${!isWritable()} @click=${() => save(config, key, draft)}>Save</button>`
     : html`${isSecret && value !== undefined ? toggle('Show', shown.has(key), show) : ''}
       ${value === undefined ? '' : iconButton('copy', `Copy ${key}`, () => copy(value))}
       ${config.mayEdit && value !== undefined ? html`<button ?disabled=${!isWritable()} @click=${edit}>Edit</button>` : ''}
-      ${config.mayEdit ? actionButton(removeKey(config, key)) : ''}`;
+      ${config.mayEdit ? actionButton(removeKey(config, key, stored)) : ''}`;
   return html`<div class="card" role="group" aria-label=${key}><header><h3 class="mono">${key}</h3><div class="buttons">${buttons}</div></header>
-    ${draft ? editor(key, draft)
+    ${found === undefined ? html`<p>${mark('warning', 'Someone else removed this key. Your text is kept, and saving adds the key again.')}</p>` : ''}
+    ${draft ? [failure(draft.error), editor(key, draft)]
     : value === undefined ? html`<p class="quiet">${bytes(0.75 * stored.length)} of binary data</p>`
       : html`<pre>${isSecret && !shown.has(key) ? '••••••••••••' : cut(value, 10_000)}</pre>`}</div>`;
 }
 
-/**
- * Writes a key, unless its value is no longer the one that the user has seen.
- * @param {Config} config @param {string} key @param {string | null} text @param {string} [seen]
- */
-async function write({ ref, isSecret, reload }, key, text, seen) {
-  /** @type {KubeObject} */
-  const { data: newest, metadata: { resourceVersion } } = await requestJson(pathOf(ref));
-  if (text !== null && new Map(Object.entries(newest ?? {})).get(key) !== seen) {
-    reload();
-    throw new Error(seen === undefined ? 'This key already exists.' : 'Someone else just changed this value. Cancel and save again to compare; your text is kept.');
-  }
-  await patch(pathOf(ref), { metadata: { resourceVersion }, data: { [key]: isSecret && text ? encoded(text) : text } });
+/** @param {object | undefined} data The keys as the user has seen them. @param {{name: string, value?: string, isNew?: boolean}} key */
+const keyEdit = (data, key) => ({ base: { metadata: {}, data }, change: { form: { key } } });
+
+/** @param {Config} config @param {string} message */
+function saved({ reload }, message) {
   reload();
+  return message;
 }
 
 /** A Secret's value does not belong in a shell's history. @param {Config} config @param {string} key @param {string | null} text */
@@ -80,36 +82,36 @@ function patchCommand({ ref, isSecret }, key, text) {
   return `${kubectl('patch', ref)} --type merge -p ${quote(JSON.stringify({ [isSecret && text !== null ? 'stringData' : 'data']: { [key]: value } }))}`;
 }
 
-/** @param {Config} config @param {string} key @param {Draft} draft @param {string} stored @returns {Action} */
-const save = (config, key, draft, stored) => ({
-  label: 'Save', title: `Save ${key}?`, isWide: true, isDangerous: stored !== draft.version,
-  body: () => html`${stored === draft.version ? '' : failure('Someone else changed this value while you were editing. Saving replaces their version.')}
-    ${difference((config.isSecret ? decoded(stored) : stored) ?? '', savedText(draft))}
-    <p class="note">Apps that use this value as an environment variable keep the old value until you restart them.</p>`,
-  command: () => patchCommand(config, key, draft.text),
-  async run() {
-    await write(config, key, savedText(draft), stored);
-    discard(`${pathOf(config.ref)} ${key}`);
-    return `Saved ${key}`;
+/** @param {Config} config @param {string} name @param {Draft} draft */
+const save = (config, name, draft) => reviewDraft(config.ref, draft, {
+  label: 'Save', title: `Save ${name}?`,
+  body: () => html`<p class="note">Apps that use this value as an environment variable keep the old value until you restart them.</p>`,
+  command: () => patchCommand(config, name, savedText(draft)),
+  edit: () => keyEdit({ [name]: draft.version }, { name, value: savedText(draft) }),
+  done() {
+    discard(`${pathOf(config.ref)} ${name}`);
+    return saved(config, `Saved ${name}`);
   },
 });
 
-/** @param {Config} config @returns {Action} */
-function addKey(config) {
-  let key = '';
+/** @param {Config} config @param {object} [data] @returns {Action} */
+function addKey(config, data) {
+  let name = '';
   const draft = { base: '', text: '' };
-  return {
+  return editAction(config.ref, {
     label: 'Add a key', title: `Add a key to ${config.ref.name}`,
     body: () => html`<label class="entry">Key<input class="mono" required autofocus spellcheck="false"
-      @input=${(/** @type {Event} */ event) => (key = valueOf(event))}></label>${editor('Value', draft, 'Value')}`,
-    command: () => patchCommand(config, key || 'KEY', draft.text),
-    run: () => write(config, key, draft.text).then(() => `Added ${key}`),
-  };
+      @input=${(/** @type {Event} */ event) => (name = valueOf(event))}></label>${editor('Value', draft, 'Value')}`,
+    command: () => patchCommand(config, name || 'KEY', draft.text),
+    edit: () => keyEdit(data, { name, value: draft.text, isNew: true }),
+    done: () => saved(config, `Added ${name}`),
+  });
 }
 
-/** @param {Config} config @param {string} key @returns {Action} */
-const removeKey = (config, key) => ({
-  label: 'Remove', title: `Remove ${key}?`, isDangerous: true,
-  command: () => patchCommand(config, key, null),
-  run: () => write(config, key, null).then(() => `Removed ${key}`),
+/** @param {Config} config @param {string} name @param {string} stored @returns {Action} */
+const removeKey = (config, name, stored) => editAction(config.ref, {
+  label: 'Remove', title: `Remove ${name}?`, isDangerous: true, hidesValues: config.isSecret,
+  command: () => patchCommand(config, name, null),
+  edit: () => keyEdit({ [name]: stored }, { name }),
+  done: () => saved(config, `Removed ${name}`),
 });

@@ -1,24 +1,22 @@
 // The variables, domains and images of an app, in forms. Those of a stack's app go through the stack,
 // whose next deployment would undo any other change.
 
-import { requestJson } from '../api/http.js';
-import { kubectl, may, objectOf, patch, pathOf, stackRef } from '../api/kube.js';
+import { kubectl, may, objectOf, stackRef } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
-import { argumentOf, deployChange } from '../api/stacks.js';
+import { argumentOf } from '../api/stacks.js';
 import { quote } from '../core/format.js';
 import { loading } from '../core/frame.js';
 import { html } from '../core/html.js';
 import { actionButton } from '../parts/dialog.js';
 import { domainTable, hostField } from '../parts/domains.js';
-import { difference } from '../parts/editor.js';
-import { field } from '../parts/form.js';
-import { mark } from '../parts/icons.js';
+import { difference, savedText } from '../parts/editor.js';
+import { field, tick } from '../parts/form.js';
 import { awaited, nameOf, refLink } from '../parts/pieces.js';
 import { variableDifference, variableFields, variableTable, variableValues } from '../parts/variables.js';
-import { openStack, ownFile, replaceFile, withPlan } from '../stack/change.js';
-import { withImage } from '../stack/compose-text.js';
+import { openStack, ownFile, withPlan } from '../stack/change.js';
 import { stackDomains } from '../stack/domains.js';
 import { setVariable, stackVariables } from '../stack/variables.js';
+import { editAction } from './edit.js';
 import { mono, note, section } from './frame.js';
 
 /** @import { View } from '../core/html.js' */
@@ -53,11 +51,8 @@ export function stackOfApp({ swarm, namespace }) {
 /** @param {KubeObject} object @returns {Container[]} */
 const containersOf = ({ spec }) => (spec.jobTemplate?.spec ?? spec).template.spec.containers;
 
-/** @param {App} app @param {object[]} containers Their names, and what changes. */
-function patchContainers(app, containers) {
-  const spec = { template: { spec: { containers } } };
-  return patch(pathOf(app), { spec: app.kind === 'CronJob' ? { jobTemplate: { spec } } : spec }, 'strategic-merge');
-}
+/** The text that the container gets, unless `$(NAME)` puts another variable in it. @param {string} value */
+const literal = (value) => (value.replaceAll('$$', '').includes('$(') ? undefined : value.replaceAll('$$', '$'));
 
 /** @param {App} app */
 const restarts = (app) => note(app.kind === 'CronJob' ? 'The change applies to the next job.' : `All ${app.swarm ? 'replicas' : 'pods'} will be replaced, just like during an update.`);
@@ -88,13 +83,13 @@ export function appVariables(app) {
   const containers = containersOf(object);
   const mayEdit = !open && may('patch', app);
   return html`${open && stackVariables(open)}${containers.map((container) => {
-    const target = { app, container, reload };
+    const target = { app, object, container, reload };
     const written = (container.env ?? []).map(({ name, value = '', valueFrom }) => {
       if (valueFrom) return { name, source: sourceOf(app, valueFrom), actions: mayEdit ? [unsetOwn(target, name)] : [] };
       // What the workload has is not the whole value, so no form may start with it.
       if (maskedParts(value) !== value) return { name, source: mono(maskedParts(value)), actions: [] };
-      const throughStack = open?.mayEdit && ownFile(open.stack) && /^\w+$/.test(name) ? [setVariable(open, name, value)] : [];
-      return { name, value, actions: mayEdit ? [setOwn(target, name, value), unsetOwn(target, name)] : throughStack };
+      const throughStack = open?.mayEdit && ownFile(open.stack) && /^\w+$/.test(name) ? [setVariable(open, name, literal(value) ?? value)] : [];
+      return { name, value: literal(value) ?? value, actions: mayEdit ? [setOwn(target, name, value), unsetOwn(target, name)] : throughStack };
     });
     const source = html`<span class="quiet">from a variable, an env file or the Compose file</span>`;
     const variables = [...written, ...(open ? hiddenNames(open, container) : []).map((name) => ({ name, source, actions: [] }))];
@@ -109,36 +104,48 @@ export function appVariables(app) {
   })}`;
 }
 
-/** @typedef {{app: App, container: Container, reload: () => void}} Target */
+/** @typedef {{app: App, object: KubeObject, reload: () => void}} Opened */
+/** @typedef {Opened & {container: Container}} Target */
 
-/** @param {Target} target @param {string} [name] @param {string} [value] @returns {Action} */
-function setOwn({ app, container, reload }, name, value) {
-  const values = variableValues(name, value);
-  return {
+/** @param {Opened} opened @param {() => object} form @param {() => string} message */
+const saving = ({ object, reload }, form, message) => ({
+  edit: () => ({ base: object, change: { form: form() } }),
+  done() {
+    reload();
+    return message();
+  },
+});
+
+/** @param {Target} target @param {string} [name] @param {string} [stored] @returns {Action} */
+function setOwn(target, name, stored = '') {
+  const { app, container } = target;
+  const base = literal(stored) ?? stored;
+  /** @type {Values} */
+  const values = { ...variableValues(name, base), expands: literal(stored) === undefined ? 'true' : '' };
+  const value = () => savedText({ base, text: values.value });
+  const mayRefer = () => values.value.includes('$(');
+  const variable = () => ({ container: container.name, name: values.name, value: value(), hasReferences: mayRefer() && Boolean(values.expands) });
+  return editAction(app, {
     label: name ? 'Change' : 'Add a variable', verb: 'Save', title: name ? `Change ${name}` : `Add a variable to ${nameOf(app)}`,
-    body() {
-      const before = container.env?.find((its) => its.name === values.name);
-      return html`${variableFields(values, !name, '[^=]+')}${variableDifference(values, before && (before.value ?? '…'))}${restarts(app)}`;
+    body: () => html`${variableFields(values, !name, '[^=]+')}
+      ${mayRefer() ? tick('Replace $(NAME) with the value of that variable', values, 'expands') : ''}${restarts(app)}`,
+    preview() {
+      const before = container.env?.findLast((its) => its.name === values.name);
+      const text = before?.valueFrom ? '…' : before?.value ?? '';
+      return variableDifference({ name: values.name, value: value() }, before && (literal(text) ?? text));
     },
     command: () => `${kubectl('set env', app)} -c ${quote(container.name)} ${quote(values.name || 'NAME')}=VALUE`,
-    async run() {
-      await patchContainers(app, [{ name: container.name, env: [{ name: values.name, value: values.value, valueFrom: null }] }]);
-      reload();
-      return `Saved ${values.name}`;
-    },
-  };
+    ...saving(target, () => ({ variable: variable() }), () => `Saved ${values.name}`),
+  });
 }
 
 /** @param {Target} target @param {string} name @returns {Action} */
-const unsetOwn = ({ app, container, reload }, name) => ({
-  label: 'Remove', title: `Remove ${name}?`, isDangerous: true,
-  body: () => html`${difference(`${name}=••••••••`, '')}${restarts(app)}`,
-  command: () => `${kubectl('set env', app)} -c ${quote(container.name)} ${quote(`${name}-`)}`,
-  async run() {
-    await patchContainers(app, [{ name: container.name, env: [{ name, $patch: 'delete' }] }]);
-    reload();
-    return `Removed ${name}`;
-  },
+const unsetOwn = (target, name) => editAction(target.app, {
+  label: 'Remove', title: `Remove ${name}?`, isDangerous: true, hidesValues: true,
+  body: () => restarts(target.app),
+  preview: () => difference(`${name}=••••••••`, ''),
+  command: () => `${kubectl('set env', target.app)} -c ${quote(target.container.name)} ${quote(`${name}-`)}`,
+  ...saving(target, () => ({ variable: { container: target.container.name, name } }), () => `Removed ${name}`),
 });
 
 /** @param {App} app */
@@ -149,38 +156,29 @@ export function appDomains(app) {
   const routes = object.metadata.annotations?.[SITES]?.split(',').map((route) => route.trim()) ?? [];
   const hostOf = (/** @type {string} */ route) => route.split(/[/:]/)[0].toLowerCase();
   const mayEdit = may('patch', app);
+  const change = (/** @type {() => object} */ form, /** @type {() => string[]} */ after) => ({
+    preview: () => difference(routes.join('\n'), after().join('\n')),
+    command: () => `${kubectl('annotate', app)} ${after().length ? `--overwrite ${quote(`${SITES}=${after().join()}`)}` : `${SITES}-`}`,
+    ...saving({ app, object, reload }, form, () => `Saved the domains of ${nameOf(app)}`),
+  });
   const own = [...new Set(routes.map(hostOf))].map((host) => ({
     host, target: `${nameOf(app)}:${/:(\d+)/.exec(routes.find((route) => hostOf(route) === host) ?? '')?.[1]}`,
-    remove: mayEdit ? {
+    remove: mayEdit ? editAction(app, {
       label: 'Remove', title: `Remove ${host}?`, isDangerous: true,
-      ...changeSites(app, routes, () => routes.filter((route) => hostOf(route) !== host), reload),
-    } : undefined,
+      ...change(() => ({ removeDomain: { host } }), () => routes.filter((route) => hostOf(route) !== host)),
+    }) : undefined,
   }));
 
   /** @type {Values} */
   const values = { host: '', port: String(containersOf(object).flatMap((its) => its.ports ?? [])[0]?.containerPort ?? '') };
-  const change = changeSites(app, routes, () => [...routes, `${values.host.toLowerCase() || 'HOST'}:${values.port || 'PORT'}`], reload);
-  const add = {
-    ...change, label: 'Add a domain', verb: 'Add', title: `Add a domain to ${nameOf(app)}`,
-    body: () => html`${hostField(values)}${field('Port', values, 'port', { type: 'port', isRequired: true, hint: 'The port your app listens on.' })}
-      ${values.host && change.body()}`,
-  };
+  const add = editAction(app, {
+    label: 'Add a domain', verb: 'Add', title: `Add a domain to ${nameOf(app)}`,
+    body: () => html`${hostField(values)}${field('Port', values, 'port', { type: 'port', isRequired: true, hint: 'The port your app listens on.' })}`,
+    ...change(() => ({ addDomain: { host: values.host, port: Number(values.port) } }),
+      () => [...routes, `${values.host.toLowerCase() || 'HOST'}:${values.port || 'PORT'}`]),
+  });
   return domainTable(app, own, 'From an Ingress or a label', mayEdit ? add : undefined);
 }
-
-/** @param {App} app @param {string[]} before @param {() => string[]} after @param {() => void} reload */
-const changeSites = (app, before, after, reload) => ({
-  body: () => difference(before.join('\n'), after().join('\n')),
-  command: () => `${kubectl('annotate', app)} ${after().length ? `--overwrite ${quote(`${SITES}=${after().join()}`)}` : `${SITES}-`}`,
-  async run() {
-    /** @type {KubeObject} */
-    const { metadata } = await requestJson(pathOf(app));
-    if ((metadata.annotations?.[SITES]?.replaceAll(' ', '') ?? '') !== before.join()) throw new Error('Someone else just changed the domains. Cancel and try again.');
-    await patch(pathOf(app), { metadata: { annotations: { [SITES]: after().join() || null } } });
-    reload();
-    return `Saved the domains of ${nameOf(app)}`;
-  },
-});
 
 /** @param {App} app @returns {Action | undefined} */
 export function changeImage(app) {
@@ -191,60 +189,37 @@ export function changeImage(app) {
 
   /** @type {Values} */
   const values = {};
-  /** @type {Container[]} */
-  let containers = [];
+  /** The version that the form has started from. @type {KubeObject | undefined} */
+  let base;
+  const containers = () => (base ? containersOf(base) : []);
   const imageOf = (/** @type {Container} */ { name, image }) => values[`image-${name}`] ?? image;
-  const changed = () => containers.filter((container) => imageOf(container) !== container.image);
-  return {
+  const changed = () => containers().flatMap((its) => (imageOf(its) === its.image ? [] : [[its.name, imageOf(its)]]));
+  return editAction(app, {
     label: 'Image', verb: 'Save', title: `Change the image of ${nameOf(app)}`,
     body() {
-      const { value: object } = objectOf(app);
-      if (!object) return loading;
-      containers = containersOf(object);
-      return html`${containers.map((container, at) => {
+      base ??= objectOf(app).value;
+      if (!base) return loading;
+      return html`${containers().map((container, at, all) => {
         values[`image-${container.name}`] ??= container.image;
-        return field(containers.length > 1 ? `Image of ${container.name}` : 'Image', values, `image-${container.name}`, { isRequired: true, isFirst: !at, pattern: '\\S+' });
-      })}${difference(containers.map(({ image }) => image).join('\n'), containers.map(imageOf).join('\n'))}${restarts(app)}`;
+        return field(all.length > 1 ? `Image of ${container.name}` : 'Image', values, `image-${container.name}`, { isRequired: true, isFirst: !at, pattern: '\\S+' });
+      })}${restarts(app)}`;
     },
-    command: () => `${kubectl('set image', app)} ${changed().map((its) => quote(`${its.name}=${imageOf(its)}`)).join(' ') || 'CONTAINER=IMAGE'}`,
-    async run() {
-      if (!changed().length) return 'Nothing has changed';
-      await patchContainers(app, changed().map((container) => ({ name: container.name, image: imageOf(container) })));
-      return `Updating ${nameOf(app)}`;
-    },
-  };
+    preview: () => difference(containers().map(({ image }) => image).join('\n'), containers().map(imageOf).join('\n')),
+    command: () => `${kubectl('set image', app)} ${changed().map((its) => quote(its.join('='))).join(' ') || 'CONTAINER=IMAGE'}`,
+    edit: () => ({ base, change: { form: { images: Object.fromEntries(changed()) } } }),
+    done: () => (changed().length ? `Updating ${nameOf(app)}` : 'Nothing has changed'),
+  });
 }
 
 /** A service that is built, or comes from Git, has no image to change. @param {App} app @param {OpenStack} open @returns {Action | undefined} */
 function imageOfStack(app, open) {
-  if (open.stack.spec.version.app?.image) return onlyImage(open);
-  const file = ownFile(open.stack);
-  if (!file || Object.hasOwn(open.stack.spec.version.builds ?? {}, open.service ?? '')) return undefined;
-  const values = { image: app.images[0].replace(/@.*/, '') };
-  const newText = () => withImage(file.text, open.service ?? '', values.image);
-  const advice = `The form cannot change this service in ${file.path}. Edit the Compose file for ${open.name} instead.`;
+  const { app: only, builds = {} } = open.stack.spec.version;
+  if (!only?.image && (!ownFile(open.stack) || Object.hasOwn(builds, open.service ?? ''))) return undefined;
+  const values = { image: only?.image ?? app.images[0].replace(/@.*/, '') };
   return withPlan(open, {
     label: 'Image', verb: 'Save and deploy', title: `Change the image of ${nameOf(app)}`,
-    body: () => html`${field('Image', values, 'image', { isRequired: true, isFirst: true, pattern: '\\S+' })}
-      ${newText() ? html`<div><p class="label">${file.path}</p>${difference(file.text, newText() ?? '')}</div>` : html`<p>${mark('warning', advice)}</p>`}`,
-    command: () => `pontoon deploy --name ${argumentOf(open)}`,
-    inputs: () => Boolean(values.image) && values,
-    write: (options) => deployChange(open, ({ version }) => {
-      const text = newText();
-      if (!text) throw new Error(advice);
-      replaceFile(version, file, text);
-    }, options),
-  });
-}
-
-/** For a stack of `pontoon deploy --image`, which has no file. @param {OpenStack} open */
-function onlyImage(open) {
-  const values = { image: open.stack.spec.version.app?.image ?? '' };
-  return withPlan(open, {
-    label: 'Image', verb: 'Save and deploy', title: `Change the image of ${open.name}`,
     body: () => field('Image', values, 'image', { isRequired: true, isFirst: true, pattern: '\\S+' }),
-    command: () => `pontoon deploy --image ${quote(values.image || 'IMAGE')} --name ${argumentOf(open)}`,
-    inputs: () => Boolean(values.image) && values,
-    write: (options) => deployChange(open, ({ version }) => (version.app = { ...version.app, image: values.image }), options),
+    command: () => `pontoon deploy ${only ? `--image ${quote(values.image || 'IMAGE')} ` : ''}--name ${argumentOf(open)}`,
+    edit: () => Boolean(values.image) && { setImage: { service: open.service, image: values.image } },
   });
 }

@@ -32,9 +32,18 @@ export function editor(label, draft, placeholder) {
     autocapitalize="off" ?data-kept=${[...drafts.values()].includes(draft)} .value=${current(draft.text)} @input=${onInput}></textarea>`;
 }
 
-/** A field has only line feeds; this gives a text with CRLF its own back. @param {Draft} draft */
-export const savedText = ({ base, text }) =>
-  (base.includes('\r\n') && !/(^|[^\r])\n/.test(base) ? text.replace(/\r?\n/g, '\r\n') : text);
+/** A field has only line feeds. Untouched lines get their own endings back, and new lines get CRLF if all had it. @param {Draft} draft */
+export function savedText({ base, text }) {
+  if (!base.includes('\r')) return text;
+  const linesOf = (/** @type {string} */ some) => some.split(/(?<=\n|\r(?!\n))/);
+  const typed = (/** @type {string} */ line) => line.replace(/\r\n?/, '\n');
+  const ending = /(?<!\r)\n|\r(?!\n)/.test(base) ? '\n' : '\r\n';
+  const lines = linesOf(base);
+  for (const { from, to, lines: added } of hunks(lines.map(typed), linesOf(text).map(typed)).reverse()) {
+    lines.splice(from, to - from, added.join('').replaceAll('\n', ending));
+  }
+  return lines.join('');
+}
 
 /** @param {string} before @param {string} after */
 export function difference(before, after) {
@@ -64,7 +73,3 @@ export function decoded(base64) {
     return undefined;
   }
 }
-
-/** @param {string} text */
-export const encoded = (text) =>
-  btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(''));
