@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 
 import { audit, button, details, freshPage, PHONE, questions, sees, signedIn, statusOf, visit } from './browser.js';
 import { kubectl, pontoon, until } from './cluster.js';
-import { CERTIFICATE, startIssuer } from './issuer.js';
+import { startIssuer } from './issuer.js';
 
 /** @import { Page } from 'playwright-core' */
 
@@ -130,9 +130,9 @@ async function useSingleSignOn(page) {
 
 export async function anIssuerSignsUsersIn() {
   const staff = { org: 'example' };
-  const issuer = await startIssuer({ developer: { ...staff, groups: ['sso'] }, newcomer: staff, outsider: { org: 'other' } });
+  const { issuer, cert } = await startIssuer({ developer: { ...staff, groups: ['sso'] }, newcomer: staff, outsider: { org: 'other' } });
   await kubectl('create rolebinding sso --clusterrole pontoon:deployer --group oidc:sso');
-  await pontoon('settings', 'set', `oidc-issuer-url=${issuer}`, 'oidc-client-id=pontoon', `oidc-ca=${CERTIFICATE}`, 'oidc-required-claims=org=example');
+  await pontoon('settings', 'set', `oidc-issuer-url=${issuer}`, 'oidc-client-id=pontoon', `oidc-ca=${cert}`, 'oidc-required-claims=org=example');
   try {
     const page = await freshPage();
     await page.goto(new URL('/ui/apps', await pontoon('ui')).href);

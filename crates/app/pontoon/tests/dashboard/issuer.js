@@ -7,7 +7,6 @@ import { text } from 'node:stream/consumers';
 
 import { variable } from './cluster.js';
 
-export const CERTIFICATE = variable('PONTOON_ISSUER_CERTIFICATE');
 const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
 
 /** @param {object} claims */
@@ -16,10 +15,11 @@ function token(claims) {
   return `${message}.${sign('sha256', Buffer.from(message), { key: privateKey, dsaEncoding: 'ieee-p1363' }).toString('base64url')}`;
 }
 
-/** Returns its URL. @param {Record<string, object>} users Their claims. */
+/** Returns its URL and its certificate. @param {Record<string, object>} users Their claims. */
 export async function startIssuer(users) {
-  const address = new X509Certificate(CERTIFICATE).subjectAltName?.replace('IP Address:', '');
-  const server = createServer({ cert: CERTIFICATE, key: variable('PONTOON_ISSUER_KEY') }).on('connection', (socket) => socket.unref());
+  const cert = variable('PONTOON_ISSUER_CERTIFICATE');
+  const address = new X509Certificate(cert).subjectAltName?.replace('IP Address:', '');
+  const server = createServer({ cert, key: variable('PONTOON_ISSUER_KEY') }).on('connection', (socket) => socket.unref());
   await once(server.listen(0, address).unref(), 'listening');
   const issuer = `https://${address}:${/** @type {import('node:net').AddressInfo} */ (server.address()).port}`;
   /** The query of the last visit to the sign-in page. */
@@ -47,5 +47,5 @@ export async function startIssuer(users) {
         : { issuer, jwks_uri: `${issuer}/keys`, authorization_endpoint: `${issuer}/auth`, token_endpoint: `${issuer}/token` };
     response.writeHead('error' in document ? 400 : 200, { 'Content-Type': 'application/json' }).end(JSON.stringify(document));
   });
-  return issuer;
+  return { issuer, cert };
 }
