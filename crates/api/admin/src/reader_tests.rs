@@ -105,7 +105,7 @@ async fn assert_shown(manager: Arc<Manager>, cause: &Cause) {
     assert!(line.ends_with(&clause(&sentence)), "`status` lacks {cause:?}: {line}");
 
     let rows = rows_of_dashboard(Live::new(Arc::clone(&index), manager, stop.clone())).await;
-    assert_eq!(rows[0]["cause"], sentence, "the dashboard lacks {cause:?}");
+    assert_eq!(rows[0]["cause"], json!(cause), "the dashboard lacks {cause:?}");
 
     // A message is made from the stored incident.
     let problem = Observer::new(&index, Need::Counters).problems().unwrap().present.remove(0);

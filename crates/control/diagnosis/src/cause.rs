@@ -94,6 +94,10 @@ impl Serialize for Cause {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&match self {
             Self::App(cause) => cut(&cause.dashboard_sentence()),
+            Self::Node(cause) => cut(&cause.dashboard_sentence()),
+            Self::Claim(ClaimCause::NodeLost { node: name }) => {
+                format!("The data is on node {name}, which is not responding. {}", node::RECOVER)
+            }
             _ => self.sentence(),
         })
     }

@@ -2,6 +2,7 @@
 //! problems`, the dashboard, the metrics and notifications read it. The README says how it stays
 //! current.
 
+pub mod availability;
 pub mod backups;
 pub mod custom;
 mod demand;

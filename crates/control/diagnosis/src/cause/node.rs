@@ -25,7 +25,29 @@ pub enum NodeCause {
     Expiry(Box<ExpiryCause>),
 }
 
+/// The dashboard's [`recovery_advice`].
+pub(super) const RECOVER: &str =
+    "If it is powered off for good, Recover restores its data on the other nodes";
+
 impl NodeCause {
+    /// Names buttons instead of commands.
+    pub(super) fn dashboard_sentence(&self) -> String {
+        match self {
+            Self::Silent { is_off: false, .. } => format!("The node is not responding. {RECOVER}"),
+            Self::Silent { is_off: true, .. } => {
+                "The node is not responding, and is out of service. If it won't come back, Remove \
+                 takes it out of the cluster"
+                    .to_owned()
+            }
+            Self::OutOfService(_) => {
+                "The node is back, but runs nothing because it was declared off. Resume lets it \
+                 run pods again"
+                    .to_owned()
+            }
+            _ => self.sentence(),
+        }
+    }
+
     pub(super) fn sentence(&self) -> String {
         match self {
             Self::NotReported => "The node has not reported yet".to_owned(),

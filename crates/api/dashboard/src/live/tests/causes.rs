@@ -225,8 +225,8 @@ fn nodes_services_and_volumes_name_their_causes() {
         [
             (
                 vec![lost_node("a", 5)],
-                "failing | NotReady | The node is not responding. If it is powered off for good, recover its \
-                 data with `pontoon node recover a --node-is-off` | moved",
+                "failing | NotReady | The node is not responding. If it is powered off for good, Recover \
+                 restores its data on the other nodes | moved",
             ),
             (
                 vec![with_conditions(node("a"), pressure)],
@@ -263,8 +263,8 @@ fn nodes_services_and_volumes_name_their_causes() {
             ([&bound_claim("a")[..], &[node("a")]].concat(), "fine | Bound"),
             (
                 [&bound_claim("a")[..], &[lost_node("a", 5)]].concat(),
-                "failing | Unreachable | The data is on node a, which is not responding. If it is powered off for good, recover its \
-                 data with `pontoon node recover a --node-is-off` | pods",
+                "failing | Unreachable | The data is on node a, which is not responding. If it is powered off for good, Recover \
+                 restores its data on the other nodes | pods",
             ),
         ],
     );
