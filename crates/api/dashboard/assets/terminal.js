@@ -7,6 +7,7 @@ import { Terminal } from './vendor/xterm/xterm.js';
 /**
  * @typedef {object} Report
  * @property {boolean} [isReady]
+ * @property {boolean} [isUsed] The user has typed something.
  * @property {boolean} [isLeft] The user wants the focus back in the dashboard.
  * @property {{code?: number, message: string, isMissing: boolean}} [end]
  */
@@ -67,6 +68,8 @@ function connect({ path, key }) {
   terminal.onResize(sendSize);
   terminal.onData((/** @type {string} */ text) => {
     hasTyped = true;
+    // The terminal answers a shell's queries by itself, with escape sequences.
+    if (!text.startsWith('\u001b') || text.includes('\r')) report({ isUsed: true });
     send(CHANNEL.input, text);
   });
   socket.onmessage = ({ data }) => {
@@ -93,7 +96,8 @@ terminal.attachCustomKeyEventHandler((/** @type {KeyboardEvent} */ event) => {
   return false;
 });
 fit.fit();
-new ResizeObserver(() => fit.fit()).observe(screen);
+// Behind another tab it has no size.
+new ResizeObserver(() => screen.clientWidth && fit.fit()).observe(screen);
 
 addEventListener('message', ({ source, origin, data }) => {
   if (source !== parent || origin !== location.origin || !data.path) return;

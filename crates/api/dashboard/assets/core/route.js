@@ -16,8 +16,8 @@ export const TAB_CLOSED = cleared('find', 'line', 'old', 'number', 'site', 'rout
 export const CLOSED = { ...TAB_CLOSED, ...cleared('open', 'tab', 'pod', 'container', 'previous', 'host', 'wide', 'period') };
 
 /**
- * `shellFor` is the object whose terminal the user has asked for in this page. An address alone
- * starts no shell, since another site can lead the browser to any.
+ * `shellFor` is the object whose terminal the user has asked for in this page. It runs while
+ * the object is open. An address alone starts no shell, since another site can lead the browser to any.
  */
 export const route = { view: '', section: '', shellFor: '', params: /** @type {Params} */ ({}) };
 
@@ -69,7 +69,7 @@ export function go(link) {
   if (link !== location.pathname + location.search) history.pushState(null, '', link);
   read();
   const { tab, open = '' } = route.params;
-  if (tab !== before.tab || open !== before.open) route.shellFor = tab === 'terminal' ? open : '';
+  if (tab === 'terminal' && (tab !== before.tab || open !== before.open)) route.shellFor = open;
 }
 
 /** Changes parameters without a step in the history. @param {Params} changes */
@@ -109,13 +109,13 @@ function read() {
   route.view = isKnown ? parts[0] : VIEWS[0];
   route.section = (isKnown && parts[1]) || '';
   route.params = Object.fromEntries(new URLSearchParams(location.search));
+  if (route.params.open !== route.shellFor) route.shellFor = '';
   redraw();
 }
 
 read();
 addEventListener('popstate', () => {
   if (!mayShow(location.href)) return history.pushState(null, '', here);
-  route.shellFor = '';
   read();
 });
 addEventListener('click', (event) => {

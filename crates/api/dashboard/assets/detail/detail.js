@@ -1,6 +1,6 @@
 // An open object of the cluster, with its buttons and tabs.
 
-import { listOf, may } from '../api/kube.js';
+import { listOf, may, stackRef } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
 import { keep, lazy, loading } from '../core/frame.js';
 import { html, keyed } from '../core/html.js';
@@ -40,7 +40,7 @@ export function detail(ref) {
   const row = (last.row = own[0] ?? last.row);
   if (!row) {
     const missing = empty('Not found', 'It was deleted or never existed. Check the events for details.', ['apps', 'stacks', 'pods'].includes(list)
-      ? html`<a class="button" href=${linkTo('past/logs', { in: ref.namespace, name: ref.name, since: '30d' })}>Search old logs</a>` : '');
+      ? html`<a class="button" href=${linkTo('past/logs', { in: ref.namespace, name: ref.name, since: '30d', grep: route.params.find, regex: route.params.regex, until: route.params.line })}>Search old logs</a>` : '');
     return html`${head(fullName(ref), kindWord(ref))}${scrolling(asked ? failure(error) || html`${missing}${events(ref)}` : loading)}`;
   }
   const { views, buttons } = 'latest' in row ? stackParts(row) : { views: tabsOf(row, list, own), buttons: buttonsFor(row) };
@@ -49,8 +49,19 @@ export function detail(ref) {
     title, isCurrent: title === tab, link: linkWith({ ...TAB_CLOSED, tab: at ? title.toLowerCase() : '' }),
   }));
   const state = own.length ? mark(row.state, statusOf(row)) : mark('unknown', 'Deleted');
+  // A shell goes on behind the other tabs.
+  const hasShell = tab === 'Terminal' || route.shellFor === route.params.open;
   return html`${head(fullName(row), html`${kindWord(row)}${state}`, own.length ? buttons : '')}
-    ${tabs('Details', links)}${keyed(tab, views[tab]())}`;
+    ${tabs('Details', links)}${tab === 'Terminal' ? '' : keyed(tab, views[tab]())}
+    ${hasShell && 'Terminal' in views ? html`<div class="shell" ?hidden=${tab !== 'Terminal'}>${views.Terminal()}</div>` : ''}`;
+}
+
+/** As for `pontoon exec`, the right to change a stack opens its containers. @param {Row} row @param {Ref} pod */
+function mayEnter(row, pod) {
+  if (may('create', pod, 'exec')) return true;
+  const app = 'app' in row ? rowsOf('itsApp', 'apps', { of: row.app, limit: 100 }).rows.find((its) => refText(its) === refText(row.app)) : row;
+  const stack = app && 'swarm' in app && app.swarm?.stack;
+  return stack ? may('update', stackRef({ namespace: row.namespace, name: stack })) : false;
 }
 
 /** @param {Row} row @param {keyof Lists} list @param {Row[]} own @returns {Record<string, () => View>} */
@@ -70,7 +81,7 @@ function tabsOf(row, list, own) {
     ...(runs && may('get', pod, 'log') && {
       Logs: () => lazy('logs', () => import('./logs.js'), (module) => module.logs(row)),
     }),
-    ...(runs && may('create', pod, 'exec') && {
+    ...(runs && mayEnter(row, pod) && {
       Terminal: () => lazy('terminal', () => import('./terminal.js'), (module) => module.terminal(row)),
     }),
     ...(runs && { Graphs: () => scrolling(lazy('graphs', () => import('./graphs.js'), (module) => module.podGraphs(row))) }),

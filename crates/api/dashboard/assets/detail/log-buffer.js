@@ -7,7 +7,7 @@ import { asError, pause, redraw } from '../core/frame.js';
 /** @import { Ref } from '../api/types.js' */
 /** @typedef {{id: number, stamp: string, pod: string, tag: string, text: string}} LogLine */
 /**
- * `lasts` has the time of each pod's last line.
+ * `lasts` has the time of each container's last line.
  * @typedef {{lines: LogLine[], characters: number, added: number, dropped: number, lasts: Map<string, string>}} LogBuffer
  */
 /** @typedef {{pod: Ref, tag: string, container: string, previous: boolean, lines: string, isAlone: boolean}} LogSource */
@@ -55,7 +55,8 @@ function parsed(buffer, pod, tag, line) {
 export function read(buffer, { pod, tag, container, previous, lines, isAlone }, signal) {
   /** @type {{error?: Error, hasBegun?: boolean}} */
   const state = {};
-  let last = buffer.lasts.get(pod.name) ?? '';
+  const source = `${pod.name} ${container}`;
+  let last = buffer.lasts.get(source) ?? '';
   const once = async () => {
     const query = new URLSearchParams({ container, timestamps: 'true', tailLines: last ? String(LINES_MAX) : lines });
     if (last) query.set('sinceTime', `${last.slice(0, 19)}Z`);
@@ -70,7 +71,7 @@ export function read(buffer, { pod, tag, container, previous, lines, isAlone }, 
       if (!fresh.length) continue;
       for (const { stamp } of fresh) if (stamp > last) last = stamp;
       if (buffer.lasts.size > LINES_MAX) buffer.lasts.clear();
-      buffer.lasts.set(pod.name, last);
+      buffer.lasts.set(source, last);
       add(buffer, fresh);
     }
   };

@@ -1,6 +1,9 @@
 // What stands out in a line of a log: its level, and what a search has found.
 
+import { asError } from '../core/frame.js';
 import { html } from '../core/html.js';
+import { route, set } from '../core/route.js';
+import { toggle } from '../parts/pieces.js';
 
 /** A level in capitals, as a field, in brackets, or at the start. In lower case, prose has these words, too. @param {string} words */
 const level = (words) => [
@@ -16,8 +19,18 @@ export function levelOf(text) {
   return error < warning ? 'failing' : warning < Infinity ? 'warning' : undefined;
 }
 
-/** Matches a text as it is, in any case. @param {string} text */
-export const literal = (text) => new RegExp(text.replace(/[^\w\s]/g, '\\$&'), 'gi');
+/** What a search matches, in any case: its text as it is, unless the switch is on. @param {string} text @returns {{pattern?: RegExp, error?: Error}} */
+export function patternOf(text) {
+  try {
+    return text ? { pattern: new RegExp(route.params.regex ? text : text.replace(/[^\w\s]/g, '\\$&'), 'gi') } : {};
+  } catch (error) {
+    return { error: asError(error) };
+  }
+}
+
+/** @param {() => import('../core/route.js').Params} more What else changes in the address. */
+export const regexSwitch = (more) => toggle(html`<span title="Treat the text as a regular expression">Regex</span>`,
+  Boolean(route.params.regex), (isOn) => set({ ...more(), regex: isOn ? '1' : '' }));
 
 /** @param {string} text @param {RegExp} [pattern] */
 export function marked(text, pattern) {

@@ -7,14 +7,15 @@ import { current, html, repeat, valueOf, visible } from '../core/html.js';
 import { refText, route, set } from '../core/route.js';
 import { remember, settings } from '../core/settings.js';
 import { logSearch } from '../history/log-search.js';
-import { icon } from '../parts/icons.js';
+import { icon, mark } from '../parts/icons.js';
 import { choice, copy, failure, iconButton, nameOf, saveFile, toggle } from '../parts/pieces.js';
 import { LINES_MAX, read } from './log-buffer.js';
-import { levelOf, literal, marked } from './log-line.js';
+import { levelOf, marked, patternOf, regexSwitch } from './log-line.js';
 import { chosenContainer, containerChoice, podChoice, PODS_MAX, podsOf } from './pods.js';
 
 /** @import { LogBuffer, LogLine } from './log-buffer.js' */
 /** @import { View } from '../core/html.js' */
+/** @import { Params } from '../core/route.js' */
 /** @import { Pod } from './pods.js' */
 /** @import { Ref } from '../api/types.js' */
 /**
@@ -35,26 +36,36 @@ const element = () => document.getElementById('log');
 /** @param {Ref} of */
 export function logs(of) {
   const isOld = Boolean(route.params.old);
-  const press = () => {
-    set({ old: isOld ? '' : '24h', line: '' });
-    focusSoon('#older');
-  };
-  const older = html`<button type="button" id="older" class="plain toggle" aria-pressed=${isOld}
-    title="Search the logs on all nodes, including deleted pods" @click=${press}>Older logs</button>`;
-  return isOld ? logSearch(of, older) : following(of, older);
+  /** @param {() => Params} more What else changes in the address. */
+  const older = (more) => html`<button type="button" id="older" class="plain toggle" aria-pressed=${isOld}
+    title="Search the logs on all nodes, including deleted pods" @click=${() => showOlder({ ...more(), old: isOld ? '' : '24h', line: '' })}>Older logs</button>`;
+  return isOld ? logSearch(of, older) : following(of, older(() => ({})));
 }
+
+/** @param {Params} changes */
+function showOlder(changes) {
+  set(changes);
+  focusSoon('#older');
+}
+
+/** The container whose log says why the pod fails. @param {Pod} pod */
+const crashingIn = ({ evidence }) => (evidence?.show === 'log' && evidence.container) || '';
 
 /** Tells a pod's lines from those of others: the end of its name, or in a stack its service. @param {Ref} of @param {Pod} pod */
 const tagOf = (of, pod) => (of.kind === 'Stack' ? nameOf(pod.app).replace(`${of.name}_`, '') : pod.name.slice(pod.name.lastIndexOf('-') + 1).slice(-8));
 
 /** @param {Ref} of @param {View} older */
 function following(of, older) {
-  const { pod: podName = '', previous, find = '' } = route.params;
+  const { pod: podName = '', previous, find = '', line: linked } = route.params;
   const { rows: all, total, asked } = podsOf(of);
-  // The services of a stack each show their first container.
+  // The services of a stack each show their first container, and one that crashes.
   const names = of.kind === 'Stack' ? [] : [...new Set(all.flatMap((pod) => [...pod.containers, ...pod.initContainers]))];
   const memory = keep(`log container ${refText(of)}`, () => ({ container: '' }));
-  const container = (memory.container = chosenContainer(names) ?? names[0] ?? memory.container);
+  if (names.length && !names.includes(memory.container)) {
+    memory.container = all.filter((pod) => !podName || pod.name === podName).map(crashingIn).find(Boolean) ?? names[0];
+  }
+  const container = chosenContainer(names) ?? memory.container;
+  memory.container = container;
   const key = `log ${refText(of)} ${podName} ${container} ${previous} ${settings.logLines}`;
   /** @type {LogBuffer} */
   const buffer = keep(key, () => ({ lines: [], characters: 0, added: 0, dropped: 0, lasts: new Map() }));
@@ -62,10 +73,11 @@ function following(of, older) {
   const reader = keep(`${key} reader`, () => ({ heldAt: 0, first: 0, isOnlyMatches: true, known: { source: '', hits: new WeakMap() } }));
   const pods = all.filter((pod) => pod.node && (!podName || pod.name === podName) && (!previous || pod.restarts));
   const lines = String(Math.ceil(Math.min(Number(settings.logLines), LINES_MAX / (pods.length || 1))));
-  const sources = pods.map((pod) => keep(`${key} ${pod.id}`, (signal) =>
-    read(buffer, { pod, tag: tagOf(of, pod), container: container || pod.containers[0], previous: Boolean(previous), lines, isAlone: pods.length === 1 }, signal)));
+  const sources = pods.flatMap((pod) => [...new Set(container ? [container] : [pod.containers[0], crashingIn(pod)])].filter(Boolean).map((its, at) =>
+    keep(`${key} ${pod.id} ${its}`, (signal) =>
+      read(buffer, { pod, tag: at ? its : tagOf(of, pod), container: its, previous: Boolean(previous), lines, isAlone: pods.length === 1 }, signal))));
 
-  const pattern = patternOf(find);
+  const { pattern, error } = patternOf(find);
   const matches = pattern && matching(reader, reader.held ?? buffer.lines, pattern);
   const shown = matches && reader.isOnlyMatches ? matches : (reader.held ?? buffer.lines);
   seekLinkedLine(reader, buffer, shown);
@@ -83,7 +95,9 @@ function following(of, older) {
       ${containerChoice(names, container)}
       ${toggle('Previous', Boolean(previous), (isOn) => set({ previous: isOn ? 'true' : '', line: '' }))}${older}
     </div>
-    ${buffer.lines.length ? '' : failure(sources.find((source) => source.error)?.error)}
+    ${failure(error ?? (buffer.lines.length ? '' : sources.find((source) => source.error)?.error))}
+    ${linked && linked !== reader.sought && !waits ? html`<div class="toolbar late" role="status">${mark('warning', 'The linked line isn’t among the latest lines.')}
+      <button @click=${() => showOlder({ old: '30d' })}>Find it in older logs</button></div>` : ''}
     <div id="log" class="log ${settings.logWrap === 'on' ? 'wrap' : ''}" role="log" aria-live="off" aria-label="Log" tabindex="0"
       @scroll=${() => onScroll(reader, buffer, shown, first)}
       @keydown=${(/** @type {KeyboardEvent} */ event) => onKey(event, reader, buffer)}>
@@ -91,16 +105,6 @@ function following(of, older) {
       : waits && !buffer.lines.length ? loading : html`<p class="note">${why}</p>`}
     </div>
     ${footer(reader, buffer, shown, line, of)}`;
-}
-
-/** A regular expression; or plain text, while it is not yet a valid one. @param {string} find */
-function patternOf(find) {
-  const source = find.replace(/^\/(.+)\/$/, '$1');
-  try {
-    return source ? new RegExp(source, 'gi') : undefined;
-  } catch {
-    return literal(source);
-  }
 }
 
 /** @param {Reader} reader @param {LogLine[]} lines @param {RegExp} pattern */
@@ -130,8 +134,12 @@ function finder(reader, buffer, shown, matches) {
     follow(reader);
   };
   return html`<label class="field">${icon('search')}<input type="search" aria-label="Find in the log" maxlength="200"
-      placeholder="Find text or a regular expression" title="Press Enter for the previous match" spellcheck="false"
+      placeholder="Find ${route.params.regex ? 'a regular expression' : 'text'}" title="Press Enter for the previous match" spellcheck="false"
       .value=${current(route.params.find ?? '')} @input=${onInput} @keydown=${onKey}></label>
+    ${regexSwitch(() => {
+      follow(reader);
+      return { line: '' };
+    })}
     ${matches && html`<small>${number(matches.length)} of ${number((reader.held ?? buffer.lines).length)}</small>
       ${toggle('Only matches', reader.isOnlyMatches, only)}`}<span class="end"></span>`;
 }

@@ -16,19 +16,22 @@ export const shortPodName = (name) => (name.length > NAME_MAX ? `${name.slice(0,
 /** The worst first. @param {Ref} of */
 export const podsOf = (of) => rowsOf('itsPods', 'pods', { of, limit: PODS_MAX });
 
+/** @param {{pod?: string, container?: string}} choice */
+const inAddress = (choice) => set({ ...choice, line: '' });
+
 /** @param {Pod[]} pods @param {string} value @param {string} [all] The words for all of them. */
-export function podChoice(pods, value, all) {
+export function podChoice(pods, value, all, change = inAddress) {
   const names = [...new Set([...pods.map((pod) => pod.name), value])].filter(Boolean).sort();
   if (names.length < 2) return '';
   const options = [...(all ? [['', all]] : []), ...names.map((name) => [name, shortPodName(name)])];
-  return choice('Pod', value, options, (pod) => set({ pod, line: '' }));
+  return choice('Pod', value, options, (pod) => change({ pod }));
 }
 
 /** @param {string[]} names @param {string} value @param {string} [all] */
-export function containerChoice(names, value, all) {
+export function containerChoice(names, value, all, change = inAddress) {
   if (names.length < 2) return '';
   const options = [...(all ? [['', all]] : []), ...names.map((name) => [name])];
-  return choice('Container', value, options, (container) => set({ container, line: '' }));
+  return choice('Container', value, options, (container) => change({ container }));
 }
 
 /** @param {string[]} names */

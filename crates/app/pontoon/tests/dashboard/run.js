@@ -14,6 +14,7 @@ import { aCertificateSaysWhyItIsNotReady } from './custom.js';
 import { aDatabaseIsAddedAndRemoved } from './databases.js';
 import * as failures from './failures.js';
 import * as jobs from './jobs.js';
+import * as logs from './logs.js';
 import { mergesKeepBothChanges } from './merge.js';
 import * as notifications from './notifications.js';
 import * as problems from './problems.js';
@@ -42,6 +43,9 @@ const JOURNEYS = [
   [aCertificateSaysWhyItIsNotReady, MAIN],
   [work.theLogOfAnAppStaysWhereOneReads, MAIN],
   [work.aTerminalFollowsItsWindow, MAIN],
+  [logs.typedTextIsLostOnlyWithConsent, MAIN],
+  [logs.aLogIsSearchedByTextAndByAnyName, MAIN],
+  [logs.aDeployersShellOutlivesATabAndAReplica, MAIN],
   [work.aLinkShowsTheSame, OTHER],
   [work.aChangedKeyIsNotOverwritten, MAIN],
   [work.consulsPortShowsTheCatalog, MAIN],

@@ -13,7 +13,7 @@ export async function theLogOfAnAppStaysWhereOneReads(page) {
   await shop();
   await visit(page, 'apps?open=Deployment/shop/orders&tab=logs');
   const log = page.getByRole('log');
-  await page.getByLabel('Find in the log').fill('time.?out');
+  await page.getByLabel('Find in the log').fill('timeout');
   await until('three pods have matches, and nothing else shows', async () => {
     const lines = await log.locator('div > span').allInnerTexts();
     return new Set(await log.locator('b').allInnerTexts()).size === 3 && lines.every((line) => line.includes('upstream timeout'));

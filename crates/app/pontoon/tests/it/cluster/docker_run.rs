@@ -38,8 +38,9 @@ fn output(world: &World, line: &str) -> String {
 scenario!(one_node: set_up => [
     clients_get_output_and_exit_codes,
     files_and_volumes_are_kept,
+    logs_outlive_a_crash_and_their_container,
     ports_and_names_are_reached,
-    states_change_and_outlive_the_daemon,
+    states_change_and_outlive_the_daemon (after logs_outlive_a_crash_and_their_container),
     removed_containers_leave_no_pods (after
         clients_get_output_and_exit_codes,
         files_and_volumes_are_kept,
@@ -118,6 +119,30 @@ fn the_only_node_keeps_scheduled_snapshots(world: &World, volume: &str) {
     });
     let problems = world.pontoon("a", &["problems"]).out;
     assert!(!problems.contains("no other node"), "{problems}");
+}
+
+fn logs_outlive_a_crash_and_their_container(world: &World) {
+    let script = "[ -e /again ] && echo recovered && exec sleep 600; echo crashed; >/again; exit 1";
+    output(world, &format!("run -d --name talker --restart on-failure box:1 sh -c '{script}'"));
+    let has_both_runs = |line: &str| {
+        let log = world.pontoon("a", &split_words(line)).out;
+        log.matches("crashed").count() == 1 && log.matches("recovered").count() == 1
+    };
+    let pod = wait_until("its pod is listed", || {
+        let pods = world.api_get("a", "/api/v1/namespaces/default/pods")?;
+        let mut names = pods["items"].as_array()?.iter().map(|pod| &pod["metadata"]["name"]);
+        names.find_map(|name| name.as_str().filter(|it| it.starts_with("talker"))).map(String::from)
+    });
+    wait_until("the log of its previous run is read", || {
+        has_both_runs(&format!("logs {pod} --previous")).then_some(())
+    });
+
+    output(world, "stop -t 0 talker");
+    assert!(has_both_runs("logs talker --since 1h"));
+    output(world, "start talker");
+    output(world, "rm --force talker");
+    let found = world.pontoon("a", &split_words("logs talker --grep crashed")).expect_ok().out;
+    assert_eq!(found.lines().count(), 1, "{found}");
 }
 
 /// A published port is reached from outside, and a container by its name in their network.
