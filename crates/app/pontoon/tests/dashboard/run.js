@@ -18,6 +18,7 @@ import * as logs from './logs.js';
 import { mergesKeepBothChanges } from './merge.js';
 import * as notifications from './notifications.js';
 import * as problems from './problems.js';
+import { aFailedDeploymentIsExplainedAndLeftBehind } from './rollouts.js';
 import * as safety from './safety.js';
 import * as stacks from './stacks.js';
 import * as traffic from './traffic.js';
@@ -69,6 +70,7 @@ const JOURNEYS = [
   [notifications.aChannelIsTestedAndAProblemSilenced, MAIN],
   [stacks.aTemplateGetsItsPassword, MAIN],
   [stacks.aDestructiveChangeNeedsConsent, MAIN],
+  [aFailedDeploymentIsExplainedAndLeftBehind, MAIN],
   [aDatabaseIsAddedAndRemoved, MAIN],
   [stacks.aTeamDeploysInItsNamespace, MAIN],
   [volumes.aTeamRestoresAndUndeletesItsVolume, MAIN],
