@@ -1,6 +1,6 @@
 // The deployments of a stack: the one under way, the history, their logs, and the way back.
 
-import { argumentOf, deployChange, deploymentsOf, destructiveChangesOf, idOf, isBuilding, isUnderWay, needsOf } from '../api/stacks.js';
+import { argumentOf, deploymentsOf, destructiveChangesOf, idOf, isBuilding, isUnderWay, needsOf } from '../api/stacks.js';
 import { minute, seconds } from '../core/format.js';
 import { afterDraw, keep } from '../core/frame.js';
 import { html } from '../core/html.js';
@@ -9,6 +9,7 @@ import { note, rowButtons, section, table } from '../detail/frame.js';
 import { withoutColours } from '../detail/log-buffer.js';
 import { commitLine, commitOf } from '../parts/commit.js';
 import { actionButton } from '../parts/dialog.js';
+import { tick } from '../parts/form.js';
 import { mark } from '../parts/icons.js';
 import { awaited, failure, prose } from '../parts/pieces.js';
 import { withPlan } from './change.js';
@@ -47,8 +48,8 @@ function output(id, label, text) {
     @scroll=${onScroll}>${withoutColours(text).replace(/\r/g, '').trimEnd()}</pre>`;
 }
 
-/** The build of the newest commit. @param {Stack} stack @param {boolean} withCause */
-function build(stack, withCause) {
+/** The build of the newest commit. @param {Stack} stack */
+function build(stack) {
   const git = stack.status?.git;
   const isCurrent = git?.request === (stack.spec.git?.request ?? '');
   const error = isCurrent ? git.fetchError || git.buildError : '';
@@ -56,30 +57,38 @@ function build(stack, withCause) {
   const state = isBuilding(stack) ? mark('pending', isCurrent ? 'Building' : 'Fetching')
     : waits || destructiveChangesOf(stack).length ? mark('warning', 'Waiting for approval') : error ? mark('failing', 'Failed') : mark('fine', 'Built');
   return section(isCurrent && git.commit ? `Build of commit ${git.commit.slice(0, 12)}` : 'Build',
-    html`<p role="status">${state}</p>${withCause && !waits ? failure(error) : ''}${isCurrent ? output('build-log', 'Build log', git.log.text) : ''}`);
+    html`<p role="status">${state}</p>${waits ? '' : failure(error)}${isCurrent ? output('build-log', 'Build log', git.log.text) : ''}`);
 }
 
-/** @param {StackDeployment} deployment @param {boolean} withCause */
-function rollout(deployment, withCause) {
+/** Its first line is a sentence, and the rest is mostly what the app has printed. @param {string} cause */
+function causeView(cause) {
+  const [sentence, ...lines] = cause.split('\n');
+  return html`<p class="message">${prose(sentence)}</p>${output('failure-output', 'Output before the failure', lines.join('\n'))}`;
+}
+
+/** @param {StackDeployment} deployment */
+function rollout(deployment) {
   const { spec: { number, version }, status } = deployment;
   return section(`Deployment ${number}`, html`<p role="status" class="message phase">${phaseOf(deployment)}
-      ${status?.progress && isUnderWay(status.phase) ? html`<span class="quiet">waiting for ${status.progress}</span>` : ''}</p>
-    ${withCause && status?.cause ? html`<p class="message">${prose(status.cause)}</p>` : ''}
+      ${status?.progress && isUnderWay(status.phase) ? html`<span class="quiet">waiting for ${status.progress}</span>` : ''}
+      ${status?.cause && route.params.tab !== 'deployments'
+        ? html`<a href=${linkWith({ tab: 'deployments', number: String(number) })}>Open in Deployments</a>` : ''}</p>
+    ${status?.cause ? causeView(status.cause) : ''}
     ${version.commit ? html`<p class="long">${commitLine(commitOf(version))}</p>` : ''}${status?.plan && planView(status.plan)}
     ${output('deployment-log', `Log of deployment ${number}`, status?.log.text)}`);
 }
 
-/** What is under way or has failed, for the overview. @param {OpenStack} open @param {boolean} withCause */
-export function progress(open, withCause) {
+/** What is under way or has failed, for the overview. @param {OpenStack} open */
+export function progress(open) {
   const { stack } = open;
   const { latest, phase, git } = stack.status ?? {};
-  if (isBuilding(stack) || (stack.spec.git && git?.buildError && !needsOf(stack).length)) return build(stack, withCause);
+  if (isBuilding(stack) || (stack.spec.git && git?.buildError && !needsOf(stack).length)) return build(stack);
   // What the user has watched stays in sight when it ends.
   const watched = keep(`watched ${idOf(open)}`, () => ({ number: 0 }));
   if (!latest || (phase === 'Succeeded' && watched.number !== latest)) return '';
   watched.number = latest;
   const [deployment] = deploymentsOf(open, latest).value ?? [];
-  return deployment ? rollout(deployment, withCause) : '';
+  return deployment ? rollout(deployment) : '';
 }
 
 /** @param {OpenStack} open */
@@ -90,7 +99,7 @@ export function stackDeployments(open) {
   const chosen = all.find((its) => String(its.spec.number) === route.params.number) ?? all[0];
   const cells = all.map((deployment) => {
     const { number, user, rollbackTo, version } = deployment.spec;
-    const mayReturn = open.mayEdit && deployment.status?.phase === 'Succeeded' && number !== status?.latest;
+    const mayReturn = open.mayEdit && deployment.status?.phase === 'Succeeded' && !version.stopped && number !== status?.latest;
     const remarks = [
       version.stopped ? 'stopped' : Object.keys(version.controls?.adjustment ?? {})[0] ?? (rollbackTo && `rollback to ${rollbackTo}`), commitLine(commitOf(version)),
       deployment.status?.plan && summaryOf(deployment.status.plan)].filter(Boolean);
@@ -99,18 +108,23 @@ export function stackDeployments(open) {
         ${number === status?.current ? html`<span class="tag">${version.stopped ? 'current' : 'running'}</span>` : ''}`,
       html`${phaseOf(deployment)}${remarks.map((remark) => html`<small class="long">${remark}</small>`)}`,
       minute(seconds(deployment.metadata.creationTimestamp)), html`<span class="long">${user}</span>`,
-      rowButtons(mayReturn ? actionButton(rollBack(open, deployment), '', `to ${number}`) : '')];
+      rowButtons(mayReturn ? actionButton(rollBack(open, number), '', `to ${number}`) : '')];
   });
-  return html`${approval(open)}${spec.git ? build(open.stack, true) : ''}${chosen && rollout(chosen, true)}
+  return html`${approval(open)}${spec.git ? build(open.stack) : ''}${chosen && rollout(chosen)}
     ${section('History', all.length ? table(['Number', 'Result', 'Started', 'By', ''], cells) : note('No deployments yet.'))}`;
 }
 
-/** @param {OpenStack} open @param {StackDeployment} target @returns {Action} */
-const rollBack = (open, { spec: { number, version } }) => withPlan(open, {
-  label: 'Roll back', title: `Roll back ${open.name} to deployment ${number}`, isWide: true,
-  body: () => html`<p>This restores the files and images from that deployment${open.stack.spec.git ? ', until the next commit' : ''}.
-    Domains and volume data aren’t changed.</p>`,
-  command: () => `pontoon rollback ${argumentOf(open)} --to ${number}`,
-  write: (options) => deployChange(open, (spec) => Object.assign(spec, { version, rollbackTo: number }), options),
-  done: () => `Rolling back to deployment ${number}`,
-});
+/** The plan says what happens to each variable. @param {OpenStack} open @param {number} number @returns {Action} */
+function rollBack(open, number) {
+  const { git, version } = open.stack.spec;
+  const values = { exact: '' };
+  return withPlan(open, {
+    label: 'Roll back', title: `Roll back ${open.name} to deployment ${number}`, isWide: true,
+    body: () => html`<p>This ${version.stopped ? 'starts the stack with' : 'restores'} the files and images from that deployment${git ? ', until the next commit' : ''}.
+      Volume data isn’t changed. The plan shows what happens to environment variables and domains.</p>
+      ${tick('Also restore all its variables and domains', values, 'exact')}`,
+    command: () => `pontoon rollback ${argumentOf(open)} --to ${number}${values.exact && ' --exact'}`,
+    edit: () => ({ rollBack: { to: number, exact: Boolean(values.exact) } }),
+    done: () => `Rolling back to deployment ${number}`,
+  });
+}

@@ -30,7 +30,7 @@ export function stackOverview(row, open) {
   const changes = changesOf(row);
   // The list of services only has the rows in sight.
   const all = rowsOf('allItsApps', 'apps', { of: row, sort: 'name' });
-  return html`${cause(row)}${open && [approval(open), drift(open), progress(open, !row.cause)]}
+  return html`${cause(row)}${open && [approval(open), drift(open), progress(open)]}
     ${row.urls.length ? section('Addresses', html`<ul class="long">${row.urls.map((url) => html`<li class="address">${urlLink(url)}</li>`)}</ul>`) : ''}
     ${traffic(row)}
     ${section('Services', services(row))}

@@ -2,7 +2,7 @@
 
 import { request } from '../api/http.js';
 import { may, pathOf } from '../api/kube.js';
-import { argumentOf, changeStack, deployChange, deploymentRef, destructiveChangesOf, hasSource, lastGood, randomText } from '../api/stacks.js';
+import { argumentOf, deploymentRef, hasSource } from '../api/stacks.js';
 import { lazy } from '../core/frame.js';
 import { html } from '../core/html.js';
 import { CLOSED, go, linkWith } from '../core/route.js';
@@ -17,7 +17,6 @@ import { stackFile } from './file.js';
 import { changeRepository } from './git.js';
 import { stackGrants } from './grants.js';
 import { stackOverview } from './overview.js';
-import { consentFields } from './plan.js';
 import { stackUpdates } from './updates.js';
 import { stackVariables } from './variables.js';
 import { stackVolumes } from './volumes.js';
@@ -57,45 +56,25 @@ export function stackParts(row) {
 /** @param {OpenStack} open */
 function editButtons(open) {
   const { git, version } = open.stack.spec;
-  const actions = [git ? rebuild(open) : redeploy(open), git && changeRepository(open), hasSource(version) && (version.stopped ? start(open) : stop(open))];
+  const actions = [redeploy(open), git && changeRepository(open), hasSource(version) && (version.stopped ? start(open) : stop(open))];
   return actions.map((action) => (action ? actionButton(action) : ''));
 }
 
 /** @param {OpenStack} open */
 const redeploy = (open) => withPlan(open, {
   label: 'Redeploy', title: `Deploy ${open.name} again`,
-  body: () => html`<p>This checks each image tag for a newer image.</p>`,
+  body: () => html`<p>${open.stack.spec.git ? 'The newest commit is built again. Only services whose image or settings differ are replaced.'
+    : 'This checks each image tag for a newer image.'}</p>`,
   command: () => `pontoon stack redeploy ${argumentOf(open)}`,
-  write: (options) => deployChange(open, (spec) => (spec.images = { request: spec.request, resolveAll: true }), options),
+  edit: () => 'redeploy',
 });
 
-/** A commit has a plan only after its build, so this asks about the destructive changes that the last build has found. @param {OpenStack} open @returns {Action} */
-function rebuild(open) {
-  const [changes, accepted] = [destructiveChangesOf(open.stack), /** @type {Set<string>} */ (new Set())];
-  return {
-    label: 'Redeploy', title: `Deploy ${open.name} again`, isDangerous: changes.length > 0,
-    body: () => html`<p>The newest commit is built again. Only services whose image or settings differ are replaced.</p>${consentFields(changes, accepted)}`,
-    command: () => `pontoon stack redeploy ${argumentOf(open)}${accepted.size ? ' --yes' : ''}`,
-    async run() {
-      await changeStack(open, ({ git }) => git && (git.request = randomText()), { accepted: [...accepted] });
-      open.reload();
-      return `Building ${open.name}`;
-    },
-  };
-}
-
-/** It stops the version that runs, and not a newer one that has failed. @param {OpenStack} open */
+/** @param {OpenStack} open */
 const stop = (open) => withPlan(open, {
   label: 'Stop', title: `Stop ${open.name}?`, isDangerous: true,
   body: () => html`<p>This stops all replicas and takes the stack’s sites offline. Volumes, environment variables, domains and history are kept.</p>`,
   command: () => `pontoon stack stop ${argumentOf(open)}`,
-  async write(options) {
-    const good = await lastGood(open);
-    return deployChange(open, (spec) => {
-      const { variables, domains } = spec.version;
-      Object.assign(spec, { version: { ...(good ?? spec).version, variables, domains, stopped: true }, rollbackTo: good?.number });
-    }, options);
-  },
+  edit: () => 'stop',
   done: () => `Stopping ${open.name}`,
 });
 
@@ -103,7 +82,7 @@ const stop = (open) => withPlan(open, {
 const start = (open) => withPlan(open, {
   label: 'Start', title: `Start ${open.name}`,
   command: () => `pontoon stack start ${argumentOf(open)}`,
-  write: (options) => deployChange(open, ({ version }) => delete version.stopped, options),
+  edit: () => 'start',
   done: () => `Starting ${open.name}`,
 });
 

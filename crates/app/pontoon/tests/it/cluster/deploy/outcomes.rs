@@ -56,6 +56,11 @@ pub(super) fn a_refused_value_does_not_stay(cluster: &Cluster) {
 
     assert_refused(dev("domain add deaf.picky.test web:9999"), &["The domain wasn't saved"]);
     assert!(version()["domains"].is_null());
+
+    // Busybox then finds none of the app's commands.
+    assert_refused(dev("env set PATH=/nowhere"), &["the failed change wasn't saved"]);
+    assert!(version()["variables"].is_null());
+    dev("env set MOOD=fine").expect_ok();
     dev("stack rm picky").expect_ok();
 
     let file = "services: {web: {image: box:1, volumes: ['./data:/data']}}";

@@ -43,7 +43,12 @@ pub(super) fn options_stay_and_a_refusal_changes_nothing(cluster: &Cluster) {
 
     assert_eq!(dev("stack stop kiosk").expect_ok().out, "kiosk is stopped (deployment 2)\n");
     cluster.wait_for_page("https://kiosk.test/", " 503");
+    wait_until("the stopped stack has its domain", || {
+        let status = cluster.stack("kiosk")["status"].take();
+        (status["current"] == 2 && status["urls"][0] == "https://kiosk.test").then_some(())
+    });
     dev("stack start kiosk").expect_ok();
+    assert_refused(dev("rollback kiosk --to 2"), &["takes its sites offline", "--yes"]);
     cluster.wait_for_page("https://kiosk.test/env", "A=1");
 
     assert!(dev(&format!("{takeover} --yes")).expect_ok().out.contains("https://other.test"));
@@ -79,6 +84,9 @@ pub(super) fn only_the_newest_commit_that_changes_something_is_deployed(cluster:
     assert_refused(deploy("--branch main --host staging.test"), &["take down gazette.test"]);
     assert_eq!(cluster.stack("gazette")["spec"]["git"]["branch"], json!(null));
     assert_eq!(cluster.history("gazette"), ["Succeeded git"]);
+
+    assert_refused(deploy("--replicas 100000"), &["--replicas wasn't saved"]);
+    assert_eq!(cluster.stack("gazette")["spec"]["git"]["app"]["replicas"], json!(null));
     a_checkout_needs_the_running_commit(cluster, &repository);
     cluster.remove("gazette");
 }
@@ -96,7 +104,7 @@ fn a_checkout_needs_the_running_commit(cluster: &Cluster, repository: &Repositor
     let shown = dev("work", "").expect_ok().err;
     assert!(shown.contains("ignoring compose.yaml"), "{shown}");
     let history = cluster.dev_json("stack history gazette");
-    assert_eq!(history["deployments"][1]["hasUncommittedChanges"], true);
+    assert_eq!(history["deployments"][2]["hasUncommittedChanges"], true);
 
     let refusal = dev("old", "").expect_error();
     assert!(refusal.contains("(\"change\"), which dev deployed to gazette"), "{refusal}");

@@ -4,6 +4,7 @@
 //! `PONTOON_DEPLOY_SEEDS=1..20` runs other sequences than the one of CI.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 use pontoon_model::names::{
     ANNOTATION_DOCKER_UPDATED, ANNOTATION_REVISION, ANNOTATION_UPDATE_STATUS,
@@ -158,7 +159,9 @@ impl<'s> Sequence<'s> {
         assert_eq!(deployment["status"]["phase"], phase, "{context}: {}", deployment["status"]);
         if !self.is_broken {
             let variables = differences(&self.live.variables, &self.said.variables);
-            assert_eq!(foretold(&plan, "variable"), variables, "{context}");
+            let mut changed = foretold(&plan, "variable");
+            changed.retain(|line| !line.starts_with("keep "));
+            assert_eq!(changed, variables, "{context}");
             self.good.push((deployment["spec"]["number"].as_u64().unwrap(), code));
             self.live = self.said.clone();
         }
@@ -174,9 +177,10 @@ impl<'s> Sequence<'s> {
     fn command(&mut self, step: Step) -> Option<(String, u32)> {
         let (name, clock) = (self.name.clone(), self.clock);
         let code = self.good.last().map_or(0, |(_, code)| *code);
+        // No other step tries a failed version again.
+        let was_broken = mem::replace(&mut self.is_broken, matches!(step, Step::FailingVersion));
         Some(match step {
             Step::Deploy | Step::FailingVersion | Step::LostLeader => {
-                self.is_broken = matches!(step, Step::FailingVersion);
                 let file = self.next_file();
                 let directory = self.cluster.write(&name, &[("compose.yaml", &file)]);
                 (format!("deploy {}", directory.display()), clock)
@@ -197,11 +201,10 @@ impl<'s> Sequence<'s> {
             }
             Step::Rollback => {
                 let mut targets = self.good.clone();
-                targets.retain(|(_, other)| *other != code || self.is_broken);
+                targets.retain(|(_, other)| *other != code || was_broken);
                 targets.shuffle(&mut self.random);
                 let (number, code) = targets.pop()?;
 
-                self.is_broken = false;
                 self.said.domains.clone_from(&self.live.domains);
                 (format!("rollback {name} --to {number}"), code)
             }
