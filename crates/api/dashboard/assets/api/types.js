@@ -105,6 +105,7 @@
  * @property {State} state
  * @property {string} status A few words, those of `kubectl get` where it has some.
  * @property {string} [verdict] A few words for its problem, such as `Crashing`.
+ * @property {string} [silenceAs] If it has a problem: the name that silences it, in its namespace.
  * @property {string} [remark] What the status leaves out, such as `updating`.
  * @property {string} [cause] A sentence; if the state is fine, a note or nothing.
  * @property {Evidence} [evidence] Where the cause shows.
@@ -168,7 +169,7 @@
  * @typedef {object} NodeFields
  * @property {'leader' | 'manager' | 'worker'} role
  * @property {string} [zone]
- * @property {boolean} cordoned
+ * @property {'Active' | 'Cordoned' | 'Drained' | 'OutOfService'} availability
  * @property {number} pods
  * @property {Amount} cpu Sorted by the share that is requested.
  * @property {Amount} memory

@@ -1,4 +1,4 @@
-// Scale, restart, roll back, cordon and delete, each with the command that does the same.
+// Scale, restart, roll back and delete, each with the command that does the same.
 
 import { hasStatus, request, requestJson } from '../api/http.js';
 import { inNamespace, kubectl, may, patch, pathOf, resourceOf } from '../api/kube.js';
@@ -11,6 +11,7 @@ import { actionButton } from '../parts/dialog.js';
 import { awaited, fullName, kindWord, nameOf } from '../parts/pieces.js';
 import { withPlan } from '../stack/change.js';
 import { editAction } from './edit.js';
+import { nodeButtons } from './node.js';
 import { changeImage, stackOfApp } from './settings.js';
 import { removeVolumes } from './volume-actions.js';
 
@@ -34,8 +35,8 @@ const dockerName = ({ namespace, swarm }) => quote(`${namespace === 'default' ? 
 
 /** @param {Row} row */
 export function buttonsFor(row) {
+  if ('availability' in row) return nodeButtons(row);
   const mayPatch = may('patch', row);
-  if ('cordoned' in row) return mayPatch ? actionButton(cordon(row)) : '';
   const isApp = 'desired' in row;
   return [
     isApp && SCALABLE.includes(row.kind) && may('patch', row, 'scale') && scale(row),
@@ -113,22 +114,6 @@ export function undo(app, { replicaSet, revision, images }) {
     edit: () => ({ change: { form: { rollBack: { replicaSet } } } }),
     done: () => `Rolling back ${nameOf(app)} to ${target}`,
   });
-}
-
-/** @param {Lists['nodes']} node @returns {Action} */
-function cordon(node) {
-  const label = node.cordoned ? 'Uncordon' : 'Cordon';
-  return {
-    label,
-    title: `${label} ${node.name}`,
-    body: () => (node.cordoned ? html`<p>The node will accept new pods again.</p>`
-      : html`<p>The node will stop accepting new pods. Existing pods keep running. To move them, run <code>pontoon node drain ${node.name}</code>.</p>`),
-    command: () => `kubectl ${label.toLowerCase()} ${quote(node.name)}`,
-    async run() {
-      await patch(pathOf(node), { spec: { unschedulable: node.cordoned ? null : true } });
-      return `${label}ed ${node.name}`;
-    },
-  };
 }
 
 /** @param {Ref[]} refs */

@@ -1,21 +1,23 @@
 // Why something is not fine: the sentence, and the evidence for it.
 
+import { isAdministrator } from '../api/admin.js';
 import { request, textOf } from '../api/http.js';
 import { may, objectOf, pathOf } from '../api/kube.js';
 import { rowsOf } from '../api/live.js';
-import { bytes, count, cores, time } from '../core/format.js';
+import { bytes, count, cores } from '../core/format.js';
 import { load } from '../core/frame.js';
 import { cut, html } from '../core/html.js';
-import { linkOpen, linkWith } from '../core/route.js';
+import { linkWith } from '../core/route.js';
 import { actionButton } from '../parts/dialog.js';
 import { icon } from '../parts/icons.js';
-import { ago, awaited, failure, fullName, nodeLink, none, prose } from '../parts/pieces.js';
+import { ago, awaited, failure, nodeLink, none, prose, refLink } from '../parts/pieces.js';
 import { silenceButton } from '../setup/silences.js';
 import { missingVolumes } from '../views/deleted-volumes.js';
 import { undo } from './actions.js';
 import { events } from './events.js';
 import { facts, labelTags, mono, table } from './frame.js';
 import { withoutColours } from './log-buffer.js';
+import { recover } from './node.js';
 import { changeImage, stackOfApp } from './settings.js';
 
 /** @import { View } from '../core/html.js' */
@@ -29,8 +31,7 @@ export function cause(row) {
   if (!row.cause) return '';
   const { evidence } = row;
   const pod = { kind: 'Pod', namespace: row.namespace, name: evidence?.pod ?? row.name };
-  // Channels hear of an app, not of its pods, and of no custom object.
-  const isProblem = ['failing', 'warning'].includes(row.state) && !('plural' in row) && !('app' in row);
+  const lostNode = row.verdict === 'Node lost' && row.kind === 'PersistentVolumeClaim' && 'node' in row && row.node;
   const shows = {
     fit: () => html`${missingVolumes(pod)}${fit(row, pod)}`,
     log: () => lastLines(pod, evidence),
@@ -43,7 +44,7 @@ export function cause(row) {
   return html`<section class="why ${row.state}" aria-label="Cause">
     <header>${icon(row.state)}<p>${prose(row.cause)}</p><small>${ago(row.since)}</small></header>
     <div class="evidence">${evidence && row.kind !== 'Stack' ? shows[evidence.show]?.() : ''}</div>
-    ${isProblem ? html`<footer>${silenceButton(row)}</footer>` : ''}</section>`;
+    <footer>${lostNode && isAdministrator() ? actionButton(recover(lostNode)) : ''}${silenceButton(row)}</footer></section>`;
 }
 
 /** @param {Ref} ref @param {string} words */
@@ -91,13 +92,10 @@ function image(row) {
       ${change ? actionButton({ ...change, label: 'Change the image' }) : yamlLink(row, 'Change the image')}</div>`;
 }
 
-/** @param {Row} node @returns {View} */
+/** The pods that have a new node are in the node's timeline. @param {Row} node @returns {View} */
 function moved(node) {
-  const moves = rowsOf('moves', 'moves', { of: node, limit: 50 }).rows;
-  if (!moves.length) return '';
-  return html`<p class="label">Rescheduled pods</p>
-    ${table(['New pod', 'What happened', 'Now on', 'Time'], moves.map((move) =>
-      [html`<a class="name" href=${linkOpen(move)}>${fullName(move)}</a>`, move.status, nodeLink(move.to), time(move.at)]))}`;
+  const waiting = rowsOf('moves', 'moves', { of: node, limit: 50 }).rows.filter((move) => !move.to);
+  return waiting.length ? html`<p class="label">Pods that wait for another node</p><p class="tags">${waiting.map(refLink)}</p>` : '';
 }
 
 /** @param {Row} service */

@@ -7,6 +7,7 @@ import { html, keyed } from '../core/html.js';
 import { linkTo, linkWith, refText, route, TAB_CLOSED } from '../core/route.js';
 import { icon, mark } from '../parts/icons.js';
 import { empty, failure, fullName, kindWord, prose, statusOf, tabs } from '../parts/pieces.js';
+import { silenceButton } from '../setup/silences.js';
 import { stackParts } from '../stack/stack.js';
 import { buttonsFor } from './actions.js';
 import { events } from './events.js';
@@ -24,7 +25,7 @@ const graphs = (subjects) => scrolling(lazy('graphs', () => import('./graphs.js'
 function cluster(ref) {
   const { rows } = rowsOf('own', 'problems', { of: ref, limit: 100 });
   const causes = rows.map((row) => html`<section class="why ${row.state}" aria-label="Cause">
-    <header>${icon(row.state)}<p>${prose(row.cause ?? '')}</p></header></section>`);
+    <header>${icon(row.state)}<p>${prose(row.cause ?? '')}</p></header><footer>${silenceButton(row)}</footer></section>`);
   return html`${head(html`<b>The cluster</b>`, 'Totals for all nodes in the last hour')}
     ${scrolling(html`${causes}${lazy('graphs', () => import('./graphs.js'), (module) => module.graphs([{}]))}`)}`;
 }

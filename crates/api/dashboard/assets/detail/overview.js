@@ -18,6 +18,7 @@ import { autoscaler } from './autoscaler.js';
 import { cause } from './cause.js';
 import { customParts } from './custom.js';
 import { facts, labelTags, mono, section, table, tags } from './frame.js';
+import { nodeProgress } from './node.js';
 import { paths } from './paths.js';
 import { shortPodName } from './pods.js';
 import { maskedParts, stackOfApp } from './settings.js';
@@ -64,7 +65,7 @@ const PARTS = {
     ],
   }),
   nodes: (node, object) => ({
-    first: html`<div class="pair">${gauges(node)}${disk(node.name)}</div>${section('Pods', pods(node))}${paths(node.name)}`,
+    first: html`${nodeProgress(node)}<div class="pair">${gauges(node)}${disk(node.name)}</div>${section('Pods', pods(node))}${paths(node.name)}`,
     facts: [
       ['Role', node.role],
       ['Address', mono(node.address)],

@@ -120,8 +120,7 @@ const test = (channel, reload) => ({
   label: 'Test', verb: 'Send', title: `Send a test message to ${channel.name}`,
   command: () => `pontoon notify test ${quote(channel.name)}${inScope(channel.namespace)}`,
   async run() {
-    await request(adminPath(`${pathOf(channel)}/test`), { method: 'POST', lasts: true });
-    reload();
+    await request(adminPath(`${pathOf(channel)}/test`), { method: 'POST', lasts: true }).finally(reload);
     return `Sent a test message to ${channel.name}`;
   },
 });

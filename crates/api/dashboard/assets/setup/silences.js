@@ -1,7 +1,7 @@
 // Silences: problems of which no channel hears for a while.
 
 import { adminPath, polled } from '../api/admin.js';
-import { request } from '../api/http.js';
+import { requestJson } from '../api/http.js';
 import { may } from '../api/kube.js';
 import { link } from '../api/live.js';
 import { flags, minute, quote, seconds } from '../core/format.js';
@@ -9,13 +9,13 @@ import { html } from '../core/html.js';
 import { chapter, note, rowButtons, table } from '../detail/frame.js';
 import { actionButton } from '../parts/dialog.js';
 import { beside, field, pick } from '../parts/form.js';
-import { awaited, nameOf, none } from '../parts/pieces.js';
+import { awaited, caution, none } from '../parts/pieces.js';
 
 /** @import { Loaded } from '../core/frame.js' */
-/** @import { Ref } from '../api/types.js' */
+/** @import { Common } from '../api/types.js' */
 /** @import { Action } from '../parts/dialog.js' */
 /** @typedef {{namespace?: string, name?: string}} Subject */
-/** @typedef {Subject & {until: string, comment?: string, user: string, isOfCluster: boolean}} Silence */
+/** @typedef {Subject & {until: string, comment?: string, user: string, isOfCluster: boolean, problems?: {namespace: string, title: string}[]}} Silence */
 
 /** The cluster's own channels are Secrets in it. */
 export const SYSTEM = 'kube-system';
@@ -45,8 +45,8 @@ const wordsOf = ({ namespace, name }) => (name ? [namespace, name].filter(Boolea
 /** @param {string} verb @param {Subject} subject */
 const commandOf = (verb, { namespace, name }) => `pontoon notify ${verb}${name ? ` ${quote(name)}` : ''}${namespace ? ` -n ${quote(namespace)}` : ''}`;
 
-/** @param {Subject} subject @param {number} seconds @param {string} [comment] */
-const put = ({ namespace, name }, seconds, comment) => request(adminPath('silences'),
+/** @param {Subject} subject @param {number} seconds @param {string} [comment] @returns {Promise<{warning?: string}>} */
+const put = ({ namespace, name }, seconds, comment) => requestJson(adminPath('silences'),
   { method: 'PUT', json: { namespace: namespace || undefined, name: name || undefined, seconds, comment: comment || undefined } });
 
 export function silences() {
@@ -61,15 +61,16 @@ export function silences() {
   places.length ? actionButton({ ...begin({ namespace: places[0][0] }, reload, places), label: 'Add a silence' }) : '');
 }
 
-/** For a row that has a problem. @param {Ref} row */
+/** The silence that covers a row's problem. Call it only while drawing. @param {Common} row */
+export const silenceOf = (row) => all().value?.silences.find(({ problems }) =>
+  problems?.some(({ namespace, title }) => namespace === row.namespace && title === row.silenceAs));
+
+/** @param {Common} row */
 export function silenceButton(row) {
-  if (!mayNotify('update', row.namespace)) return '';
-  const { value, reload } = all();
-  const title = nameOf(row);
-  const needsClusters = mayNotify('update', '');
-  const silence = value?.silences.find(({ namespace, name, isOfCluster }) => (isOfCluster || !needsClusters)
-    && (!namespace || namespace === row.namespace) && (!name || [row.name, title].includes(name) || title.startsWith(`${name}_`)));
-  if (!silence) return actionButton(begin({ namespace: row.namespace, name: title }, reload), 'plain');
+  if (!row.silenceAs) return '';
+  const { reload } = all();
+  const silence = silenceOf(row);
+  if (!silence) return mayNotify('update', row.namespace) ? actionButton(begin({ namespace: row.namespace, name: row.silenceAs }, reload), 'plain') : '';
   return html`<small>Silenced until ${minute(seconds(silence.until))}</small>
     ${mayEnd(silence) ? actionButton(end(silence, reload), 'plain') : ''}`;
 }
@@ -86,9 +87,10 @@ function begin({ namespace = '', name = '' }, reload, places) {
         : 'This only mutes the namespace’s channels. Cluster-wide channels still get alerts.'} The dashboard still shows the problems.`)}`,
     command: () => `${commandOf('silence', values)}${flags({ for: `${values.hours}h`, comment: values.comment })}`,
     async run() {
-      await put(values, 3600 * Number(values.hours), values.comment);
+      const { warning } = await put(values, 3600 * Number(values.hours), values.comment);
       reload();
-      return `Silenced ${wordsOf(values)}`;
+      const title = `Silenced ${wordsOf(values)}`;
+      return warning ? { title, view: caution(warning) } : title;
     },
   };
 }

@@ -63,12 +63,9 @@ export const gauge = (title, amount, all) => html`<div class="gauge"><span>${tit
   <small>${amount.used === undefined ? '' : html`<b>${percent(amount.used, amount.capacity)}</b> used · `}${percent(amount.requested, amount.capacity)} requested</small>
   ${meter(amount)}</div>`;
 
-/** @param {{cpu: Amount, memory: Amount, status: string}} row */
-export function gauges({ cpu, memory, status }) {
-  // The last sample of a lost node outlives it by half a minute.
-  const known = (/** @type {Amount} */ amount) => (status.startsWith('NotReady') ? { ...amount, used: undefined } : amount);
-  return html`${gauge('CPU', known(cpu), count(+cpu.capacity.toFixed(1), 'core'))}${gauge('Memory', known(memory), bytes(memory.capacity))}`;
-}
+/** @param {{cpu: Amount, memory: Amount}} row */
+export const gauges = ({ cpu, memory }) =>
+  html`${gauge('CPU', cpu, count(+cpu.capacity.toFixed(1), 'core'))}${gauge('Memory', memory, bytes(memory.capacity))}`;
 
 /** The disk with a node's images, logs and volumes. @param {string} node */
 export function disk(node) {

@@ -15,6 +15,7 @@ import { icon, shape } from '../parts/icons.js';
 import { ago, command, empty, failure, fullName, kindWord, prose, statusOf } from '../parts/pieces.js';
 import { sparkline } from '../parts/sparkline.js';
 import { whole, worstFirst } from '../parts/toolbar.js';
+import { silenceOf } from '../setup/silences.js';
 import { appList, readApps } from './app-list.js';
 import { changesOf, timeline } from './changes.js';
 import { cards, CARDS_MAX } from './nodes.js';
@@ -29,7 +30,8 @@ const COLUMNS = [
   {
     title: 'Problem', width: 420, grow: 1, isLink: true,
     cell: (row) => html`${shape(row.state)}<span class="problem">
-      <span>${fullName(row)} <span class="status ${row.state}">${statusOf(row)}</span></span>
+      <span>${fullName(row)} <span class="status ${row.state}">${statusOf(row)}</span>
+        ${silenceOf(row) && html`<span class="tag">Silenced</span>`}</span>
       <span class="cause" title=${row.cause}>${prose(row.cause ?? '')}</span></span>`,
   },
   { title: 'Kind', width: 124, rank: 2, isNumber: true, cell: (row) => html`<span class="quiet">${kindWord(row)}</span>` },
