@@ -1,9 +1,12 @@
 //! `/pontoon/v1/projects/`: understands the projects of clients, which only send files.
-//! [`pontoon_stack_types::requests`] has the orders. Nothing here writes an object.
+//! [`pontoon_stack_types::requests`] has the orders, after which the CLI writes the stack. Only
+//! [`deploy`] and [`repository`] write objects, in the user's name.
 
 mod caller;
 mod catalog;
+mod deploy;
 mod lists;
+mod repository;
 mod session;
 mod stored;
 mod templates;
@@ -23,7 +26,7 @@ use pontoon_model::stack::LABEL_STACK;
 use pontoon_rbac::Identity;
 use pontoon_stack_types::catalog::{CATALOG_PATH, ImportOrder};
 use pontoon_stack_types::requests::{
-    CommitOrder, DockerfileOrder, EnvFileOrder, NameOrder, OutlineOrder, PROJECTS_PATH,
+    CommitOrder, DockerfileOrder, EnvFileOrder, GitCheck, NameOrder, OutlineOrder, PROJECTS_PATH,
     ProjectOrder, PromoteOrder, ScanOrder, TemplateOrder, UnusedVariablesOrder, VersionOrder,
 };
 use pontoon_stack_types::{RETAINED_LIST, UPDATES_LIST};
@@ -32,6 +35,7 @@ use pontoon_stacks::StackHost;
 use self::caller::Caller;
 pub(crate) use self::caller::stack_of;
 use self::session::Session;
+pub(crate) use self::versions::is_unused;
 use crate::builds::RemoteBuilds;
 use crate::upgrade;
 
@@ -106,6 +110,9 @@ impl Projects {
             RETAINED_LIST if is_read => {
                 Ok(json(&lists::retained_variables(&caller.with_stack()?).await?))
             }
+            deploy::KIND | repository::KIND | GitCheck::KIND => {
+                Box::pin(self.serve_input(caller.with_stack()?, kind, request)).await
+            }
             NameOrder::KIND => self.accept(caller.with_any_stack().await?, request, versions::name),
             VersionOrder::KIND => self.accept(caller.with_stack()?, request, versions::of_project),
             ScanOrder::KIND => self.accept(caller.with_stack()?, request, versions::scan),
@@ -123,6 +130,37 @@ impl Projects {
             ImportOrder::KIND => self.accept(caller.with_templates()?, request, templates::import),
             _ => Err(RpcError::not_found("unknown request")),
         }
+    }
+
+    /// Serves a request whose body has all of its input.
+    async fn serve_input(
+        &self,
+        caller: Caller,
+        kind: &str,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, RpcError> {
+        if request.method() != Method::POST {
+            return Err(RpcError::new(StatusCode::METHOD_NOT_ALLOWED, "use POST"));
+        }
+        let turn = if kind == deploy::KIND { deploy::KIND } else { GitCheck::KIND };
+        let turn = self.turn_of(&caller, turn)?;
+        let body = request.into_body();
+
+        if kind == deploy::KIND {
+            return Ok(json(&deploy::deploy(&caller, read_json(body).await?).await?));
+        }
+        if kind == GitCheck::KIND {
+            repository::check(&caller, read_json(body).await?).await?;
+        } else {
+            let request = read_json(body).await?;
+            // A client that leaves must not end this between the Secret and the stack.
+            let following = tokio::spawn(async move {
+                let _turn = turn;
+                repository::follow(&caller, request).await
+            });
+            following.await.map_err(|why| RpcError::internal(&why))??;
+        }
+        Ok(json(&serde_json::Map::new()))
     }
 
     async fn serve_catalog(
@@ -189,7 +227,7 @@ impl Turns {
         let own = all.iter().filter_map(Weak::upgrade).filter(|turn| turn.0 == user);
         let kinds = Vec::from_iter(own.map(|turn| turn.1).chain([kind]));
 
-        let fetching = [CommitOrder::KIND, ImportOrder::KIND];
+        let fetching = [CommitOrder::KIND, ImportOrder::KIND, GitCheck::KIND];
         let fetches = kinds.iter().filter(|kind| fetching.contains(kind)).count();
         if kinds.len() > ORDERS_MAX || fetches > FETCHES_MAX || all.len() >= TOTAL_MAX {
             let message = format!(

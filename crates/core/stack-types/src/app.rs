@@ -66,3 +66,11 @@ impl AppSettings {
         !(self.image.is_empty() && self.dockerfile.is_empty())
     }
 }
+
+/// The name of an image without its tag and digest. It is the [project](super::ProjectOrigin) of a
+/// stack that runs the image.
+#[must_use]
+pub fn image_repository(image: &str) -> &str {
+    let name = image.split_once('@').map_or(image, |(name, _)| name);
+    name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name)
+}

@@ -31,7 +31,7 @@ mod tests;
 mod validation;
 mod version;
 
-pub use app::AppSettings;
+pub use app::{AppSettings, image_repository};
 pub use checkout::Checkout;
 pub use commit::CommitDetails;
 pub use controls::{
@@ -58,7 +58,7 @@ pub use pontoon_database_engines::{DatabaseEngine, DatabaseLogin, Password, Post
 pub use previous_release::{AlwaysTrue, COMPOSE_ONLY_PROTOCOL, VersionFormat};
 pub use procfile::{AppProcess, AppProcesses};
 pub use project::{FileAccess, ProjectVolume, Takeover};
-pub use retained::{RETAINED_LIST, RetainedVariables};
+pub use retained::{RETAINED_LIST, RetainedVariables, old_volume};
 pub use servers::{ServerRestart, ServerStatus};
 pub use stack::{
     POLL_SECONDS_DEFAULT, Stack, StackDeployment, StackSpec, StackStatus, TIMEOUT_SECONDS_DEFAULT,

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::HostKey;
+use crate::{GitSource, HostKey};
 
 /// An order is a `POST` to its kind below this path, with `?namespace=` and `&stack=`.
 pub const PROJECTS_PATH: &str = "/pontoon/v1/projects/";
@@ -116,6 +116,21 @@ pub struct CommitOrder {
 impl ProjectOrder for CommitOrder {
     const KIND: &'static str = "commit";
     type Result = Value;
+}
+
+/// Asks the manager whether it can read a branch with these credentials, before they are stored.
+/// It is a plain request, which fails if the manager can't.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct GitCheck {
+    pub git: GitSource,
+    /// As in [`CommitOrder`].
+    pub credentials: BTreeMap<String, ByteString>,
+    pub host_key: Option<HostKey>,
+}
+
+impl GitCheck {
+    pub const KIND: &'static str = "git-check";
 }
 
 /// Asks for the Dockerfile that a deployment would generate.

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use pontoon_model::docker_volumes::docker_name;
+use pontoon_model::names::ANNOTATION_DOCKER_NAME;
 use serde::{Deserialize, Serialize};
 
 use super::{StackVersion, is_default};
@@ -58,6 +61,18 @@ impl RetainedVariables {
     pub fn add_shell_variables(&self, version: &mut StackVersion) {
         add_missing(&mut version.environment, &self.environment);
     }
+}
+
+/// A volume that a stack of this name has left behind, among the claims of its namespace. Its data
+/// needs the passwords of that stack.
+#[must_use]
+pub fn old_volume(stack: &str, claims: &[PersistentVolumeClaim]) -> Option<String> {
+    let mut names = claims.iter().filter_map(|claim| {
+        let of_class =
+            || claim.metadata.annotations.as_ref()?.get(ANNOTATION_DOCKER_NAME).map(String::as_str);
+        docker_name(&claim.metadata).or_else(of_class)
+    });
+    names.find(|name| name.starts_with(&format!("{stack}_"))).map(str::to_owned)
 }
 
 fn add_missing(variables: &mut BTreeMap<String, String>, retained: &BTreeMap<String, String>) {

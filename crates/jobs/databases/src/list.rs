@@ -11,6 +11,7 @@ use pontoon_admin_types::databases::{
 };
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{DatabaseService, copy_name};
+use pontoon_data_wire::database::EngineError;
 use pontoon_database_engines::scripts::{Tool, tool_command};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::StackName;
@@ -78,13 +79,13 @@ impl DatabaseHost {
         let lookup = self.server(&state.name, database);
         let server = lookup.running().ok();
 
-        let size = async { timeout(QUERY_TIMEOUT, server.as_ref()?.size()).await.ok()?.ok() };
+        let size = async { timeout(QUERY_TIMEOUT, server.as_ref()?.size()).await.ok() };
         let is_read_only = async {
             let server = server.as_ref().filter(|_| database.engine == DatabaseEngine::Postgres)?;
             timeout(QUERY_TIMEOUT, server.is_read_only()).await.ok()?.ok()
         };
         let recovery = self.backups.recovery_status(namespace, stack, name);
-        let (bytes, is_read_only, recovery) = tokio::join!(size, is_read_only, recovery);
+        let (size, is_read_only, recovery) = tokio::join!(size, is_read_only, recovery);
 
         let mut problems = found.problems(name);
         let is_read_only = is_read_only == Some(true);
@@ -109,9 +110,9 @@ impl DatabaseHost {
             is_added: database.is_added(),
             variable: record.added.map(|added| added.variable),
             owner: None,
-            is_ready: lookup.pod().is_some_and(|pod| pod.is_ready()),
+            is_ready: lookup.pod().is_some_and(|pod| pod.is_ready()) && !is_refusing(size.as_ref()),
             is_read_only,
-            bytes,
+            bytes: size.and_then(Result::ok),
             recovery,
             copy: record.copy.map(|copy| CopySummary {
                 name: copy_name(name),
@@ -204,6 +205,12 @@ impl DatabaseHost {
     }
 }
 
+/// Whether the response to a query shows a server that refuses connections, as in crash recovery.
+/// Its pod stays ready until several health checks have failed. A slow server has no response.
+fn is_refusing(response: Option<&Result<u64, EngineError>>) -> bool {
+    matches!(response, Some(Err(EngineError::NotReady { .. })))
+}
+
 /// Whether a window has the data after a switch. Its start alone can't tell if the clocks differ.
 fn follows_switch(window: &RecoveryWindow, switched_at: Timestamp) -> bool {
     window.from >= switched_at || window.until.duration_since(switched_at) > SWITCH_TIME_MAX
@@ -229,6 +236,14 @@ fn choose_own<'s>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_server_in_crash_recovery_is_not_ready_but_a_slow_one_is() {
+        let pod = || "db".to_owned();
+        assert!(is_refusing(Some(&Err(EngineError::NotReady { pod: pod() }))));
+        assert!(!is_refusing(Some(&Err(EngineError::Timeout { pod: pod(), action: "respond" }))));
+        assert!(!is_refusing(None) && !is_refusing(Some(&Ok(1))));
+    }
 
     #[test]
     fn the_old_servers_window_does_not_follow_a_switch() {

@@ -5,15 +5,18 @@ use std::sync::Arc;
 use http::Uri;
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_git::{GitCommit, GitRequest};
 use pontoon_http::UrlQuery;
 use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::rehearsal::Outlet;
 use pontoon_model::resource::{CONFIG_MAPS, Resource, STACKS};
 use pontoon_model::stack::StackName;
 use pontoon_model::validate::name::dns_label;
 use pontoon_rbac::{AccessRequest, Identity};
-use pontoon_stacks::{DataOptions, StackHost};
+use pontoon_stacks::{Checkout, DataOptions, StackHost};
 
 use crate::builds::{BuildServer, BuildTarget, RemoteBuilds};
+use crate::stack_api::StackApi;
 
 pub(super) struct Caller {
     pub user: Identity,
@@ -103,6 +106,26 @@ impl Caller {
             may_upload,
             may_take_over: false,
         }
+    }
+
+    pub(super) fn api(&self) -> StackApi {
+        let kube = Arc::clone(&self.builds.kube);
+        StackApi { kube, user: self.user.clone(), name: self.stack.clone() }
+    }
+
+    /// Reads a repository. That needs the right to build, as following a branch does.
+    pub(super) async fn fetch(
+        &self,
+        mut request: GitRequest,
+    ) -> Result<(GitCommit, Checkout), RpcError> {
+        drop(self.build_server().map_err(RpcError::forbidden)?);
+        if !self.host.reader.may_fetch() {
+            return Err(RpcError::conflict(Outlet::Git.refusal()));
+        }
+
+        let checkout = Checkout::prepare(&self.host, &mut request).map_err(RpcError::conflict)?;
+        let failed = |why| RpcError::bad_request(format!("read the repository: {why}"));
+        Ok((pontoon_git::run(&request).await.map_err(failed)?, checkout))
     }
 
     /// Fails if the user may not build for the stack.

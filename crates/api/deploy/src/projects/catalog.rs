@@ -24,9 +24,13 @@ use super::session::parse;
 use super::versions::check_used;
 
 /// Whoever sees added templates in the CLI or in the dashboard may read an app.
-async fn find(caller: &Caller, name: &str) -> Result<CatalogApp, RpcError> {
+pub(super) fn may_use_added(caller: &Caller) -> bool {
     let permissions = [("list", CONFIG_MAPS), ("list", STACKS), ("create", STACKS)];
-    if !permissions.iter().any(|(verb, kind)| caller.may(verb, kind, NAMESPACE_DEFAULT, "")) {
+    permissions.iter().any(|(verb, kind)| caller.may(verb, kind, NAMESPACE_DEFAULT, ""))
+}
+
+async fn find(caller: &Caller, name: &str) -> Result<CatalogApp, RpcError> {
+    if !may_use_added(caller) {
         return Err(RpcError::forbidden(
             "to use added templates, you need permission to list stacks or ConfigMaps in the \
              default namespace",
@@ -81,8 +85,8 @@ pub(super) async fn version(
         request.old_volume.filter(|_| is_unknown && !rendered.generated.is_empty())
     {
         return Err(RpcError::bad_request(format!(
-            "the volume {volume} has data that new secrets can't open; choose another --name, or \
-             pass the data's values of these variables with --env: {}",
+            "the volume {volume} has data that new secrets can't open; choose another stack name, \
+             or set these environment variables to the data's values: {}",
             rendered.generated.join(", ")
         )));
     }

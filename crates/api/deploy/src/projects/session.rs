@@ -9,7 +9,6 @@ use futures::future::BoxFuture;
 use pontoon_build_wire::{BuildSummary, LocalBuild, ProjectClient};
 use pontoon_compose::{ProjectOptions, pinned_context};
 use pontoon_git::{GitCommit, GitRequest};
-use pontoon_model::rehearsal::Outlet;
 use pontoon_stack_types::StackVersion;
 use pontoon_stack_types::requests::ProjectChoice;
 use pontoon_stacks::{
@@ -80,18 +79,10 @@ impl Session {
         Ok((tree, options))
     }
 
-    /// Fetches a repository. That needs the right to build, as following a branch does.
+    /// Fetches a repository with its files.
     pub(super) async fn fetch(&self, request: GitRequest) -> Result<(GitCommit, Checkout), String> {
-        drop(self.caller.build_server()?);
-        let host = &self.caller.host;
-        if !host.reader.may_fetch() {
-            return Err(Outlet::Git.refusal());
-        }
-
-        let mut request = GitRequest { wants_files: true, ..request };
-        let checkout = Checkout::prepare(host, &mut request)?;
-        let commit = pontoon_git::run(&request).await;
-        Ok((commit.map_err(|why| format!("read the repository: {why}"))?, checkout))
+        let request = GitRequest { wants_files: true, ..request };
+        self.caller.fetch(request).await.map_err(|error| error.message)
     }
 }
 

@@ -16,6 +16,7 @@ use pontoon_stack_types::{RetainedVariables, StackSpec, StackVersion};
 use pontoon_stacks::{SourceTree, off_runtime};
 use serde_json::{Value, json};
 
+use super::caller::Caller;
 use super::lists::{restored_variables, template_sources};
 use super::session::{Session, parse};
 use super::versions::check_used;
@@ -30,20 +31,24 @@ const NOTHING_FOUND: &str = "no NAME.yaml file with an x-template section was fo
 type Texts = BTreeMap<String, String>;
 
 pub(super) async fn version(session: Session, order: TemplateOrder) -> Result<Value, String> {
-    let stack = session.caller.stack.clone();
+    filled(&session.caller, order).await.map(|version| json!(version))
+}
+
+pub(super) async fn filled(caller: &Caller, order: TemplateOrder) -> Result<StackVersion, String> {
+    let stack = caller.stack.clone();
     let (name, text) = (order.name.clone(), order.text.clone());
     let parsed = move || Template::parse(&name, "", &text).map_err(|why| why.to_string());
     let template = off_runtime(parsed).await?;
     let spec: StackSpec = parse(order.spec.clone())?;
     let mut names = Vec::from_iter(order.variables.keys().cloned());
     names.retain(|name| !spec.version.variables.contains_key(name));
-    let restored = restored_variables(&session.caller, &spec, &template.project).await;
+    let restored = restored_variables(caller, &spec, &template.project).await;
     let restored = restored.map_err(|status| status.message)?;
 
     let fill = move || {
         let version = fill_in(&stack, &template, order, restored.as_ref())?;
         check_used(&stack, &version, &names)?;
-        Ok(json!(version))
+        Ok(version)
     };
     off_runtime(fill).await
 }
@@ -92,8 +97,8 @@ fn fill_in(
         .find(|password| is_unknown && !earlier.variables.contains_key(&password.name));
     if let Some((volume, TemplateVariable { name, .. })) = old_volume.zip(missing) {
         return Err(format!(
-            "the volume {volume} has data that a new password can't open; choose another --name, \
-             or pass the data's password with --env {name}=…"
+            "the volume {volume} has data that a new password can't open; choose another stack \
+             name, or set the environment variable {name} to the data's password"
         ));
     }
 

@@ -16,7 +16,9 @@ use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{ANNOTATION_LIMITED_WRITER, DeploymentPhase, StackName};
 use pontoon_stack_types::plan::DeploymentPlan;
 use pontoon_stack_types::requests::VersionOrder;
-use pontoon_stack_types::{Checkout, RetainedVariables, Stack, StackSpec, StackVersion};
+use pontoon_stack_types::{
+    Checkout, RetainedVariables, Stack, StackSpec, StackVersion, image_repository,
+};
 use serde_json::json;
 
 use self::commits::{Candidate, CommitReview};
@@ -152,7 +154,8 @@ async fn name(
     files: &mut SharedFiles<'_>,
     options: &DeployOptions,
 ) -> anyhow::Result<String> {
-    let remote = options.repository.git.as_deref().or(options.app.image.as_deref().map(repository));
+    let remote =
+        options.repository.git.as_deref().or(options.app.image.as_deref().map(image_repository));
     Ok(match (options.name.as_ref().or(options.template.as_ref()), remote) {
         (Some(name), _) => name.clone(),
         (None, None) => {
@@ -166,12 +169,6 @@ async fn name(
             last.trim_end_matches(".git").to_lowercase().replace('.', "-")
         }
     })
-}
-
-/// The name of an image without its tag and digest.
-fn repository(image: &str) -> &str {
-    let name = image.split_once('@').map_or(image, |(name, _)| name);
-    name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name)
 }
 
 /// Makes a directory or an image the stack's version. `None` after a dry run.
@@ -257,8 +254,11 @@ async fn make_version(
     settings::update_version(&mut earlier, options);
     settings::inherit(&mut project, &earlier, options)?;
 
-    let image =
-        earlier.app.as_ref().map(|app| repository(&app.image)).filter(|name| !name.is_empty());
+    let image = earlier
+        .app
+        .as_ref()
+        .map(|app| image_repository(&app.image))
+        .filter(|name| !name.is_empty());
     ensure!(
         image.is_some() || options.app.args.is_empty(),
         "arguments after -- only apply to --image; set `command` in your Compose file, or CMD in \

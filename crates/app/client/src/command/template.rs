@@ -12,8 +12,6 @@ use http::Method;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use pontoon_build_wire::ProjectScope;
 use pontoon_http::percent::encode;
-use pontoon_model::docker_volumes::docker_name;
-use pontoon_model::names::ANNOTATION_DOCKER_NAME;
 use pontoon_model::stack::{LABEL_TEMPLATES, StackName};
 use pontoon_model::validate::name::dns_label;
 use pontoon_stack_types::catalog::{
@@ -186,12 +184,7 @@ async fn old_volume(client: StackClient<'_>) -> Option<String> {
         .await
         .ok()?;
     let claims: Vec<PersistentVolumeClaim> = serde_json::from_value(list["items"].take()).ok()?;
-    let mut names = claims.iter().filter_map(|claim| {
-        let of_class =
-            || claim.metadata.annotations.as_ref()?.get(ANNOTATION_DOCKER_NAME).map(String::as_str);
-        docker_name(&claim.metadata).or_else(of_class)
-    });
-    names.find(|name| name.starts_with(&format!("{}_", client.name))).map(str::to_owned)
+    pontoon_stack_types::old_volume(client.name, &claims)
 }
 
 async fn add(

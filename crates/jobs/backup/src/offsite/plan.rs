@@ -3,7 +3,7 @@
 //! Backups come in rounds. Each round saves everything that existed at its start, so the cluster's
 //! state in a round knows all volumes of that round. A job is due until it has succeeded in the
 //! current round. A new volume joins the current round after some minutes, and the state is then
-//! saved again.
+//! saved again. A volume that a database has switched to has its data already, so it doesn't wait.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,11 @@ use pontoon_cache::Cache;
 use pontoon_data_wire::backup::requests::JOBS_PER_NODE;
 use pontoon_diagnosis::backup::jobs;
 use pontoon_model::node_state::NodeExt;
+use pontoon_model::stack::DeploymentPhase;
+use pontoon_stack_types::Stack;
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
 
+use super::commands::is_meant;
 use super::verify::rules::ClusterTest;
 
 /// The most jobs at the same time, in the whole cluster.
@@ -116,12 +119,40 @@ impl Job {
 #[derive(Clone, Debug)]
 struct Subject {
     created: Timestamp,
+    /// Whether it has only had its data since then. An earlier backup is of an unfinished copy.
+    is_switched: bool,
     record: JobRecord,
 }
 
 impl Subject {
     fn is_ripe(&self, now: Timestamp) -> bool {
-        now.duration_since(self.created) >= FIRST_BACKUP_DELAY
+        let delay = if self.is_switched { SignedDuration::ZERO } else { FIRST_BACKUP_DELAY };
+        now.duration_since(self.created) >= delay
+    }
+
+    fn lacks_first_backup(&self) -> bool {
+        self.record.succeeded.is_none_or(|at| self.is_switched && at < self.created)
+    }
+}
+
+/// A database's change to another volume, by an upgrade, a restore, an import or a clone.
+struct Switch {
+    namespace: String,
+    volume: String,
+    at: Timestamp,
+}
+
+impl Switch {
+    /// The last switch of each database of a stack, once its server has been replaced.
+    fn of(stack: &Stack) -> Vec<Self> {
+        let name = stack.full_name();
+        let is_settled = stack.status.phase.is_some_and(DeploymentPhase::is_final);
+        let switches = stack.spec.version.controls.databases.values().filter_map(|record| {
+            let at = record.previous.as_ref()?.switched_at;
+            let volume = format!("{}_{}", name.name, record.data.as_ref()?.volume);
+            Some(Self { namespace: name.namespace.clone(), volume, at })
+        });
+        switches.filter(|switch| is_settled && stack.status.since >= Some(switch.at)).collect()
     }
 }
 
@@ -134,7 +165,7 @@ impl Newcomers {
         subjects.iter().any(|subject| {
             let succeeded = subject.record.succeeded.as_ref();
             match job {
-                Job::Volumes(_) => succeeded.is_none() && subject.is_ripe(now),
+                Job::Volumes(_) => subject.lacks_first_backup() && subject.is_ripe(now),
                 Job::Node { name, .. } => succeeded < self.0.get(name),
                 _ => succeeded < self.0.values().max(),
             }
@@ -162,6 +193,7 @@ impl Plan {
         let mut records = jobs(cache);
         let mut subject = |job: &str, created: Timestamp| Subject {
             created,
+            is_switched: false,
             record: records.remove(job).unwrap_or_default(),
         };
         let [cluster, images, prune, check] =
@@ -185,10 +217,16 @@ impl Plan {
         }
 
         let BackupVolumes { sets, unreachable } = BackupVolumes::of(cache);
+        let switches = Vec::from_iter(cache.list::<Stack>(None).flat_map(|it| Switch::of(it)));
         for set in sets {
-            let subjects = set.volumes.iter().map(|(volume, _)| Subject {
-                created: volume.created,
-                record: record_for_retries(volume.record.clone(), set.dump.is_some()),
+            let subjects = set.volumes.iter().map(|(volume, _)| {
+                let is_its = |it: &&Switch| is_meant(&volume.saved, &it.namespace, &it.volume);
+                let switched_at = switches.iter().find(is_its).map(|switch| switch.at);
+                Subject {
+                    created: switched_at.map_or(volume.created, |at| at.max(volume.created)),
+                    is_switched: switched_at.is_some(),
+                    record: record_for_retries(volume.record.clone(), set.dump.is_some()),
+                }
             });
             let subjects = subjects.collect();
             backups.push((Job::Volumes(set), subjects));

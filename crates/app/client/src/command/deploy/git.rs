@@ -13,15 +13,15 @@ use pontoon_model::stack_git::{
     KEY_CA, KEY_KNOWN_HOSTS, KEY_PASSWORD, KEY_SSH_KEY, KEY_USERNAME, KEY_WEBHOOK, webhook_path,
 };
 use pontoon_stack_types::plan::{ACCEPT_ALL, DeploymentPlan};
-use pontoon_stack_types::requests::{CommitOrder, ONLY_FOR_APPS};
+use pontoon_stack_types::requests::{CommitOrder, GitCheck, ONLY_FOR_APPS};
 use pontoon_stack_types::{AppSettings, GitSource, Stack, StackSpec, StackVersion};
 use serde_json::{Value, json};
 
 use super::commits::CommitReview;
 use super::{NAMESPACES, apply_options, settings};
 use crate::cli::{AppOptions, DeployOptions, GitOptions, KeptOption};
-use crate::client::Whole;
-use crate::command::project::SharedFiles;
+use crate::client::{Whole, is_not_found};
+use crate::command::project::{self, SharedFiles};
 use crate::command::stack::client::{StackClient, new_request};
 use crate::command::stack::plan::{Deployer, accept};
 use crate::output;
@@ -50,6 +50,7 @@ pub(super) async fn follow(
     };
 
     let commit = NextCommit { deployer, present: &present, git: &git, credentials: &credentials };
+    commit.check_credentials().await?;
     let Some(accepted) = commit.review(edit).await? else { return Ok(None) };
     let change = |stack: &mut Stack| {
         edit(&mut stack.spec);
@@ -172,17 +173,45 @@ impl NextCommit<'_> {
         client.plan(Some(&version), change).await
     }
 
-    async fn all_credentials(&self) -> anyhow::Result<SecretData> {
-        let (client, name) = (self.deployer.client, &self.git.secret_name);
-        let mut data = SecretData::new();
-        if !name.is_empty() {
-            let secret = client.cluster.get(&format!("{}/{name}", secrets_path(client))).await;
-            let secret = secret.context("read the repository's credentials")?;
-            data = serde_json::from_value::<Secret>(secret)?.data.unwrap_or_default();
+    /// Has the manager try credentials that would replace the stored ones, which may still work.
+    async fn check_credentials(&self) -> anyhow::Result<()> {
+        let mut given = self.credentials.clone();
+        given.remove(KEY_WEBHOOK);
+        if given.is_empty() || self.git.secret_name.is_empty() {
+            return Ok(());
+        }
+        let mut credentials = self.stored_credentials().await?;
+        if given.iter().all(|(key, value)| credentials.get(key) == Some(value)) {
+            return Ok(());
         }
 
+        credentials.extend(given);
+        let host_key = self.present.known.status.host_key.clone();
+        let check = GitCheck { git: self.git.clone(), credentials, host_key };
+        let client = self.deployer.client;
+        let path = project::path(GitCheck::KIND, &client.id());
+        match client.cluster.post(&path, &json!(check)).await {
+            // A manager of the previous release can't check them.
+            Err(error) if is_not_found(&error) => Ok(()),
+            checked => checked.map(drop).context("the new credentials weren't saved"),
+        }
+    }
+
+    async fn all_credentials(&self) -> anyhow::Result<SecretData> {
+        let mut data = self.stored_credentials().await?;
         data.extend(self.credentials.clone());
         Ok(data)
+    }
+
+    async fn stored_credentials(&self) -> anyhow::Result<SecretData> {
+        let client = self.deployer.client;
+        let name = &self.git.secret_name;
+        if name.is_empty() {
+            return Ok(SecretData::new());
+        }
+        let secret = client.cluster.get(&format!("{}/{name}", secrets_path(client))).await;
+        let secret = secret.context("read the repository's credentials")?;
+        Ok(serde_json::from_value::<Secret>(secret)?.data.unwrap_or_default())
     }
 }
 

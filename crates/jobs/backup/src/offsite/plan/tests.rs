@@ -44,7 +44,10 @@ fn node(name: &str) -> Job {
 /// The due jobs, given the records of nodes with the minutes of their creation.
 fn due(nodes: &[(&str, i64, JobRecord)], prune: JobRecord, check: JobRecord, now: i64) -> String {
     let job = |(name, created, record): &(&str, i64, JobRecord)| {
-        (node(name), vec![Subject { created: at(*created), record: record.clone() }])
+        (
+            node(name),
+            vec![Subject { created: at(*created), is_switched: false, record: record.clone() }],
+        )
     };
     let backups = nodes.iter().map(job).collect();
     let due = Plan {
@@ -75,8 +78,10 @@ fn a_round_saves_what_existed_at_its_start() {
 
 #[test]
 fn a_new_volume_is_saved_within_minutes_with_the_state_that_knows_it() {
-    let due_at = |volume: JobRecord, others: i64, now: i64| {
-        let old = |job| (job, vec![Subject { created: at(0), record: succeeded(others) }]);
+    let due_if = |is_switched: bool, volume: JobRecord, others: i64, now: i64| {
+        let old = |job| {
+            (job, vec![Subject { created: at(0), is_switched: false, record: succeeded(others) }])
+        };
         let set = BackupSet {
             node: "a".to_owned(),
             volumes: Vec::new(),
@@ -85,7 +90,8 @@ fn a_new_volume_is_saved_within_minutes_with_the_state_that_knows_it() {
             dump: None,
             is_partial: false,
         };
-        let new = (Job::Volumes(set), vec![Subject { created: at(100), record: volume }]);
+        let new =
+            (Job::Volumes(set), vec![Subject { created: at(100), is_switched, record: volume }]);
         let backups = vec![old(Job::Cluster), old(node("a")), old(node("b")), new];
 
         let plan = Plan {
@@ -102,6 +108,13 @@ fn a_new_volume_is_saved_within_minutes_with_the_state_that_knows_it() {
             .join(" ")
     };
 
+    // A database's new volume doesn't wait, and the backup of its unfinished copy doesn't count.
+    for record in [JobRecord::default(), succeeded(99)] {
+        assert_eq!(due_if(true, record, 1, 100), "cluster node.a volume");
+    }
+    assert_eq!(due_if(true, succeeded(101), 101, 102), "");
+
+    let due_at = |volume, others, now| due_if(false, volume, others, now);
     assert_eq!(due_at(JobRecord::default(), 1, 104), "");
     assert_eq!(due_at(JobRecord::default(), 1, 105), "cluster node.a volume");
     assert_eq!(due_at(succeeded(105), 1, 106), "cluster node.a");

@@ -35,6 +35,11 @@ pub(super) fn a_push_changes_the_site_without_a_failed_request(cluster: &Cluster
         root(&format!("{deploy} --replicas 1")).expect_error().contains("without a Compose file")
     );
 
+    // The pushes below still need the stored token.
+    std::fs::write(forge.join("typo"), "wrong-token").unwrap();
+    let error = root(&format!("{deploy} --git-token-file {}/typo", forge.display())).expect_error();
+    assert!(error.contains("weren't saved") && error.contains("not accepted"), "{error}");
+
     let state = || cluster.dev_json("stack ls")["stacks"][0].clone();
     let wait_for = |wanted: &str, latest: u32| {
         wait_until(&format!("the stack is {wanted}"), || {
