@@ -69,8 +69,13 @@ pub(super) fn a_push_changes_the_site_without_a_failed_request(cluster: &Cluster
     });
     assert!(answers.iter().all(|answer| !answer.contains("broken")));
 
+    // Small changes apply to the running version, and outlast the next commit.
+    root("scale --stack news web=2").expect_ok();
     root(&format!("{deploy} --poll 0 --detach")).expect_ok();
-    wait_for("RolledBack", 4);
+    wait_for("RolledBack", 5);
+    let set = root("env set --stack news EDITION=early").expect_ok().err;
+    assert!(set.contains("deployment 5 failed, and isn't tried again"), "{set}");
+
     repository.push(&[("Dockerfile", SITE), ("page", "third")]);
     let secret =
         shown.err.lines().find_map(|line| line.strip_prefix("secret of the webhook: ")).unwrap();
@@ -81,8 +86,9 @@ pub(super) fn a_push_changes_the_site_without_a_failed_request(cluster: &Cluster
     };
     assert!(hook(6443, "guess").ends_with(" 401"));
     assert!(hook(6444, secret).ends_with(" 200"));
-    wait_for("Succeeded", 5);
+    wait_for("Succeeded", 7);
     cluster.wait_for_page(URL, "third");
+    wait_until("two replicas run", || (pods().lines().count() == 2).then_some(()));
 
     // A rollback lasts, although the branch is ahead.
     root("rollback news").expect_ok();
@@ -90,8 +96,8 @@ pub(super) fn a_push_changes_the_site_without_a_failed_request(cluster: &Cluster
     root("env set --stack news EDITION=late").expect_ok();
     cluster.wait_for_page(URL, "second");
     assert_eq!(
-        cluster.history("news")[4..],
-        ["Succeeded git", "Succeeded admin to 2", "Succeeded admin"]
+        cluster.history("news")[6..],
+        ["Succeeded git", "Succeeded admin to 6", "Succeeded admin"]
     );
     cluster.remove("news");
 }
