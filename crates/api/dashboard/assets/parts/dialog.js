@@ -1,7 +1,7 @@
 // The one dialog, and the buttons that change the cluster: each asks first, and shows its command.
 
 import { consul } from '../api/consul.js';
-import { canWrite } from '../api/live.js';
+import { canWrite, link } from '../api/live.js';
 import { afterDraw, asError, redraw } from '../core/frame.js';
 import { html, keyed } from '../core/html.js';
 import { forgetText, mayCloseDialog } from '../core/unsaved.js';
@@ -29,6 +29,8 @@ let dialogs = 0;
 const element = () => document.querySelector('dialog');
 export const hasDialog = () => Boolean(shown);
 export const isWritable = () => canWrite() && !consul.lostAt;
+/** A dialog covers the banner that says so. */
+const whyReadOnly = () => (link.cluster?.noQuorum ? 'You can’t make changes until the managers have a quorum again.' : 'Disconnected. Trying again.');
 
 /** @param {string} label @param {() => View} view @param {string} [style] */
 export function show(label, view, style = '') {
@@ -113,7 +115,7 @@ export function ask(action) {
     <h2>${action.title}</h2>
     ${action.body?.()}
     ${inShell(action.command())}
-    <footer>${failure(state.error)}<small role="status">${state.step}</small>
+    <footer>${failure(state.error)}<small role="status">${state.step || (isWritable() ? '' : whyReadOnly())}</small>
       <button type="button" ?autofocus=${action.isDangerous} @click=${close}>${state.step ? 'Hide' : 'Cancel'}</button>
       <button class=${action.isDangerous ? 'danger' : 'primary'} aria-busy=${Boolean(state.isBusy)}
         ?disabled=${!isWritable() || action.isBlocked?.()}>${action.verb ?? action.label}</button>

@@ -1,9 +1,10 @@
 // Silences: problems of which no channel hears for a while.
 
-import { adminPath, polled } from '../api/admin.js';
+import { adminPath } from '../api/admin.js';
 import { requestJson } from '../api/http.js';
 import { may } from '../api/kube.js';
 import { link } from '../api/live.js';
+import { allSilences, silenceOf } from '../api/silences.js';
 import { flags, minute, quote, seconds } from '../core/format.js';
 import { html } from '../core/html.js';
 import { chapter, note, rowButtons, table } from '../detail/frame.js';
@@ -11,11 +12,9 @@ import { actionButton } from '../parts/dialog.js';
 import { beside, field, pick } from '../parts/form.js';
 import { awaited, caution, none } from '../parts/pieces.js';
 
-/** @import { Loaded } from '../core/frame.js' */
 /** @import { Common } from '../api/types.js' */
 /** @import { Action } from '../parts/dialog.js' */
-/** @typedef {{namespace?: string, name?: string}} Subject */
-/** @typedef {Subject & {until: string, comment?: string, user: string, isOfCluster: boolean, problems?: {namespace: string, title: string}[]}} Silence */
+/** @import { Silence, Subject } from '../api/silences.js' */
 
 /** The cluster's own channels are Secrets in it. */
 export const SYSTEM = 'kube-system';
@@ -36,9 +35,6 @@ export function scopes(verb) {
 /** @param {Silence} silence */
 const mayEnd = ({ namespace, isOfCluster }) => mayNotify('update', isOfCluster ? '' : namespace);
 
-/** @returns {Loaded<{silences: Silence[]}>} */
-const all = () => polled(adminPath('silences'), 15_000);
-
 /** @param {Subject} subject */
 const wordsOf = ({ namespace, name }) => (name ? [namespace, name].filter(Boolean).join('/') : `everything${namespace ? ` in ${namespace}` : ''}`);
 
@@ -50,7 +46,7 @@ const put = ({ namespace, name }, seconds, comment) => requestJson(adminPath('si
   { method: 'PUT', json: { namespace: namespace || undefined, name: name || undefined, seconds, comment: comment || undefined } });
 
 export function silences() {
-  const { value, error, reload } = all();
+  const { value, error, reload } = allSilences();
   const places = scopes('update');
   const cells = value?.silences.map((silence) => [
     html`<b class="long">${wordsOf(silence)}</b>${silence.isOfCluster ? '' : html`<small>only in the namespace’s channels</small>`}`,
@@ -61,14 +57,10 @@ export function silences() {
   places.length ? actionButton({ ...begin({ namespace: places[0][0] }, reload, places), label: 'Add a silence' }) : '');
 }
 
-/** The silence that covers a row's problem. Call it only while drawing. @param {Common} row */
-export const silenceOf = (row) => all().value?.silences.find(({ problems }) =>
-  problems?.some(({ namespace, title }) => namespace === row.namespace && title === row.silenceAs));
-
 /** @param {Common} row */
 export function silenceButton(row) {
   if (!row.silenceAs) return '';
-  const { reload } = all();
+  const { reload } = allSilences();
   const silence = silenceOf(row);
   if (!silence) return mayNotify('update', row.namespace) ? actionButton(begin({ namespace: row.namespace, name: row.silenceAs }, reload), 'plain') : '';
   return html`<small>Silenced until ${minute(seconds(silence.until))}</small>

@@ -83,9 +83,8 @@ const JOURNEYS = [
   [work.twentyPodsAreDeleted, OTHER],
   [problems.aBadImageIsRolledBack, OTHER],
   [views.nodesShowTheirTunnel, OTHER],
-  [failures.aLostNodeSaysWhereItsPodsWent, OTHER],
-  [failures.withoutAQuorumItStillReads, OTHER],
   [failures.onePressGoesOnAtAnotherManager, OTHER],
+  [failures.aNodeIsDrainedAndLostAndThenTheQuorum, MAIN],
 ];
 
 const wanted = process.env.PONTOON_JOURNEYS?.split(',');
