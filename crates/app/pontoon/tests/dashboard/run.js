@@ -12,10 +12,10 @@ import { theCatalogShowsWhatIsThere } from './catalog.js';
 import { powerOn } from './cluster.js';
 import { aCertificateSaysWhyItIsNotReady } from './custom.js';
 import { aDatabaseIsAddedAndRemoved } from './databases.js';
+import * as editing from './editing.js';
 import * as failures from './failures.js';
 import * as jobs from './jobs.js';
 import * as logs from './logs.js';
-import { mergesKeepBothChanges } from './merge.js';
 import * as notifications from './notifications.js';
 import * as problems from './problems.js';
 import { aFailedDeploymentIsExplainedAndLeftBehind } from './rollouts.js';
@@ -34,7 +34,6 @@ const [MAIN, OTHER] = [true, false];
  * @type {[(page: import('playwright-core').Page) => Promise<void>, boolean][]}
  */
 const JOURNEYS = [
-  [mergesKeepBothChanges, MAIN],
   [stacks.formsChangeOneLineOfAFile, MAIN],
   [problems.aLinkSignsInOnce, MAIN],
   [problems.onePressRunsHello, MAIN],
@@ -62,7 +61,8 @@ const JOURNEYS = [
   [views.axeFindsNothing, MAIN],
   [views.axeFindsNothingInOtherSizes, OTHER],
   [safety.hostileTextStaysText, MAIN],
-  [work.anEditSurvivesAnothersChange, MAIN],
+  [editing.anEditIsMergedByField, MAIN],
+  [editing.formsSaveTextByteForByte, MAIN],
   [backupsGoToABucketFromABusyServer, MAIN],
   [jobs.aPhoneRunsAStack, MAIN],
   [jobs.aPhoneChangesAnAppAndASecret, MAIN],

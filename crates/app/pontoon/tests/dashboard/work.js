@@ -75,49 +75,6 @@ export async function aTerminalFollowsItsWindow(page) {
 }
 
 /** @param {Page} page */
-export async function anEditSurvivesAnothersChange(page) {
-  await shop();
-  await apply(deployment('edited', 1, { env: [{ name: 'COLOUR', value: 'blue' }] }));
-  await visit(page, 'apps?open=Deployment/shop/edited&tab=yaml');
-  const field = page.getByRole('textbox', { name: 'YAML' });
-  const replace = async (/** @type {string} */ from, /** @type {string} */ to) => field.fill((await field.inputValue()).replace(from, to));
-  await button(page, 'Edit').click();
-  await replace('value: blue', 'valu: green');
-  await button(page, 'Check and save').click();
-  await sees(details(page).getByRole('alert'), 'valu');
-  await replace('valu: green', 'value: green');
-  await kubectl('scale deployment edited -n shop --replicas 2');
-  await tab(page, 'Events').click();
-  await tab(page, 'YAML').click();
-  await button(page, 'Check and save').click();
-  await sees(page.getByRole('dialog').locator('.added'), 'value: green');
-  await audit(page, 'the difference');
-  await confirm(page, 'Save');
-  const { spec } = await get('deployment edited -n shop');
-  assert.deepEqual([spec.replicas, spec.template.spec.containers[0].env[0].value], [2, 'green']);
-
-  await sees(details(page).locator('.source'), 'value: green');
-  await button(page, 'Edit').click();
-  await replace('value: green', 'value: red');
-  await kubectl('set env deployment/edited -n shop COLOUR=black');
-  await button(page, 'Check and save').click();
-  await sees(page.getByRole('dialog'), 'Someone else changed the same lines');
-  await sees(page.getByRole('dialog').locator('.removed'), 'value: black');
-  await confirm(page, 'Cancel');
-  assert.match(await field.inputValue(), /value: red/);
-  await button(page, 'Discard').click();
-  await kubectl('delete deployment edited -n shop');
-
-  await visit(page, 'apps/configs?open=Secret/shop/db');
-  await button(page, 'Edit').click();
-  assert.equal(await page.getByRole('textbox', { name: 'password' }).inputValue(), 'correct horse');
-  await page.getByRole('textbox', { name: 'password' }).fill('grüne Stute');
-  await button(details(page), 'Save').click();
-  await confirm(page, 'Save');
-  assert.equal(Buffer.from((await get('secret db -n shop')).data.password, 'base64').toString(), 'grüne Stute');
-}
-
-/** @param {Page} page */
 export async function twentyPodsAreDeleted(page) {
   // Pods that find no node cost nothing.
   await apply(namespace('many'), deployment('many', 22, {}, { nodeSelector: { none: 'such' } }, 'many'));
