@@ -166,12 +166,9 @@ export function remove(refs, done) {
         ${plans ? '' : awaited(loaded?.error)}`;
     },
     command: () => removeCommand(refs.flatMap((ref, at) => [...partsOf(ref, plans?.[at]), ref])),
+    isBlocked: () => !plans,
     async run() {
-      if (!plans) {
-        plans = await planRemoval(refs);
-        if (plans.some(({ parts }) => parts.length)) throw new Error('Not deleted yet. Review the list above, then press Delete again.');
-      }
-      for (const [at, plan] of plans.entries()) {
+      for (const [at, plan] of plans?.entries() ?? []) {
         for (const part of partsOf(refs[at], plan)) await deleteOnce(part, part.uid);
         if (plan.uid) await deleteOnce(refs[at], plan.uid);
       }

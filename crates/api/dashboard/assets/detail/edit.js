@@ -7,8 +7,7 @@ import { asError, load, redraw } from '../core/frame.js';
 import { html } from '../core/html.js';
 import { ask } from '../parts/dialog.js';
 import { difference } from '../parts/editor.js';
-import { mark } from '../parts/icons.js';
-import { awaited } from '../parts/pieces.js';
+import { awaited, caution } from '../parts/pieces.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { Ref } from '../api/types.js' */
@@ -44,9 +43,9 @@ async function send(ref, { base, change }, { isDryRun, reviewed }) {
 function reviewView({ changes, warning }, hidesValues) {
   const shown = (/** @type {string} */ text = '') => (hidesValues && text ? '••••••••' : text);
   const conflictsFirst = changes.toSorted((a, b) => Number(b.isConflict) - Number(a.isConflict));
-  return html`${warning && html`<p>${mark('warning', warning)}</p>`}
+  return html`${caution(warning)}
     ${conflictsFirst.slice(0, CHANGES_MAX).map(({ path, before, after, isConflict }) => html`<div><p class="label"><code>${path}</code></p>
-      ${isConflict ? html`<p>${mark('warning', 'Someone else changed this too. Your change replaces theirs.')}</p>` : ''}
+      ${isConflict ? caution('Someone else changed this too. Your change replaces theirs.') : ''}
       ${difference(shown(before), shown(after))}</div>`)}
     ${changes.length > CHANGES_MAX ? html`<p class="note">And ${changes.length - CHANGES_MAX} more changes.</p>` : ''}
     ${changes.length ? '' : html`<p class="note">No changes.</p>`}`;
@@ -61,7 +60,7 @@ export function editAction(ref, { edit, done, preview, needsReview, hidesValues,
   function changes() {
     if (needsReview && !asked) {
       const { value, error } = load(`review ${input()}`, () => send(ref, edit(), { isDryRun: true }), DAY_MS);
-      if (!value) return html`<div class="proposal">${awaited(error)}</div>`;
+      if (!value) return awaited(error);
       asked = { review: value, input: input() };
     }
     const shown = review();
@@ -70,9 +69,10 @@ export function editAction(ref, { edit, done, preview, needsReview, hidesValues,
   return {
     ...action,
     body: () => html`${action.body?.()}${changes()}`,
+    isBlocked: () => Boolean(needsReview) && !asked,
     async run() {
       const sent = input();
-      const answer = await send(ref, edit(), { reviewed: review()?.digest ?? (needsReview ? '' : undefined) });
+      const answer = await send(ref, edit(), { reviewed: review()?.digest });
       if (!answer.changes.length) return answer.warning ? `${done()}. Warning: ${answer.warning}` : done();
       asked = { review: answer, input: sent };
       throw new Error(`Not saved yet. Review the changes above, then press ${action.verb ?? action.label} again.`);

@@ -83,6 +83,7 @@ const JOURNEYS = [
   [work.twentyPodsAreDeleted, OTHER],
   [problems.aBadImageIsRolledBack, OTHER],
   [views.nodesShowTheirTunnel, OTHER],
+  [editing.aSaveSurvivesARestartOfTheManager, OTHER],
   [failures.onePressGoesOnAtAnotherManager, OTHER],
   [failures.aNodeIsDrainedAndLostAndThenTheQuorum, MAIN],
 ];
