@@ -1,7 +1,9 @@
 // The requests of `pontoon db`.
 
-import { adminPath, polled } from './admin.js';
-import { linesOf, request } from './http.js';
+import { date } from '../core/format.js';
+import { load } from '../core/frame.js';
+import { adminPath } from './admin.js';
+import { linesOf, request, requestJson } from './http.js';
 
 /** @import { Loaded } from '../core/frame.js' */
 /** @import { StackName } from './stacks.js' */
@@ -16,10 +18,18 @@ import { linesOf, request } from './http.js';
 
 const LINE_MAX = 1 << 20;
 /** Each read asks the databases for their sizes. */
-const REFRESH_MS = 30_000;
+const REFRESH_MS = 15_000;
+const NOT_READY_MS = 3000;
+
+/** The manager's sentences have times in UTC, and the dashboard shows local ones. @param {string} text */
+export const inLocalTime = (text) => text.replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, (time) => date(Date.parse(time) / 1000));
 
 /** @param {StackName} stack @returns {Loaded<{databases: Database[]}>} */
-export const databasesOf = ({ namespace, name }) => polled(adminPath('databases', { namespace, stack: name }), REFRESH_MS);
+export function databasesOf({ namespace, name }) {
+  const path = adminPath('databases', { namespace, stack: name });
+  return load(path, (signal) => /** @type {Promise<{databases: Database[]}>} */ (requestJson(path, { signal })),
+    (list) => (list?.databases.some((its) => !its.isReady) ? NOT_READY_MS : REFRESH_MS));
+}
 
 /**
  * Reports the steps of a change, and returns its last report. The change goes on if the tab closes.
@@ -29,7 +39,7 @@ export async function changeDatabase({ namespace, name }, json, report) {
   report('Starting');
   const response = await request(adminPath('databases/change', { namespace, stack: name }), { method: 'POST', json, lasts: true });
   for await (const lines of linesOf(response, LINE_MAX)) {
-    for (const { progress, failed, ...last } of lines.filter((line) => line.trim()).map((line) => JSON.parse(line))) {
+    for (const { progress, failed, ...last } of lines.filter((line) => line.trim()).map((line) => JSON.parse(inLocalTime(line)))) {
       if (failed !== undefined) throw new Error(failed);
       if (progress === undefined) return last;
       report(progress);

@@ -34,9 +34,12 @@ export function deploy() {
   const titles = form.mayKeep ? Object.keys(SOURCES) : ['File'];
   const title = titles.includes(chosen) ? chosen : 'File';
   const source = SOURCES[title](form.values[title]);
+  const drawn = JSON.stringify(form.values);
   const submit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     if (form.isBusy) return;
+    // A press can come before the frame that follows the last key.
+    if (drawn !== JSON.stringify(form.values)) return afterDraw(() => /** @type {HTMLFormElement} */ (event.target).requestSubmit());
     Object.assign(form, { isBusy: true, error: undefined });
     redraw();
     await source.run().catch((error) => (form.error = asError(error)));

@@ -3,20 +3,17 @@
 
 import { inNamespace, knowsRules, may, stackRef } from '../api/kube.js';
 import { link } from '../api/live.js';
-import { argumentOf, checkVersion, deployChange, findStack, retainedVariables } from '../api/stacks.js';
+import { argumentOf } from '../api/stacks.js';
 import { count, quote } from '../core/format.js';
 import { afterDraw, keep } from '../core/frame.js';
 import { html } from '../core/html.js';
-import { difference, drafts, editor } from '../parts/editor.js';
+import { drafts, editor } from '../parts/editor.js';
 import { beside, pick } from '../parts/form.js';
-import { mark } from '../parts/icons.js';
-import { envFlags, parseVariables, variableNames } from '../parts/variables.js';
-import { propose } from '../stack/plan.js';
+import { envFlags, variableNames } from '../parts/variables.js';
 import { checkObjects } from './objects.js';
-import { FILE, nameField, showStack } from './stacks.js';
+import { nameField, proposeDeploy, sendDeploy } from './stacks.js';
 
 /** @import { View } from '../core/html.js' */
-/** @import { Version, WriteOptions } from '../api/stacks.js' */
 /** @import { Values } from '../parts/form.js' */
 /** @import { Source } from './deploy.js' */
 /** @typedef {{text: string, namespace: string, project?: string, variables: string}} Input */
@@ -58,8 +55,6 @@ export function fromFile(values) {
     label: plan?.label ?? 'Check',
     isEmpty: !draft.text.trim() || !knowsRules(namespace),
     async run() {
-      // The roles are those of the namespace that was drawn.
-      if (namespace !== values.namespace) return;
       const { isStack, name, input, plan } = read();
       if (plan?.label) return plan.apply().then(() => DRAFTS.forEach((key) => drafts.delete(key)));
       const found = (/** @type {Plan} */ its) => Object.assign(checked, { input: JSON.stringify(input), plan: its });
@@ -72,33 +67,14 @@ export function fromFile(values) {
 
 /** @param {string} name @param {Input} input @returns {Promise<Plan>} */
 async function checkStack(name, { text, namespace, variables }) {
-  const [stack, given] = [{ namespace, name }, parseVariables(variables)];
-  const present = (await findStack(stack))?.spec;
-  const retained = present || !name ? {} : await retainedVariables(stack, '');
-  /** Like `pontoon deploy`, it inherits the stack's settings. @param {Version | undefined} earlier @returns {Version} */
-  const after = (earlier) => ({
-    files: { [FILE]: text },
-    variables: { ...retained, ...earlier?.variables, ...given },
-    domains: earlier?.domains,
-    semantics: present ? earlier?.semantics : 'compose',
-    projectVolumes: earlier?.projectVolumes,
-  });
-  const { services, notices } = await checkVersion(stack, after(present?.version));
-  const warnings = [
-    ...(present ? [`This replaces the version of ${name}${present.git ? ', until the next commit' : ''}.`] : []), ...notices];
-  const write = (/** @type {WriteOptions} */ options) => deployChange(stack, (spec) => {
-    spec.version = after(spec.version);
-    spec.images = { request: spec.request, resolveAll: true };
-  }, { ...options, isNew: !present });
-  const before = present?.version.files?.[FILE];
-  /** @type {ReturnType<typeof propose> | undefined} */
+  const stack = { namespace, name };
+  const input = { source: { file: text }, envFile: variables };
+  const { services } = await sendDeploy(stack, { ...input, request: 'check' });
+  /** @type {ReturnType<typeof proposeDeploy>} */
   let proposal;
   return {
-    label: `Deploy ${count(services.length, 'service')}`,
-    view() {
-      proposal = propose(write, [stack, text, variables]);
-      return html`${warnings.map((warning) => html`<p>${mark('warning', warning)}</p>`)}${before && difference(before, text)}${proposal.view}`;
-    },
-    apply: () => (proposal?.run() ?? write({})).then(() => showStack(stack)),
+    label: `Deploy ${count(services, 'service')}`,
+    view: () => (proposal = proposeDeploy(stack, input)).view,
+    apply: () => proposal.run(),
   };
 }

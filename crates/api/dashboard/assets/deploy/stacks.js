@@ -1,29 +1,26 @@
 // The sources that make a new stack without a file of the user's: an image or a repository.
 
-import { knowsRules, may, stackRef } from '../api/kube.js';
+import { adminPath } from '../api/admin.js';
+import { requestJson } from '../api/http.js';
+import { inNamespace, knowsRules, may, stackRef } from '../api/kube.js';
 import { link } from '../api/live.js';
-import { argumentOf, deployChange } from '../api/stacks.js';
-import { quote } from '../core/format.js';
+import { flags } from '../core/format.js';
 import { keep } from '../core/frame.js';
 import { html } from '../core/html.js';
 import { go, linkTo, refText, route } from '../core/route.js';
 import { close } from '../parts/dialog.js';
-import { difference } from '../parts/editor.js';
-import { beside, field, HOST_PATTERN, more, pick, tick } from '../parts/form.js';
+import { beside, field, HOST_PATTERN, pick, tick } from '../parts/form.js';
 import { mark } from '../parts/icons.js';
 import { tell } from '../parts/pieces.js';
-import { envFlags, parseVariables, variableNames } from '../parts/variables.js';
-import { scalar } from '../stack/compose-text.js';
+import { envFlags, variableNames } from '../parts/variables.js';
 import { follow, gitCommand, gitFields } from '../stack/git.js';
 import { propose } from '../stack/plan.js';
 
-/** @import { StackName, Version } from '../api/stacks.js' */
+/** @import { StackName } from '../api/stacks.js' */
 /** @import { Values } from '../parts/form.js' */
+/** @import { Review } from '../stack/plan.js' */
 /** @import { Source } from './deploy.js' */
-
-export const FILE = 'compose.yaml';
-/** The one service of an image, named as that of a Dockerfile. */
-const SERVICE = 'web';
+/** What the manager makes a version from. @typedef {{source: object, envFile?: string}} DeployInput */
 
 /** Leads from the dialog to the stack, where its rollout shows. @param {StackName} stack */
 export function showStack(stack) {
@@ -58,48 +55,43 @@ const siteFields = (values, portHint, needsPort) => beside(
   field('Port', values, 'port', { type: 'port', isRequired: needsPort, hint: portHint }));
 
 /** @param {Values} values */
-export const variablesField = (values) => field('Environment variables', values, 'variables', { type: 'lines', example: 'NAME=VALUE, one per line' });
+const siteOf = ({ host, port }) => ({ hosts: host ? [host] : [], port: Number(port) || undefined });
 
-/** Proposes a new stack. @param {() => StackName} stack @param {() => Version | Promise<Version>} version @param {unknown} inputs */
-export function create(stack, version, inputs) {
-  const { view, run } = propose(async (options) => {
-    const wanted = await version();
-    return deployChange(stack(), (spec) => (spec.version = wanted), { ...options, isNew: true });
-  }, inputs);
-  return { view, run: () => run().then(() => showStack(stack())) };
-}
+/** @param {Values} values */
+export const variablesField = (values) => field('Environment variables', values, 'variables', {
+  type: 'lines', example: 'NAME=VALUE', hint: 'As in a .env file. Put a value with $, # or line breaks in single quotes.',
+});
 
-/** The Compose file of an image. @param {Values} values */
-function imageFile({ image, port, publish, data, variables }) {
-  const names = variableNames(variables);
-  return [
-    'services:', `  ${SERVICE}:`, `    image: ${scalar(image || 'image')}`,
-    ...(port ? [publish ? `    ports: ["${port}:${port}"]` : `    expose: ["${port}"]`] : []),
-    ...(names.length ? ['    environment:', ...names.map((name) => `      ${name}: \${${name}}`)] : []),
-    ...(data ? ['    volumes:', `      - ${scalar(`data:${data}`)}`, 'volumes:', '  data:'] : []),
-  ].map((line) => `${line}\n`).join('');
+/**
+ * Without `reviewed`, it only asks for the review.
+ * @param {StackName} stack @param {DeployInput & {request: string}} json @returns {Promise<Review & {services: number, grants: string[]}>}
+ */
+export const sendDeploy = ({ namespace, name }, json) =>
+  requestJson(adminPath('projects/deploy', { namespace, stack: name }), { method: 'POST', json, lasts: true });
+
+/** Proposes a deploy. Its input is `false` while the form is incomplete. @param {StackName} stack @param {DeployInput | false} input */
+export function proposeDeploy(stack, input) {
+  const { view, run, review } = propose((options) => sendDeploy(stack, { source: {}, ...input, ...options }), input && [stack, input]);
+  return { view, review, run: () => run().then(() => showStack(stack)) };
 }
 
 /** @param {Values} values @returns {Source} */
 export function fromImage(values) {
-  const stack = () => placeOf(values, nameAfter(values.image));
-  const shown = argumentOf(placeOf(values, nameAfter(values.image) || 'NAME'));
-  const creation = create(stack, () => ({
-    files: { [FILE]: imageFile(values) },
-    variables: parseVariables(values.variables),
-    domains: values.host ? { [values.host.toLowerCase()]: { service: SERVICE, port: Number(values.port) } } : undefined,
-  }), Boolean(values.image && (values.port || !values.host)) && values);
+  const { image, host, port, publish, data, variables } = values;
+  const stack = placeOf(values, nameAfter(image));
+  const app = { image, ...siteOf(values), publishedPort: (publish && Number(port)) || undefined, volumes: data ? { [data]: 'data' } : {} };
+  const { view, run } = proposeDeploy(stack, Boolean(image && (port || !(host || publish))) && { source: { image: app }, envFile: variables });
   return {
     fields: html`${field('Image', values, 'image', { isRequired: true, pattern: '\\S+', example: 'nginx:1.27' })}
-      ${placeFields(values, nameAfter(values.image))}
-      ${siteFields(values, 'The port your app listens on.', Boolean(values.host || values.publish))}
-      ${tick('Make this port public on all nodes', values, 'publish')}
+      ${placeFields(values, nameAfter(image))}
+      ${siteFields(values, 'The port your app listens on. Without a domain, it’s published on a free port of all nodes.', Boolean(host || publish))}
+      ${tick('Publish the same port number on all nodes', values, 'publish')}
       ${variablesField(values)}
       ${field('Persistent directory', values, 'data', { pattern: '/[^:]*', example: '/data', hint: 'Optional. This directory is stored in a volume. Other files are lost when a replica is replaced.' })}
-      ${more(`The stack’s ${FILE}`, difference('', imageFile(values).trimEnd()))}${creation.view}`,
-    command: `pontoon deploy --name ${shown}${envFlags(variableNames(values.variables))}  # in the directory with ${FILE}`
-      + (values.host ? `\npontoon domain add --stack ${shown} ${quote(values.host)} ${SERVICE}:${values.port || 'PORT'}` : ''),
-    run: creation.run,
+      ${view}`,
+    command: `pontoon deploy${flags({ image: image || 'IMAGE', name: stack.name })}${inNamespace(stack.namespace)}`
+      + flags({ host, port, publish: publish && port, volume: data && `data:${data}` }) + envFlags(variableNames(variables)),
+    run,
   };
 }
 
@@ -113,16 +105,12 @@ export function fromGit(values) {
   return {
     fields: html`${refusal}${gitFields(values.namespace, values, false)}${placeFields(values, usualName())}
       ${siteFields(values, 'Leave empty to use the image’s exposed port.', false)}
-      <p class="note">Domain and port apply to Dockerfile apps. Without a domain, a free port is published on all nodes. For Compose apps, set both in the Compose file.</p>
+      <p class="note">Leave Domain and Port empty if the repository has a Compose file. Other apps without a domain get a free port on all nodes.</p>
       ${variablesField(values)}`,
     command: gitCommand(placeOf(values, ''), values) + envFlags(variableNames(values.variables)),
     async run() {
-      const variables = parseVariables(values.variables);
-      const [stack, { host, port }] = [placeOf(values, usualName()), values];
-      await follow(stack, values, 'new', ({ version, git }) => {
-        version.variables = variables;
-        if (git && (host || port)) git.app = { hosts: host ? [host.toLowerCase()] : undefined, port: Number(port) || undefined };
-      });
+      const stack = placeOf(values, usualName());
+      await follow(stack, values, { app: siteOf(values), envFile: values.variables });
       showStack(stack);
     },
   };

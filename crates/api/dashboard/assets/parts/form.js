@@ -7,7 +7,7 @@ import { current, html, valueOf } from '../core/html.js';
 /** @typedef {Record<string, string>} Values */
 /**
  * @typedef {object} FieldOptions
- * @property {'text' | 'password' | 'port' | 'lines'} [type]
+ * @property {'text' | 'password' | 'port' | 'datetime-local' | 'lines'} [type]
  * @property {boolean} [isRequired]
  * @property {boolean} [isFirst] Whether it gets the focus.
  * @property {string} [example]
@@ -34,7 +34,7 @@ export function field(label, values, name, { type = 'text', isRequired, isFirst,
     ? html`<textarea id="field-${name}" class="editor" wrap="off" spellcheck="false" autocapitalize="off" placeholder=${example}
       aria-describedby=${described} ?required=${isRequired} ?autofocus=${isFirst} .value=${value} @input=${setter(values, name)}></textarea>`
     : html`<input id="field-${name}" type=${isPort ? 'number' : type} min=${isPort ? 1 : undefined} max=${isPort ? 65_535 : undefined}
-      spellcheck="false" autocapitalize="off" autocomplete=${type === 'password' ? 'new-password' : 'off'} placeholder=${example}
+      step=${type === 'datetime-local' ? 1 : undefined} spellcheck="false" autocapitalize="off" autocomplete=${type === 'password' ? 'new-password' : 'off'} placeholder=${example}
       title=${pattern === HOST_PATTERN ? 'A domain, without https:// or a path' : undefined}
       pattern=${pattern} aria-describedby=${described} ?required=${isRequired} ?autofocus=${isFirst}
       .value=${value} @input=${setter(values, name)}>`);

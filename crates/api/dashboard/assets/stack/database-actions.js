@@ -1,9 +1,9 @@
 // The forms that change a stack's databases. The manager decides which changes need a confirmation,
 // and says what they lose.
 
-import { changeDatabase } from '../api/databases.js';
+import { changeDatabase, inLocalTime } from '../api/databases.js';
 import { argumentOf } from '../api/stacks.js';
-import { date, flags, now, quote, shortImage } from '../core/format.js';
+import { flags, quote, shortImage } from '../core/format.js';
 import { html } from '../core/html.js';
 import { ask } from '../parts/dialog.js';
 import { beside, field, more, pick } from '../parts/form.js';
@@ -16,7 +16,7 @@ import { prose } from '../parts/pieces.js';
 /** `words` follow `pontoon db`. @typedef {Omit<Action, 'run' | 'command'> & {words: () => string, request: () => DatabaseRequest}} DatabaseForm */
 
 const ENGINES = [['postgres', 'PostgreSQL'], ['mariadb', 'MariaDB'], ['mysql', 'MySQL'], ['redis', 'Redis'], ['valkey', 'Valkey']];
-const TIME_PATTERN = '\\d{4}-\\d\\d-\\d\\d \\d\\d:\\d\\d(:\\d\\d)?';
+const ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 
 /** @param {OpenStack} open @param {DatabaseForm} form @returns {Action} */
 function actionOf(open, { words, request, ...form }) {
@@ -76,7 +76,8 @@ export function attach(open) {
 
 /** The actions that a database has in its current state. @param {OpenStack} open @param {Database} database @returns {Action[]} */
 export function actionsOf(open, database) {
-  const { name, engine, owner, variable, copy, undo, recovery, isAdded, problems } = database;
+  const { name, engine, owner, variable, copy, recovery, isAdded, problems } = database;
+  const undo = inLocalTime(database.undo ?? '');
   // Attachments from two stacks can have the same name.
   const key = (owner && variable) || name;
   /** @type {(label: string, words: string, action: string | object, text: string, rest?: Partial<DatabaseForm>) => DatabaseForm} */
@@ -110,19 +111,14 @@ export function actionsOf(open, database) {
 function restore({ name }) {
   /** @type {Values} */
   const values = { time: '' };
-  // `toJSON` returns null for an invalid date.
-  const time = () => /** @type {string | null} */ (new Date(values.time.replace(' ', 'T')).toJSON())?.replace('.000', '');
-  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
-  const example = date(now() - 600);
+  // The browser only submits a date that exists.
+  const time = () => (values.time ? new Date(values.time).toISOString().replace('.000', '') : undefined);
   return {
     label: 'Restore', title: `Restore ${name} to a point in time`,
-    body: () => html`${field('Time', values, 'time', { pattern: TIME_PATTERN, example, isFirst: true, hint: `In ${zone}. Leave it empty for the latest time.` })}
+    body: () => html`${field('Time', values, 'time', { type: 'datetime-local', isFirst: true, hint: `In ${ZONE}. Leave it empty for the latest time.` })}
       <p>This restores a copy next to ${name}. Your app keeps using the original until you switch.</p>`,
-    words: () => `restore ${quote(name)}${flags({ time: time() })}`,
-    request() {
-      if (values.time && !time()) throw new Error(`Enter a time such as ${example}.`);
-      return { database: name, action: { restore: { time: time() } } };
-    },
+    words: () => `restore ${quote(name)}${flags({ time: values.time && `${values.time.replace('T', ' ')} ${ZONE}` })}`,
+    request: () => ({ database: name, action: { restore: { time: time() } } }),
   };
 }
 

@@ -1,6 +1,6 @@
 // A stack's databases, with their sizes and recovery windows.
 
-import { databasesOf } from '../api/databases.js';
+import { databasesOf, inLocalTime } from '../api/databases.js';
 import { argumentOf } from '../api/stacks.js';
 import { bytes, date, quote, shortImage } from '../core/format.js';
 import { keep } from '../core/frame.js';
@@ -50,7 +50,7 @@ export function stackDatabases(open) {
 function databaseSection(open, database) {
   const { name, image, variable, owner, copy, undo, problems, recovery } = database;
   const warnings = [...problems, ...(recovery?.problem ? [recovery.problem] : [])];
-  return section(name, html`${warnings.map((text) => html`<p class="long">${shape('warning')} ${prose(text)}</p>`)}
+  return section(name, html`${warnings.map((text) => html`<p class="long">${shape('warning')} ${prose(inLocalTime(text))}</p>`)}
     ${facts([
       ['Status', statusOf(database)],
       ['Image', mono(shortImage(image))],
@@ -58,8 +58,8 @@ function databaseSection(open, database) {
       ['URL variable', mono(variable ?? undefined)],
       ['Attached from', owner ?? undefined],
       ['Recovery window', recoveryOf(database)],
-      ['Copy', copy ? html`<b>${copy.name}</b>, ${copy.origin}${copy.isComplete ? '' : ' (incomplete)'}` : undefined],
-      ['Undo returns to', undo ?? undefined],
+      ['Copy', copy ? html`<b>${copy.name}</b>, ${inLocalTime(copy.origin)}${copy.isComplete ? '' : ' (incomplete)'}` : undefined],
+      ['Undo returns to', undo ? inLocalTime(undo) : undefined],
     ])}
     ${open.mayEdit ? html`<div class="buttons">${actionsOf(open, database).map((action) => actionButton(action, '', name))}</div>` : ''}
     ${owner ? '' : commands(open, database)}`);

@@ -1,23 +1,20 @@
-// Has a stack follow a branch. The repository's credentials go into a Secret that the stack owns.
+// The form of a repository. The manager reads the branch before it stores anything.
 
+import { adminPath } from '../api/admin.js';
 import { request } from '../api/http.js';
-import { inNamespace, may, patch, pathOf } from '../api/kube.js';
-import { changeStack, findStack, randomText } from '../api/stacks.js';
+import { inNamespace, may } from '../api/kube.js';
 import { flags, quote } from '../core/format.js';
 import { html } from '../core/html.js';
 import { note } from '../detail/frame.js';
 import { difference } from '../parts/editor.js';
 import { beside, field, more } from '../parts/form.js';
 
-/** @import { StackName, StackSpec } from '../api/stacks.js' */
+/** @import { AppSettings, StackName } from '../api/stacks.js' */
 /** @import { Action } from '../parts/dialog.js' */
 /** @import { Values } from '../parts/form.js' */
 /** @import { OpenStack } from './change.js' */
 
 const URL_PATTERN = '(https?|ssh)://\\S+|[^\\s@\\/]+@[^\\s:\\/]+:\\S+';
-
-/** @param {string} namespace */
-const secretRef = (namespace, name = '') => ({ kind: 'Secret', namespace, name });
 
 const isSsh = (url = '') => /^(ssh:\/\/|[^/:]+@)/.test(url);
 
@@ -26,7 +23,7 @@ const credentialsOf = ({ url, username, password, ca, key, knownHosts }) => (isS
 
 /** @param {string} namespace @param {Values} values @param {boolean} isChange */
 export function gitFields(namespace, values, isChange) {
-  const mayKeep = may('create', secretRef(namespace));
+  const mayKeep = may('create', { kind: 'Secret', namespace, name: '' });
   const kept = isChange && 'Leave empty to keep the current value, unless you change the repository.';
   const url = field('Repository', values, 'url', {
     isRequired: true, isFirst: isChange, pattern: URL_PATTERN, example: 'https://git.example.com/me/shop.git',
@@ -57,29 +54,10 @@ export function gitCommand({ namespace, name }, values) {
   })}${directory ? ` ${quote(directory)}` : ''}`;
 }
 
-/** @param {StackName} stack @param {Values} values @param {'existing' | 'new'} which @param {(spec: StackSpec) => void} [change] */
-export async function follow(stack, values, which, change) {
-  const [{ namespace, name }, { url, branch, directory }] = [stack, values];
-  const { username, password, ca, key, knownHosts } = credentialsOf(values);
-  const given = { username, password, 'ca.crt': ca, 'ssh-privatekey': key, known_hosts: knownHosts };
-  const credentials = Object.fromEntries(Object.entries(given).filter(([, value]) => value));
-  const present = which === 'new' ? undefined : (await findStack(stack))?.spec.git;
-  // The credentials of one repository are not sent to another.
-  const same = present?.url === url ? present : undefined;
-  const hasCredentials = Object.keys(credentials).length > 0;
-  const created = hasCredentials && !same?.secretName ? `${name.replaceAll('_', '-')}-git-${randomText().slice(0, 6)}` : '';
-  if (created) await request(pathOf(secretRef(namespace)), { method: 'POST', json: { metadata: { name: created }, stringData: credentials } });
-  else if (hasCredentials) await patch(pathOf(secretRef(namespace, same?.secretName)), { stringData: credentials });
-
-  const { metadata: { uid } } = await changeStack(stack, (spec) => {
-    spec.git = { app: present?.app, ...same, url, branch, directory, secretName: created || same?.secretName, request: randomText() };
-    if (which === 'new') spec.version.semantics = 'compose';
-    change?.(spec);
-  }, { isNew: which === 'new' }).catch(async (error) => {
-    if (created) await request(pathOf(secretRef(namespace, created)), { method: 'DELETE' }).catch(() => undefined);
-    throw error;
-  });
-  if (created) await patch(pathOf(secretRef(namespace, created)), { metadata: { ownerReferences: [{ apiVersion: 'pontoon.io/v1', kind: 'Stack', name, uid }] } });
+/** @param {StackName} stack @param {Values} values @param {{app: AppSettings, envFile?: string}} [newStack] */
+export function follow({ namespace, name }, values, newStack) {
+  const json = { url: values.url, branch: values.branch, directory: values.directory, credentials: credentialsOf(values), newStack };
+  return request(adminPath('projects/follow', { namespace, stack: name }), { method: 'POST', json, lasts: true });
 }
 
 /** @param {OpenStack} open @returns {Action} */
@@ -101,7 +79,7 @@ export function changeRepository(open) {
       ${note('The plan is created after the build. If it includes a destructive change, the commit waits until you click Redeploy and confirm.')}`,
     command: () => gitCommand(open, values),
     async run() {
-      await follow(open, values, 'existing');
+      await follow(open, values);
       reload();
       return `Building ${name}`;
     },

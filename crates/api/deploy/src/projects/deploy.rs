@@ -51,6 +51,8 @@ pub(super) struct DeployReview {
     notes: Vec<String>,
     /// The grants that a template asks for. Each is also among the plan's destructive changes.
     grants: Vec<String>,
+    /// How many services a file or an image has.
+    services: usize,
     digest: String,
 }
 
@@ -76,7 +78,14 @@ impl DeployReview {
         let losses = Vec::from_iter(plan.destructive_changes.iter().map(|it| &it.id));
         let seen = json!([present.metadata.uid, files, draft.notes, changes, losses]);
         let digest = Digest::of(seen.to_string().as_bytes()).to_string();
-        Self { plan, files, notes: draft.notes.clone(), grants: draft.grants.clone(), digest }
+        Self {
+            plan,
+            files,
+            notes: draft.notes.clone(),
+            grants: draft.grants.clone(),
+            services: draft.services,
+            digest,
+        }
     }
 
     fn check(&self, reviewed: &str, accepted: &[String]) -> Result<(), RpcError> {

@@ -37,8 +37,6 @@ pub(super) struct FollowRequest {
     credentials: Credentials,
     /// Without this, the request changes the repository of an existing stack.
     new_stack: Option<NewStack>,
-    /// Any text. The same request is only carried out once.
-    request: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -87,7 +85,7 @@ impl FollowRequest {
             url: self.url.clone(),
             branch: self.branch.clone(),
             directory: self.directory.clone(),
-            request: self.request.clone(),
+            request: uuid::Uuid::new_v4().simple().to_string(),
             app: app.or_else(|| present.spec.version.app.clone()),
             ..same
         }
@@ -99,12 +97,8 @@ pub(super) async fn check(caller: &Caller, check: GitCheck) -> Result<(), RpcErr
 }
 
 pub(super) async fn follow(caller: &Caller, request: FollowRequest) -> Result<(), RpcError> {
-    if request.request.is_empty() {
-        return Err(RpcError::bad_request("the request has no ID"));
-    }
     let api = &caller.api();
     let present = match (find(api).await?, &request.new_stack) {
-        (Some(stack), _) if has_request(&stack, &request.request) => return Ok(()),
         (Some(_), Some(_)) => return Err(already_exists(&caller.stack)),
         (Some(stack), None) => stack,
         (None, None) => return Err(RpcError::not_found("someone has removed the stack")),
@@ -122,10 +116,6 @@ pub(super) async fn follow(caller: &Caller, request: FollowRequest) -> Result<()
     write_stack(api, present.clone(), &git, true).await?;
     try_branch(caller, &present, &git, &given).await?;
     save(api, present, git, &given).await
-}
-
-fn has_request(stack: &Stack, request: &str) -> bool {
-    stack.spec.git.as_ref().is_some_and(|git| git.request == request)
 }
 
 fn secrets_path(api: &StackApi) -> String {
@@ -188,8 +178,7 @@ async fn save(
 ) -> Result<(), RpcError> {
     let is_new = git.secret_name.is_empty() && !given.is_empty();
     if is_new {
-        let unique = uuid::Uuid::new_v4().simple().to_string();
-        git.secret_name = format!("{}-git-{unique:.6}", api.name.name.replace('_', "-"));
+        git.secret_name = format!("{}-git-{:.6}", api.name.name.replace('_', "-"), git.request);
     }
     let path = format!("{}/{}", secrets_path(api), git.secret_name);
     let secret = json!({"metadata": {"name": git.secret_name}, "data": given});
@@ -201,9 +190,8 @@ async fn save(
 
     let written = write_stack(api, present, &git, false).await;
     if is_new {
-        let uses_it = |git: &GitSource| git.secret_name == secret["metadata"]["name"];
         match &written {
-            Ok(stack) if stack.spec.git.as_ref().is_some_and(uses_it) => {
+            Ok(stack) => {
                 let owner = json!({
                     "apiVersion": STACKS.api_version(), "kind": STACKS.kind,
                     "name": stack.metadata.name, "uid": stack.metadata.uid,
@@ -213,7 +201,7 @@ async fn save(
             }
             // After a server error, the stack may have been written all the same.
             Err(error) if error.status >= StatusCode::INTERNAL_SERVER_ERROR.as_u16() => {}
-            _ => drop(api.call(Method::DELETE, &path, None).await),
+            Err(_) => drop(api.call(Method::DELETE, &path, None).await),
         }
     }
     written.map(drop)
@@ -236,9 +224,6 @@ async fn write_stack(
             written => return Ok(written?),
         }
         stack = api.get().await?;
-        if has_request(&stack, &git.request) {
-            return Ok(stack);
-        }
         if (&stack.metadata.uid, &stack.spec.git) != (&seen.0, &seen.1) {
             break;
         }

@@ -14,6 +14,7 @@ use pontoon_build_wire::ANNOTATION_REQUIRED_REGISTRIES;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::{ANNOTATION_LIMITED_WRITER, DeploymentPhase, StackName};
+use pontoon_stack_edits::add_grants;
 use pontoon_stack_types::plan::DeploymentPlan;
 use pontoon_stack_types::requests::VersionOrder;
 use pontoon_stack_types::{
@@ -28,7 +29,7 @@ use super::project::SharedFiles;
 use super::stack::client::{StackClient, new_request};
 use super::stack::plan::Deployer;
 use super::stack::written::Written;
-use super::stack::{grants, previews, retained, wait};
+use super::stack::{previews, retained, wait};
 use super::{checkout, registry, resolver};
 use crate::cli::{AppOptions, DeployOptions, Global, KeptOption};
 use crate::client::Whole;
@@ -146,7 +147,7 @@ pub(super) async fn create_namespace(
 pub(super) fn apply_options(spec: &mut StackSpec, options: &DeployOptions) {
     spec.version.variables.extend(options.env.clone());
     spec.timeout_seconds = options.timeout.or(spec.timeout_seconds);
-    grants::add(spec, &options.grant);
+    add_grants(spec, &options.grant);
 }
 
 async fn name(

@@ -14,6 +14,7 @@ use pontoon_build_wire::ProjectScope;
 use pontoon_http::percent::encode;
 use pontoon_model::stack::{LABEL_TEMPLATES, StackName};
 use pontoon_model::validate::name::dns_label;
+use pontoon_stack_edits::add_grants;
 use pontoon_stack_types::catalog::{
     CATALOG_KEY, CatalogRequest, ImportOrder, ImportedSource, TemplateList,
 };
@@ -24,7 +25,6 @@ use serde_json::json;
 
 use super::project::{self, SharedFiles};
 use super::stack::client::{StackClient, new_request};
-use super::stack::grants;
 use super::stack::plan::Deployer;
 use super::stack::written::Written;
 use crate::cli::{
@@ -132,7 +132,7 @@ pub(super) async fn deploy(
     let found = find(client.cluster, name).await?;
     let present = client.find_whole().await?.unwrap_or_default();
     let mut wanted = present.known.clone();
-    grants::add(&mut wanted.spec, &options.grant);
+    add_grants(&mut wanted.spec, &options.grant);
 
     let spec = present.edited(&wanted)["spec"].take();
     let hosts = options.app.host.clone();

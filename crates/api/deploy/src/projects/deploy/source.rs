@@ -53,6 +53,7 @@ pub(super) struct Draft {
     pub notes: Vec<String>,
     /// The grants that only the user's consent can give.
     pub grants: Vec<String>,
+    pub services: usize,
 }
 
 impl DeploySource {
@@ -126,9 +127,10 @@ async fn checked(
         restored.add_variables(&mut complete);
     }
     let name = caller.stack.clone();
-    let load = move || Ok(load_kept(&name, &complete).map_err(|why| why.to_string())?.notices);
-    let notes = off_runtime(load).await.map_err(RpcError::bad_request)?;
-    Ok(Draft { version: next.version, notes, grants: Vec::new() })
+    let load = move || load_kept(&name, &complete).map_err(|why| why.to_string());
+    let app = off_runtime(load).await.map_err(RpcError::bad_request)?;
+    let services = app.outline().len();
+    Ok(Draft { version: next.version, notes: app.notices, grants: Vec::new(), services })
 }
 
 async fn of_template(
@@ -152,7 +154,7 @@ async fn of_template(
         let CatalogVersion { version, missing_grants, notes } =
             catalog::version(caller, &input.name, request).await?;
         let version = parse(version).map_err(RpcError::unavailable)?;
-        return Ok(Draft { version, notes, grants: missing_grants });
+        return Ok(Draft { version, notes, grants: missing_grants, ..Draft::default() });
     };
 
     let order = TemplateOrder {
