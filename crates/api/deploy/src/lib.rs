@@ -7,6 +7,8 @@ mod databases;
 mod guard;
 mod logins;
 mod projects;
+mod stack_api;
+mod stack_edits;
 mod tasks;
 mod upgrade;
 mod volume_guard;
@@ -55,6 +57,8 @@ pub fn serve(
         guard: Arc::clone(guard),
         host: databases,
     });
+    let edits =
+        Arc::new(stack_edits::StackEdits { kube: Arc::clone(&kube), objects: objects.clone() });
     let projects = Arc::new(projects::Projects::new(Arc::clone(&builds), Arc::clone(&host)));
     let registries = Arc::clone(&host.images.images().registries);
     let logins = Arc::new(logins::Logins { kube, objects, view, registries });
@@ -62,12 +66,13 @@ pub fn serve(
     manager.kube.mount(BUILDS_PATH, Arc::downgrade(&builds) as _);
     manager.kube.mount(DATABASES_PATH, Arc::downgrade(&databases) as _);
     manager.kube.mount(LOGINS_PATH, Arc::downgrade(&logins) as _);
+    manager.kube.mount(stack_edits::STACK_EDITS_PATH, Arc::downgrade(&edits) as _);
     manager.kube.mount(TASKS_PATH, Arc::downgrade(&tasks) as _);
     manager.kube.mount(PROJECTS_PATH, Arc::downgrade(&projects) as _);
     manager.kube.mount(WEBHOOKS_PATH, Arc::downgrade(&webhooks) as _);
 
     Box::pin(async move {
-        let _mounted = (builds, databases, logins, projects, tasks, webhooks, host);
+        let _mounted = (builds, databases, edits, logins, projects, tasks, webhooks, host);
         std::future::pending().await
     })
 }

@@ -20,6 +20,14 @@ pub trait KubernetesApi: Send + Sync {
         request: Request<AuditedBody>,
     ) -> BoxFuture<'static, Response<Body>>;
 
+    /// Handles a request that the manager makes for a user who is already authenticated. It only
+    /// reaches objects, and no mounted API.
+    fn call(
+        &self,
+        identity: Identity,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>>;
+
     /// Whether the roles in memory allow a user this request. An empty namespace is all of them.
     fn allows(&self, identity: &Identity, namespace: &str, request: &AccessRequest<'_>) -> bool;
 

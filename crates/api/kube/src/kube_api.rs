@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode, Uri};
-use http_body_util::{BodyStream, StreamBody};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use pontoon_apiserver::Objects;
 use pontoon_audit::AuditedBody;
 use pontoon_cluster::quorum::Quorum;
@@ -117,7 +117,15 @@ impl KubeApi {
 
         let (head, body) = request.into_parts();
         let identity = self.server.authenticate(identity, &head.headers).await;
-        let mut request = Request::from_parts(head, body);
+        let body = body.map_err(std::io::Error::other).boxed_unsync();
+        self.handle_authenticated(identity, Request::from_parts(head, body)).await
+    }
+
+    async fn handle_authenticated(
+        self,
+        identity: Identity,
+        mut request: Request<Body>,
+    ) -> Response<Body> {
         // The error names managers, so anonymous clients do not get it. The API server rejects
         // them.
         if identity.is_anonymous() {
@@ -160,6 +168,14 @@ impl KubernetesApi for KubeApi {
         request: Request<AuditedBody>,
     ) -> BoxFuture<'static, Response<Body>> {
         Box::pin(self.clone().handle(identity, request))
+    }
+
+    fn call(
+        &self,
+        identity: Identity,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        Box::pin(self.clone().handle_authenticated(identity, request))
     }
 
     fn allows(&self, identity: &Identity, namespace: &str, request: &AccessRequest<'_>) -> bool {

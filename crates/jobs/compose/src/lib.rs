@@ -60,9 +60,10 @@ pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use kept::{
     APP_SERVICE, AdjustmentError, DeploymentInputs, DesiredObject, DesiredService, DesiredStack,
-    EnvFileChange, LimitError, Limits, ProjectLocation, env_file_changes, has_compose_file,
-    hidden_from_preview, ignored_compose_file, kept_builds, kept_name, load_kept, pinned_context,
-    preview_filter, private_files, read_env_file, scan, snapshot, stored_file,
+    EnvFileChange, LimitError, Limits, ProjectLocation, ServiceEditError, ServiceEditor,
+    env_file_changes, has_compose_file, hidden_from_preview, ignored_compose_file, kept_builds,
+    kept_name, load_kept, pinned_context, preview_filter, private_files, read_env_file, scan,
+    snapshot, stored_file, without_emptied_entries,
 };
 pub use lifetime::Lifetime;
 pub use listing::{DetailedListing, copied_entries};

@@ -1,8 +1,9 @@
-// Stacks and their deployments, read and changed as `pontoon deploy` and `pontoon stack` do it.
+// Stacks and their deployments. The manager makes each change, with the rules of `pontoon stack`.
 
 import { quote } from '../core/format.js';
 import { load } from '../core/frame.js';
-import { hasStatus, requestJson } from './http.js';
+import { adminPath } from './admin.js';
+import { requestJson } from './http.js';
 import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
 
 /** @import { Loaded } from '../core/frame.js' */
@@ -19,11 +20,16 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
  */
 /** @typedef {{action: 'add' | 'change' | 'remove' | 'run' | 'skip' | 'keep', kind: string, name: string, detail: string, gap: boolean}} PlannedChange */
 /** A conflict cannot be accepted. @typedef {{id: string, message: string, isConflict: boolean}} DestructiveChange */
-/** @typedef {{files: string[], changes: PlannedChange[], harms: DestructiveChange[]}} DeploymentPlan */
+/** @typedef {{files: string[], changes: PlannedChange[], harms: DestructiveChange[], questions?: string[], warnings?: string[], grants?: string[]}} DeploymentPlan */
 /**
- * `accepted` has the IDs of destructive changes. An exact rollback also takes back variables and domains.
- * @typedef {{isNew?: boolean, isDryRun?: boolean, isExact?: boolean, accepted?: string[], adjustment?: object}} WriteOptions
+ * What a change would do. `harms` are those of a commit's last build.
+ * @typedef {{plan: DeploymentPlan | null, files?: {path: string, before: string, after: string}[], notes?: string[], harms?: DestructiveChange[], digest: string}} Review
  */
+/**
+ * Without the digest that was `reviewed`, it is a dry run. A repeated `request` changes nothing. `accepted` has the IDs of destructive changes.
+ * @typedef {{request: string, reviewed?: string, accepted?: string[]}} WriteOptions
+ */
+/** One of those in `crates/api/deploy/src/stack_edits/edit.rs`. @typedef {string | object} StackEdit */
 /** @typedef {{url: string, branch?: string, directory?: string, secretName?: string, app?: AppSettings, request?: string, images?: ImageRequest}} GitSource */
 /** The tags that a deployment resolves. @typedef {{request?: string, resolveAll?: boolean, services?: string[]}} ImageRequest */
 /** @typedef {{schedule: string, timeZone?: string, include?: string[], exclude?: string[]}} UpdateSchedule */
@@ -47,8 +53,6 @@ import { inNamespace, listPathOf, pathOf, stackRef } from './kube.js';
  *   log: {text: string}}}} StackDeployment
  */
 
-/** The leader writes the status meanwhile. */
-const TRIES = 20;
 const [BUSY_MS, IDLE_MS] = [700, 2500];
 
 /** @param {string} namespace @returns {Ref} */
@@ -60,7 +64,7 @@ export const argumentOf = ({ namespace, name }) => `${quote(name)}${inNamespace(
 /** Tells it from the stacks of all namespaces. @param {StackName} stack */
 export const idOf = ({ namespace, name }) => `${namespace}/${name}`;
 
-/** 32 random hexadecimal digits, for a password or to tell a request from all others. */
+/** 32 random hexadecimal digits, to tell a request from all others. */
 export const randomText = () =>
   Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
 
@@ -79,31 +83,6 @@ export const needsOf = (stack) => (stack.spec.git && !isBuilding(stack) && stack
 
 /** What has stopped the newest commit. @param {Stack} stack */
 export const destructiveChangesOf = (stack) => (stack.spec.git && !isBuilding(stack) && stack.status?.git?.harms) || [];
-
-/** The plan in the answer to a dry run. @param {Stack} stack @returns {DeploymentPlan | null} */
-export const plannedBy = ({ metadata }) => JSON.parse(metadata.annotations?.['pontoon.io/plan'] ?? 'null');
-
-/** `null` if there is no such stack. @param {StackName} name @param {AbortSignal} [signal] @returns {Promise<Stack | null>} */
-export const findStack = (name, signal) =>
-  requestJson(pathOf(stackRef(name)), { signal }).catch((error) => (hasStatus(error, 404) ? null : Promise.reject(error)));
-
-/**
- * The variables that a project gets back from a removed stack. The project of a pasted file is empty.
- * @param {StackName} stack @param {string} project @returns {Promise<Record<string, string>>}
- */
-export async function retainedVariables({ namespace, name }, project) {
-  /** @type {{project: string | null, variables: Record<string, string>, isNamespaceDeleted?: boolean}[]} */
-  const all = await requestJson(`/pontoon/v1/projects/retained-variables?${new URLSearchParams({ namespace, stack: name })}`);
-  return all.find((its) => its.project === project && !its.isNamespaceDeleted)?.variables ?? {};
-}
-
-/** The version and number of the last deployment that has succeeded, if any. @param {StackName} name */
-export async function lastGood({ namespace, name }) {
-  const number = (await findStack({ namespace, name }))?.status?.current;
-  /** @type {StackDeployment | undefined} */
-  const deployment = number ? await requestJson(pathOf(deploymentRef(namespace, `${name}-${number}`))) : undefined;
-  return deployment?.spec;
-}
 
 /** It needs no quorum, and a name without a stack is no error. @param {StackName} name @returns {Loaded<Stack | null>} */
 export const stackOf = (name) => load(`stack ${idOf(name)}`, async (signal) => {
@@ -132,54 +111,14 @@ export const deploymentsOf = (stack, number) => load(`deployments ${idOf(stack)}
 export const pastDeploymentsOf = (row) =>
   load(`past deployments ${idOf(row)} ${row.latest} ${row.status}`, (signal) => readDeployments(row, undefined, signal), 300_000);
 
-/** @param {StackName} stack @param {Version} version @returns {Promise<StackOutline>} */
-export const checkVersion = ({ namespace, name }, version) =>
-  requestJson(`/ui/stack?${new URLSearchParams({ namespace })}`, { method: 'POST', json: { name, version } });
-
 /** The services of a stack's version. @param {Stack} stack @returns {Loaded<StackOutline>} */
-export const outlineOf = ({ metadata, spec: { version, request } }) => load(`outline ${idOf(metadata)} ${request}`,
-  async () => (hasSource(version) ? checkVersion(metadata, version) : { services: [], notices: [] }), 60_000);
+export const outlineOf = ({ metadata: { namespace, name }, spec: { version, request } }) => load(`outline ${namespace}/${name} ${request}`,
+  async () => (hasSource(version) ? requestJson(`/ui/stack?${new URLSearchParams({ namespace })}`, { method: 'POST', json: { name, version } })
+    : { services: [], notices: [] }), 60_000);
 
-/**
- * Changes the newest state of a stack.
- * @param {StackName} stack @param {(spec: StackSpec) => unknown} change
- * @param {WriteOptions} [options] @returns {Promise<Stack>}
- */
-export async function changeStack({ namespace, name }, change, { isNew, isDryRun, isExact, adjustment, accepted = [] } = {}) {
-  for (let tries = 1; ; tries += 1) {
-    const found = await findStack({ namespace, name });
-    if (found?.metadata.deletionTimestamp) throw new Error(`${name} is being removed.`);
-    if (found && isNew) throw new Error(`The stack ${name} already exists. Choose another name.`);
-    if (!found && !isNew) throw new Error(`Someone removed ${name}.`);
-
-    /** @type {Stack & {apiVersion?: string, kind?: string}} */
-    const json = found ?? { apiVersion: 'pontoon.io/v1', kind: 'Stack', metadata: { namespace, name }, spec: { version: {} } };
-    await change(json.spec);
-    json.metadata.annotations = {
-      ...json.metadata.annotations, 'pontoon.io/accept': accepted.join(',') || undefined, 'pontoon.io/exact-rollback': isExact ? 'true' : undefined,
-      'pontoon.io/adjust': JSON.stringify(adjustment),
-    };
-    const path = pathOf(stackRef({ namespace, name: found ? name : '' }));
-    try {
-      return await requestJson(`${path}?fieldManager=pontoon-ui${isDryRun ? '&dryRun=All' : ''}`, { method: found ? 'PUT' : 'POST', json });
-    } catch (error) {
-      if (!hasStatus(error, 409) || tries === TRIES) throw error;
-    }
-  }
-}
-
-/**
- * Changes a stack's version, checks it, and has it deployed. Services keep their digests, unless the change says otherwise.
- * @param {StackName} name @param {(spec: StackSpec) => unknown} change @param {WriteOptions} [options]
- */
-export const deployChange = (name, change, options) => changeStack(name, async (spec) => {
-  Object.assign(spec, { request: randomText(), rollbackTo: undefined });
-  spec.images = { request: spec.request };
-  change(spec);
-  if (options?.isNew) spec.version.semantics = 'compose';
-  if (hasSource(spec.version)) await checkVersion(name, spec.version);
-  else if (spec.git) spec.git.request = spec.request;
-}, options);
+/** @param {StackName} stack @param {StackEdit} edit @param {WriteOptions} options @returns {Promise<Review>} */
+export const editStack = ({ namespace, name }, edit, options) =>
+  requestJson(adminPath('stack-edits', { namespace, stack: name }), { method: 'POST', json: { edit, ...options }, isRead: !options.reviewed });
 
 /** The paths of a version's text files, its Compose file first. @param {Version} version */
 export function filesOf({ files = {}, directory, composeFiles }) {

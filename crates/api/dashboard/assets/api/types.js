@@ -314,7 +314,7 @@
  * and changes nothing. A service's `ports` are those of its containers.
  * @typedef {object} StackOutline
  * @property {{name: string, fullName: string, image: string, ports: number[],
- *   sites: {host: string, port: number}[], volumes: string[]}[]} services
+ *   sites: {host: string, port: number}[], volumes: string[], isAddedDatabase?: boolean}[]} services
  * @property {string[]} notices
  */
 

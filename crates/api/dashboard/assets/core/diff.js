@@ -1,4 +1,4 @@
-// Differences between texts by lines, and the merge of two people's changes.
+// Differences between texts by lines.
 
 /** @typedef {{from: number, to: number, lines: string[]}} Hunk `lines` replace those from `from` to before `to`. */
 
@@ -34,31 +34,4 @@ export function hunks(a, b) {
     else hunk.lines.push(b[start + (j += 1) - 1]);
   }
   return found;
-}
-
-/** Where as many lines replace others, each is a change of its own. @param {Hunk} hunk @returns {Hunk[]} */
-const byLine = (hunk) => (hunk.to - hunk.from === hunk.lines.length
-  ? hunk.lines.map((line, at) => ({ from: hunk.from + at, to: hunk.from + at + 1, lines: [line] }))
-  : [hunk]);
-
-/**
- * Applies both people's changes of `base`. Where they touch the same lines, mine count.
- * @param {string} base @param {string} mine @param {string} theirs
- */
-export function merge(base, mine, theirs) {
-  const lines = base.split('\n');
-  const [own, others] = [mine, theirs].map((text) => hunks(lines, text.split('\n')).flatMap(byLine));
-  let hasConflict = false;
-  const apart = others.filter((other) => {
-    const met = own.find(({ from, to }) => (from < other.to && other.from < to) || (from === other.from && to === other.to));
-    hasConflict ||= Boolean(met) && JSON.stringify(met) !== JSON.stringify(other);
-    return !met;
-  });
-  const parts = [];
-  let end = 0;
-  for (const hunk of [...own, ...apart].sort((a, b) => a.from - b.from || a.to - b.to)) {
-    parts.push(lines.slice(end, hunk.from), hunk.lines);
-    end = hunk.to;
-  }
-  return { text: [...parts, lines.slice(end)].flat().join('\n'), hasConflict };
 }

@@ -15,7 +15,7 @@ import { awaited, nameOf, refLink } from '../parts/pieces.js';
 import { variableDifference, variableFields, variableTable, variableValues } from '../parts/variables.js';
 import { openStack, ownFile, withPlan } from '../stack/change.js';
 import { stackDomains } from '../stack/domains.js';
-import { setVariable, stackVariables } from '../stack/variables.js';
+import { setVariable, stackVariables, unsetVariable } from '../stack/variables.js';
 import { editAction } from './edit.js';
 import { mono, note, section } from './frame.js';
 
@@ -82,26 +82,30 @@ export function appVariables(app) {
   if (!object || waits) return awaited(error);
   const containers = containersOf(object);
   const mayEdit = !open && may('patch', app);
-  return html`${open && stackVariables(open)}${containers.map((container) => {
+  // Without a Compose file, a stack's variables are those of its app. A sidecar is a service of its own in the file.
+  const service = open?.mayEdit && !open.stack.spec.version.app ? open : undefined;
+  return html`${containers.map((container, at) => {
+    /** @param {string} name @param {string} [value] */
+    const throughStack = (name, value) => (service && !at ? [setVariable(service, name, value), ...ownFile(service.stack) ? [unsetVariable(service, name)] : []] : []);
     const target = { app, object, container, reload };
     const written = (container.env ?? []).map(({ name, value = '', valueFrom }) => {
       if (valueFrom) return { name, source: sourceOf(app, valueFrom), actions: mayEdit ? [unsetOwn(target, name)] : [] };
       // What the workload has is not the whole value, so no form may start with it.
       if (maskedParts(value) !== value) return { name, source: mono(maskedParts(value)), actions: [] };
-      const throughStack = open?.mayEdit && ownFile(open.stack) && /^\w+$/.test(name) ? [setVariable(open, name, literal(value) ?? value)] : [];
-      return { name, value: literal(value) ?? value, actions: mayEdit ? [setOwn(target, name, value), unsetOwn(target, name)] : throughStack };
+      return { name, value: literal(value) ?? value, actions: mayEdit ? [setOwn(target, name, value), unsetOwn(target, name)] : throughStack(name, literal(value) ?? value) };
     });
     const source = html`<span class="quiet">from a variable, an env file or the Compose file</span>`;
-    const variables = [...written, ...(open ? hiddenNames(open, container) : []).map((name) => ({ name, source, actions: [] }))];
+    const variables = [...written, ...(open ? hiddenNames(open, container) : []).map((name) => ({ name, source, actions: throughStack(name) }))];
     const files = (container.envFrom ?? []).map((from) => (open && from.secretRef
       ? note(html`The values are stored in the Secret ${refLink({ kind: 'Secret', namespace: app.namespace, name: from.secretRef.name })},
         which only changes when you deploy.`)
       : html`<p>${sourceOf(app, from)}</p>`));
-    if (open && !variables.length && !files.length) return '';
-    const title = containers.length > 1 ? `Environment variables for ${container.name}` : open ? 'Set in the Compose file' : 'Environment variables';
+    const add = mayEdit ? setOwn(target) : service && !at && setVariable(service);
+    if (open && !add && !variables.length && !files.length) return '';
+    const title = containers.length > 1 ? `Environment variables for ${container.name}` : open ? `Environment variables for ${open.service}` : 'Environment variables';
     return section(title, html`${variables.length ? variableTable(`${app.id} ${container.name}`, variables) : files.length ? '' : note('No environment variables.')}${files}`,
-      mayEdit ? actionButton(setOwn(target)) : '');
-  })}`;
+      add ? actionButton(add) : '');
+  })}${open && stackVariables(open)}`;
 }
 
 /** @typedef {{app: App, object: KubeObject, reload: () => void}} Opened */

@@ -11,7 +11,7 @@ import { copy, iconButton } from './pieces.js';
 /** @import { View } from '../core/html.js' */
 /** @import { Action } from './dialog.js' */
 /** @import { Values } from './form.js' */
-/** `source` says where a variable without a value gets it. @typedef {{name: string, value?: string, source?: View, remark?: string, actions: Action[]}} Variable */
+/** `source` says where a variable without a value gets it. @typedef {{name: string, value?: string, source?: View, actions: Action[]}} Variable */
 
 const VARIABLES_MAX = 500;
 
@@ -22,8 +22,8 @@ export function variableTable(key, variables) {
     if (!shown.delete(name)) shown.add(name);
     redraw();
   };
-  return table(['Name', 'Value', ''], variables.slice(0, VARIABLES_MAX).map(({ name, value, source, remark, actions }) => [
-    html`<code>${cut(name, 200)}</code>${remark && html`<small>${remark}</small>`}`,
+  return table(['Name', 'Value', ''], variables.slice(0, VARIABLES_MAX).map(({ name, value, source, actions }) => [
+    html`<code>${cut(name, 200)}</code>`,
     value === undefined ? source : html`<code>${shown.has(name) || !value ? cut(value, 2000) : '••••••••'}</code>`,
     rowButtons(value === undefined ? '' : html`<button class="plain toggle" aria-label="Show ${name}" aria-pressed=${shown.has(name)}
       @click=${() => flip(name)}>Show</button>${iconButton('copy', `Copy ${name}`, () => copy(value))}`,
@@ -34,27 +34,16 @@ export function variableTable(key, variables) {
 /** @param {Values} values With `name` and `value`. @param {boolean} isNew @param {string} pattern Of names. */
 export const variableFields = (values, isNew, pattern) => html`
   ${isNew ? field('Name', values, 'name', { isRequired: true, isFirst: true, pattern, example: 'LOG_LEVEL' }) : ''}
-  ${field('Value', values, 'value', { isFirst: !isNew, type: values.hasLines ? 'lines' : 'text' })}`;
+  ${field('Value', values, 'value', { isFirst: !isNew, type: 'lines' })}`;
 
-/** @param {string} [name] @param {string} [value] @returns {Values} */
-export const variableValues = (name = '', value = '') => ({ name, value, hasLines: value.includes('\n') ? 'true' : '' });
+/** A field has only line feeds, so pass its text through `savedText`. @param {string} [name] @param {string} [value] @returns {Values} */
+export const variableValues = (name = '', value = '') => ({ name, value: value.replace(/\r\n?/g, '\n') });
 
 /** @param {Values} values @param {string | undefined} before */
 export const variableDifference = ({ name, value }, before) =>
   (name ? difference(before === undefined ? '' : `${name}=${before}`, `${name}=${value}`) : '');
 
-/** The variables of a text like `.env`, taken literally. @param {string} text */
-export function parseVariables(text = '') {
-  const lines = text.split('\n').map((line) => line.trim());
-  return Object.fromEntries(lines.flatMap((line, at) => {
-    if (!line || line.startsWith('#')) return [];
-    const [, name, value] = /^(?:export +)?([A-Za-z_]\w*) *= *(.*)$/.exec(line) ?? [];
-    if (!name) throw new Error(`Line ${at + 1} of the variables is not NAME=VALUE.`);
-    return [[name, /^(["'])(.*)\1$/.exec(value)?.[2] ?? value]];
-  }));
-}
-
-/** The names in such a text, even while it has mistakes. @param {string} text */
+/** The names in a text like `.env`, even while it has mistakes. @param {string} text */
 export const variableNames = (text = '') => [...new Set([...text.matchAll(/^ *(?:export +)?([A-Za-z_]\w*) *=/gm)].map((match) => match[1]))];
 
 /** Values do not belong in a shell's history. @param {string[]} names */

@@ -1,11 +1,11 @@
 // What the forms of a stack share: deploying a change, with its plan.
 
 import { may, stackRef } from '../api/kube.js';
-import { filesOf, stackOf } from '../api/stacks.js';
+import { editStack, filesOf, stackOf } from '../api/stacks.js';
 import { html } from '../core/html.js';
 import { propose } from './plan.js';
 
-/** @import { Stack, StackName, Version, WriteOptions } from '../api/stacks.js' */
+/** @import { Stack, StackEdit, StackName } from '../api/stacks.js' */
 /** @import { Action } from '../parts/dialog.js' */
 /**
  * A stack that is open, or that of an open app, whose name in the Compose file is then `service`.
@@ -20,37 +20,27 @@ export function openStack({ namespace, name }, service) {
 }
 
 /**
- * A form that shows the plan of its write. `inputs` are those of `propose`; `done` runs after the write, and says what has happened.
+ * A form that shows what its edit would do, and then makes it. `edit` is `false` while the form is incomplete, and `done` says what has happened.
  * @param {OpenStack} open
- * @param {Omit<Action, 'run'> & {write: (options: WriteOptions) => Promise<Stack>, inputs?: () => unknown, done?: () => string}} form
+ * @param {Omit<Action, 'run'> & {edit: () => StackEdit | false, done?: () => string, hasPlan?: boolean}} form
  * @returns {Action}
  */
-export function withPlan(open, { write, inputs, done, ...form }) {
-  /** @type {ReturnType<typeof propose>} */
-  let proposal;
+export function withPlan(open, { edit, done, hasPlan = true, ...form }) {
+  const proposal = () => {
+    const wanted = edit();
+    return propose((options) => editStack(open, wanted || {}, options), wanted && [open.namespace, open.name, wanted], hasPlan);
+  };
   return {
     ...form,
-    body() {
-      const fields = form.body?.();
-      proposal = propose(write, inputs ? inputs() : form.title);
-      return html`${fields}${proposal.view}`;
-    },
+    body: () => html`${form.body?.()}${proposal().view}`,
     async run() {
-      await proposal.run();
+      // The last key press may not have been drawn yet.
+      await proposal().run();
       open.reload();
       return done?.() ?? `${open.name} is being deployed`;
     },
   };
 }
 
-/** The Compose file that a form may change. A commit would undo that. @param {Stack} stack */
-export function ownFile({ spec: { version, git } }) {
-  const [path] = filesOf(version);
-  return path && !version.app && !git ? { path, text: version.files?.[path] ?? '' } : undefined;
-}
-
-/** Replaces a file, unless it is no longer what the user has seen. @param {Version} version @param {{path: string, text: string}} seen @param {string} text */
-export function replaceFile(version, seen, text) {
-  if (version.files?.[seen.path] !== seen.text) throw new Error(`Someone else just changed ${seen.path}. Cancel and try again.`);
-  version.files[seen.path] = text;
-}
+/** Whether a form may change the Compose file. A commit would undo that. @param {Stack} stack */
+export const ownFile = ({ spec: { version, git } }) => filesOf(version).length > 0 && !version.app && !git;

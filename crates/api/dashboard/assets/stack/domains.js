@@ -1,7 +1,7 @@
 // The domains of a stack, which it keeps beside its Compose file.
 
 import { stackRef } from '../api/kube.js';
-import { argumentOf, deployChange, outlineOf } from '../api/stacks.js';
+import { argumentOf, outlineOf } from '../api/stacks.js';
 import { quote } from '../core/format.js';
 import { html } from '../core/html.js';
 import { domainTable, hostField } from '../parts/domains.js';
@@ -15,15 +15,15 @@ import { withPlan } from './change.js';
 
 /** @param {OpenStack} open @param {Ref} [app] Only this app's. */
 export function stackDomains(open, app) {
-  const own = Object.entries(open.stack.spec.version.domains ?? {})
-    .filter(([, { service }]) => !open.service || service === open.service)
-    .map(([host, target]) => ({
-      host, target: `${open.name}_${target.service}:${target.port}`, remove: open.mayEdit ? remove(open, host) : undefined,
-    }));
+  const { version, git } = open.stack.spec;
+  const added = Object.entries(version.domains ?? {}).filter(([, { service }]) => !open.service || service === open.service)
+    .map(([host, { service, port }]) => [host, `${open.name}_${service}:${port}`]);
+  const given = new Set([...version.app?.hosts ?? [], ...git?.app?.hosts ?? []]);
+  const own = [...added, ...(open.service && open.service !== 'web' ? [] : [...given]).map((host) => [host, `${open.name}_web`])]
+    .map(([host, target]) => ({ host, target, remove: open.mayEdit ? remove(open, host) : undefined }));
   // The form starts with what this has found.
   outlineOf(open.stack);
-  return domainTable(app ?? stackRef(open), own, open.stack.spec.version.app ? 'From the --host option' : 'From the Compose file',
-    open.mayEdit ? add(open) : undefined);
+  return domainTable(app ?? stackRef(open), own, 'From the Compose file', open.mayEdit ? add(open) : undefined);
 }
 
 /** @param {OpenStack} open @returns {Action} */
@@ -45,10 +45,7 @@ function add(open) {
   return withPlan(open, {
     label: 'Add a domain', verb: 'Add and deploy', title: `Add a domain to ${open.name}`, body,
     command: () => `pontoon domain add --stack ${argumentOf(open)} ${quote(host() || 'HOST')} ${quote(`${values.service || 'SERVICE'}:${values.port || 'PORT'}`)}`,
-    inputs: () => Boolean(host() && values.service && values.port) && values,
-    write: (options) => deployChange(open, ({ version }) => {
-      version.domains = { ...version.domains, [host()]: { service: values.service, port: Number(values.port) } };
-    }, options),
+    edit: () => Boolean(host() && values.service && values.port) && { addDomain: { host: host(), target: { service: values.service, port: Number(values.port) } } },
   });
 }
 
@@ -56,5 +53,5 @@ function add(open) {
 const remove = (open, host) => withPlan(open, {
   label: 'Remove', verb: 'Remove and deploy', title: `Remove ${host}?`, isDangerous: true,
   command: () => `pontoon domain rm ${quote(host)} --stack ${argumentOf(open)}`,
-  write: (options) => deployChange(open, ({ version }) => delete version.domains?.[host], options),
+  edit: () => ({ removeDomain: host }),
 });

@@ -1,6 +1,6 @@
 // How a stack's services differ from its deployment, and the button that puts them back.
 
-import { argumentOf, changeStack, isUnderWay, lastGood, randomText } from '../api/stacks.js';
+import { argumentOf, isUnderWay } from '../api/stacks.js';
 import { html } from '../core/html.js';
 import { section } from '../detail/frame.js';
 import { actionButton } from '../parts/dialog.js';
@@ -32,12 +32,6 @@ function deployAgain(open, clauses) {
     body: () => html`<p>This reverts the changes below. To keep a change, add it to the Compose file instead.</p>${listOf(clauses)}
       ${goesBack ? html`<p>${mark('warning', `This rolls back to deployment ${current} and discards the changes in deployment ${latest}.`)}</p>` : ''}`,
     command: () => `pontoon stack reset ${argumentOf(open)}`,
-    async write(options) {
-      const good = await lastGood(open);
-      const back = good && { version: good.version, rollbackTo: good.number };
-      // An empty request for images keeps their digests.
-      const request = randomText();
-      return changeStack(open, (spec) => Object.assign(spec, { request, images: { request } }, back), { ...options, isExact: true });
-    },
+    edit: () => 'reset',
   });
 }

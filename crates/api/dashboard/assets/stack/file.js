@@ -1,17 +1,16 @@
-// The files of a stack. An edit is merged with what others have changed, checked, and shown before it is deployed.
+// The files of a stack. An edit is checked and shown before it is deployed.
 
-import { argumentOf, checkVersion, deployChange, filesOf, idOf } from '../api/stacks.js';
-import { merge } from '../core/diff.js';
+import { argumentOf, editStack, filesOf, idOf, randomText } from '../api/stacks.js';
 import { asError, keep, redraw } from '../core/frame.js';
 import { html } from '../core/html.js';
 import { go, linkWith } from '../core/route.js';
 import { scrolling } from '../detail/frame.js';
 import { beginEdit, highlighted } from '../detail/yaml.js';
 import { ask, isWritable } from '../parts/dialog.js';
-import { difference, discard, drafts, editor, savedText } from '../parts/editor.js';
+import { discard, drafts, editor, savedText } from '../parts/editor.js';
 import { mark } from '../parts/icons.js';
-import { choice, copy, empty, failure, iconButton } from '../parts/pieces.js';
-import { replaceFile, withPlan } from './change.js';
+import { caution, choice, copy, empty, failure, iconButton } from '../parts/pieces.js';
+import { withPlan } from './change.js';
 
 /** @import { Draft } from '../parts/editor.js' */
 /** @import { OpenStack } from './change.js' */
@@ -35,7 +34,7 @@ export function stackFile(open) {
     return html`<div class="toolbar">
         <button class="primary" ?disabled=${!isWritable() || draft.text === draft.base} @click=${() => review(open, path, draft)}>Check and save</button>
         <button @click=${() => discard(key)}>Discard</button>
-        ${text === draft.base ? '' : mark('pending', 'This changed while you were editing. Both changes will be merged.')}
+        ${text === draft.base ? '' : mark('warning', 'Someone else changed this file while you were editing.')}
       </div>${failure(draft.error)}${editor(path, draft)}`;
   }
   const choose = (/** @type {string} */ other) => {
@@ -52,20 +51,18 @@ export function stackFile(open) {
 
 /** @param {OpenStack} open @param {string} path @param {Draft} draft */
 async function review(open, path, draft) {
-  const { version, git } = open.stack.spec;
-  const seen = { path, text: version.files?.[path] ?? '' };
-  const { text, hasConflict } = merge(draft.base, savedText(draft), seen.text);
+  const seen = open.stack.spec.version.files?.[path] ?? '';
+  const edit = { replaceFile: { path, seen, text: savedText(draft) } };
+  const hasConflict = seen !== draft.base;
   try {
-    const { notices } = await checkVersion(open, { ...version, files: { ...version.files, [path]: text } });
-    const warnings = [
-      ...(hasConflict ? ['Someone else changed the same lines. Saving replaces their version with yours.'] : []),
-      ...(git ? ['The next commit replaces this change.'] : []), ...notices];
+    // A mistake in the text is shown beside the text.
+    await editStack(open, edit, { request: randomText() });
     draft.error = undefined;
     ask(withPlan(open, {
       label: 'Save and deploy', title: `Deploy ${open.name} with this change?`, isWide: true, isDangerous: hasConflict,
-      body: () => html`${warnings.map((warning) => html`<p>${mark('warning', warning)}</p>`)}${difference(seen.text, text)}`,
+      body: () => hasConflict ? caution('someone else changed this file while you were editing. Saving replaces their version with yours, as shown below') : '',
       command: () => `pontoon deploy --name ${argumentOf(open)}`,
-      write: (options) => deployChange(open, (spec) => replaceFile(spec.version, seen, text), options),
+      edit: () => edit,
       done() {
         discard(draftKey(open, path));
         go(linkWith({ tab: '' }));

@@ -1,7 +1,7 @@
 // What a stack may use besides its own objects, and what its newest commit waits for. A change of
 // grants is no deployment.
 
-import { argumentOf, changeStack, needsOf } from '../api/stacks.js';
+import { argumentOf, needsOf } from '../api/stacks.js';
 import { count, quote } from '../core/format.js';
 import { html } from '../core/html.js';
 import { note, rowButtons, section, table } from '../detail/frame.js';
@@ -10,6 +10,7 @@ import { difference } from '../parts/editor.js';
 import { beside, field, pick } from '../parts/form.js';
 import { mark } from '../parts/icons.js';
 import { none } from '../parts/pieces.js';
+import { withPlan } from './change.js';
 
 /** @import { Action } from '../parts/dialog.js' */
 /** @import { OpenStack } from './change.js' */
@@ -50,13 +51,6 @@ const risk = (grants) => (reachesNodes(grants)
 /** @param {OpenStack} open @param {string[]} grants */
 const grantCommand = (open, grants) => `pontoon stack grant ${argumentOf(open)} ${grants.map(quote).join(' ')}`;
 
-/** @param {OpenStack} open @param {(grants: string[]) => string[]} change */
-async function changeGrants(open, change) {
-  // An empty list must be written: without one, the stack keeps what it has.
-  await changeStack(open, (spec) => (spec.grants = [...new Set(change(spec.grants ?? []))]));
-  open.reload();
-}
-
 /** @param {OpenStack} open */
 export function stackGrants(open) {
   const grants = open.stack.spec.grants ?? [];
@@ -80,20 +74,21 @@ export function approval(open) {
 }
 
 /** It grants what the user has seen, even if a newer commit needs more. @param {OpenStack} open @param {string} commit @param {string[]} needs @returns {Action} */
-const approve = (open, commit, needs) => ({
-  label: 'Approve', title: `Approve commit ${commit} of ${open.name}?`, isDangerous: reachesNodes(needs),
+const approve = (open, commit, needs) => withPlan(open, {
+  hasPlan: false, label: 'Approve', title: `Approve commit ${commit} of ${open.name}?`, isDangerous: reachesNodes(needs),
   body: () => html`<p>This deploys the commit. Later commits keep these grants.</p>
     <ul class="names">${needs.map((need) => html`<li><code class="long">${need}</code></li>`)}</ul>${risk(needs)}`,
   command: () => grantCommand(open, needs),
-  run: () => changeGrants(open, (grants) => [...grants, ...needs]).then(() => `Approved commit ${commit}`),
+  edit: () => ({ grant: needs }),
+  done: () => `Approved commit ${commit}`,
 });
 
 /** @param {OpenStack} open @returns {Action} */
 function add(open) {
   const values = { kind: 'domain', value: '' };
   const grant = () => `${values.kind}=${values.value.trim() || 'VALUE'}`;
-  return {
-    label: 'Add a grant', verb: 'Add', title: `Add a grant to ${open.name}`,
+  return withPlan(open, {
+    hasPlan: false, label: 'Add a grant', verb: 'Add', title: `Add a grant to ${open.name}`,
     body() {
       const [meaning, example] = KINDS.get(values.kind) ?? [];
       return html`${beside(pick('Kind', values, 'kind', [...KINDS.keys()].map((kind) => [kind]), `${meaning}.`),
@@ -101,14 +96,16 @@ function add(open) {
         ${values.value && difference('', grant())}${risk([grant()])}`;
     },
     command: () => grantCommand(open, [grant()]),
-    run: () => changeGrants(open, (grants) => [...grants, grant()]).then(() => `Granted ${grant()}`),
-  };
+    edit: () => Boolean(values.value.trim()) && { grant: [grant()] },
+    done: () => `Granted ${grant()}`,
+  });
 }
 
 /** @param {OpenStack} open @param {string} grant @returns {Action} */
-const revoke = (open, grant) => ({
-  label: 'Remove', title: `Remove this grant from ${open.name}?`, isDangerous: true,
+const revoke = (open, grant) => withPlan(open, {
+  hasPlan: false, label: 'Remove', title: `Remove this grant from ${open.name}?`, isDangerous: true,
   body: () => html`${difference(grant, '')}${note('You can’t remove a grant that the current version needs.')}`,
   command: () => `pontoon stack revoke ${argumentOf(open)} ${quote(grant)}`,
-  run: () => changeGrants(open, (grants) => grants.filter((its) => its !== grant)).then(() => `Removed ${grant}`),
+  edit: () => ({ revoke: [grant] }),
+  done: () => `Removed ${grant}`,
 });

@@ -1,7 +1,7 @@
 // The newer images of a stack, and its schedule for automatic updates.
 
 import { requestJson } from '../api/http.js';
-import { argumentOf, changeStack, deployChange, idOf, randomText } from '../api/stacks.js';
+import { argumentOf, idOf } from '../api/stacks.js';
 import { date, quote } from '../core/format.js';
 import { load } from '../core/frame.js';
 import { html } from '../core/html.js';
@@ -69,25 +69,13 @@ function stateOf({ error, isOutdated, manualCommand }) {
 /** @param {OpenStack} open @param {CheckedImage[]} images @param {string} label @returns {Action} */
 function update(open, images, label) {
   const services = servicesOf(images);
-  const form = {
+  const isBuilt = images.some((image) => image.isBase);
+  return withPlan(open, {
     label, verb: 'Update', title: `Update ${services.join(', ')}?`,
+    body: () => (isBuilt ? html`<p>The newest commit is built again on the newer base images. Volumes get a snapshot before their service is updated.</p>` : ''),
     command: () => `pontoon updates apply ${services.map(quote).join(' ')} --stack ${argumentOf(open)}`,
-  };
-  if (!images.some((image) => image.isBase)) {
-    return withPlan(open, {
-      ...form, write: (options) => deployChange(open, (spec) => (spec.images = { request: spec.request, services }), options),
-    });
-  }
-  return {
-    ...form,
-    body: () => html`<p>The newest commit is built again on the newer base images. Volumes get a snapshot before their service is updated.</p>`,
-    async run() {
-      const request = randomText();
-      await changeStack(open, ({ git }) => git && Object.assign(git, { request, images: { request, services } }));
-      open.reload();
-      return `Building ${open.name}`;
-    },
-  };
+    edit: () => (isBuilt ? { rebuild: services } : { update: services }),
+  });
 }
 
 /** @param {OpenStack} open @param {CheckedImage[]} images */
@@ -118,28 +106,22 @@ function schedule(open, images) {
     ...(values.timeZone ? [` --time-zone ${quote(values.timeZone)}`] : []),
     ...Object.entries(chosen()).flatMap(([option, services]) => services.map((service) => ` --${option} ${quote(service)}`)),
   ].join('');
-  return {
-    label: present ? 'Change schedule' : 'Set a schedule', verb: 'Save', title: `Update ${open.name} automatically`,
+  return withPlan(open, {
+    hasPlan: false, label: present ? 'Change schedule' : 'Set a schedule', verb: 'Save', title: `Update ${open.name} automatically`,
     body: () => html`${beside(field('Schedule', values, 'schedule', { isRequired: true, isFirst: true, hint: 'In cron format.' }),
         field('Time zone', values, 'timeZone', { example: 'UTC' }))}
       <p>A failed update is rolled back. A service with data is only updated if you choose it, and its volumes get a snapshot first.</p>
       ${optional.map((service) => tick(`Also update ${service}`, ticked, service))}`,
     command: () => `pontoon updates schedule ${quote(values.schedule)}${options()} --stack ${argumentOf(open)}`,
-    async run() {
-      await changeStack(open, (spec) => (spec.updates = { schedule: values.schedule, timeZone: values.timeZone, ...chosen() }));
-      open.reload();
-      return `${open.name} is updated automatically`;
-    },
-  };
+    edit: () => ({ schedule: { schedule: values.schedule, timeZone: values.timeZone, ...chosen() } }),
+    done: () => `${open.name} is updated automatically`,
+  });
 }
 
 /** @param {OpenStack} open @returns {Action} */
-const turnOff = (open) => ({
-  label: 'Turn off', title: `Turn off automatic updates for ${open.name}?`,
+const turnOff = (open) => withPlan(open, {
+  hasPlan: false, label: 'Turn off', title: `Turn off automatic updates for ${open.name}?`,
   command: () => `pontoon updates schedule --off --stack ${argumentOf(open)}`,
-  async run() {
-    await changeStack(open, (spec) => delete spec.updates);
-    open.reload();
-    return 'Automatic updates are off';
-  },
+  edit: () => ({ schedule: null }),
+  done: () => 'Automatic updates are off',
 });

@@ -175,7 +175,7 @@ pub(super) fn check_used(
     ))
 }
 
-fn is_unused(stack: &StackName, version: &StackVersion, name: &str) -> bool {
+pub(crate) fn is_unused(stack: &StackName, version: &StackVersion, name: &str) -> bool {
     // What only builds use is in no service.
     let forms = [format!("${name}"), format!("${{{name}")];
     let is_written =

@@ -5,6 +5,7 @@ mod chosen;
 pub(super) mod client;
 mod data;
 pub(super) mod domain;
+mod edit;
 pub(super) mod env;
 pub(super) mod grants;
 mod implied;
@@ -22,12 +23,14 @@ pub(super) mod written;
 
 use anyhow::{Context, bail, ensure};
 use pontoon_model::stack::{DeploymentPhase, StackName};
+use pontoon_stack_edits::{EditContext, EditError, StackEdit};
 use pontoon_stack_types::plan::ANNOTATION_EXACT;
 use pontoon_stack_types::rollback::{has_only_lasting_changes, rollback_target};
-use pontoon_stack_types::{ImageRequest, Stack, StackDeployment, StackSpec, StackVersion};
+use pontoon_stack_types::{Stack, StackDeployment, StackSpec};
 use serde_json::json;
 
 use self::client::{StackClient, new_request};
+use self::edit::{apply_edit, deploy_edit, note_warnings};
 use self::plan::{Deployer, accept};
 use self::written::Written;
 use super::deploy::git::NextCommit;
@@ -188,60 +191,29 @@ async fn reset(deployer: Deployer<'_>) -> anyhow::Result<()> {
     if current.spec.version != stack.spec.version {
         output::note(&format!("discarding the changes from deployment {}", stack.status.latest));
     }
-    go_back(deployer, &current, true).await
+    deploy_edit(deployer, &StackEdit::Reset).await
 }
 
-/// Unless the rollback is exact, the manager adds the stack's domains and variables.
-async fn go_back(
-    deployer: Deployer<'_>,
-    target: &StackDeployment,
-    is_exact: bool,
-) -> anyhow::Result<()> {
-    let restore = |stack: &mut Stack| {
-        set_rollback(stack, target, is_exact);
-        Ok(())
-    };
-    deploy_change(deployer, restore).await
-}
-
-fn set_rollback(
-    Stack { metadata, spec, .. }: &mut Stack,
-    target: &StackDeployment,
-    is_exact: bool,
-) {
-    (spec.version, spec.rollback_to) = (target.spec.version.clone(), Some(target.spec.number));
-    let exact = is_exact.then(|| (ANNOTATION_EXACT.to_owned(), "true".to_owned()));
-    metadata.annotations.get_or_insert_default().extend(exact);
-}
-
-/// Stops or starts the version that has last succeeded. A start is like any deployment, since a
-/// commit may have brought a migration meanwhile.
 async fn set_stopped(deployer: Deployer<'_>, is_stopped: bool) -> anyhow::Result<()> {
-    let (client, name) = (deployer.client, deployer.client.name);
-    let stack = client.get().await?;
-    ensure!(stack.spec.version.is_deployable(), "{name} has never been built");
-    let current = client.deployment(stack.status.current).await?.map(|current| current.spec);
-
-    let is_running = current.as_ref().is_some_and(|current| !current.version.stopped);
-    if is_running && !is_stopped && !stack.spec.version.stopped {
-        let result = json!({"namespace": client.namespace, "stack": name});
-        return output::print_result(deployer.output, &result, &format!("{name} is not stopped"));
+    let client = deployer.client;
+    let name = client.name;
+    let edit = if is_stopped { StackEdit::Stop } else { StackEdit::Start };
+    let mut stack = client.get().await?;
+    let history = client.history().await?;
+    match edit.apply(&mut stack, EditContext { request: "", history: &history }) {
+        Err(EditError::NotStopped) => {
+            let result = json!({"namespace": client.namespace, "stack": name});
+            let text = format!("{name} is not stopped");
+            return output::print_result(deployer.output, &result, &text);
+        }
+        checked => checked?,
     }
 
     if is_stopped {
         deployer
             .confirm(format!("This stops all replicas of the stack {}.", client.id().argument()))?;
     }
-
-    let set = |Stack { spec, .. }: &mut Stack| {
-        if let Some(current) = current.as_ref().filter(|it| is_stopped && it.version.has_source()) {
-            spec.version = current.version.inheriting(&spec.version);
-            spec.rollback_to = Some(current.number);
-        }
-        spec.version.stopped = is_stopped;
-        Ok(())
-    };
-    deploy_change(deployer, set).await
+    deploy_edit(deployer, &edit).await
 }
 
 /// Changes a stack that exists.
@@ -256,36 +228,13 @@ async fn change(
     client.change(existing).await
 }
 
-/// Changes a stack's version, and waits for its deployment. Services keep their digests, unless the
-/// edit says otherwise.
-async fn deploy_change(
+/// Waits for the deployment of an edit, and then runs the site check for `domain`, if there is one.
+async fn wait_for_edit(
     deployer: Deployer<'_>,
-    edit: impl Fn(&mut Stack) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    deploy_change_and_check(deployer, edit, None).await
-}
-
-/// Like [`deploy_change`], and then runs the site check for `domain`, if there is one.
-async fn deploy_change_and_check(
-    deployer: Deployer<'_>,
-    edit: impl Fn(&mut Stack) -> anyhow::Result<()>,
+    written: Written,
     domain: Option<&str>,
 ) -> anyhow::Result<()> {
-    let (Deployer { client, output, .. }, request) = (deployer, new_request());
-    let requested = |stack: &mut Stack| {
-        ensure!(stack.metadata.uid.is_some(), client.not_found());
-        (stack.spec.request, stack.spec.rollback_to) = (request.clone(), None);
-        stack.spec.images = Some(ImageRequest::keep(&request));
-        edit(stack)?;
-
-        let spec = &mut stack.spec;
-        if let Some(git) = spec.git.as_mut().filter(|_| !spec.version.has_source()) {
-            git.request.clone_from(&request);
-        }
-        Ok(())
-    };
-
-    let Some(written) = deployer.submit(requested).await? else { return Ok(()) };
+    let Deployer { client, output, .. } = deployer;
     let StackSpec { version, git, .. } = &written.stack.spec;
     let is_commit = !version.has_source() && (git.is_some() || !version.has_only_databases());
     let result = match (domain, is_commit) {
@@ -345,19 +294,20 @@ async fn redeploy(deployer: Deployer<'_>) -> anyhow::Result<()> {
     let client = deployer.client;
     let present = &client.find_whole().await?.with_context(|| client.not_found())?;
     let Some(git) = &present.known.spec.git else {
-        let resolve = |Stack { spec, .. }: &mut Stack| {
-            spec.images = Some(ImageRequest::resolve_all(&spec.request));
-            Ok(())
-        };
-        return deploy_change(deployer, resolve).await;
+        return deploy_edit(deployer, &StackEdit::Redeploy).await;
     };
 
     let commit = NextCommit { deployer, present, git, credentials: &[].into() };
     let Some(accepted) = commit.review(|_| {}).await? else { return Ok(()) };
+    let request = new_request();
     let again = |stack: &mut Stack| {
-        let git =
-            stack.spec.git.as_mut().context("the stack no longer deploys from a Git branch")?;
-        git.request = new_request();
+        ensure!(stack.spec.git.is_some(), EditError::NoBranch);
+        apply_edit(
+            client,
+            &StackEdit::Redeploy,
+            stack,
+            EditContext { request: &request, history: &[] },
+        )?;
         accept(stack, &accepted);
         Ok(())
     };
@@ -410,39 +360,14 @@ pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyh
         ""
     };
     output::note(&format!("rolling back to deployment {number}{until}"));
-    note_reverted(&stack.spec.version, &target.spec.version);
+    let edit = StackEdit::RollBack { to: number, exact: options.exact };
+    note_warnings(&edit, &stack.spec.version, &history);
 
     let deployer = Deployer::new(client, options.plan, global.output).implied(is_implied);
     if let Some(migration) = migration {
         return data::roll_back(deployer, &history, target, &migration, options.exact).await;
     }
-    let result = go_back(deployer, target, options.exact).await;
+    let result = deploy_edit(deployer, &edit).await;
     data::offer(client, &history, number);
     result
-}
-
-/// Warns of what later deployments would have kept, and what goes back because it chooses the
-/// version, as a variable `TAG` does.
-fn note_reverted(present: &StackVersion, target: &StackVersion) {
-    for (name, value) in &present.environment {
-        if target.environment.get(name) != Some(value) && !present.variables.contains_key(name) {
-            output::note(&format!(
-                "warning: {name} is also rolled back, because it was set from a shell variable. \
-                 Use `pontoon env set` for values that you want to keep after a rollback"
-            ));
-        }
-    }
-
-    for (option, present, target) in [
-        ("--file", &present.compose_files, &target.compose_files),
-        ("--env-file", &present.env_files, &target.env_files),
-        ("--profile", &present.profiles, &target.profiles),
-    ] {
-        if present != target {
-            output::note(&format!(
-                "warning: {option} is also rolled back to its earlier value. To change it, pass \
-                 {option} on your next deploy"
-            ));
-        }
-    }
 }

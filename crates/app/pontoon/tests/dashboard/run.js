@@ -13,6 +13,7 @@ import { powerOn } from './cluster.js';
 import { aCertificateSaysWhyItIsNotReady } from './custom.js';
 import { aDatabaseIsAddedAndRemoved } from './databases.js';
 import * as editing from './editing.js';
+import { aStackGetsExactlyTheReviewedEdit } from './edits.js';
 import * as failures from './failures.js';
 import * as jobs from './jobs.js';
 import * as logs from './logs.js';
@@ -34,7 +35,6 @@ const [MAIN, OTHER] = [true, false];
  * @type {[(page: import('playwright-core').Page) => Promise<void>, boolean][]}
  */
 const JOURNEYS = [
-  [stacks.formsChangeOneLineOfAFile, MAIN],
   [problems.aLinkSignsInOnce, MAIN],
   [problems.onePressRunsHello, MAIN],
   [problems.aPendingPodHasEachNodesReason, MAIN],
@@ -70,6 +70,7 @@ const JOURNEYS = [
   [notifications.aChannelIsTestedAndAProblemSilenced, MAIN],
   [stacks.aTemplateGetsItsPassword, MAIN],
   [stacks.aDestructiveChangeNeedsConsent, MAIN],
+  [aStackGetsExactlyTheReviewedEdit, MAIN],
   [aFailedDeploymentIsExplainedAndLeftBehind, MAIN],
   [aDatabaseIsAddedAndRemoved, MAIN],
   [stacks.aTeamDeploysInItsNamespace, MAIN],

@@ -6,31 +6,10 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { buffer } from 'node:stream/consumers';
 
-import { usesVariable, withImage, withoutVariable, withVariable } from '../../../../api/dashboard/assets/stack/compose-text.js';
 import { audit, button, confirm, details, plan, rows, sees, signedIn, statusOf, tab, visit } from './browser.js';
 import { apply, get, kubectl, pontoon, serve, SHARED, until } from './cluster.js';
 
 /** @import { Page } from 'playwright-core' */
-
-export async function formsChangeOneLineOfAFile() {
-  const file = (/** @type {string[]} */ ...lines) => `services:\n  db:\n    image: a # old\n  web:\n${lines.map((line) => `    ${line}\n`).join('')}volumes:\n  web:\n`;
-  /** The lines of `web` before and after it gets the variable A. @type {[string[], string[] | undefined][]} */
-  const cases = [
-    [['image: b'], ['image: b', 'environment:', '  A: ${A}']],
-    [['environment:', '  B: 1', 'image: b'], ['environment:', '  B: 1', '  A: ${A}', 'image: b']],
-    [['environment:', '  A: |', '    long', '  B: 1'], ['environment:', '  A: ${A}', '  B: 1']],
-    [['environment:', '- A=1', '- AB=2', 'image: b'], ['environment:', '- A=${A}', '- AB=2', 'image: b']],
-    [['environment: {B: 1}'], undefined],
-    [['environment: &shared', '  B: 1'], undefined],
-    [['<<: *common'], undefined],
-  ];
-  for (const [before, after] of cases) assert.equal(withVariable(file(...before), 'web', 'A'), after && file(...after));
-  for (const [before, after = []] of cases.slice(0, 2)) assert.equal(withoutVariable(file(...after), 'A'), file(...before));
-  assert.equal(withImage(file('image: b'), 'web', 'c:1'), file('image: c:1'));
-  assert.equal(withImage(file('image: b'), 'web', '1: $x'), file('image: "1: $$x"'));
-  assert.equal(withImage(file('build: .', 'image: b'), 'web', 'c'), undefined);
-  assert.deepEqual(['x: ${A:-1}', 'x: $A', '  - A', 'x: $$A', 'x: ${AB}', 'A: 1'].map((text) => usesVariable(text, 'A')), [true, true, true, false, false, false]);
-}
 
 /** @param {Page} page @param {Record<string, string>} texts */
 async function fillDialog(page, texts) {

@@ -52,6 +52,7 @@ fn the_client_uses_only_the_model_and_small_libraries() {
         "database-engines",
         "model",
         "replication",
+        "stack-edits",
         "stack-types",
     ];
 

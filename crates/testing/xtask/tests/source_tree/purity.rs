@@ -14,6 +14,7 @@ const PURE_CRATES: [&str; 19] = [
     "recipe",
     "model",
     "stack-types",
+    "stack-edits",
     "backup-types",
     "database-engines",
     "rbac",

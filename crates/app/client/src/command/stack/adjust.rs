@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::anyhow;
 use pontoon_model::stack::DeploymentPhase;
+use pontoon_stack_edits::StackEdit;
+use pontoon_stack_types::failure::pending_settings;
 use pontoon_stack_types::plan::{DeploymentPlan, DestructiveChange};
 use pontoon_stack_types::{
     ANNOTATION_ADJUST, Adjustment, LimitOptions, Resize, Stack, StackControls,
@@ -13,7 +15,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::chosen::ChosenStack;
-use super::deploy_change;
+use super::edit::submit_edit;
+use super::wait_for_edit;
 use crate::cli::{
     Global, MaintenanceCommand, PlanOptions, RestartOptions, ScaleOptions, StackAction,
 };
@@ -187,15 +190,18 @@ async fn submit(
     plan: PlanOptions,
     adjustment: Adjustment,
 ) -> anyhow::Result<()> {
-    let request = |stack: &mut Stack| {
-        let annotations = stack.metadata.annotations.get_or_insert_default();
-        annotations.insert(ANNOTATION_ADJUST.to_owned(), json!(adjustment).to_string());
-        Ok(())
-    };
     let deployer = chosen.deployer(plan);
-    let destructive_changes = Vec::from_iter(discarded_settings(chosen).await?);
-    deployer.consent(&DeploymentPlan { destructive_changes, ..DeploymentPlan::default() })?;
-    deploy_change(deployer, request).await
+    let discarded = discarded_settings(chosen).await?;
+    // A manager of 0.6.0 doesn't put that in its plan.
+    let amend = |plan: &mut DeploymentPlan| {
+        let changes = &mut plan.destructive_changes;
+        let missing = discarded.filter(|own| changes.iter().all(|other| other.id != own.id));
+        changes.extend(missing);
+    };
+    let Some(written) = submit_edit(deployer, &StackEdit::Adjust(adjustment), amend).await? else {
+        return Ok(());
+    };
+    wait_for_edit(deployer, written, None).await
 }
 
 /// An adjustment replaces a failed version, which may have the only copy of a new password.
@@ -208,14 +214,7 @@ async fn discarded_settings(chosen: &ChosenStack) -> anyhow::Result<Option<Destr
         return Ok(None);
     }
 
-    let running = chosen.running().await?;
-    let variables = spec
-        .version
-        .variables
-        .iter()
-        .filter(|(name, value)| running.variables.get(*name) != Some(value));
-    let domains = spec.version.domains.keys().filter(|host| !running.domains.contains_key(*host));
-    let names = Vec::from_iter(variables.map(|(name, _)| name).chain(domains).cloned()).join(", ");
+    let names = pending_settings(&spec.version, &chosen.running().await?).join(", ");
     let message = format!(
         "deployment {} didn't succeed; this command discards the pending changes to {names}",
         status.latest

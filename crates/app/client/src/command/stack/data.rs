@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, bail, ensure};
 use pontoon_admin_types::data::restores::SnapshotCheck;
 use pontoon_model::stack::DeploymentPhase;
+use pontoon_stack_edits::set_rollback;
 use pontoon_stack_types::plan::{
     DeploymentPlan, DestructiveChange, PlannedAction, PlannedChange, PlannedKind,
 };
@@ -19,7 +20,7 @@ use serde_json::json;
 
 use super::client::{StackClient, new_request};
 use super::plan::Deployer;
-use super::{set_rollback, wait};
+use super::wait;
 use crate::command::volume::choice::ChosenVolume;
 use crate::output;
 

@@ -5,13 +5,14 @@ mod list;
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
+use pontoon_stack_edits::StackEdit;
+use pontoon_stack_types::DomainTarget;
 use pontoon_stack_types::requests::ServiceOutline;
-use pontoon_stack_types::{DomainTarget, Stack, StackSpec};
 
 use super::chosen::ChosenStack;
-use super::deploy_change_and_check;
-use super::plan::Deployer;
+use super::edit::{deploy_edit, submit_edit};
+use super::wait_for_edit;
 use crate::cli::{DomainCommand, Global, StackAction};
 
 pub(in crate::command) async fn run(
@@ -39,11 +40,14 @@ pub(in crate::command) async fn run(
                     )
                 })?,
             };
-            set(chosen.deployer(plan), &host, Some(&target), !no_site_check).await
+            let deployer = chosen.deployer(plan);
+            let edit = StackEdit::AddDomain { host: host.clone(), target };
+            let Some(written) = submit_edit(deployer, &edit, |_| {}).await? else { return Ok(()) };
+            wait_for_edit(deployer, written, (!no_site_check).then_some(host.as_str())).await
         }
         DomainCommand::Rm { host, plan } => {
             let chosen = ChosenStack::find(global, choice).await?;
-            set(chosen.deployer(plan), &host, None, false).await
+            deploy_edit(chosen.deployer(plan), &StackEdit::RemoveDomain(host)).await
         }
     }
 }
@@ -63,60 +67,4 @@ fn default_target(services: &[ServiceOutline]) -> Option<DomainTarget> {
     }
     let (service, port) = targets.pop_first().filter(|_| targets.is_empty())?;
     Some(DomainTarget { service: service.clone(), port })
-}
-
-/// Removes a domain that came from `--host`, if the app has another one. Returns whether it did.
-fn remove_host_option(spec: &mut StackSpec, host: &str) -> bool {
-    let version = &mut spec.version;
-    let Some(app) = &mut version.app else { return false };
-    let mut hosts = app.hosts.clone();
-    hosts.retain(|other| other != host);
-    if hosts.len() == app.hosts.len() {
-        return false;
-    }
-
-    // Without a host, the app would be published on a port, so an added domain takes its place.
-    if hosts.is_empty() {
-        let exposed = version.builds.values().flat_map(|build| build.ports.iter().copied());
-        let port = app.port.or(exposed.filter(|port| *port != 443).min());
-        let mut domains = version.domains.iter();
-        let next = domains.find(|(other, target)| *other != host && Some(target.port) == port);
-        let Some(next) = next.map(|(other, _)| other.clone()) else { return false };
-        version.domains.remove(&next);
-        hosts.push(next);
-    }
-    if let Some(of_commits) = spec.git.as_mut().and_then(|git| git.app.as_mut()) {
-        of_commits.hosts.clone_from(&hosts);
-    }
-    app.hosts = hosts;
-    true
-}
-
-/// Adds a domain, or removes it if there is no target.
-async fn set(
-    deployer: Deployer<'_>,
-    host: &str,
-    target: Option<&DomainTarget>,
-    checks_site: bool,
-) -> anyhow::Result<()> {
-    let set = |stack: &mut Stack| {
-        if target.is_none() && remove_host_option(&mut stack.spec, host) {
-            stack.spec.version.domains.remove(host);
-            return Ok(());
-        }
-        let version = &mut stack.spec.version;
-        let before = version.domains.remove(host);
-        let advice = match version.app {
-            Some(_) => "to remove the app's only domain, add another one first",
-            None => "if the domain comes from your Compose file, remove it from that file",
-        };
-        ensure!(
-            before.is_some() || target.is_some(),
-            "{host} was not added to {} as a domain; {advice}",
-            deployer.client.name
-        );
-        version.domains.extend(target.map(|target| (host.to_owned(), target.clone())));
-        Ok(())
-    };
-    deploy_change_and_check(deployer, set, checks_site.then_some(host)).await
 }

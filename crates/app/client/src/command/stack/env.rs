@@ -6,15 +6,18 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use k8s_openapi::ByteString;
+use pontoon_stack_edits::StackEdit;
+use pontoon_stack_types::VERSION_BYTES_MAX;
+use pontoon_stack_types::failure::resume_running;
 use pontoon_stack_types::requests::{EnvFileOrder, UnusedVariablesOrder};
-use pontoon_stack_types::{Stack, StackVersion, VERSION_BYTES_MAX};
 use serde::Serialize;
 use serde_json::json;
 
 use super::chosen::ChosenStack;
 use super::client::StackClient;
+use super::edit::{deploy_edit, note_warnings};
 use super::plan::Deployer;
-use super::{deploy_change, retained};
+use super::retained;
 use crate::cli::{EnvCommand, Global, OutputFormat, StackAction};
 use crate::command::project::SharedFiles;
 use crate::output::{self, Stdout, TextTable, UsageError};
@@ -34,7 +37,12 @@ pub(in crate::command) async fn run(
     if let Some(EnvCommand::List { show_values, removed: true, .. }) = options.command {
         return retained::list(global, options.choice, show_values).await;
     }
-    let chosen = ChosenStack::find(global, options.choice).await?;
+    let mut chosen = ChosenStack::find(global, options.choice).await?;
+    if chosen.stack.status.latest != chosen.stack.status.current {
+        // A change starts from the version that runs, so that is also what a list shows.
+        let history = chosen.client().history().await?;
+        resume_running(&mut chosen.stack.spec, &history);
+    }
     match options.command.unwrap_or(EnvCommand::List {
         name: None,
         show_values: false,
@@ -43,7 +51,9 @@ pub(in crate::command) async fn run(
         EnvCommand::List { name: Some(name), .. } => print_value(&chosen, &name),
         EnvCommand::List { show_values, .. } => list(&chosen, show_values),
         EnvCommand::Set { variables, plan } => set(chosen.deployer(plan), &variables).await,
-        EnvCommand::Unset { names, plan } => unset(chosen.deployer(plan), &names).await,
+        EnvCommand::Unset { names, plan } => {
+            deploy_variables(chosen.deployer(plan), &StackEdit::UnsetVariables(names)).await
+        }
         EnvCommand::Import { file, plan } => {
             let piped = (!io::stdin().is_terminal()).then(|| "-".into());
             let usage = || UsageError("name a file, or pipe the variables in".to_owned());
@@ -138,63 +148,12 @@ async fn read_file(client: StackClient<'_>, path: &Path) -> anyhow::Result<Vec<(
 
 async fn set(deployer: Deployer<'_>, variables: &[(String, String)]) -> anyhow::Result<()> {
     note_unused(deployer.client, variables.iter().map(|(name, _)| name)).await?;
-    if let Some((_, port)) = variables.iter().rfind(|(name, _)| name == "PORT")
-        && let Some(warning) = port_warning(&deployer.client.get().await?.spec.version, port)
-    {
-        output::note(&warning);
-    }
-    let set = |stack: &mut Stack| {
-        stack.spec.version.variables.extend(variables.iter().cloned());
-        Ok(())
-    };
-    deploy_variables(deployer, set).await
+    deploy_variables(deployer, &StackEdit::SetVariables(variables.iter().cloned().collect())).await
 }
 
-/// Warns if `PORT` would move an app without a Compose file away from the port that gets its
-/// requests. Following `PORT` instead would break the apps that ignore it.
-fn port_warning(version: &StackVersion, value: &str) -> Option<String> {
-    let wanted: u16 = value.parse().ok()?;
-    let exposed = version.builds.values().flat_map(|built| built.ports.iter().copied());
-    let port = version.app.as_ref()?.port.or(exposed.filter(|port| *port != 443).min())?;
-    (port != wanted).then(|| {
-        format!(
-            "warning: Pontoon still sends requests to port {port}, so this deploy will fail if your \
-             app listens on PORT={wanted}. To change the port, run `pontoon deploy --port {wanted}`"
-        )
-    })
-}
-
-async fn unset(deployer: Deployer<'_>, names: &[String]) -> anyhow::Result<()> {
-    let argument = deployer.client.argument();
-    let unset = |stack: &mut Stack| {
-        let version = &mut stack.spec.version;
-        for name in names {
-            let was_set = version.variables.remove(name).is_some();
-            ensure!(
-                was_set || !version.environment.contains_key(name),
-                "can't unset {name}, because an earlier deploy read it from the shell. To clear \
-                 all saved shell variables, run `pontoon deploy --reset shell`"
-            );
-            ensure!(was_set, "variable {name} not found; see `pontoon env ls --stack {argument}`");
-        }
-        Ok(())
-    };
-    deploy_variables(deployer, unset).await
-}
-
-/// Deploys other variables with the same images, and says if a build has read the old values.
-async fn deploy_variables(
-    deployer: Deployer<'_>,
-    edit: impl Fn(&mut Stack) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let builds = deployer.client.get().await?.spec.version.builds;
-    if builds.values().any(|built| !built.recipe.is_empty()) {
-        output::note(
-            "note: this command doesn't rebuild your app. Build-time variables, such as VITE_* \
-             and NEXT_PUBLIC_*, only change with the next `pontoon deploy` or commit",
-        );
-    }
-    deploy_change(deployer, edit).await
+async fn deploy_variables(deployer: Deployer<'_>, edit: &StackEdit) -> anyhow::Result<()> {
+    note_warnings(edit, &deployer.client.get().await?.spec.version, &[]);
+    deploy_edit(deployer, edit).await
 }
 
 /// Warns of variables that the stack's files do not use.
@@ -213,26 +172,4 @@ async fn note_unused(
         ));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use pontoon_stack_types::{AppSettings, ServiceImage};
-
-    use super::*;
-
-    #[test]
-    fn another_port_gets_a_warning() {
-        let built = ServiceImage { ports: vec![8000], ..ServiceImage::default() };
-        let builds = [("web".to_owned(), built)].into();
-        let mut version = StackVersion { builds, ..StackVersion::default() };
-        assert_eq!(port_warning(&version, "5000"), None, "a Compose file has its own ports");
-
-        version.app = Some(AppSettings::default());
-        assert!(port_warning(&version, "5000").unwrap().contains("`pontoon deploy --port 5000`"));
-        assert_eq!(port_warning(&version, "8000"), None);
-
-        version.app = Some(AppSettings { port: Some(5000), ..AppSettings::default() });
-        assert_eq!(port_warning(&version, "5000"), None);
-    }
 }

@@ -1,23 +1,19 @@
 //! `pontoon stack grant` and `revoke`.
 
-use anyhow::ensure;
 use pontoon_model::grant::{self, Grant};
-use pontoon_stack_types::{Stack, StackSpec};
+use pontoon_stack_edits::StackEdit;
+pub(in crate::command) use pontoon_stack_edits::add_grants as add;
+use pontoon_stack_types::Stack;
 use serde_json::json;
 
 use super::client::StackClient;
-use super::{change, wait};
+use super::edit::write_edit;
+use super::wait;
 use crate::cli::OutputFormat;
 use crate::output;
 
-/// Adds the grants that a stack does not have yet.
-pub(in crate::command) fn add(spec: &mut StackSpec, grants: &[Grant]) {
-    let new = Vec::from_iter(
-        grants.iter().filter(|grant| !spec.granted().contains(grant)).map(Grant::to_string),
-    );
-    if !new.is_empty() {
-        spec.grants.get_or_insert_default().extend(new);
-    }
+fn texts(grants: &[Grant]) -> Vec<String> {
+    grants.iter().map(Grant::to_string).collect()
 }
 
 /// If that is all that a commit waits for, this also waits for its deployment.
@@ -26,11 +22,7 @@ pub(super) async fn give(
     grants: &[Grant],
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let give = |spec: &mut StackSpec| {
-        add(spec, grants);
-        Ok(())
-    };
-    let stack = change(client, give).await?;
+    let stack = write_edit(client, &StackEdit::Grant(texts(grants))).await?;
 
     let awaited = grant::parse_all(stack.status.git.iter().flat_map(|git| &git.needs));
     let missing = grant::missing(&awaited, &stack.spec.granted());
@@ -51,19 +43,7 @@ pub(super) async fn revoke(
     grants: &[Grant],
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let revoke = |spec: &mut StackSpec| {
-        for grant in grants {
-            let stack = client.argument();
-            ensure!(
-                spec.granted().contains(grant),
-                "{} does not have the permission {grant}; see `pontoon stack show {stack}`",
-                client.name
-            );
-            spec.grants.get_or_insert_default().retain(|text| *text != grant.to_string());
-        }
-        Ok(())
-    };
-    print(client, &change(client, revoke).await?, output)
+    print(client, &write_edit(client, &StackEdit::Revoke(texts(grants))).await?, output)
 }
 
 fn print(client: StackClient<'_>, stack: &Stack, output: OutputFormat) -> anyhow::Result<()> {

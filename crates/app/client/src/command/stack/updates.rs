@@ -4,18 +4,18 @@ mod schedule;
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use pontoon_model::stack::StackName;
-use pontoon_stack_types::{
-    CheckedImage, ImageRequest, Stack, StackSpec, UPDATES_LIST, UpdateReport,
-};
+use pontoon_stack_edits::StackEdit;
+use pontoon_stack_types::{CheckedImage, UPDATES_LIST, UpdateReport};
 use serde_json::json;
 
 use super::chosen::ChosenStack;
-use super::client::{API, StackClient, new_request};
+use super::client::{API, StackClient};
+use super::edit::{deploy_edit, write_edit};
 use super::plan::Deployer;
-use super::{change, deploy_change, wait};
+use super::wait;
 use crate::cli::{
     ApplyUpdates, Global, NamespaceOptions, OutputFormat, StackAction, StackChoice, UpdatesCommand,
 };
@@ -213,7 +213,7 @@ async fn apply(
         ensure!(report.obstacle.is_empty(), "can't update {name}: {}", report.obstacle);
         match ready.iter().any(|image| image.is_base) {
             true => rebuild(deployer, services).await?,
-            false => update(deployer, &services).await?,
+            false => deploy_edit(deployer, &StackEdit::Update(services)).await?,
         }
     } else if manual.is_empty() && checked.is_ok() {
         let result = json!({"namespace": report.namespace, "stack": name, "deployment": null});
@@ -229,14 +229,6 @@ async fn apply(
     checked
 }
 
-async fn update(deployer: Deployer<'_>, services: &BTreeSet<String>) -> anyhow::Result<()> {
-    let request = |Stack { spec, .. }: &mut Stack| {
-        spec.images = Some(ImageRequest::update(&spec.request, services.clone()));
-        Ok(())
-    };
-    deploy_change(deployer, request).await
-}
-
 /// Has the leader build the stack's commit again, on the newest base images.
 async fn rebuild(deployer: Deployer<'_>, services: BTreeSet<String>) -> anyhow::Result<()> {
     let Deployer { client, options, output, .. } = deployer;
@@ -248,13 +240,8 @@ async fn rebuild(deployer: Deployer<'_>, services: BTreeSet<String>) -> anyhow::
         return output::print_result(output, &result, &text);
     }
 
-    let request = |spec: &mut StackSpec| {
-        let git = spec.git.as_mut().context("the stack no longer deploys from a Git branch")?;
-        git.request = new_request();
-        git.images = Some(ImageRequest::update(&git.request, services.clone()));
-        Ok(())
-    };
-    wait::for_commit(client, &change(client, request).await?, output).await
+    let stack = write_edit(client, &StackEdit::Rebuild(services)).await?;
+    wait::for_commit(client, &stack, output).await
 }
 
 #[cfg(test)]

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
-use pontoon_stack_types::{CheckedImage, StackSpec, UpdateReport, UpdateSchedule};
+use pontoon_stack_edits::StackEdit;
+use pontoon_stack_types::{CheckedImage, UpdateReport, UpdateSchedule};
 use serde_json::json;
 
 use super::check;
 use crate::cli::ScheduleUpdates;
-use crate::command::stack::change;
 use crate::command::stack::chosen::ChosenStack;
+use crate::command::stack::edit::write_edit;
 use crate::output;
 
 pub(super) async fn run(chosen: &ChosenStack, options: ScheduleUpdates) -> anyhow::Result<()> {
@@ -19,11 +20,7 @@ pub(super) async fn run(chosen: &ChosenStack, options: ScheduleUpdates) -> anyho
 
     let mut stack = chosen.stack.clone();
     if wanted.is_some() || options.off {
-        let set = |spec: &mut StackSpec| {
-            spec.updates.clone_from(&wanted);
-            Ok(())
-        };
-        stack = change(client, set).await?;
+        stack = write_edit(client, &StackEdit::Schedule(wanted)).await?;
     }
 
     let name = &chosen.name;
