@@ -3,15 +3,20 @@
 import assert from 'node:assert/strict';
 
 import { audit, button, confirm, details, rows, sees, tab, visit } from './browser.js';
-import { kubectl, pontoon, variable } from './cluster.js';
+import { apply, kubectl, pontoon, variable } from './cluster.js';
 
 /** @import { Page } from 'playwright-core' */
 
 /** @param {Page} page */
 export async function aDatabaseIsAddedAndRemoved(page) {
   const dialog = page.getByRole('dialog');
-  await pontoon('image', 'load', `${variable('PONTOON_IMAGES')}/redis.tar`);
-  await pontoon('deploy', '--image', 'pontoon.local/hello', '--name', 'notes', '--no-site-check');
+  // Without replicas, no deployment waits for the app.
+  const files = { 'compose.yaml': 'services: {web: {image: pontoon.local/hello, deploy: {replicas: 0}}}' };
+  await Promise.all([
+    pontoon('image', 'load', `${variable('PONTOON_IMAGES')}/redis.tar`),
+    apply({ apiVersion: 'pontoon.io/v1', kind: 'Stack', metadata: { name: 'notes' }, spec: { version: { semantics: 'compose', files } } }),
+  ]);
+  await kubectl('wait --for jsonpath={.status.current}=1 --timeout 90s stack/notes');
   await visit(page, 'apps/stacks');
   await rows(page).getByRole('link', { name: 'notes' }).first().click();
   await tab(page, 'Databases').click();
@@ -38,18 +43,24 @@ export async function aDatabaseIsAddedAndRemoved(page) {
 /** Times are in the browser's zone, which is five and a half hours ahead of UTC. @param {Page} page */
 async function restoreAMock(page) {
   const recovery = { windows: [{ from: '2027-01-02T10:00:00.5Z', until: '2027-01-03T10:00:00Z' }] };
-  const databases = [{ name: 'postgres', engine: 'postgres', image: 'postgres:17', isReady: true, bytes: 8 << 20, recovery, undo: 'postgres:16', problems: [] }];
+  const databases = [{ name: 'postgres', engine: 'postgres', image: 'postgres:17', isReady: true, bytes: 8 << 20, recovery, undo: 'postgres:16, before the upgrade at 2027-01-01T00:00:00Z', problems: [] }];
   await page.route(/\/databases\?/, (route) => route.fulfill({ json: { databases } }));
-  await page.route(/\/databases\/change\?/, (route) => route.fulfill({ body: '{"progress":"a step"}\n\n{"failed":"outside the window"}\n' }));
+  await page.route(/\/databases\/change\?/, (route) => route.fulfill({ body: '{"progress":"a step"}\n\n{"failed":"2027-01-01T08:32:09Z is outside the window"}\n' }));
   await page.reload();
-  await sees(details(page), /8 MiB.*2027-01-02 15:30:01 to 2027-01-03 15:30:00/s);
+  await sees(details(page), /8 MiB.*2027-01-02 15:30:01 to 2027-01-03 15:30:00.*upgrade at 2027-01-01 05:30:00/s);
 
   await button(page, 'Restore postgres').click();
-  await page.getByLabel('Time', { exact: true }).fill('2027-01-01 14:02');
+  const time = page.getByLabel('Time', { exact: true });
+  await time.fill('2027-02-28T14:02:09');
+  // The day is the second part of the field.
+  await time.press('Tab');
+  await page.keyboard.type('31');
+  assert.equal(await time.evaluate((field) => /** @type {HTMLInputElement} */ (field).form?.checkValidity()), false);
+  await time.fill('2027-01-01T14:02:09');
   await audit(page, 'the form of a restore');
   const [request] = await Promise.all([page.waitForRequest(/\/databases\/change\?/), button(page.getByRole('dialog'), 'Restore').click()]);
-  assert.deepEqual(request.postDataJSON(), { database: 'postgres', action: { restore: { time: '2027-01-01T08:32:00Z' } } });
-  await sees(page.getByRole('alert'), 'outside the window');
+  assert.deepEqual(request.postDataJSON(), { database: 'postgres', action: { restore: { time: '2027-01-01T08:32:09Z' } } });
+  await sees(page.getByRole('alert'), '2027-01-01 14:02:09 is outside the window');
 
   await page.reload();
   await button(page, 'Discard the undo postgres').click();

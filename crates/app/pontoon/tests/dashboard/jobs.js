@@ -158,7 +158,7 @@ export async function aPhoneRunsAStack() {
   await page.keyboard.press('d');
   await press(button(page, 'Template'));
   await fill(page, { 'Stack name': 'notes' });
-  await sees(dialog(page), 'the volume notes_data has the data of a removed stack');
+  await sees(dialog(page), 'the volume notes_data has data that a new password can\'t open');
 }
 
 export async function aPhoneChangesAnAppAndASecret() {
