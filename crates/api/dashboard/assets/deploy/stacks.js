@@ -16,9 +16,8 @@ import { envFlags, variableNames } from '../parts/variables.js';
 import { follow, gitCommand, gitFields } from '../stack/git.js';
 import { propose } from '../stack/plan.js';
 
-/** @import { StackName } from '../api/stacks.js' */
+/** @import { Review, StackName, WriteOptions } from '../api/stacks.js' */
 /** @import { Values } from '../parts/form.js' */
-/** @import { Review } from '../stack/plan.js' */
 /** @import { Source } from './deploy.js' */
 /** What the manager makes a version from. @typedef {{source: object, envFile?: string}} DeployInput */
 
@@ -64,10 +63,10 @@ export const variablesField = (values) => field('Environment variables', values,
 
 /**
  * Without `reviewed`, it only asks for the review.
- * @param {StackName} stack @param {DeployInput & {request: string}} json @returns {Promise<Review & {services: number, grants: string[]}>}
+ * @param {StackName} stack @param {DeployInput & WriteOptions} json @returns {Promise<Review & {services: number, grants: string[]}>}
  */
 export const sendDeploy = ({ namespace, name }, json) =>
-  requestJson(adminPath('projects/deploy', { namespace, stack: name }), { method: 'POST', json, lasts: true });
+  requestJson(adminPath('projects/deploy', { namespace, stack: name }), { method: 'POST', json, lasts: true, isRead: !json.reviewed });
 
 /** Proposes a deploy. Its input is `false` while the form is incomplete. @param {StackName} stack @param {DeployInput | false} input */
 export function proposeDeploy(stack, input) {
