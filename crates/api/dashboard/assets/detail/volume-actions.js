@@ -10,7 +10,7 @@ import { html } from '../core/html.js';
 import { CLOSED, go, linkWith, refText, route } from '../core/route.js';
 import { actionButton } from '../parts/dialog.js';
 import { beside, field, more, pick, tick } from '../parts/form.js';
-import { failure, nameOf, prose } from '../parts/pieces.js';
+import { caution, failure, nameOf, prose } from '../parts/pieces.js';
 
 /** @import { Ref } from '../api/types.js' */
 /** @import { Deleted, Snapshot } from '../api/volumes.js' */
@@ -21,7 +21,9 @@ import { failure, nameOf, prose } from '../parts/pieces.js';
 /** @typedef {{warning?: string | null, undo?: {copy: string}[], former?: string | null}} Result */
 
 const TYPING_MS = 300;
-const REFRESH_MS = 10_000;
+/** A refusal may pass soon. Otherwise there's no hurry, and a backup's preview reads the target. */
+const RETRY_MS = 5000;
+const REFRESH_MS = 120_000;
 const SCHEDULE_OPTIONS = ['every', 'nodes', 'keep', 'pause', 'rate'];
 const INTERVALS = [['', 'Off'], ['15m', 'Every 15 minutes'], ['1h', 'Every hour'], ['6h', 'Every 6 hours'], ['1d', 'Every day']];
 
@@ -37,13 +39,10 @@ const reasonOf = (error) => (error instanceof Refusal && error.reason) || '';
 
 /** @param {string} path @param {Values} params @param {AbortSignal} signal @returns {Promise<Preview>} */
 const fetchPreview = (path, params, signal) =>
-  requestJson(adminPath(`${path}/preview`, params), { method: 'POST', signal, lasts: true }).catch((error) => ({ error: asError(error) }));
+  requestJson(adminPath(`${path}/preview`, params), { method: 'POST', signal, lasts: true, isRead: true }).catch((error) => ({ error: asError(error) }));
 
 /** The manager's times are in UTC. @param {string} text */
 const localized = (text) => prose(text.replace(/\d{4}-\d\d-\d\dT[\d:]{8}Z/g, (time) => date(seconds(time) ?? 0)));
-
-/** @param {string | null | undefined} warning */
-const caution = (warning) => (warning ? html`<div class="caution"><p>${localized(`Note: ${warning}.`)}</p></div>` : '');
 
 /** @param {Preview} preview */
 const previewView = ({ action, permanent, warning, error }) => (error ? failure(ADVICE[reasonOf(error)] ?? error)
@@ -59,12 +58,16 @@ function previewed({ key, read, fields, run, ...action }) {
   /** @type {Preview[] | undefined} */
   let previews;
   let isRunning = false;
+  const isBlocked = (all = previews) => !all || all.some(({ error }) => error);
   return {
     ...action,
-    isBlocked: () => !previews || previews.some(({ error }) => error),
+    isBlocked,
     body() {
       // A preview would be refused because of the running action itself.
-      if (!isRunning) previews = load(`preview ${JSON.stringify(key())}`, (signal) => pause(TYPING_MS, signal).then(() => read(signal)), REFRESH_MS).value;
+      if (!isRunning) {
+        previews = load(`preview ${JSON.stringify(key())}`, (signal) => pause(TYPING_MS, signal).then(() => read(signal)),
+          (all) => (isBlocked(all) ? RETRY_MS : REFRESH_MS)).value;
+      }
       return html`${fields?.(previews ?? [])}<div class="preview" aria-live="polite">${previews?.map(previewView) ?? loading}</div>
         ${previews?.some(({ isForced }) => isForced) ? html`<label class="tick"><input type="checkbox" required>Delete it anyway</label>` : ''}`;
     },

@@ -8,8 +8,7 @@ import { linkTo, route } from '../core/route.js';
 import { chapter, note, rowButtons, table } from '../detail/frame.js';
 import { undelete } from '../detail/volume-actions.js';
 import { actionButton } from '../parts/dialog.js';
-import { mark } from '../parts/icons.js';
-import { ago, awaited, failure, fullName } from '../parts/pieces.js';
+import { ago, awaited, caution, failure, fullName } from '../parts/pieces.js';
 
 /** @import { Ref } from '../api/types.js' */
 /** @import { Deleted } from '../api/volumes.js' */
@@ -22,7 +21,7 @@ const deletedTable = (volumes) => table(['Volume', 'Deleted', 'Kept until', 'Siz
 
 export function deletedVolumes() {
   const { value, error } = deletedIn(route.params.ns);
-  const list = value ? html`${failure(error)}${value.warning ? html`<p>${mark('warning', `Note: ${value.warning}.`)}</p>` : ''}
+  const list = value ? html`${failure(error)}${caution(value.warning)}
     ${value.deleted.length ? deletedTable(value.deleted) : note('No deleted volumes.')}` : awaited(error);
   return html`<div class="body" tabindex="0" role="group" aria-label="Deleted volumes">${chapter('Deleted volumes',
     html`${note('A deleted volume stays on its node for 7 days, unless it’s empty or the node runs low on disk space.')}${list}`,
