@@ -36,7 +36,7 @@ async function send(ref, { base, change }, { isDryRun, reviewed }) {
   });
   const body = JSON.parse(await textOf(response));
   if (!body.changes) throw new Refusal(response.status, body.message);
-  return { ...body, warning: response.headers.get('Warning')?.replaceAll('299 - ', '') };
+  return { ...body, warning: response.headers.get('Warning')?.replace(/299 - "((?:[^"\\]|\\.)*)"/g, (_, text) => text.replace(/\\(.)/g, '$1')) };
 }
 
 /** @param {Review} review @param {boolean} [hidesValues] */
@@ -45,7 +45,7 @@ function reviewView({ changes, warning }, hidesValues) {
   const conflictsFirst = changes.toSorted((a, b) => Number(b.isConflict) - Number(a.isConflict));
   return html`${caution(warning)}
     ${conflictsFirst.slice(0, CHANGES_MAX).map(({ path, before, after, isConflict }) => html`<div><p class="label"><code>${path}</code></p>
-      ${isConflict ? caution('Someone else changed this too. Your change replaces theirs.') : ''}
+      ${isConflict ? caution('Someone else changed this too. Your change replaces theirs') : ''}
       ${difference(shown(before), shown(after))}</div>`)}
     ${changes.length > CHANGES_MAX ? html`<p class="note">And ${changes.length - CHANGES_MAX} more changes.</p>` : ''}
     ${changes.length ? '' : html`<p class="note">No changes.</p>`}`;

@@ -123,7 +123,7 @@ async fn template_of(call: &ResourceCall, name: &str) -> Result<Value, Status> {
     let mut owners = revision.metadata.owner_references.iter().flatten();
     let is_own = target.resource == DEPLOYMENTS
         && owners.any(|owner| owner.kind == DEPLOYMENTS.kind && owner.name == target.name());
-    let template = revision.spec.and_then(|spec| spec.template).filter(|_| is_own);
+    let template = revision.spec.template.filter(|_| is_own);
     let mut template = template.ok_or_else(|| {
         Status::unprocessable(format!(
             "the ReplicaSet {name} isn't a revision of {}",
