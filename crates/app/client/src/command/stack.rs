@@ -7,7 +7,7 @@ mod data;
 pub(super) mod domain;
 mod edit;
 pub(super) mod env;
-pub(super) mod grants;
+mod grants;
 mod implied;
 pub(super) mod plan;
 pub(super) mod previews;

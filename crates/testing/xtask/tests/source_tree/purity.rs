@@ -7,7 +7,7 @@ use std::fs;
 use crate::tree::{crate_dirs, direct_dependencies, non_test_code, non_test_sources, root};
 
 /// Crates that must not use a clock, randomness, I/O or a runtime, not even through a dependency.
-const PURE_CRATES: [&str; 19] = [
+const PURE_CRATES: [&str; 20] = [
     "route-stats",
     "codec",
     "dockerfile",

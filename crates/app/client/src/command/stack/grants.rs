@@ -2,7 +2,6 @@
 
 use pontoon_model::grant::{self, Grant};
 use pontoon_stack_edits::StackEdit;
-pub(in crate::command) use pontoon_stack_edits::add_grants as add;
 use pontoon_stack_types::Stack;
 use serde_json::json;
 

@@ -59,15 +59,7 @@ impl<'d> Deployer<'d> {
         self.options.ask(self.output, &question).map(drop)
     }
 
-    /// Changes the stack if its plan allows that. `None` after a dry run.
-    pub(in crate::command) async fn submit(
-        &self,
-        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Option<Written>> {
-        self.submit_amended(None, change, |_| {}).await
-    }
-
-    /// Like [`Self::submit`], for a change that puts a version of the manager in place. That
+    /// Like [`Self::submit_amended`], for a change that puts a version of the manager in place. That
     /// is a deploy, so it resolves tags unless the change says otherwise.
     pub(in crate::command) async fn submit_version(
         &self,
@@ -99,7 +91,8 @@ impl<'d> Deployer<'d> {
         self.submit_amended(Some(version), deploy, amend).await
     }
 
-    /// Like [`Self::submit`], for a command that does more than the manager's plan says.
+    /// Changes the stack if its plan allows that. `amend` adds what the command does beyond the
+    /// manager's plan. `None` after a dry run.
     pub(super) async fn submit_amended(
         &self,
         version: Option<&Whole<StackVersion>>,

@@ -111,7 +111,7 @@ fn parse(text: &str) -> Option<Node> {
                 }
                 continue;
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let mut collection = open.pop()?;
                 let start = span.start.byte_offset()?;
                 if collection.is_flow && text.get(start..)?.starts_with([']', '}']) {
