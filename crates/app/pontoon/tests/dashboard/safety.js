@@ -46,6 +46,9 @@ export async function aViewerSeesNoSecret(admin) {
   assert.deepEqual([await statusOf(admin, SECRET), await opens(admin, url)], [200, true]);
   assert.deepEqual([await statusOf(page, SECRET), await opens(page, url)], [403, false]);
   assert.equal(await statusOf(page, '/apis/apps/v1/namespaces/shop/deployments/web', { method: 'DELETE' }), 403);
+  const stop = { method: 'POST', body: JSON.stringify({ edit: 'stop', request: '1' }) };
+  const edits = '/pontoon/v1/stack-edits?namespace=shop&stack=none';
+  assert.deepEqual([await statusOf(admin, edits, stop), await statusOf(page, edits, stop)], [404, 403]);
 }
 
 /** @param {Page} page */
