@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 
 import { audit, button, confirm, details, sees, tab, visit } from './browser.js';
 import { apply, get, kubectl, powerOff, powerOn, until } from './cluster.js';
-import { deployment, namespace, object, shell } from './shop.js';
+import { deployment, namespace, object, shell, shop } from './shop.js';
 
 /** @import { Page } from 'playwright-core' */
 
@@ -85,6 +85,14 @@ export async function anEditIsMergedByField(page) {
   await sees(dialog(page), 'with its Service');
   await confirm(page, 'Delete');
   await kubectl('wait --for delete deployment/api service/api -n merging');
+
+  await shop();
+  const service = await until('the blog has its service', async () => (await get('deployment -l pontoon.io/docker-stack=blog')).items[0]);
+  await visit(page, `apps?open=Deployment/default/${service.metadata.name}&tab=yaml`);
+  await button(page, 'Edit').click();
+  await sees(details(page), 'The next deploy of blog undoes this edit');
+  await details(page).getByRole('link', { name: 'the stack’s file' }).click();
+  await sees(details(page).locator('.source'), '${TITLE}');
 }
 
 /** @param {Page} page */
