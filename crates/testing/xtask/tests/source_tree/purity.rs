@@ -7,7 +7,7 @@ use std::fs;
 use crate::tree::{crate_dirs, direct_dependencies, non_test_code, non_test_sources, root};
 
 /// Crates that must not use a clock, randomness, I/O or a runtime, not even through a dependency.
-const PURE_CRATES: [&str; 20] = [
+const PURE_CRATES: [&str; 21] = [
     "route-stats",
     "codec",
     "dockerfile",
@@ -19,6 +19,7 @@ const PURE_CRATES: [&str; 20] = [
     "database-engines",
     "rbac",
     "replication",
+    "failover",
     "cel",
     "crd",
     "admission",
