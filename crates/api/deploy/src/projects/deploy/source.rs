@@ -183,6 +183,7 @@ async fn find_old_volume(caller: &Caller) -> Result<Option<String>, RpcError> {
 
 #[cfg(test)]
 mod tests {
+    use pontoon_compose::{DeploymentInputs, DesiredStack};
     use pontoon_model::stack::StackName;
 
     use super::*;
@@ -195,10 +196,12 @@ mod tests {
         let version = of_image(&app, variables.clone().into());
         assert_eq!(version.origin.as_ref().unwrap().project, "registry.test:5000/a");
 
-        let loaded = load_kept(&StackName::new("default", "shop"), &version).unwrap();
-        let environment = &loaded.services[0].spec.container.config.env;
+        let name = StackName::new("default", "shop");
+        let desired = DesiredStack::of(&name, &version, &DeploymentInputs::default()).unwrap();
+        let mut stored = desired.objects.iter().map(|object| &object.manifest["stringData"]);
+        let stored = stored.find(|data| data.is_object()).unwrap();
         for (name, value) in variables {
-            assert!(environment.contains(&format!("{name}={value}")), "{environment:?}");
+            assert_eq!(stored[&name], value);
         }
     }
 }
