@@ -104,6 +104,12 @@ async function readDeployments({ namespace, name }, number, signal) {
 export const deploymentsOf = (stack, number) => load(`deployments ${idOf(stack)} ${number}`, (signal) => readDeployments(stack, number, signal),
   (all) => (all?.length && !isUnderWay(all[0].status?.phase) ? IDLE_MS : BUSY_MS));
 
+/** The version that a change of variables or domains starts from. After a rollback, that isn't the stack's own. @param {Stack} stack */
+export function runningVersion({ metadata, spec, status }) {
+  const [running] = (status?.phase === 'RolledBack' && status.current && deploymentsOf(metadata, status.current).value) || [];
+  return running && hasSource(running.spec.version) ? running.spec.version : spec.version;
+}
+
 /**
  * The same without the frequent polling, because each deployment has all files of its version.
  * @param {StackName & {latest: number, status: string}} row @returns {Loaded<StackDeployment[]>}

@@ -1,7 +1,7 @@
 // The domains of a stack, which it keeps beside its Compose file.
 
 import { stackRef } from '../api/kube.js';
-import { argumentOf, outlineOf } from '../api/stacks.js';
+import { argumentOf, outlineOf, runningVersion } from '../api/stacks.js';
 import { quote } from '../core/format.js';
 import { html } from '../core/html.js';
 import { domainTable, hostField } from '../parts/domains.js';
@@ -15,7 +15,8 @@ import { withPlan } from './change.js';
 
 /** @param {OpenStack} open @param {Ref} [app] Only this app's. */
 export function stackDomains(open, app) {
-  const { version, git } = open.stack.spec;
+  const { git } = open.stack.spec;
+  const version = runningVersion(open.stack);
   const added = Object.entries(version.domains ?? {}).filter(([, { service }]) => !open.service || service === open.service)
     .map(([host, { service, port }]) => [host, `${open.name}_${service}:${port}`]);
   const given = new Set([...version.app?.hosts ?? [], ...git?.app?.hosts ?? []]);

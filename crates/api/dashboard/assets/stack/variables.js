@@ -1,7 +1,7 @@
 // The variables of a stack, and those of one of its services.
 
 import { stackRef } from '../api/kube.js';
-import { argumentOf, idOf, isUnderWay, outlineOf } from '../api/stacks.js';
+import { argumentOf, idOf, outlineOf, runningVersion } from '../api/stacks.js';
 import { quote } from '../core/format.js';
 import { html } from '../core/html.js';
 import { note, section } from '../detail/frame.js';
@@ -17,7 +17,7 @@ import { ownFile, withPlan } from './change.js';
 
 /** @param {OpenStack} open */
 export function stackVariables(open) {
-  const { spec: { version }, status } = open.stack;
+  const version = runningVersion(open.stack);
   // A button in the panel of one service must not change another.
   const isElsewhere = open.service && !version.app;
   const whole = open.mayEdit && !isElsewhere ? { ...open, service: undefined } : undefined;
@@ -26,7 +26,7 @@ export function stackVariables(open) {
   const use = version.app ? 'Variables are passed to your app’s environment.'
     : isElsewhere ? html`Any service can use these, so you change them in ${refLink(stackRef(open))}.`
       : html`Use variables in your Compose file as <code>\${NAME}</code>. Variables set directly in the file are listed under each service.`;
-  const hasFailed = !isUnderWay(status?.phase) && status?.latest !== status?.current;
+  const hasFailed = open.stack.status?.phase === 'Failed';
   return section(open.service ? `Environment variables for the ${open.name} stack` : 'Environment variables',
     html`${variables.length ? variableTable(idOf(open), variables) : ''}
       ${hasFailed && variables.length ? caution('the last deploy hasn’t succeeded, so your app may not be using these values') : ''}

@@ -17,9 +17,9 @@ const fileWith = (script) => JSON.stringify({
   services: { web: { image: 'box:1', command: ['sh', '-c', script], environment: ['MOTTO'], deploy: { update_config: { monitor: script === BROKEN ? '1m' : '1ms' } } } },
 });
 
-/** @param {string} script */
-const deploy = (script) => kubectl(`patch stack press --type merge -p ${
-  JSON.stringify({ spec: { version: { files: { 'compose.yaml': fileWith(script) } } } }).replaceAll(' ', '\\u0020')}`);
+/** @param {string} script @param {Record<string, string>} [variables] */
+const deploy = (script, variables) => kubectl(`patch stack press --type merge -p ${
+  JSON.stringify({ spec: { version: { files: { 'compose.yaml': fileWith(script) }, variables } } }).replaceAll(' ', '\\u0020')}`);
 
 /** @param {number} number */
 const ended = (number, phase = 'Succeeded') => until(`deployment ${number} is ${phase}`, async () => {
@@ -43,12 +43,15 @@ async function theFailureShowsTheAppsError(page) {
 /** @param {Page} page */
 async function aVariableReachesTheRunningVersion(page) {
   await showTab(page, 'Variables');
+  await sees(details(page), 'MOTTO');
+  await button(page, 'Change UNTRIED').waitFor({ state: 'detached' });
   await press(button(page, 'Change MOTTO'));
   await fill(page, { Value: 'rotated' });
   await sees(plan(dialog(page)), 'deployment 2 failed, and isn\'t tried again');
+  await sees(dialog(page), 'discards its changes to UNTRIED');
   await submit(page, 'Save and deploy');
   const { version } = (await ended(3)).spec;
-  assert.deepEqual([version.files['compose.yaml'], version.variables.MOTTO], [fileWith(WORKING), 'rotated']);
+  assert.deepEqual([version.files['compose.yaml'], version.variables], [fileWith(WORKING), { MOTTO: 'rotated' }]);
 }
 
 /** @param {Page} page */
@@ -77,7 +80,7 @@ export async function aFailedDeploymentIsExplainedAndLeftBehind() {
   await apply({ apiVersion: 'pontoon.io/v1', kind: 'Stack', metadata: { name: 'press' }, spec: { version } });
   const page = await phone();
   await ended(1);
-  await deploy(BROKEN);
+  await deploy(BROKEN, { UNTRIED: '1' });
   await ended(2, 'RolledBack');
 
   await theFailureShowsTheAppsError(page);

@@ -1,5 +1,7 @@
 //! A stack that follows a private repository.
 
+use serde_json::Value;
+
 use super::repository::Repository;
 use super::{Cluster, SITE};
 use crate::cluster::kubectl::split_words;
@@ -12,6 +14,13 @@ const COMPOSE: &str = "services:
     x-ports: ['news.test:8080/https']
     deploy: {replicas: 3}
 ";
+
+fn wait_for_state(cluster: &Cluster, wanted: &str, latest: u32) -> Value {
+    wait_until(&format!("the stack is {wanted}"), || {
+        let stack = cluster.dev_json("stack ls")["stacks"][0].take();
+        (stack["state"] == wanted && stack["latest"] == latest).then_some(stack)
+    })
+}
 
 pub(super) fn a_push_changes_the_site_without_a_failed_request(cluster: &Cluster) {
     let repository = Repository::new(&cluster.world, "news");
@@ -40,12 +49,7 @@ pub(super) fn a_push_changes_the_site_without_a_failed_request(cluster: &Cluster
     let error = root(&format!("{deploy} --git-token-file {}/typo", forge.display())).expect_error();
     assert!(error.contains("weren't saved") && error.contains("not accepted"), "{error}");
 
-    let state = || cluster.dev_json("stack ls")["stacks"][0].clone();
-    let wait_for = |wanted: &str, latest: u32| {
-        wait_until(&format!("the stack is {wanted}"), || {
-            Some(state()).filter(|now| now["state"] == wanted && now["latest"] == latest)
-        })
-    };
+    let wait_for = |wanted: &str, latest: u32| wait_for_state(cluster, wanted, latest);
     let pods = || cluster.kubectl("get pods -o name");
     let answers = cluster.without_a_failed_request(URL, || {
         let commit = repository.push(&[("page", "second")]);
