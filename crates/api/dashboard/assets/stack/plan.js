@@ -39,6 +39,9 @@ const consentFields = (changes, accepted) => changes.map(({ id, message, isConfl
     : html`<label class="tick"><input type="checkbox" required .checked=${current(accepted.has(id))} @input=${flip}>Deploy it anyway</label>`}</div>`;
 });
 
+/** The warnings repeat the questions, which are shown above the plan. @param {DeploymentPlan} plan */
+const warningsOf = ({ warnings = [], questions = [] }) => warnings.filter((text) => !questions.includes(text));
+
 /** What the user must have had the chance to read. @param {Review} review @param {Set<string>} accepted */
 const remarksOf = ({ plan, files = [], notes = [], harms = [] }, accepted) => [
   ...files.map(({ path, before, after }) => html`<div><p class="label">${path}</p>${difference(before, after)}</div>`),
@@ -97,7 +100,7 @@ export function propose(send, input, hasPlan = true) {
   const { review, error } = proposal.result;
   const content = input === false ? html`<p class="note">Fill in the form to see the plan.</p>`
     : error ? html`<p class="note">${prose(error.message)}</p>`
-      : !review ? loading : review.plan ? html`${planView(review.plan)}${review.plan.warnings?.map(caution)}`
+      : !review ? loading : review.plan ? html`${planView(review.plan)}${warningsOf(review.plan).map(caution)}`
         : html`<p class="note">The plan is created after the build.</p>`;
   return {
     review,
