@@ -106,7 +106,7 @@ pub(crate) fn simulate(seed: u64, mut world: World) -> Result<World, String> {
 fn random_faults(world: &World, seed: u64) -> Vec<Event> {
     let mut faults = world.faults();
     faults.retain(|fault| match fault {
-        Fault::WipeDisk(_) => seed % 8 == 0,
+        Fault::WipeDisk(_) => seed.is_multiple_of(8),
         Fault::RestoreDisk(_) => seed % 4 == 1,
         Fault::RestoreStore(at) => seed % 4 == 2 && at + 4 > world.history.len(),
         _ => true,
