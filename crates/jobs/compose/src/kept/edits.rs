@@ -50,8 +50,9 @@ pub struct ServiceEditor<'e> {
     stack: &'e StackName,
     version: &'e StackVersion,
     service: &'e str,
-    /// The files that may be changed. `None` if the next commit would undo that.
-    files: Option<Vec<(&'e String, ComposeText<'e>)>>,
+    files: Vec<(&'e String, ComposeText<'e>)>,
+    /// `false` if the next commit would undo that.
+    may_change_files: bool,
     before: App,
 }
 
@@ -68,8 +69,14 @@ impl<'e> ServiceEditor<'e> {
         if !before.containers().any(|container| container.name == service) {
             return Err(ServiceEditError::NoService(service.to_owned()));
         }
-        let files = may_change_files.then(|| compose_texts(version));
-        Ok(Self { stack, version, service, files, before })
+        Ok(Self {
+            stack,
+            version,
+            service,
+            files: compose_texts(version),
+            may_change_files,
+            before,
+        })
     }
 
     /// Sets an environment variable. Its value becomes a variable of the stack, because those are
@@ -150,7 +157,7 @@ impl<'e> ServiceEditor<'e> {
     /// A version for each file in which the change can be made.
     fn edited(&self, change: impl Fn(&ComposeText<'_>) -> Option<String>) -> Vec<StackVersion> {
         let mut versions = Vec::new();
-        for (path, file) in self.files.iter().flatten() {
+        for (path, file) in self.files.iter().filter(|_| self.may_change_files) {
             if let Some(text) = change(file).filter(|_| versions.len() < ATTEMPTS_MAX) {
                 let mut version = self.version.clone();
                 version.files.insert((*path).clone(), text);
@@ -162,8 +169,7 @@ impl<'e> ServiceEditor<'e> {
 
     /// The variables in the value that the files give to one of the service's variables.
     fn variables_in(&self, name: &str) -> Vec<&str> {
-        let files = self.files.iter().flatten();
-        let entries = files.flat_map(|(_, file)| file.environment(self.service));
+        let entries = self.files.iter().flat_map(|(_, file)| file.environment(self.service));
         let values = entries.filter(|(other, _)| *other == name).map(|(_, value)| value);
         let references = values.flat_map(|value| value.split('$').skip(1));
         let names = references
@@ -216,9 +222,9 @@ impl<'e> ServiceEditor<'e> {
     fn refusal(&self, setting: &str) -> ServiceEditError {
         let service = self.service.to_owned();
         let setting = setting.to_owned();
-        match self.files {
-            Some(_) => ServiceEditError::Shared { service, setting },
-            None => ServiceEditError::FixedFiles { service, setting },
+        match self.may_change_files {
+            true => ServiceEditError::Shared { service, setting },
+            false => ServiceEditError::FixedFiles { service, setting },
         }
     }
 }

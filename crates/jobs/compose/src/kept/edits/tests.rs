@@ -109,6 +109,8 @@ fn the_files_of_a_repository_stay_as_they_are() {
         ServiceEditor::new(&stack, &version, "web", false).unwrap().set_variable("LEVEL", "warn")
     };
     assert_eq!(set(FILES[3]).unwrap().variables["LEVEL"], "warn");
+    let renamed = FILES[3].replace("${LEVEL", "${WEB_LEVEL");
+    assert_eq!(set(&renamed).unwrap().variables["WEB_LEVEL"], "warn");
     assert!(matches!(set(FILES[4]), Err(ServiceEditError::FixedFiles { .. })));
 }
 
