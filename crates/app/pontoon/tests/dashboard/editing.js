@@ -87,7 +87,7 @@ export async function anEditIsMergedByField(page) {
   await kubectl('wait --for delete deployment/api service/api -n merging');
 
   await shop();
-  const service = await until('the blog has its service', async () => (await get('deployment -l pontoon.io/docker-stack=blog')).items[0]);
+  const service = await until('the blog has its service', async () => (await get('deployment -l com.docker.stack.namespace=blog')).items[0]);
   await visit(page, `apps?open=Deployment/default/${service.metadata.name}&tab=yaml`);
   await button(page, 'Edit').click();
   await sees(details(page), 'The next deploy of blog undoes this edit');

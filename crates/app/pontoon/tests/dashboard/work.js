@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 
 import { audit, button, confirm, details, freshPage, rows, sees, signedIn, tab, visit, WIDE } from './browser.js';
-import { apply, consul, get, kubectl, pontoon, until } from './cluster.js';
+import { apply, consul, kubectl, pontoon, until } from './cluster.js';
 import { deployment, namespace, shop } from './shop.js';
 
 /** @import { Page } from 'playwright-core' */
