@@ -8,10 +8,10 @@ import { consul, pontoon } from './cluster.js';
 /** @param {import('playwright-core').Page} page */
 export async function theCatalogShowsWhatIsThere(page) {
   const Check = { CheckID: 'ping', Name: 'ping', Status: 'critical' };
-  await consul('catalog/register', JSON.stringify({ Node: 'mail-host', Address: '10.9.9.9', Service: { Service: 'mail' }, Check }));
+  await consul('catalog/register', JSON.stringify({ Node: 'fax-host', Address: '10.9.9.9', Service: { Service: 'fax' }, Check }));
   await visit(page, 'catalog');
-  await sees(rows(page).filter({ hasText: 'mail' }), '0/1 passing');
-  await consul('catalog/deregister', '{"Node": "mail-host"}');
+  await sees(rows(page).filter({ hasText: 'fax' }), '0/1 passing');
+  await consul('catalog/deregister', '{"Node": "fax-host"}');
 
   await consul('kv/newdir/', '');
   await visit(page, 'catalog/keys');
