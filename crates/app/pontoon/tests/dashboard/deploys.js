@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { mkdirSync, writeFileSync } from 'node:fs';
 
-import { audit, button, confirm, details, plan, questions, sees, visit } from './browser.js';
+import { audit, button, confirm, details, PHONE, plan, questions, sees, visit } from './browser.js';
 import { get, kubectl, pontoon, SHARED, until, variable } from './cluster.js';
 import { commit, privateForge } from './forge.js';
 
@@ -82,6 +82,7 @@ async function fromAPrivateRepository(page) {
   await refuses('Deploy', { Token: 'typo', 'Private CA certificate': cert }, 'the credentials were not accepted');
   await refuses('Deploy', { Token: TOKEN, Branch: 'no-such' }, 'branch no-such not found; an empty name');
   await refuses('Deploy', { Branch: '', Domain: 'by-git.example.com' }, 'This repository has a Compose file');
+  await audit(page, 'a refused repository');
   assert.doesNotMatch(await kubectl('get stacks,secrets -o name'), /by-git/);
   await fillDialog(page, { Domain: '' });
   await confirm(page, 'Deploy');
@@ -101,6 +102,7 @@ export async function everyDeployFormDeliversItsValues(page) {
   writeFileSync(`${SHARED}/idle/idle.yaml`, `x-template: {title: Idle, variables: {KEY: {}, PASSWORD: {kind: password}}}\n${COMPOSE}`);
   await pontoon('template', 'add', `${SHARED}/idle`);
 
+  await page.setViewportSize(PHONE);
   await fromAnImage(page);
   await fromAPrivateRepository(page);
   await fromATemplate(page);

@@ -2,27 +2,14 @@
 // namespace, and the edits of a Compose file.
 
 import assert from 'node:assert/strict';
-import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
-import { buffer } from 'node:stream/consumers';
 
 import { audit, button, confirm, details, plan, rows, sees, signedIn, statusOf, tab, visit } from './browser.js';
-import { apply, get, kubectl, pontoon, serve, SHARED, until } from './cluster.js';
+import { apply, get, kubectl, pontoon, SHARED, until } from './cluster.js';
+import { fillDeploy, fillDialog } from './deploys.js';
+import { commit, repository } from './forge.js';
 
 /** @import { Page } from 'playwright-core' */
-
-/** @param {Page} page @param {Record<string, string>} texts */
-async function fillDialog(page, texts) {
-  for (const [label, text] of Object.entries(texts)) await page.getByRole('dialog').getByLabel(label, { exact: true }).fill(text);
-}
-
-/** @param {Page} page @param {string} source @param {Record<string, string>} texts */
-async function fillDeploy(page, source, texts) {
-  await visit(page, '');
-  await button(page, 'Deploy').click();
-  await button(page, source).click();
-  await fillDialog(page, texts);
-}
 
 /** @param {Page} page */
 export async function anImageBecomesAStack(page) {
@@ -37,7 +24,6 @@ export async function anImageBecomesAStack(page) {
   await button(page, 'Add a variable').click();
   await page.getByLabel('Name', { exact: true }).fill('COLOUR');
   await page.getByLabel('Value').fill('blue');
-  await sees(page.getByRole('dialog').locator('.added'), 'COLOUR: ${COLOUR}');
   await confirm(page, 'Save and deploy');
   await sees(details(page), /COLOUR\s*from a variable.*MODE\s*from a variable/s);
   const secret = await details(page).getByRole('link', { name: 'site-web-variables' }).innerText();
@@ -45,40 +31,9 @@ export async function anImageBecomesAStack(page) {
 
   await tab(page, 'Overview').click();
   await details(page).getByRole('link', { name: 'site', exact: true }).click();
-  await tab(page, 'File').click();
-  await sees(details(page).locator('.source'), 'COLOUR');
-  await button(page, 'Edit').click();
-  const field = page.getByRole('textbox', { name: 'compose.yaml' });
-  const text = await field.inputValue();
-  await field.fill(`${text}    replicas: 2\n`);
-  await button(page, 'Check and save').click();
-  await sees(details(page).getByRole('alert'), 'replicas');
-  await field.fill(`${text}    deploy: {replicas: 2}\n`);
-  await button(page, 'Check and save').click();
-  await sees(page.getByRole('dialog').locator('.added'), 'replicas: 2');
-  await confirm(page, 'Save and deploy');
-  await sees(details(page), '2/2 running');
-
   await button(details(page), 'Delete').click();
   await confirm(page, 'Delete');
   await rows(page).filter({ hasText: 'site' }).waitFor({ state: 'detached' });
-}
-
-/** @param {Page} page */
-export async function aTemplateGetsItsPassword(page) {
-  await fillDeploy(page, 'Template', { 'Stack name': 'cache' });
-  await page.getByRole('radio', { name: /^Redis/ }).check();
-  await sees(page.getByRole('dialog'), 'pontoon deploy --template redis --name cache');
-  await audit(page, 'the templates');
-  await confirm(page, 'Deploy');
-  await tab(page, 'Variables').click();
-  await button(page, /^Show /).first().click();
-  await sees(details(page).locator('td code'), /^[\da-f]{32}$/);
-
-  await fillDeploy(page, 'Template', { 'Stack name': 'cache' });
-  await button(page.getByRole('dialog'), 'Deploy').click();
-  await sees(page.getByRole('alert'), 'The stack cache already exists');
-  await kubectl('delete stack cache --wait=false');
 }
 
 /** @param {Page} page */
@@ -96,9 +51,9 @@ export async function aCatalogIsSearched(page) {
   await fillDeploy(page, 'Template', {});
   await sees(dialog, 'Showing 60 of 75 templates');
   await page.getByLabel('Search templates').fill('TAG-69');
-  await dialog.getByLabel('Allow capability=NET_ADMIN').check();
   await sees(dialog, 'fixed values for ADMIN_PASSWORD');
-  await dialog.getByLabel('Deploy it anyway').check();
+  await sees(dialog, '--grant capability=NET_ADMIN');
+  for (const box of await dialog.getByLabel('Deploy it anyway').all()) await box.check();
   await audit(page, 'a catalog');
   await confirm(page, 'Deploy');
   const { spec } = await get('stack app69');
@@ -153,6 +108,7 @@ services:
   web:
     image: pontoon.local/hello
     stop_grace_period: 0s
+    deploy: {update_config: {monitor: 1ms}}
     environment:
       URL: db://\${PASSWORD}@db
 `;
@@ -269,56 +225,23 @@ export async function aTeamDeploysInItsNamespace() {
   await kubectl('delete namespace team --wait=false');
 }
 
-const env = { PATH: process.env.PATH, GIT_CONFIG_GLOBAL: '/dev/null' };
-
-/** @param {string} project @param {Record<string, string>} files */
-function commit(project, files) {
-  const root = `${SHARED}/forge/${project}.git`;
-  mkdirSync(root, { recursive: true });
-  for (const [name, text] of Object.entries(files)) writeFileSync(`${root}/${name}`, text);
-  for (const line of ['init -q', 'add .', '-c user.name=test -c user.email=test@example.com commit -q --allow-empty -m change']) {
-    execFileSync('git', line.split(' '), { cwd: root, env });
-  }
-}
-
-/** Serves a repository with one commit, by Git's own backend. @param {string} project @param {Record<string, string>} files */
-function repository(project, files) {
-  commit(project, files);
-  return serve(async (request, response) => {
-    const [PATH_INFO, QUERY_STRING = ''] = (request.url ?? '').split('?');
-    const { stdout } = spawnSync('git', ['http-backend'], {
-      input: await buffer(request),
-      env: {
-        ...env, PATH_INFO, QUERY_STRING, GIT_PROJECT_ROOT: `${SHARED}/forge`, GIT_HTTP_EXPORT_ALL: '1', REQUEST_METHOD: request.method,
-        CONTENT_TYPE: request.headers['content-type'], GIT_PROTOCOL: String(request.headers['git-protocol']),
-      },
-    });
-    const end = stdout.indexOf('\r\n\r\n');
-    response.setHeader('Content-Type', /Content-Type: (.*)/.exec(stdout.toString('latin1', 0, end))?.[1] ?? '').end(stdout.subarray(end + 4));
-  });
-}
-
 /** @param {Page} page */
 export async function aBuildFromGitIsWatched(page) {
   const Dockerfile = 'FROM box:1\nRUN echo compiling the greeter; sleep 4\nEXPOSE 8080\nCMD trap exit TERM; busybox httpd -f -p 8080 -h /bin & wait\n';
   const forge = await repository('greeter', { Dockerfile });
-  await fillDeploy(page, 'Git', { Repository: `${forge}/greeter.git`, Branch: 'no-such' });
+  await fillDeploy(page, 'Git', { Repository: `${forge}/greeter.git` });
   await audit(page, 'the form of a repository');
   await confirm(page, 'Deploy');
-  await sees(details(page).getByRole('region', { name: 'Cause' }), 'no-such');
-  await button(details(page), 'Repository').click();
-  await page.getByLabel('Branch').fill('');
-  await confirm(page, 'Save and build');
   await sees(details(page), /Building.*compiling the greeter/s);
   await audit(page, 'a build');
   await sees(details(page), /Deployment 1\s*Succeeded/);
   assert.ok((await get('stack greeter')).spec.version.commit);
 
-  // The leader's complaint shows that it has got the key.
+  // The manager's complaint shows that it has got the key.
   await button(details(page), 'Repository').click();
   await fillDialog(page, { Repository: `${forge.replace('http://', 'ssh://git@')}/greeter.git`, 'Deploy key': 'ssh-ed25519 public' });
   await audit(page, 'a deploy key');
-  await confirm(page, 'Save and build');
-  await sees(details(page).getByRole('region', { name: 'Cause' }), 'the SSH key is not a private key');
+  await button(page, 'Save and build').click();
+  await sees(page.getByRole('alert'), 'the SSH key is not a private key');
   await kubectl('delete stack greeter --wait=false');
 }

@@ -273,6 +273,19 @@ fn a_restore_has_exactly_the_earlier_rows(shop: &Shop) {
     assert_eq!(shop.sql(NOTES), "early");
     shop.wait_for_a_write();
     shop.assert_offers_tls();
+    wait_for_a_backup_of_the_new_volume(shop);
+}
+
+/// Other new volumes wait for five minutes.
+fn wait_for_a_backup_of_the_new_volume(shop: &Shop) {
+    let stack = shop.world.kubectl_get("a", &["stacks.pontoon.io", "shop"]);
+    let data = &stack["spec"]["version"]["controls"]["databases"]["postgres"]["data"];
+    let name = format!("shop_{}", data["volume"].as_str().unwrap());
+    wait_until("the new volume has a backup", || {
+        let status = shop.world.json("a", &["backup", "status"]);
+        let volume = status["volumes"].as_array()?.iter().find(|it| it["dockerName"] == name)?;
+        volume["record"]["succeeded"].as_str().map(drop)
+    });
 }
 
 fn an_upgrade_loses_no_write(shop: &Shop) {
