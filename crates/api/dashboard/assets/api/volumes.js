@@ -9,7 +9,7 @@ import { link } from './live.js';
 /** @import { Loaded } from '../core/frame.js' */
 /** @import { Ref } from './types.js' */
 /** @typedef {{name: string, node: string, purpose: string, created: string, expires?: string, totals: {bytes: number}}} Snapshot */
-/** @typedef {{claim: string, name?: string, users?: string[], schedule?: string | null, scheduleProblem?: string, copies: Snapshot[]}} Listed */
+/** @typedef {{claim: string, name?: string, node?: string | null, users?: string[], schedule?: string | null, scheduleProblem?: string, copies: Snapshot[]}} Listed */
 /** @typedef {{namespace: string, name: string, id: string, node: string, kind: string, deleted: string, expires?: string, bytes: number}} Deleted */
 
 /** Each read asks all nodes. */

@@ -22,7 +22,7 @@ import { nodeProgress } from './node.js';
 import { paths } from './paths.js';
 import { shortPodName } from './pods.js';
 import { maskedParts, stackOfApp } from './settings.js';
-import { backups, neededBy, snapshots } from './volume.js';
+import { backups, neededBy, nodeOf, snapshots } from './volume.js';
 
 /** @import { View } from '../core/html.js' */
 /** @import { KubeObject } from '../api/kube.js' */
@@ -86,9 +86,9 @@ const PARTS = {
   volumes: (volume) => ({
     first: html`${volume.replicas && section('Replication', table(['Node', 'Role', 'State'], volume.replicas.map(({ node, writer, state, progress }) =>
         [nodeLink(node), writer ? 'writer' : 'mirror', progress === undefined ? state : `${state}, ${progress}%`])))}
-      ${backups(volume)}${volume.node || volume.replicas ? snapshots(volume) : ''}`,
+      ${backups(volume)}${snapshots(volume)}`,
     facts: [
-      ['Node', nodeLink(volume.node)],
+      ['Node', nodeOf(volume)],
       [volume.docker ? 'Used' : 'Size', volume.size && bytes(volume.size)],
       ['Kind', volume.docker ? 'Named volume' : 'PersistentVolumeClaim'],
       ['Class', volume.class],

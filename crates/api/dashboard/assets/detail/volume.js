@@ -8,7 +8,7 @@ import { age, bytes, date, minute, seconds } from '../core/format.js';
 import { keep } from '../core/frame.js';
 import { html } from '../core/html.js';
 import { actionButton } from '../parts/dialog.js';
-import { awaited, failure, nodeLink } from '../parts/pieces.js';
+import { awaited, failure, nodeLink, none } from '../parts/pieces.js';
 import { backUp, setUpBackups } from '../setup/backups.js';
 import { note, rowButtons, section, table, tags } from './frame.js';
 import { removeSnapshot, restore, schedule, takeSnapshot, undoRestore } from './volume-actions.js';
@@ -40,6 +40,9 @@ export function neededBy(volume) {
   const users = listed(volume).entry?.users;
   return users && (tags(users) ?? 'Nothing');
 }
+
+/** Only a user who may list PersistentVolumes gets it in the row. @param {Volume} volume */
+export const nodeOf = (volume) => (volume.node ? nodeLink(volume.node) : listed(volume).entry?.node ?? none);
 
 /** @param {Volume} volume @param {string} [subject] */
 export function backUpButton(volume, subject) {
@@ -83,6 +86,7 @@ function backupTable(volume) {
 export function snapshots(volume) {
   const { entry, error } = listed(volume);
   if (!entry) return section('Snapshots', awaited(error));
+  if (!entry.node && !volume.replicas && !entry.copies.length) return '';
   const [maySave, mayUse] = [maySaveVolumes(volume.namespace), mayUseVolumes(volume.namespace)];
   const all = entry.copies.toSorted((a, b) => Date.parse(b.created) - Date.parse(a.created));
   const { former = [], real = [] } = Object.groupBy(all, ({ purpose }) => (purpose === 'former' ? 'former' : 'real'));

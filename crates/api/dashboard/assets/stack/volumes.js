@@ -8,10 +8,10 @@ import { bytes } from '../core/format.js';
 import { html } from '../core/html.js';
 import { linkOpen } from '../core/route.js';
 import { note, rowButtons, section, table } from '../detail/frame.js';
-import { backUpButton, neededBy } from '../detail/volume.js';
+import { backUpButton, neededBy, nodeOf } from '../detail/volume.js';
 import { backupOf } from '../parts/backups.js';
 import { mark } from '../parts/icons.js';
-import { ago, awaited, nameOf, nodeLink, none, refLink, statusOf } from '../parts/pieces.js';
+import { ago, awaited, nameOf, none, refLink, statusOf } from '../parts/pieces.js';
 
 /** @import { Lists } from '../api/types.js' */
 
@@ -27,7 +27,7 @@ export function stackVolumes(row) {
   if (!rows.length) return asked && !error ? section('Volumes', note('No volumes. Files that your services write are lost when a replica is replaced.')) : awaited(error);
   const measure = rows.every((volume) => volume.docker) ? 'Used' : 'Size';
   return section('Volumes', table(['Volume', 'Status', 'Node', measure, 'Needed by', 'Backup', ''], rows.map((volume) => [
-    refLink(volume), mark(volume.state, statusOf(volume)), nodeLink(volume.node), volume.size === undefined ? none : bytes(volume.size),
+    refLink(volume), mark(volume.state, statusOf(volume)), nodeOf(volume), volume.size === undefined ? none : bytes(volume.size),
     neededBy(volume) ?? none, backupOf(volume.backup),
     rowButtons(backUpButton(volume, nameOf(volume)),
       html`<a class="button" href=${linkOpen(volume)} aria-label="Restore points of ${nameOf(volume)}">Restore points</a>`)])));

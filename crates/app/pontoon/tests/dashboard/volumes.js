@@ -77,7 +77,7 @@ async function deleteAndUndelete(page) {
   await kubectl(`-n ${NAMESPACE} scale deploy/gallery --replicas 0`);
   await until('the pod is gone', async () => !await kubectl(`-n ${NAMESPACE} get pods -o name`));
   await press(button(details(page), 'Delete'));
-  await sees(dialog(page), /You can undelete it for 7 days.*gallery mounts uploads/s);
+  await sees(dialog(page), /You can undelete it for 7 days.*gallery mounts uploads/is);
   await dialog(page).getByLabel('Delete it anyway').check();
   await submit(page, 'Delete');
 

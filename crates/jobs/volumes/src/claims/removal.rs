@@ -197,7 +197,9 @@ fn plan(
         starts_over,
         warning: needs.iter().find_map(|need| match need {
             Need::Stack(_) => Some(format!("the {need} mounts {shown}, and would lose this data")),
-            Need::Workload(_) => Some(format!("{need} mounts {shown}, and would lose this data")),
+            Need::Workload(_) => {
+                Some(format!("the app {need} mounts {shown}, and would lose this data"))
+            }
             _ => None,
         }),
     })
