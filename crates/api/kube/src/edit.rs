@@ -17,7 +17,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use pontoon_apiserver::strict_decoding_error;
 use pontoon_model::defaults;
 use pontoon_model::managed_fields::ValueRules;
-use pontoon_model::resource::Resource;
+use pontoon_model::resource::{Resource, SECRETS};
 use pontoon_model::status::Status;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -109,6 +109,10 @@ fn parse(resource: &'static Resource, text: String) -> Result<Value, Status> {
     let mut object = decoded.value;
     defaults::remove_nulls(resource, &mut object);
     content::base64_lines::join(resource, &mut object);
+    if resource == SECRETS {
+        // This moves `stringData` to `data`, where it can conflict with the changes of others.
+        resource.strategy.set_defaults(&mut object);
+    }
     let Some(Value::Object(metadata)) = object.get_mut("metadata") else {
         return Err(Status::bad_request("the text must be an object with `metadata`"));
     };

@@ -145,7 +145,7 @@ async fn a_rollback_restores_the_template_of_an_own_revision() {
 }
 
 #[tokio::test]
-async fn removing_a_changed_key_of_a_secret_asks_again() {
+async fn replacing_or_removing_a_changed_key_of_a_secret_asks_again() {
     let cluster = TestCluster::start().await;
     let secret = json!({"metadata": {"name": "s"}, "stringData": {"a": "old"}});
     let base = cluster.create("/api/v1/namespaces/default/secrets", secret).await.to_string();
@@ -156,6 +156,10 @@ async fn removing_a_changed_key_of_a_secret_asks_again() {
         submit(&cluster, path, &base, json!({"key": {"name": "a", "value": "ü"}})).await,
         200
     );
+
+    let text = base.replacen('{', r#"{"stringData":{"a":"mine"},"#, 1);
+    let body = json!({"base": base, "change": {"yaml": text}});
+    assert_eq!(edit(&cluster, path, &body).await.code, 409);
 
     let remove = json!({"base": base, "change": {"form": {"key": {"name": "a"}}}});
     let question = edit(&cluster, path, &remove).await;

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 
-import { audit, button, confirm, details, sees, tab, visit } from './browser.js';
+import { audit, button, confirm, details, PHONE, plan, sees, tab, visit, WIDE } from './browser.js';
 import { apply, get, kubectl, powerOff, powerOn, until } from './cluster.js';
 import { deployment, namespace, object, shell, shop } from './shop.js';
 
@@ -56,7 +56,9 @@ export async function anEditIsMergedByField(page) {
   await tab(page, 'YAML').click();
   await button(page, 'Check and save').click();
   await sees(dialog(page), 'env[name="METRICS"].value');
+  await page.setViewportSize(PHONE);
   await audit(page, 'the review');
+  await page.setViewportSize(WIDE);
   await kubectl('set env deployment/api -n merging ALLOW_SIGNUP=false');
   await loseNextResponse(page);
   await button(dialog(page), 'Save').click();
@@ -91,6 +93,14 @@ export async function anEditIsMergedByField(page) {
   await visit(page, `apps?open=Deployment/default/${service.metadata.name}&tab=yaml`);
   await button(page, 'Edit').click();
   await sees(details(page), 'The next deploy of blog undoes this edit');
+  await button(details(page), 'Restart').click();
+  await sees(dialog(page), 'pontoon restart web --stack blog');
+  await sees(plan(dialog(page)), 'blog_web');
+  await confirm(page, 'Cancel');
+  await button(details(page), 'Image').click();
+  await dialog(page).getByLabel('Image', { exact: true }).fill('box:1');
+  await sees(dialog(page).locator('.diff .added'), 'box:1');
+  await confirm(page, 'Cancel');
   await details(page).getByRole('link', { name: 'the stack’s file' }).click();
   await sees(details(page).locator('.source'), '${TITLE}');
 }
