@@ -33,7 +33,7 @@ async function theFailureShowsTheAppsError(page) {
   const problem = page.locator('.problems').getByRole('link', { name: /press/ });
   await sees(problem.locator('.cause'), new RegExp(`^${ERROR}`));
   assert.doesNotMatch(await problem.innerText(), /pontoon /);
-  await press(problem);
+  await problem.click();
   await sees(details(page).getByRole('log', { name: 'Output before the failure' }), /File press\.py/);
   await audit(page, 'a failed deployment');
   await press(details(page).getByRole('link', { name: 'Open in Deployments' }));

@@ -41,7 +41,8 @@ pub(super) fn a_command_reports_the_deployment_with_its_change(cluster: &Cluster
 
 pub(super) fn a_refused_value_does_not_stay(cluster: &Cluster) {
     let long = format!("LONG={}", "x".repeat(200_000));
-    let files = [("Dockerfile", SITE), ("page", "one"), ("long.env", long.as_str())];
+    let site = SITE.replace("CMD ", "CMD test -z \"$BROKEN\" || exit 1; ");
+    let files = [("Dockerfile", site.as_str()), ("page", "one"), ("long.env", long.as_str())];
     let directory = cluster.write("picky", &files);
     let dev = |line: &str| cluster.dev(&directory, line);
     let version = || cluster.stack("picky")["spec"]["version"].take();
@@ -57,8 +58,7 @@ pub(super) fn a_refused_value_does_not_stay(cluster: &Cluster) {
     assert_refused(dev("domain add deaf.picky.test web:9999"), &["The domain wasn't saved"]);
     assert!(version()["domains"].is_null());
 
-    // Busybox then finds none of the app's commands.
-    assert_refused(dev("env set PATH=/nowhere"), &["the failed change wasn't saved"]);
+    assert_refused(dev("env set BROKEN=1"), &["the failed change wasn't saved"]);
     assert!(version()["variables"].is_null());
     dev("env set MOOD=fine").expect_ok();
     dev("stack rm picky").expect_ok();
