@@ -22,7 +22,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 pub use crate::error::EditError;
-pub use crate::notes::EditNote;
+pub use crate::notes::{EditNote, discarded_settings};
 
 /// One change to a stack.
 #[derive(Clone, Debug, PartialEq, Deserialize)]

@@ -2,10 +2,14 @@
 
 use std::fmt;
 
-use pontoon_stack_types::{StackDeployment, StackVersion};
+use pontoon_stack_types::failure::{pending_settings, running_instead};
+use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
 
 use crate::domains::app_port;
-use crate::{StackEdit, target};
+use crate::{EditContext, StackEdit, target};
+
+/// The most variables and domains that one message names.
+const NAMES_MAX: usize = 30;
 
 /// A warning. As with errors, its text names no command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +68,35 @@ impl StackEdit {
             _ => Vec::new(),
         }
     }
+
+    /// What the plan of this edit asks about a failed deployment's settings, for a manager that
+    /// doesn't ask it itself.
+    #[must_use]
+    pub fn discard_question(&self, stack: &Stack, context: EditContext<'_>) -> Option<String> {
+        let running = running_instead(&stack.spec, context.history)?;
+        let running = Some(&running.spec.version).filter(|_| self.changes_running_version())?;
+        let failed = context.history.last()?.spec.number;
+
+        let mut edited = stack.clone();
+        self.apply(&mut edited, context).ok()?;
+        discarded_settings(&stack.spec.version, &edited.spec.version, running, failed)
+    }
+}
+
+/// Names the settings of a failed deployment that `old` has, and that `new` leaves behind.
+#[must_use]
+pub fn discarded_settings(
+    old: &StackVersion,
+    new: &StackVersion,
+    running: &StackVersion,
+    failed: u32,
+) -> Option<String> {
+    let still_pending = pending_settings(new, running);
+    let mut names = pending_settings(old, running);
+    names.retain(|name| !still_pending.contains(name));
+    names.truncate(NAMES_MAX);
+    let names = (!names.is_empty()).then(|| names.join(", "))?;
+    Some(format!("deployment {failed} didn't succeed; this discards its changes to {names}"))
 }
 
 fn rolled_back(present: &StackVersion, target: &StackVersion) -> Vec<EditNote> {

@@ -45,6 +45,22 @@ fn only_a_redeploy_retries_a_failed_version() {
 }
 
 #[test]
+fn an_edit_asks_before_it_discards_a_failed_variable() {
+    let (spec, history) = after_a_failure();
+    let stack: Stack = serde_json::from_value(json!({ "spec": spec })).unwrap();
+    let question = |edit: Value| {
+        let edit: StackEdit = serde_json::from_value(edit).unwrap();
+        edit.discard_question(&stack, EditContext { request: "new", history: &history })
+    };
+    assert_eq!(
+        question(json!({"setVariables": {"A": "1"}})).unwrap(),
+        "deployment 2 didn't succeed; this discards its changes to PENDING"
+    );
+    assert_eq!(question(json!({"setVariables": {"PENDING": "2"}})), None);
+    assert_eq!(question(json!({"rollBack": {"to": 1}})), None);
+}
+
+#[test]
 fn an_edit_that_does_not_fit_is_refused() {
     let (spec, history) = after_a_failure();
     for (edit, error) in [

@@ -1,14 +1,15 @@
 //! What a plan says about a write that returns to an earlier version: a rollback, or a change of
 //! the running version after a failure. Pure.
 
-use pontoon_stack_types::failure::{pending_settings, running_instead};
+use pontoon_stack_edits::discarded_settings;
+use pontoon_stack_types::failure::running_instead;
 use pontoon_stack_types::plan::{
     DeploymentPlan, DestructiveChange, PlannedAction, PlannedChange, PlannedKind,
 };
 use pontoon_stack_types::rollback::{current, has_same_source};
 use pontoon_stack_types::{DeploymentSpec, StackDeployment, StackSpec};
 
-/// The most variables and domains that one kind of line or message names.
+/// The most variables that get a line.
 const NAMES_MAX: usize = 30;
 
 pub(super) fn explain(
@@ -25,7 +26,7 @@ pub(super) fn explain(
 
     if new.version.controls.adjustment.is_some() {
         // The failed version may have the only copy of a new password.
-        let message = discarded(old, new, running, last);
+        let message = discarded_settings(&old.version, &new.version, &running.version, last);
         let change = message.map(|message| DestructiveChange::new("discard".to_owned(), message));
         plan.destructive_changes.extend(change);
     } else if let Some(target) = target {
@@ -34,7 +35,7 @@ pub(super) fn explain(
     } else if running_instead(old, history).is_some()
         && has_same_source(&new.version, &running.version)
     {
-        let message = discarded(old, new, running, last);
+        let message = discarded_settings(&old.version, &new.version, &running.version, last);
         plan.warnings.extend(message.clone());
         plan.questions.extend(message);
 
@@ -46,21 +47,6 @@ pub(super) fn explain(
             plan.changes.insert(0, line);
         }
     }
-}
-
-/// Names the settings of a failed deployment that the write leaves behind.
-fn discarded(
-    old: &StackSpec,
-    new: &StackSpec,
-    running: &DeploymentSpec,
-    failed: u32,
-) -> Option<String> {
-    let still_pending = pending_settings(&new.version, &running.version);
-    let mut names = pending_settings(&old.version, &running.version);
-    names.retain(|name| !still_pending.contains(name));
-    names.truncate(NAMES_MAX);
-    let names = (!names.is_empty()).then(|| names.join(", "))?;
-    Some(format!("deployment {failed} didn't succeed; this discards its changes to {names}"))
 }
 
 /// A stop also names a deployment to return to, but one that has run.

@@ -37,6 +37,8 @@ pub(super) struct FollowRequest {
     credentials: Credentials,
     /// Without this, the request changes the repository of an existing stack.
     new_stack: Option<NewStack>,
+    /// The settings that the user has started from. Those of someone else are not replaced.
+    seen: Option<GitSource>,
 }
 
 #[derive(Default, Deserialize)]
@@ -73,6 +75,14 @@ impl Credentials {
 }
 
 impl FollowRequest {
+    /// Whether the stack follows something that the user has neither seen nor asked for.
+    fn is_outdated(&self, present: &Stack) -> bool {
+        let (Some(seen), Some(git)) = (&self.seen, &present.spec.git) else { return false };
+        let followed = [&git.url, &git.branch, &git.directory];
+        followed != [&seen.url, &seen.branch, &seen.directory]
+            && followed != [&self.url, &self.branch, &self.directory]
+    }
+
     /// The stack's repository settings after this request.
     fn source(&self, present: &Stack) -> GitSource {
         let earlier = present.spec.git.clone().unwrap_or_default();
@@ -110,6 +120,12 @@ pub(super) async fn follow(caller: &Caller, request: FollowRequest) -> Result<()
         }
     };
 
+    if request.is_outdated(&present) {
+        return Err(RpcError::conflict(
+            "someone else has just changed the repository, so nothing was saved; cancel, and open \
+             the form again",
+        ));
+    }
     let git = request.source(&present);
     let given = request.credentials.data();
     // What admission refuses must not get as far as the Secret.
@@ -234,6 +250,21 @@ async fn write_stack(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_form_does_not_undo_a_change_that_its_user_has_not_seen() {
+        let on = |branch: &str| GitSource { branch: branch.to_owned(), ..GitSource::default() };
+        let request = FollowRequest {
+            branch: "mine".to_owned(),
+            seen: Some(on("old")),
+            ..FollowRequest::default()
+        };
+        for (branch, is_outdated) in [("old", false), ("mine", false), ("theirs", true)] {
+            let mut stack = Stack::default();
+            stack.spec.git = Some(on(branch));
+            assert_eq!(request.is_outdated(&stack), is_outdated, "{branch}");
+        }
+    }
 
     #[test]
     fn stored_credentials_only_go_to_their_own_repository() {

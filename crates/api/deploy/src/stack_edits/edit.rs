@@ -1,12 +1,14 @@
 //! The edits of the dashboard: those of the CLI, and those that need to understand a stack's files,
 //! which a user of the CLI changes in an editor. Pure.
 
+use std::collections::BTreeMap;
+
 use pontoon_compose::{
     ComposeError, ServiceEditError, ServiceEditor, read_env_file, without_emptied_entries,
 };
 use pontoon_model::stack::StackName;
 use pontoon_stack_edits::{EditContext, EditError, StackEdit, check_variable, request_deployment};
-use pontoon_stack_types::failure::resume_running;
+use pontoon_stack_types::failure::{resume_running, running_instead};
 use pontoon_stack_types::{Stack, StackSpec, StackVersion};
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +79,21 @@ fn has_own_files(spec: &StackSpec) -> bool {
     spec.git.is_none() && spec.version.app.is_none() && !is_of_branch
 }
 
+/// The stack's own files, if a change to them was rolled back. The stack may have the only copy.
+fn failed_files(spec: &StackSpec, context: EditContext<'_>) -> Option<BTreeMap<String, String>> {
+    let running = running_instead(spec, context.history)?;
+    let files = &spec.version.files;
+    (has_own_files(spec) && *files != running.spec.version.files).then(|| files.clone())
+}
+
+fn file_changes(old: BTreeMap<String, String>, new: &StackVersion) -> Vec<FileChange> {
+    let change = |(path, before): (String, String)| {
+        let after = new.files.get(&path).filter(|after| **after != before)?.clone();
+        Some(FileChange { path, before, after })
+    };
+    old.into_iter().filter_map(change).collect()
+}
+
 impl Edit {
     pub(super) fn apply(
         &self,
@@ -84,6 +101,7 @@ impl Edit {
         context: EditContext<'_>,
     ) -> Result<Edited, RefusedEdit> {
         let name = stack.full_name();
+        let failed = failed_files(&stack.spec, context);
         let mut edited = Edited { stack, files: Vec::new(), notes: Vec::new() };
         match self {
             Self::Shared(edit) => edited.apply_shared(edit, context)?,
@@ -110,7 +128,11 @@ impl Edit {
                 }
                 request_deployment(&mut edited.stack.spec, context.request);
                 edited.replace_version(version);
+                return Ok(edited);
             }
+        }
+        if let Some(failed) = failed {
+            edited.show_discarded(failed);
         }
         Ok(edited)
     }
@@ -187,14 +209,22 @@ impl Edited {
         Ok(())
     }
 
+    /// Compares the result with the files that have failed, since those are what it replaces.
+    fn show_discarded(&mut self, failed: BTreeMap<String, String>) {
+        let version = &self.stack.spec.version;
+        if failed != version.files {
+            self.files = file_changes(failed, version);
+            let note = "this also discards the last change to the stack's files, which failed. To \
+                        keep that change, cancel and copy the file. Deploy > File can deploy it \
+                        together with other variables";
+            self.notes.push(note.to_owned());
+        }
+    }
+
     fn replace_version(&mut self, version: StackVersion) {
         let old = std::mem::replace(&mut self.stack.spec.version, version);
         let spec = &self.stack.spec;
-        for (path, before) in old.files {
-            if let Some(after) = spec.version.files.get(&path).filter(|after| **after != before) {
-                self.files.push(FileChange { path, before, after: after.clone() });
-            }
-        }
+        self.files.extend(file_changes(old.files, &spec.version));
 
         if self.files.is_empty() {
             return;

@@ -123,6 +123,29 @@ fn imported_variables_are_read_like_an_env_file() {
 }
 
 #[test]
+fn the_review_shows_a_failed_file_that_an_edit_discards() {
+    let running = stack().spec.version;
+    let broken = format!("{FILE}# typed by hand");
+    let mut failed = stack();
+    failed.spec.version.files.insert("compose.yaml".to_owned(), broken.clone());
+    let history = json!([
+        {"spec": {"number": 1, "version": running}, "status": {"phase": "Succeeded"}},
+        {"spec": {"number": 2, "version": failed.spec.version}, "status": {"phase": "RolledBack"}},
+    ]);
+    let history: Vec<StackDeployment> = serde_json::from_value(history).unwrap();
+    let shown = |edit: Value| {
+        let edit: Edit = serde_json::from_value(edit).unwrap();
+        let context = EditContext { request: "3", history: &history };
+        let edited = edit.apply(failed.clone(), context).unwrap();
+        (json!(edited.files), edited.notes.len())
+    };
+
+    let discarded = json!([{"path": "compose.yaml", "before": broken, "after": FILE}]);
+    assert_eq!(shown(json!({"setVariables": {"SHARED": "new"}})), (discarded, 1));
+    assert_eq!(shown(json!("redeploy")), (json!([]), 0));
+}
+
+#[test]
 fn a_repeated_request_is_recognized() {
     let (stopped, _) = review(&stack(), &json!("stop"), "1").unwrap();
     assert!(has_request(&stopped, &[], "1"));

@@ -49,12 +49,21 @@ pub(super) async fn submit_edit(
     amend: impl FnOnce(&mut DeploymentPlan),
 ) -> anyhow::Result<Option<Written>> {
     let client = deployer.client;
-    let history = match edit.needs_history(&client.get().await?) {
+    let present = client.get().await?;
+    let history = match edit.needs_history(&present) {
         true => client.history().await?,
         false => Vec::new(),
     };
     let request = new_request();
     let context = EditContext { request: &request, history: &history };
+
+    // A manager of 0.6.0 doesn't put that in its plan.
+    let question = edit.discard_question(&present, context);
+    let amend = |plan: &mut DeploymentPlan| {
+        let missing = question.filter(|own| !plan.questions.contains(own));
+        plan.questions.extend(missing);
+        amend(plan);
+    };
     deployer.submit_amended(None, |stack| apply_edit(client, edit, stack, context), amend).await
 }
 
