@@ -1,6 +1,7 @@
 // Signing in and out.
 
 import { asError, redraw, start } from '../core/frame.js';
+import { stopAsking } from '../core/unsaved.js';
 import { hasStatus, KEY_NAME, request, requestJson, sessionKey, storeKey } from './http.js';
 
 /** @import { Departure, Issuer, Session } from './types.js' */
@@ -32,7 +33,7 @@ function startOver() {
   isStartingOver = true;
   sessionStorage.clear();
   start(() => '');
-  addEventListener('beforeunload', (event) => event.stopImmediatePropagation(), true);
+  stopAsking();
   location.reload();
 }
 

@@ -13,6 +13,8 @@ const TEXT = 'textarea, input:not([type=search], [type=checkbox], [type=radio], 
 const typed = new Map();
 /** @type {Set<Hold>} */
 const holds = new Set();
+/** Each says whether there is unsaved text that no view shows. @type {Set<() => boolean>} */
+export const checks = new Set();
 
 /** A dialog keeps the text of fields that it no longer shows. @param {boolean} inDialog */
 const hasText = (inDialog) => [...typed].some(([field, { before, isInDialog }]) =>
@@ -37,8 +39,12 @@ export function hold(question, survives = () => true) {
   }).survives = survives;
 }
 
-/** Whether anything would object to leaving the dashboard. */
-export const wouldLoseWork = () => !dispatchEvent(new Event('beforeunload', { cancelable: true }));
+/** Whether leaving the dashboard would lose something. */
+export const wouldLoseWork = () => holds.size > 0 || hasText(true) || hasText(false) || [...checks].some((check) => check());
+
+/** @param {Event} event */
+const askBeforeLeaving = (event) => wouldLoseWork() && event.preventDefault();
+export const stopAsking = () => removeEventListener('beforeunload', askBeforeLeaving);
 
 export const mayCloseDialog = () => !hasText(true) || confirm(DISCARD);
 
@@ -57,6 +63,4 @@ for (const type of ['beforeinput', 'input']) {
   }, true);
 }
 addEventListener('submit', (event) => /** @type {Element} */ (event.target).closest('dialog') || forgetText(false), true);
-addEventListener('beforeunload', (event) => {
-  if (holds.size || hasText(true) || hasText(false)) event.preventDefault();
-});
+addEventListener('beforeunload', askBeforeLeaving);

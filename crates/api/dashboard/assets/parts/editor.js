@@ -3,6 +3,7 @@
 import { hunks } from '../core/diff.js';
 import { redraw } from '../core/frame.js';
 import { current, cut, html, valueOf } from '../core/html.js';
+import { checks } from '../core/unsaved.js';
 
 /** @typedef {{base: string, text: string, version?: string, error?: Error}} Draft */
 
@@ -12,9 +13,7 @@ const DIFF_LINES_MAX = 400;
 /** What has been typed and not saved, until the tab closes. @type {Map<string, Draft>} */
 export const drafts = new Map();
 
-addEventListener('beforeunload', (event) => {
-  if ([...drafts.values()].some((draft) => draft.text !== draft.base)) event.preventDefault();
-});
+checks.add(() => [...drafts.values()].some((draft) => draft.text !== draft.base));
 
 /** @param {string} key */
 export function discard(key) {
