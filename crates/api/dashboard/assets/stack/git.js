@@ -54,9 +54,9 @@ export function gitCommand({ namespace, name }, values) {
   })}${directory ? ` ${quote(directory)}` : ''}`;
 }
 
-/** @param {StackName} stack @param {Values} values @param {{app: AppSettings, envFile?: string}} [newStack] */
-export function follow({ namespace, name }, values, newStack) {
-  const json = { url: values.url, branch: values.branch, directory: values.directory, credentials: credentialsOf(values), newStack };
+/** @param {StackName} stack @param {Values} values @param {{app: AppSettings, envFile?: string}} [newStack] @param {Values} [seen] */
+export function follow({ namespace, name }, values, newStack, seen) {
+  const json = { url: values.url, branch: values.branch, directory: values.directory, credentials: credentialsOf(values), newStack, seen };
   return request(adminPath('projects/follow', { namespace, stack: name }), { method: 'POST', json, lasts: true });
 }
 
@@ -79,7 +79,7 @@ export function changeRepository(open) {
       ${note('The plan is created after the build. If it includes a destructive change, the commit waits until you click Redeploy and confirm.')}`,
     command: () => gitCommand(open, values),
     async run() {
-      await follow(open, values);
+      await follow(open, values, undefined, { url, branch, directory });
       reload();
       return `Building ${name}`;
     },

@@ -16,6 +16,8 @@ use crate::projects::is_unused;
 
 /// Each variable takes a few loads of the project. Further ones aren't checked.
 const CHECKED_VARIABLES_MAX: usize = 50;
+/// So does each entry that is removed with its variable. If there are more, all of them stay.
+const REMOVED_ENTRIES_MAX: usize = 20;
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -84,6 +86,15 @@ fn failed_files(spec: &StackSpec, context: EditContext<'_>) -> Option<BTreeMap<S
     let running = running_instead(spec, context.history)?;
     let files = &spec.version.files;
     (has_own_files(spec) && *files != running.spec.version.files).then(|| files.clone())
+}
+
+/// How often the files have `${NAME}` for these variables.
+fn count_references(version: &StackVersion, variables: &[String]) -> usize {
+    let count = |variable: &String| {
+        let reference = format!("${{{variable}}}");
+        version.files.values().map(|text| text.matches(&reference).count()).sum::<usize>()
+    };
+    variables.iter().take(CHECKED_VARIABLES_MAX).map(count).sum()
 }
 
 fn file_changes(old: BTreeMap<String, String>, new: &StackVersion) -> Vec<FileChange> {
@@ -161,7 +172,10 @@ impl Edited {
                 }
             }
             // This takes back the line that setting a service's variable has added.
-            StackEdit::UnsetVariables(variables) if has_own_files(spec) => {
+            StackEdit::UnsetVariables(variables)
+                if has_own_files(spec)
+                    && count_references(&spec.version, variables) <= REMOVED_ENTRIES_MAX =>
+            {
                 let checked = variables.iter().take(CHECKED_VARIABLES_MAX);
                 let version = checked.fold(spec.version.clone(), |version, variable| {
                     without_emptied_entries(&name, version, variable)

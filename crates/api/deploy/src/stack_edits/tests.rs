@@ -146,6 +146,19 @@ fn the_review_shows_a_failed_file_that_an_edit_discards() {
 }
 
 #[test]
+fn only_a_few_entries_are_removed_with_their_variable() {
+    for (entries, left) in [(2, 0), (21, 21)] {
+        let lines = String::from_iter((0..entries).map(|at| format!("      V{at}: ${{SHARED}}\n")));
+        let file = format!("services:\n  web:\n    image: a\n    environment:\n{lines}");
+        let mut base = stack();
+        base.spec.version.files.insert("compose.yaml".to_owned(), file);
+
+        let (edited, _) = review(&base, &json!({"unsetVariables": ["SHARED"]}), "1").unwrap();
+        assert_eq!(edited.spec.version.files["compose.yaml"].matches("SHARED").count(), left);
+    }
+}
+
+#[test]
 fn a_repeated_request_is_recognized() {
     let (stopped, _) = review(&stack(), &json!("stop"), "1").unwrap();
     assert!(has_request(&stopped, &[], "1"));

@@ -12,6 +12,7 @@ import { theCatalogShowsWhatIsThere } from './catalog.js';
 import { powerOn } from './cluster.js';
 import { aCertificateSaysWhyItIsNotReady } from './custom.js';
 import { aDatabaseIsAddedAndRemoved } from './databases.js';
+import { everyDeployFormDeliversItsValues } from './deploys.js';
 import * as editing from './editing.js';
 import { aStackGetsExactlyTheReviewedEdit } from './edits.js';
 import * as failures from './failures.js';
@@ -68,7 +69,7 @@ const JOURNEYS = [
   [jobs.aPhoneChangesAnAppAndASecret, MAIN],
   [jobs.aPhoneAddsANodeAndAUser, MAIN],
   [notifications.aChannelIsTestedAndAProblemSilenced, MAIN],
-  [stacks.aTemplateGetsItsPassword, MAIN],
+  [everyDeployFormDeliversItsValues, MAIN],
   [stacks.aDestructiveChangeNeedsConsent, MAIN],
   [aStackGetsExactlyTheReviewedEdit, MAIN],
   [aFailedDeploymentIsExplainedAndLeftBehind, MAIN],
