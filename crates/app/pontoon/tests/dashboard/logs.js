@@ -9,7 +9,7 @@ import { deployment, namespace, object, shell } from './shop.js';
 /** @import { Page } from 'playwright-core' */
 
 const LINES = ['failed (code 42)', '$ 5.00', 'order=10', 'order=100'];
-const TALK = `echo the first line; seq 300; ${LINES.map((line) => `echo '${line}'`).join('; ')}; exec sleep 1d`;
+const TALK = `echo the first line; ${LINES.map((line) => `echo '${line}'`).join('; ')}; exec sleep 1d`;
 
 async function deploy() {
   const web = { image: 'box:1', command: ['sh', '-c', TALK.replaceAll('$', () => '$$')], stop_grace_period: '0s', deploy: { replicas: 2 } };
@@ -92,6 +92,7 @@ export async function aLogIsSearchedByTextAndByAnyName(page) {
   await visit(page, `apps?open=Deployment/talk/${name}&tab=logs&find=first`);
   await page.getByRole('log').locator('time').first().click();
   await until('the address has the line', () => page.url().includes('line='));
+  const pod = await page.getByRole('log').locator('.chosen b').first().getAttribute('title') ?? '';
   const link = page.url().replace('find=first', '');
   for (const text of LINES.slice(0, 2)) {
     await page.getByLabel('Find in the log').fill(text);
@@ -111,6 +112,9 @@ export async function aLogIsSearchedByTextAndByAnyName(page) {
   await button(page, 'Older logs').click();
   await finds('$ 5.00');
 
+  await pontoon('exec', pod, '-n', 'talk', '--', 'sh', '-c', 'seq 100 >/proc/1/fd/1');
+  await page.getByLabel('Find in the log').fill('99');
+  await finds('99');
   await page.getByLabel('Lines per pod').selectOption('100');
   await page.setViewportSize(PHONE);
   await page.goto(link);
@@ -142,7 +146,7 @@ export async function aDeployersShellOutlivesATabAndAReplica() {
     await page.frameLocator('#terminal').locator('textarea').focus();
     await page.keyboard.type(`${line}\n`);
   };
-  const pods = details(page).getByRole('combobox', { name: 'Pod' });
+  const pods = details(page).getByRole('combobox', { name: 'Pod', exact: true });
   await visit(page, `apps?ns=talk&open=Deployment/talk/${name}`);
   await tab(page, 'Terminal').click();
   await type('kept=$((6 * 7))');
