@@ -139,8 +139,12 @@ impl BackupCause {
             Self::SameDisk(why) => format!(
                 "The volume has no recent second copy, because its backups are on the same disk and {why}; run `pontoon backup setup` with a bucket or another disk"
             ),
-            Self::Unprotected(1) => "1 volume has no snapshots or backups".to_owned(),
-            Self::Unprotected(count) => format!("{count} volumes have no snapshots or backups"),
+            Self::Unprotected(1) => {
+                "1 volume has no backups, and no snapshots on another node".to_owned()
+            }
+            Self::Unprotected(count) => {
+                format!("{count} volumes have no backups, and no snapshots on another node")
+            }
         }
     }
 }

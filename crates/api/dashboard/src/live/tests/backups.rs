@@ -31,7 +31,10 @@ fn sums(cluster: &Cluster) -> Value {
 fn an_unprotected_volume_is_a_note_until_backups_are_set_up() {
     let mut cluster = Cluster::of(bound_claim("a").into_iter().chain([node("a")]));
     assert_eq!(problems(&cluster), [""; 0]);
-    assert_eq!(sums(&cluster), json!({"note": "1 volume has no snapshots or backups"}));
+    assert_eq!(
+        sums(&cluster),
+        json!({"note": "1 volume has no backups, and no snapshots on another node"})
+    );
 
     cluster.put(settings(60));
     cluster.settle();
