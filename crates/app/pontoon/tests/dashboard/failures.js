@@ -44,7 +44,7 @@ async function drainAndResume(page) {
   await sees(dialog, /mover-.*volumes stay on the node.*ledger/s);
   await audit(page, 'a drain');
   await button(dialog, 'Drain').dblclick();
-  await sees(dialog.getByRole('status'), 'pods to stop');
+  await sees(dialog.getByRole('status'), /pods? to stop/);
 
   await page.setViewportSize(WIDE);
   await page.reload();
