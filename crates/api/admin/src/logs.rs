@@ -79,8 +79,8 @@ fn take_namespace(query: &mut LogQuery) -> Result<(), RpcError> {
     Ok(())
 }
 
-/// Replaces the name by that which the nodes know. As in `pontoon logs`, the name as typed comes
-/// first, since its app may be deleted.
+/// Replaces the typed name with the name that the nodes keep the logs under. As in `pontoon logs`,
+/// the typed name is tried first, because its app may have been deleted.
 async fn resolve(
     caller: Caller<'_>,
     query: &mut LogQuery,

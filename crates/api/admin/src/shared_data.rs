@@ -239,7 +239,7 @@ async fn require_restore(
     }
 }
 
-/// Whoever may create a claim and mount it may also bring one back, if it was their namespace's.
+/// A user who may create and mount claims may also undelete the volumes of that namespace.
 async fn require_undelete(caller: Caller<'_>, query: &UrlQuery) -> Result<(), RpcError> {
     let choice = volumes::deleted_choice(query);
     let namespace = choice.namespace.as_deref().unwrap_or_default();
@@ -250,7 +250,7 @@ async fn require_undelete(caller: Caller<'_>, query: &UrlQuery) -> Result<(), Rp
         caller.require("create", NAMESPACES, "")?;
     }
 
-    // The newest one is the one that comes back.
+    // Undelete picks the most recently deleted volume.
     let deleted = DeletedVolumes::new(&caller.manager.with_quorum()?.volumes);
     let newest = deleted.list_deleted(&choice).await.deleted.into_iter().next();
     match newest {

@@ -42,7 +42,7 @@ pub(crate) struct StackEdits {
 #[derive(Deserialize)]
 struct EditRequest {
     edit: Edit,
-    /// A text that tells this edit from all others. A request that repeats it changes nothing.
+    /// A unique ID. A second request with the same ID changes nothing.
     request: String,
     /// The digest of the review that the user has seen.
     reviewed: Option<String>,

@@ -1,4 +1,4 @@
-//! What a name that a user has typed means, in the names that the nodes know logs by.
+//! Resolves a name that a user has typed to the name that the nodes keep the logs under.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use pontoon_model::resource::{PODS, Resource};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
-    /// The nodes know something that exists by this name.
+    /// An existing app, stack or pod has its logs under this name.
     Itself,
     /// Another name for an app or a pod. A sidecar has a container.
     Other { name: String, container: Option<String> },
@@ -22,7 +22,7 @@ pub(super) enum Meaning {
     Unknown,
 }
 
-/// The nodes know no kinds.
+/// Removes `KIND/`, because nodes look up logs by name alone.
 pub(super) fn without_kind(typed: &str) -> &str {
     typed.split_once('/').map_or(typed, |(_, name)| name)
 }
@@ -89,8 +89,8 @@ fn meaning(workloads: &[WorkloadNames<'_>], pods: &[&Pod], typed: &str) -> Meani
     found.pop().map_or(Meaning::Unknown, |(_, name, container)| Meaning::Other { name, container })
 }
 
-/// The pod that is the replica `web.1` now, or was it last. Those of a global service have their
-/// node instead of a number.
+/// The current or most recent pod of a replica such as `web.1`. The replicas of a global service
+/// are named after their node instead of a number.
 fn replica<'p>(service: WorkloadNames<'_>, pods: &[&'p Pod], typed: &str) -> Option<&'p str> {
     let is_meant = |pod: &Pod| {
         let own = pod.metadata.annotations.as_ref()?.get(ANNOTATION_DOCKER_NAME)?;

@@ -92,7 +92,7 @@ fn is_unmanaged(pod: &Pod) -> bool {
     !owners.any(|owner| owner.controller == Some(true))
 }
 
-/// They only add notes, so a failure to list them stops nothing.
+/// Volumes only add notes to the response, so a failure to list them is ignored.
 async fn visible_volumes(caller: Caller<'_>) -> Vec<Volume> {
     let list = Claims::new(&caller.manager.volumes).list(None).await;
     let mut volumes = list.map(|list| list.volumes).unwrap_or_default();

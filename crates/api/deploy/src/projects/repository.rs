@@ -37,7 +37,7 @@ pub(super) struct FollowRequest {
     credentials: Credentials,
     /// Without this, the request changes the repository of an existing stack.
     new_stack: Option<NewStack>,
-    /// The settings that the user has started from. Those of someone else are not replaced.
+    /// The settings that the form opened with, to detect a concurrent change.
     seen: Option<GitSource>,
 }
 

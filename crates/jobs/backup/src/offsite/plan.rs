@@ -119,7 +119,7 @@ impl Job {
 #[derive(Clone, Debug)]
 struct Subject {
     created: Timestamp,
-    /// Whether it has only had its data since then. An earlier backup is of an unfinished copy.
+    /// Whether a database switched to it at `created`. Earlier backups have an unfinished copy.
     is_switched: bool,
     record: JobRecord,
 }

@@ -177,7 +177,7 @@ impl BackupCoordinator {
         Ok(Some(password.expose().to_owned()))
     }
 
-    /// Missing or invalid objects are replaced, but no password is for lack of a quorum.
+    /// Setup replaces missing or invalid objects. A lost quorum must not make it replace a password.
     async fn present_repository(&self) -> Result<Option<Repository>, RpcError> {
         match read_repository(&self.volumes.objects).await {
             Err(error) if error.status >= 500 => Err(error),

@@ -41,7 +41,7 @@ impl Replicas {
         Self { active: active.count(), ready: ready.count() }
     }
 
-    /// Without any pod, the app is only back if it had none: its controller may be about to act.
+    /// An app that had pods isn't back while it has none, since its controller is yet to create them.
     fn are_back(self, before: Self) -> bool {
         let is_whole = self.active > 0 && self.ready == self.active;
         before.active == 0 || is_whole || (before.ready > 0 && self.ready >= before.ready)

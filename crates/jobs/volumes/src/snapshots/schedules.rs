@@ -13,11 +13,13 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::EventType;
 use pontoon_controllers::fencing::is_out_of_service;
 use pontoon_controllers::volumes::why_pods_avoid;
+use pontoon_data_wire::migration::Measurement;
 use pontoon_data_wire::requests::{StoredVolumes, VolumeData};
 use pontoon_data_wire::{ClaimName, CopyPurpose, VolumeCopy};
 use pontoon_manager::events::{EventDetails, Recorder};
 use pontoon_model::volumes::hold;
 use pontoon_supervisor::PeriodicJob;
+use pontoon_units::format_size;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -99,7 +101,7 @@ struct ScheduledSet {
     references: Vec<ObjectReference>,
     /// The nodes on which the pods could not start.
     avoided: BTreeSet<String>,
-    /// Whether the cluster has no other node, so that the snapshots stay on the volumes' own.
+    /// Whether the cluster has only one node, which then keeps the snapshots too.
     is_alone: bool,
 }
 
@@ -262,7 +264,13 @@ impl Schedules {
             };
             let (coordinator, volumes) = (self.coordinator.clone(), volumes.clone());
             let references = references.clone();
+            let spare_bytes = stored.get(&node).filter(|_| set.is_alone).map(|it| it.spare_bytes);
             self.running.spawn(async move {
+                if let Some(spare_bytes) = spare_bytes
+                    && let Err(error) = check_own_disk(&coordinator, &volumes, spare_bytes).await
+                {
+                    return (key, references, Err(error));
+                }
                 let report = |step: String| tracing::debug!(step, "copying a volume");
                 let copied =
                     Snapshots::new(&coordinator).copy(&volumes, &node, options, &report).await;
@@ -477,6 +485,29 @@ impl Schedules {
     }
 }
 
+/// Snapshots on the only node compete with its apps and its store for disk space. So, like daily
+/// snapshots, they stay clear of the disk's warning.
+async fn check_own_disk(
+    coordinator: &VolumeCoordinator,
+    volumes: &[ClaimedVolume],
+    spare_bytes: u64,
+) -> Result<(), RpcError> {
+    let data = Vec::from_iter(volumes.iter().map(|volume| &volume.data));
+    let measured: Measurement = coordinator.call(&volumes[0].node, "measure", &data).await?;
+    check_fit(measured.bytes, spare_bytes)
+}
+
+fn check_fit(bytes: u64, spare_bytes: u64) -> Result<(), RpcError> {
+    if bytes < spare_bytes {
+        return Ok(());
+    }
+    Err(RpcError::conflict(format!(
+        "the only node can't spare {} of disk space for a snapshot; free some space, keep fewer \
+         snapshots, or add a node",
+        format_size(bytes)
+    )))
+}
+
 /// The nodes that get copies of a set.
 fn choose_nodes(
     set: &ScheduledSet,
@@ -515,4 +546,16 @@ fn reference_to(claim: &PersistentVolumeClaim) -> ObjectReference {
 fn event(kind: EventType, reason: &'static str, message: String) -> EventDetails {
     let (at, host) = (Timestamp::now(), None);
     EventDetails { kind, reason: reason.into(), message, at, component: COMPONENT, host }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_on_the_only_node_needs_spare_disk_space() {
+        assert!(check_fit(99, 100).is_ok());
+        assert!(check_fit(101, 100).is_err());
+        assert!(check_fit(0, 0).is_err(), "the disk is already near its warning");
+    }
 }

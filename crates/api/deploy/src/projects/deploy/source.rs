@@ -42,7 +42,7 @@ pub(super) enum DeploySource {
 pub(super) struct TemplateInput {
     name: String,
     hosts: Vec<String>,
-    /// Those that have a field of their own. They are literal.
+    /// The variables that have their own form field. Their values aren't interpolated.
     variables: Variables,
 }
 
