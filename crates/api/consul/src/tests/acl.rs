@@ -109,6 +109,23 @@ async fn bootstrap_works_once() {
 }
 
 #[tokio::test]
+async fn the_summary_of_services_has_only_what_a_token_may_read() {
+    let acl = deny_fixture().await;
+    for (node, service) in [("open", "web"), ("open", "vault"), ("closed", "web")] {
+        let body = json!({"Node": node, "Address": "10.1.1.1", "Service": {"Service": service}});
+        acl.manage("PUT", "/v1/catalog/register", body.to_string()).await;
+    }
+    let rules = "node \"open\" { policy = \"read\" }\nservice \"web\" { policy = \"read\" }";
+    let (_, secret) = acl.token("web", rules).await;
+
+    let uri = "/v1/health/state/any?by-service";
+    assert_eq!(acl.request("", "GET", uri, "").await.json(), json!({}));
+    let summaries = acl.request(&secret, "GET", uri, "").await.json();
+    assert_eq!(Vec::from_iter(summaries.as_object().unwrap().keys()), ["web"]);
+    assert_eq!(summaries["web"]["instances"], 1);
+}
+
+#[tokio::test]
 async fn accessor_ids_keep_their_case() {
     let acl = deny_fixture().await;
     let (accessor, secret) =
