@@ -21,11 +21,15 @@ const UNKNOWN_OUTCOME = 'Your change may or may not have been saved. Try again w
  */
 
 export class Refusal extends Error {
-  /** @param {number} status @param {string} message @param {string} [reason] Tells refusals with one status apart. */
-  constructor(status, message, reason) {
+  /**
+   * @param {number} status @param {string} message @param {string} [reason] Distinguishes refusals with the same status.
+   * @param {{reason?: string}[]} [causes] From the details of a Kubernetes `Status`.
+   */
+  constructor(status, message, reason, causes = []) {
     super(message);
     this.status = status;
     this.reason = reason;
+    this.causes = causes;
   }
 }
 
@@ -60,17 +64,17 @@ export async function request(path, options = {}) {
   const response = await fetch(path, { method, headers, body, signal, redirect: 'error', cache: 'no-store' })
     .catch(() => Promise.reject(new Refusal(0, isWrite ? `${NO_ANSWER} ${UNKNOWN_OUTCOME}` : NO_ANSWER)));
   if (response.ok || accept?.includes(response.status)) return response;
-  const { message, reason } = errorOf(await response.text().catch(() => ''));
+  const { message, reason, causes } = errorOf(await response.text().catch(() => ''));
   const text = message || `Error ${response.status}`;
   const isCutOff = isWrite && (response.status === 504 || reason === 'ServiceUnavailable');
-  throw new Refusal(response.status, isCutOff ? `${text.replace(/\.$/, '')}. ${UNKNOWN_OUTCOME}` : text, reason);
+  throw new Refusal(response.status, isCutOff ? `${text.replace(/\.$/, '')}. ${UNKNOWN_OUTCOME}` : text, reason, causes);
 }
 
-/** @param {string} body A `Status` of Kubernetes in JSON or YAML, or a sentence. @returns {{message: string, reason?: string}} */
+/** @param {string} body A `Status` of Kubernetes in JSON or YAML, or a sentence. @returns {{message: string, reason?: string, causes?: Refusal['causes']}} */
 function errorOf(body) {
   try {
-    const { message, reason } = JSON.parse(body);
-    return { message: String(message ?? body), reason };
+    const { message, reason, details } = JSON.parse(body);
+    return { message: String(message ?? body), reason, causes: details?.causes };
   } catch {
     return { message: (/^message: (.*(\n .*)*)/m.exec(body)?.[1].replace(/^[>|]-?\n/, '') ?? body).trim() };
   }

@@ -27,7 +27,7 @@ export const access = { farewell: sessionStorage.getItem(FAREWELL_NAME) ?? '' };
 
 let isStartingOver = false;
 
-/** Drops all that this tab has loaded, typed or stored. It isn't the next user's to keep, so nobody is asked. */
+/** Drops all that this tab has loaded, typed or stored. The next user must not get any of it, so there is no confirmation. */
 function startOver() {
   if (isStartingOver) return;
   isStartingOver = true;
@@ -47,7 +47,7 @@ function accept(session, storesKey) {
   Object.assign(access, { session, isSignedOut: false, error: '', issuerError: '', farewell: '' });
 }
 
-/** Only signing out removes the key. Any other end leaves the tab to its user. */
+/** Only signing out removes the key. If the session ends in any other way, the tab keeps the user's work. */
 function loseSession() {
   if (access.session && !sessionKey()) return startOver();
   if (!sessionKey()) sessionStorage.clear();

@@ -64,7 +64,7 @@ export const argumentOf = ({ namespace, name }) => `${quote(name)}${inNamespace(
 /** Tells it from the stacks of all namespaces. @param {StackName} stack */
 export const idOf = ({ namespace, name }) => `${namespace}/${name}`;
 
-/** 32 random hexadecimal digits, to tell a request from all others. */
+/** A unique request ID: 32 random hexadecimal digits. */
 export const randomText = () =>
   Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join('');
 

@@ -57,7 +57,7 @@ let here = '';
 function mayShow(link) {
   const { pathname, searchParams } = new URL(link, location.href);
   const next = Object.fromEntries(searchParams);
-  // A list of choices goes back to the one that stays.
+  // If the user cancels, this resets the dropdown that they changed.
   redraw();
   return mayGoTo(next, pathname !== here.split('?')[0] || next.open !== route.params.open || next.tab !== route.params.tab);
 }

@@ -1,4 +1,4 @@
-// Asks before something of the user's is lost. Every text field counts without opting in, except
+// Asks before unsaved work is lost. Every text field counts without opting in, except
 // for searches and for fields marked `data-kept`, whose text outlives them.
 
 import { keep } from './frame.js';
@@ -54,7 +54,7 @@ export function mayGoTo(next, isOtherView) {
   return !question || confirm(question);
 }
 
-// A picker of dates sends only `input`.
+// A date picker sends only `input`.
 for (const type of ['beforeinput', 'input']) {
   addEventListener(type, (event) => {
     const field = /** @type {HTMLInputElement} */ (event.target);

@@ -1,6 +1,6 @@
 // Converts a manifest or a Compose file to objects, tries each, and applies them one by one.
 
-import { request, requestJson } from '../api/http.js';
+import { Refusal, request, requestJson } from '../api/http.js';
 import { count } from '../core/format.js';
 import { asError, redraw } from '../core/frame.js';
 import { html } from '../core/html.js';
@@ -24,6 +24,19 @@ const send = ({ path, object }, isCheck) => request(
   `${path}?fieldManager=pontoon-ui&force=true&fieldValidation=Strict${isCheck ? '&dryRun=All' : ''}`,
   { method: 'PATCH', json: object, headers: { 'Content-Type': 'application/apply-patch+yaml' } });
 
+/** The fields in which a pod names an object that must exist, by that object's kind. @type {Record<string, string>} */
+const POD_FIELDS = { ServiceAccount: 'serviceAccountName', PriorityClass: 'priorityClassName', RuntimeClass: 'runtimeClassName' };
+
+/** Whether a dry run failed for lack of an earlier object, which a dry run doesn't create. @param {unknown} error @param {Step} step @param {Step} earlier */
+function waitsFor(error, { path, object }, earlier) {
+  if (!(error instanceof Refusal) || earlier.state !== 'fine') return false;
+  const kind = String(earlier.object.kind);
+  const name = earlier.path.split('/').pop() ?? '';
+  if (kind === 'Namespace') return error.status === 404 && path.includes(`/namespaces/${name}/`);
+  if (kind === 'Network') return error.causes.some(({ reason }) => reason === 'NetworkNotFound') && JSON.stringify(object).includes(name);
+  return error.status === 403 && /** @type {Record<string, unknown> | undefined} */ (object.spec)?.[POD_FIELDS[kind]] === name;
+}
+
 /** @param {Input} json @param {(plan: Plan) => void} show Gets the plan while its objects are still being tried. */
 export async function checkObjects(json, show) {
   /** @type {Converted} */
@@ -42,11 +55,8 @@ export async function checkObjects(json, show) {
       const { status } = await send(step, true);
       Object.assign(step, status === 201 ? { state: 'fine', words: 'new' } : { state: 'warning', words: 'exists, will be updated' });
     } catch (error) {
-      // A dry run does not make the namespace or network that a later object needs.
-      const { message } = asError(error);
-      const words = message.split(/[\s"/]+/);
-      const needed = /not found/.test(message) && steps.find((its) => its.state === 'fine' && words.includes(its.path.split('/').pop() ?? ''));
-      Object.assign(step, needed ? { state: 'fine', words: 'new; checked when it is deployed' } : { state: 'failing', words: message });
+      Object.assign(step, steps.some((earlier) => waitsFor(error, step, earlier))
+        ? { state: 'fine', words: 'new; checked when it is deployed' } : { state: 'failing', words: asError(error).message });
     }
     redraw();
   }

@@ -4,6 +4,7 @@ import { kubectl, may, objectOf, pathOf } from '../api/kube.js';
 import { bytes, quote } from '../core/format.js';
 import { focusSoon, keep, redraw } from '../core/frame.js';
 import { cut, html, repeat, valueOf } from '../core/html.js';
+import { route } from '../core/route.js';
 import { actionButton, isWritable } from '../parts/dialog.js';
 import { decoded, discard, drafts, editor, savedText } from '../parts/editor.js';
 import { mark } from '../parts/icons.js';
@@ -46,7 +47,7 @@ function entry(config, key, found) {
   if (text.stored !== stored) Object.assign(text, { stored, text: isSecret ? decoded(stored) : stored });
   const value = text.text;
   const edit = () => {
-    drafts.set(draftKey, { base: value ?? '', text: value ?? '', version: stored });
+    drafts.set(draftKey, { base: value ?? '', text: value ?? '', version: stored, owner: route.params.open });
     focusSoon(`textarea[aria-label="${CSS.escape(key)}"]`);
   };
   const show = (/** @type {boolean} */ isOn) => {

@@ -5,6 +5,7 @@ import { rowsOf } from '../api/live.js';
 import { keep, lazy, loading } from '../core/frame.js';
 import { html, keyed } from '../core/html.js';
 import { linkTo, linkWith, refText, route, TAB_CLOSED } from '../core/route.js';
+import { discard, drafts, editor } from '../parts/editor.js';
 import { icon, mark } from '../parts/icons.js';
 import { empty, failure, fullName, kindWord, prose, statusOf, tabs } from '../parts/pieces.js';
 import { silenceButton } from '../setup/silences.js';
@@ -30,6 +31,11 @@ function cluster(ref) {
     ${scrolling(html`${causes}${lazy('graphs', () => import('./graphs.js'), (module) => module.graphs([{}]))}`)}`;
 }
 
+/** The unsaved edits of a deleted object, so that the user can copy them. */
+const leftDrafts = () => [...drafts].filter(([, { owner, base, text }]) => owner === route.params.open && text !== base)
+  .map(([key, draft]) => html`<div class="toolbar">${mark('warning', 'This was deleted before you saved. Your text is kept until you close the browser tab.')}
+    <button @click=${() => discard(key)}>Discard</button></div>${editor('Unsaved text', draft)}`);
+
 /** @param {Ref} ref */
 export function detail(ref) {
   const list = listOf(ref.kind);
@@ -39,6 +45,8 @@ export function detail(ref) {
   const last = keep(`row ${refText(ref)}`, () => /** @type {{row?: Row}} */ ({}));
   const own = rows.filter((row) => refText(row) === refText(ref));
   const row = (last.row = own[0] ?? last.row);
+  const unsaved = asked && !error && !own.length ? leftDrafts() : [];
+  if (unsaved.length) return html`${head(fullName(row ?? ref), html`${kindWord(ref)}${mark('unknown', 'Deleted')}`)}${unsaved}`;
   if (!row) {
     const missing = empty('Not found', 'It was deleted or never existed. Check the events for details.', ['apps', 'stacks', 'pods'].includes(list)
       ? html`<a class="button" href=${linkTo('past/logs', { in: ref.namespace, name: ref.name, since: '30d', grep: route.params.find, regex: route.params.regex, until: route.params.line })}>Search old logs</a>` : '');

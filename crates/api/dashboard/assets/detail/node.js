@@ -19,7 +19,7 @@ import { note, section, table, tags } from './frame.js';
 /** @typedef {{pods: string[], unmanaged: string[], volumes: string[], pinned: {service: string, paths: string[]}[]}} DrainPlan */
 /** @typedef {{namespace: string, name: string, source?: {kind: string, time: string}, recoveredOn?: string, problem?: string, warning?: string}} LostVolume */
 
-/** A preview stays as the user has read it. */
+/** A preview isn't refreshed, so it can't change after the user has read it. */
 const PREVIEW_MS = 3_600_000;
 
 /** @param {string} node @param {string} action @param {Record<string, string>} [params] */

@@ -6,7 +6,7 @@ import { link } from '../api/live.js';
 import { count } from '../core/format.js';
 import { focusSoon, load } from '../core/frame.js';
 import { cut, html } from '../core/html.js';
-import { linkOpen } from '../core/route.js';
+import { linkOpen, route } from '../core/route.js';
 import { isWritable } from '../parts/dialog.js';
 import { discard, drafts, editor } from '../parts/editor.js';
 import { mark } from '../parts/icons.js';
@@ -69,7 +69,7 @@ export function yaml(ref) {
 
 /** Makes a draft, and puts the cursor at its start. @param {string} key @param {string} text */
 export function beginEdit(key, text) {
-  drafts.set(key, { base: text, text });
+  drafts.set(key, { base: text, text, owner: route.params.open });
   focusSoon('#detail .editor');
   requestAnimationFrame(() => {
     const field = /** @type {HTMLTextAreaElement} */ (document.querySelector('#detail .editor'));

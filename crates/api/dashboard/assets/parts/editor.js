@@ -5,7 +5,7 @@ import { redraw } from '../core/frame.js';
 import { current, cut, html, valueOf } from '../core/html.js';
 import { checks } from '../core/unsaved.js';
 
-/** @typedef {{base: string, text: string, version?: string, error?: Error}} Draft */
+/** `owner` is the open object that it edits. @typedef {{base: string, text: string, owner?: string, version?: string, error?: Error}} Draft */
 
 const CONTEXT_LINES = 2;
 const DIFF_LINES_MAX = 400;

@@ -31,10 +31,12 @@ export function variableTable(key, variables) {
   ]));
 }
 
-/** @param {Values} values With `name` and `value`. @param {boolean} isNew @param {string} pattern Of names. */
-export const variableFields = (values, isNew, pattern) => html`
+/** @param {Values} values With `name` and `value`. @param {boolean} isNew @param {string} pattern Of names. @param {boolean} [isHidden] */
+export const variableFields = (values, isNew, pattern, isHidden) => html`
   ${isNew ? field('Name', values, 'name', { isRequired: true, isFirst: true, pattern, example: 'LOG_LEVEL' }) : ''}
-  ${field('Value', values, 'value', { isFirst: !isNew, type: 'lines' })}`;
+  ${field('Value', values, 'value', {
+    isFirst: !isNew, type: 'lines', isRequired: isHidden, hint: isHidden ? 'The current value is hidden. What you enter replaces all of it.' : '',
+  })}`;
 
 /** A field has only line feeds, so pass its text through `savedText`. @param {string} [name] @param {string} [value] @returns {Values} */
 export const variableValues = (name = '', value = '') => ({ name, value: value.replace(/\r\n?/g, '\n') });

@@ -17,6 +17,7 @@ import { prose } from '../parts/pieces.js';
 
 const ENGINES = [['postgres', 'PostgreSQL'], ['mariadb', 'MariaDB'], ['mysql', 'MySQL'], ['redis', 'Redis'], ['valkey', 'Valkey']];
 const ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
+const DAY_MS = 86_400_000;
 
 /** @param {OpenStack} open @param {DatabaseForm} form @returns {Action} */
 function actionOf(open, { words, request, ...form }) {
@@ -107,18 +108,32 @@ export function actionsOf(open, database) {
   return forms.flatMap((form) => (form ? [actionOf(open, form)] : []));
 }
 
+/** The UTC times at which clocks here show a local time: none if a clock change skips it, and two if one repeats it. @param {string} local */
+function instantsOf(local) {
+  const shown = Date.parse(`${local}Z`);
+  const byOffsetAt = (/** @type {number} */ at) => shown + new Date(at).getTimezoneOffset() * 60_000;
+  return [...new Set([byOffsetAt(shown - DAY_MS), byOffsetAt(shown + DAY_MS)])].filter((at) => byOffsetAt(at) === at)
+    .map((at) => new Date(at).toISOString().replace('.000', ''));
+}
+
 /** @param {Database} database @returns {DatabaseForm} */
 function restore({ name }) {
   /** @type {Values} */
-  const values = { time: '' };
+  const values = { time: '', instant: '' };
   // The browser only submits a date that exists.
-  const time = () => (values.time ? new Date(values.time).toISOString().replace('.000', '') : undefined);
+  const instants = () => (values.time ? instantsOf(values.time) : []);
+  const time = () => instants().find((instant, _, all) => all.length === 1 || instant === values.instant);
+  const choices = () => [['', 'Choose…'], ...instants().map((instant, at) => [instant, `${at ? 'After' : 'Before'} the clocks went back (${instant})`])];
   return {
     label: 'Restore', title: `Restore ${name} to a point in time`,
     body: () => html`${field('Time', values, 'time', { type: 'datetime-local', isFirst: true, hint: `In ${ZONE}. Leave it empty for the latest time.` })}
+      ${instants().length > 1 ? pick('Which one', values, 'instant', choices()) : ''}
       <p>This restores a copy next to ${name}. Your app keeps using the original until you switch.</p>`,
-    words: () => `restore ${quote(name)}${flags({ time: values.time && `${values.time.replace('T', ' ')} ${ZONE}` })}`,
-    request: () => ({ database: name, action: { restore: { time: time() } } }),
+    words: () => `restore ${quote(name)}${flags({ time: instants().length > 1 ? time() : values.time && `${values.time.replace('T', ' ')} ${ZONE}` })}`,
+    request() {
+      if (values.time && !time()) throw new Error(instants().length ? 'This time occurred twice. Choose which one you mean.' : 'A clock change skipped this time. Enter another.');
+      return { database: name, action: { restore: { time: time() } } };
+    },
   };
 }
 

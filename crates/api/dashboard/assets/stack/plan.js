@@ -87,7 +87,7 @@ class Proposal {
 /**
  * A write of a stack that a form is about to make. Its review never changes unnoticed: the manager refuses one that is outdated.
  * @template {Review} R @param {(options: WriteOptions) => Promise<R>} send
- * @param {unknown} input A change of it asks for a new review, and for new consent. While it is `false`, the form is incomplete.
+ * @param {unknown} input When it changes, the user has to review and confirm again. While it is `false`, the form is incomplete.
  */
 export function propose(send, input, hasPlan = true) {
   const proposal = keep(`proposal ${JSON.stringify(input)}`, (signal) => {

@@ -34,8 +34,9 @@ export function stackVariables(open) {
     whole ? [actionButton(importVariables(whole)), actionButton(setVariable(whole))] : '');
 }
 
-/** Only for the open service, if there is one. @param {OpenStack} open @param {string} [name] @param {string} [base] Its value now. @returns {Action} */
-export function setVariable(open, name, base = '') {
+/** Only for the open service, if there is one. @param {OpenStack} open @param {string} [name] @param {string} [base] Its value now, unless that's hidden. @returns {Action} */
+export function setVariable(open, name, base) {
+  const isHidden = Boolean(name) && base === undefined;
   const values = variableValues(name, base);
   values.service = open.service ?? '';
   const scope = () => {
@@ -45,12 +46,12 @@ export function setVariable(open, name, base = '') {
   return withPlan(open, {
     label: name ? 'Change' : 'Add a variable', verb: 'Save and deploy',
     title: name ? `Change ${name} for ${open.service ?? open.name}` : `Add a variable to ${open.service ?? open.name}`,
-    body: () => html`${variableFields(values, !name, '[^=\\s]+')}${!name && !open.service && ownFile(open.stack) ? scope() : ''}`,
+    body: () => html`${variableFields(values, !name, '[^=\\s]+', isHidden)}${!name && !open.service && ownFile(open.stack) ? scope() : ''}`,
     command: () => (values.service ? `pontoon deploy --name ${argumentOf(open)}  # after you edit the Compose file`
       : `pontoon env set ${quote(values.name || 'NAME')}=VALUE --stack ${argumentOf(open)}`),
     edit() {
-      const value = savedText({ base, text: values.value });
-      return Boolean(values.name)
+      const value = savedText({ base: base ?? '', text: values.value });
+      return Boolean(values.name && (value || !isHidden))
         && (values.service ? { setServiceVariable: { service: values.service, name: values.name, value } } : { setVariables: { [values.name]: value } });
     },
   });

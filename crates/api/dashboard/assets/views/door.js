@@ -1,4 +1,4 @@
-// The sign-in page, and the same over a dashboard whose session has ended.
+// The sign-in page, and the sign-in dialog that covers the dashboard when a session ends.
 
 import { access, declineLink, goToIssuer, renew, secretOf, useLink } from '../api/session.js';
 import { afterDraw, keep, loading, redraw } from '../core/frame.js';
@@ -20,7 +20,7 @@ function card(content) {
 function waysIn() {
   const { refusal, issuer, issuerError, farewell } = access;
   const label = `Sign in with ${issuer?.split('/')[2]}`;
-  // The way to the issuer leaves the dashboard. Another tab's sign-in counts for this one, too.
+  // Single sign-on navigates away from the dashboard. Another tab's sign-in counts for this one, too.
   const button = wouldLoseWork() ? html`<a class="button" href="/ui/" target="_blank">${label} in a new tab</a>`
     : html`<button class="primary" @click=${goToIssuer}>${label}</button>`;
   return html`${failure(refusal || issuerError || farewell)}${issuer && html`<div class="buttons">${button}</div>`}

@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict';
 
-import { audit, button, confirm, details, rows, sees, tab, visit } from './browser.js';
+import { audit, button, confirm, details, rows, sees, signedIn, tab, visit } from './browser.js';
 import { apply, kubectl, pontoon, variable } from './cluster.js';
 
 /** @import { Page } from 'playwright-core' */
 
-/** @param {Page} page */
-export async function aDatabaseIsAddedAndRemoved(page) {
+export async function aDatabaseIsAddedAndRemoved() {
+  const page = await signedIn([], { timezoneId: 'Europe/Berlin' });
   const dialog = page.getByRole('dialog');
   // Without replicas, no deployment waits for the app.
   const files = { 'compose.yaml': 'services: {web: {image: pontoon.local/hello, deploy: {replicas: 0}}}' };
@@ -40,14 +40,14 @@ export async function aDatabaseIsAddedAndRemoved(page) {
   await kubectl('delete stack notes --wait=false');
 }
 
-/** Times are in the browser's zone, which is five and a half hours ahead of UTC. @param {Page} page */
+/** Times are in the browser's zone, which is one hour ahead of UTC in winter. @param {Page} page */
 async function restoreAMock(page) {
   const recovery = { windows: [{ from: '2027-01-02T10:00:00.5Z', until: '2027-01-03T10:00:00Z' }] };
   const databases = [{ name: 'postgres', engine: 'postgres', image: 'postgres:17', isReady: true, bytes: 8 << 20, recovery, undo: 'postgres:16, before the upgrade at 2027-01-01T00:00:00Z', problems: [] }];
   await page.route(/\/databases\?/, (route) => route.fulfill({ json: { databases } }));
   await page.route(/\/databases\/change\?/, (route) => route.fulfill({ body: '{"progress":"a step"}\n\n{"failed":"2027-01-01T08:32:09Z is outside the window"}\n' }));
   await page.reload();
-  await sees(details(page), /8 MiB.*2027-01-02 15:30:01 to 2027-01-03 15:30:00.*upgrade at 2027-01-01 05:30:00/s);
+  await sees(details(page), /8 MiB.*2027-01-02 11:00:01 to 2027-01-03 11:00:00.*upgrade at 2027-01-01 01:00:00/s);
 
   await button(page, 'Restore postgres').click();
   const time = page.getByLabel('Time', { exact: true });
@@ -56,11 +56,18 @@ async function restoreAMock(page) {
   await time.press('Tab');
   await page.keyboard.type('31');
   assert.equal(await time.evaluate((field) => /** @type {HTMLInputElement} */ (field).form?.checkValidity()), false);
-  await time.fill('2027-01-01T14:02:09');
+  for (const [local, refusal] of [['2026-03-29T02:30:09', 'skipped this time'], ['2026-10-25T02:30:09', 'occurred twice']]) {
+    await time.fill(local);
+    await button(page.getByRole('dialog'), 'Restore').click();
+    await sees(page.getByRole('alert'), refusal);
+  }
+  await page.getByLabel('Which one').selectOption({ index: 2 });
+  await sees(page.getByRole('dialog').locator('code'), '2026-10-25T01:30:09Z');
+  await time.fill('2027-01-01T09:32:09');
   await audit(page, 'the form of a restore');
   const [request] = await Promise.all([page.waitForRequest(/\/databases\/change\?/), button(page.getByRole('dialog'), 'Restore').click()]);
   assert.deepEqual(request.postDataJSON(), { database: 'postgres', action: { restore: { time: '2027-01-01T08:32:09Z' } } });
-  await sees(page.getByRole('alert'), '2027-01-01 14:02:09 is outside the window');
+  await sees(page.getByRole('alert'), '2027-01-01 09:32:09 is outside the window');
 
   await page.reload();
   await button(page, 'Discard the undo postgres').click();

@@ -10,7 +10,7 @@ import { commit, privateForge } from './forge.js';
 /** @import { Page } from 'playwright-core' */
 
 const VALUE = 'é 日本 🙂\n"a" \'b\' $HOME ${X} $$ # no comment\n\\n ';
-/** `NULL` is no text in YAML. */
+/** YAML reads an unquoted `NULL` as null. */
 const ENV_FILE = `NULL='${VALUE.replaceAll("'", "\\'")}'\nWORKERS=4 # per core\nQ="a\\nb"`;
 const EXPECTED = [`NULL=${VALUE}`, 'WORKERS=4', 'Q=a\nb'];
 const COMPOSE = `services:
@@ -94,6 +94,16 @@ async function fromAPrivateRepository(page) {
   assert.deepEqual([atob(data.password), metadata.ownerReferences[0].name], [TOKEN, 'by-git']);
 }
 
+/** A dry run creates no namespace, so what is in a new one can't be checked yet. @param {Page} page */
+async function checkAManifest(page) {
+  const map = (/** @type {string} */ namespace) => `---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: by-manifest, namespace: ${namespace}}\n`;
+  await fillDeploy(page, 'File', { 'Compose file or manifest': `apiVersion: v1\nkind: Namespace\nmetadata: {name: brand-new}\n${map('brand-new')}${map('absent')}` });
+  await button(page, 'Check').click();
+  await sees(page.getByRole('dialog').locator('.names li'), /brand-new\/by-manifest.*checked when it is deployed/s);
+  await sees(page.getByRole('dialog').locator('.names li'), /absent\/by-manifest.*not found/s);
+  await confirm(page, 'Cancel');
+}
+
 /** @param {Page} page */
 export async function everyDeployFormDeliversItsValues(page) {
   const command = ['sh', '-c', 'trap exit TERM; sleep 9999 & wait'].flatMap((word) => ['--cmd', word]);
@@ -106,6 +116,7 @@ export async function everyDeployFormDeliversItsValues(page) {
   await fromAnImage(page);
   await fromAPrivateRepository(page);
   await fromATemplate(page);
+  await checkAManifest(page);
   await fillDeploy(page, 'File', { 'Compose file or manifest': `name: by-file\n${COMPOSE}` });
   await page.getByRole('textbox', { name: 'Environment variables' }).fill(ENV_FILE);
   await button(page, 'Check').click();

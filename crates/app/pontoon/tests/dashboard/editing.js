@@ -83,6 +83,8 @@ export async function anEditIsMergedByField(page) {
   assert.equal((await variablesOf(app)).MINE, 'newer');
   assert.equal((await get(app)).metadata.generation, generation + 1);
 
+  await button(details(page), 'Scale').waitFor();
+  assert.equal(await button(details(page), 'Restart').count(), 0, 'nothing runs');
   await button(details(page), 'Delete').click();
   await sees(dialog(page), 'with its Service');
   await confirm(page, 'Delete');
@@ -140,7 +142,18 @@ export async function formsSaveTextByteForByte(page) {
   const script = 'test -n "$TYPED" && printf "%s|" "$TYPED" "$REMOVED" "$MIXED" "$CHANGED"';
   const seen = await until('the new pod runs', () => kubectl('exec -i deployment/app -n bytes -- sh', script));
   assert.equal(seen, `${AWKWARD}|${AWKWARD}|a\r\nB\nc\r\n|new|`);
+
+  await tab(page, 'YAML').click();
+  await button(page, 'Edit').click();
+  await yamlField(page).fill('half typed');
   await kubectl('delete deployment app -n bytes');
+  await sees(details(page), 'This was deleted before you saved');
+  await visit(page, 'nodes');
+  await details(page).waitFor({ state: 'detached' });
+  await visit(page, 'apps?open=Deployment/bytes/app');
+  assert.equal(await page.getByRole('textbox', { name: 'Unsaved text' }).inputValue(), 'half typed');
+  await button(details(page), 'Discard').click();
+  await sees(details(page), 'It was deleted or never existed');
 }
 
 /** @param {Page} page */

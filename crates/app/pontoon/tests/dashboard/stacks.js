@@ -220,6 +220,10 @@ export async function aTeamDeploysInItsNamespace() {
   await details(page).getByRole('link', { name: 'web' }).first().click();
   await tab(page, 'Variables').click();
   await sees(details(page).getByRole('row'), /URL\s*from a variable/);
+  await button(page, 'Change URL').click();
+  await sees(page.getByRole('dialog'), /The current value is hidden.*Fill in the form/s);
+  await page.getByRole('dialog').locator('textarea:invalid').waitFor();
+  await confirm(page, 'Cancel');
 
   await approveACommit(page);
   await kubectl('delete namespace team --wait=false');
