@@ -95,7 +95,10 @@ pub(crate) async fn serve_volumes(
         (&Method::POST, [namespace, name, "set"]) => require_data(caller, namespace, name)?,
         (&Method::GET, []) => return Ok(json(&list(caller, namespace).await?)),
         (&Method::GET, ["deleted"]) => return Ok(json(&list_deleted(caller, namespace).await?)),
-        (&Method::POST, ["deleted", "undelete"]) => require_undelete(caller, query).await?,
+        (&Method::POST, ["deleted", "undelete"]) => {
+            let query = restrict_undelete(caller, query)?;
+            return volumes::serve(daemon, &caller.user.user, parts, path, &query, body).await;
+        }
         (&Method::POST, [namespace, name, "remove"]) => {
             require_data(caller, namespace, name)?;
             require_claim(caller, "delete", namespace, name)?;
@@ -240,7 +243,8 @@ async fn require_restore(
 }
 
 /// A user who may create and mount claims may also undelete the volumes of that namespace.
-async fn require_undelete(caller: Caller<'_>, query: &UrlQuery) -> Result<(), RpcError> {
+/// Returns the query with a limit that excludes the volumes of a former namespace of that name.
+fn restrict_undelete(caller: Caller<'_>, query: &UrlQuery) -> Result<UrlQuery, RpcError> {
     let choice = volumes::deleted_choice(query);
     let namespace = choice.namespace.as_deref().unwrap_or_default();
     let name = choice.name.as_deref().unwrap_or_default();
@@ -250,15 +254,9 @@ async fn require_undelete(caller: Caller<'_>, query: &UrlQuery) -> Result<(), Rp
         caller.require("create", NAMESPACES, "")?;
     }
 
-    // Undelete picks the most recently deleted volume.
-    let deleted = DeletedVolumes::new(&caller.manager.with_quorum()?.volumes);
-    let newest = deleted.list_deleted(&choice).await.deleted.into_iter().next();
-    match newest {
-        Some(volume) if volume.deleted >= caller.past_begins(namespace) => Ok(()),
-        _ => Err(RpcError::not_found(format!(
-            "deleted volume {name:.253} not found; see `pontoon volume ls --deleted`"
-        ))),
-    }
+    // The first value of a parameter counts, so the user can't override this one.
+    let since = ("since".to_owned(), caller.past_begins(namespace).to_string());
+    Ok(std::iter::once(since).chain(query.pairs().iter().cloned()).collect())
 }
 
 async fn require_own_backup(
@@ -349,7 +347,8 @@ async fn list_deleted(
     namespace: Option<&str>,
 ) -> Result<DeletedList, RpcError> {
     caller.require("list", PERSISTENT_VOLUME_CLAIMS, namespace.unwrap_or_default())?;
-    let choice = DeletedChoice { namespace: namespace.map(str::to_owned), name: None, id: None };
+    let choice =
+        DeletedChoice { namespace: namespace.map(str::to_owned), ..DeletedChoice::default() };
     let mut list =
         DeletedVolumes::new(&caller.manager.with_quorum()?.volumes).list_deleted(&choice).await;
 

@@ -190,7 +190,8 @@ fn check_removable(name: &str) -> Result<(), RpcError> {
 
 pub(crate) fn deleted_choice(query: &UrlQuery) -> DeletedChoice {
     let [namespace, name, id] = ["namespace", "name", "id"].map(|key| query.first(key).cloned());
-    DeletedChoice { namespace, name, id }
+    let since = query.first("since").and_then(|text| text.parse::<Timestamp>().ok());
+    DeletedChoice { namespace, name, id, since }
 }
 
 fn undelete_target(query: &UrlQuery) -> UndeleteTarget {

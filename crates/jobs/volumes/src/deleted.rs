@@ -41,9 +41,17 @@ pub struct DeletedChoice {
     /// `NAME`, or `NAME@NODE`.
     pub name: Option<String>,
     pub id: Option<String>,
+    /// Volumes that were deleted earlier may be those of a former namespace with the same name.
+    pub since: Option<Timestamp>,
 }
 
 impl DeletedChoice {
+    /// The conditions that nodes don't check.
+    fn admits(&self, volume: &DeletedVolume) -> bool {
+        self.id.as_ref().is_none_or(|id| *id == volume.id)
+            && self.since.is_none_or(|since| volume.deleted >= since)
+    }
+
     fn name_and_node(&self) -> (Option<&str>, Option<&str>) {
         match self.name.as_deref().and_then(|name| name.split_once('@')) {
             Some((name, node)) => (Some(name), Some(node)),
@@ -245,7 +253,7 @@ impl<'a> DeletedVolumes<'a> {
                  responding: {nodes}"
             ));
         }
-        all.retain(|found| choice.id.as_ref().is_none_or(|id| *id == found.volume.id));
+        all.retain(|found| choice.admits(&found.volume));
         all.sort_by_key(|found| Reverse(found.volume.deleted));
         (all, warnings)
     }

@@ -213,7 +213,7 @@ impl DeletedVolumes<'_> {
 
 fn exactly(namespace: &str, name: &str, id: &str) -> DeletedChoice {
     let [namespace, name, id] = [namespace, name, id].map(|text| Some(text.to_owned()));
-    DeletedChoice { namespace, name, id }
+    DeletedChoice { namespace, name, id, since: None }
 }
 
 /// The newest of these deleted volumes, unless the user has to choose among nodes.
@@ -246,6 +246,17 @@ mod tests {
     use pontoon_mounts::deleted::DeletedKind::{Docker, Local, Mirror, Replicated};
 
     use super::*;
+
+    #[test]
+    fn a_volume_of_a_former_namespace_is_not_chosen() {
+        let at = |second| jiff::Timestamp::from_second(second).unwrap();
+        let volume = |second| DeletedVolume { deleted: at(second), ..DeletedVolume::default() };
+        let choice = DeletedChoice { since: Some(at(10)), ..DeletedChoice::default() };
+
+        assert!(choice.admits(&volume(10)));
+        assert!(!choice.admits(&volume(9)));
+        assert!(DeletedChoice::default().admits(&volume(9)));
+    }
 
     #[test]
     fn the_newest_is_chosen_but_never_a_node_or_a_mirror_by_guess() {
