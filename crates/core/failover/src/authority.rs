@@ -114,6 +114,13 @@ fn compare<N: Clone>(
         Status::Disconnected(candidate) => Some(candidate),
         _ => None,
     };
+    // A primary that never gets this record keeps its standby connected.
+    if let Some(Status::Streaming(new)) = standby.status(record.epoch)
+        && primary.liveness != Liveness::Up
+    {
+        return promote(record, new);
+    }
+
     let old = stopped(primary).filter(|candidate| record.fits_primary(candidate.copy));
     let new = stopped(standby).filter(|candidate| record.fits_standby(candidate.copy));
 

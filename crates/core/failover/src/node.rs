@@ -30,12 +30,21 @@ pub enum Step<N> {
     SetTerm(u64),
     /// Writes `synchronous_standby_names`, and requests a reload.
     WaitFor(Option<u64>),
+    /// Replaces the replication slot with one for this link. A standby can't connect without it.
+    OpenLink(u64),
+    /// Makes commits wait for this link alone, and then saves the flush position as the [`Mark`].
+    ///
+    /// PostgreSQL's processes each reload the setting in their own time, and no view shows the
+    /// checkpointer's copy, which decides whether commits wait. So this waits until a new session
+    /// has the setting, runs `CHECKPOINT` twice, and ends all other synchronous WAL senders.
+    Mark(u64),
     /// Ends the connection to the primary, replays all received WAL, and accepts writes.
     Promote,
     /// Stops the server, which ends all connections, and starts it read-only.
     Restart,
     /// Connects to the record's primary under the name of this link.
     Follow(u64),
+    /// Ends the connection to the primary, and replays all received WAL.
     Disconnect,
     /// Takes a base backup from the record's primary, which must be writable and have the record's
     /// term. Once that is complete, and a quorum confirms that the record's epoch is the current one,
@@ -71,17 +80,24 @@ pub fn next<N: Clone + PartialEq>(
 /// Whether clients may reach this node's server. Otherwise their commits would only hang, while
 /// other sessions could already read them.
 pub fn accepts_clients<N: PartialEq>(node: &N, record: &Record<N>, server: &Server) -> bool {
-    let is_blocked = server.active_link.is_some() && server.is_standby_overdue;
+    let is_blocked = server.configured_link.is_some() && server.is_standby_overdue;
     record.primary.node == *node && server.is_writable && !is_blocked
 }
 
-fn primary<N: Clone>(note: &Note<N>, server: &Server) -> Step<N> {
+fn primary<N>(note: &Note<N>, server: &Server) -> Step<N> {
     let record = &note.record;
     if record.primary.run != Some(server.run) || matches!(record.phase, Phase::Comparing { .. }) {
         return stand_still(record, server);
     }
     if server.copy.term != record.term {
         return Step::SetTerm(record.term);
+    }
+
+    // If someone has changed the setting, the mark no longer proves anything.
+    let position = server.copy.position;
+    let mark = note.mark.filter(|mark| mark.link == record.link);
+    if mark.is_some() && server.configured_link != Some(record.link) {
+        return report(record, Status::Blocked { position });
     }
 
     // Once commits wait for a link, only a record with a newer link ends that.
@@ -95,18 +111,15 @@ fn primary<N: Clone>(note: &Note<N>, server: &Server) -> Step<N> {
     if !server.is_writable {
         return Step::Promote;
     }
+    if record.standby.is_some() && server.open_link != Some(record.link) {
+        return Step::OpenLink(record.link);
+    }
 
-    let position = server.copy.position;
-    let mark = note.mark.filter(|mark| mark.link == record.link);
-    let is_exclusive = server.active_link == link && !server.has_other_synchronous_sender;
     match (mark, server.sender) {
         _ if waits && server.is_standby_overdue => report(record, Status::Blocked { position }),
-        (None, _) if waits && is_exclusive => {
-            let mark = Some(Mark { link: record.link, position });
-            Step::SaveNote(Note { record: record.clone(), mark })
-        }
-        (Some(mark), Some(sender)) if sender.flushed >= mark.position => {
-            report(record, Status::Confirmed { position: sender.flushed })
+        (None, _) if waits => Step::Mark(record.link),
+        (Some(mark), Some(sender)) if sender.replayed >= mark.position => {
+            report(record, Status::Confirmed { position: sender.replayed })
         }
         _ => report(record, Status::Unconfirmed { position }),
     }
@@ -114,7 +127,9 @@ fn primary<N: Clone>(note: &Note<N>, server: &Server) -> Step<N> {
 
 fn standby<N>(record: &Record<N>, server: &Server) -> Step<N> {
     let is_following = server.upstream_link == Some(record.link);
-    if record.phase == Phase::Promotable && is_following {
+    // A primary that stops for a comparison still writes a checkpoint, which the standby needs.
+    let may_receive = record.phase == Phase::Promotable || server.is_receiving;
+    if record.is_promotable() && is_following && may_receive {
         return report(record, read_only_status(server));
     }
     if record.is_promotable() || (server.upstream_link.is_some() && !is_following) {

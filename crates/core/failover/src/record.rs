@@ -24,7 +24,8 @@ pub enum Phase {
 pub struct Point {
     /// Of two copies with the same term, one is a prefix of the other.
     pub term: u64,
-    /// The end of the flushed WAL.
+    /// The end of a WAL record that is flushed, and that a read-only server has replayed. A flush
+    /// position can be inside a record, and then goes back at a restart.
     pub position: u64,
 }
 
@@ -58,16 +59,17 @@ pub struct Record<N> {
 
 impl<N: PartialEq> Record<N> {
     /// The record of a running database that gets its first standby. Before it is stored, the
-    /// primary's data must have the term 1, and must be set to start read-only.
-    pub fn new(primary: N, run: u64, standby: N) -> Self {
+    /// primary's data must have `epoch` as its term, and must be set to start read-only. The epoch
+    /// must be above all those of an earlier standby, whose notes and copies may still exist.
+    pub fn new(epoch: u64, primary: N, run: u64, standby: N) -> Self {
         Self {
-            epoch: 1,
+            epoch,
             phase: Phase::Syncing,
             primary: Member { node: primary, run: Some(run) },
             standby: Some(Member { node: standby, run: None }),
-            term: 1,
-            fork: Point { term: 1, position: 0 },
-            link: 1,
+            term: epoch,
+            fork: Point { term: epoch, position: 0 },
+            link: epoch,
             floor: 0,
         }
     }

@@ -23,10 +23,11 @@ pub enum Status {
     Streaming(Candidate),
     /// The primary has flushed this position, and the standby isn't known to have every commit.
     Unconfirmed { position: u64 },
-    /// The standby has every acknowledged commit, and has flushed this position. The primary
+    /// The standby has every acknowledged commit, and has replayed this position. The primary
     /// acknowledges nothing without it, until a record has a newer link.
     Confirmed { position: u64 },
-    /// The primary has flushed this position, and its commits wait for a standby that is gone.
+    /// The primary has flushed this position, and can't go on with this link. Usually its commits
+    /// wait for a standby that is gone.
     Blocked { position: u64 },
 }
 

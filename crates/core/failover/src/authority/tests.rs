@@ -6,7 +6,7 @@ use super::*;
 const STANDBY: Candidate = Candidate { run: 2, copy: Point { term: 1, position: 10 } };
 
 fn promotable() -> Record<&'static str> {
-    Record { phase: Phase::Promotable, floor: 10, ..Record::new("a", 1, "b") }
+    Record { phase: Phase::Promotable, floor: 10, ..Record::new(1, "a", 1, "b") }
 }
 
 fn observed(status: Status, liveness: Liveness) -> Observed {
@@ -66,4 +66,30 @@ fn no_copy_follows_replaced_data_without_a_rebuild() {
     let note = Note { record: record.clone(), mark: None };
     let server = Server { run: 2, copy: STANDBY.copy, ..Server::default() };
     assert_eq!(next(&"b", &record, Some(&note), Database::Running(server)), Step::Rebuild);
+}
+
+#[test]
+fn a_setting_that_someone_has_reset_ends_the_link() {
+    use crate::node::{Mark, Note, Step, next};
+    use crate::{Database, Sender, Server};
+
+    let note = Note { record: promotable(), mark: Some(Mark { link: 1, position: 10 }) };
+    let status_with = |configured_link| {
+        let server = Server {
+            run: 1,
+            copy: STANDBY.copy,
+            is_writable: true,
+            configured_link,
+            open_link: Some(1),
+            sender: Some(Sender { replayed: 10, is_caught_up: true }),
+            ..Server::default()
+        };
+        match next(&"a", &note.record, Some(&note), Database::Running(server)) {
+            Step::Report(report) => report.status,
+            step => panic!("the node takes the step {step:?}"),
+        }
+    };
+
+    assert_eq!(status_with(Some(1)), Status::Confirmed { position: 10 });
+    assert_eq!(status_with(None), Status::Blocked { position: 10 });
 }

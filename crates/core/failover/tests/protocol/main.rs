@@ -29,7 +29,7 @@ impl World {
     /// After a node has taken all its steps with the newest record.
     fn after_steps(self, node: usize) -> Self {
         let newest = self.history.len() - 1;
-        self.after([Event::Run(node, newest); 6])
+        self.after([Event::Run(node, newest); 7])
     }
 
     fn settled(mut self) -> Self {
@@ -147,7 +147,8 @@ fn random_faults_lose_nothing_and_heal() {
 #[test]
 fn a_switchover_needs_no_base_backup() {
     let world = World::new().settled().after([Event::Commit(0)]).settled();
-    let world = world.after([Event::Fault(Fault::SwitchOver)]).settled();
+    // The standby gets the record first, and must still receive the primary's last checkpoint.
+    let world = world.after([Event::Fault(Fault::SwitchOver)]).after_steps(1).settled();
 
     assert_eq!(world.record().primary.node, 1);
     // The former primary has restarted once, and a rebuild would have restarted it again.

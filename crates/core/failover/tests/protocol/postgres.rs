@@ -1,12 +1,12 @@
 //! A model of PostgreSQL servers with streaming replication, and of their disks.
 
-use pontoon_failover::node::Note;
+use pontoon_failover::node::{Mark, Note};
 use pontoon_failover::{Database, Point, Sender, Server};
 
 use crate::rules::Rule;
 use crate::world::{NODES, Node, World};
 
-/// A set of commits. Their numbers rise along any WAL, so a position is a count.
+/// A set of WAL records. Their numbers rise along any WAL, so a position is a count.
 pub(crate) type Wal = u32;
 
 /// Everything that survives a power cut.
@@ -38,8 +38,9 @@ pub(crate) struct Machine {
     pub senders: [Option<WalSender>; NODES],
     /// Commits that are flushed, and whose clients wait.
     pub waiting: Wal,
-    /// The primary, its term and the link. Only a server with that term accepts the connection.
-    pub upstream: Option<(Node, u64, u64)>,
+    pub open_link: Option<u64>,
+    /// The primary and the link.
+    pub upstream: Option<(Node, u64)>,
 }
 
 impl Machine {
@@ -70,27 +71,25 @@ impl World {
 
         let mut senders = machine.senders.iter();
         let standby = senders.position(|sender| sender.is_some_and(|it| it.link == link));
-        let flushed = standby.map(|standby| self.machines[standby].copy().position);
-        let mut senders = machine.senders.iter().flatten();
+        let replayed = standby.map(|standby| self.machines[standby].copy().position);
         Database::Running(Server {
             run: machine.run,
             copy: machine.copy(),
             is_writable: machine.is_writable,
             configured_link: machine.disk.configured_link,
-            active_link: machine.active_link,
+            open_link: machine.open_link,
             // Commits may begin to wait at any backlog, and a standby may be given up on at once.
-            sender: flushed.map(|flushed| Sender { flushed, is_caught_up: true }),
+            sender: replayed.map(|replayed| Sender { replayed, is_caught_up: true }),
             is_standby_overdue: standby.is_none(),
-            has_other_synchronous_sender: senders.any(|it| it.link != link && it.is_synchronous),
-            upstream_link: machine.upstream.map(|(_, _, link)| link),
+            upstream_link: machine.upstream.map(|(_, link)| link),
             is_receiving: self.machines.iter().any(|other| other.senders[node].is_some()),
             lacks_wal: self.lacks_wal == Some(node),
         })
     }
 
     pub(crate) fn commit(&mut self, node: Node) {
-        let commit = 1 << self.commits;
-        self.commits += 1;
+        let commit = 1 << self.records;
+        self.records += 1;
         self.machines[node].disk.wal |= commit;
         self.machines[node].waiting |= commit;
         self.release(node);
@@ -117,11 +116,43 @@ impl World {
         self.release(node);
     }
 
+    pub(crate) fn mark(&mut self, node: Node, link: u64) {
+        if !self.lacks(Rule::SettingIsActiveBeforeTheMark) {
+            self.reload(node);
+        }
+        if !self.lacks(Rule::NoOtherSenderIsSynchronous) {
+            for sender in &mut self.machines[node].senders {
+                sender.take_if(|sender| sender.link != link && sender.is_synchronous);
+            }
+        }
+        let position = self.machines[node].copy().position;
+        let note = self.machines[node].disk.note.as_mut().expect("a node notes before it acts");
+        note.mark = Some(Mark { link, position });
+    }
+
+    /// A clean stop writes a checkpoint, and sends all WAL to the connected standbys.
+    pub(crate) fn shut_down(&mut self, node: Node) {
+        if self.records < Wal::BITS.into() {
+            self.machines[node].disk.wal |= 1 << self.records;
+            self.records += 1;
+        }
+        self.machines[node].waiting = 0;
+        for standby in 0..NODES {
+            if self.machines[node].senders[standby].is_some() {
+                (0..self.records).for_each(|_| self.stream(standby));
+            }
+        }
+        self.restart(node);
+    }
+
     /// A WAL sender reads the configuration, or starts. Nothing happens if the primary refuses.
     pub(crate) fn connect(&mut self, standby: Node) {
-        let Some((primary, term, link)) = self.machines[standby].upstream else { return };
+        let Some((primary, link)) = self.machines[standby].upstream else { return };
         let machine = &self.machines[primary];
-        if !machine.is_writable || machine.disk.term != term || self.lacks_wal == Some(standby) {
+        let has_slot = machine.open_link == Some(link);
+        // A connected sender can reload its configuration after its link has been replaced.
+        let is_accepted = has_slot || machine.senders[standby].is_some();
+        if !is_accepted || self.lacks_wal == Some(standby) {
             return;
         }
 

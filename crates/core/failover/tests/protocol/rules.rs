@@ -1,5 +1,5 @@
-//! The safety rules, and how the model does without one: it feeds the real functions an input that
-//! turns their check off.
+//! The safety rules, and how the model does without one: it leaves out a part of a step, or
+//! feeds the real functions an input that turns their check off.
 
 use pontoon_failover::{Record, Report, Server, Status};
 
@@ -51,8 +51,6 @@ impl Rule {
     pub(crate) fn hide_from_node(self, node: Node, record: &Record<Node>, server: &mut Server) {
         let standby = record.standby.as_ref().filter(|standby| standby.node == node);
         match self {
-            Self::SettingIsActiveBeforeTheMark => server.active_link = server.configured_link,
-            Self::NoOtherSenderIsSynchronous => server.has_other_synchronous_sender = false,
             Self::OnlyTheNamedRunIsPromoted if record.primary.node == node => {
                 server.run = record.primary.run.unwrap_or(server.run);
             }

@@ -26,7 +26,7 @@ impl Limits {
         Some(Self {
             faults: self.faults.checked_sub(u64::from(matches!(event, Event::Fault(_))))?,
             epochs: self.epochs.checked_sub(epochs)?,
-            commits: self.commits.checked_sub(new.commits - old.commits)?,
+            commits: self.commits.checked_sub(u64::from(matches!(event, Event::Commit(_))))?,
         })
     }
 }
@@ -121,7 +121,7 @@ fn random_events(world: &World, random: u64) -> Vec<Event> {
     let mut events = world.events();
     events.retain(|event| match event {
         Event::Run(_, at) => at + 1 == world.history.len() || is_rare_turn,
-        Event::Commit(_) => !is_rare_turn && random >> 61 == 0 && world.commits < Wal::BITS.into(),
+        Event::Commit(_) => !is_rare_turn && random >> 61 == 0 && world.records < Wal::BITS.into(),
         _ => true,
     });
     events

@@ -32,7 +32,7 @@ pub(crate) struct World {
     /// The node whose last step no other one can observe.
     pub midway: Option<Node>,
 
-    pub commits: u64,
+    pub records: u64,
     pub acknowledged: Wal,
     /// Whether a server has acknowledged a commit while it lacked an acknowledged one.
     pub has_forked: bool,
@@ -57,7 +57,7 @@ pub(crate) enum Event {
 impl World {
     /// A running database on node 0 that has just got a standby on node 1.
     pub(crate) fn new() -> Self {
-        let record = Record::new(0, 0, 1);
+        let record = Record::new(1, 0, 0, 1);
         let note = Some(Note { record: record.clone(), mark: None });
         let mut world = Self { history: vec![record].into(), ..Self::default() };
         world.machines[0].disk = Disk { note, term: 1, ..Disk::default() };
@@ -163,8 +163,10 @@ impl World {
                 machine.is_writable = true;
                 self.disconnect(node);
             }
-            Step::Restart => self.restart(node),
-            Step::Follow(link) => machine.upstream = Some((record.primary.node, record.term, link)),
+            Step::OpenLink(link) => machine.open_link = Some(link),
+            Step::Mark(link) => self.mark(node, link),
+            Step::Restart => self.shut_down(node),
+            Step::Follow(link) => machine.upstream = Some((record.primary.node, link)),
             Step::Disconnect => self.disconnect(node),
             Step::Rebuild if record.epoch != newest && checks_record => {}
             Step::Rebuild => self.rebuild(node, record.primary.node, record.term),
