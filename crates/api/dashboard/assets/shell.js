@@ -59,6 +59,12 @@ function aside(ref) {
       (before?.isConnected && before !== document.body ? before : list)?.focus();
     });
   });
+  // An action can remove its own button, as Drain does, before or after its dialog closes.
+  if (document.activeElement?.closest('#detail') || document.querySelector('dialog')) {
+    afterDraw(() => {
+      if (document.activeElement === document.body) document.getElementById('detail')?.focus({ preventScroll: true });
+    });
+  }
   const content = !isCatalogOnly && (listOf(ref.kind) || ref.kind === 'Cluster')
     ? lazy('detail', () => import('./detail/detail.js'), (module) => module.detail(ref))
     : lazy('catalog detail', () => import('./catalog/detail.js'), (module) => module.detail(ref));

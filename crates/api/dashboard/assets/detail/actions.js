@@ -36,13 +36,12 @@ const dockerName = ({ namespace, swarm }) => quote(`${namespace === 'default' ? 
 /** @param {Row} row */
 export function buttonsFor(row) {
   if ('availability' in row) return nodeButtons(row);
-  const mayPatch = may('patch', row);
   const isApp = 'desired' in row;
   return [
-    isApp && SCALABLE.includes(row.kind) && may('patch', row, 'scale') && scale(row),
+    isApp && SCALABLE.includes(row.kind) && scale(row),
     isApp && changeImage(row),
-    isApp && RESTARTABLE.includes(row.kind) && row.desired > 0 && mayPatch && restart(row),
-    isApp && row.undo && mayPatch && !stackOfApp(row).open && undo(row, row.undo),
+    isApp && RESTARTABLE.includes(row.kind) && row.desired > 0 && restart(row),
+    isApp && row.undo && may('patch', row) && !stackOfApp(row).open && undo(row, row.undo),
     may('delete', row) && remove([row]),
   ].map((action) => (action ? actionButton(action) : ''));
 }
@@ -71,6 +70,7 @@ function scale(app) {
       done: () => `Scaling ${nameOf(app)} to ${count(replicas, 'replica')}`,
     });
   }
+  if (!may('patch', app, 'scale')) return undefined;
   return {
     ...form,
     command: () => (swarm ? `docker service scale ${dockerName(app)}=${replicas}` : `${kubectl('scale', app)} --replicas ${replicas}`),
@@ -96,6 +96,7 @@ function restart(app) {
     const command = () => `pontoon restart ${quote(service)} --stack ${argumentOf(open)}`;
     return withPlan(open, { ...form, command, edit: () => ({ adjust: { restart: [service] } }) });
   }
+  if (!may('patch', app)) return undefined;
   const at = new Date().toISOString();
   return editAction(app, {
     ...form,

@@ -162,7 +162,7 @@ function related(of) {
     // The Service of its own sites is the cluster's business.
     ...rowsOf('itsServices', 'services', query).rows.filter((row) => !/-ingress-[a-z\d]{5}$/.test(row.name)).map((row) => entry(row, 'Service', nameOf(row), [...row.addresses, ...row.ports].join(' · '))),
     ...rowsOf('itsVolumes', 'volumes', query).rows.map((row) => entry(row, 'Volume', row.title ?? row.name,
-      [row.size && bytes(row.size), row.node && `on ${row.node}`, realCopies(row).length ? `snapshots on ${realCopies(row).map((copy) => copy.node).join(', ')}` : (row.replicas ? 'replicated' : 'no snapshots')].filter(Boolean).join(' · '))),
+      [row.size && bytes(row.size), row.node && `on ${row.node}`, realCopies(row).length ? `snapshots on ${realCopies(row).map((copy) => copy.node).join(', ')}` : (row.replicas ? 'replicated' : 'no snapshots on another node')].filter(Boolean).join(' · '))),
   ];
   return entries.length ? section('Connected', html`<ul class="related">${entries}</ul>`) : '';
 }

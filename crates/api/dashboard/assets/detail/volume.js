@@ -56,7 +56,7 @@ export function backups(volume) {
   if (!volume.backup) return '';
   const { protection, at } = volume.backup;
   const state = protection === 'optedOut' ? note('This volume is excluded from scheduled backups.')
-    : protection === 'backups' ? '' : note(`This volume is not backed up: ${hasTarget(volume) ? 'backups are off' : 'an administrator needs to set up backups'}.`);
+    : protection === 'backups' ? '' : note(`This volume is not backed up: ${hasTarget(volume) || isAdministrator() ? 'backups are off' : 'an administrator needs to set up backups'}.`);
   const list = hasTarget(volume) && mayUseVolumes(volume.namespace) ? backupTable(volume)
     : at ? note(html`Last backup: ${date(at)}, ${age(at)} ago.`) : state ? '' : note('No backups yet.');
   return section('Backups', html`${state}${list}`, backUpButton(volume));

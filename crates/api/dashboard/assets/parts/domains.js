@@ -44,6 +44,7 @@ export function domainTable(of, own, elsewhere, add) {
     ...own.filter(({ host }) => !rows.some((row) => row.host === host))
       .map(({ host, target }) => [html`<span class="long">${host}</span>`, seesHosts ? mark('pending', 'Not served yet') : none, target, none, removal(host)]),
   ];
-  const content = cells.length ? table(['Host', 'Status', 'Routes to', 'Certificate', ''], cells) : note(seesHosts ? 'No domains yet.' : 'No domains that you have access to.');
-  return section('Domains', asked ? content : loading, add && actionButton(add));
+  const content = cells.length ? table(['Host', 'Status', 'Routes to', 'Certificate', ''], cells) : note(seesHosts ? 'No domains yet.' : 'No domains added here.');
+  const limit = seesHosts ? '' : note('To see the status and certificate of a domain, or domains from a Compose file, ask an administrator for the view role.');
+  return section('Domains', asked ? html`${content}${limit}` : loading, add && actionButton(add));
 }

@@ -1,6 +1,6 @@
 // The files of a stack. An edit is checked and shown before it is deployed.
 
-import { argumentOf, editStack, filesOf, idOf, randomText } from '../api/stacks.js';
+import { argumentOf, editStack, filesOf, idOf, randomText, runningVersion } from '../api/stacks.js';
 import { asError, keep, redraw } from '../core/frame.js';
 import { html } from '../core/html.js';
 import { go, linkWith } from '../core/route.js';
@@ -41,9 +41,11 @@ export function stackFile(open) {
     chosen.path = other;
     redraw();
   };
+  const isRunning = (runningVersion(open.stack).files?.[path] ?? '') === text;
   return html`<div class="toolbar">
       ${open.mayEdit ? html`<button ?disabled=${!isWritable()} @click=${() => beginEdit(key, text)}>Edit</button>` : ''}
       ${paths.length > 1 ? choice('File', path, paths.map((its) => [its]), choose) : ''}
+      ${isRunning ? '' : mark('warning', 'This version failed to deploy, and isn’t running.')}
       ${git ? html`<small>The next commit replaces it.</small>` : ''}
       <span class="end"><code>${path}</code>${iconButton('copy', 'Copy the file', () => copy(text))}</span>
     </div><div class="source" tabindex="0" role="group" aria-label=${path}>${highlighted(text)}</div>`;

@@ -36,11 +36,12 @@ export function teach(list) {
     return empty(title, text, command(line + (list === 'networks' ? '' : inNamespace(namespace))));
   }
   const line = `pontoon deploy --image pontoon.local/hello --replicas 6 --port 8080${inNamespace(namespace)}`;
+  const mayRun = may('create', { kind: 'Deployment', namespace, name: '' });
   const buttons = html`<div class="buttons">
-    <button class="primary" ?disabled=${!isWritable()} @click=${() => runHello(namespace)}>Run hello</button>
+    ${mayRun ? html`<button class="primary" ?disabled=${!isWritable()} @click=${() => runHello(namespace)}>Run hello</button>` : ''}
     <button ?disabled=${!isWritable()} @click=${openDeploy}>Deploy your own</button></div>`;
   return empty('Nothing runs here yet', 'Start six replicas of a small web server. Its image is built in, so it needs no registry.',
-    command(line), may('create', { kind: 'Deployment', namespace, name: '' }) ? buttons : '');
+    command(line), mayRun || may('create', stackRef({ namespace })) ? buttons : '');
 }
 
 /** Creates a Deployment and a Service, which needs no access to stacks. @param {string} namespace */

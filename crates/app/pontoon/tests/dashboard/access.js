@@ -61,6 +61,7 @@ export async function aSessionEndsWithoutLosingText() {
   await kubectl('create namespace access');
   await pontoon('user', 'add', 'ivy', '--role', 'pontoon:deployer', '--namespace', 'access');
   const page = await signedIn(['--user', 'ivy'], { viewport: PHONE });
+  await button(page, 'Deploy your own').waitFor();
   await seesRefusals(page);
 
   const field = await typeSomething(page);

@@ -54,6 +54,9 @@ async function drainAndResume(page) {
   await sees(details(page), 'Ready,Drained');
   await button(details(page), 'Resume').click();
   await confirm(page, 'Resume');
+  // The button that had the focus is gone.
+  await button(details(page), 'Drain').waitFor();
+  await page.locator('#detail:focus-within').waitFor();
   for (const change of ['cordoned', 'drained', /mover-\S+ moved from c to [ab]/, 'activated']) await sees(details(page).locator('.timeline'), change);
   assert.equal((await pontoon('operations')).match(/drain node c/g)?.length, 1);
 }

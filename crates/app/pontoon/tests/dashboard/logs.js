@@ -148,6 +148,8 @@ export async function aDeployersShellOutlivesATabAndAReplica() {
   };
   const pods = details(page).getByRole('combobox', { name: 'Pod', exact: true });
   await visit(page, `apps?ns=talk&open=Deployment/talk/${name}`);
+  // These change the stack, so they need no permission for its Deployment.
+  for (const label of ['Scale', 'Restart']) await button(details(page), label).waitFor();
   await tab(page, 'Terminal').click();
   await type('kept=$((6 * 7))');
   const pod = await pods.inputValue();

@@ -38,6 +38,8 @@ async function theFailureShowsTheAppsError(page) {
   await audit(page, 'a failed deployment');
   await press(details(page).getByRole('link', { name: 'Open in Deployments' }));
   await sees(details(page).getByRole('row'), /#2.*rolled back/s);
+  await showTab(page, 'File');
+  await sees(details(page), 'This version failed to deploy');
 }
 
 /** @param {Page} page */
