@@ -57,6 +57,16 @@ async function seesRefusals(page) {
   await sees(details(page), 'It was deleted or never existed');
 }
 
+/** The other journeys end a session by revoking it. This one runs out. */
+export async function aSessionExpires() {
+  const page = await freshPage();
+  const started = page.waitForResponse((response) => response.url().endsWith('/ui/session') && response.request().method() === 'POST');
+  await page.goto(await pontoon('ui', '--for', '5s'));
+  assert.ok((await started).ok());
+  await ended(page).or(page.getByRole('heading', { name: 'Sign in', exact: true })).first().waitFor();
+  assert.equal(await statusOf(page, '/api/v1/namespaces'), 401);
+}
+
 export async function aSessionEndsWithoutLosingText() {
   await kubectl('create namespace access');
   await pontoon('user', 'add', 'ivy', '--role', 'pontoon:deployer', '--namespace', 'access');

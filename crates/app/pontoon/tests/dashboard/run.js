@@ -54,6 +54,7 @@ const JOURNEYS = [
   [safety.aViewerSeesNoSecret, MAIN],
   [safety.anotherSiteCannotAct, MAIN],
   [safety.anAddressAloneDoesNothing, MAIN],
+  [access.aSessionExpires, MAIN],
   [access.aSessionEndsWithoutLosingText, MAIN],
   [access.anIssuerSignsUsersIn, MAIN],
   [traffic.aFailingRouteAndASlowOneAreTwoClicksAway, MAIN],

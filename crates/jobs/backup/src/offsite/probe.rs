@@ -114,7 +114,15 @@ impl Marker {
         };
 
         let created = tokio::task::spawn_blocking(create).await.map_err(io::Error::other).flatten();
-        created.map_err(|error| RpcError::conflict(format!("{action}: {error}")))
+        created.map_err(|error| {
+            RpcError::conflict(match error.kind() {
+                io::ErrorKind::NotFound => format!(
+                    "{action}: its parent directory doesn't exist. Create or mount it on every \
+                     manager"
+                ),
+                _ => format!("{action}: {error}"),
+            })
+        })
     }
 }
 
