@@ -74,7 +74,7 @@ impl StackEdit {
     #[must_use]
     pub fn discard_question(&self, stack: &Stack, context: EditContext<'_>) -> Option<String> {
         let running = running_instead(&stack.spec, context.history)?;
-        let running = Some(&running.spec.version).filter(|_| self.changes_running_version())?;
+        let running = self.changes_running_version().then_some(&running.spec.version)?;
         let failed = context.history.last()?.spec.number;
 
         let mut edited = stack.clone();

@@ -19,7 +19,7 @@ function app(node) {
   };
   const volumes = ['one', 'two'].map((volume) => ({ name: volume, persistentVolumeClaim: { claimName: `${name}-${volume}` } }));
   const workload = deployment(name, 1, container, { volumes, nodeSelector: { 'kubernetes.io/hostname': node } }, 'saved');
-  Object.assign(workload.spec.template.metadata, { annotations: { 'pontoon.io/backup-hook': HOOK } });
+  Object.assign(/** @type {any} */ (workload).spec.template.metadata, { annotations: { 'pontoon.io/backup-hook': HOOK } });
   return [...['one', 'two'].map((volume) => object('PersistentVolumeClaim', `${name}-${volume}`, { spec }, 'v1', 'saved')), workload];
 }
 
