@@ -21,7 +21,8 @@ const SEAMS: [Seam; 12] = [
     },
     Seam {
         marks: &[r"'\u{feff}'", "from_utf16", "decode_utf16"],
-        homes: &["common/text"],
+        // The Compose editor decodes nothing. It escapes this character when it writes a value.
+        homes: &["common/text", "jobs/compose/src/kept/edits/text.rs"],
         advice: "use pontoon-text",
     },
     Seam {
