@@ -25,7 +25,13 @@ pub(in crate::cluster::deploy) fn a_deployers_variables_choose_no_file_of_root(c
 
     let set_as_deployer = |name: &str, value: &str| {
         let variables = json!({"KEY": "2", name: value});
-        let patch = json!([{"op": "add", "path": "/spec/version/variables", "value": variables}]);
+        // The variables of a deploy stay in the stack even if it fails, unlike those of `env set`.
+        let request = format!("{name}-{}", value.len());
+        let patch = json!([
+            {"op": "add", "path": "/spec/version/variables", "value": variables},
+            {"op": "add", "path": "/spec/request", "value": request},
+            {"op": "add", "path": "/spec/images", "value": {"request": request, "resolveAll": true}},
+        ]);
         let patch = patch.to_string();
         let args = ["--as", "dev", "patch", "stack", "lodge", "--type", "json", "--patch", &patch];
         cluster.world.kubectl("a", &args).expect_ok();
