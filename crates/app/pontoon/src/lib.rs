@@ -20,6 +20,9 @@ use pontoon_container::collect_free_memory;
 /// once, each needs such a thread, with a stack and a heap. With tokio's ten seconds, a few calls a
 /// second would keep all of them, because each call wakes the thread that has waited longest.
 const BLOCKING_THREAD_IDLE: Duration = Duration::from_secs(1);
+/// Twice Tokio's default, which the large frames of an unoptimized build can exceed. Only the pages
+/// that a thread touches use memory.
+const THREAD_STACK_BYTES: usize = 4 << 20;
 
 /// Dispatches on the binary's name and arguments.
 pub fn main() -> ExitCode {
@@ -50,6 +53,7 @@ pub fn main() -> ExitCode {
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
     builder.thread_keep_alive(BLOCKING_THREAD_IDLE).on_thread_park(collect_free_memory);
+    builder.thread_stack_size(THREAD_STACK_BYTES);
     let runtime = match builder.enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return output::report_error(&anyhow::Error::new(error).context("start")),
