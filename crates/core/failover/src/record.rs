@@ -25,7 +25,7 @@ pub struct Point {
     /// Of two copies with the same term, one is a prefix of the other.
     pub term: u64,
     /// The end of a WAL record that is flushed, and that a read-only server has replayed. A flush
-    /// position can be inside a record, and then goes back at a restart.
+    /// position can be inside a record, and is then lower after a restart.
     pub position: u64,
 }
 

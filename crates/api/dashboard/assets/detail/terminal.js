@@ -85,7 +85,7 @@ function listen(pod, container, signal) {
     for (const word of run.command ?? SHELL) query.append('command', word);
     return `${pathOf(pod)}/exec?${query}`;
   };
-  /** A browser hides why a WebSocket was refused. The same request without an upgrade runs nothing, and is told. @param {NonNullable<Report['end']>} end */
+  /** Browsers hide why a WebSocket was refused. The same request without an upgrade runs nothing, and returns the reason. @param {NonNullable<Report['end']>} end */
   const explain = (end) => request(path(), { signal }).catch((error) => {
     if (hasStatus(error, 403)) end.message = error.message;
     if (hasStatus(error, 404)) end.message = 'The pod was deleted.';

@@ -1,4 +1,4 @@
-// Signing in and out, the end of a session, and what a user without permission is told.
+// Signing in and out, session expiry, and the errors that users without permission see.
 
 import assert from 'node:assert/strict';
 

@@ -23,7 +23,7 @@ pub(crate) enum Fault {
     WipeDisk(Node),
     TakeSnapshot(Node),
     RestoreDisk(Node),
-    /// The store goes back to this place in the history.
+    /// The store is restored to this index in the history.
     RestoreStore(usize),
 }
 

@@ -73,7 +73,7 @@ pub(super) fn a_push_changes_the_site_without_a_failed_request(cluster: &Cluster
     });
     assert!(answers.iter().all(|answer| !answer.contains("broken")));
 
-    // Small changes apply to the running version, and outlast the next commit.
+    // Small changes apply to the running version, and are kept after the next commit.
     root("scale --stack news web=2").expect_ok();
     root(&format!("{deploy} --poll 0 --detach")).expect_ok();
     wait_for("RolledBack", 5);
