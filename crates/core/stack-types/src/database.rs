@@ -14,6 +14,9 @@ use super::is_default;
 
 /// A database's [copy](DatabaseCopy) runs as a service with this suffix.
 pub const COPY_SUFFIX: &str = "-copy";
+/// The second server of a database with a [standby](DatabaseStandby) runs as a service with this
+/// suffix. Either server can be the primary.
+pub const PEER_SUFFIX: &str = "-peer";
 /// A container label in a Compose file. `true` turns on point-in-time recovery.
 pub const LABEL_PITR: &str = "pontoon.io/backup-pitr";
 /// Marks the service of a database with point-in-time recovery, and has its name in the stack.
@@ -64,11 +67,32 @@ pub struct StackDatabase {
     /// restarts it.
     #[serde(skip_serializing_if = "is_default")]
     pub revision: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    pub standby: Option<DatabaseStandby>,
+    /// The highest epoch of a standby that was removed. The next one begins above it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub last_epoch: u64,
 }
 
 impl StackDatabase {
     /// The defaults of a new database. Since revision 1, PostgreSQL offers TLS.
     pub const REVISION: u32 = 1;
+}
+
+/// The second server of a PostgreSQL database. The store's `PostgresPair` says which of the two is
+/// the primary.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DatabaseStandby {
+    /// The hostname of its node.
+    pub node: String,
+    /// Its volume's name in the Compose project, without the stack's prefix. Each standby gets a new
+    /// one.
+    pub volume: String,
+    /// The epoch of the pair's first record.
+    pub first_epoch: u64,
+    /// The password of the role that replicates.
+    pub password: Password,
 }
 
 /// The memory limit and the server settings of an added database.

@@ -40,8 +40,8 @@ pub use controls::{
 };
 pub use database::{
     AddedDatabase, AttachedDatabase, COPY_SUFFIX, CopyOrigin, DatabaseConfig, DatabaseCopy,
-    DatabaseData, LABEL_ADDED_DATABASE, LABEL_ARCHIVED, LABEL_PITR, PreviousData, StackDatabase,
-    archived_service,
+    DatabaseData, DatabaseStandby, LABEL_ADDED_DATABASE, LABEL_ARCHIVED, LABEL_PITR, PEER_SUFFIX,
+    PreviousData, StackDatabase, archived_service,
 };
 pub use deployment::{
     DataCopy, DataRestore, DeploymentSpec, DeploymentStatus, ServiceRecord, SiteStatuses,
