@@ -16,6 +16,7 @@ pub use pontoon_discovery::services::{ObjectKey, ObjectMap, is_ready, old_and_ne
 use pontoon_ip_family::Ipv6Prefix;
 use pontoon_model::load_balancer::Grant;
 use pontoon_model::node_state::internal_address;
+use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::settings::{ENCRYPTION, ipv6_prefix};
 use pontoon_model::tunnel::TunnelPeers;
 use pontoon_network::TransportProtocol;
@@ -53,6 +54,8 @@ pub struct Assignments {
     pub csi_drivers: ObjectMap<CSIDriver>,
     /// The VolumeAttachments of this node. See [`CsiReports::attachment`](crate::CsiReports).
     pub attachments: ObjectMap<VolumeAttachment>,
+    /// The PostgresPairs that have a seat on this node. Their Secrets are in `secrets`.
+    pub pairs: ObjectMap<PostgresPair>,
     /// All Services.
     pub services: ObjectMap<Service>,
     /// All EndpointSlices.

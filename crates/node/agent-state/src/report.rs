@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use pontoon_backoff::Schedule;
 use pontoon_model::csi::NodeReport;
 use pontoon_model::pod_state::PodPhase;
+use pontoon_model::postgres_pair::ServerReport;
 use pontoon_model::replicated::CopyReport;
 use pontoon_model::volumes::VolumeState;
 use thiserror::Error;
@@ -55,6 +56,8 @@ pub enum Report {
     Volume { name: String, uid: String, state: VolumeState },
     /// The newest state of the node's copy of a replicated volume.
     Replica { name: String, uid: String, report: Box<CopyReport> },
+    /// The newest state of the node's server in a PostgresPair.
+    Standby { namespace: String, name: String, uid: String, report: Box<ServerReport> },
     /// A Kubernetes event.
     Event(Box<NodeEvent>),
 }
@@ -108,7 +111,7 @@ struct PendingReports {
     node: Option<Report>,
     /// The state of each volume, with its uid.
     volumes: BTreeMap<String, (String, VolumeState)>,
-    /// The newest [`Report::Replica`] of each volume.
+    /// The newest [`Report::Replica`] of each volume, and [`Report::Standby`] of each pair, by uid.
     replicas: BTreeMap<String, Report>,
     /// The events, each with the time when it is due.
     events: VecDeque<(Instant, Box<NodeEvent>)>,
@@ -130,7 +133,9 @@ impl PendingReports {
             Report::Volume { name, uid, state } => {
                 self.volumes.insert(name, (uid, state));
             }
-            Report::Replica { ref name, .. } => _ = self.replicas.insert(name.clone(), report),
+            Report::Replica { ref uid, .. } | Report::Standby { ref uid, .. } => {
+                self.replicas.insert(uid.clone(), report);
+            }
             Report::Event(event) => {
                 let due = if event.warning { now } else { now + self.starting_delay };
                 self.events.push_back((due, event));
@@ -163,8 +168,8 @@ impl PendingReports {
                 Report::Volume { name, uid, state } => {
                     self.volumes.entry(name).or_insert((uid, state));
                 }
-                Report::Replica { ref name, .. } => {
-                    self.replicas.entry(name.clone()).or_insert(report);
+                Report::Replica { ref uid, .. } | Report::Standby { ref uid, .. } => {
+                    self.replicas.entry(uid.clone()).or_insert(report);
                 }
                 Report::Event(event) => events.push_back((now, event)),
                 removed @ Report::PodRemoved { .. } => self.put(removed, now),

@@ -273,6 +273,7 @@ fn put(
         AssignedKind::Volume => insert(&mut all.volumes, read::<PersistentVolume>(raw)),
         AssignedKind::Driver => insert(&mut all.csi_drivers, read(raw)),
         AssignedKind::Attachment => insert(&mut all.attachments, read(raw)),
+        AssignedKind::Pair => insert(&mut all.pairs, shared(serde_json::from_str(raw.get()))),
         AssignedKind::Namespace => {
             all.system = read(raw);
             None
@@ -334,6 +335,7 @@ fn remove(all: &mut Assignments, this_node: &str, kind: AssignedKind, key: &(Str
         AssignedKind::Volume => drop(all.volumes.remove(key)),
         AssignedKind::Driver => drop(all.csi_drivers.remove(key)),
         AssignedKind::Attachment => drop(all.attachments.remove(key)),
+        AssignedKind::Pair => drop(all.pairs.remove(key)),
         AssignedKind::Namespace => all.system = None,
         AssignedKind::Ingress => drop(all.ingresses.remove(key)),
         AssignedKind::IngressSecret => drop(all.ingress_secrets.remove(key)),

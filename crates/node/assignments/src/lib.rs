@@ -145,6 +145,8 @@ pub enum AssignedKind {
     /// A CSIDriver, and a VolumeAttachment to the node.
     Driver,
     Attachment,
+    /// A PostgresPair with a seat on the node. Older nodes can't decode it, and never get a seat.
+    Pair,
 }
 
 impl AssignedKind {
@@ -163,6 +165,7 @@ impl AssignedKind {
             (resource::NAMESPACES, Self::Namespace),
             (resource::CSI_DRIVERS, Self::Driver),
             (resource::VOLUME_ATTACHMENTS, Self::Attachment),
+            (resource::POSTGRES_PAIRS, Self::Pair),
         ];
         let found =
             table.iter().find(|(r, _)| r.plural == resource.plural && r.group == resource.group);

@@ -1,5 +1,5 @@
 //! The objects that a node gets because it uses them: the ConfigMaps, Secrets, claims and volumes
-//! of its pods, the volumes on its disk, and what CSI drivers need.
+//! of its pods, the volumes on its disk, its PostgresPairs, and what CSI drivers need.
 //!
 //! The stream registers its interest in each, also in those that do not exist yet, and only their
 //! changes wake it. It registers while the cache is locked for reading, so it misses no change.
@@ -15,9 +15,10 @@ use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_controllers::volumes::volumes_on;
 use pontoon_manager::view::{NodeInterests, View};
 use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::resource::{
-    CONFIG_MAPS, CSI_DRIVERS, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, SECRETS,
-    VOLUME_ATTACHMENTS,
+    CONFIG_MAPS, CSI_DRIVERS, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, POSTGRES_PAIRS,
+    SECRETS, VOLUME_ATTACHMENTS,
 };
 use pontoon_model::volumes::volume_name;
 use pontoon_model::{csi, pod_references};
@@ -58,6 +59,10 @@ impl ReferenceFeed {
             return self.add(cache, vec![key.clone()]);
         }
 
+        if key.is(POSTGRES_PAIRS) {
+            return self.change_pair(cache, key);
+        }
+
         // The other kinds may be new to the node, or lead to further objects.
         let is_leaf = key.is(SECRETS) || key.is(CONFIG_MAPS);
         let mut updates = if is_leaf { Vec::new() } else { self.add_all(cache) };
@@ -65,6 +70,15 @@ impl ReferenceFeed {
             updates.extend(self.update(cache, key.clone()));
         }
         updates
+    }
+
+    /// A failover waits for this, so it doesn't look at the node's pods.
+    fn change_pair(&mut self, cache: &Cache, key: &Key) -> Vec<ObjectUpdate> {
+        let pair = cache.get::<PostgresPair>(key.namespace.as_deref(), &key.name);
+        match pair.filter(|pair| pair.seat_of_node(&self.node).is_some()) {
+            Some(pair) => self.add(cache, needed_by_seat(pair).into()),
+            None => self.remove_unused(cache),
+        }
     }
 
     /// Removes what the node does not need any more, so that it does not see later changes.
@@ -125,9 +139,17 @@ fn needed_by_node(cache: &Cache, node: &str) -> impl Iterator<Item = Key> {
         let name = attachment.metadata.name.as_deref().unwrap_or_default();
         keys.push(Key::new(VOLUME_ATTACHMENTS, None, name));
     }
+    let pairs = cache.list::<PostgresPair>(None).filter(|pair| pair.seat_of_node(node).is_some());
+    keys.extend(pairs.flat_map(|pair| needed_by_seat(pair)));
 
     let of_pods = cache.pods_on(node).flat_map(move |pod| needed_by_pod(cache, pod));
     keys.into_iter().chain(of_pods)
+}
+
+fn needed_by_seat(pair: &PostgresPair) -> [Key; 2] {
+    let namespace = pair.metadata.namespace.as_deref();
+    let name = pair.metadata.name.as_deref().unwrap_or_default();
+    [Key::new(SECRETS, namespace, &pair.spec.secret), Key::new(POSTGRES_PAIRS, namespace, name)]
 }
 
 /// What a pod references, what it needs for its images, and the volumes of its claims with their

@@ -59,6 +59,9 @@ fn to_wire(report: Report) -> WireReport {
         }
         Report::Volume { name, uid, state } => WireReport::Volume { name, uid, state },
         Report::Replica { name, uid, report } => WireReport::Replica { name, uid, report },
+        Report::Standby { namespace, name, uid, report } => {
+            WireReport::Standby { namespace, name, uid, report }
+        }
         Report::Event(event) => WireReport::Event {
             regarding: Box::new(event.regarding),
             warning: event.warning,

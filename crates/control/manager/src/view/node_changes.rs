@@ -14,6 +14,7 @@ use pontoon_controllers::{gateway_routes, ingress, traefik_routes};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::node_paths::current_offer;
 use pontoon_model::node_state::{NodeExt, lacks_proxy};
+use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::resource::{self, Resource};
 use pontoon_model::volumes::nodes_with_data;
 use tokio::sync::{broadcast, mpsc};
@@ -192,6 +193,11 @@ impl NodeSenders {
             let all = change.states().filter_map(|entry| entry.get::<VolumeAttachment>());
             let mut nodes: Vec<&str> = all.map(|one| one.spec.node_name.as_str()).collect();
             nodes.dedup();
+            nodes.into_iter().for_each(|node| self.send_to(node, change));
+            false
+        } else if key.is(resource::POSTGRES_PAIRS) {
+            let pairs = change.states().filter_map(|entry| entry.get::<PostgresPair>());
+            let nodes = BTreeSet::from_iter(pairs.flat_map(|pair| pair.seats()).map(|it| &it.node));
             nodes.into_iter().for_each(|node| self.send_to(node, change));
             false
         } else if USED_RESOURCES.contains(&key.resource) {

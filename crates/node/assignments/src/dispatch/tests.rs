@@ -277,8 +277,13 @@ async fn a_node_gets_only_the_secrets_with_which_it_mounts_its_own_volumes() {
 #[test]
 fn streams_are_told_of_all_that_nodes_receive() {
     for served in ResourceRegistry::default().iter() {
-        let is_own =
-            [resource::PODS, resource::NODES, resource::VOLUME_ATTACHMENTS].contains(&served);
+        let is_own = [
+            resource::PODS,
+            resource::NODES,
+            resource::VOLUME_ATTACHMENTS,
+            resource::POSTGRES_PAIRS,
+        ]
+        .contains(&served);
         let is_told =
             is_own || SHARED_RESOURCES.contains(&served) || USED_RESOURCES.contains(&served);
         let is_sent = AssignedKind::of(served).is_some()
