@@ -128,7 +128,12 @@ fn compare<N: Clone>(
         (Some(old), Some(new)) => {
             // A standby is only ahead of a primary whose disk has gone back in time.
             let (ahead, behind) = (new.copy.position, old.copy.position);
-            if ahead > behind || (is_switchover && ahead == behind) {
+            // A primary that has failed once may fail again, and the standby would then be of no use.
+            let is_preferred = match is_switchover {
+                true => ahead == behind,
+                false => record.standby.as_ref().is_some_and(|it| it.run == Some(new.run)),
+            };
+            if ahead > behind || is_preferred {
                 return promote(record, new);
             }
             let resuming = Record { phase: Phase::Resuming, ..new_term(record, old) };

@@ -36,7 +36,21 @@ fn the_primary_keeps_its_role_in_a_partition_between_the_two() {
 }
 
 #[test]
-fn a_restarted_primary_still_waits_for_its_standby() {
+fn a_restarted_primary_gives_way_to_a_standby_that_has_stayed_up() {
+    let record = Record {
+        phase: Phase::Comparing { is_switchover: false },
+        standby: Some(Member { node: "b", run: Some(STANDBY.run) }),
+        ..promotable()
+    };
+    let ahead = Candidate { run: 3, copy: Point { term: 1, position: 11 } };
+    let primary = observed(Status::Disconnected(ahead), Up);
+    let record = decide(&record, primary, observed(Status::Disconnected(STANDBY), Up));
+
+    assert_eq!(record.unwrap().primary.node, "b");
+}
+
+#[test]
+fn after_both_have_restarted_the_primary_still_waits_for_its_standby() {
     let comparing = Record { phase: Phase::Comparing { is_switchover: false }, ..promotable() };
     let primary = observed(Status::Disconnected(Candidate { run: 3, ..STANDBY }), Up);
     let record = decide(&comparing, primary, observed(Status::Disconnected(STANDBY), Up));

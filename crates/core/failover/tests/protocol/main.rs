@@ -56,7 +56,8 @@ fn scenarios() -> Vec<(&'static str, World, Limits)> {
     // Snapshots from before a commit. Until the floor is raised, only the other copy shows that.
     let snapshots = [0, 1].map(|node| Event::Fault(Fault::TakeSnapshot(node)));
     let recent = healthy.clone().after(snapshots).after(commit).with_records(1);
-    let restored = recent.clone().after(fault(Fault::RestoreDisk(0)));
+    let restored = recent.after([Fault::RestoreDisk(0), Fault::CutPower(1)].map(Event::Fault));
+    let restored = restored.after([Event::Start(1)]);
 
     // The standby's snapshot has an earlier record, whose link is still the current one.
     let linked = World::new().after_steps(1).after([Event::Decide]).after_steps(1).after(snapshots);
