@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 
-import { pontoon, TIMEOUT_MS, variable } from './cluster.js';
+import { pontoon, TIMEOUT_MS, until, variable } from './cluster.js';
 
 /** @import { BrowserContextOptions, Locator, Page } from 'playwright-core' */
 
@@ -67,6 +67,16 @@ export async function visit(page, path) {
     dispatchEvent(new PopStateEvent('popstate'));
     return new Promise(requestAnimationFrame);
   }, path);
+}
+
+/**
+ * Like `page.route`, which can return before a busy page sends its requests through the handler.
+ * @param {Page} page @param {Parameters<Page['route']>} args
+ */
+export async function intercept(page, ...args) {
+  await page.route(...args);
+  await page.route('**/ui/probe', (route) => route.fulfill({ status: 204 }));
+  await until('requests are intercepted', () => page.evaluate(async () => (await fetch('/ui/probe')).status === 204));
 }
 
 /** Waits until the text is in sight. @param {Page | Locator} where @param {string | RegExp} text */

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 
-import { audit, button, confirm, details, rows, sees, signedIn, tab, visit } from './browser.js';
+import { audit, button, confirm, details, intercept, rows, sees, signedIn, tab, visit } from './browser.js';
 import { apply, kubectl, pontoon, variable } from './cluster.js';
 
 /** @import { Page } from 'playwright-core' */
@@ -44,8 +44,8 @@ export async function aDatabaseIsAddedAndRemoved() {
 async function restoreAMock(page) {
   const recovery = { windows: [{ from: '2027-01-02T10:00:00.5Z', until: '2027-01-03T10:00:00Z' }] };
   const databases = [{ name: 'postgres', engine: 'postgres', image: 'postgres:17', isReady: true, bytes: 8 << 20, recovery, undo: 'postgres:16, before the upgrade at 2027-01-01T00:00:00Z', problems: [] }];
-  await page.route(/\/databases\?/, (route) => route.fulfill({ json: { databases } }));
-  await page.route(/\/databases\/change\?/, (route) => route.fulfill({ body: '{"progress":"a step"}\n\n{"failed":"2027-01-01T08:32:09Z is outside the window"}\n' }));
+  await intercept(page, /\/databases\?/, (route) => route.fulfill({ json: { databases } }));
+  await intercept(page, /\/databases\/change\?/, (route) => route.fulfill({ body: '{"progress":"a step"}\n\n{"failed":"2027-01-01T08:32:09Z is outside the window"}\n' }));
   await page.reload();
   await sees(details(page), /8 MiB.*2027-01-02 11:00:01 to 2027-01-03 11:00:00.*upgrade at 2027-01-01 01:00:00/s);
 

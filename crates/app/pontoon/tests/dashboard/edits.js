@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 
-import { audit, button, confirm, details, plan, sees, tab } from './browser.js';
+import { audit, button, confirm, details, intercept, plan, sees, tab } from './browser.js';
 import { apply, get, kubectl, pontoon, until } from './cluster.js';
 import { dialog, fill, find, phone, press, showTab, submit } from './keyboard.js';
 
@@ -46,7 +46,7 @@ async function oneServiceChangesOnce(page) {
   assert.doesNotMatch(await plan(dialog(page)).innerText(), /change\s+service duo_web/);
   await audit(page, 'a variable of one service');
 
-  await page.route('**/stack-edits?*', (route) => route.fetch().then(() => route.abort()), { times: 1 });
+  await intercept(page, '**/stack-edits?*', (route) => route.fetch().then(() => route.abort()), { times: 1 });
   await button(dialog(page), 'Save and deploy').dblclick();
   await sees(dialog(page).getByRole('alert'), 'may or may not have been saved');
   await submit(page, 'Save and deploy');

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 
-import { audit, button, details, PHONE, questions, sees, signedIn, tab, visit } from './browser.js';
+import { audit, button, details, intercept, PHONE, questions, sees, signedIn, tab, visit } from './browser.js';
 import { apply, get, kubectl, pontoon, until } from './cluster.js';
 import { deployment, namespace, object, shell } from './shop.js';
 
@@ -72,8 +72,11 @@ export async function typedTextIsLostOnlyWithConsent(page) {
   // The answer is held back, so that all presses find the dialog open.
   const { promise: pressed, resolve } = Promise.withResolvers();
   let writes = 0;
-  await page.route('**/configmaps/typed*', async (route) => {
-    if (route.request().method() !== 'GET') writes += await pressed.then(() => 1);
+  await intercept(page, '**/configmaps/typed*', async (route) => {
+    if (route.request().method() !== 'GET') {
+      writes += 1;
+      await pressed;
+    }
     await route.fallback();
   });
   await page.keyboard.press('Enter');

@@ -2,6 +2,7 @@
 // or `all`. The cluster test `dashboard_journeys` makes the cluster and starts this.
 
 import assert from 'node:assert/strict';
+import { appendFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -9,7 +10,7 @@ import { backupsGoToABucketFromABusyServer } from './backups.js';
 import * as access from './access.js';
 import { browser, faults, signedIn } from './browser.js';
 import { theCatalogShowsWhatIsThere } from './catalog.js';
-import { powerOn } from './cluster.js';
+import { powerOn, variable } from './cluster.js';
 import { aCertificateSaysWhyItIsNotReady } from './custom.js';
 import { aDatabaseIsAddedAndRemoved } from './databases.js';
 import { everyDeployFormDeliversItsValues } from './deploys.js';
@@ -106,6 +107,7 @@ for (const [journey] of selected) {
   } catch (error) {
     process.exitCode = 1;
     console.log(`journey ${journey.name}: FAILED`, error, faults.splice(0));
+    appendFileSync(variable('PONTOON_FAILURES'), `${journey.name}: ${error instanceof Error ? error.stack : error}\n`);
     const page = browser.contexts().at(-1)?.pages()[0];
     const path = join(tmpdir(), `pontoon-${journey.name}.png`);
     await page?.screenshot({ path }).then(async () => console.log(`${path} shows ${page.url()}:\n${(await page.locator('body').innerText()).slice(0, 3000)}`), console.log);

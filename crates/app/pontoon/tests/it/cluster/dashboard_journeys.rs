@@ -53,6 +53,10 @@ fn a_browser_completes_the_journeys() {
     let machine = world.machine_dir("a");
     node.env("PONTOON_BINARY", binary()).env("PONTOON_MACHINES", machine.parent().unwrap());
     node.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/dashboard/run.js"));
-    let status = node.stdin(Stdio::null()).status().unwrap();
-    assert!(status.success(), "a journey has failed; the output above says which");
+    // The summary of a test run has only the message of the panic.
+    let failures = tempfile::NamedTempFile::new().unwrap();
+    let status =
+        node.env("PONTOON_FAILURES", failures.path()).stdin(Stdio::null()).status().unwrap();
+    let failures = std::fs::read_to_string(failures.path()).unwrap();
+    assert!(status.success(), "the journeys have failed: {failures}");
 }
