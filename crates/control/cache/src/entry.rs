@@ -23,6 +23,7 @@ use k8s_openapi::api::storage::v1::{
 };
 use pontoon_crd::Definition;
 use pontoon_model::object::{BadObject, Meta, Object};
+use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, STACKS, Typed};
 use pontoon_model::stack::StackSummary;
 use pontoon_model::task_record::TaskRecord;
@@ -256,4 +257,5 @@ cached! {
     HorizontalPodAutoscaler,
     ResourceQuota,
     TaskRecord,
+    PostgresPair,
 }

@@ -121,6 +121,7 @@ kinds! {
     runtime_class::RUNTIME_CLASSES,
     pod_disruption_budget::POD_DISRUPTION_BUDGETS,
     network::NETWORKS,
+    postgres_pair::POSTGRES_PAIRS,
     stack_deployment::STACK_DEPLOYMENTS,
     stack::STACKS,
     task_record::TASK_RECORDS,

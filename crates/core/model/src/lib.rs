@@ -47,6 +47,7 @@ pub mod pod_resources;
 pub mod pod_security;
 pub mod pod_state;
 pub mod pontoon_object;
+pub mod postgres_pair;
 pub mod printer;
 pub mod priority;
 mod problem_kinds;
@@ -90,5 +91,6 @@ pub use ephemeral::to_container;
 // Our own kinds. Those of Kubernetes have their codecs already.
 pontoon_codec::codecs! {
     networks => { OverlayNetwork }
+    postgres_pair => { PostgresPair }
     task_record => { TaskRecord }
 }

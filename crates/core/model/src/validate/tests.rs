@@ -119,6 +119,7 @@ fn valid_object(kind: &str) -> Value {
             let target = json!({"kind": "Deployment", "name": "web"});
             json!({"spec": {"scaleTargetRef": target, "maxReplicas": 3}})
         }
+        "PostgresPair" => json!({"spec": {"home": {"node": "a"}, "peer": {"node": "b"}}}),
         "RuntimeClass" => json!({"handler": "runc"}),
         "RoleBinding" | "ClusterRoleBinding" => {
             json!({"roleRef": {"kind": "ClusterRole", "name": "r"}})

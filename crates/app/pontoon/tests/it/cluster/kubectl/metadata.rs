@@ -12,8 +12,15 @@ use crate::world::{text, wait_until};
 
 const MANIFEST: &str = include_str!("metadata.yaml");
 /// The kinds that only the cluster creates.
-const CLUSTER_KINDS: [&str; 6] =
-    ["CSINode", "Node", "ServiceCIDR", "StackDeployment", "TaskRecord", "VolumeAttachment"];
+const CLUSTER_KINDS: [&str; 7] = [
+    "CSINode",
+    "Node",
+    "PostgresPair",
+    "ServiceCIDR",
+    "StackDeployment",
+    "TaskRecord",
+    "VolumeAttachment",
+];
 /// What the controllers record about the manifest's objects, by their collections.
 const RECORDS: [(&str, &str, &str); 4] = [
     ("/apis/networking.k8s.io/v1", "ingresses", names::ANNOTATION_INGRESS_PROBLEMS),

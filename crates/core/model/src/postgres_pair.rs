@@ -1,0 +1,335 @@
+//! PostgresPairs: the two servers of a database that has a standby. The rules of the record are
+//! those of [`pontoon_failover`], and its members are the nodes of the seats.
+//!
+//! Only Pontoon writes a pair. The record, the reports and the requests are all in the status, so
+//! one `resourceVersion` guards them.
+
+mod report;
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
+use pontoon_failover::authority::EPOCH_LEAP;
+pub use pontoon_failover::{Candidate, Phase, Point, Report, Status};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
+
+pub use report::{Progress, Recalled, ServerProblem, ServerReport};
+
+pub type Record = pontoon_failover::Record<String>;
+pub type Note = pontoon_failover::node::Note<String>;
+
+/// The protocol version from which all members know pairs.
+pub const PAIRS_PROTOCOL: u32 = 11;
+/// The key of the replication role's password in [`PairSpec::secret`].
+pub const PASSWORD_KEY: &str = "password";
+
+/// A database's two servers. Everything that it names is in its own namespace.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct PostgresPair {
+    pub metadata: ObjectMeta,
+    pub spec: PairSpec,
+    pub status: PairStatus,
+}
+
+/// The stack's deployment writes this.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PairSpec {
+    pub stack: String,
+    /// The database's service in the stack.
+    pub database: String,
+    /// The Service by which clients reach the primary.
+    pub client_service: String,
+    /// The Secret with the replication role's password.
+    pub secret: String,
+    /// The port of both servers.
+    pub port: u16,
+    /// The seat of the database's own service. It has the data when the pair is created.
+    pub home: Seat,
+    pub peer: Seat,
+    /// Above every epoch of the database's earlier pairs. See [`PostgresPair::next_first_epoch`].
+    pub first_epoch: u64,
+}
+
+/// A place for a server. The roles move between the seats, but a seat never leaves its node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Seat {
+    /// Its service in the stack.
+    pub service: String,
+    pub node: String,
+    /// The PersistentVolumeClaim with its data. The pod that mounts it on that node is the server.
+    pub claim: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PairStatus {
+    /// The controller writes it, first when the [founder](PostgresPair::founder) is prepared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub record: Option<Record>,
+    /// By node. The manager writes what each seat's node sends.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub reports: BTreeMap<String, ServerReport>,
+    /// A command sets it. The controller removes it when it acts on it, or if it can't.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request: Option<Request>,
+    /// A command sets it, and the controller advances its stage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dissolution: Option<Dissolution>,
+    /// A restore of the store sets it to a new ID, and the controller removes it. Until then the
+    /// record may be outdated: nodes don't adopt it, and answer with [`Recalled`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<String>,
+    /// A restore of the volumes sets it and removes the record, so that the pair forms again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refounding: Option<Refounding>,
+    /// When the other seat last became the primary. The controller writes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moved: Option<Timestamp>,
+    /// Since when a standby that had been promotable isn't. The controller writes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alone_since: Option<Timestamp>,
+}
+
+/// A change of the primary that someone has asked for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Request {
+    /// Dropped unless that node's standby is promotable. It has ended, either way, once
+    /// [`PostgresPair::is_switching`] is false.
+    Switchover { node: String },
+    /// Makes that node's copy the primary, whatever it lacks. Dropped unless the node has a
+    /// [candidate](PostgresPair::candidate).
+    Force { node: String },
+}
+
+/// The end of a pair.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dissolution {
+    /// The node whose server remains. If that is the standby, the controller waits until it is
+    /// promotable, and switches over. It can be changed while the stage is `Requested`.
+    pub keep: String,
+    pub stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Stage {
+    /// The protocol still runs, until the primary has acted on a record without a standby.
+    Requested,
+    /// The remaining server is no longer a member. Its node removes the replication settings, and
+    /// reports [`ServerReport::is_released`].
+    Releasing,
+    /// The remaining server is an ordinary one. The pair and the other seat can be deleted.
+    Done,
+}
+
+/// Where a pair forms again, in place of its home seat and its first epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refounding {
+    pub node: String,
+    pub epoch: u64,
+}
+
+/// Where the clients' connections go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Backend<'p> {
+    /// To this seat's pod while it is ready, as without a pair. No record is in force.
+    Seat(&'p Seat),
+    /// To the pod with this UID, whether or not it is ready.
+    Pod(&'p str),
+    Nowhere,
+}
+
+impl PostgresPair {
+    pub fn seats(&self) -> [&Seat; 2] {
+        [&self.spec.home, &self.spec.peer]
+    }
+
+    pub fn seat_of_node(&self, node: &str) -> Option<&Seat> {
+        self.seats().into_iter().find(|seat| seat.node == node)
+    }
+
+    pub fn seat_of_claim(&self, claim: &str) -> Option<&Seat> {
+        self.seats().into_iter().find(|seat| seat.claim == claim)
+    }
+
+    /// The seat that isn't on this node.
+    pub fn other_seat(&self, node: &str) -> &Seat {
+        if self.spec.home.node == node { &self.spec.peer } else { &self.spec.home }
+    }
+
+    /// The seat whose data the pair forms from, and the epoch and term of its first record.
+    pub fn founder(&self) -> (&Seat, u64) {
+        let Some(again) = &self.status.refounding else {
+            return (&self.spec.home, self.spec.first_epoch);
+        };
+        (self.seat_of_node(&again.node).unwrap_or(&self.spec.home), again.epoch)
+    }
+
+    /// The seat of the recorded primary, or the founder while there is no record.
+    pub fn primary_seat(&self) -> &Seat {
+        let recorded = self.status.record.as_ref().map(|record| &record.primary.node);
+        recorded.and_then(|node| self.seat_of_node(node)).unwrap_or_else(|| self.founder().0)
+    }
+
+    /// The seat that isn't the primary's, whatever state its server is in.
+    pub fn standby_seat(&self) -> &Seat {
+        self.other_seat(&self.primary_seat().node)
+    }
+
+    /// Whether the dissolution has passed the point at which the protocol ends.
+    pub fn is_released(&self) -> bool {
+        self.status.dissolution.as_ref().is_some_and(|it| it.stage != Stage::Requested)
+    }
+
+    pub fn is_dissolved(&self) -> bool {
+        self.status.dissolution.as_ref().is_some_and(|it| it.stage == Stage::Done)
+    }
+
+    /// The record, from the forming of the pair until its release. It may be in doubt.
+    pub fn active_record(&self) -> Option<&Record> {
+        self.status.record.as_ref().filter(|_| !self.is_released())
+    }
+
+    /// Whether a record decides the roles, or may do so without a restored store knowing it.
+    fn is_in_force(&self) -> bool {
+        self.active_record().is_some() || self.status.recovery.is_some()
+    }
+
+    /// Whether this node's server must start read-only. Only the primary's is ever an ordinary
+    /// one: before it is prepared, and after its release.
+    pub fn is_member(&self, node: &str) -> bool {
+        let is_ordinary = !self.is_in_force() && self.primary_seat().node == node;
+        self.seat_of_node(node).is_some() && !is_ordinary
+    }
+
+    /// Whether the standby could take over with every acknowledged commit.
+    pub fn is_promotable(&self) -> bool {
+        let is_recorded = self.active_record().is_some_and(|it| it.phase == Phase::Promotable);
+        is_recorded && self.status.recovery.is_none()
+    }
+
+    /// Whether a change of the primary is requested, or the servers are being compared.
+    pub fn is_switching(&self) -> bool {
+        let phase = self.active_record().map(|record| record.phase);
+        self.status.request.is_some() || matches!(phase, Some(Phase::Comparing { .. }))
+    }
+
+    pub fn backend(&self) -> Backend<'_> {
+        if !self.is_in_force() {
+            return Backend::Seat(self.primary_seat());
+        }
+        self.serving_pod().map_or(Backend::Nowhere, Backend::Pod)
+    }
+
+    /// The UID of the primary's pod, while its node reports that it accepts clients.
+    pub fn serving_pod(&self) -> Option<&str> {
+        let report = self.primary_report().filter(|report| report.accepts_clients)?;
+        let term = self.status.record.as_ref().map_or(0, |record| record.term);
+        let is_of_term = report.report.is_none_or(|report| report.epoch >= term);
+        report.pod_uid.as_deref().filter(|_| is_of_term)
+    }
+
+    pub fn primary_report(&self) -> Option<&ServerReport> {
+        self.status.reports.get(&self.primary_seat().node)
+    }
+
+    /// The status of the node's server, if it is about the present record.
+    pub fn status_of(&self, node: &str) -> Option<Status> {
+        let report = self.status.reports.get(node)?.report?;
+        (report.epoch == self.status.record.as_ref()?.epoch).then_some(report.status)
+    }
+
+    /// The node's answer to the present recovery.
+    pub fn recalled(&self, node: &str) -> Option<&Recalled> {
+        let id = self.status.recovery.as_ref()?;
+        self.status.reports.get(node)?.recalled.as_ref().filter(|recalled| recalled.id == *id)
+    }
+
+    /// The node's read-only server, which [`Request::Force`] would make the primary.
+    pub fn candidate(&self, node: &str) -> Option<Candidate> {
+        if self.status.recovery.is_some() {
+            return self.recalled(node)?.candidate;
+        }
+        match self.status_of(node)? {
+            Status::Disconnected(candidate) | Status::Streaming(candidate) => Some(candidate),
+            _ => None,
+        }
+    }
+
+    /// Whether the primary has removed WAL that a copy which ends at this position needs.
+    pub fn lacks_wal(&self, position: u64) -> bool {
+        let start = self.primary_report().and_then(|report| report.wal_start);
+        start.is_some_and(|start| position < start)
+    }
+
+    /// The bytes of WAL that the standby has yet to replay, while it is connected.
+    pub fn lag_bytes(&self) -> Option<u64> {
+        self.primary_report()?.lag_bytes
+    }
+
+    /// An epoch above all that this pair has used, also in a store that was rolled back since.
+    pub fn next_first_epoch(&self) -> u64 {
+        let recorded = self.status.record.as_ref().map_or(0, |record| record.epoch);
+        recorded.max(self.founder().1) + EPOCH_LEAP
+    }
+
+    /// Notes that the store was restored, and may have forgotten records.
+    pub fn doubt(&mut self, id: String) {
+        self.status.request = None;
+        self.status.reports.clear();
+        self.status.recovery = (!self.is_released()).then_some(id);
+    }
+
+    /// Notes that the primary's volume was restored. The pair forms again from that data.
+    pub fn refound(&mut self) {
+        if self.is_released() {
+            return;
+        }
+        let node = self.primary_seat().node.clone();
+        self.status = PairStatus {
+            refounding: Some(Refounding { node, epoch: self.next_first_epoch() }),
+            dissolution: self.status.dissolution.take(),
+            ..PairStatus::default()
+        };
+    }
+}
+
+impl Resource for PostgresPair {
+    const API_VERSION: &'static str = "pontoon.io/v1";
+    const GROUP: &'static str = "pontoon.io";
+    const KIND: &'static str = "PostgresPair";
+    const VERSION: &'static str = "v1";
+    const URL_PATH_SEGMENT: &'static str = "postgrespairs";
+    type Scope = NamespaceResourceScope;
+}
+
+impl Metadata for PostgresPair {
+    type Ty = ObjectMeta;
+
+    fn metadata(&self) -> &ObjectMeta {
+        &self.metadata
+    }
+
+    fn metadata_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.metadata
+    }
+}
+
+impl Serialize for PostgresPair {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_struct(Self::KIND, 5)?;
+        object.serialize_field("apiVersion", Self::API_VERSION)?;
+        object.serialize_field("kind", Self::KIND)?;
+        object.serialize_field("metadata", &self.metadata)?;
+        object.serialize_field("spec", &self.spec)?;
+        object.serialize_field("status", &self.status)?;
+        object.end()
+    }
+}
