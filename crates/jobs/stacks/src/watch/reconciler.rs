@@ -43,9 +43,10 @@ pub(crate) struct Reconciler {
 
 impl Reconciler {
     pub(crate) async fn run(self) {
+        // The large futures are boxed, or an unoptimized build has 1 MB of their copies on the stack.
         let deploying = async {
             loop {
-                let (generation, records) = self.handle.retry(|| self.reconcile()).await;
+                let (generation, records) = self.handle.retry(|| self.reconcile().boxed()).await;
                 let changed = self.handle.wait_for(|stack| stack.metadata.generation > generation);
                 tokio::select! {
                     biased;
@@ -58,16 +59,16 @@ impl Reconciler {
             }
         };
         let following = futures::future::join3(
-            follow::run(&self.handle),
-            previews::run(&self.handle),
-            updates::run(&self.handle),
+            follow::run(&self.handle).boxed(),
+            previews::run(&self.handle).boxed(),
+            updates::run(&self.handle).boxed(),
         );
         tokio::select! {
             biased;
             () = self.handle.wait_for(|stack| stack.metadata.deletion_timestamp.is_some()) => {}
             _ = futures::future::join(deploying, following) => {}
         }
-        self.handle.retry(|| self.remove()).await;
+        self.handle.retry(|| self.remove().boxed()).await;
     }
 
     /// Deploys until the newest version has had its deployment. Returns its generation, and the
