@@ -9,6 +9,7 @@ mod report;
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
 use pontoon_failover::authority::EPOCH_LEAP;
@@ -16,6 +17,8 @@ pub use pontoon_failover::{Candidate, Phase, Point, Report, Status};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::names::LABEL_DOCKER_SERVICE;
+use crate::pod_state::PodExt;
 pub use report::{Progress, Recalled, ServerProblem, ServerReport};
 
 pub type Record = pontoon_failover::Record<String>;
@@ -59,11 +62,11 @@ pub struct PairSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Seat {
-    /// Its service in the stack.
+    /// The name of its workload, which its pods have as their [`LABEL_DOCKER_SERVICE`].
     pub service: String,
     pub node: String,
-    /// The PersistentVolumeClaim with its data. The pod that mounts it on that node is the server.
-    pub claim: String,
+    /// Docker's name of the volume with its data.
+    pub volume: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,8 +158,16 @@ impl PostgresPair {
         self.seats().into_iter().find(|seat| seat.node == node)
     }
 
-    pub fn seat_of_claim(&self, claim: &str) -> Option<&Seat> {
-        self.seats().into_iter().find(|seat| seat.claim == claim)
+    pub fn seat_of_service(&self, service: &str) -> Option<&Seat> {
+        self.seats().into_iter().find(|seat| seat.service == service)
+    }
+
+    /// The seat whose server this pod runs: one of the seat's service, on the seat's node.
+    pub fn seat_of_pod(&self, pod: &Pod) -> Option<&Seat> {
+        let seat =
+            self.seat_of_service(pod.metadata.labels.as_ref()?.get(LABEL_DOCKER_SERVICE)?)?;
+        let is_in_namespace = pod.metadata.namespace == self.metadata.namespace;
+        (is_in_namespace && pod.node_name() == Some(seat.node.as_str())).then_some(seat)
     }
 
     /// The seat that isn't on this node.
