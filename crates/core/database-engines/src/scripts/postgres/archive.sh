@@ -3,7 +3,9 @@
 # of shared.sh and preset.sh.
 #
 #   observe VOLUME   prints the server's WAL position as JSON, or null for a standby
-#   keep VOLUME      the same, after it has updated the slot for FREE_BYTES and ARCHIVED_POSITION
+#   keep VOLUME      the same, after it has updated the slot for FREE_BYTES and ARCHIVED_POSITION.
+#                    The slot doesn't advance if ARCHIVED_TIMELINE is set, and isn't the server's
+#   follow VOLUME    updates the slot of a pair's standby likewise, and prints null
 #   release VOLUME   drops the slot, and removes its limit
 #   base VOLUME      writes a base backup to standard output
 set -euo pipefail
@@ -25,19 +27,25 @@ run() {
     PGOPTIONS='-c search_path=pg_catalog -c statement_timeout=8s' sql "$@"
 }
 
-# Pontoon's own limits are 7 MiB more than a multiple of 16, which tells them from the user's.
+# Pontoon's own limits are 7 MiB more than a multiple of 16, which tells them from the user's. While
+# the server has a slot for its standby, the limit is that slot's.
 read_settings() {
     cat << 'SQL'
 SELECT pg_is_in_recovery() AS is_standby, setting AS old_limit, setting::int % 16 = 7 AS is_our_limit,
     EXISTS (SELECT FROM pg_replication_slots WHERE slot_name <> :'slot' AND NOT temporary)
-        AS has_other_slots
+        AS has_other_slots,
+    EXISTS (SELECT FROM pg_replication_slots WHERE starts_with(slot_name, 'pontoon_link'))
+        AS has_link,
+    CASE WHEN pg_is_in_recovery() THEN 'pg_last_wal_replay_lsn()' ELSE 'pg_current_wal_flush_lsn()' END
+        AS wal_end
 FROM pg_settings WHERE name = 'max_slot_wal_keep_size' \gset
 SQL
 }
 
 remove_limit() {
     cat << 'SQL'
-\if :is_our_limit
+\if :has_link
+\elif :is_our_limit
     ALTER SYSTEM RESET max_slot_wal_keep_size;
     SELECT pg_reload_conf() \gset
 \endif
@@ -50,14 +58,15 @@ SQL
 choose_limit() {
     cat << 'SQL'
 SELECT (2 ^ floor(log(2, least(65536, greatest(64, bytes / 4 / 1048576)))))::int AS cap
-FROM (SELECT :free + coalesce(max(pg_current_wal_flush_lsn() - restart_lsn), 0) AS bytes
+FROM (SELECT :free + coalesce(max(:wal_end - restart_lsn), 0) AS bytes
     FROM pg_replication_slots WHERE slot_name = :'slot') AS space \gset
 SQL
 }
 
 # PostgreSQL enforces max_slot_wal_keep_size even while Pontoon is down. But the setting applies to
 # all slots, so it is left alone if the user has set it or has other slots. The slot is also dropped
-# here, which covers those cases.
+# here, which covers those cases. On another timeline, the archive's end may be past the fork, and the
+# WAL before that is still needed.
 keep_slot() {
     choose_limit
     printf '%s\n' '\if :has_other_slots'
@@ -74,11 +83,13 @@ keep_slot() {
 
 SELECT count(pg_replication_slot_advance(slot_name, :'archived')) FROM pg_replication_slots
 WHERE slot_name = :'slot' AND wal_status <> 'lost'
-    AND :'archived' > restart_lsn AND :'archived' < pg_current_wal_flush_lsn() \gset
+    AND :'archived' > restart_lsn AND CASE WHEN pg_is_in_recovery() THEN restart_lsn < :wal_end
+        ELSE :'archived' < :wal_end
+            AND :'timeline' IN ('', left(pg_walfile_name(:wal_end), 8)) END \gset
 
 SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots
 WHERE slot_name = :'slot' AND (restart_lsn IS NULL OR wal_status = 'lost'
-    OR pg_current_wal_flush_lsn() - restart_lsn > :cap * 1048576::bigint) \gset
+    OR :wal_end - restart_lsn > :cap * 1048576::bigint) \gset
 
 SELECT count(pg_create_physical_replication_slot(:'slot', true))
 WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = :'slot') \gset
@@ -143,6 +154,13 @@ inspect() {
     printf '%s\n' '\endif'
 }
 
+follow() {
+    read_settings
+    printf '%s\n' '\if :is_standby'
+    keep_slot
+    printf '%s\n' '\endif' '\echo null'
+}
+
 release() {
     read_settings
     echo "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = :'slot';"
@@ -158,9 +176,11 @@ fi
 
 slot=(--set slot=pontoon_archive)
 case $action in
-    observe | keep)
+    observe | keep | follow)
         check_layout
-        inspect | run "${slot[@]}" --set "free=${FREE_BYTES:?}" --set "archived=${ARCHIVED_POSITION:?}"
+        if [ "$action" = follow ]; then follow; else inspect; fi |
+            run "${slot[@]}" --set "free=${FREE_BYTES:?}" --set "archived=${ARCHIVED_POSITION:?}" \
+                --set "timeline=${ARCHIVED_TIMELINE:-}"
         ;;
     release) release | run "${slot[@]}" ;;
     base)

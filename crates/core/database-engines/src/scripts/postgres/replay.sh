@@ -4,6 +4,8 @@
 #   unpack             extracts the base backup on standard input, and prints the owner of its files
 #   replay WAL [TIME]  as that owner, replays the segments in the directory WAL and stops the server
 #
+# WAL that spans several timelines comes with the history file of the last one.
+#
 # A replay prints "target" if it has stopped at TIME, and otherwise the position where the WAL ended.
 set -euo pipefail
 : "${PGDATA:?is not set in the container}"
@@ -29,7 +31,10 @@ control() { LC_ALL=C pg_controldata "$PGDATA" | sed -n "s/^$1: *//p"; }
 # recovery target, or need more memory than is free. Without hot_standby, limits such as
 # max_connections don't have to match the original's.
 write_settings() {
-    local prepared
+    local prepared history timeline=current
+    for history in "$1"/*.history; do
+        [ ! -e "$history" ] || timeline=$((16#$(basename "$history" .history)))
+    done
     prepared=$(control 'max_prepared_xacts setting')
     echo 'local all all reject' > "$work/pg_hba.conf"
     cat > "$work/postgresql.conf" << END
@@ -50,7 +55,7 @@ track_commit_timestamp = $(control 'track_commit_timestamp setting')
 fsync = off
 wal_recycle = off
 restore_command = 'test -e $1/%f && cp $1/%f %p'
-recovery_target_timeline = 'current'
+recovery_target_timeline = '$timeline'
 recovery_target_action = 'promote'
 END
 }
