@@ -115,11 +115,12 @@ pub fn replay_command(arguments: &[&str]) -> Vec<String> {
 }
 
 /// The text of a program that runs in place of `postgres`, from a directory in `PATH`. See
-/// `start.sh` and `tls.sh`. `image` must differ for each image.
+/// `start.sh` and `tls.sh`. `image` must differ for each image. The script `pair` defines
+/// `prepare_pair OPTION...`, which runs first, and may set `pair_options`.
 #[must_use]
-pub fn postgres_wrapper(image: &str) -> String {
+pub fn postgres_wrapper(image: &str, pair: &str) -> String {
     let image = image.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-    let functions = join(&[script!("postgres/collation", "postgres/tls", "postgres/start")]);
+    let functions = join(&[script!("postgres/collation", "postgres/tls", "postgres/start"), pair]);
     format!("#!/bin/bash\n{functions}\npontoon_image=image-{image}\nstart_server \"$@\"\n")
 }
 

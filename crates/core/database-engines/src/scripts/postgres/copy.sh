@@ -17,6 +17,7 @@ dump_settings() {
         FROM pg_file_settings
         WHERE starts_with(sourcefile, current_setting('data_directory') || '/')
             AND sourcefile NOT LIKE '%/pontoon-read-only'
+            AND strpos(setting, 'pontoon_link_') = 0
             AND lower(name) NOT IN ('data_directory', 'hba_file', 'ident_file')
         ORDER BY seqno"
     echo end

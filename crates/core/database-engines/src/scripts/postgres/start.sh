@@ -180,15 +180,17 @@ starts_server() {
 }
 
 start_server() {
-    local read_only='' tls_options=()
+    local read_only='' tls_options=() pair_options=()
     PATH=:$PATH:
     PATH=${PATH//:"${0%/*}":/:}
     PATH=${PATH:1:-1}
     if starts_server "$@"; then
+        prepare_pair "$@"
         prepare_data "$@"
         prepare_tls "${0%/*}" "$@"
     fi
     # The last value of a setting counts, so the user's options override those for TLS. Before bash
     # 4.4, an empty array counts as unset.
-    exec postgres ${tls_options[@]+"${tls_options[@]}"} "$@" ${read_only:+"$read_only"}
+    exec postgres ${tls_options[@]+"${tls_options[@]}"} "$@" ${pair_options[@]+"${pair_options[@]}"} \
+        ${read_only:+"$read_only"}
 }
