@@ -15,6 +15,7 @@ mod garbage;
 mod handover;
 mod job;
 mod plans;
+mod primary;
 mod ranking;
 mod replica_failure;
 mod rolling;

@@ -8,17 +8,18 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::api::discovery::v1::{EndpointPort, EndpointSlice};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_ip_family::IpFamily;
-use pontoon_model::names::{LABEL_HEADLESS, LABEL_SERVICE_NAME};
+use pontoon_model::names::{ANNOTATION_EXCLUSIVE, LABEL_HEADLESS, LABEL_SERVICE_NAME};
 use pontoon_model::{ip_families, resource};
 
 use self::handover::Handover;
+use crate::edit;
 use crate::plan::{Plan, PlanAction};
-use crate::service_backends::{self, BackendPort};
-use crate::slice_writer::SliceWriter;
+use crate::service_backends::{self, BackendPort, PairRoute};
+use crate::slice_writer::{Annotations, SliceWriter};
 
 /// The label with the name of the controller that manages the slice.
 pub(crate) const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
@@ -63,19 +64,25 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
             plan.requeue_in(remaining);
         }
 
+        let exclusive = exclusive_annotation(service, &existing, cache);
+        let annotate = |endpoints: &[Endpoint], annotations: &mut Annotations| {
+            handover.annotate(endpoints, annotations);
+            annotations.remove(ANNOTATION_EXCLUSIVE);
+            annotations.extend(exclusive.clone().map(|it| (ANNOTATION_EXCLUSIVE.to_owned(), it)));
+        };
         let mut writer = SliceWriter {
             owner: key,
             uid: service.metadata.uid.as_deref().unwrap_or_default(),
             labels: labels(key, service),
             family: IpFamily::V4,
-            annotate: &|endpoints, annotations| handover.annotate(endpoints, annotations),
+            annotate: &annotate,
             keeps_empty: true,
             cache,
             plan: &mut plan,
             created: 0,
         };
         for (family, mut backends_by_ports) in by_family {
-            if !handover.holds_connections() {
+            if !handover.holds_connections() && exclusive.is_none() {
                 fallback::use_running_replicas(&mut backends_by_ports, cache);
             }
             if backends_by_ports.is_empty() {
@@ -100,6 +107,22 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     // Slices with other ports or families than the backends, and those of a deleted Service.
     plan.actions.extend(existing.iter().map(|slice| delete(slice)));
     plan
+}
+
+/// The value of [`ANNOTATION_EXCLUSIVE`], for a Service that leads to a recorded primary.
+fn exclusive_annotation(
+    service: &Service,
+    slices: &[Arc<EndpointSlice>],
+    cache: &Cache,
+) -> Option<String> {
+    let route = PairRoute::of(service, cache).filter(|route| route.is_recorded())?;
+    // The names stay while the container is replaced.
+    let remembered = || {
+        let mut annotations = slices.iter().filter_map(|slice| slice.metadata.annotations.as_ref());
+        annotations.find_map(|all| all.get(ANNOTATION_EXCLUSIVE).cloned())
+    };
+    let names = route.container_names(service).map(|names| edit::to_json(&names).to_string());
+    Some(names.or_else(remembered).unwrap_or_else(|| "[]".to_owned()))
 }
 
 /// Whether the slice belongs to this Service, and not to a deleted one of the same name, whose

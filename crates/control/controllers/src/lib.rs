@@ -231,7 +231,13 @@ pub const ALL: &[Controller] = &[
     },
     Controller {
         name: "endpoint-controller",
-        watches: &[resource::SERVICES, resource::PODS, resource::NODES, resource::ENDPOINTS],
+        watches: &[
+            resource::SERVICES,
+            resource::PODS,
+            resource::NODES,
+            resource::ENDPOINTS,
+            resource::POSTGRES_PAIRS,
+        ],
         keys: endpoints::keys,
         reconcile: endpoints::reconcile,
     },
@@ -243,6 +249,7 @@ pub const ALL: &[Controller] = &[
             resource::NODES,
             resource::ENDPOINT_SLICES,
             resource::DEPLOYMENTS,
+            resource::POSTGRES_PAIRS,
         ],
         keys: endpoint_slices::keys,
         reconcile: endpoint_slices::reconcile,

@@ -1,6 +1,8 @@
 //! Computes the backends of a Service, which the controllers of Endpoints and EndpointSlices write
 //! as endpoints.
 
+mod primary;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,6 +17,7 @@ use pontoon_model::pod_resources::lasting_containers;
 use pontoon_model::pod_state::{PodConditionType, PodExt};
 use pontoon_model::{drain, resource, sleep};
 
+pub(crate) use self::primary::PairRoute;
 use crate::failover;
 use crate::fencing;
 use crate::node_lifecycle::was_marked_not_ready;
@@ -118,6 +121,9 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
             add_selecting_services(cache, namespace, Some(labels), &mut keys);
         }
     }
+    if change.key.is(resource::PODS) || change.key.is(resource::POSTGRES_PAIRS) {
+        keys.extend(primary::keys(change, cache));
+    }
     keys.sort();
     keys.dedup();
     keys
@@ -175,8 +181,16 @@ pub(crate) fn backends_by_ports(
     let mut backends = BackendsByPorts::new();
     let (Some(spec), Some(selector)) = (&service.spec, selector(service)) else { return backends };
     let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
-    for pod in cache.pods_labelled(namespace, selector) {
-        let Some(backend) = backend(service, pod, family, cache) else { continue };
+    let route = PairRoute::of(service, cache);
+    let pods = match route {
+        Some(route) => route.pods(),
+        None => cache.pods_labelled(namespace, selector).collect(),
+    };
+    for pod in pods {
+        let Some(mut backend) = backend(service, pod, family, cache) else { continue };
+        if let Some(route) = route {
+            route.set_conditions(&mut backend);
+        }
         let service_ports = spec.ports.as_deref().unwrap_or_default();
         let mut ports: Vec<BackendPort> =
             service_ports.iter().filter_map(|port| backend_port(port, pod)).collect();
@@ -187,7 +201,8 @@ pub(crate) fn backends_by_ports(
             backends.entry(ports).or_default().push(backend);
         }
     }
-    if !backends.values().flatten().any(|backend| backend.serving) {
+    let is_recorded = route.is_some_and(PairRoute::is_recorded);
+    if !is_recorded && !backends.values().flatten().any(|backend| backend.serving) {
         // The node may only be cut off from the leader, and no other pod is ready.
         for backend in backends.values_mut().flatten().filter(|b| is_only_suspected(&b.pod, cache))
         {

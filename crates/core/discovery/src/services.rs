@@ -13,8 +13,8 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_ip_family::{IpFamily, last_bits};
 use pontoon_model::names::{
-    ANNOTATION_AWAITS_SUCCESSOR, ANNOTATION_DRAINING, LABEL_HEADLESS, LABEL_SERVICE_NAME,
-    LABEL_SERVICE_PROXY_NAME,
+    ANNOTATION_AWAITS_SUCCESSOR, ANNOTATION_DRAINING, ANNOTATION_EXCLUSIVE, LABEL_HEADLESS,
+    LABEL_SERVICE_NAME, LABEL_SERVICE_PROXY_NAME,
 };
 
 /// The default timeout of session affinity, in seconds.
@@ -223,6 +223,23 @@ impl ServiceEndpoints<'_> {
     pub fn draining(&self) -> Vec<IpAddr> {
         let lists = self.slice_annotations(ANNOTATION_DRAINING);
         lists.flat_map(|list| list.split(',')).filter_map(|address| address.parse().ok()).collect()
+    }
+
+    /// Whether only the listed endpoints may keep their connections, as for a database's primary.
+    pub(crate) fn is_exclusive(&self) -> bool {
+        self.slice_annotations(ANNOTATION_EXCLUSIVE).next().is_some()
+    }
+
+    /// For such a Service, the addresses of its endpoints, ready or not.
+    pub fn exclusive_addresses(&self) -> Option<BTreeSet<IpAddr>> {
+        let endpoints = self.slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+        self.is_exclusive().then(|| endpoints.flat_map(addresses).collect())
+    }
+
+    /// For such a Service, the names of containers that lead to its virtual IPs instead.
+    pub(crate) fn container_names(&self) -> BTreeSet<String> {
+        let lists = self.slice_annotations(ANNOTATION_EXCLUSIVE);
+        lists.filter_map(|list| serde_json::from_str::<Vec<String>>(list).ok()).flatten().collect()
     }
 
     fn slice_annotations(&self, name: &'static str) -> impl Iterator<Item = &String> {

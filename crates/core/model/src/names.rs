@@ -483,6 +483,10 @@ pub const ANNOTATION_DRAINING: &str = "pontoon.io/draining";
 /// On the EndpointSlices of a Service that sleeps, or whose last ready pod is being replaced: nodes
 /// let new requests wait. Only the controller reads the value.
 pub const ANNOTATION_AWAITS_SUCCESSOR: &str = "pontoon.io/awaits-successor";
+/// On the EndpointSlices of a Service that leads to a database's primary: nodes reset connections
+/// to pods that aren't listed. The value is a JSON list of more names for the Service in its
+/// networks.
+pub const ANNOTATION_EXCLUSIVE: &str = "pontoon.io/exclusive";
 /// When a pod that an update has created began to run, or `failed` if it ended too soon after that.
 pub const ANNOTATION_UPDATE_TASK: &str = "pontoon.io/update-task";
 /// `true` on a DaemonSet whose pods run once: a global job of Swarm.

@@ -26,6 +26,7 @@ mod networking;
 mod networks;
 mod node_set;
 mod open_requests;
+mod pair_links;
 mod paths;
 mod pod_network;
 mod policies;

@@ -22,13 +22,14 @@ use pontoon_discovery::dns::NetworkZones;
 use pontoon_ip_family::Ipv6Prefix;
 use pontoon_metrics::maps::{Counted, counted_channel};
 use pontoon_model::networks::NetworkAttachment;
-use pontoon_network::{Netns, NetworkError, PolicyTable};
+use pontoon_network::{Netns, NetworkError, PodLink, PolicyTable};
 use tokio::sync::{Notify, watch};
 use tracing::{debug, info, warn};
 
 use crate::config::NetworkConfig;
 use crate::membership::NetworkPod;
 use crate::node_set::NodeSet;
+use crate::pair_links;
 use crate::pod_network::{PodMembership, PodNetworkError};
 pub(crate) use driver::{KernelSegments, SegmentDriver};
 use driver::{PodGuardRules, SegmentPort};
@@ -99,6 +100,8 @@ struct PodInterface {
 struct PodRestrictions {
     isolated: BTreeSet<Ipv4Addr>,
     internal: BTreeSet<Ipv4Addr>,
+    /// `None` until a manager has sent the assignments: those of an earlier daemon stay.
+    links: Option<BTreeSet<PodLink>>,
     /// The addresses from which nodes connect to pods.
     nodes: OrdSet<Ipv4Addr>,
     /// The address of the node's DNS server.
@@ -320,6 +323,7 @@ impl NodeNetworks {
         let rules = restrictions.dns.map(|dns| PodGuardRules {
             isolated: restrictions.isolated.clone(),
             internal: restrictions.internal.clone(),
+            links: restrictions.links.clone(),
             nodes: restrictions.nodes.clone(),
             cluster: self.config.cluster_cidr,
             services: self.config.service_cidr,
@@ -347,7 +351,8 @@ impl NodeNetworks {
         let (assignments, name) = (self.assignments.borrow().clone(), &self.config.node_name);
         let (nodes, dns) = guarded_addresses(&mut self.guarded_nodes.lock(), &assignments, name)?;
         let ipv6 = assignments.ipv6_prefix();
-        Some(PodRestrictions { isolated, internal, nodes, dns: Some(dns), ipv6 })
+        let links = assignments.complete.then(|| pair_links::links(&assignments));
+        Some(PodRestrictions { isolated, internal, links, nodes, dns: Some(dns), ipv6 })
     }
 }
 

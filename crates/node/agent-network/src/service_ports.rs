@@ -195,6 +195,7 @@ impl ServicePorts {
                 keep_client_address: ip.is_ipv4()
                     && keeps_client_address(endpoints.service, grant, port),
                 external: self.scope.access(endpoints.service, self.family, grant, port),
+                exclusive_addresses: endpoints.exclusive_addresses(),
             };
             let port_name = port.name.clone().filter(|name| !name.is_empty());
             let key = ServicePortKey {

@@ -1,7 +1,7 @@
 //! Lists the TCP connections of a namespace's servers by `sock_diag`.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::listeners::{INFO_SIZE, REQUEST_SIZE, SOCK_DIAG_BY_FAMILY, TCP_LISTEN};
@@ -14,6 +14,8 @@ const TCP_ESTABLISHED: u32 = 1;
 const TCP_FIN_WAIT1: u32 = 4;
 /// Offsets in `inet_diag_msg`.
 const LOCAL_PORT: usize = 4;
+const PEER_PORT: usize = 6;
+const LOCAL_ADDRESS: usize = 8;
 const PEER_ADDRESS: usize = 24;
 const SEND_QUEUE: usize = 60;
 /// The attribute with `tcp_info`, and offsets in that.
@@ -45,22 +47,51 @@ pub struct InboundConnection {
 /// Also if the kernel lacks `tcp_diag`.
 pub fn inbound_connections(netns: &Netns) -> Result<Vec<InboundConnection>> {
     let mut socket = netns.run(|| NetlinkSocket::open(NetlinkFamily::SockDiag))??;
-    let mut list = |states: u32| -> Result<Vec<InboundConnection>> {
-        let mut all = Vec::new();
-        for family in [libc::AF_INET, libc::AF_INET6] {
-            match socket.dump(request(family as u8, states), |response| parse(response.payload)) {
-                Err(error) if error.is_missing() && family == libc::AF_INET6 => {}
-                sockets => all.extend(sockets?),
-            }
-        }
-        Ok(all)
-    };
+    let mut list = |states: u32| dump(&mut socket, states, parse);
 
     let ports: BTreeSet<u16> =
         list(1 << TCP_LISTEN)?.iter().map(|listener| listener.port).collect();
     let mut connections = list((1 << TCP_ESTABLISHED) | (1 << TCP_FIN_WAIT1))?;
     connections.retain(|connection| ports.contains(&connection.port));
     Ok(connections)
+}
+
+/// The server's and the client's end of each connection to a port of the calling thread's
+/// namespace.
+pub(crate) fn established_at(port: u16) -> Result<Vec<(SocketAddr, SocketAddr)>> {
+    let ends = |payload: &[u8]| {
+        let socket = payload.get(..INFO_SIZE)?;
+        let end = |address_offset: usize, port_offset: usize| {
+            let address = address_at(socket, address_offset)?;
+            Some(SocketAddr::new(address, be_u16(&socket[port_offset..])))
+        };
+        let server = end(LOCAL_ADDRESS, LOCAL_PORT).filter(|server| server.port() == port)?;
+        Some((server, end(PEER_ADDRESS, PEER_PORT)?))
+    };
+    dump(&mut NetlinkSocket::open(NetlinkFamily::SockDiag)?, 1 << TCP_ESTABLISHED, ends)
+}
+
+/// Reads the TCP sockets of both families that are in these states.
+fn dump<T>(
+    socket: &mut NetlinkSocket,
+    states: u32,
+    read: impl Fn(&[u8]) -> Option<T>,
+) -> Result<Vec<T>> {
+    let mut all = Vec::new();
+    for family in [libc::AF_INET, libc::AF_INET6] {
+        match socket.dump(request(family as u8, states), |response| read(response.payload)) {
+            Err(error) if error.is_missing() && family == libc::AF_INET6 => {}
+            sockets => all.extend(sockets?),
+        }
+    }
+    Ok(all)
+}
+
+fn address_at(socket: &[u8], offset: usize) -> Option<IpAddr> {
+    Some(match i32::from(socket[0]) {
+        libc::AF_INET => IpAddr::from(*socket[offset..].first_chunk::<4>()?),
+        _ => IpAddr::from(*socket[offset..].first_chunk::<16>()?).to_canonical(),
+    })
 }
 
 /// `states` has a bit for each state.
@@ -75,10 +106,7 @@ fn request(family: u8, states: u32) -> NetlinkMessage {
 
 fn parse(payload: &[u8]) -> Option<InboundConnection> {
     let (socket, rest) = payload.split_at_checked(INFO_SIZE)?;
-    let client = match i32::from(socket[0]) {
-        libc::AF_INET => IpAddr::from(*socket[PEER_ADDRESS..].first_chunk::<4>()?),
-        _ => IpAddr::from(*socket[PEER_ADDRESS..].first_chunk::<16>()?).to_canonical(),
-    };
+    let client = address_at(socket, PEER_ADDRESS)?;
 
     let tcp_info = attributes(rest).find(|attribute| attribute.kind == INET_DIAG_INFO)?.value;
     let field = |offset: usize| tcp_info.get(offset..).map_or(0, ne_u32);

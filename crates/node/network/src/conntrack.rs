@@ -3,6 +3,7 @@
 //! that backend does not know it, and responds with a reset.
 
 use crate::Result;
+use crate::challenge::Challenge;
 use crate::netlink::{
     Attribute, NetlinkMessage, NetlinkResponse, NetlinkSocket, attributes, be_u16, ip,
 };
@@ -135,7 +136,7 @@ impl StaleEntries {
         }
         if !entry.has_dnat {
             let leaves = |cluster: IpNet| {
-                cluster.contains(&entry.source) && !cluster.contains(&entry.destination.ip())
+                cluster.contains(&entry.source.ip()) && !cluster.contains(&entry.destination.ip())
             };
             let is_unmasqueraded = !entry.has_snat && self.unmasqueraded.is_some_and(leaves);
             return is_unmasqueraded || self.new_frontends.contains(&frontend);
@@ -154,7 +155,7 @@ impl StaleEntries {
 struct ConntrackEntry {
     protocol: TransportProtocol,
     /// The client's address.
-    source: IpAddr,
+    source: SocketAddr,
     /// The original destination.
     destination: SocketAddr,
     /// The source of the replies.
@@ -177,16 +178,34 @@ pub(crate) fn delete_stale(
     is_frontend: impl Fn(&Frontend) -> bool,
     is_lost: impl Fn(IpAddr) -> bool,
 ) -> Result<usize> {
-    delete_matching(socket, family, |entry| {
+    let deleted = delete_matching(socket, family, |entry| {
         stale.contains(entry, &is_frontend) || (entry.has_dnat && is_lost(entry.backend.ip()))
-    })
+    })?;
+    Ok(deleted.len())
 }
 
+/// Deletes the entries of TCP connections, even established ones, for whose destination and backend
+/// `must_reset` is true. Returns the packets that make their clients notice.
+pub(crate) fn delete_connections(
+    socket: &mut NetlinkSocket,
+    family: IpFamily,
+    must_reset: impl Fn(SocketAddr, IpAddr) -> bool,
+) -> Result<Vec<Challenge>> {
+    let deleted = delete_matching(socket, family, |entry| {
+        entry.protocol == TransportProtocol::Tcp
+            && entry.has_dnat
+            && must_reset(entry.destination, entry.backend.ip())
+    })?;
+    let established = deleted.iter().filter(|entry| !NOT_ESTABLISHED.contains(&entry.tcp_state));
+    Ok(established.map(|entry| Challenge { from: entry.destination, to: entry.source }).collect())
+}
+
+/// Returns the deleted entries.
 fn delete_matching(
     socket: &mut NetlinkSocket,
     family: IpFamily,
     is_match: impl Fn(&ConntrackEntry) -> bool,
-) -> Result<usize> {
+) -> Result<Vec<ConntrackEntry>> {
     let header: [u8; HEADER] = [family_number(family), 0, 0, 0];
     let list = NetlinkMessage::new(
         SUBSYSTEM << 8 | GET,
@@ -195,7 +214,7 @@ fn delete_matching(
         "list the tracked connections",
     );
     let entries = socket.dump(list, |response| parse(&response).filter(&is_match))?;
-    let mut deleted = 0;
+    let mut deleted = Vec::new();
     for entry in entries {
         let what = format!("delete the conntrack entry of a connection to {}", entry.destination);
         let mut message = NetlinkMessage::new(SUBSYSTEM << 8 | DELETE, 0, &header, what);
@@ -204,7 +223,7 @@ fn delete_matching(
         });
         message.put(ID, &entry.id);
         match socket.request(message) {
-            Ok(()) => deleted += 1,
+            Ok(()) => deleted.push(entry),
             Err(error) if error.is_missing() => {} // the kernel has removed it in the meantime
             Err(error) => return Err(error),
         }
@@ -232,7 +251,7 @@ fn parse(response: &NetlinkResponse<'_>) -> Option<ConntrackEntry> {
         .and_then(|state| state.first().copied());
     Some(ConntrackEntry {
         protocol,
-        source: tuple_end(tuple, IP_SOURCE, SOURCE_PORT)?.ip(),
+        source: tuple_end(tuple, IP_SOURCE, SOURCE_PORT)?,
         destination: tuple_end(tuple, IP_DESTINATION, DESTINATION_PORT)?,
         backend: tuple_end(reply, IP_SOURCE, SOURCE_PORT)?,
         has_snat: status & SRC_NAT != 0,
@@ -260,7 +279,7 @@ mod tests {
     fn entry_with_dnat(protocol: TransportProtocol, tcp_state: u8) -> ConntrackEntry {
         ConntrackEntry {
             protocol,
-            source: [10, 244, 1, 9].into(),
+            source: "10.244.1.9:40000".parse().unwrap(),
             destination: "10.96.0.1:80".parse().unwrap(),
             backend: "10.244.1.2:8080".parse().unwrap(),
             has_snat: false,

@@ -13,6 +13,7 @@
 
 mod attachment;
 pub mod bridges;
+mod challenge;
 mod connections;
 mod conntrack;
 mod direct;
@@ -59,13 +60,13 @@ pub use netns::Netns;
 pub use network::Network;
 pub use nft::redirect_to_listeners;
 pub use nft::{AdmissionGuard, AdmissionRules, AdmissionSets, NodePort, OpenPort, PortGroup};
+pub use nft::{ClientGate, MssClamp, NarrowPaths, PodLink};
 pub use nft::{
     DirectBorder, DockerUser, Enclosure, ExternalAccess, ForwardGuard, ForwardingSettings,
     HostPortForward, Masquerade, OverlayGuard, Partitions, PortGuard, ReplicationGuard,
     ServicePortKey, ServiceRules, ServiceTable, SyncResult, TransportProtocol, TunnelGuard,
     TunnelRules, VirtualService,
 };
-pub use nft::{MssClamp, NarrowPaths};
 pub use nft::{PolicyDirection, PolicyGuard, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
 pub use peer_path::{IPV6_MTU_MIN, PeerPath, PeerPaths};
 pub use port_tap::PortTap;

@@ -34,6 +34,10 @@ impl Netns {
         }
     }
 
+    pub(crate) fn from_fd(fd: OwnedFd, name: String) -> Self {
+        Self { fd, name }
+    }
+
     /// Creates a namespace with only a loopback device, which is down. The kernel deletes it once
     /// this value is dropped and no process is left in it.
     pub fn create() -> Result<Self> {

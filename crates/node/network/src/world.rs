@@ -450,6 +450,7 @@ pub(crate) fn service(ip: [u8; 4], backends: &[&WorldPod]) -> VirtualService {
         keep_client_address: false,
         affinity: None,
         external: crate::ExternalAccess::default(),
+        exclusive_addresses: None,
     }
 }
 

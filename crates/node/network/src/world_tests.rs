@@ -15,6 +15,7 @@ mod narrow_paths;
 mod pods;
 mod policies;
 mod ports;
+mod primaries;
 mod repair;
 mod return_paths;
 mod segments;

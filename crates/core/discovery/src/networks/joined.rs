@@ -1,7 +1,7 @@
 //! The content of one network: its members, Services and names.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -178,6 +178,8 @@ pub struct NetworkService {
     pub awaits_successor: bool,
     /// How long a client keeps its backend, with `sessionAffinity: ClientIP`.
     pub affinity: Option<Duration>,
+    /// [`ServiceEndpoints::exclusive_addresses`] in this network.
+    pub exclusive_addresses: Option<BTreeSet<IpAddr>>,
     /// In lower case. The first one is that of the Service itself.
     names: Vec<Box<str>>,
     /// The addresses to which the names resolve: the virtual IP, or the ready pods.
@@ -245,13 +247,18 @@ pub(super) fn network_service(
     }
     let tasks: BTreeSet<Ipv4Addr> = ready.iter().map(|member| member.address).collect();
     let tasks: Arc<[Ipv4Addr]> = tasks.into_iter().collect();
+    let listed = pods.iter().filter_map(|uid| Some(IpAddr::V4(network.member(uid)?.address)));
+    let exclusive_addresses = endpoints.is_exclusive().then(|| listed.collect());
+    let mut names = attachment.names.clone();
+    names.extend(endpoints.container_names().iter().map(|name| lower_case(name)));
     NetworkService {
         address: attachment.address,
         ports: if attachment.address.is_some() { ports(endpoints, &ready) } else { Vec::new() },
         internal_local: endpoints.is_internal_local(),
         awaits_successor: endpoints.awaits_successor(),
         affinity: endpoints.affinity(),
-        names: attachment.names.clone(),
+        exclusive_addresses,
+        names,
         addresses: attachment.address.map_or_else(|| tasks.clone(), |address| Arc::from([address])),
         tasks,
         pods,

@@ -229,3 +229,23 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn an_exclusive_service_lists_its_pods_and_takes_the_names_of_containers() {
+    let web = |input: &IndexInput| {
+        let index = index(input);
+        let network = index.get(&key("net-1")).unwrap();
+        (network.services()[&key("web")].clone(), format!("{:?}", network.names()))
+    };
+    let mut input = IndexInput::web();
+    assert_eq!(web(&input).0.exclusive_addresses, None);
+
+    let mut slice = backends(&[(3, false)]);
+    let annotation = ("pontoon.io/exclusive".to_owned(), r#"["Shop-DB-1"]"#.to_owned());
+    Arc::make_mut(&mut slice).metadata.annotations = Some([annotation].into());
+    input.slices.insert(key("web-x"), slice);
+    let (service, names) = web(&input);
+    assert_eq!(service.exclusive_addresses, Some([[10, 0, 1, 3].into()].into()));
+    assert!(service.ports.iter().all(|port| port.backends.is_empty()));
+    assert!(names.contains(r#"("shop-db-1", Service, "d/web"): [10.0.1.100]"#), "{names}");
+}

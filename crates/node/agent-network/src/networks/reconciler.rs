@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use pontoon_agent_state::{Assignments, ProblemKind, Problems};
+use pontoon_agent_state::{Assignments, ProblemKind, Problems, same_objects};
 use pontoon_backoff::Schedule;
 use pontoon_discovery::networks::{JoinedNetworks, NetworkIndex};
 use pontoon_discovery::services::ObjectKey;
@@ -130,13 +130,14 @@ impl NetworkReconciler {
     ) -> Option<String> {
         let mut problems = Vec::new();
         let nodes_changed = !same_nodes(&state.assignments, assignments);
+        let pairs_changed = !same_objects(&state.assignments.pairs, &assignments.pairs);
         let has_moved = !same_tunnel(&state.assignments, assignments)
             || any_node_differs(&state.assignments.nodes, &assignments.nodes, node_addresses);
         let choices = self.choices.borrow().clone();
         let paths_changed =
             !Arc::ptr_eq(&state.choices, &choices) && !same_paths(&state.choices, &choices);
         (state.assignments, state.choices) = (assignments.clone(), choices);
-        if (checks || nodes_changed)
+        if (checks || nodes_changed || pairs_changed)
             && let Err(error) = self.networks.write_guard(checks).await
         {
             problems.push(format!("cannot isolate pods: {error}"));

@@ -70,6 +70,7 @@ fn virtual_service(service: &NetworkService, port: &NetworkServicePort) -> Optio
         affinity: service.affinity,
         keep_client_address: false,
         external: pontoon_network::ExternalAccess::default(),
+        exclusive_addresses: service.exclusive_addresses.clone(),
     })
 }
 

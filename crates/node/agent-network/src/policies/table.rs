@@ -14,6 +14,7 @@ use pontoon_discovery::services::PortProtocol;
 use pontoon_network::{PolicyDirection, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
 
 use crate::node_set::NodeSet;
+use crate::pair_links;
 use crate::services::dns::{DNS_PORT, SPARE_DNS_PORT};
 use crate::topology::pod_range;
 
@@ -62,6 +63,7 @@ impl TableCompiler {
             table.pods.extend(keyed);
         }
         if !table.pods.is_empty() {
+            pair_links::allow(&pair_links::links(all), &mut table);
             let gateways = self.gateways.update(&all.nodes, |_, node| {
                 Some(SocketAddrV4::new(pod_range(node)?.hosts().next()?, 0))
             });

@@ -144,6 +144,7 @@ pub(super) fn dns_redirects(server: SocketAddrV4) -> [(ServicePortKey, Arc<Virtu
             keep_client_address: false,
             affinity: None,
             external: ExternalAccess::default(),
+            exclusive_addresses: None,
         };
         (ServicePortKey { namespace, name, port: protocol.to_string() }, Arc::new(redirect))
     })

@@ -1,14 +1,14 @@
 //! A netlink socket: sends a request and reads until the kernel acknowledges or rejects it, or the
 //! dump is complete.
-#![expect(unsafe_code, reason = "two socket options that no safe crate offers")]
+#![expect(unsafe_code, reason = "socket options that no safe crate offers")]
 
 use super::attribute::{attributes, text};
 use super::message::{HEADER, NetlinkMessage};
-use crate::{NetworkError, Result};
+use crate::{Netns, NetworkError, Result};
 use rustix::buffer::spare_capacity;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, sockopt};
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 use std::time::Duration;
 
 /// The kernel responds synchronously. After this time there will be no response.
@@ -85,6 +85,20 @@ impl NetlinkSocket {
         };
         let fd = open().map_err(NetworkError::Socket)?;
         Ok(Self { fd, sequence: 0, buffer: Vec::with_capacity(MAX_RESPONSE) })
+    }
+
+    /// The namespace on which it acts.
+    pub(crate) fn netns(&self) -> Result<Netns> {
+        const SIOCGSKNS: u16 = 0x894C;
+        // SAFETY: the request has no argument, and the socket is open.
+        let fd = unsafe { libc::ioctl(self.fd.as_raw_fd(), SIOCGSKNS.into()) };
+        let name = "(of a netlink socket)".to_owned();
+        if fd < 0 {
+            let source = io::Error::last_os_error();
+            return Err(NetworkError::Namespace { what: "open", name, source });
+        }
+        // SAFETY: the kernel has just opened the descriptor, so nothing else owns it.
+        Ok(Netns::from_fd(unsafe { OwnedFd::from_raw_fd(fd) }, name))
     }
 
     /// Sends a request and waits for its acknowledgement.

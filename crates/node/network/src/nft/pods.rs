@@ -4,6 +4,7 @@ use super::batch::{Hook, MapValues, NftBatch, SetSpec, TableFamily};
 use super::element::{ElementField, destination};
 use super::filter::{AddressKeys, FilterTable, SetMembers};
 use super::kernel::{is_without_ipv6, with_lock};
+use super::rule::ConnectionField::{Client, Port, Protocol, Server};
 use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef};
 use super::table::TransportProtocol;
 use super::{forward, guard, ports};
@@ -26,8 +27,18 @@ const INTERNAL: &str = "internal";
 const NODES: &str = "nodes";
 /// address . protocol . port of the DNS server.
 const DNS: &str = "dns";
+/// client . server . protocol . port of each [`PodLink`].
+const LINKS: &str = "links";
 /// The chain for connections from pods to isolated ones.
 const TO_ISOLATED: &str = "to-isolated";
+
+/// One pod's permission to connect to a TCP port of another, such as a standby's to its primary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PodLink {
+    pub client: Ipv4Addr,
+    pub server: Ipv4Addr,
+    pub port: u16,
+}
 
 /// The restrictions of the pod network.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +48,8 @@ pub struct PodGuardRules {
     pub isolated: BTreeSet<Ipv4Addr>,
     /// These pods can connect to the node's DNS server, and to nothing else.
     pub internal: BTreeSet<Ipv4Addr>,
+    /// The exceptions to both. `None` keeps those that the kernel has.
+    pub links: Option<BTreeSet<PodLink>>,
     /// The addresses from which nodes connect: for each node that on the underlay, and those of its
     /// VXLAN device and of its pods' bridge.
     pub nodes: OrdSet<Ipv4Addr>,
@@ -121,6 +134,12 @@ impl PodGuardTables {
         let mut members = pods.clone();
         members.insert(NODES, self.nodes.update(stack, &rules.nodes));
         members.insert(DNS, dns.into_iter().collect());
+        let links = match &rules.links {
+            Some(links) => links.iter().map(|link| link_key(stack, link)).collect(),
+            None if stack == Stack::Ipv4 => self.packets.keys(LINKS)?,
+            None => OrdSet::new(),
+        };
+        members.insert(LINKS, links);
 
         let synced = self.packets.sync(members, |batch| add_packet_rules(batch, cluster, services));
         if is_without_ipv6(stack, &synced) {
@@ -136,6 +155,24 @@ impl PodGuardTables {
             result => result,
         }
     }
+}
+
+fn link_key(stack: Stack, link: &PodLink) -> Vec<u8> {
+    let server = destination(stack.address(link.server), TransportProtocol::Tcp, link.port);
+    [octets(stack.address(link.client)), server].concat()
+}
+
+/// Adds the first rule of the chain for forwarded packets.
+fn add_links(batch: &mut NftBatch) {
+    use ElementField::Address;
+    let key = &[Address, Address, ElementField::Protocol, ElementField::Port];
+    batch.add_set(SetSpec { name: LINKS, key, values: MapValues::None, timeout: None });
+    batch.add_rule(forward::HOOK.chain, |rule| {
+        rule.if_new()
+            .connection(&[Client, Server, Protocol, Port])
+            .if_member(SetRef::Named(LINKS), KEY)
+            .verdict(RuleVerdict::Accept);
+    });
 }
 
 fn add_sets(batch: &mut NftBatch, names: &[&str]) {
@@ -166,6 +203,7 @@ fn add_packet_rules(batch: &mut NftBatch, cluster: IpNet, services: IpNet) {
         rule.reject();
     });
     batch.add_hook(forward::HOOK);
+    add_links(batch);
     batch.add_rule(forward::HOOK.chain, |rule| {
         rule.if_new_or_invalid()
             .if_in(PacketEnd::Source, cluster)

@@ -380,6 +380,7 @@ mod tests {
                     awaits_backend: seconds == Some(60),
                     keep_client_address,
                     affinity: seconds.map(Duration::from_secs),
+                    exclusive_addresses: None,
                     external: crate::ExternalAccess {
                         on_node: port != 0 && local == 1,
                         pool_address: (port != 0 && local == 2).then(|| [192, 0, 2, ip].into()),

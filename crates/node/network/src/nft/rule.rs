@@ -528,6 +528,17 @@ impl<'m> RuleWriter<'m> {
         self.meta(libc::NFT_META_L4PROTO as u32, KEY).if_equal(KEY, &[libc::IPPROTO_TCP as u8])
     }
 
+    /// Matches TCP packets from this port.
+    pub(super) fn if_tcp_from(&mut self, port: u16) -> &mut Self {
+        self.if_tcp().payload(TRANSPORT, 0, 2, KEY).if_equal(KEY, &port.to_be_bytes())
+    }
+
+    /// Matches TCP packets without the flags SYN and RST.
+    pub(super) fn if_neither_syn_nor_reset(&mut self) -> &mut Self {
+        const SYN_AND_RESET: u8 = 0x06;
+        self.payload(TRANSPORT, 13, 1, KEY).bitwise(KEY, [SYN_AND_RESET], [0]).if_equal(KEY, &[0])
+    }
+
     /// Rejects TCP packets with a reset, which also ends an established connection. The client
     /// would ignore an ICMP error there.
     pub(super) fn reset_tcp(&mut self) -> &mut Self {

@@ -1,12 +1,14 @@
 //! Synchronises the services' table in the kernel with the desired state.
 
 use super::batch::{Hook, NftBatch, TableFamily};
+use super::exclusive::ChangedServices;
 use super::kernel::{NetfilterSocket, check_name, with_lock};
 use super::program::{Difference, TableProgram};
 use super::schema;
 use super::table::{ServiceTable, SyncResult};
 use super::update::{TableUpdate, change, rebuild};
 use crate::Result;
+use crate::challenge;
 use crate::conntrack::{self, Frontends, StaleEntries};
 use ipnet::IpNet;
 use pontoon_ip_family::IpFamily;
@@ -176,15 +178,17 @@ impl SyncState {
         });
         // If the update fails: the frontends that it was to change, as they were before.
         let mut frontends_before_failure = Frontends::new();
-        if let Some(Applied { desired: before, mut program, handle }) = intact {
-            let difference = program.update(&before, &desired);
+        if let Some(Applied { desired: before_table, mut program, handle }) = intact {
+            let difference = program.update(&before_table, &desired);
             let TableUpdate { batch, changes } =
                 change(&self.table, desired.cluster_cidr, &difference);
             match self.commit(batch) {
                 Ok(()) => {
                     let [before, after] = &difference.frontends;
                     let stale = StaleEntries::between(Some(before), after);
+                    let changed = ChangedServices::between(Some(&before_table), &desired);
                     self.applied = Some(Applied { desired, program, handle });
+                    self.reset_connections(&changed);
                     return Ok(self.delete_stale_entries(changes, difference, &stale));
                 }
                 Err(error) => {
@@ -206,8 +210,34 @@ impl SyncState {
             frontends.entry(frontend).or_default();
         }
         let stale = StaleEntries::after_rebuild(&frontends, desired.cluster_cidr);
+        let changed = ChangedServices::between(None, &desired);
         self.applied = Some(Applied { desired, program, handle });
+        self.reset_connections(&changed);
         Ok(self.delete_stale_entries(changes, difference, &stale))
+    }
+
+    /// Resets the connections of exclusive services to their former backends. The table is already
+    /// correct, so a failure here does not fail the call.
+    fn reset_connections(&mut self, changed: &ChangedServices) {
+        let Some(Applied { program, .. }) = &self.applied else { return };
+        if changed.is_empty() {
+            return;
+        }
+        let must_reset = |destination, backend| {
+            changed.must_reset(destination, backend, |frontend| program.has_frontend(frontend))
+        };
+        let family = self.family;
+        let socket = self.kernel.socket();
+        let reset = conntrack::delete_connections(socket, family, must_reset).and_then(|clients| {
+            if clients.is_empty() {
+                return Ok(());
+            }
+            tracing::info!(count = clients.len(), "resetting the connections to a former primary");
+            socket.netns()?.run_inside(|| challenge::send(family, &clients))
+        });
+        if let Err(error) = reset {
+            tracing::warn!(%error, "cannot reset the connections to a former primary");
+        }
     }
 
     /// Deletes the conntrack entries that the change has made stale.

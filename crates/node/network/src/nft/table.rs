@@ -88,6 +88,9 @@ pub struct VirtualService {
     /// (1 s to 86,400 s).
     pub affinity: Option<Duration>,
     pub external: ExternalAccess,
+    /// If set, TCP connections to backends with any other address are reset at once, even
+    /// established ones. A backend in this set keeps its connections while it gets no new ones.
+    pub exclusive_addresses: Option<BTreeSet<IpAddr>>,
 }
 
 /// Where clients outside of the cluster reach a service's port, beside its node port.
@@ -240,6 +243,7 @@ pub(super) mod tests {
             keep_client_address: false,
             affinity: None,
             external: super::ExternalAccess::default(),
+            exclusive_addresses: None,
         }
     }
 

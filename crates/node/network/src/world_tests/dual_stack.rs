@@ -203,6 +203,7 @@ pub(super) async fn policies_and_isolation_hold_for_both_families() {
     let rules = PodGuardRules {
         isolated: [server.address].into(),
         internal: [other.address].into(),
+        links: None,
         nodes: imbl::OrdSet::unit(node.address(1)),
         cluster: cluster_cidr(),
         services: service_cidr(),

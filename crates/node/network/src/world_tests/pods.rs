@@ -27,6 +27,7 @@ fn rules(world: &NetworkWorld, isolated: &[&WorldPod], internal: &[&WorldPod]) -
     let nodes = world.nodes.iter();
     PodGuardRules {
         ipv6: None,
+        links: None,
         isolated: addresses(isolated),
         internal: addresses(internal),
         nodes: nodes.flat_map(|node| [node.underlay, node.address(0), node.address(1)]).collect(),
@@ -88,6 +89,29 @@ pub(super) async fn isolated_pods_accept_nodes_and_published_ports_but_no_pods()
     check_refused(&far.netns, isolated.target());
     assert!(guard.remove().await.unwrap() && !guard.remove().await.unwrap());
     assert_eq!(server_name(request(&far.netns, isolated.target())), isolated.name);
+}
+
+#[tokio::test]
+async fn a_link_passes_both_restrictions_and_outlives_its_daemon() {
+    if !is_root() {
+        return;
+    }
+    let world = NetworkWorld::new(1).await;
+    let node = &world.nodes[0];
+    let [primary, standby, other] =
+        [node.add_pod(2).await, node.add_pod(3).await, node.add_pod(4).await];
+    let without_links = rules(&world, &[&primary, &standby], &[&standby]);
+    let link = crate::PodLink { client: standby.address, server: primary.address, port: PORT };
+
+    for links in [Some([link].into()), None] {
+        guard(node).set(PodGuardRules { links, ..without_links.clone() }).await.unwrap();
+        assert_eq!(server_name(request(&standby.netns, primary.target())), primary.name);
+        check_refused(&other.netns, primary.target());
+        check_refused(&standby.netns, other.target());
+    }
+
+    guard(node).set(PodGuardRules { links: Some([].into()), ..without_links }).await.unwrap();
+    check_refused(&standby.netns, primary.target());
 }
 
 #[tokio::test]
