@@ -28,6 +28,13 @@
 //     # CI runs this for 20 s, and until each fault has occurred.
 //     PONTOON_NEMESIS_SECONDS=3600 cargo xtask test -p pontoon --test it nemesis
 //
+//     # Inject random faults into PostgreSQL with a standby, and print the times without writes. Takes about an hour.
+//     # Its power cuts discard unflushed data, but don't tear writes or restart the kernel.
+//     PONTOON_STANDBY_FAULTS=100 cargo xtask test -p pontoon --test it standby::endurance
+//
+//     # Saturate the CPUs, which must cause no failover.
+//     PONTOON_STANDBY_BUSY_MINUTES=20 cargo xtask test -p pontoon --test it standby::endurance
+//
 //     # Partition a node until its pod lease expires. Takes about ten minutes.
 //     PONTOON_LONG_PARTITION=1 cargo xtask test -p pontoon --test it a_partition_starts_no_ordinal_twice
 //

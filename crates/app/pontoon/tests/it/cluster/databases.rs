@@ -5,6 +5,7 @@ mod first_deploy;
 mod lost_data;
 mod settings;
 mod sort_order;
+mod standby;
 mod supervision;
 mod transfer;
 
