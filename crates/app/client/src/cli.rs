@@ -51,7 +51,7 @@ pub use confirm::{Confirm, Decision, Question};
 pub use copy::{CopyLocation, CopyOptions};
 pub use db::{
     DatabaseChange, DatabaseChoice, DatabaseSettings, DatabaseSource, DbCommand, DbListing,
-    NewDatabase, PitrState,
+    NewDatabase, PitrState, StandbyCommand,
 };
 pub use deploy::{
     AppOptions, DeployOptions, DockerfileOptions, GitOptions, KeptOption, PlanOptions,

@@ -51,6 +51,56 @@ pub struct DatabaseSummary {
     pub memory_bytes: Option<u64>,
     /// The server settings of an added database, including the defaults for its limit.
     pub settings: BTreeMap<String, String>,
+    /// `None` for a database without a standby.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbySummary>,
+}
+
+/// The two servers of a database that has a standby.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StandbySummary {
+    pub state: StandbyState,
+    /// The hostnames of the nodes. Empty if unknown.
+    pub primary_node: String,
+    pub standby_node: String,
+    /// The services that have these roles now.
+    pub primary_service: String,
+    pub standby_service: String,
+    /// How much WAL the standby has yet to replay. `None` if it isn't connected.
+    pub lag_bytes: Option<u64>,
+    /// What the standby is doing, such as how far its base backup has come.
+    pub progress: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum StandbyState {
+    /// The standby may lack commits, so it can't take over yet.
+    #[default]
+    Syncing,
+    /// The standby has every acknowledged commit, and takes over if the primary fails.
+    Ready,
+    /// The servers are finding out which one is the primary, and accept no writes.
+    Switching,
+    /// The standby doesn't run, or its node doesn't respond. The primary goes on alone.
+    StandbyDown,
+    /// The primary doesn't accept clients.
+    PrimaryDown,
+}
+
+impl StandbyState {
+    /// As `db ls` prints it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Syncing => "syncing",
+            Self::Ready => "ready",
+            Self::Switching => "switching",
+            Self::StandbyDown => "standby down",
+            Self::PrimaryDown => "primary down",
+        }
+    }
 }
 
 /// The times to which a database can be restored.
@@ -147,6 +197,15 @@ pub enum DatabaseAction {
     Undo,
     /// Gives up the undo, so that its volume can be deleted.
     DiscardUndo,
+    /// `node` is a hostname or an ID. Without it, the manager chooses one.
+    AddStandby {
+        node: Option<String>,
+    },
+    RemoveStandby,
+    /// Swaps the roles of the primary and the standby, without losing a commit.
+    Switchover,
+    /// Makes the server that is left the primary, although it may lack commits.
+    ForceFailover,
 }
 
 /// A line of the response to a [`DatabaseRequest`]. Only the last one is not `Progress`.

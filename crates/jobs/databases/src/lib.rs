@@ -3,10 +3,12 @@
 mod config;
 mod list;
 mod operation;
+mod pair;
 mod plan;
 mod replace;
 mod run;
 mod servers;
+mod standby;
 mod state;
 mod steps;
 mod text;

@@ -7,7 +7,7 @@ use futures::{FutureExt, StreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
 use pontoon_admin_types::databases::{
     CommandRequest, CopySummary, DatabaseCommand, DatabaseList, DatabaseSummary, DatabaseTool,
-    RecoveryWindow,
+    RecoveryWindow, StandbyState,
 };
 use pontoon_cluster::rpc::RpcError;
 use pontoon_compose::databases::{DatabaseService, copy_name};
@@ -20,6 +20,7 @@ use pontoon_stacks::databases::{StackDatabases, read};
 use tokio::time::timeout;
 
 use crate::operation::DatabaseName;
+use crate::pair::PairState;
 use crate::state::StackState;
 use crate::{DatabaseHost, text};
 
@@ -77,7 +78,9 @@ impl DatabaseHost {
         let name = &database.name;
         let record = state.record(database);
         let lookup = self.server(&state.name, database);
-        let server = lookup.running().ok();
+        let pair = self.pair_state(&state.name, name).filter(|_| record.standby.is_some());
+        let is_serving = pair.as_ref().is_none_or(PairState::is_serving);
+        let server = lookup.running().ok().filter(|_| is_serving);
 
         let size = async { timeout(QUERY_TIMEOUT, server.as_ref()?.size()).await.ok() };
         let is_read_only = async {
@@ -88,19 +91,15 @@ impl DatabaseHost {
         let (size, is_read_only, recovery) = tokio::join!(size, is_read_only, recovery);
 
         let mut problems = found.problems(name);
+        problems.extend(pair.iter().flat_map(|pair| pair_problems(&state.name, name, pair)));
         let is_read_only = is_read_only == Some(true);
         if is_read_only && !found.stack.status.read_only.contains_key(name) {
             problems.push(self.read_only_note(&state.name, name).await);
         }
-        if let (Some(recovery), Some(previous)) = (&recovery, &record.previous)
-            && !recovery.windows.iter().any(|window| follows_switch(window, previous.switched_at))
-        {
-            problems.push(format!(
-                "writes since the switch at {:.0} can't be recovered until a new base backup has \
-                 finished",
-                previous.switched_at
-            ));
+        if let (Some(recovery), Some(previous)) = (&recovery, &record.previous) {
+            problems.extend(recovery_gap(&recovery.windows, previous.switched_at));
         }
+        let is_up = is_serving && lookup.pod().is_some_and(|pod| pod.is_ready());
         DatabaseSummary {
             namespace: namespace.clone(),
             stack: stack.clone(),
@@ -110,7 +109,7 @@ impl DatabaseHost {
             is_added: database.is_added(),
             variable: record.added.map(|added| added.variable),
             owner: None,
-            is_ready: lookup.pod().is_some_and(|pod| pod.is_ready()) && !is_refusing(size.as_ref()),
+            is_ready: is_up && !is_refusing(size.as_ref()),
             is_read_only,
             bytes: size.and_then(Result::ok),
             recovery,
@@ -123,6 +122,7 @@ impl DatabaseHost {
             problems,
             memory_bytes: database.config.memory_bytes,
             settings: database.config.settings.clone(),
+            standby: pair.map(|pair| pair.summary(name)),
         }
     }
 
@@ -209,6 +209,33 @@ impl DatabaseHost {
 /// Its pod stays ready until several health checks have failed. A slow server has no response.
 fn is_refusing(response: Option<&Result<u64, EngineError>>) -> bool {
     matches!(response, Some(Err(EngineError::NotReady { .. })))
+}
+
+fn pair_problems(stack: &StackName, name: &str, pair: &PairState) -> Vec<String> {
+    let (primary, standby) = (pair.primary_node(), pair.standby_node());
+    let advice = match pair.state() {
+        StandbyState::StandbyDown => Some(format!(
+            "the standby on node {standby} is down, so nothing can take over; if it is lost for \
+             good, run {}, and add another",
+            text::command("standby rm", name, stack)
+        )),
+        StandbyState::PrimaryDown if !pair.pair.is_promotable() => Some(format!(
+            "the primary on node {primary} is down, and the standby may lack commits; wait for \
+             the primary, or accept that loss with {}",
+            text::command("failover --force", name, stack)
+        )),
+        _ => None,
+    };
+    advice.into_iter().chain(pair.problems()).collect()
+}
+
+fn recovery_gap(windows: &[RecoveryWindow], switched_at: Timestamp) -> Option<String> {
+    (!windows.iter().any(|window| follows_switch(window, switched_at))).then(|| {
+        format!(
+            "writes since the switch at {switched_at:.0} can't be recovered until a new base \
+             backup has finished"
+        )
+    })
 }
 
 /// Whether a window has the data after a switch. Its start alone can't tell if the clocks differ.

@@ -27,6 +27,10 @@ pub struct DatabaseOperation {
     /// deployment, only this list tells the next leader about them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) discards: Vec<String>,
+    /// The nodes of the pair that it dissolves in order to replace the data. If there are any, the
+    /// database gets a new standby afterward, whether or not the operation succeeds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) standby_nodes: Vec<String>,
 }
 
 /// A database in the operation's namespace.
@@ -80,6 +84,25 @@ pub(crate) enum Change {
         switched_at: Timestamp,
     },
     Data(DataChange),
+    Standby(StandbyChange),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(crate) enum StandbyChange {
+    Add {
+        node: String,
+    },
+    Remove,
+    /// `node` is always that of the new primary.
+    Switchover {
+        node: String,
+    },
+    /// `term` is that of the primary which is given up. A later one is never replaced.
+    Force {
+        node: String,
+        term: u64,
+    },
 }
 
 /// A change of the volume behind a database. [`crate::steps`] has the steps of each.
@@ -115,6 +138,28 @@ pub(crate) enum DataSource {
     Restore { time: Option<Timestamp> },
     Clone(DatabaseName),
     Import,
+}
+
+impl DataChange {
+    /// Whether it gives the database other data, instead of only changing its copy.
+    pub(crate) fn replaces_data(&self) -> bool {
+        !matches!(
+            self,
+            Self::Fill { source: DataSource::Restore { .. } | DataSource::Import, .. }
+                | Self::RemoveCopy { .. }
+        )
+    }
+}
+
+impl StandbyChange {
+    fn words(&self) -> &'static str {
+        match self {
+            Self::Add { .. } => "standby add",
+            Self::Remove => "standby rm",
+            Self::Switchover { .. } => "switchover",
+            Self::Force { .. } => "failover --force",
+        }
+    }
 }
 
 impl DatabaseName {
@@ -164,6 +209,7 @@ impl DatabaseOperation {
             Change::Configure { .. } => return format!("set {service}"),
             Change::Image { new, .. } => return format!("upgrade {new} {service}"),
             Change::DiscardUndo { .. } => return format!("undo --discard {service}"),
+            Change::Standby(change) => return format!("{} {service}", change.words()),
             Change::Data(change) => change,
         };
         match change {
@@ -223,12 +269,20 @@ impl DatabaseOperation {
         matches!(&self.change, Change::Data(DataChange::RemoveCopy { copy }) if copy == id)
     }
 
+    /// Whether it ends another operation's wait for a new standby, which may take hours.
+    pub(crate) fn interrupts(&self, other: &Self) -> bool {
+        use StandbyChange::{Add, Force, Remove};
+        matches!(self.change, Change::Standby(Remove | Force { .. }))
+            && matches!(other.change, Change::Standby(Add { .. }))
+            && other.is_about(&self.namespace, &self.database)
+    }
+
     /// The operation that was stored first has the database, so every leader decides the same.
     pub(crate) fn turn<'o>(&self, id: &str, unfinished: &'o [(String, Self)]) -> Turn<'o> {
         let mut earlier = unfinished.iter().take_while(|(other, _)| other != id);
         match earlier.find(|(_, other)| other.is_about(&self.namespace, &self.database)) {
             None => Turn::Now,
-            Some((other, _)) if self.cancels(other) => Turn::Soon,
+            Some((id, other)) if self.cancels(id) || self.interrupts(other) => Turn::Soon,
             Some((_, other)) => Turn::Taken(other),
         }
     }
@@ -246,6 +300,7 @@ mod tests {
             change,
             earliest_restore: None,
             discards: Vec::new(),
+            standby_nodes: Vec::new(),
         };
         (id.to_owned(), operation)
     }
@@ -259,6 +314,16 @@ mod tests {
 
         assert!(operation.check_restore(Timestamp::MIN).is_err());
         assert!(operation.check_restore(Timestamp::UNIX_EPOCH).is_ok());
+    }
+
+    #[test]
+    fn a_standby_can_be_removed_while_it_is_being_added() {
+        let add = Change::Standby(StandbyChange::Add { node: "b".to_owned() });
+        let all =
+            [stored("a", "db", add), stored("b", "db", Change::Standby(StandbyChange::Remove))];
+
+        assert_eq!(all[1].1.turn("b", &all), Turn::Soon);
+        assert!(!all[0].1.interrupts(&all[1].1));
     }
 
     #[test]

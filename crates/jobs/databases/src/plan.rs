@@ -6,6 +6,7 @@ mod lost_nodes;
 mod password_copies;
 mod preview;
 mod settings;
+mod standby;
 #[cfg(test)]
 mod tests;
 
@@ -21,7 +22,9 @@ use pontoon_stacks::databases::{DatabaseError, first_available, read};
 use pontoon_stacks::off_runtime;
 use tokio::time::timeout;
 
-use crate::operation::{Change, DataChange, DataSource, DatabaseName, DatabaseOperation, Turn};
+use crate::operation::{
+    Change, DataChange, DataSource, DatabaseName, DatabaseOperation, StandbyChange, Turn,
+};
 use crate::run::busy;
 use crate::state::StackState;
 use crate::{DatabaseHost, volumes};
@@ -102,6 +105,7 @@ impl DatabaseHost {
         }
         self.check_password_copies(&state, &plan.operation)?;
         plan.off_node = self.check_nodes(&state, &plan.operation, node_is_off)?;
+        Box::pin(self.plan_standby(&state, &mut plan, node_is_off)).await?;
         Box::pin(self.check_data_fits(&state, &plan)).await?;
         if plan.operation.removes_database() {
             Box::pin(self.check_detached(stack, &plan.operation.database.service)).await?;
@@ -214,6 +218,7 @@ fn check_lengths(request: &DatabaseRequest) -> Result<(), RpcError> {
         | DatabaseAction::Clone { stack, database: other } => vec![Some(stack), other.as_ref()],
         DatabaseAction::Upgrade { version: text }
         | DatabaseAction::FinishImport { operation: text } => vec![Some(text)],
+        DatabaseAction::AddStandby { node } => vec![node.as_ref()],
         DatabaseAction::Set { memory, settings, unset } => {
             memory.iter().chain(settings.keys()).chain(unset).map(Some).collect()
         }
@@ -257,6 +262,14 @@ impl Planner<'_> {
             DatabaseAction::Switch => self.switch(),
             DatabaseAction::Undo => self.undo(),
             DatabaseAction::DiscardUndo => self.discard_undo(),
+            DatabaseAction::AddStandby { node } => self.add_standby(node.as_deref()),
+            DatabaseAction::RemoveStandby => self.change_standby(StandbyChange::Remove),
+            DatabaseAction::Switchover => {
+                self.change_standby(StandbyChange::Switchover { node: String::new() })
+            }
+            DatabaseAction::ForceFailover => {
+                self.change_standby(StandbyChange::Force { node: String::new(), term: 0 })
+            }
         }
     }
 
@@ -270,6 +283,7 @@ impl Planner<'_> {
             change,
             earliest_restore: None,
             discards: Vec::new(),
+            standby_nodes: Vec::new(),
         };
         Plan { operation, loss: None, off_node: None, data_limit: None }
     }

@@ -101,6 +101,10 @@ impl Attempt<'_> {
         let mut replacement = self.observe_locked(change).await?;
         for step in replacement.progress().remaining()? {
             tracing::info!(id = self.run.id, ?step, "running a step of a database operation");
+            if step.needs_single_server() && replacement.record.standby.is_some() {
+                Box::pin(self.dissolve()).await?;
+                replacement = self.observe_locked(change).await?;
+            }
             tokio::select! {
                 result = Box::pin(replacement.run(step)) => result?,
                 user = self.cancellation(), if step.can_be_cancelled() => {

@@ -177,7 +177,15 @@ impl Attempt<'_> {
             }
             Change::Image { old, new } => Box::pin(self.change_image(old, new)).await,
             Change::DiscardUndo { switched_at } => Box::pin(self.discard_undo(*switched_at)).await,
-            Change::Data(change) => Box::pin(self.replace(change)).await,
+            Change::Standby(change) => self.change_standby(change).await,
+            Change::Data(change) => {
+                let result = Box::pin(self.replace(change)).await;
+                let note = Box::pin(self.replace_standby()).await;
+                match result {
+                    Ok(message) => Ok(message + &note),
+                    Err(error) => Err(RpcError { message: error.message + &note, ..error }),
+                }
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! Finds the running server of a database or of its copy.
+//! Finds the running server of a database or of its copy. With a standby, that is the primary.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use pontoon_docker_types::names::object_name;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::one_off::is_one_off;
 use pontoon_model::pod_state::{PodExt, PodPhase};
+use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::stack::StackName;
 use pontoon_services::mounted::Mounted;
 use pontoon_stack_types::Stack;
@@ -23,6 +24,7 @@ use pontoon_volumes::LostNodes;
 use tokio::time::{Instant, sleep};
 
 use crate::DatabaseHost;
+use crate::pair::{PairState, primary_service};
 
 /// How long a server may take to respond. It may be in crash recovery after a reboot.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
@@ -47,7 +49,41 @@ pub(crate) fn tool_error(error: EngineError) -> RpcError {
     }
 }
 
+pub(crate) fn pair_name(stack: &StackName, database: &str) -> String {
+    object_name(&service_name(&stack.name, database))
+}
+
 impl DatabaseHost {
+    fn pair_of(&self, stack: &StackName, database: &str) -> Option<Arc<PostgresPair>> {
+        let name = pair_name(stack, database);
+        self.stacks.view.read().get::<PostgresPair>(Some(&stack.namespace), &name).cloned()
+    }
+
+    pub(crate) fn pair_state(&self, stack: &StackName, database: &str) -> Option<PairState> {
+        self.pair_of(stack, database).map(|pair| self.state_of(Arc::unwrap_or_clone(pair)))
+    }
+
+    pub(crate) fn state_of(&self, pair: PostgresPair) -> PairState {
+        let lost = LostNodes::new(&self.stacks.volumes);
+        PairState {
+            is_home_alive: lost.is_alive(&pair.spec.home.node),
+            is_peer_alive: lost.is_alive(&pair.spec.peer.node),
+            pair,
+        }
+    }
+
+    /// The Docker name of the service that runs a database's primary now.
+    fn serving_name(&self, stack: &StackName, service: &str) -> String {
+        let primary = self.pair_of(stack, service).map(|pair| primary_service(&pair, service));
+        service_name(&stack.name, primary.as_deref().unwrap_or(service))
+    }
+
+    pub(crate) fn is_stack_running(&self, name: &StackName) -> bool {
+        let cache = self.stacks.view.read();
+        let stack = cache.get::<Stack>(Some(&name.namespace), &name.name);
+        stack.is_some_and(|it| it.metadata.deletion_timestamp.is_none() && !it.spec.version.stopped)
+    }
+
     pub(crate) fn server<'s>(
         &'s self,
         stack: &'s StackName,
@@ -65,7 +101,7 @@ impl DatabaseHost {
     }
 
     fn replicas_of(&self, stack: &StackName, service: &str) -> Vec<Arc<Pod>> {
-        let workload = object_name(&service_name(&stack.name, service));
+        let workload = object_name(&self.serving_name(stack, service));
         let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), workload)]);
         let cache = self.stacks.view.read();
         let pods = cache.pods_labelled(&stack.namespace, &labels);
@@ -81,8 +117,8 @@ impl DatabaseHost {
         volume: Option<&str>,
     ) -> Option<String> {
         let lost = LostNodes::new(&self.stacks.volumes);
+        let name = self.serving_name(stack, service);
         let cache = self.stacks.view.read();
-        let name = service_name(&stack.name, service);
         let found = pontoon_services::named(&cache, &stack.namespace, &name)?;
         let spec = AppService::read(&found.workload, None, &*cache)?;
         Mounted::all(&spec).into_iter().find_map(|mut mounted| {

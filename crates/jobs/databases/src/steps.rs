@@ -42,6 +42,12 @@ pub(crate) enum Step {
 }
 
 impl Step {
+    /// Whether a pair must be dissolved first. Its nodes would promote a fenced server, and its
+    /// standby would keep the old data.
+    pub(crate) fn needs_single_server(self) -> bool {
+        matches!(self, Self::Fence | Self::Switch | Self::Undo)
+    }
+
     /// Whether `db rm NAME-copy` may interrupt it. A deployment always runs to its end.
     pub(crate) fn can_be_cancelled(self) -> bool {
         matches!(self, Self::Check | Self::Transfer | Self::Recover | Self::Compare)

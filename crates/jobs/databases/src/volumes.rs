@@ -3,14 +3,16 @@
 use pontoon_compose::databases::{DatabaseService, volume_name};
 use pontoon_stack_types::StackDatabase;
 
-use crate::operation::{Change, DataChange};
+use crate::operation::{Change, DataChange, StandbyChange};
 use crate::replace::superseded_volume;
+use crate::standby::generated_volume;
 
-/// The volumes of the data, of the copy, and for `db undo`.
+/// The volumes of the data, of the copy, of the standby, and for `db undo`.
 pub(crate) fn recorded(record: &StackDatabase) -> Vec<String> {
     let copy = record.copy.iter().map(|copy| &copy.data);
     let previous = record.previous.iter().flat_map(|previous| &previous.data);
-    record.data.iter().chain(copy).chain(previous).map(|data| data.volume.clone()).collect()
+    let volumes = record.data.iter().chain(copy).chain(previous).map(|data| &data.volume);
+    volumes.chain(record.standby.iter().map(|standby| &standby.volume)).cloned().collect()
 }
 
 /// The full names of the volumes that a database runs on or can switch to. An unfinished copy isn't
@@ -37,12 +39,16 @@ pub(crate) fn discarded_by(
 ) -> Vec<String> {
     let copy = record.copy.as_ref().map(|copy| copy.data.volume.clone());
     let superseded = superseded_volume(database, record).map(str::to_owned);
+    let standby = record.standby.as_ref().map(|standby| standby.volume.clone());
     match change {
         Change::Remove => recorded(record),
-        Change::Data(DataChange::Fill { .. } | DataChange::FinishImport { .. }) => {
-            copy.into_iter().chain(superseded).collect()
+        Change::Standby(StandbyChange::Remove) => {
+            standby.into_iter().chain(generated_volume(database).map(str::to_owned)).collect()
         }
-        Change::Data(DataChange::Switch { .. }) => Vec::from_iter(superseded),
+        Change::Data(DataChange::Fill { .. } | DataChange::FinishImport { .. }) => {
+            copy.into_iter().chain(superseded).chain(standby).collect()
+        }
+        Change::Data(DataChange::Switch { .. }) => superseded.into_iter().chain(standby).collect(),
         Change::Data(DataChange::RemoveCopy { .. }) => Vec::from_iter(copy),
         _ => Vec::new(),
     }

@@ -8,11 +8,13 @@ mod error;
 mod exec;
 mod logins;
 mod server;
+mod standby;
 mod transfer;
 mod upgrade;
 
 pub use error::EngineError;
 pub use logins::ExistingPassword;
 pub use server::DatabaseServer;
+pub use standby::{CommitOverride, ReplicationSettings, StandbyFacts};
 pub use transfer::{copy_accounts, copy_main_database};
 pub use upgrade::{Comparison, compare, copy_server, upgrade_obstacles};

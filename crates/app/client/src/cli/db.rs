@@ -81,6 +81,25 @@ pub enum DbCommand {
         #[command(flatten)]
         change: DatabaseChange,
     },
+    /// Add or remove a standby, which takes over if PostgreSQL's node fails
+    #[command(subcommand)]
+    Standby(StandbyCommand),
+    /// Make the standby the primary, without losing a commit
+    #[command(
+        after_help = "Examples:\n  pontoon db switchover\n\nClients have to reconnect. The old primary becomes the standby."
+    )]
+    Switchover(DatabaseChoice),
+    /// Promote a server that may lack commits, if the primary is lost for good
+    #[command(
+        after_help = "Examples:\n  pontoon db failover --force\n  pontoon db failover --force --node-is-off\n\nA standby that has every commit takes over by itself. You only need this command if\n`pontoon db ls` suggests it. It first tells you which writes you may lose."
+    )]
+    Failover {
+        /// Accept that the new primary may lack acknowledged commits
+        #[arg(long, required = true)]
+        force: bool,
+        #[command(flatten)]
+        options: DataSwitch,
+    },
     /// Download a dump of a database
     #[command(
         after_help = "Examples:\n  pontoon db export --file shop.dump\n  pontoon db export postgres > shop.dump"
@@ -149,6 +168,27 @@ pub enum DbCommand {
     },
 }
 
+#[derive(Subcommand)]
+pub enum StandbyCommand {
+    /// Give a PostgreSQL database a synchronous standby on another node
+    #[command(
+        after_help = "Examples:\n  pontoon db standby add\n  pontoon db standby add reports --node server-2\n\nThe database keeps running. The command returns when the standby can take over."
+    )]
+    Add {
+        /// Node for the standby [default: one that Pontoon chooses]
+        #[arg(long, value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
+        node: Option<String>,
+        #[command(flatten)]
+        change: DatabaseChange,
+    },
+    /// Remove a database's standby
+    #[command(
+        visible_alias = "remove",
+        after_help = "Examples:\n  pontoon db standby rm\n\nThis also works if the standby's node is lost."
+    )]
+    Rm(DatabaseChange),
+}
+
 impl DbCommand {
     #[must_use]
     pub fn is_dry_run(&self) -> bool {
@@ -159,6 +199,8 @@ impl DbCommand {
             Self::Detach(change)
             | Self::ResetPassword(change)
             | Self::Pitr { change, .. }
+            | Self::Standby(StandbyCommand::Add { change, .. } | StandbyCommand::Rm(change))
+            | Self::Failover { options: DataSwitch { change, .. }, .. }
             | Self::Import { change, .. }
             | Self::Clone { change, .. }
             | Self::Upgrade { change, .. }
@@ -170,6 +212,7 @@ impl DbCommand {
             | Self::Connect { .. }
             | Self::Attach { .. }
             | Self::Rotate(_)
+            | Self::Switchover(_)
             | Self::Export { .. } => false,
         }
     }
@@ -233,7 +276,7 @@ pub struct DatabaseChange {
     pub confirm: Confirm,
 }
 
-/// The options of a change that gives a database another volume.
+/// The options of a change that gives a database another volume or server.
 #[derive(Args)]
 pub struct DataSwitch {
     #[command(flatten)]

@@ -20,6 +20,7 @@ use super::stack::sleep::{KeptAwake, keep_awake};
 use super::{deploy, stack_scope};
 use crate::cli::{
     Confirm, DatabaseChange, DbCommand, DbListing, Global, NewDatabase, PitrState, StackAction,
+    StandbyCommand,
 };
 use crate::client::{DaemonClient, is_refusal};
 use crate::output;
@@ -44,7 +45,8 @@ pub(super) async fn run(
 
     let node_is_off = matches!(
         &command,
-        DbCommand::Switch(options) | DbCommand::Undo { options, .. } if options.node_is_off
+        DbCommand::Switch(options) | DbCommand::Undo { options, .. }
+            | DbCommand::Failover { options, .. } if options.node_is_off
     );
     let client = DatabaseClient {
         cluster,
@@ -111,6 +113,12 @@ async fn dispatch(client: &DatabaseClient, command: DbCommand) -> anyhow::Result
         DbCommand::Pitr { state, change } => {
             of(change, DatabaseAction::Pitr { is_enabled: state == PitrState::On })
         }
+        DbCommand::Standby(StandbyCommand::Add { node, change }) => {
+            of(change, DatabaseAction::AddStandby { node })
+        }
+        DbCommand::Standby(StandbyCommand::Rm(change)) => of(change, DatabaseAction::RemoveStandby),
+        DbCommand::Switchover(choice) => (choice.database, DatabaseAction::Switchover, ask),
+        DbCommand::Failover { options, .. } => of(options.change, DatabaseAction::ForceFailover),
         DbCommand::Clone { source, change } => {
             of(change, DatabaseAction::Clone { stack: source.stack, database: source.database })
         }

@@ -16,6 +16,7 @@ use super::settings::invalid;
 use super::{Plan, Planner, QUERY_TIMEOUT, refuse};
 use crate::DatabaseHost;
 use crate::operation::Change;
+use crate::standby::facts::weakens_durability;
 use crate::state::StackState;
 
 /// The first protocol version whose managers know these commands.
@@ -55,6 +56,14 @@ impl Planner<'_> {
         let old = self.state.record(database).config;
         let mut new = old.clone();
         edit_config(&mut new, database.engine, memory, settings, unset).map_err(invalid)?;
+        if self.state.record(database).standby.is_some()
+            && let Some((key, value)) = settings.iter().find(|(k, v)| weakens_durability(k, v))
+        {
+            return refuse(format!(
+                "with {key}={value}, a failover of {name} could lose commits; to use it, first run \
+                 `pontoon db standby rm`"
+            ));
+        }
         let mut version = self.state.version.clone();
         version.controls.databases.entry(name.clone()).or_default().config = new.clone();
         let databases = list(&self.state.name, &version).map_err(invalid)?;

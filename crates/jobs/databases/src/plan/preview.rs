@@ -7,7 +7,7 @@ use pontoon_volumes::Recoveries;
 
 use super::Plan;
 use crate::DatabaseHost;
-use crate::operation::{Change, DataChange, DataSource, DatabaseOperation};
+use crate::operation::{Change, DataChange, DataSource, DatabaseOperation, StandbyChange};
 
 impl DatabaseHost {
     /// What a plan would do, and what it would lose. Changes nothing.
@@ -28,6 +28,9 @@ impl DatabaseHost {
                 true => format!("This turns on point-in-time recovery for {}.", database.service),
                 false => format!("Point-in-time recovery stays off for {}.", database.service),
             }),
+            Change::Standby(StandbyChange::Add { node }) if plan.loss.is_none() => {
+                Some(format!("This adds a standby of {} on node {node}.", database.service))
+            }
             _ if plan.loss.is_none() => Some(format!("This runs `db {}`.", operation.command())),
             _ => None,
         };

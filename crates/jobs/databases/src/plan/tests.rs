@@ -49,6 +49,22 @@ fn with_copy(is_complete: bool) -> StackState {
 }
 
 #[test]
+fn only_postgres_gets_a_standby_and_only_one() {
+    let add = DatabaseAction::AddStandby { node: None };
+    let single = shop("shop");
+    assert_eq!(plan(&single, None, &add).unwrap().operation.command(), "standby add db");
+    assert!(plan(&single, Some("cache"), &add).unwrap_err().contains("needs PostgreSQL"));
+    let refused = plan(&single, Some("db"), &DatabaseAction::Switchover);
+    assert!(refused.unwrap_err().contains("has no standby"));
+
+    let standby = Some(pontoon_stack_types::DatabaseStandby::default());
+    let paired = with_record(StackDatabase { standby, ..StackDatabase::default() });
+    assert!(plan(&paired, Some("db"), &add).unwrap_err().contains("already has"));
+    let removal = plan(&paired, None, &DatabaseAction::RemoveStandby).unwrap();
+    assert_eq!(removal.operation.command(), "standby rm db");
+}
+
+#[test]
 fn an_upgrade_finds_the_only_postgres_and_only_goes_forward() {
     let state = shop("shop");
     let planned = plan(&state, None, &upgrade("18")).unwrap();

@@ -3,7 +3,7 @@
 use http::StatusCode;
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_compose::databases::{DatabaseService, copy_name, new_volume, volume_name};
+use pontoon_compose::databases::{DatabaseService, copy_name, new_volume, peer_name, volume_name};
 use pontoon_data_wire::database::ExistingPassword;
 use pontoon_operations::StoredOperation;
 use pontoon_stack_types::{CopyOrigin, DatabaseCopy, StackDatabase};
@@ -25,7 +25,9 @@ pub(crate) fn superseded_volume<'r>(
 ) -> Option<&'r str> {
     let volume = record.previous.as_ref()?.data.as_ref()?.volume.as_str();
     let is_declared = database.declared.as_ref().is_some_and(|data| data.volume == volume);
-    (volume.starts_with(&format!("{}-data-", database.name)) && !is_declared).then_some(volume)
+    let services = [database.name.clone(), peer_name(&database.name)];
+    let is_own = services.iter().any(|service| volume.starts_with(&format!("{service}-data-")));
+    (is_own && !is_declared).then_some(volume)
 }
 
 impl Attempt<'_> {
@@ -75,7 +77,9 @@ impl Replacement<'_> {
     pub(super) async fn create_copy(&self) -> Result<(), RpcError> {
         let current = self.database.data.image.clone();
         // The new volume belongs where the user's constraints have put the old one.
-        let node = self.original().node().unwrap_or_default();
+        let pair = self.attempt.host.pair_state(&self.attempt.stack, &self.database.name);
+        let home = pair.filter(|it| it.is_home_alive).map(|it| it.pair.spec.home.node);
+        let node = home.or_else(|| self.original().node()).unwrap_or_default();
         let (origin, image, node) = match self.source().ok_or(Outdated)? {
             DataSource::Upgrade { image } => (CopyOrigin::Upgrade, image.clone(), node),
             DataSource::Clone(source) => (CopyOrigin::Clone(source.to_string()), current, node),

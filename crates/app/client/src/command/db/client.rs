@@ -114,8 +114,12 @@ impl DatabaseClient {
 
         let effect = format!("Stack: {}\n{}", self.stack.argument(), self.advice.complete(&effect));
         let question = match request.action {
-            DatabaseAction::Set { .. } => Question::undoable(effect),
-            DatabaseAction::Detach => Question::undoable(effect).implied(self.is_implied),
+            DatabaseAction::Set { .. } | DatabaseAction::AddStandby { .. } => {
+                Question::undoable(effect)
+            }
+            DatabaseAction::Detach | DatabaseAction::RemoveStandby => {
+                Question::undoable(effect).implied(self.is_implied)
+            }
             // Even where `db undo` brings data back, the writes in between are lost.
             _ => Question::permanent(effect),
         };

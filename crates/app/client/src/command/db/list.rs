@@ -3,7 +3,9 @@
 use anyhow::{Context, ensure};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use pontoon_admin_types::databases::{DatabaseList, DatabaseSummary, RecoveryWindow};
+use pontoon_admin_types::databases::{
+    DatabaseList, DatabaseSummary, RecoveryWindow, StandbyState, StandbySummary,
+};
 use pontoon_units::format_size;
 use serde::Deserialize;
 
@@ -57,7 +59,7 @@ pub(super) async fn run(client: &DatabaseClient, listing: &DbListing) -> anyhow:
     Ok(())
 }
 
-/// The database's row, and that of its copy.
+/// The database's row, and those of its standby and its copy.
 fn rows(database: &DatabaseSummary, zone: &TimeZone) -> Vec<[String; 8]> {
     let DatabaseSummary { namespace, stack, .. } = database;
     let state = match (database.is_read_only, database.is_ready) {
@@ -65,9 +67,10 @@ fn rows(database: &DatabaseSummary, zone: &TimeZone) -> Vec<[String; 8]> {
         (false, true) => "ready",
         (false, false) => "not ready",
     };
-    let status = match &database.owner {
-        Some(owner) => format!("{state}, attached from {owner}"),
-        None => state.to_owned(),
+    let status = match (&database.owner, &database.standby) {
+        (Some(owner), _) => format!("{state}, attached from {owner}"),
+        (None, Some(pair)) => format!("{state}, primary{}", on_node(&pair.primary_node)),
+        (None, None) => state.to_owned(),
     };
     let recovery = match database.recovery.as_ref().map(|recovery| recovery.windows.last()) {
         Some(Some(latest)) => window(latest, zone),
@@ -81,6 +84,12 @@ fn rows(database: &DatabaseSummary, zone: &TimeZone) -> Vec<[String; 8]> {
     let own =
         [namespace, stack, &database.name, &database.image, &status, &size, &variable, &recovery];
     let mut rows = vec![own.map(String::clone)];
+    if let Some(pair) = &database.standby {
+        let name = format!("{} (standby)", database.name);
+        let status = standby_status(pair);
+        let cells: [&str; 8] = [namespace, stack, &name, &database.image, &status, "-", "-", "-"];
+        rows.push(cells.map(str::to_owned));
+    }
     if let Some(copy) = &database.copy {
         let prefix = if copy.is_complete { "" } else { "incomplete, " };
         // The origin only names an image that differs from the database's.
@@ -93,12 +102,29 @@ fn rows(database: &DatabaseSummary, zone: &TimeZone) -> Vec<[String; 8]> {
     rows
 }
 
+fn on_node(node: &str) -> String {
+    if node.is_empty() { String::new() } else { format!(" on {node}") }
+}
+
+fn standby_status(pair: &StandbySummary) -> String {
+    let state = match pair.state {
+        StandbyState::StandbyDown => "down",
+        StandbyState::PrimaryDown => "waiting",
+        state => state.name(),
+    };
+    let lag = pair.lag_bytes.map(|bytes| format!(", lag {}", format_size(bytes)));
+    format!("{state}, standby{}{}", on_node(&pair.standby_node), lag.unwrap_or_default())
+}
+
 /// What doesn't fit in the table.
 fn notes(name: &str, database: &DatabaseSummary, zone: &TimeZone) -> Vec<String> {
     let mut notes = Vec::new();
     let recovery = database.recovery.clone().unwrap_or_default();
     for earlier in recovery.windows.iter().rev().skip(1) {
         notes.push(format!("{name} has an earlier recovery window: {}", window(earlier, zone)));
+    }
+    if let Some(progress) = database.standby.as_ref().and_then(|pair| pair.progress.as_ref()) {
+        notes.push(format!("the standby of {name}: {progress}"));
     }
     if let Some(limit) = database.memory_bytes {
         notes.push(format!("{name} has a memory limit of {}", format_size(limit)));
@@ -127,6 +153,23 @@ fn window(window: &RecoveryWindow, zone: &TimeZone) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_server_of_a_pair_has_a_row_with_its_role() {
+        let standby = Some(StandbySummary {
+            state: StandbyState::Ready,
+            primary_node: "a".to_owned(),
+            standby_node: "b".to_owned(),
+            lag_bytes: Some(120),
+            ..StandbySummary::default()
+        });
+        let database = DatabaseSummary { is_ready: true, standby, ..DatabaseSummary::default() };
+
+        let rows = rows(&database, &TimeZone::UTC);
+
+        assert_eq!(rows[0][4], "ready, primary on a");
+        assert_eq!(rows[1][4], format!("ready, standby on b, lag {}", format_size(120)));
+    }
 
     #[test]
     fn a_window_is_local_and_rounded_inwards() {

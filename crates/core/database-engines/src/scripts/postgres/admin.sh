@@ -36,6 +36,36 @@ other_databases() {
         ORDER BY 1"
 }
 
+# Prints what decides whether the server can have a standby, as JSON.
+standby_facts() {
+    local rules is_writable=false
+    connect
+    rules=$(sql --command 'SHOW hba_file')
+    if [ -w "$rules" ]; then is_writable=true; fi
+    sql --set is_writable="$is_writable" <<< "SELECT json_build_object(
+        'version', current_setting('server_version_num')::int / 10000,
+        'isInRecovery', pg_is_in_recovery(),
+        'hasWritableRules', :is_writable,
+        'tablespaces', (SELECT count(*) FROM pg_tablespace WHERE pg_tablespace_location(oid) <> ''),
+        'logicalSlots', (SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'),
+        'settings', (SELECT json_object_agg(name, setting) FROM pg_settings WHERE name IN ('fsync',
+            'full_page_writes', 'synchronous_commit', 'synchronous_standby_names', 'wal_level',
+            'max_wal_senders', 'max_replication_slots')),
+        'commitOverrides', ARRAY(SELECT json_build_object('role', rolname, 'database', datname,
+                'value', lower(split_part(entry, '=', 2)))
+            FROM pg_db_role_setting CROSS JOIN unnest(setconfig) AS entry
+            LEFT JOIN pg_roles ON pg_roles.oid = setrole
+            LEFT JOIN pg_database ON pg_database.oid = setdatabase
+            WHERE entry LIKE 'synchronous_commit=%'))"
+}
+
+# Prints the number of unlogged tables in each database.
+unlogged_tables() {
+    connect
+    each_database sql --command "SELECT count(*) FROM pg_class
+        WHERE relpersistence = 'u' AND relkind = 'r'"
+}
+
 # Prints `t` while the server's start checks its indexes, and `f` once it accepts connections.
 is_checking_indexes() {
     if [ -e "$PGDATA/$collation_output" ] && ! (find_server) 2> /dev/null; then

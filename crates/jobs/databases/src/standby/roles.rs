@@ -1,0 +1,110 @@
+//! Asks the pair's controller for another primary, and waits for it.
+
+use std::time::Duration;
+
+use pontoon_admin_types::databases::StandbyState;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_model::postgres_pair::{PostgresPair, Request};
+use tokio::time::{sleep, timeout};
+
+use super::wait::POLL_INTERVAL;
+use crate::pair::PairState;
+use crate::run::Attempt;
+use crate::servers::pair_name;
+use crate::steps::Outdated;
+
+/// How long the servers may take. A standby replays all of its WAL before it is promoted.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Says what to request of a pair. `None` if that has already happened.
+type NextRequest<'r> = dyn Fn(&PairState) -> Result<Option<Request>, RpcError> + Sync + 'r;
+
+impl Attempt<'_> {
+    pub(super) async fn switch_over(&self, node: &str) -> Result<String, RpcError> {
+        self.report(format!("switching over to node {node}"));
+        let next = |state: &PairState| match state.state() {
+            _ if state.primary_node() == node => Ok(None),
+            StandbyState::Switching => Ok(None),
+            StandbyState::Ready => Ok(Some(Request::Switchover { node: node.to_owned() })),
+            _ => Err(RpcError::from(Outdated)),
+        };
+        let state = self.change_primary(&next).await?;
+
+        let service = self.service();
+        if state.primary_node() != node {
+            return Err(RpcError::conflict(format!(
+                "the standby couldn't take over, so the primary of {service} stays on node {}; no \
+                 commit was lost; see `pontoon db ls`, and try again",
+                state.primary_node()
+            )));
+        }
+        Ok(format!(
+            "The primary of {service} is now on node {node}, and its standby on node {}.",
+            state.standby_node()
+        ))
+    }
+
+    /// `term` is that of the primary which the user has given up.
+    pub(super) async fn force(&self, node: &str, term: u64) -> Result<String, RpcError> {
+        self.report(format!("promoting the server on node {node}"));
+        let next = |state: &PairState| match state.term() == term {
+            false if state.primary_node() == node => Ok(None),
+            true if !state.is_serving() && state.pair.candidate(node).is_some() => {
+                Ok(Some(Request::Force { node: node.to_owned() }))
+            }
+            _ => Err(RpcError::from(Outdated)),
+        };
+        let state = self.change_primary(&next).await?;
+        if state.primary_node() != node {
+            return Err(Outdated.into());
+        }
+        let other = state.standby_node();
+        Ok(format!(
+            "The primary of {} is now on node {node}. When node {other} works again, it gets a new \
+             standby. If it is lost for good, run `pontoon db standby rm`, and add a standby \
+             elsewhere.",
+            self.service()
+        ))
+    }
+
+    /// Returns the pair once a primary accepts clients again.
+    async fn change_primary(&self, next: &NextRequest<'_>) -> Result<PairState, RpcError> {
+        let change = async {
+            self.request(next).await?;
+            loop {
+                let state = self.stored_pair().await?;
+                if !state.pair.is_switching() && state.is_serving() {
+                    return Ok(state);
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(SWITCH_TIMEOUT, Box::pin(change)).await.unwrap_or_else(|_| {
+            Err(RpcError::conflict(format!(
+                "no server of {} accepts clients yet; see `pontoon db ls`",
+                self.service()
+            )))
+        })
+    }
+
+    /// The request is only stored in the version of the pair for which it was chosen.
+    async fn request(&self, next: &NextRequest<'_>) -> Result<(), RpcError> {
+        loop {
+            let mut state = self.stored_pair().await?;
+            let Some(request) = next(&state)? else { return Ok(()) };
+            state.pair.status.request = Some(request);
+            match Box::pin(self.host.stacks.objects.update_status_as(&state.pair)).await {
+                Err(status) if status.is_conflict() => sleep(POLL_INTERVAL).await,
+                result => return Ok(result.map(drop)?),
+            }
+        }
+    }
+
+    /// Unlike the manager's view, the store already has this operation's request.
+    async fn stored_pair(&self) -> Result<PairState, RpcError> {
+        let name = pair_name(&self.stack, self.service());
+        let objects = &self.host.stacks.objects;
+        let pair = objects.get_as::<PostgresPair>(Some(&self.stack.namespace), &name);
+        Ok(self.host.state_of(Box::pin(pair).await?))
+    }
+}
