@@ -44,9 +44,16 @@ impl PairState {
         self.is_alive(self.primary_node()) && self.pair.backend() != Backend::Nowhere
     }
 
+    /// Whether a forced failover can help. After a restore of the store, a pair waits for both of
+    /// its nodes, even if its primary works.
+    pub(crate) fn is_stuck(&self) -> bool {
+        !self.is_serving() || self.pair.status.recovery.is_some()
+    }
+
     pub(crate) fn state(&self) -> StandbyState {
         let standby = self.standby_node();
         let is_standby_down = !self.is_alive(standby)
+            || self.pair.is_released()
             || (self.pair.status_of(standby) == Some(Status::Unavailable)
                 && self.progress().is_none());
         if self.pair.is_switching() {
@@ -104,9 +111,13 @@ impl PairState {
     pub(crate) fn best_candidate(&self) -> Option<&str> {
         // Of two equal copies, the last one wins.
         let nodes = [self.standby_node(), self.primary_node()];
-        let alive = nodes.into_iter().filter(|node| self.is_alive(node));
-        let copies = alive.filter_map(|node| Some((node, self.pair.candidate(node)?.copy)));
-        copies.max_by_key(|(_, copy)| (copy.term, copy.position)).map(|(node, _)| node)
+        let usable =
+            nodes.into_iter().filter(|it| self.is_alive(it) && self.pair.can_be_forced(it));
+        // A server that isn't a candidate still accepts writes.
+        usable.max_by_key(|node| match self.pair.candidate(node) {
+            Some(candidate) => (candidate.copy.term, candidate.copy.position),
+            None => (u64::MAX, 0),
+        })
     }
 
     /// The term of the recorded primary, or 0 before the first record.

@@ -11,7 +11,11 @@ import { linesOf, request, requestJson } from './http.js';
  * `owner` is the stack that runs an attached database. `recovery` is missing if point-in-time recovery is off.
  * @typedef {{name: string, engine: string, image: string, isAdded: boolean, variable?: string | null, owner?: string | null,
  *   isReady: boolean, bytes?: number | null, recovery?: {windows: {from: string, until: string}[], problem?: string | null} | null,
- *   copy?: {name: string, origin: string, isComplete: boolean} | null, undo?: string | null, problems: string[]}} Database
+ *   copy?: {name: string, origin: string, isComplete: boolean} | null, undo?: string | null, problems: string[], standby?: Standby}} Database
+ */
+/**
+ * @typedef {{state: 'syncing' | 'ready' | 'switching' | 'standbyDown' | 'primaryDown', primaryNode: string, standbyNode: string,
+ *   lagBytes?: number | null, progress?: string | null}} Standby
  */
 /** @typedef {{database?: string, action: string | object, isConfirmed?: boolean}} DatabaseRequest */
 /** With `confirm`, nothing has changed, and its text says what the change would lose. @typedef {{confirm?: string, done?: {message: string}}} DatabaseReport */
@@ -28,7 +32,7 @@ export const inLocalTime = (text) => text.replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, (
 export function databasesOf({ namespace, name }) {
   const path = adminPath('databases', { namespace, stack: name });
   return load(path, (signal) => /** @type {Promise<{databases: Database[]}>} */ (requestJson(path, { signal })),
-    (list) => (list?.databases.some((its) => !its.isReady) ? NOT_READY_MS : REFRESH_MS));
+    (list) => (list?.databases.some((its) => !its.isReady || (its.standby && its.standby.state !== 'ready')) ? NOT_READY_MS : REFRESH_MS));
 }
 
 /**

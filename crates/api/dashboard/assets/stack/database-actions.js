@@ -77,7 +77,7 @@ export function attach(open) {
 
 /** The actions that a database has in its current state. @param {OpenStack} open @param {Database} database @returns {Action[]} */
 export function actionsOf(open, database) {
-  const { name, engine, owner, variable, copy, recovery, isAdded, problems } = database;
+  const { name, engine, owner, variable, copy, recovery, isAdded, problems, standby } = database;
   const undo = inLocalTime(database.undo ?? '');
   // Attachments from two stacks can have the same name.
   const key = (owner && variable) || name;
@@ -101,6 +101,9 @@ export function actionsOf(open, database) {
     engine === 'postgres' && (recovery
       ? simple('Turn off recovery', 'pitr off', { pitr: { isEnabled: false } }, 'You won’t be able to restore to any time after now. Scheduled backups continue.', dangerous)
       : simple('Turn on recovery', 'pitr on', { pitr: { isEnabled: true } }, 'This archives every change to the backup target, so that you can restore to a point in time.')),
+    engine === 'postgres' && !standby && addStandby(database),
+    standby?.state === 'ready' && simple('Switch over', 'switchover', 'switchover', `The standby on ${standby.standbyNode} becomes the primary. Clients have to reconnect, and no commit is lost.`),
+    standby && simple('Remove the standby', 'standby rm', 'removeStandby', `${name} keeps its data, but no longer survives the loss of its node.`, dangerous),
     isAdded && rotate,
     problems.length > 0 && simple('Reset password', 'reset-password', 'resetPassword', 'This sets the passwords in the database to the stack’s passwords. A password that someone set by hand stops working.', dangerous),
     isAdded && simple('Remove', 'rm', 'remove', 'Your services restart without its URL. The volume is kept for 7 days.', dangerous),
@@ -134,6 +137,19 @@ function restore({ name }) {
       if (values.time && !time()) throw new Error(instants().length ? 'This time occurred twice. Choose which one you mean.' : 'A clock change skipped this time. Enter another.');
       return { database: name, action: { restore: { time: time() } } };
     },
+  };
+}
+
+/** @param {Database} database @returns {DatabaseForm} */
+function addStandby({ name }) {
+  /** @type {Values} */
+  const values = {};
+  return {
+    label: 'Add a standby', verb: 'Add', title: `Add a standby to ${name}`,
+    body: () => html`${field('Node', values, 'node', { isFirst: true, hint: 'Optional. Leave it empty to let Pontoon choose.' })}
+      <p>A second server on another node gets every commit, and takes over if the primary fails. ${name} keeps running.</p>`,
+    words: () => `standby add ${quote(name)}${flags({ node: values.node })}`,
+    request: () => ({ database: name, action: { addStandby: { node: values.node || undefined } } }),
   };
 }
 

@@ -13,8 +13,11 @@ import { mark, shape } from '../parts/icons.js';
 import { awaited, command, none, prose } from '../parts/pieces.js';
 import { actionsOf, add, attach } from './database-actions.js';
 
-/** @import { Database } from '../api/databases.js' */
+/** @import { Database, Standby } from '../api/databases.js' */
 /** @import { OpenStack } from './change.js' */
+
+/** @type {Record<Standby['state'], string>} */
+const STANDBY_STATES = { ready: 'Ready', syncing: 'Syncing', switching: 'Switching', standbyDown: 'Down', primaryDown: 'Waiting' };
 
 /** Every change of a database is a deployment, so each one causes a new read. @param {OpenStack} open */
 function listOf(open) {
@@ -48,11 +51,14 @@ export function stackDatabases(open) {
 
 /** @param {OpenStack} open @param {Database} database */
 function databaseSection(open, database) {
-  const { name, image, variable, owner, copy, undo, problems, recovery } = database;
+  const { name, image, variable, owner, copy, undo, problems, recovery, standby } = database;
   const warnings = [...problems, ...(recovery?.problem ? [recovery.problem] : [])];
   return section(name, html`${warnings.map((text) => html`<p class="long">${shape('warning')} ${prose(inLocalTime(text))}</p>`)}
     ${facts([
       ['Status', statusOf(database)],
+      ['Primary', standby?.primaryNode ? `On ${standby.primaryNode}` : undefined],
+      ['Standby', standby && standbyOf(standby)],
+      ['Replication lag', typeof standby?.lagBytes === 'number' ? bytes(standby.lagBytes) : undefined],
       ['Image', mono(shortImage(image))],
       ['Size', sizeOf(database)],
       ['URL variable', mono(variable ?? undefined)],
@@ -77,6 +83,13 @@ function commands(open, { name, copy }) {
 function statusOf({ isReady, problems, recovery }) {
   if (!isReady) return mark('pending', 'Not ready');
   return problems.length || recovery?.problem ? mark('warning', 'Needs attention') : mark('fine', 'Ready');
+}
+
+/** @param {Standby} standby */
+function standbyOf({ state, standbyNode, progress }) {
+  const text = `${STANDBY_STATES[state] ?? state} on ${standbyNode}${progress ? `: ${progress}` : ''}`;
+  if (state === 'ready') return mark('fine', text);
+  return mark(state.endsWith('Down') ? 'warning' : 'pending', text);
 }
 
 /** @param {Database} database */

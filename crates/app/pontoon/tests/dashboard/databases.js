@@ -37,6 +37,7 @@ export async function aDatabaseIsAddedAndRemoved() {
   await sees(details(page), 'No databases');
 
   await restoreAMock(page);
+  await switchOverAMock(page);
   await kubectl('delete stack notes --wait=false');
 }
 
@@ -74,4 +75,18 @@ async function restoreAMock(page) {
   await sees(page.getByRole('dialog'), 'pontoon db undo --discard postgres --stack notes');
   const [discard] = await Promise.all([page.waitForRequest(/\/databases\/change\?/), button(page.getByRole('dialog'), 'Continue').click()]);
   assert.deepEqual(discard.postDataJSON(), { database: 'postgres', action: 'discardUndo' });
+}
+
+/** @param {Page} page */
+async function switchOverAMock(page) {
+  const standby = { state: 'ready', primaryNode: 'a', standbyNode: 'b', lagBytes: 2048 };
+  const databases = [{ name: 'postgres', engine: 'postgres', image: 'postgres:17', isReady: true, problems: [], standby }];
+  await intercept(page, /\/databases\?/, (route) => route.fulfill({ json: { databases } }));
+  await page.reload();
+  await sees(details(page), /On a.*Ready on b.*2 KiB/s);
+
+  await button(page, 'Switch over postgres').click();
+  await sees(page.getByRole('dialog'), 'pontoon db switchover postgres --stack notes');
+  const [request] = await Promise.all([page.waitForRequest(/\/databases\/change\?/), button(page.getByRole('dialog'), 'Switch over').click()]);
+  assert.deepEqual(request.postDataJSON(), { database: 'postgres', action: 'switchover' });
 }

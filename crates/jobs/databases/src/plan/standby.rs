@@ -206,7 +206,7 @@ fn switchover_target(name: &str, pair: &PairState) -> Result<String, RpcError> {
 }
 
 fn forced_target(state: &StackState, name: &str, pair: &PairState) -> Result<String, RpcError> {
-    if pair.is_serving() {
+    if !pair.is_stuck() {
         return refuse(format!(
             "the primary of {name} works; to swap the roles without losing a commit, run {}",
             text::command("switchover", name, &state.name)

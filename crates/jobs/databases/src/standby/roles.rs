@@ -47,12 +47,13 @@ impl Attempt<'_> {
     /// `term` is that of the primary which the user has given up.
     pub(super) async fn force(&self, node: &str, term: u64) -> Result<String, RpcError> {
         self.report(format!("promoting the server on node {node}"));
-        let next = |state: &PairState| match state.term() == term {
-            false if state.primary_node() == node => Ok(None),
-            true if !state.is_serving() && state.pair.candidate(node).is_some() => {
-                Ok(Some(Request::Force { node: node.to_owned() }))
+        let next = |state: &PairState| {
+            if state.is_stuck() && state.term() == term && state.pair.can_be_forced(node) {
+                return Ok(Some(Request::Force { node: node.to_owned() }));
             }
-            _ => Err(RpcError::from(Outdated)),
+            let is_done =
+                state.primary_node() == node && (state.term() != term || !state.is_stuck());
+            if is_done { Ok(None) } else { Err(RpcError::from(Outdated)) }
         };
         let state = self.change_primary(&next).await?;
         if state.primary_node() != node {
