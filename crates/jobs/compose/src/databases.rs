@@ -14,6 +14,7 @@ mod dependencies;
 mod overrides;
 mod rules;
 mod settings;
+mod standby;
 #[cfg(test)]
 mod tests;
 
@@ -35,6 +36,7 @@ pub(crate) use self::dependencies::drop_dependencies;
 pub(crate) use self::overrides::{DatabaseOverride, added_names, take_overrides};
 pub use self::rules::ConfigError;
 use self::settings::ServerSettings;
+pub use self::standby::{DatabaseSeat, StandbyObstacle, peer_name};
 use crate::app::App;
 use crate::error::{ComposeError, ComposeResult};
 use crate::names::dns_name;
@@ -90,6 +92,10 @@ pub struct DatabaseService {
     pub obstacle: Option<String>,
     /// What an added database runs with, including the defaults for its memory limit.
     pub config: DatabaseConfig,
+    /// Its second server, if it has a standby.
+    pub standby: Option<DatabaseSeat>,
+    /// Why it can't get a standby.
+    pub standby_obstacle: Option<StandbyObstacle>,
 }
 
 /// A user that a database's environment variables create.
@@ -182,6 +188,7 @@ impl App {
         }
 
         clients::connect(self, &context);
+        standby::add_all(self, &context)?;
         for copy in copies {
             copy::add(self, copy)?;
         }
@@ -248,7 +255,7 @@ impl App {
             users: settings.users(engine),
             database: settings.database(engine),
             obstacle: copy::obstacle(service, has_namesake),
-            config: DatabaseConfig::default(),
+            ..DatabaseService::default()
         };
         self.databases.push(database);
         Ok(copy)

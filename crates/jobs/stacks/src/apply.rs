@@ -8,6 +8,7 @@ pub(crate) mod deployment;
 pub(crate) mod handle;
 mod handover;
 mod hosts;
+pub(crate) mod pairs;
 pub(crate) mod preview_claims;
 mod recorded_volumes;
 pub(crate) mod retained_variables;

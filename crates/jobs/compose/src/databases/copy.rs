@@ -18,7 +18,7 @@ use crate::objects::STACK_LABEL;
 use crate::service::{PullPolicy, StackService};
 
 /// The official images run the scripts in this directory when their volume is empty.
-const INIT_DIRECTORY: &str = "/docker-entrypoint-initdb.d";
+pub(super) const INIT_DIRECTORY: &str = "/docker-entrypoint-initdb.d";
 const SETTINGS_DIRECTORIES: [&str; 2] = ["/etc", "/usr/local/etc"];
 
 /// Why a database can't switch to the data of a copy.

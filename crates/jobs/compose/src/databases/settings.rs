@@ -102,7 +102,7 @@ pub(super) fn set_plain_variable(service: &mut StackService, name: &str, value: 
 }
 
 /// The words of the command. Those of a shell script are split, too.
-fn words(service: &StackService) -> Vec<String> {
+pub(super) fn words(service: &StackService) -> Vec<String> {
     let config = &service.spec.container.config;
     let texts = config.command.iter().chain(&config.args).map(|text| reveal(service, text));
     let texts = Vec::from_iter(texts);

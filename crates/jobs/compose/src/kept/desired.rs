@@ -51,7 +51,8 @@ pub struct DesiredStack {
     pub services: Vec<DesiredService>,
     /// The jobs that run before the services are replaced.
     pub steps: Vec<DesiredService>,
-    /// The names in Docker of all services in the files, also of those whose profiles are off.
+    /// The names in Docker of all services in the files, also of those whose profiles are off, and
+    /// of the databases' second seats.
     pub declared: BTreeSet<String>,
     pub is_preview: bool,
     /// Whether the version has run before.
@@ -166,6 +167,8 @@ impl DesiredStack {
         check_variables(&stack)?;
         let mut objects = name_variables(&mut stack, name, &inputs.salt);
         objects.extend(directories::name_all(&mut stack, name, &inputs.salt));
+        let seats = stack.databases.iter().filter_map(|database| database.standby.as_ref());
+        objects.extend(seats.map(|seat| seat.secret(name)));
         stack.name_by_content(&inputs.salt);
         let pull_policies =
             stack.containers().map(|it| (it.name.clone(), it.pull_policy)).collect();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{ControllerRevision, ReplicaSet};
 use k8s_openapi::api::batch::v1::Job;
 use pontoon_cache::{Cache, CachedObject, Key};
+use pontoon_compose::databases::service_name;
 use pontoon_compose::{DesiredStack, StackEvent, StackReporter};
 use pontoon_docker_types::app::{AppService, LABEL_STEP};
 use pontoon_docker_types::names::{object_name, shown_labels};
@@ -19,6 +20,8 @@ use pontoon_services::{FoundService, named, previous, workloads_in};
 use pontoon_stack_types::VARIABLE_COMMIT;
 
 use crate::apply::account::Account;
+use crate::apply::pairs::{self, PairError, StoredPair};
+use crate::read::databases::pair;
 use crate::shared::workloads::{own_name, present_specs, workloads_of};
 
 /// Removes the jobs of steps, also those that still run.
@@ -48,6 +51,8 @@ pub(crate) async fn remove_others(
 ) {
     let is_other = |workload: &CachedObject| !desired.declared.contains(own_name(workload));
     let mut failures = remove_services(account, is_other, report).await;
+    let is_gone = |database: &str| desired.databases.iter().all(|it| it.name != database);
+    failures.extend(Box::pin(remove_pairs(account, &is_gone)).await.err().map(String::from));
     let mut kept = previous_variables(account.stack, &account.access.view.read());
     // A job that a rollback leaves alone has the files and variables of another version.
     kept.extend(used_contents(account.stack, &account.access.view.read()));
@@ -86,10 +91,43 @@ pub(crate) async fn remove_leftovers(
 /// Removes all objects of a stack. The error names one that is left.
 pub(crate) async fn remove_all(account: &Account<'_>) -> Result<(), String> {
     let mut failures = remove_services(account, |_| true, &drop).await;
+    if failures.is_empty() {
+        Box::pin(remove_pairs(account, &|_| true)).await?;
+    }
     for kind in [ReferenceKind::Secret, ReferenceKind::Config, ReferenceKind::Network] {
         failures.extend(remove_objects(account, kind, |_| true, &drop).await);
     }
     failures.into_iter().next().map_or(Ok(()), Err)
+}
+
+/// Removes the standbys of a stack that is being removed, so that its primaries no longer change.
+pub(crate) async fn remove_standbys(account: &Account<'_>) -> Result<(), PairError> {
+    let Account { host, stack, .. } = *account;
+    host.view.wait_until_synced().await;
+    let all = pair::of_stack(stack, &host.view.read());
+    for pair in all {
+        let standby = pair::standby_service(&pair);
+        let name = service_name(&stack.name, &standby);
+        remove_service(account, &name, &drop).await.map_err(PairError::Seat)?;
+        pairs::wait_for_stop(host, stack, &standby).await;
+    }
+    Ok(())
+}
+
+/// Deletes the pairs of databases whose services were removed. A server that outlived its pair could
+/// restart as a writable one.
+async fn remove_pairs(
+    account: &Account<'_>,
+    is_wanted: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<(), PairError> {
+    let Account { host, stack, .. } = *account;
+    let mut all = pair::of_stack(stack, &host.view.read());
+    all.retain(|pair| is_wanted(&pair.spec.database));
+    for pair in all {
+        pairs::wait_for_stop(host, stack, &pair::standby_service(&pair)).await;
+        StoredPair { host, stack, database: &pair.spec.database }.delete().await?;
+    }
+    Ok(())
 }
 
 /// Returns the failures.

@@ -16,6 +16,7 @@ use pontoon_volumes::{
 };
 use tokio::time::{Instant, sleep};
 
+use crate::read::databases::pair;
 use crate::read::history::data_rollback::stops_for;
 
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(500), Duration::from_secs(10));
@@ -24,6 +25,11 @@ const BACKOFF: Schedule = Schedule::new(Duration::from_millis(500), Duration::fr
 pub(crate) enum DataNotRestored {
     #[error("deployment {0} has no snapshots to restore")]
     NoSnapshots(u32),
+    #[error(
+        "the data of {0} can't be rolled back while it has a standby; run `pontoon db standby rm \
+         {0}` first, and add the standby again afterward"
+    )]
+    Standby(String),
     #[error("{0}")]
     Locked(String),
     #[error("could not restore {volumes}: {cause}\nTo try again, run `{command}`.")]
@@ -53,6 +59,7 @@ impl SnapshotRestorer<'_> {
         let copies = migration.map(|migration| snapshots_to_restore(earlier, migration));
         let copies = copies.filter(|copies| !copies.is_empty());
         if stop.is_some() {
+            self.refuse_pairs(copies.as_deref().unwrap_or_default())?;
             return self.lock(&copies.unwrap_or_default()).await;
         }
 
@@ -75,6 +82,14 @@ impl SnapshotRestorer<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The other seat would bring the replaced data back.
+    fn refuse_pairs(&self, copies: &[DataCopy]) -> Result<(), DataNotRestored> {
+        let is_restored = |volume: &String| copies.iter().any(|copy| copy.volumes.contains(volume));
+        let pairs = pair::of_stack(self.stack, &self.volumes.view.read());
+        let found = pairs.iter().find(|pair| pair.seats().iter().any(|it| is_restored(&it.volume)));
+        found.map_or(Ok(()), |pair| Err(DataNotRestored::Standby(pair.spec.database.clone())))
     }
 
     /// A rollback whose volumes are busy must fail before it stops the stack.

@@ -28,6 +28,7 @@ use serde_json::json;
 use tokio::sync::Mutex;
 
 use crate::apply::account::Account;
+use crate::read::databases::pair;
 use crate::read::host::StackHost;
 use crate::read::preview_volumes;
 use crate::read::store::patch_status;
@@ -168,7 +169,9 @@ impl Provision<'_> {
             return Err(format!("{} has not run yet, so it has no data to copy", name.name));
         }
 
-        let services = specs_of(&name, &host.view.read());
+        let mut services = specs_of(&name, &host.view.read());
+        let pairs = pair::of_stack(&name, &host.view.read());
+        pairs.iter().for_each(|pair| pair::merge_seats(&mut services, pair));
         let wanted = volumes.iter().map(Mounted::name).collect();
         let sources = preview_volumes::find(self.desired, &wanted, &name.name, &services)?;
         for volume in volumes.iter().filter(|volume| !sources.contains_key(&volume.name())) {

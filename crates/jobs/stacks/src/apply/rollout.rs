@@ -1,6 +1,7 @@
 //! Writes the objects of a version as the stack's account, and watches the view until they run.
 
 mod displaced;
+mod dissolution;
 mod exclusive;
 mod failure;
 mod indexes;
@@ -8,6 +9,7 @@ mod moved_files;
 mod objects;
 mod probation;
 mod progress;
+mod seats;
 pub(crate) mod stops;
 mod watch;
 
@@ -122,17 +124,32 @@ impl Rollout<'_> {
         let (affected, others): (Vec<_>, Vec<_>) = services.partition(|it| is_awaited(it));
         objects::write(self.account, self.desired, self.report).await?;
         for service in others {
-            self.write_service(service).await?;
+            let primary = Box::pin(self.prepare_seats(service)).await?.map(Box::new);
+            self.write_service(primary.as_deref().unwrap_or(service)).await?;
         }
         self.deploy(&affected, if affected.len() == 1 { Duration::ZERO } else { CRASH_GRACE }).await
     }
 
     /// Deploys these services. A second crash of one is a failure once the `grace` is over.
     async fn deploy(&self, services: &[&DesiredService], grace: Duration) -> Result<(), String> {
-        let mut watch = Watch::new(self, services, grace);
-
         objects::write(self.account, self.desired, self.report).await?;
 
+        let mut primaries = Vec::new();
+        for service in services {
+            primaries.push(Box::pin(self.prepare_seats(service)).await?.map(Box::new));
+        }
+        let seats = services.iter().zip(&primaries);
+        let services =
+            Vec::from_iter(seats.map(|(own, primary)| primary.as_deref().unwrap_or(own)));
+        self.deploy_in_order(&services, grace).await
+    }
+
+    async fn deploy_in_order(
+        &self,
+        services: &[&DesiredService],
+        grace: Duration,
+    ) -> Result<(), String> {
+        let mut watch = Watch::new(self, services, grace);
         for (position, service) in services.iter().enumerate() {
             for needed in &service.dependencies {
                 let other = services[..position].iter().find(|other| other.name == needed.service);

@@ -21,6 +21,7 @@ use pontoon_services::{UpdateEffect, effect, named};
 use pontoon_stack_types::plan::DestructiveChange;
 use pontoon_stack_types::{Adjustment, StackVersion};
 
+use crate::read::databases::pair::as_primary;
 use crate::shared::workloads::present_spec;
 
 /// A volume has no record of more replicas.
@@ -92,6 +93,7 @@ pub(crate) fn conflicts(
         return Vec::new();
     }
     let conflict = |service: &DesiredService| {
+        let service = &*as_primary(desired, service, cache);
         let volume = awaited(&desired.name.namespace, &service.spec, adjustment.is_some(), cache)?;
         Some(DestructiveChange::conflict(format!("node={}", volume.node), volume.explain(service)))
     };
@@ -105,6 +107,7 @@ pub(crate) fn notices(desired: &DesiredStack, cache: &Cache) -> Vec<String> {
         return Vec::new();
     }
     let notice = |service: &DesiredService| {
+        let service = &*as_primary(desired, service, cache);
         let LostVolume { name, node, outage, .. } =
             needed(&service.spec, &desired.name.namespace, cache)?;
         let place = outage.explain(&node);

@@ -36,6 +36,7 @@ use tokio::time::{Instant, sleep};
 use self::scope::{SnapshotScope, holds_data};
 use crate::plan::host_needs::HostNeeds;
 use crate::plan::lost_nodes::Outage;
+use crate::read::databases::pair::for_snapshot;
 use crate::read::host::StackHost;
 use crate::read::snapshots::{ranking, snapshots};
 use crate::shared::lines;
@@ -154,7 +155,8 @@ impl Copies {
         for service in &services {
             copies.add_host_paths(service);
         }
-        let mounts = services.into_iter().flat_map(|service| Mounted::all(&service.spec));
+        let seats = services.into_iter().map(|service| for_snapshot(desired, service, cache));
+        let mounts = seats.flat_map(|service| Mounted::all(&service.spec));
         for volume in mounts.filter(holds_data) {
             let is_listed = opt_outs.contains(&volume.name());
             if volume.storage() == Storage::Elsewhere {

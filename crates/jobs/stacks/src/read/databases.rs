@@ -2,6 +2,7 @@
 
 pub(crate) mod fence;
 pub(crate) mod inherit;
+pub(crate) mod pair;
 pub(crate) mod retained;
 pub(crate) mod rules;
 pub(crate) mod server;

@@ -214,7 +214,14 @@ impl Reconciler {
             self.handle.patch_status(json!({ "cause": cause })).await?;
             return Err(status);
         }
-        match databases::retained::save(&self.handle.host, &stack, &own).await {
+        let ends_pairs = !has(FINALIZER_ORPHAN);
+        if ends_pairs {
+            let person = self.handle.name.account();
+            let account = Account::new(&self.handle.host, &self.handle.name, &person);
+            let removed = Box::pin(cleanup::remove_standbys(&account)).await;
+            removed.map_err(|error| Status::internal(error.to_string()))?;
+        }
+        match databases::retained::save(&self.handle.host, &stack, &own, ends_pairs).await {
             // A namespace that is being deleted accepts no new objects, and loses its volumes too.
             Err(status) if status.code == 403 => {
                 let (stack, error) = (self.handle.name.label(), status.message);

@@ -95,7 +95,9 @@ async fn observe(handle: &StackHandle, service: &DatabaseService) -> Observation
         Ok(server) => server.postgres_instance().await.ok().flatten(),
         Err(_) => None,
     };
-    Observation { instance, last_exit: last_exit(&pod) }
+    // A switchover shuts a server down.
+    let is_planned = |exit: &ServerRestart| service.standby.is_some() && exit.exit_code == Some(0);
+    Observation { instance, last_exit: last_exit(&pod).filter(|exit| !is_planned(exit)) }
 }
 
 /// Returns false if the server should be asked again soon.

@@ -127,6 +127,11 @@ fn has_database_copy(deployment: &StackDeployment) -> bool {
     deployment.spec.version.controls.databases.values().any(|database| database.copy.is_some())
 }
 
+/// Its two servers must stop in order, and may take too long to start for a request that waits.
+fn has_standby(deployment: &StackDeployment) -> bool {
+    deployment.spec.version.controls.databases.values().any(|database| database.standby.is_some())
+}
+
 /// Watches a stack while one deployment is current.
 struct IdleWatcher<'v> {
     handle: &'v StackHandle,
@@ -151,6 +156,9 @@ impl<'v> IdleWatcher<'v> {
             Ok(current) if current.spec.version.stopped => Err("it is stopped".to_owned()),
             Ok(current) if has_database_copy(&current) => {
                 Err("one of its databases has a copy; switch to the copy or remove it".to_owned())
+            }
+            Ok(current) if has_standby(&current) => {
+                Err("one of its databases has a standby".to_owned())
             }
             Ok(current) if current.status.plan.is_none() => Err(obstacles::needs_deployment(
                 &handle.name,

@@ -11,6 +11,7 @@ use pontoon_stack_types::{DatabaseEngine, StackDeployment};
 
 use crate::read::databases::DatabaseError;
 use crate::read::databases::fence::{Fence, FencedServer};
+use crate::read::databases::pair;
 use crate::read::databases::server::RunningServer;
 use crate::read::databases::state::load;
 use crate::read::history;
@@ -34,7 +35,9 @@ pub(crate) async fn lift_abandoned(
     name: &StackName,
     service: &DatabaseService,
 ) -> Result<(), DatabaseError> {
-    if service.engine != DatabaseEngine::Postgres {
+    // Only its node may promote a server of a pair.
+    let has_pair = pair::find(name, &service.name, &host.view.read()).is_some();
+    if service.engine != DatabaseEngine::Postgres || has_pair {
         return Ok(());
     }
     let running = RunningServer::find(name, &service.name, &host.view.read());

@@ -1,6 +1,8 @@
 //! Saves the database and volume records of a removed stack, and deletes them once their volumes
 //! are gone.
 
+use std::collections::BTreeMap;
+
 use jiff::{SignedDuration, Timestamp};
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects};
 use pontoon_controllers::volumes::{MountState, recorded_volumes};
@@ -9,11 +11,15 @@ use pontoon_model::resource::STACK_DEPLOYMENTS;
 use pontoon_model::selector::ParsedLabelSelector;
 use pontoon_model::stack::StackName;
 use pontoon_model::status::Status;
-use pontoon_stack_types::{Stack, StackDeployment};
+use pontoon_stack_types::{Stack, StackDatabase, StackDeployment};
 use pontoon_volumes::needs::LABEL_RETAINED;
 use serde_json::json;
 
+use crate::apply::pairs::StoredPair;
+use crate::read::databases::pair::without_standby;
 use crate::read::databases::retained::{deployment_name, drop_deleted, records_to_save};
+use crate::read::databases::state::list;
+use crate::read::history;
 use crate::read::host::StackHost;
 use crate::read::recorded_volumes::{mounts, observe, of_stack};
 use crate::shared::workloads::specs_of;
@@ -26,8 +32,12 @@ pub(crate) async fn save(
     host: &StackHost,
     stack: &Stack,
     history: &[StackDeployment],
+    ends_pairs: bool,
 ) -> Result<(), Status> {
-    let Some(records) = records_to_save(stack, history) else { return Ok(()) };
+    let Some(mut records) = records_to_save(stack, history) else { return Ok(()) };
+    if ends_pairs {
+        Box::pin(keep_primaries(host, stack, history, &mut records)).await?;
+    }
     let name = stack.full_name();
     host.view.wait_until_synced().await;
     let volumes = {
@@ -58,6 +68,56 @@ pub(crate) async fn save(
     retained.spec.stack = name.name;
     retained.spec.version.controls.databases = records;
     host.objects.create_as(&retained).await.map(drop)
+}
+
+/// Gives each database with a standby its primary's volume. The next stack has no standby.
+async fn keep_primaries(
+    host: &StackHost,
+    stack: &Stack,
+    history: &[StackDeployment],
+    records: &mut BTreeMap<String, StackDatabase>,
+) -> Result<(), Status> {
+    let name = stack.full_name();
+    let current = history::current(history);
+    let version = current.map_or(&stack.spec.version, |current| &current.spec.version);
+    for (database, record) in &version.controls.databases {
+        // The removal may have interrupted a switch to the peer's volume.
+        let is_switched = records.get(database).is_some_and(|saved| saved.standby.is_none());
+        let Some(standby) = record.standby.as_ref().filter(|_| !is_switched) else { continue };
+
+        let stored = StoredPair { host, stack: &name, database };
+        let ended = match stored.read().await? {
+            Some(pair) => {
+                let services = match current {
+                    Some(current) => list(current).await.map_err(Status::internal)?,
+                    None => pontoon_compose::databases::list(&name, version).unwrap_or_default(),
+                };
+                let service = services.iter().find(|service| service.name == *database);
+                without_standby(record, &pair, service.map(|service| &service.data))
+            }
+            // An earlier attempt has saved the record, and then deleted the pair.
+            None => saved(&host.objects, &name, database)
+                .await?
+                .filter(|saved| saved.last_epoch > standby.first_epoch)
+                .unwrap_or_else(|| StackDatabase { standby: None, ..record.clone() }),
+        };
+        if ended.data.as_ref().is_some_and(|data| !data.volume.is_empty()) {
+            records.insert(database.clone(), ended);
+        }
+    }
+    Ok(())
+}
+
+async fn saved(
+    objects: &Objects,
+    stack: &StackName,
+    database: &str,
+) -> Result<Option<StackDatabase>, Status> {
+    let name = deployment_name(stack);
+    match objects.get_as::<StackDeployment>(Some(&stack.namespace), &name).await {
+        Err(status) if status.is_not_found() => Ok(None),
+        retained => Ok(retained?.spec.version.controls.databases.remove(database)),
+    }
 }
 
 async fn delete(objects: &Objects, stack: &StackName) -> Result<(), Status> {

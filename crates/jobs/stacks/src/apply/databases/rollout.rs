@@ -28,6 +28,7 @@ use crate::apply::cleanup;
 use crate::apply::rollout::Rollout;
 use crate::plan::runs;
 use crate::read::databases::rules::Occasion;
+use crate::read::databases::server::RunningServer;
 use crate::read::databases::state::list;
 use crate::read::databases::{DatabaseError, server};
 use crate::shared::workloads::present_spec;
@@ -116,6 +117,7 @@ impl DatabaseRollout<'_> {
     /// Starts the databases that have new passwords, other data or another image, and makes their
     /// logins work.
     pub(crate) async fn prepare(&self) -> Result<(), String> {
+        Box::pin(self.rollout.dissolve_pairs()).await?;
         let services = &self.rollout.desired.databases;
         if !services.is_empty() {
             let mut logins =
@@ -274,6 +276,20 @@ impl DatabaseRollout<'_> {
         is_stale && !self.is_rollback && self.adjustment().is_some_and(is_restart)
     }
 
+    async fn request_rebuild(&self, service: &DatabaseService, running: &RunningServer) {
+        let dialer = &self.rollout.account.host.volumes.dialer;
+        let why = if service.standby.is_some() {
+            "a restart only rebuilds them without a standby, so use REINDEX".to_owned()
+        } else {
+            let server = DatabaseServer::new(dialer, service.engine, &running.pod);
+            // The server may be restarted because it hangs.
+            let requested = async { server?.request_rebuild().await }.await;
+            let Err(error) = requested else { return };
+            error.to_string()
+        };
+        self.report(StackEvent::Notice(format!("{} keeps its stale indexes: {why}", service.name)));
+    }
+
     /// The service of a PostgreSQL server that gets another image, which may sort text differently.
     fn with_new_image(&self, database: &DatabaseService) -> Option<&DesiredService> {
         let wanted = self.rollout.desired.services.iter().find(|it| it.name == database.name)?;
@@ -303,12 +319,7 @@ impl DatabaseRollout<'_> {
         let is_starting =
             running.is_none() && self.adjustment().is_none() && wanted.iter().any(may_be_restored);
         if let Some(running) = running.as_ref().filter(|_| self.restarts_stale(name)) {
-            let dialer = &self.rollout.account.host.volumes.dialer;
-            let server = DatabaseServer::new(dialer, service.engine, &running.pod);
-            // The server may be restarted because it hangs.
-            if let Err(error) = async { server?.request_rebuild().await }.await {
-                self.report(StackEvent::Notice(format!("{name} keeps its stale indexes: {error}")));
-            }
+            self.request_rebuild(service, running).await;
         }
         let with_new_image = self.with_new_image(service);
         let checks_logins = !new.is_empty() || is_switched || is_starting;

@@ -10,8 +10,8 @@ use crate::apply::account::Account;
 use crate::apply::databases::rollout::DatabaseRollout;
 use crate::apply::{cleanup, recorded_volumes};
 use crate::plan::images::choice::KnownImages;
-use crate::read::databases::server;
 use crate::read::databases::switch::SwitchedDatabase;
+use crate::read::databases::{pair, server};
 use crate::read::history;
 use crate::shared::workloads::present_spec;
 
@@ -52,7 +52,9 @@ impl Run<'_> {
         report: &StackReporter<'_>,
     ) -> DeploymentPhase {
         let desired = self.desired.get().and_then(|desired| desired.as_ref().ok());
-        let Some(desired) = desired.filter(|_| self.has_committed_switch()) else {
+        let is_committed =
+            |desired: &DesiredStack| self.has_committed_switch() || self.has_ended_pair(desired);
+        let Some(desired) = desired.filter(|desired| is_committed(desired)) else {
             return self.fail(cause);
         };
         report(StackEvent::Notice(format!(
@@ -65,6 +67,18 @@ impl Run<'_> {
         self.record_result(desired, &self.running(desired));
         self.status.send_modify(|status| status.cause = cause);
         DeploymentPhase::Succeeded
+    }
+
+    /// Whether a database's standby is gone for good, so that the version before can't return.
+    fn has_ended_pair(&self, desired: &DesiredStack) -> bool {
+        let Some(current) = history::current(self.earlier) else { return false };
+        let cache = self.handle.host.view.read();
+        desired.databases.iter().filter(|database| database.standby.is_none()).any(|database| {
+            let before = current.spec.version.controls.databases.get(&database.name);
+            before.is_some_and(|record| record.standby.is_some())
+                && pair::find(&desired.name, &database.name, &cache)
+                    .is_none_or(|it| it.is_released())
+        })
     }
 
     fn has_committed_switch(&self) -> bool {

@@ -45,6 +45,13 @@ pub(super) fn changes(
         });
     }
 
+    // A database's second seat changes together with its first.
+    for seat in desired.databases.iter().filter_map(|database| database.standby.as_ref()) {
+        if others.remove(seat.full_name.as_str()).is_none() {
+            changes.push(line(PlannedAction::Add, &seat.full_name, "a standby"));
+        }
+    }
+
     let mut successors = BTreeMap::new();
     for service in desired.services.iter().filter(|_| !others.is_empty()) {
         let displaced = displaced_by(desired, service, cache).into_iter();

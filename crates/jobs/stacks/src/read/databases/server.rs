@@ -12,6 +12,7 @@ use pontoon_model::names::{ANNOTATION_RESTORED_AT, LABEL_DOCKER_SERVICE};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::stack::StackName;
 
+use super::pair::primary_service;
 use crate::shared::workloads::present_spec;
 
 /// The pods of a stack's service, also after the service was removed.
@@ -35,7 +36,9 @@ pub(crate) struct RunningServer {
 
 impl RunningServer {
     /// A server that isn't ready counts too, because a health check may fail for a wrong password.
+    /// Of a database with a standby, this finds the primary.
     pub(crate) fn find(stack: &StackName, service: &str, cache: &Cache) -> Option<Self> {
+        let service = &primary_service(stack, service, cache);
         let pods = pods(stack, service, cache).into_iter();
         let started = pods.filter(|pod| pod.is_active() && pod.address().is_some());
         let pod = started.max_by_key(|pod| pod.is_ready())?;

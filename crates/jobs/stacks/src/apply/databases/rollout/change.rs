@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use pontoon_cache::Cache;
-use pontoon_compose::databases::{DatabaseService, copy_name, service_name};
+use pontoon_compose::databases::{DatabaseService, copy_name, peer_name, service_name};
 use pontoon_compose::{DesiredService, DesiredStack, StackEvent};
 use pontoon_stack_types::{CopyOrigin, LoginState, StackControls, StackDeployment};
 
@@ -22,7 +22,8 @@ pub(crate) fn keep_undeployed(
 ) {
     let records = deployments.iter().flat_map(|it| &it.spec.version.controls.databases);
     let services = records.flat_map(|(name, record)| {
-        record.added.as_ref().map(|_| name.clone()).into_iter().chain([copy_name(name)])
+        let peer = record.standby.as_ref().map(|_| peer_name(name));
+        record.added.as_ref().map(|_| name.clone()).into_iter().chain([copy_name(name)]).chain(peer)
     });
     let databases = BTreeSet::from_iter(services.map(|it| service_name(&desired.name.name, &it)));
     let present = workloads_of(&desired.name, cache).map(|workload| own_name(workload).to_owned());

@@ -7,7 +7,7 @@ use pontoon_stack_types::{DatabaseEngine, LoginState, Stack};
 
 use super::DatabaseRollout;
 use crate::apply::databases::logins::{Login, Logins};
-use crate::read::databases::{DatabaseError, server};
+use crate::read::databases::{DatabaseError, pair, server};
 
 impl DatabaseRollout<'_> {
     /// Disables the logins that the version has replaced, and warns about rejected passwords and
@@ -87,8 +87,9 @@ impl DatabaseRollout<'_> {
 
         // A replica that is finishing its requests may still open connections.
         let have_stopped = |cache: &Cache| {
-            let mut services = self.rollout.desired.services.iter();
-            !services.any(|service| server::is_stopping(self.name(), &service.name, cache))
+            let services = self.rollout.desired.services.iter();
+            let mut names = services.map(|it| pair::primary_service(self.name(), &it.name, cache));
+            !names.any(|name| server::is_stopping(self.name(), &name, cache))
         };
         self.wait("the old replicas to stop", &have_stopped).await;
         Box::pin(logins.disable_others(database, engine, stack, wanted)).await?;

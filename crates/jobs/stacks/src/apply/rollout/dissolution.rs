@@ -1,0 +1,114 @@
+//! Ends the pairs that a version no longer has. Every step can be repeated.
+//!
+//! The seat that remains is the one whose volume the version mounts. The other one is only removed
+//! after the controller has made that seat the primary, and has ended the protocol.
+
+use std::time::Duration;
+
+use pontoon_cache::Cache;
+use pontoon_compose::StackEvent;
+use pontoon_compose::databases::{DatabaseService, peer_name, service_name};
+use pontoon_model::postgres_pair::{Dissolution, PairStatus, PostgresPair, Stage};
+
+use super::{Rollout, objects};
+use crate::apply::cleanup;
+use crate::apply::pairs::{self, PairError, StoredPair};
+use crate::plan::lost_nodes::Outage;
+use crate::plan::runs::has_outdated_pod;
+use crate::read::databases::pair;
+
+/// How long a server that may be down gets for a step that can also be done without it.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(20);
+
+impl Rollout<'_> {
+    /// Call this before any database of the version is written.
+    pub(crate) async fn dissolve_pairs(&self) -> Result<(), PairError> {
+        for database in &self.desired.databases {
+            let stack = &self.desired.name;
+            let found = pair::find(stack, &database.name, &self.account.host.view.read());
+            let wanted = database.standby.as_ref().map(|seat| &seat.volume);
+            if let Some(pair) = found.filter(|pair| wanted != Some(&pair.spec.peer.volume)) {
+                Box::pin(self.dissolve(database, &pair)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn dissolve(
+        &self,
+        database: &DatabaseService,
+        pair: &PostgresPair,
+    ) -> Result<(), PairError> {
+        let name = &database.name;
+        let stored = self.stored_pair(name);
+        let is_kept = |volume: &String| database.volume.as_ref() == Some(volume);
+        let kept = pair.seats().into_iter().find(|seat| is_kept(&seat.volume));
+        let kept = kept.ok_or_else(|| PairError::OtherVolume(name.clone()))?;
+
+        (self.report)(StackEvent::Waiting(format!("{name} to release its standby")));
+        Box::pin(release(stored, &kept.node, self.timeout)).await?;
+        // Without the pair, the node finishes by itself.
+        let is_done = |pair: &PostgresPair, cache: &Cache| {
+            pair.is_dissolved() || (pair.is_released() && Outage::of(&kept.node, cache).is_some())
+        };
+        stored.wait(OPTIONAL_TIMEOUT, &is_done).await;
+
+        let peer = peer_name(name);
+        let full_name = service_name(&stored.stack.name, &peer);
+        let removing = cleanup::remove_service(self.account, &full_name, self.report);
+        Box::pin(removing).await.map_err(PairError::Seat)?;
+        let has_stopped = pairs::wait_for_stop(stored.host, stored.stack, &peer).await;
+        if *kept == pair.spec.peer {
+            if !has_stopped {
+                return Err(PairError::NotStopped(peer));
+            }
+            Box::pin(self.take_volume_of_peer(name)).await?;
+        }
+        Ok(Box::pin(stored.delete()).await?)
+    }
+
+    /// Without the pair, the database's old pod would start as a writable server on its old data.
+    async fn take_volume_of_peer(&self, name: &str) -> Result<(), PairError> {
+        let Some(own) = self.desired.services.iter().find(|it| it.name == name) else {
+            return Ok(());
+        };
+        objects::write(self.account, self.desired, self.report).await.map_err(PairError::Seat)?;
+        self.write_seat(own).await?;
+        let namespace = &self.desired.name.namespace;
+        let is_replaced = |cache: &Cache| !has_outdated_pod(own, namespace, cache);
+        pairs::wait(self.account.host, OPTIONAL_TIMEOUT, &is_replaced).await;
+        Ok(())
+    }
+}
+
+/// Ends the protocol with the server on this node as the primary, or leaves the pair as it was.
+async fn release(stored: StoredPair<'_>, node: &str, timeout: Duration) -> Result<(), PairError> {
+    let at = |stage| Some(Dissolution { keep: node.to_owned(), stage });
+    let request = |pair: &PostgresPair, status: &mut PairStatus| {
+        if !pair.is_released() {
+            status.dissolution = at(Stage::Requested);
+        }
+    };
+    stored.edit(&request).await?;
+
+    let is_settled = |pair: &PostgresPair, cache: &Cache| {
+        pair.is_released() || Outage::of(node, cache).is_some()
+    };
+    stored.wait(OPTIONAL_TIMEOUT, &is_settled).await;
+    // A recorded primary has every acknowledged commit, even if it's down and can't confirm the end.
+    let force = |pair: &PostgresPair, status: &mut PairStatus| {
+        let is_certain = pair.status.recovery.is_none() && pair.primary_seat().node == node;
+        if is_certain && !pair.is_released() {
+            status.dissolution = at(Stage::Releasing);
+        }
+    };
+    if !stored.edit(&force).await?.is_released() {
+        stored.wait(timeout, &is_settled).await;
+    }
+
+    let pair = stored.withdraw_dissolution().await?;
+    if pair.is_released() && pair.primary_seat().node == node {
+        return Ok(());
+    }
+    Err(PairError::NotDissolved { database: stored.database.to_owned(), node: node.to_owned() })
+}
