@@ -3,19 +3,20 @@
 //! The rest of a rollout only knows the primary's seat, so a lost standby delays and fails nothing.
 //! A change that restarts the server goes to the standby first, which then takes over.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pontoon_cache::Cache;
 use pontoon_compose::databases::{DatabaseSeat, DatabaseService};
-use pontoon_compose::{DependencyCondition, DesiredService, StackEvent};
+use pontoon_compose::{DesiredService, StackEvent};
 use pontoon_controllers::volumes::nodes_meeting;
 use pontoon_docker_types::names::object_name;
 use pontoon_model::postgres_pair::{PairSpec, PostgresPair, Request, Seat};
 use pontoon_services::mounted::{Mounted, constraints};
 use pontoon_services::{UpdateEffect, effect, named};
 
-use super::Rollout;
-use super::watch::Watch;
+use super::progress::has_failed;
+use super::{Rollout, failure};
 use crate::apply::pairs::{self, PairError, StoredPair};
 use crate::plan::lost_nodes::Outage;
 use crate::plan::runs::{present_pod, tasks};
@@ -157,10 +158,7 @@ impl Rollout<'_> {
     ) -> Result<DesiredService, PairError> {
         let database = stored.database;
         let target = &pair.standby_seat().node;
-        self.update_standby(&standby).await?;
-        if !self.wait_for_sync(stored, &standby, target, self.timeout).await {
-            return Err(PairError::NotInSync(database.to_owned()));
-        }
+        self.update_standby(stored, &standby, target, self.timeout).await?;
 
         (self.report)(StackEvent::Waiting(format!("the switchover of {database}")));
         if !switch_over(stored, target).await? {
@@ -171,41 +169,59 @@ impl Rollout<'_> {
         }
         (self.report)(StackEvent::Done(format!("switched {database} over to node {target}")));
 
-        self.write_seat(&primary).await?;
         let former = &pair.primary_seat().node;
-        if !self.wait_for_sync(stored, &primary, former, OPTIONAL_TIMEOUT).await {
-            (self.report)(StackEvent::Notice(format!(
+        match self.update_standby(stored, &primary, former, OPTIONAL_TIMEOUT).await {
+            Err(PairError::NotInSync(_)) => (self.report)(StackEvent::Notice(format!(
                 "the standby of {database} hasn't caught up yet; see `pontoon db ls`"
-            )));
+            ))),
+            result => result?,
         }
         Ok(standby)
     }
 
-    async fn update_standby(&self, standby: &DesiredService) -> Result<(), PairError> {
-        let services = [standby];
-        let mut watch = Watch::new(self, &services, Duration::ZERO);
-        self.write_seat(standby).await?;
-        let running = watch.until(&services, DependencyCondition::Healthy);
-        Box::pin(running).await.map_err(PairError::Seat)
-    }
-
-    /// Waits until the seat on this node could take over, with a pod of its present specification.
-    async fn wait_for_sync(
+    /// Updates the seat on this node, and waits until its new pod could take over. Its readiness
+    /// doesn't matter, because a standby refuses clients, and so may fail a check of its port.
+    async fn update_standby(
         &self,
         stored: StoredPair<'_>,
         seat: &DesiredService,
         node: &str,
         timeout: Duration,
-    ) -> bool {
-        (self.report)(StackEvent::Waiting(format!("{} to catch up", seat.spec.name)));
+    ) -> Result<(), PairError> {
+        let tasks_in = |cache: &Cache| {
+            let found = named(cache, &stored.stack.namespace, &seat.spec.name);
+            found.map(|found| tasks(cache, &found)).unwrap_or_default()
+        };
+        let earlier = tasks_in(&stored.host.view.read()).into_iter();
+        let earlier = earlier.filter(|task| has_failed(&task.status));
+        let earlier = BTreeSet::from_iter(earlier.map(|task| task.id));
+        let second_crash = |cache: &Cache| {
+            let mut all = tasks_in(cache);
+            all.retain(|it| it.is_current && has_failed(&it.status) && !earlier.contains(&it.id));
+            all.into_iter().nth(1)
+        };
         let is_ready = |pair: &PostgresPair, cache: &Cache| {
             let reported = pair.status.reports.get(node).and_then(|it| it.pod_uid.as_ref());
-            let found = named(cache, &stored.stack.namespace, &seat.spec.name);
-            let all = found.map(|found| tasks(cache, &found)).unwrap_or_default();
+            let all = tasks_in(cache);
             let mut pods = all.iter().filter_map(|task| present_pod(task, cache));
             is_in_sync(pair) && pods.any(|pod| pod.metadata.uid.as_ref() == reported)
         };
-        stored.wait(timeout, &is_ready).await
+
+        self.write_seat(seat).await?;
+        (self.report)(StackEvent::Waiting(format!("{} to catch up", seat.spec.name)));
+        let has_ended = |pair: &PostgresPair, cache: &Cache| {
+            is_ready(pair, cache) || second_crash(cache).is_some()
+        };
+        let is_in_time = stored.wait(timeout, &has_ended).await;
+        let crashed = second_crash(&stored.host.view.read());
+        match crashed {
+            Some(task) => {
+                let cause = Box::pin(failure::describe(stored.host, seat, &task, timeout)).await;
+                Err(PairError::Seat(cause))
+            }
+            None if is_in_time => Ok(()),
+            None => Err(PairError::NotInSync(stored.database.to_owned())),
+        }
     }
 }
 
