@@ -21,6 +21,7 @@ use pontoon_model::names::{
     BACKUP_STATUS_NAME, NAMESPACE_SYSTEM, RESTORE_STATUS_NAME,
 };
 use pontoon_model::object::Object;
+use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::replicated::is_replicated;
 use pontoon_model::resource::{CONFIG_MAPS, PERSISTENT_VOLUMES};
 use pontoon_model::volumes::volume_name;
@@ -102,7 +103,7 @@ impl Survey {
             let volume = cache.get::<PersistentVolume>(None, volume_name(claim)?)?;
             let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
             (owner.uid == claim.metadata.uid)
-                .then(|| of_volume(settings.as_ref(), claim, volume, clock))
+                .then(|| of_claim(cache, settings.as_ref(), claim, volume, clock))
         });
         let volumes = volumes.map(|volume| pod_options::with_mistakes(cache, volume));
         let volumes = volumes.collect();
@@ -169,8 +170,29 @@ pub fn of_cluster(cache: &Cache, clock: &Clock) -> Vec<Finding> {
     findings
 }
 
+/// Whether this is the second volume of a database with a standby. The database's backups are all
+/// recorded on its first one.
+pub fn is_peer_volume(cache: &Cache, volume: &PersistentVolume) -> bool {
+    let Some(name) = recorded_name(volume) else { return false };
+    cache.list::<PostgresPair>(None).any(|pair| pair.spec.peer.volume == name)
+}
+
 /// `volume` is the one that is bound to the claim.
-pub fn of_volume(
+pub fn of_claim(
+    cache: &Cache,
+    settings: Option<&BackupSettings>,
+    claim: &PersistentVolumeClaim,
+    volume: &PersistentVolume,
+    clock: &Clock,
+) -> VolumeBackups {
+    if is_peer_volume(cache, volume) {
+        let backups = of_volume(None, claim, volume, clock);
+        return VolumeBackups { protection: Protection::Copies, ..backups };
+    }
+    of_volume(settings, claim, volume, clock)
+}
+
+fn of_volume(
     settings: Option<&BackupSettings>,
     claim: &PersistentVolumeClaim,
     volume: &PersistentVolume,

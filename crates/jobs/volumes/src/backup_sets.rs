@@ -1,6 +1,8 @@
 //! Which volumes are backed up together, and where a node finds their files. The volumes that pods
 //! link are one set, which is saved in one pause. A volume with a dump is a set of its own.
 
+mod seats;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -21,6 +23,8 @@ use pontoon_model::names::{ANNOTATION_AWAITS_RESTORE, ANNOTATION_BACKUP_STATUS};
 use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_model::volumes::{hold, only_node, volume_name};
 
+pub(crate) use self::seats::is_saved_as_another;
+pub use self::seats::seat_files;
 use crate::coordinator::location;
 use crate::sets;
 
@@ -157,7 +161,7 @@ fn spare_pods(candidates: &mut BTreeMap<ClaimName, Candidate>) {
     }
 }
 
-/// `None` if the claim has no volume, or opts out.
+/// `None` if the claim has no volume, opts out, or is that of a database's peer.
 fn candidate(
     cache: &Cache,
     claim: &PersistentVolumeClaim,
@@ -172,7 +176,10 @@ fn candidate(
     }
 
     let name = ClaimName { namespace: meta.namespace.clone()?, name: meta.name.clone()? };
-    let mut pods = pods_using_claim(cache, &name.namespace, &name.name);
+    let data = seats::data_of(cache, &name.namespace, persistent)?;
+    let data_claim = data.spec.as_ref()?.claim_ref.as_ref()?.name.as_ref();
+    let data_claim = data_claim.unwrap_or(&name.name).clone();
+    let mut pods = pods_using_claim(cache, &name.namespace, &data_claim);
     pods.retain(|pod| !pod.is_finished());
     pods.extend(pods_saving(cache, persistent));
     let bind = StoredBind::of(persistent);
@@ -184,7 +191,7 @@ fn candidate(
         created: meta.creation_timestamp.as_ref()?.0,
         record: JobRecord::of_volume(persistent, ANNOTATION_BACKUP_STATUS),
     };
-    let (node, place) = match place(persistent, &pods) {
+    let (node, place) = match place(&data, &pods) {
         Ok(found) => found,
         Err(why) => return Some(Err(Box::new((volume, why)))),
     };
@@ -192,10 +199,11 @@ fn candidate(
     // Pods on other nodes would write during a pause, so none is worth its cost.
     let is_shared = place == Place::Mounted && running_nodes(&pods).len() > 1;
     let pause = if is_shared { 0 } else { options.pause_seconds };
-    let annotations = persistent.metadata.annotations.as_ref();
+    let annotations = data.metadata.annotations.as_ref();
     let awaits_restore = annotations.is_some_and(|all| all.contains_key(ANNOTATION_AWAITS_RESTORE));
     let local_pods = pods.iter().filter(|pod| !is_shared && pod.node_name() == Some(node.as_str()));
-    let dump = local_pods.clone().find_map(|pod| dump_source(cache, pod, &volume.saved));
+    let data_name = recorded_name(&data).or(volume.saved.docker_name.as_deref());
+    let dump = local_pods.clone().find_map(|pod| dump_source(cache, pod, &data_claim, data_name));
     let dump = dump.filter(|_| allows_dumps);
     let uids = Vec::from_iter(local_pods.filter_map(|pod| pod.metadata.uid.clone()));
 
@@ -207,20 +215,24 @@ fn candidate(
         node,
         files: VolumeFiles(place),
         pause,
-        is_held: awaits_restore || hold(persistent).is_some(),
+        is_held: awaits_restore || hold(&data).is_some(),
         dump,
     }))
 }
 
 /// `None` also if the database has stopped. Its files are at rest then, and may be needed most.
-fn dump_source(cache: &Cache, pod: &Pod, volume: &SavedVolume) -> Option<DumpSource> {
+fn dump_source(
+    cache: &Cache,
+    pod: &Pod,
+    claim: &str,
+    docker_name: Option<&str>,
+) -> Option<DumpSource> {
     let dump = DumpOptions::of(pod).ok()??;
     let mut containers = pod.status.as_ref()?.container_statuses.iter().flatten();
     let state = containers.find(|container| container.name == dump.container)?.state.as_ref()?;
 
     let node_uid = cache.node(pod.node_name()?).and_then(|node| node.metadata.uid.as_deref());
-    let is_dumped = state.running.is_some()
-        && dump.replaces(pod, node_uid, &volume.claim.name, volume.docker_name.as_deref());
+    let is_dumped = state.running.is_some() && dump.replaces(pod, node_uid, claim, docker_name);
     is_dumped.then_some(DumpSource { pod: pod.metadata.name.clone()?, volume: dump.volume })
 }
 

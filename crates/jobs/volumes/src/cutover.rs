@@ -5,11 +5,12 @@ mod switch;
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use pontoon_apiserver::{DeleteOptions, EvictOptions};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_model::docker_volumes::is_container;
+use pontoon_model::docker_volumes::{is_container, recorded_name};
 use pontoon_model::names::TAINT_OUT_OF_SERVICE;
+use pontoon_model::postgres_pair::{PairSpec, PostgresPair};
 use tokio::time::Instant;
 
 pub(crate) use self::switch::{FormerData, NewData};
@@ -37,6 +38,7 @@ impl<'a> Cutover<'a> {
     /// Fails if the application could not be stopped, or would not start again.
     pub(crate) async fn check_application(self, volume: &ClaimedVolume) -> Result<(), RpcError> {
         let ClaimedVolume { claim, node, .. } = volume;
+        self.check_has_no_standby(volume)?;
         // Its pods may be deleted by now, and still run there.
         LostNodes::new(self.coordinator).check_stopped(node, &claim.to_string())?;
         let pods = self.coordinator.pods_of(claim).await?;
@@ -52,6 +54,23 @@ impl<'a> Cutover<'a> {
                  first, and recreate it afterwards"
             ))),
         }
+    }
+
+    /// Other data in one of a pair's volumes would only be replaced with the other server's.
+    fn check_has_no_standby(self, volume: &ClaimedVolume) -> Result<(), RpcError> {
+        let cache = self.coordinator.view.read();
+        let record = cache.get::<PersistentVolume>(None, &volume.data.volume);
+        let Some(name) = record.and_then(|record| recorded_name(record)) else { return Ok(()) };
+        let mut pairs = cache.list::<PostgresPair>(Some(volume.claim.namespace.as_str()));
+        let pair = pairs
+            .find(|pair| pair.seat_of_node(&volume.node).is_some_and(|seat| seat.volume == name));
+        let Some(PairSpec { database, stack, .. }) = pair.map(|pair| &pair.spec) else {
+            return Ok(());
+        };
+        Err(RpcError::conflict(format!(
+            "the volume {name} belongs to a database with a standby; run `pontoon db standby rm \
+             {database} --stack {stack}` first, or go back in time with `pontoon db restore`"
+        )))
     }
 
     /// Whether a node has the taint of [`LostNodes::declare_off`].

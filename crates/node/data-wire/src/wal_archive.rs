@@ -8,6 +8,7 @@
 //! /images                     with it, the server's image as an OCI layout
 //! /recipes/NAMESPACE/CLAIM    with it, how to start the server's container
 //! /wal/SEGMENT                WAL segment files, each from its first byte; the last may be partial
+//! /wal/TIMELINE.history       in the first WAL snapshots of a chain that has a parent
 //! ```
 //!
 //! The host of every snapshot is the ID of the cluster. A manager sets the tags:
@@ -24,6 +25,8 @@
 //! generation=3                        wal: a later chain has a higher number
 //! base-end=TIME@LSN@UNTIL             wal: the base backup of that time had ended by this position
 //! other-files                         wal: the volume also has files outside the data directory
+//! timeline=3                          wal: the server had a standby, and was on this timeline
+//! parent=CHAIN@LSN@UNTIL              wal: the chain continues that one, from this position
 //! ```
 //!
 //! Positions and generations decide what can be replayed, and what is the newest. Times are labels.
@@ -31,6 +34,7 @@
 //! Repositories outlive versions of Pontoon, so none of this may change. Tags can be added.
 
 mod chains;
+mod lineage;
 mod order;
 mod other_files;
 #[cfg(test)]
@@ -44,6 +48,7 @@ use pontoon_restic::Snapshot;
 use serde::{Deserialize, Serialize};
 
 pub use self::chains::{OutsideWindows, RecoveryPoint, WalArchive, Window, wal_between};
+pub use self::lineage::{Fork, Lineage, timeline_tag};
 pub use self::order::{BaseEnd, ChainRank, base_end, chain_ranks, order_tags};
 pub use self::other_files::OtherFiles;
 use crate::backup_layout::SavedVolume;
@@ -134,7 +139,8 @@ pub struct ArchiveTags {
     pub writer: String,
     pub node: String,
     pub volume: SavedVolume,
-    /// Unique. A chain has one writer, volume, major version and timeline.
+    /// Unique. A chain has one writer, volume and major version. It has one timeline, except for
+    /// the WAL since its [fork](Fork) that it starts with.
     pub chain: String,
     pub content: ArchiveContent,
 }

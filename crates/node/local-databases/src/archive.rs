@@ -3,12 +3,10 @@
 //! Commands run in the database's container, which never sees the backup target. The node reads
 //! the WAL from the volume, and trusts neither those files nor the output of the commands.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use data_encoding::HEXLOWER;
 use jiff::Timestamp;
 use pontoon_agent::{Agent, ContainerKey};
 use pontoon_backup_types::FailureKind;
@@ -17,20 +15,16 @@ use pontoon_data_wire::backup::archive::{DatabaseContainer, Inspection, Segments
 use pontoon_data_wire::backup::requests::JobError;
 use pontoon_data_wire::wal_archive::Lsn;
 use pontoon_database_engines::scripts::archive_command;
-use pontoon_tree::{Confinement, open_handle, open_in};
-use rustix::fs::OFlags;
 use serde::Deserialize;
-use sha2::{Digest, Sha256};
 use tokio::io::AsyncReadExt;
 
 use crate::hook_command::finish;
 use crate::other_files::has_other_files;
+use crate::wal_files::WalFiles;
 
 /// Less than a manager waits for the response.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(12);
 const OUTPUT_BYTES_MAX: u64 = 8 << 10;
-const DIGEST_BYTES: usize = 16;
-const READ_BYTES: usize = 128 << 10;
 
 /// The output of the script.
 #[derive(Deserialize)]
@@ -65,19 +59,27 @@ impl Reported {
 /// If the server doesn't respond, or can't be archived.
 pub async fn inspect(
     agent: &Agent,
-    Inspection { server, keeps_slot, archived }: Inspection,
+    inspection: Inspection,
     volume: PathBuf,
 ) -> Result<Option<ServerState>, JobError> {
+    let Inspection { server, keeps_slot, archived, timeline, is_standby, marks } = inspection;
     let container = &server.container;
-    let argv = archive_command(if keeps_slot { "keep" } else { "observe" }, &container.mount_path);
+    let action = match (keeps_slot, is_standby) {
+        (false, _) => "observe",
+        (true, false) => "keep",
+        (true, true) => "follow",
+    };
+    let argv = archive_command(action, &container.mount_path);
     let path = volume.clone();
     let disk = block("measure the disk", move || Ok(rustix::fs::statvfs(path)?)).await?;
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
     let last_archived = Lsn(archived.unwrap_or_default().0.saturating_sub(1));
+    let timeline = timeline.map(|timeline| format!("{timeline:08X}"));
     // With the same arguments each time, a check waits until a cancelled one is gone.
     let env = vec![
         ("FREE_BYTES".to_owned(), free_bytes.to_string()),
         ("ARCHIVED_POSITION".to_owned(), last_archived.to_string()),
+        ("ARCHIVED_TIMELINE".to_owned(), timeline.unwrap_or_default()),
     ];
 
     let output = output_of(agent, container, ExecSpec { argv, env, ..ExecSpec::default() }).await?;
@@ -89,8 +91,9 @@ pub async fn inspect(
 
     let Reported { until, flushed, slot, .. } = reported;
     let complete = move || {
+        let files = WalFiles { volume: &volume, segments: &segments };
         let digest_at = |end: Lsn| match keeps_slot && end <= flushed {
-            true => digest(&volume, &segments, end),
+            true => files.digest(end),
             false => Ok(None),
         };
         let digest = digest_at(flushed)?;
@@ -99,10 +102,20 @@ pub async fn inspect(
             Some(end) => digest_at(end)?,
             None => None,
         };
+        let continuation = files.continuation(&marks, flushed)?;
         let data = Path::new(&segments.directory).parent().unwrap_or(Path::new(""));
         // A directory that vanishes during the search shows that something else uses the volume.
         let has_other_files = has_other_files(&volume, data).unwrap_or(true);
-        Ok(ServerState { until, flushed, segments, slot, digest, archived_digest, has_other_files })
+        Ok(ServerState {
+            until,
+            flushed,
+            segments,
+            slot,
+            digest,
+            archived_digest,
+            has_other_files,
+            continuation,
+        })
     };
     block("read the WAL", complete).await.map(Some)
 }
@@ -153,53 +166,4 @@ async fn block<T: Send + 'static>(
 ) -> Result<T, JobError> {
     let result = tokio::task::spawn_blocking(work).await;
     result.map_err(io::Error::other).flatten().map_err(|error| JobError::local(action, &error))
-}
-
-/// Hashes the name of the last segment before `end`, and its bytes up to there. Each WAL record has
-/// a checksum and most have timestamps, so another history has another digest. `None` if the
-/// volume doesn't have those bytes. Blocking.
-fn digest(volume: &Path, segments: &Segments, end: Lsn) -> io::Result<Option<String>> {
-    let Some(last) = segments.last_before(end) else { return Ok(None) };
-    let path = Path::new(&segments.directory).join(&last.name);
-    let flags = OFlags::PATH | OFlags::NOFOLLOW;
-    let handle = match open_in(File::open(volume)?, path.as_path(), flags, Confinement::Strict) {
-        Err(rustix::io::Errno::NOENT) => return Ok(None),
-        opened => opened?,
-    };
-    let Some(file) = open_handle(&handle, OFlags::RDONLY | OFlags::NONBLOCK)? else {
-        return Ok(None);
-    };
-
-    let mut hasher = Sha256::new_with_prefix(&last.name);
-    let mut unread = file.take(last.length);
-    let mut buffer = vec![0; READ_BYTES];
-    while let count @ 1.. = unread.read(&mut buffer)? {
-        hasher.update(&buffer[..count]);
-    }
-    Ok((unread.limit() == 0).then(|| HEXLOWER.encode(&hasher.finalize()[..DIGEST_BYTES])))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use super::*;
-
-    #[test]
-    fn a_digest_covers_the_timeline_and_only_the_flushed_bytes() {
-        let volume = tempfile::tempdir().unwrap();
-        fs::create_dir(volume.path().join("pg_wal")).unwrap();
-        let of = |timeline: u32, content: &str| {
-            let name = format!("pg_wal/{timeline:08X}0000000000000001");
-            fs::write(volume.path().join(name), content).unwrap();
-            let segments = Segments { directory: "pg_wal".to_owned(), timeline, bytes: 1 << 24 };
-            digest(volume.path(), &segments, Lsn((1 << 24) + 6)).unwrap()
-        };
-
-        let original = of(1, "commit").unwrap();
-        assert_eq!(of(1, "commit, and recycled").unwrap(), original);
-        assert_ne!(of(1, "COMMIT").unwrap(), original);
-        assert_ne!(of(2, "commit").unwrap(), original);
-        assert_eq!(of(1, "comm"), None);
-    }
 }

@@ -8,6 +8,7 @@ pub mod hook_command;
 mod other_files;
 mod replay;
 mod segments;
+mod wal_files;
 
 pub use contents::Contents;
 pub use replay::{WAL_MOUNT, replay};

@@ -30,7 +30,8 @@ pub struct Segments {
 
 impl Segments {
     /// Moves the segments from `from` to `to` out of downloaded directories into a new one. Later
-    /// downloads have the more complete version of a segment. Blocking.
+    /// downloads have the more complete version of a segment, or that of a later timeline. The last
+    /// timeline's history file goes with them, if there is one. Blocking.
     pub fn collect(
         downloads: &[PathBuf],
         directory: &Path,
@@ -67,6 +68,9 @@ impl Segments {
             file.set_len(segment_bytes)?;
             files.insert(start, path);
             start = start.saturating_add(segment_bytes);
+        }
+        if let Some(last) = files.values().next_back() {
+            collect_history(downloads, last)?;
         }
         Ok(Self { files, segment_bytes, to })
     }
@@ -105,20 +109,38 @@ impl Segments {
     }
 }
 
+/// Moves the history file of a segment's timeline next to that segment.
+fn collect_history(downloads: &[PathBuf], segment: &Path) -> io::Result<()> {
+    let name = format!("{:.8}.history", segment.file_name().unwrap_or_default().to_string_lossy());
+    let found = regular_files(downloads)?.into_iter().rfind(|(other, _)| *other == name);
+    let Some((_, source)) = found else { return Ok(()) };
+    let path = segment.with_file_name(name);
+    fs::rename(source, &path)?;
+    fs::set_permissions(path, Permissions::from_mode(0o644))
+}
+
 /// The segment files, by their names without the timeline.
 fn find_segments(downloads: &[PathBuf]) -> io::Result<BTreeMap<String, PathBuf>> {
     let mut found = BTreeMap::new();
+    for (name, path) in regular_files(downloads)? {
+        if name.len() == NAME_DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            found.insert(name[8..].to_owned(), path);
+        }
+    }
+    Ok(found)
+}
+
+/// The name and the path of each, in the order of the downloads.
+fn regular_files(downloads: &[PathBuf]) -> io::Result<Vec<(String, PathBuf)>> {
+    let mut found = Vec::new();
     for download in downloads {
         if !fs::symlink_metadata(download)?.is_dir() {
             continue;
         }
         for entry in fs::read_dir(download)? {
             let entry = entry?;
-            let name = entry.file_name().into_string().unwrap_or_default();
-            let is_segment =
-                name.len() == NAME_DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit());
-            if is_segment && entry.file_type()?.is_file() {
-                found.insert(name[8..].to_owned(), entry.path());
+            if entry.file_type()?.is_file() {
+                found.push((entry.file_name().into_string().unwrap_or_default(), entry.path()));
             }
         }
     }
@@ -168,6 +190,26 @@ mod tests {
         let contents = Vec::from_iter(segments.unwrap().files.values().map(read));
         assert_eq!(contents, [[1, 1], [2, 2], [2, 0]]);
         assert_eq!(fs::read_dir(wal).unwrap().count(), 3);
+    }
+
+    #[test]
+    fn a_later_timeline_replaces_the_segments_after_its_fork_and_brings_its_history() {
+        let top = tempfile::tempdir().unwrap();
+        let downloads = [download(top.path(), &[1, 2, 3], 1), download(top.path(), &[2], 2)];
+        let [old, new] = [2, 3].map(|it| downloads[1].join(format!("{it:08X}0000000000000002")));
+        fs::rename(old, new).unwrap();
+        fs::write(downloads[0].join("00000002.history"), "").unwrap();
+        fs::write(downloads[1].join("00000003.history"), "").unwrap();
+
+        let wal = top.path().join("wal");
+        Segments::collect(&downloads, &wal, Lsn(MIB), Lsn(3 * MIB)).unwrap();
+        let entries = fs::read_dir(wal).unwrap();
+        let mut names = Vec::from_iter(entries.map(|entry| entry.unwrap().file_name()));
+        names.sort();
+        assert_eq!(
+            names,
+            ["000000020000000000000001", "00000003.history", "000000030000000000000002"]
+        );
     }
 
     #[test]

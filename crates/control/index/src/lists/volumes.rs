@@ -83,7 +83,8 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
     let volume = volume.filter(|volume| claim_of(volume).as_ref() == Some(key));
     let sizes = [volumes::claimed_size(claim), volumes::requested_size(claim)];
     let settings = backup::settings(context.cache);
-    let backups = volume.map(|it| backup::of_volume(settings.as_ref(), claim, it, &context.clock));
+    let backups = volume
+        .map(|it| backup::of_claim(context.cache, settings.as_ref(), claim, it, &context.clock));
     // Docker's volumes have no limit, so their size is that of their files.
     let named = docker_volumes::docker_name(&claim.metadata);
     let used = || i64::try_from(VolumeUse::of(volume?).bytes?).ok();

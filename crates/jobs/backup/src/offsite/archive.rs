@@ -147,7 +147,7 @@ impl Archives<'_> {
         }
         let is_archived = |volume: &str| {
             let mut servers = placements.values().filter_map(Placement::server);
-            servers.any(|server| server.volume.volume == volume)
+            servers.any(|it| it.volume.volume == volume || it.peer_volume() == Some(volume))
         };
         recorded.retain(|(volume, _)| !is_archived(volume));
 

@@ -5,7 +5,7 @@
 //! reaches the time is used, so a time that has occurred twice means the second occurrence.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
@@ -13,7 +13,7 @@ use pontoon_restic::split_snapshot_id;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ArchiveSnapshot, ChainRank, DatabaseName, Lsn, OtherFiles, WalRange, base_end, chain_ranks,
+    ArchiveSnapshot, ChainRank, DatabaseName, Lineage, Lsn, OtherFiles, WalRange, chain_ranks,
 };
 use crate::requests::ClaimName;
 
@@ -57,6 +57,7 @@ pub struct RecoveryPoint {
     /// The image that can open the recovered volume, and where it mounts the volume.
     pub image: String,
     pub mount: String,
+    /// The chain that has `to`. The base backup may be one of its ancestors'.
     pub chain: String,
     pub from: Lsn,
     pub to: Lsn,
@@ -170,7 +171,7 @@ impl WalArchive {
     /// Whether a recovery can reach this position of a chain.
     #[must_use]
     pub fn reaches(&self, chain: &str, position: Lsn) -> bool {
-        self.spans().iter().any(|span| span.base.tags.chain == chain && span.last.to >= position)
+        self.spans().iter().any(|span| span.chain == chain && span.last.to >= position)
     }
 
     /// Whether the WAL after this base backup has no hole up to a position, and its clock never
@@ -194,12 +195,13 @@ impl WalArchive {
             (span.rank, span.last.to, is_exact, is_intact, span.start, span.window.from)
         })?;
 
-        let (time, last) = match target {
-            Target::End => (best.last.until, best.last),
+        let end = (best.chain, best.last);
+        let (time, (chain, last)) = match target {
+            Target::End => (best.last.until, end),
             Target::Time(time) => {
                 let enough = time.checked_add(FLUSH_MARGIN).unwrap_or(time);
-                let last = best.wal.iter().find(|range| range.until >= enough);
-                (time, last.copied().unwrap_or(best.last))
+                let last = best.wal.iter().find(|(_, range)| range.until >= enough);
+                (time, last.copied().unwrap_or(end))
             }
         };
         let ArchiveSnapshot { snapshot, tags } = best.base;
@@ -212,7 +214,7 @@ impl WalArchive {
             claim: tags.volume.claim.clone(),
             image: base.image.clone(),
             mount: base.mount.clone(),
-            chain: tags.chain.clone(),
+            chain: chain.to_owned(),
             from: base.lsn,
             to: last.to,
             other_files: None,
@@ -221,10 +223,9 @@ impl WalArchive {
 
     fn spans(&self) -> Vec<Span<'_>> {
         let ranks = chain_ranks(&self.snapshots);
-        let spans = self.snapshots.iter().filter_map(|base| {
-            Span::after(base, *ranks.get(base.tags.chain.as_str())?, &self.snapshots)
-        });
-        spans.collect()
+        let lineage = Lineage::of(&self.snapshots);
+        let all = &self.snapshots;
+        all.iter().filter_map(|base| Span::after(base, all, &ranks, &lineage)).collect()
     }
 }
 
@@ -235,13 +236,15 @@ enum Target {
     End,
 }
 
-/// A base backup, and the WAL that follows it without a hole.
+/// A base backup, and the WAL that follows it without a hole, also in later chains.
 struct Span<'a> {
     base: &'a ArchiveSnapshot,
     start: Lsn,
+    /// The chain of the last range, and its rank.
+    chain: &'a str,
     rank: ChainRank,
-    /// From the range in which the base backup ends.
-    wal: Vec<WalRange>,
+    /// From the range in which the base backup ends, each with its chain.
+    wal: Vec<(&'a str, WalRange)>,
     last: WalRange,
     /// Up to the latest time that the clock has shown, even if it has stepped back since.
     window: Window,
@@ -249,34 +252,54 @@ struct Span<'a> {
 
 impl<'a> Span<'a> {
     /// `None` until the WAL reaches the end of the backup, before which its files are inconsistent.
-    fn after(base: &'a ArchiveSnapshot, rank: ChainRank, all: &[ArchiveSnapshot]) -> Option<Self> {
+    fn after(
+        base: &'a ArchiveSnapshot,
+        all: &'a [ArchiveSnapshot],
+        ranks: &BTreeMap<&str, ChainRank>,
+        lineage: &Lineage,
+    ) -> Option<Self> {
         let start = base.base()?.lsn;
-        let end = base_end(all, base)?;
-        let ranges = contiguous(all, &base.tags.chain, start).into_iter().map(|(_, range)| range);
-        let wal = Vec::from_iter(ranges.filter(|range| range.to >= end.lsn));
+        let end = lineage.usable_end(all, base)?;
+        let ranges = contiguous(all, lineage, lineage.heir(&base.tags.chain), start).into_iter();
+        let ranges = ranges.map(|(saved, range)| (saved.tags.chain.as_str(), range));
+        let wal = Vec::from_iter(ranges.filter(|(_, range)| range.to >= end.lsn));
 
-        let last = *wal.last()?;
-        let until = wal.iter().map(|range| range.until).fold(end.time, Timestamp::max);
-        Some(Self { base, start, rank, wal, last, window: Window { from: end.time, until } })
+        let (chain, last) = *wal.last()?;
+        let until = wal.iter().map(|(_, range)| range.until).fold(end.time, Timestamp::max);
+        let window = Window { from: end.time, until };
+        Some(Self { base, start, chain, rank: *ranks.get(chain)?, wal, last, window })
     }
 
     /// Whether the clock has never stepped back, except by a few seconds.
     fn is_steady(&self) -> bool {
         let steps_back = |before: Timestamp, after| before.duration_since(after) > FLUSH_MARGIN;
         !steps_back(self.window.from, self.last.until)
-            && !self.wal.windows(2).any(|pair| steps_back(pair[0].until, pair[1].until))
+            && !self.wal.windows(2).any(|pair| steps_back(pair[0].1.until, pair[1].1.until))
     }
 }
 
-/// The WAL snapshots of a chain from a position up to its first hole, in order, without those that
-/// are superseded.
+/// The WAL snapshots of a chain and its ancestors from a position up to the first hole, in order,
+/// without those that are superseded. An ancestor's ranges end at its fork.
 fn contiguous<'a>(
     all: &'a [ArchiveSnapshot],
+    lineage: &Lineage,
     chain: &str,
     from: Lsn,
 ) -> Vec<(&'a ArchiveSnapshot, WalRange)> {
-    let own = all.iter().filter(|saved| saved.tags.chain == chain);
-    let mut ranges = Vec::from_iter(own.filter_map(|saved| Some((saved, saved.wal()?))));
+    let forks = lineage.forks_before(chain).map(|fork| (fork.parent.as_str(), fork));
+    let forks = BTreeMap::from_iter(forks);
+    let range_of = |saved: &ArchiveSnapshot| {
+        let range = saved.wal()?;
+        if saved.tags.chain == chain {
+            return Some(range);
+        }
+        let fork = forks.get(saved.tags.chain.as_str())?;
+        if range.to <= fork.lsn {
+            return Some(range);
+        }
+        (range.from <= fork.lsn).then_some(WalRange { to: fork.lsn, until: fork.until, ..range })
+    };
+    let mut ranges = Vec::from_iter(all.iter().filter_map(|saved| Some((saved, range_of(saved)?))));
     ranges.sort_by_key(|(_, range)| (range.from, Reverse((range.to, range.until))));
 
     let mut reached = (from, Timestamp::MIN);
@@ -296,7 +319,7 @@ pub fn wal_between<'a>(
     all: &'a [ArchiveSnapshot],
     point: &RecoveryPoint,
 ) -> Option<Vec<&'a ArchiveSnapshot>> {
-    let following = contiguous(all, &point.chain, point.from);
+    let following = contiguous(all, &Lineage::of(all), &point.chain, point.from);
     let last = following.iter().position(|(_, range)| range.to >= point.to)?;
     Some(following[..=last].iter().map(|(saved, _)| *saved).collect())
 }

@@ -106,6 +106,69 @@ fn a_time_gets_the_newest_base_backup_that_ended_before_it() {
     );
 }
 
+/// The first WAL snapshot of a chain that continues `parent` from the end that it had at `since`.
+fn child(chain: &str, second: i64, to: u64, parent: (&str, i64, u64)) -> ArchiveSnapshot {
+    let (parent, since, from) = parent;
+    let mut saved = wal(chain, second, from, to);
+    let fork = Fork { parent: parent.to_owned(), lsn: Lsn(from), until: at(since) };
+    saved.snapshot.tags.push(fork.tag());
+    assert_eq!(saved.fork(), Some(fork));
+    saved
+}
+
+/// The base backup, the last position and the WAL snapshots of a recovery.
+fn route(all: &[ArchiveSnapshot], second: i64) -> String {
+    let point = archive(all).point_at(Some(at(second))).unwrap();
+    let wal = wal_between(all, &point).unwrap();
+    let ids = Vec::from_iter(wal.iter().map(|saved| saved.snapshot.id.as_str()));
+    format!("{} to {}: {}", point.base, point.to.0, ids.join(" "))
+}
+
+#[test]
+fn a_window_spans_promotions_and_leaves_out_the_wal_after_each_fork() {
+    // The standby never got the WAL from 20 to 30, and the snapshot that ended at 20 is forgotten.
+    let mut all = vec![
+        base("x", 100, 5),
+        wal("x", 110, 0, 8),
+        wal("x", 300, 8, 30),
+        child("y", 400, 25, ("x", 200, 20)),
+        child("z", 500, 40, ("y", 400, 25)),
+    ];
+    assert_eq!(windows(&archive(&all)), [(100, 500)]);
+    assert!(archive(&all).reaches("z", Lsn(40)));
+    assert_eq!(route(&all, 150), "x100 to 20: x110 x300");
+    assert_eq!(route(&all, 250), "x100 to 25: x110 x300 y400");
+    assert_eq!(route(&all, 450), "x100 to 40: x110 x300 y400 z500");
+
+    all.extend([base("z", 550, 40), wal("z", 600, 40, 50)]);
+    assert_eq!(route(&all, 540), "x100 to 50: x110 x300 y400 z500 z600");
+    assert_eq!(route(&all, 560), "z550 to 50: z500 z600");
+}
+
+#[test]
+fn a_base_backup_that_may_have_ended_after_a_fork_is_not_used() {
+    let all = [
+        base("x", 100, 5),
+        wal("x", 200, 0, 20),
+        base("x", 250, 20),
+        wal("x", 300, 20, 30),
+        child("y", 400, 35, ("x", 200, 20)),
+    ];
+    assert_eq!(route(&all[..4], 280), "x250 to 30: x200 x300");
+    assert_eq!(route(&all, 280), "x100 to 35: x200 y400");
+}
+
+#[test]
+fn the_newest_of_two_children_continues_their_parent() {
+    let all = [
+        base("x", 100, 5),
+        wal("x", 200, 0, 20),
+        child("lost", 300, 90, ("x", 200, 20)),
+        child("y", 400, 30, ("x", 200, 20)),
+    ];
+    assert_eq!(route(&all, 250), "x100 to 30: x200 y400");
+}
+
 #[test]
 fn a_damaged_base_backup_is_used_only_if_no_other_reaches_the_time() {
     let mut all = vec![base("x", 100, 5), base("x", 200, 15), wal("x", 300, 0, 20)];

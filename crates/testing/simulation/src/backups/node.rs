@@ -120,6 +120,7 @@ impl NodeBackups {
                 digest: digest_at(flushed),
                 archived_digest: request.archived.and_then(digest_at),
                 has_other_files: false,
+                continuation: None,
             })
         })
     }

@@ -5,6 +5,7 @@
 //! at any point without leaving a hole.
 
 mod bases;
+mod seats;
 mod tidy;
 
 use std::collections::BTreeSet;
@@ -14,11 +15,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_backup_types::{ArchiveRecord, FailureKind, JOB_CHECK, JOB_PRUNE, JobRecord};
 use pontoon_cluster::records::new_id;
-use pontoon_data_wire::backup::archive::{ServerState, WalSpan};
+use pontoon_data_wire::backup::archive::{History, Inspection, ServerState, WalSpan};
 use pontoon_data_wire::backup::requests::{JobError, NodeRequest};
 use pontoon_data_wire::wal_archive::{
-    ArchiveContent, ArchiveSnapshot, ArchiveTags, BaseEnd, DatabaseName, OTHER_FILES_TAG,
-    WalArchive, WalRange, order_tags,
+    ArchiveContent, ArchiveSnapshot, ArchiveTags, BaseEnd, DatabaseName, Fork, OTHER_FILES_TAG,
+    WalArchive, WalRange, order_tags, timeline_tag,
 };
 use pontoon_diagnosis::backup::jobs;
 use tokio::sync::mpsc;
@@ -26,6 +27,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::bases::{RunningBase, until_finished};
+use self::seats::Origin;
 use super::POSITIONS_PROTOCOL;
 use super::databases::{Server, database_of};
 use super::jobs::Destination;
@@ -72,6 +74,8 @@ pub(super) struct Archiver {
     base: Option<RunningBase>,
     /// The backup of the cluster state that follows a chain's first base backup.
     state_backup: Option<AbortOnDropHandle<()>>,
+    /// The last request to keep the standby's slot.
+    standby_slot: Option<AbortOnDropHandle<()>>,
     last_tidy: Instant,
     /// The snapshots that the last cleanup has found not to extend their predecessors.
     suspects: BTreeSet<String>,
@@ -93,6 +97,7 @@ impl Archiver {
             is_chain_broken: false,
             base: None,
             state_backup: None,
+            standby_slot: None,
             last_tidy: Instant::now(),
             suspects: BTreeSet::new(),
             recorded: BTreeSet::new(),
@@ -161,7 +166,7 @@ impl Archiver {
             }
         });
         // Without a record, nothing would ever drop the slot.
-        if !self.store(server, &record).await {
+        if !self.store(server, &record).await || !self.mark_peer(server).await {
             return;
         }
 
@@ -208,23 +213,35 @@ impl Archiver {
         let opened = self.open().await;
         let head = self.head(server);
         let archived = head.as_ref().map(|head| head.range.to);
-        let state = self.coordinator.inspect_server(server, true, archived).await?;
-        let Some(state) = state else { return Ok(Archived::Standby) };
-        let destination = opened?;
+        let request = Inspection {
+            keeps_slot: true,
+            archived,
+            timeline: head.as_ref().and_then(|head| head.timeline),
+            ..Inspection::of(server.location.clone())
+        };
+        let state = self.coordinator.inspect_server(&server.node, &request).await?;
+        let Some(mut state) = state else { return Ok(Archived::Standby) };
 
         let awaits_wal = head.as_ref().is_some_and(|head| awaits_wal(self.snapshots(), head));
         let now = Timestamp::now();
         let step = next_step(head.as_ref(), &state, is_forced || awaits_wal, now);
+        self.keep_standby_slot(server, archived.filter(|_| step != Step::NewChain));
+        let destination = opened?;
+
+        let mut origin = Origin::Unrelated;
         match step {
             Step::Idle => return Ok(Archived::Idle),
-            Step::NewChain => self.end_chain(head.as_ref(), server, &state, record),
+            Step::NewChain => {
+                origin = self.find_origin(server, &mut state).await?;
+                self.end_chain(head.as_ref(), server, &state, &origin, record);
+            }
             Step::Extend(_) | Step::NewRun(_) => {}
         }
         // If the upload hangs, this raises the alert.
         record.behind_since.get_or_insert(now);
         self.store(server, record).await;
 
-        let result = self.upload(&destination, server, state, step).await;
+        let result = self.upload(&destination, server, state, step, origin).await;
         if let Err(error) = &result {
             self.listing = None;
             self.is_chain_broken |=
@@ -238,11 +255,16 @@ impl Archiver {
         head: Option<&Head>,
         server: &Server,
         state: &ServerState,
+        origin: &Origin,
         record: &mut ArchiveRecord,
     ) {
-        let is_lost = head.is_some_and(|head| {
-            head.has_lost_wal(state) && server.restored_at.is_none_or(|at| at < head.time)
-        });
+        let is_lost = match origin {
+            Origin::Forked(..) => false,
+            Origin::Lost => true,
+            Origin::Unrelated => head.is_some_and(|head| {
+                head.has_lost_wal(state) && server.restored_at.is_none_or(|at| at < head.time)
+            }),
+        };
         // Without a position, recovery was off or had no window yet.
         let is_hole = record.position.take().is_some() && (is_lost || self.is_chain_broken);
         if is_hole {
@@ -258,11 +280,19 @@ impl Archiver {
         server: &Server,
         state: ServerState,
         step: Step<'_>,
+        origin: Origin,
     ) -> Result<(), JobError> {
         let ServerState { until, flushed: to, segments, digest, has_other_files, .. } = state;
+        let (fork, history) = match (step, origin) {
+            (Step::Extend(head) | Step::NewRun(head), _) => (head.fork.clone(), History::default()),
+            (_, Origin::Forked(fork, history)) => (Some(fork), history),
+            (_, Origin::Unrelated | Origin::Lost) => (None, History::default()),
+        };
         let (chain, archived) = match step {
             Step::Extend(head) | Step::NewRun(head) => (head.chain.clone(), head.range.to),
-            Step::NewChain | Step::Idle => (format!("{:013x}", new_id()), to),
+            Step::NewChain | Step::Idle => {
+                (format!("{:013x}", new_id()), fork.as_ref().map_or(to, |fork| fork.lsn))
+            }
         };
         let (from, parent) = match step {
             Step::Extend(head) => (head.range.from, Some(head.snapshot.clone())),
@@ -280,10 +310,12 @@ impl Archiver {
             || JobError::new(FailureKind::Node, "the volume lacks the newest WAL segment");
         let mut strings = tags.to_strings();
         strings.extend(order);
+        strings.extend(fork.as_ref().map(Fork::tag));
+        strings.extend(server.pair.is_some().then(|| timeline_tag(segments.timeline)));
         strings.extend(has_other_files.then(|| OTHER_FILES_TAG.to_owned()));
         strings.push(format!("{DIGEST_TAG}{}", digest.ok_or_else(missing)?));
 
-        let span = WalSpan { segments, from: archived, to };
+        let span = WalSpan { segments, from: archived, to, history };
         let request = |job| NodeRequest::Wal { job, span, parent };
         let snapshot =
             self.coordinator.add_to_archive(destination, server, strings, request).await?;

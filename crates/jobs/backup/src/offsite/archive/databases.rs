@@ -10,15 +10,17 @@ use pontoon_backup_types::ArchiveRecord;
 use pontoon_backup_types::hooks::DumpOptions;
 use pontoon_cache::{Cache, CacheChange, CachedObject};
 use pontoon_controllers::volumes::pods_using_claim;
+use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::backup::archive::{ArchivedServer, DatabaseContainer};
 use pontoon_data_wire::wal_archive::DatabaseName;
 use pontoon_model::docker::docker_name;
 use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{ANNOTATION_RESTORED_AT, LABEL_DOCKER_SERVICE};
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::postgres_pair::{PostgresPair, Progress, Seat};
 use pontoon_model::volumes::volume_name;
 use pontoon_stack_types::archived_service;
-use pontoon_volumes::backup_sets::{BackupVolume, BackupVolumes};
+use pontoon_volumes::backup_sets::{BackupVolume, BackupVolumes, seat_files};
 
 /// Where a database is.
 #[derive(Clone, Debug)]
@@ -48,6 +50,25 @@ pub(super) struct Server {
     pub restored_at: Option<Timestamp>,
     /// What the node needs to know.
     pub location: ArchivedServer,
+    /// Set if the database has a standby. This server is then the primary, and `volume` is the home
+    /// seat's, wherever the data is read.
+    pub pair: Option<Pair>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Pair {
+    /// The PersistentVolume of the peer seat.
+    pub peer_volume: Option<String>,
+    /// The standby and its node, while it runs.
+    pub standby: Option<(String, ArchivedServer)>,
+}
+
+impl Server {
+    /// The volume that has a slot too, but not the archive's status.
+    pub(super) fn peer_volume(&self) -> Option<&str> {
+        let peer = self.pair.as_ref()?.peer_volume.as_deref();
+        peer.filter(|peer| *peer != self.volume.volume)
+    }
 }
 
 pub(super) fn database_of(record: &ArchiveRecord) -> DatabaseName {
@@ -73,6 +94,22 @@ pub(super) fn started_service(change: &CacheChange) -> Option<(&str, &str)> {
     (!was_ready).then_some((pod.metadata.namespace.as_deref()?, service))
 }
 
+/// The namespace and the home service of the pair that has got another primary or a new standby
+/// with this change. A new standby lacks older WAL, so the archive must catch up at once.
+pub(super) fn changed_pair(change: &CacheChange) -> Option<(&str, &str)> {
+    let new = change.new.as_ref()?.get::<PostgresPair>()?;
+    let old = change.old.as_ref()?.get::<PostgresPair>()?;
+    let serving = new.serving_pod()?;
+    let has_changed = old.serving_pod() != Some(serving)
+        || (is_copying(old) && !is_copying(new))
+        || (new.is_promotable() && !old.is_promotable());
+    has_changed.then_some((new.metadata.namespace.as_deref()?, new.spec.home.service.as_str()))
+}
+
+fn is_copying(pair: &PostgresPair) -> bool {
+    pair.status.reports.values().any(|it| matches!(it.progress, Some(Progress::Copying { .. })))
+}
+
 fn ready_pod(state: Option<&Arc<CachedObject>>) -> Option<&Arc<Pod>> {
     state?.get::<Pod>().filter(|pod| pod.is_ready())
 }
@@ -86,15 +123,18 @@ pub(super) fn placements(cache: &Cache) -> BTreeMap<DatabaseName, Placement> {
         let namespace = meta.namespace.as_deref().unwrap_or_default();
         let Some(name) = archived_database(workload) else { continue };
 
-        let workload_name = meta.name.clone().unwrap_or_default();
-        let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), workload_name)]);
-        let mut pods = Vec::from_iter(cache.pods_labelled(namespace, &labels));
-        pods.retain(|pod| is_serving(pod));
-        let placement = match pods[..] {
+        let service = meta.name.as_deref().unwrap_or_default();
+        let mut pairs = cache.list::<PostgresPair>(Some(namespace)).map(|pair| &**pair);
+        let pair = pairs.find(|pair| pair.spec.home.service == service);
+        let pods = match pair {
+            Some(pair) => pods_in_seat(cache, pair, pair.primary_seat()),
+            None => serving_pods(cache, namespace, service),
+        };
+        let placement = match &pods[..] {
             [] => Placement::Stopped,
             [pod] => {
                 let volumes = volumes.get_or_insert_with(|| BackupVolumes::of(cache));
-                let server = server_of(cache, pod, volumes).map(Box::new);
+                let server = server_of(cache, pod, pair, volumes).map(Box::new);
                 server.map_or(Placement::Unsupported(NO_VOLUME), Placement::Running)
             }
             _ => Placement::Unsupported("it has more than one replica"),
@@ -102,6 +142,19 @@ pub(super) fn placements(cache: &Cache) -> BTreeMap<DatabaseName, Placement> {
         found.insert(name, placement);
     }
     found
+}
+
+fn serving_pods(cache: &Cache, namespace: &str, service: &str) -> Vec<Arc<Pod>> {
+    let labels = BTreeMap::from([(LABEL_DOCKER_SERVICE.to_owned(), service.to_owned())]);
+    let pods = cache.pods_labelled(namespace, &labels);
+    pods.filter(|pod| is_serving(pod)).cloned().collect()
+}
+
+fn pods_in_seat(cache: &Cache, pair: &PostgresPair, seat: &Seat) -> Vec<Arc<Pod>> {
+    let namespace = pair.metadata.namespace.as_deref().unwrap_or_default();
+    let mut pods = serving_pods(cache, namespace, &seat.service);
+    pods.retain(|pod| pair.seat_of_pod(pod).is_some());
+    pods
 }
 
 /// Names each database that runs, but can't be archived. `None` if there is none.
@@ -126,10 +179,19 @@ fn is_serving(pod: &Pod) -> bool {
         && statuses.any(|status| status.state.as_ref().is_some_and(|state| state.running.is_some()))
 }
 
-fn server_of(cache: &Cache, pod: &Pod, volumes: &BackupVolumes) -> Option<Server> {
+fn server_of(
+    cache: &Cache,
+    pod: &Pod,
+    pair: Option<&PostgresPair>,
+    volumes: &BackupVolumes,
+) -> Option<Server> {
     let (node, data) = (pod.node_name()?, DumpOptions::of_postgres_data(pod)?);
     let on_node = volumes.sets.iter().filter(|set| set.node == node);
-    let (volume, files) = on_node.flat_map(|set| &set.volumes).find(|(volume, _)| {
+    let of_primary = pair.and_then(|pair| seat_files(cache, pair.primary_seat()));
+    let (volume, files) = on_node.flat_map(|set| &set.volumes).find(|(volume, files)| {
+        if let Some((_, of_primary)) = &of_primary {
+            return files == of_primary;
+        }
         let claim = &volume.saved.claim;
         let docker_name = volume.saved.docker_name.as_deref();
         data.replaces(pod, node_uid(cache, pod), &claim.name, docker_name)
@@ -145,8 +207,24 @@ fn server_of(cache: &Cache, pod: &Pod, volumes: &BackupVolumes) -> Option<Server
         is_ready: pod.is_ready(),
         volume: volume.clone(),
         restored_at: annotations.and_then(|all| all.get(ANNOTATION_RESTORED_AT)?.parse().ok()),
+        pair: pair.map(|pair| Pair {
+            peer_volume: seat_files(cache, &pair.spec.peer).map(|(volume, _)| volume),
+            standby: standby_of(cache, pair, &claim),
+        }),
         location: ArchivedServer { container: describe(pod, &data)?, claim, files: files.clone() },
     })
+}
+
+fn standby_of(
+    cache: &Cache,
+    pair: &PostgresPair,
+    claim: &ClaimName,
+) -> Option<(String, ArchivedServer)> {
+    let seat = pair.standby_seat();
+    let pod = pods_in_seat(cache, pair, seat).pop()?;
+    let container = describe(&pod, &DumpOptions::of_postgres_data(&pod)?)?;
+    let (_, files) = seat_files(cache, seat)?;
+    Some((seat.node.clone(), ArchivedServer { container, claim: claim.clone(), files }))
 }
 
 /// The node and the container that have their PostgreSQL data in this PersistentVolume.

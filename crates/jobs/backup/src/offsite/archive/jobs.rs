@@ -8,7 +8,7 @@ use pontoon_backup_types::{ArchiveRecord, FailureKind};
 use pontoon_cluster::rpc::read_json;
 use pontoon_data_wire::backup::archive::{ArchiveJob, DatabaseContainer, Inspection, ServerState};
 use pontoon_data_wire::backup::requests::{JobError, NodeRequest, client};
-use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName, Lsn};
+use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName};
 use pontoon_model::names::ANNOTATION_ARCHIVE_STATUS;
 use pontoon_model::resource::PERSISTENT_VOLUMES;
 use pontoon_restic::{Client, Purpose, Repository, Snapshot};
@@ -78,13 +78,10 @@ impl BackupCoordinator {
     /// `None` for a standby.
     pub(super) async fn inspect_server(
         &self,
-        server: &Server,
-        keeps_slot: bool,
-        archived: Option<Lsn>,
+        node: &str,
+        request: &Inspection,
     ) -> Result<Option<ServerState>, JobError> {
-        let node = &server.node;
-        let request = Inspection { server: server.location.clone(), keeps_slot, archived };
-        let body = serde_json::to_vec(&request).expect("plain data becomes JSON");
+        let body = serde_json::to_vec(request).expect("plain data becomes JSON");
         let body = self.send(node, "inspect-database", body).await?;
 
         let invalid =

@@ -3,13 +3,14 @@
 //! The WAL snapshots with the same start form a *run*, in which each extends and replaces the one
 //! before. Runs are short, so that a snapshot's tree stays small.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use pontoon_backup_types::Failure;
-use pontoon_data_wire::backup::archive::ServerState;
+use pontoon_data_wire::backup::archive::{ServerState, WalMark};
 use pontoon_data_wire::wal_archive::{
-    ArchiveSnapshot, WalArchive, WalRange, base_end, chain_ranks,
+    ArchiveSnapshot, Fork, WalArchive, WalRange, base_end, chain_ranks,
 };
 
 /// The tag with [`ServerState::digest`].
@@ -29,6 +30,9 @@ const BASE_RETRY_SECONDS: (i64, i64) = (15, 1_800);
 const REPLACED_AGE_MIN: SignedDuration = SignedDuration::from_mins(2);
 /// A prune may be removing an older snapshot, which must not get back into the inventory then.
 const CLOSED_AGE_MAX: SignedDuration = SignedDuration::from_mins(90);
+/// How many chains a server is compared with, and with how many snapshots of each.
+const FORK_CHAINS_MAX: usize = 4;
+const FORKS_PER_CHAIN_MAX: usize = 3;
 
 /// The end of the newest chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +42,42 @@ pub(super) struct Head {
     pub chain: String,
     pub range: WalRange,
     pub digest: Option<String>,
+    pub timeline: Option<u32>,
+    pub fork: Option<Fork>,
+}
+
+fn digest_of(saved: &ArchiveSnapshot) -> Option<String> {
+    saved.snapshot.tags.iter().find_map(|tag| tag.strip_prefix(DIGEST_TAG)).map(str::to_owned)
+}
+
+/// The places from which a pair's new primary may continue the archive, the latest first. The
+/// archive's very end may be past the fork, and even a whole chain. Data that was replaced or
+/// restored continues nothing, because the times before that must remain as they were.
+pub(super) fn possible_forks(
+    all: &[ArchiveSnapshot],
+    writer: &str,
+    volume: &str,
+    restored_at: Option<Timestamp>,
+) -> Vec<(Fork, WalMark)> {
+    let own = || all.iter().filter(|saved| saved.tags.writer == writer);
+    let mut chains = Vec::from_iter(chain_ranks(own()));
+    chains.sort_by_key(|(_, rank)| Reverse(*rank));
+
+    let latest = chains.into_iter().take(FORK_CHAINS_MAX).flat_map(|(chain, _)| {
+        let of_chain = own().filter(|saved| saved.tags.chain == chain);
+        let mut ranges = Vec::from_iter(of_chain.filter_map(|saved| Some((saved, saved.wal()?))));
+        ranges.sort_by_key(|(_, range)| Reverse((range.to, range.until)));
+        ranges.dedup_by_key(|(_, range)| range.to);
+        ranges.truncate(FORKS_PER_CHAIN_MAX);
+        ranges
+    });
+    let forks = latest.map_while(|(saved, WalRange { to: lsn, until, .. })| {
+        let is_same_data = saved.tags.volume.uid == volume
+            && restored_at.is_none_or(|at| at < saved.snapshot.time);
+        let mark = WalMark { timeline: saved.timeline()?, lsn, digest: digest_of(saved)? };
+        is_same_data.then(|| (Fork { parent: saved.tags.chain.clone(), lsn, until }, mark))
+    });
+    forks.collect()
 }
 
 /// The ID of this cluster's newest chain.
@@ -55,13 +95,14 @@ impl Head {
         let ranges = chain.filter_map(|saved| Some((saved, saved.wal()?)));
         let (saved, range) = ranges.max_by_key(|(_, range)| (range.to, range.until))?;
 
-        let digest = saved.snapshot.tags.iter().find_map(|tag| tag.strip_prefix(DIGEST_TAG));
         (saved.tags.volume.uid == volume).then(|| Self {
             snapshot: saved.snapshot.id.clone(),
             time: saved.snapshot.time,
             chain: saved.tags.chain.clone(),
             range,
-            digest: digest.map(str::to_owned),
+            digest: digest_of(saved),
+            timeline: saved.timeline(),
+            fork: saved.fork(),
         })
     }
 

@@ -1,5 +1,6 @@
 //! Notices when a database's server starts. It may have new data, as after a switch or a recovery,
-//! and then no commit can be recovered until a round has started a base backup.
+//! and then no commit can be recovered until a round has started a base backup. A change of a
+//! pair's servers counts as a start.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use pontoon_manager::view::View;
 use tokio::sync::broadcast::Receiver;
 use tokio::time::{Instant, sleep_until};
 
-use super::databases::{archived_database, started_service};
+use super::databases::{archived_database, changed_pair, started_service};
 
 /// Without a health check, a pod is ready a moment before its server accepts connections.
 const START_DELAY: Duration = Duration::from_secs(2);
@@ -44,10 +45,11 @@ impl<'v> ServerStarts<'v> {
                 }
                 change = changes.recv() => change.ok(),
             };
-            let Some(name) = change.and_then(|change| started_database(self.view, &change)) else {
-                continue;
-            };
-            if self.started.is_empty() {
+            let Some(change) = change else { continue };
+            let Some(name) = started_database(self.view, &change) else { continue };
+            if changed_pair(&change).is_some() {
+                self.due = Instant::now();
+            } else if self.started.is_empty() {
                 self.due = Instant::now() + START_DELAY;
             }
             self.started.insert(name);
@@ -56,6 +58,6 @@ impl<'v> ServerStarts<'v> {
 }
 
 fn started_database(view: &View, change: &CacheChange) -> Option<DatabaseName> {
-    let (namespace, service) = started_service(change)?;
+    let (namespace, service) = started_service(change).or_else(|| changed_pair(change))?;
     archived_database(view.read().get::<Deployment>(Some(namespace), service)?)
 }

@@ -9,6 +9,7 @@ use pontoon_admin_types::databases::{RecoveryStatus, RecoveryWindow};
 use pontoon_backup_types::ArchiveRecord;
 use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_data_wire::backup::archive::Inspection;
 use pontoon_data_wire::wal_archive::DatabaseName;
 use pontoon_diagnosis::Clock;
 use pontoon_diagnosis::backup::{archives, is_restoring, settings};
@@ -156,8 +157,9 @@ impl BackupCoordinator {
         let position = archived.record.position.filter(|_| archived.record.behind_since.is_none());
         let mut idle_until = None;
         if let Some((server, position)) = archived.placement.server().zip(position) {
+            let request = Inspection::of(server.location.clone());
             let probe =
-                tokio::time::timeout(PROBE_TIMEOUT, self.inspect_server(server, false, None));
+                tokio::time::timeout(PROBE_TIMEOUT, self.inspect_server(&server.node, &request));
             if let Ok(Ok(Some(state))) = probe.await {
                 idle_until = (state.flushed.0 == position).then_some(state.until);
             }

@@ -3,13 +3,15 @@
 //! A database can be restored to any time in as many days as daily backups are kept. A chain is only
 //! ever cut just before a base backup, so all that remains of it can be replayed. Times only say
 //! when something may go. Positions and generations say what is the newest, and that always stays.
+//!
+//! The chains that continue each other across a pair's promotions count as one.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use pontoon_data_wire::backup_layout::{BackupKind, TaggedSnapshot};
-use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName, base_end, chain_ranks};
+use pontoon_data_wire::wal_archive::{ArchiveSnapshot, DatabaseName, Lineage, chain_ranks};
 
 use super::{DAY, Owner, SILENCE_MIN, own_snapshots};
 
@@ -71,19 +73,21 @@ impl<'a> ArchiveRetention<'a> {
 
     /// The IDs of the snapshots that are no longer needed.
     pub(in crate::offsite) fn expired(&self, own: &[&ArchiveSnapshot]) -> Vec<String> {
+        let lineage = Lineage::of(own.iter().copied());
         let mut chains: BTreeMap<&str, Vec<&ArchiveSnapshot>> = BTreeMap::new();
         let mut sorted = own.to_vec();
         sorted.sort_by_key(|saved| saved.snapshot.time);
         for saved in sorted {
-            chains.entry(&saved.tags.chain).or_default().push(saved);
+            chains.entry(lineage.root(&saved.tags.chain)).or_default().push(saved);
         }
 
         let mut ranked = Vec::from_iter(chain_ranks(own.iter().copied()));
         ranked.sort_by_key(|(_, rank)| *rank);
         let mut last_bases: BTreeMap<&DatabaseName, &str> = BTreeMap::new();
         for (id, _) in ranked {
+            let id = lineage.root(id);
             let chain = &chains[id];
-            if chain.iter().any(|saved| base_end(chain.iter().copied(), saved).is_some()) {
+            if chain.iter().any(|saved| is_usable(saved, chain, &lineage)) {
                 last_bases.insert(&chain[0].tags.database, id);
             }
         }
@@ -91,7 +95,7 @@ impl<'a> ArchiveRetention<'a> {
         let mut expired = Vec::new();
         for (id, chain) in &chains {
             let is_newest = last_bases.get(&chain[0].tags.database) == Some(id);
-            let kept = self.kept(chain, is_newest);
+            let kept = self.kept(chain, &lineage, is_newest);
             let ids = chain.iter().map(|saved| saved.snapshot.id.as_str());
             expired.extend(ids.filter(|id| !kept.contains(id)).map(str::to_owned));
         }
@@ -99,7 +103,12 @@ impl<'a> ArchiveRetention<'a> {
     }
 
     /// What stays of a chain, which begins with its oldest snapshot.
-    fn kept<'s>(&self, chain: &[&'s ArchiveSnapshot], is_newest: bool) -> BTreeSet<&'s str> {
+    fn kept<'s>(
+        &self,
+        chain: &[&'s ArchiveSnapshot],
+        lineage: &Lineage,
+        is_newest: bool,
+    ) -> BTreeSet<&'s str> {
         let Some(last) = chain.last() else { return BTreeSet::new() };
         let days = |count: u32| SignedDuration::from_secs(i64::from(count) * DAY);
         let period = days(self.owner.keep.daily.max(1));
@@ -119,7 +128,7 @@ impl<'a> ArchiveRetention<'a> {
         let old = &bases[..bases.iter().position(is_young).unwrap_or(bases.len())];
         let starts_period = |base: &&ArchiveSnapshot| {
             self.age(base) >= period
-                && base_end(chain.iter().copied(), base).is_some()
+                && is_usable(base, chain, lineage)
                 && !(self.is_damaged)(&base.snapshot.id)
         };
         let first = old.iter().rposition(starts_period).unwrap_or(0);
@@ -144,10 +153,17 @@ impl<'a> ArchiveRetention<'a> {
     }
 }
 
+/// Whether this is a base backup from which a replay leads to the newest of the related chains.
+fn is_usable(base: &ArchiveSnapshot, related: &[&ArchiveSnapshot], lineage: &Lineage) -> bool {
+    let chain = base.tags.chain.as_str();
+    lineage.usable_end(related.iter().copied(), base).is_some()
+        && lineage.heir(chain) == lineage.heir(lineage.root(chain))
+}
+
 #[cfg(test)]
 mod tests {
     use pontoon_backup_types::Retention;
-    use pontoon_data_wire::wal_archive::{ArchiveTags, WalArchive};
+    use pontoon_data_wire::wal_archive::{ArchiveTags, Fork, Lsn, WalArchive};
 
     use super::super::tests::{at, by, owner, state};
     use super::*;
@@ -192,6 +208,18 @@ mod tests {
         let left = remaining(&all, 490, "");
         assert_eq!((windows(&left), left.len()), (vec![[360, 480]], 11));
         assert_eq!(windows(&remaining(&all, 490, "x-base360")), [[336, 480]]);
+    }
+
+    #[test]
+    fn a_chain_keeps_its_parent_until_its_own_base_backup_covers_the_period() {
+        let mut child = [vec![saved("x", 240, Some(48))], days("x", 10..20)].concat();
+        let fork = Fork { parent: "y".to_owned(), lsn: Lsn(48), until: at(48) };
+        child.iter_mut().for_each(|saved| saved.snapshot.tags.push(fork.tag()));
+        let all = [days("y", 0..2), child].concat();
+
+        assert_eq!(windows(&remaining(&all[..5], 250, "")), [[24, 240]]);
+        let left = remaining(&all, 490, "");
+        assert_eq!((windows(&left), left.len()), (vec![[360, 480]], 11));
     }
 
     #[test]

@@ -18,6 +18,7 @@ use pontoon_model::volume_undo::asks_for_erasure;
 use pontoon_model::volumes::{hold, volume_name};
 
 use super::rules::Obstacle;
+use crate::backup_sets::is_saved_as_another;
 use crate::coordinator::{ClaimedVolume, location};
 use crate::sets;
 
@@ -111,8 +112,8 @@ fn daily_volume(
         claim.metadata.annotations.iter().any(|it| it.contains_key(ANNOTATION_COPIES));
     let node = location(volume).map(|(node, _)| node);
     let has_backups = backups.is_some_and(|backups| backups.is_second_copy(node));
-    let is_backed_up =
-        has_backups && JobRecord::of_volume(volume, ANNOTATION_BACKUP_STATUS).succeeded.is_some();
+    let is_saved = JobRecord::of_volume(volume, ANNOTATION_BACKUP_STATUS).succeeded.is_some();
+    let is_backed_up = has_backups && (is_saved || is_saved_as_another(cache, claim, volume));
     let record = JobRecord::of_volume(volume, ANNOTATION_DAILY_SNAPSHOT_STATUS);
     let is_unused = VolumeUse::of(volume).bytes == Some(0) && record.succeeded.is_none();
 

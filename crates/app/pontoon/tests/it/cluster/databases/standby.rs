@@ -5,11 +5,13 @@
 mod endurance;
 mod faults;
 mod pair;
+mod recovery;
 mod writers;
 
 use pontoon_admin_types::databases::StandbyState;
 
 use self::pair::{ATTEMPTS, NODES, Pair};
+use self::recovery::restores_across_a_failover_are_exact;
 use self::writers::{TABLES, now};
 use crate::harness::scenario;
 use crate::world::{World, wait_until};
@@ -22,6 +24,7 @@ scenario!(three_managers: pair::cluster => [
     a_standby_is_added_under_writes,
     a_switchover_loses_no_commit,
     the_standby_takes_over_at_a_power_cut,
+    restores_across_a_failover_are_exact,
     the_primary_goes_on_alone_with_an_alert,
     a_daemon_restart_causes_no_failover,
     a_drain_switches_over,

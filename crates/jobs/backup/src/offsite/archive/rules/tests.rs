@@ -50,6 +50,7 @@ fn state(slot: u64, flushed: u64, archived_digest: &str) -> ServerState {
         digest: None,
         archived_digest: Some(archived_digest.to_owned()),
         has_other_files: false,
+        continuation: None,
     }
 }
 
@@ -78,6 +79,29 @@ fn only_the_same_history_continues_a_chain() {
     }
     assert_eq!(next_step(Some(&head), &state(99, 100, "d"), true, at(30)), Step::Extend(&head));
     assert_eq!(next_step(None, &state(99, 100, "d"), false, at(30)), Step::NewChain);
+}
+
+#[test]
+fn only_the_unreplaced_data_of_a_pair_can_be_continued() {
+    let of_pair = |chain: &str, second: i64, to: u64| {
+        let mut saved = wal(chain, second, 1, to);
+        saved.snapshot.tags.push("timeline=2".to_owned());
+        saved
+    };
+    let mut all = vec![wal("a", 1, 1, 10), of_pair("a", 2, 20), of_pair("a", 3, 30)];
+    all.extend([of_pair("b", 4, 40), of_pair("b", 5, 40)]);
+    let forks = |all: &[ArchiveSnapshot], volume: &str, restored: Option<i64>| {
+        let found = possible_forks(all, "w", volume, restored.map(at)).into_iter();
+        let shown =
+            |fork: Fork| format!("{}{}@{}", fork.parent, fork.lsn.0, fork.until.as_second());
+        Vec::from_iter(found.map(|(fork, _)| shown(fork))).join(" ")
+    };
+
+    assert_eq!(forks(&all, "u", None), "b40@5 a30@3 a20@2");
+    assert_eq!(forks(&all, "u", Some(4)), "b40@5");
+    assert_eq!(forks(&all, "other", None), "");
+    all.push(wal("b", 6, 1, 50));
+    assert_eq!(forks(&all, "u", None), "", "the standby was removed");
 }
 
 #[test]

@@ -63,7 +63,7 @@ const SECOND: [Fault; 5] = [
 scenario!(random_faults: set_up => [no_acknowledged_commit_is_lost], if number_in(FAULTS).is_some());
 scenario!(busy_cpus: set_up => [there_is_no_failover], if number_in(BUSY_MINUTES).is_some());
 
-fn number_in(variable: &str) -> Option<u64> {
+pub(super) fn number_in(variable: &str) -> Option<u64> {
     let value = std::env::var(variable).ok()?;
     Some(value.parse().unwrap_or_else(|_| panic!("{variable}={value} is not a number")))
 }
