@@ -40,6 +40,7 @@ impl Dialect for Prometheus {
             let _backups = register(Endpoint::Objects, "backups", move |out| {
                 pontoon_backup::offsite::write_metrics(&objects, out);
                 pontoon_volumes::write_metrics(&objects, out);
+                pontoon_index::write_pair_metrics(&objects.read(), out);
             });
             let _problems = register(Endpoint::Objects, "problems", move |out| {
                 pontoon_index::write_metrics(&index, out);

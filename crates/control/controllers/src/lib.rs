@@ -57,6 +57,7 @@ mod network_slices;
 mod node_ipam;
 mod node_lifecycle;
 mod outages;
+pub mod pairs;
 pub mod placement;
 mod plan;
 mod pod_garbage;
@@ -93,6 +94,7 @@ pub use plan::{
 pub use replica_set::failure::report_replica_failure;
 
 const NODE_LIFECYCLE: &str = "node-lifecycle-controller";
+const POSTGRES_PAIR: &str = "postgrespair-controller";
 const REPLICA_SET: &str = "replicaset-controller";
 
 /// A controller.
@@ -121,7 +123,7 @@ impl Controller {
     /// endpoints, should not: while a key waits, its changes add up to one write.
     #[must_use]
     pub fn drives_failover(&self) -> bool {
-        [NODE_LIFECYCLE, REPLICA_SET].contains(&self.name)
+        [NODE_LIFECYCLE, POSTGRES_PAIR, REPLICA_SET].contains(&self.name)
     }
 }
 
@@ -452,6 +454,12 @@ pub const ALL: &[Controller] = &[
         ],
         keys: replication::keys,
         reconcile: replication::reconcile,
+    },
+    Controller {
+        name: POSTGRES_PAIR,
+        watches: &[resource::POSTGRES_PAIRS, resource::NODES, resource::PODS],
+        keys: pairs::keys,
+        reconcile: pairs::reconcile,
     },
     Controller {
         name: "attachdetach-controller",

@@ -20,6 +20,7 @@ mod finding;
 pub mod fit;
 pub mod host;
 pub mod node;
+pub mod pairs;
 pub mod paths;
 pub mod pod;
 pub mod pod_reason;

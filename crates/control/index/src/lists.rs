@@ -21,10 +21,11 @@ use pontoon_controllers::ingress;
 use pontoon_diagnosis::workload;
 use pontoon_model::names::{ANNOTATION_AWAITS_SUCCESSOR, CONDITION_INGRESS_UNAVAILABLE};
 use pontoon_model::node_state::NodeExt;
+use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::resource::{
     CONFIG_MAPS, CONTROLLER_REVISIONS, ENDPOINT_SLICES, ENDPOINTS, INGRESSES, NETWORKS, NODES,
-    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, SERVICES, STACK_DEPLOYMENTS,
-    STACKS,
+    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, POSTGRES_PAIRS, SECRETS, SERVICES,
+    STACK_DEPLOYMENTS, STACKS,
 };
 use pontoon_model::stack::LABEL_STACK;
 use pontoon_stack_types::{Stack, deployment_name};
@@ -99,6 +100,9 @@ pub(crate) fn mark_dependents(
         outdated.mark(List::Pods, volumes::pods_with_named(cache, change));
     } else if key.is(NODES) {
         mark_users_of_node(change, cache, relations, outdated);
+    } else if key.is(POSTGRES_PAIRS) {
+        let pairs = change.states().filter_map(|state| state.get::<PostgresPair>());
+        outdated.mark(List::Stacks, pairs.map(|pair| stack_of(pair)));
     } else if key.is(STACKS) {
         mark_parts_of_stack(change, cache, outdated);
     } else if key.is(STACK_DEPLOYMENTS) && change.old.is_none() {
@@ -108,6 +112,10 @@ pub(crate) fn mark_dependents(
     } else if ingress::changes_classes(change) {
         outdated.mark(List::Hosts, cache.entries(INGRESSES, None).map(|(key, _)| key.clone()));
     }
+}
+
+fn stack_of(pair: &PostgresPair) -> Key {
+    Key::new(STACKS, pair.metadata.namespace.as_deref(), &pair.spec.stack)
 }
 
 /// Marks the sites of a stack that has stopped or started, and its apps after a deployment.
@@ -154,7 +162,8 @@ fn mark_held_sites(change: &CacheChange, cache: &Cache, outdated: &mut Outdated)
     }
 }
 
-/// Marks the volumes on a changed node, and the sites that its proxy serves.
+/// Marks the volumes on a changed node, the sites that its proxy serves, and the stacks whose
+/// failover may depend on it.
 fn mark_users_of_node(
     change: &CacheChange,
     cache: &Cache,
@@ -166,6 +175,11 @@ fn mark_users_of_node(
         states.map(|node| node.map(|node| (node.is_recorded_down(), node.is_recorded_lost())));
     if was_down != is_down {
         outdated.mark(List::Volumes, volumes::claims_on(cache, &change.key.name));
+    }
+
+    let [old, new] = states.map(|node| node.map(|node| &node.metadata.labels));
+    if was_down != is_down || old != new {
+        outdated.mark(List::Stacks, cache.list::<PostgresPair>(None).map(|pair| stack_of(pair)));
     }
 
     let [old, new] =

@@ -6,6 +6,7 @@ mod csi;
 mod floor;
 mod limiter;
 mod node_object;
+mod pairs;
 mod verdict;
 mod volumes;
 
@@ -31,6 +32,7 @@ use pontoon_model::names::{
 };
 use pontoon_model::object::Object;
 use pontoon_model::paths::{OFFER_BYTES_MAX, REPORT_BYTES_MAX};
+use pontoon_model::postgres_pair::ServerReport;
 use pontoon_model::replicated::CopyReport;
 use pontoon_model::status::Status;
 use pontoon_model::volumes::VolumeState;
@@ -90,6 +92,13 @@ pub enum WireReport {
         name: String,
         uid: String,
         report: Box<CopyReport>,
+    },
+    /// The state of the server in the node's seat of a PostgresPair.
+    Standby {
+        namespace: String,
+        name: String,
+        uid: String,
+        report: Box<ServerReport>,
     },
     Event {
         regarding: Box<ObjectReference>,
@@ -216,10 +225,11 @@ impl ReportHandler {
             WireReport::Volume { name, .. } => {
                 Some(Key::new(resource::PERSISTENT_VOLUMES, None, name))
             }
-            // A copy's report counts only in its epoch.
-            WireReport::PodGone { .. } | WireReport::Replica { .. } | WireReport::Event { .. } => {
-                None
-            }
+            // The report of a copy or a server counts only in its epoch.
+            WireReport::PodGone { .. }
+            | WireReport::Replica { .. }
+            | WireReport::Standby { .. }
+            | WireReport::Event { .. } => None,
         };
         let cache = self.view.read();
         let has_changed = |key: &Key| {
@@ -307,6 +317,10 @@ impl ReportHandler {
             }
             WireReport::Replica { name, uid, report } => {
                 self.apply_copy_report(node, &name, &uid, &report).await
+            }
+            WireReport::Standby { namespace, name, uid, report } => {
+                let pair = Key::new(resource::POSTGRES_PAIRS, Some(&namespace), &name);
+                Box::pin(self.apply_server_report(node, &pair, &uid, *report)).await
             }
             WireReport::Event { regarding, warning, reason, message, at } => {
                 let Some(regarding) = self.permitted_subject(node, *regarding).await? else {

@@ -88,7 +88,7 @@ pub struct PairStatus {
     /// record may be outdated: nodes don't adopt it, and answer with [`Recalled`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<String>,
-    /// A restore of the volumes sets it and removes the record, so that the pair forms again.
+    /// Set in place of a record that no node knows any more, so that the pair forms again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refounding: Option<Refounding>,
     /// When the other seat last became the primary. The controller writes it.
@@ -97,6 +97,12 @@ pub struct PairStatus {
     /// Since when a standby that had been promotable isn't. The controller writes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alone_since: Option<Timestamp>,
+    /// When the controller last began a switchover by itself, unless that has succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub switch_attempted: Option<Timestamp>,
+    /// Whether a restore on new servers has [ended](PostgresPair::end_for_restore) the pair.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_restored: bool,
 }
 
 /// A change of the primary that someone has asked for.
@@ -106,8 +112,8 @@ pub enum Request {
     /// Dropped unless that node's standby is promotable. It has ended, either way, once
     /// [`PostgresPair::is_switching`] is false.
     Switchover { node: String },
-    /// Makes that node's copy the primary, whatever it lacks. Dropped unless the node has a
-    /// [candidate](PostgresPair::candidate).
+    /// Makes that node's copy the primary, whatever it lacks. Dropped unless it
+    /// [can be forced](PostgresPair::can_be_forced).
     Force { node: String },
 }
 
@@ -274,6 +280,17 @@ impl PostgresPair {
         }
     }
 
+    /// Whether [`Request::Force`] can choose this node. During a recovery, that is also a node whose
+    /// server still accepts writes.
+    pub fn can_be_forced(&self, node: &str) -> bool {
+        let is_writable = self.status.reports.get(node).is_some_and(|it| it.accepts_clients);
+        let has_data = self.recalled(node).is_some_and(|recalled| match &recalled.note {
+            Some(note) => note.record.primary.node == node,
+            None => is_writable,
+        });
+        !self.is_released() && (has_data || self.candidate(node).is_some())
+    }
+
     /// Whether the primary has removed WAL that a copy which ends at this position needs.
     pub fn lacks_wal(&self, position: u64) -> bool {
         let start = self.primary_report().and_then(|report| report.wal_start);
@@ -298,17 +315,21 @@ impl PostgresPair {
         self.status.recovery = (!self.is_released()).then_some(id);
     }
 
-    /// Notes that the primary's volume was restored. The pair forms again from that data.
-    pub fn refound(&mut self) {
-        if self.is_released() {
-            return;
-        }
-        let node = self.primary_seat().node.clone();
+    /// Forgets the record, so that the pair forms again from the data on this node.
+    pub fn refound(&mut self, node: &str) {
         self.status = PairStatus {
-            refounding: Some(Refounding { node, epoch: self.next_first_epoch() }),
+            refounding: Some(Refounding { node: node.to_owned(), epoch: self.next_first_epoch() }),
             dissolution: self.status.dissolution.take(),
             ..PairStatus::default()
         };
+    }
+
+    /// Ends the pair in a cluster that has lost all of its nodes. The volume of this node's seat
+    /// gets the data, and the database goes on without a standby.
+    pub fn end_for_restore(&mut self, node: &str) {
+        self.refound(node);
+        self.status.dissolution = Some(Dissolution { keep: node.to_owned(), stage: Stage::Done });
+        self.status.is_restored = true;
     }
 }
 

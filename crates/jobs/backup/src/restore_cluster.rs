@@ -12,6 +12,7 @@ pub(crate) mod dry_run;
 mod finish;
 mod images;
 mod lost;
+mod pairs;
 mod placement;
 mod pods;
 mod request;

@@ -1,6 +1,8 @@
 //! Evicts the pods of a cordoned node, as an operation that the leader runs. It reads what is left
 //! in every round, so a new leader only does the rest.
 
+mod primaries;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,6 +83,8 @@ impl DrainNode {
     ) -> Result<DrainedNode, RpcError> {
         let Self { node, user, groups } = self;
         let user = Identity { user: user.clone(), groups: groups.clone(), ..Identity::default() };
+        // Users can't write a pair.
+        let own_objects = objects;
         let objects = &objects_of(objects, user);
         let mut least = usize::MAX;
         let mut deadline = Instant::now() + EVICTION_TIMEOUT;
@@ -97,9 +101,13 @@ impl DrainNode {
                 deadline = Instant::now() + EVICTION_TIMEOUT;
             }
 
+            let mut primaries = Box::pin(primaries::move_away(own_objects, node)).await?;
             let mut refusal = None;
             for pod in remaining.iter().filter(|pod| !pod.is_terminating()) {
-                let own = evict(objects, pod).await?;
+                let own = match primaries.remove(text(&pod.metadata.uid)) {
+                    Some(why) => Some(why),
+                    None => evict(objects, pod).await?,
+                };
                 refusal = refusal.or(own);
             }
             let step = describe_step(remaining.len(), refusal.as_deref());

@@ -109,6 +109,8 @@ fn of_apps() -> impl Iterator<Item = AppCause> {
         AppCause::DatabaseRestarted(text()),
         AppCause::DatabaseReadOnly(text()),
         AppCause::StaleIndexes(text()),
+        AppCause::NoPrimary(text()),
+        AppCause::NoFailover(text()),
     ])
 }
 

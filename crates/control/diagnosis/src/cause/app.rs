@@ -64,6 +64,10 @@ pub enum AppCause {
     DatabaseReadOnly(String),
     /// A PostgreSQL server sorts text differently from its indexes. The text says how to fix that.
     StaleIndexes(String),
+    /// A database has lost its primary, and its standby can't take over. The text has the choices.
+    NoPrimary(String),
+    /// A database with a standby wouldn't survive the loss of its primary. The text says why.
+    NoFailover(String),
 }
 
 impl AppCause {
@@ -118,7 +122,9 @@ impl AppCause {
             Self::PasswordRejected(text)
             | Self::DatabaseRestarted(text)
             | Self::DatabaseReadOnly(text)
-            | Self::StaleIndexes(text) => text.clone(),
+            | Self::StaleIndexes(text)
+            | Self::NoPrimary(text)
+            | Self::NoFailover(text) => text.clone(),
             Self::AutoscalerFailed(why) => {
                 format!("The autoscaler cannot scale: {}", clause(why))
             }

@@ -76,7 +76,8 @@ impl Cause {
             )
             | Self::Node(NodeCause::Expiry(_)) => Topic::Certificate,
             Self::Backup(BackupCause::CopiesStopped(_))
-            | Self::Claim(ClaimCause::Unreplicated(_)) => Topic::Copies,
+            | Self::Claim(ClaimCause::Unreplicated(_))
+            | Self::App(AppCause::NoFailover(_)) => Topic::Copies,
             Self::Backup(_) => Topic::Backup,
             Self::App(
                 AppCause::NotDeployed { .. }
@@ -191,6 +192,8 @@ fn of_app(cause: &AppCause) -> &'static str {
         AppCause::DatabaseRestarted(_) => "Database restarted",
         AppCause::DatabaseReadOnly(_) => "Database read-only",
         AppCause::StaleIndexes(_) => "Stale indexes",
+        AppCause::NoPrimary(_) => "No primary",
+        AppCause::NoFailover(_) => "No failover",
     }
 }
 

@@ -28,6 +28,7 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
     let deployment = |number| Deployment::of(context.cache, key, number);
     let is_former = matches!(phase, Some(DeploymentPhase::Preparing | DeploymentPhase::RolledBack));
     let mut findings = pontoon_diagnosis::stack::findings(stack);
+    findings.extend(pontoon_diagnosis::pairs::findings(context.cache, stack, &context.clock));
     // Any further finding comes first, and is about a version that has no deployment yet.
     let of_versions =
         findings.iter().filter(|finding| finding.cause.topic() == Topic::Deployment).count();

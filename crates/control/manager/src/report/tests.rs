@@ -2,6 +2,7 @@
 
 use pontoon_cache::ClusterSettings;
 use pontoon_cluster::testing;
+use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_store::StoreConfig;
 use serde_json::{Value, json};
 
@@ -45,6 +46,40 @@ async fn reports_about_pods_of_other_nodes_are_dropped() {
         let found = objects.get(resource::PODS, in_default, "p").await;
         assert_eq!(found.is_ok(), remains, "{node}");
     }
+}
+
+#[tokio::test]
+async fn a_node_replaces_only_the_report_of_its_own_seat() {
+    let dir = tempfile::tempdir().unwrap();
+    let objects = Objects::new(testing::store(StoreConfig::new(dir.path(), 1)).await);
+    objects.bootstrap().await.unwrap();
+    let mut pair = PostgresPair::default();
+    pair.metadata.namespace = Some("default".to_owned());
+    pair.metadata.name = Some("db".to_owned());
+    pair.spec.home.node = "a".to_owned();
+    pair.spec.peer.node = "b".to_owned();
+    let uid = objects.create_as(&pair).await.unwrap().metadata.uid.unwrap();
+    let recorder = Arc::new(Recorder::new(objects.clone()));
+    let view = View::new(ClusterSettings::default());
+    let handler = ReportHandler::new(objects.clone(), view, recorder, &[]);
+
+    let first = ServerReport { prepared_run: Some(u64::MAX), ..ServerReport::default() };
+    let second = ServerReport { lag_bytes: Some(1), ..ServerReport::default() };
+    let uid = uid.as_str();
+    for (node, uid, report) in
+        [("a", uid, &first), ("a", uid, &second), ("b", "other", &first), ("c", uid, &first)]
+    {
+        let report = WireReport::Standby {
+            namespace: "default".to_owned(),
+            name: "db".to_owned(),
+            uid: uid.to_owned(),
+            report: Box::new(report.clone()),
+        };
+        handler.apply(Reporter { name: node, role: NodeRole::Worker }, vec![report]).await.unwrap();
+    }
+
+    let pair = objects.get_as::<PostgresPair>(Some("default"), "db").await.unwrap();
+    assert_eq!(pair.status.reports, BTreeMap::from([("a".to_owned(), second)]));
 }
 
 /// What is left of this `involvedObject` of an event that the node `here` reports.

@@ -18,22 +18,24 @@ use pontoon_model::names::{
     NAMESPACE_SYSTEM, RESTORE_STATUS_NAME,
 };
 use pontoon_model::object::Object;
+use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::rehearsal::Rehearsal;
 use pontoon_model::resource::{
     CONFIG_MAPS, CSI_NODES, LEASES, NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS,
-    PERSISTENT_VOLUMES, PODS, Resource, SECRETS, STACKS, VOLUME_ATTACHMENTS,
+    PERSISTENT_VOLUMES, PODS, POSTGRES_PAIRS, Resource, SECRETS, STACKS, VOLUME_ATTACHMENTS,
 };
 use pontoon_model::settings::ENCRYPTION;
 use pontoon_store::{DeleteRange, DetachedState, KeyValue, Op, Put, Range, Txn};
 use pontoon_volumes::backup_access::{
     DAMAGE_NAME, TIMES_KEY, from_entries, parse_damage, to_entries,
 };
-use pontoon_volumes::restore::awaited::keep_on_node;
+use pontoon_volumes::restore::awaited::{Awaited, keep_on_node};
 use pontoon_volumes::restore::choice::Moment;
 use serde_json::{Value, json};
 
 use super::archives::{notes_on_later_archives, with_recovery};
 use super::lost::lost_paths;
+use super::pairs;
 use super::pods::{begin_deletion, is_inherited, unbind};
 use super::request::RestoreRequest;
 use super::status::{self, FormerNode, RestorePlan, add_line};
@@ -72,6 +74,7 @@ pub(super) fn rewrite(
         ..RestorePlan::default()
     };
     state.mark_volumes(source, &mut plan)?;
+    state.end_pairs(&mut plan)?;
 
     state.remove_nodes(request.rehearsal, dialect_keys, now)?;
     state.change_all(PODS, |pod| unbind(pod, now))?;
@@ -215,6 +218,27 @@ impl Editor<'_> {
         let later = notes_on_later_volumes(source.state, source.companions, &known);
         for note in notes_on_later_archives(source, &known).into_iter().chain(later) {
             add_line(lines, note);
+        }
+        Ok(())
+    }
+
+    /// Each database gets its newest data back, and no standby: the seats were on the lost nodes.
+    fn end_pairs(&mut self, plan: &mut RestorePlan) -> Result<(), RpcError> {
+        for (object, _) in self.objects(POSTGRES_PAIRS)? {
+            let mut pair: PostgresPair = object.typed().map_err(|it| RpcError::internal(&it))?;
+            let volumes = self.objects(PERSISTENT_VOLUMES)?.into_iter();
+            let volumes: Vec<PersistentVolume> =
+                volumes.filter_map(|(object, _)| object.typed().ok()).collect();
+
+            let kept = pairs::seat_with_newest_data(&pair, &volumes).node.clone();
+            if let Some(dropped) = pairs::volume_of(pair.other_seat(&kept), &volumes) {
+                let mut value = json!(dropped);
+                Awaited::Scratch.mark(&mut value);
+                self.put(PERSISTENT_VOLUMES, value)?;
+            }
+            add_line(&mut plan.notes, pairs::note(&pair));
+            pair.end_for_restore(&kept);
+            self.put(POSTGRES_PAIRS, json!(pair))?;
         }
         Ok(())
     }

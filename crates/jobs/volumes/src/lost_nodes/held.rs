@@ -14,6 +14,7 @@ use pontoon_data_wire::host_directory::configures_host;
 use pontoon_model::docker_volumes::{VolumeUse, is_record, is_worth_restoring, recorded_name};
 use pontoon_model::mounted_paths::MountedPath;
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::replicated::is_replicated;
 use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;
@@ -63,6 +64,12 @@ fn describe(cache: &Cache, volume: &Arc<PersistentVolume>, node: &str) -> Option
         return None;
     }
 
+    let pair = pair_with(cache, volume, node);
+    // The primary has everything that a lost standby had.
+    if pair.is_some_and(|pair| pair.primary_seat().node != node) {
+        return None;
+    }
+
     let bind = BindRecord::of(volume);
     // A service that isn't pinned has a directory on each node, and doesn't wait for this one.
     let has_twin = |own: &BindRecord| {
@@ -107,7 +114,7 @@ fn describe(cache: &Cache, volume: &Arc<PersistentVolume>, node: &str) -> Option
             "Pontoon doesn't provision this volume; restore its backup into a new volume with \
              `pontoon volume restore {name} -n {namespace} --as NAME`"
         )),
-        None => None,
+        None => pair.map(standby_obstacle),
     };
     Some(HeldData {
         name,
@@ -118,6 +125,28 @@ fn describe(cache: &Cache, volume: &Arc<PersistentVolume>, node: &str) -> Option
         obstacle,
         lost,
     })
+}
+
+/// The database with a standby that has this volume in its seat on the node.
+fn pair_with<'c>(
+    cache: &'c Cache,
+    volume: &PersistentVolume,
+    node: &str,
+) -> Option<&'c PostgresPair> {
+    let name = recorded_name(volume)?;
+    let mut pairs = cache.list::<PostgresPair>(None).map(|pair| &**pair);
+    pairs.find(|pair| pair.seat_of_node(node).is_some_and(|seat| seat.volume == name))
+}
+
+/// The standby is probably newer than any backup.
+fn standby_obstacle(pair: &PostgresPair) -> String {
+    let namespace = pair.metadata.namespace.as_deref().unwrap_or_default();
+    format!(
+        "its database has a standby, which takes over by itself if it has every commit; \
+         otherwise, run `pontoon db failover {} --stack {} --force`",
+        pair.spec.database,
+        StackName::new(namespace, &pair.spec.stack).argument()
+    )
 }
 
 /// Whether other nodes have their own volume with this name, as for a global service. No replica

@@ -1,0 +1,81 @@
+//! The next version of a pair in a restored store, which may have forgotten records.
+
+use pontoon_cache::Cache;
+use pontoon_failover::authority::{self, Answer, Recovery};
+use pontoon_model::postgres_pair::{PostgresPair, Record, Request};
+
+use super::roles::responds;
+
+pub(super) fn advance(cache: &Cache, pair: &mut PostgresPair) {
+    if let Some(Request::Force { node }) = pair.status.request.take()
+        && pair.can_be_forced(&node)
+    {
+        force(pair, node);
+        return;
+    }
+
+    let Some(record) = newest_record(pair).cloned() else {
+        // The founder notes the first record before any server can act on it.
+        let standby = &pair.standby_seat().node;
+        let has_answered = |node: &str| pair.recalled(node).is_some();
+        let is_waited_for = responds(cache, standby) && !has_answered(standby);
+        if has_answered(&pair.primary_seat().node) && !is_waited_for {
+            pair.status.recovery = None;
+        }
+        return;
+    };
+    let outcome = authority::recover(&record, |node| answer(pair, node));
+    apply(pair, outcome);
+}
+
+/// Goes on with this node's copy, whatever the other node knows.
+fn force(pair: &mut PostgresPair, node: String) {
+    if let Some(candidate) = pair.candidate(&node) {
+        let newest = newest_record(pair).map_or(pair.founder().1, |record| record.epoch);
+        pair.status.record = Some(authority::force(newest, node, candidate));
+        pair.status.recovery = None;
+        return;
+    }
+
+    // The server still accepts writes, as the primary of its note or as an ordinary server.
+    let Answer::Noted(noted) = answer(pair, &node) else {
+        pair.refound(&node);
+        return;
+    };
+    let epoch = newest_record(pair).map_or(noted.epoch, |record| record.epoch);
+    let record = Record { epoch, ..noted.clone() };
+    let only_own = |member: &String| match *member == node {
+        true => Answer::Noted(&record),
+        false => Answer::NoNote,
+    };
+    let outcome = authority::recover(&record, only_own);
+    apply(pair, outcome);
+}
+
+/// The newest of the stored record and those in the nodes' notes.
+fn newest_record(pair: &PostgresPair) -> Option<&Record> {
+    let notes =
+        pair.seats().into_iter().filter_map(|seat| pair.recalled(&seat.node)?.note.as_ref());
+    // The store has the higher floor, and the last of several equal epochs is chosen.
+    let records = notes.map(|note| &note.record).chain(&pair.status.record);
+    records.filter(|record| record.epoch >= pair.founder().1).max_by_key(|record| record.epoch)
+}
+
+fn answer<'p>(pair: &'p PostgresPair, node: &str) -> Answer<'p, String> {
+    match pair.recalled(node).map(|recalled| &recalled.note) {
+        None => Answer::Pending,
+        Some(None) => Answer::NoNote,
+        Some(Some(note)) => Answer::Noted(&note.record),
+    }
+}
+
+fn apply(pair: &mut PostgresPair, outcome: Recovery<String>) {
+    match outcome {
+        Recovery::Waiting => {}
+        Recovery::Newer(record) => pair.status.record = Some(record),
+        Recovery::Done(record) => {
+            pair.status.record = Some(record);
+            pair.status.recovery = None;
+        }
+    }
+}
