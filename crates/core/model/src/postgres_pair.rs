@@ -291,12 +291,6 @@ impl PostgresPair {
         !self.is_released() && (has_data || self.candidate(node).is_some())
     }
 
-    /// Whether the primary has removed WAL that a copy which ends at this position needs.
-    pub fn lacks_wal(&self, position: u64) -> bool {
-        let start = self.primary_report().and_then(|report| report.wal_start);
-        start.is_some_and(|start| position < start)
-    }
-
     /// The bytes of WAL that the standby has yet to replay, while it is connected.
     pub fn lag_bytes(&self) -> Option<u64> {
         self.primary_report()?.lag_bytes

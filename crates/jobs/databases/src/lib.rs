@@ -6,6 +6,7 @@ mod operation;
 mod pair;
 mod plan;
 mod replace;
+mod restored;
 mod run;
 mod servers;
 mod standby;

@@ -51,6 +51,9 @@ const JOBS: &[(&str, Job)] = &[
     ("node-recoveries", |parts| parts.operations::<RecoverNode>(&parts.volumes)),
     ("manual-backups", |parts| parts.operations::<ManualBackup>(&parts.backups)),
     ("database-operations", |parts| parts.operations::<DatabaseOperation>(&parts.databases)),
+    ("restored-standbys", |parts| {
+        parts.once_synced(parts.databases.remove_restored_standbys().boxed())
+    }),
     ("tunnel-sightings", |parts| {
         parts.once_synced(tunnel::note_sightings(parts.member.clone()).boxed())
     }),

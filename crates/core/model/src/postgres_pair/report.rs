@@ -31,9 +31,6 @@ pub struct ServerReport {
     /// The primary's: the bytes of WAL that its connected standby has yet to replay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_bytes: Option<u64>,
-    /// The primary's: the oldest position whose WAL it still has.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub wal_start: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -72,6 +69,9 @@ pub enum ServerProblem {
     /// `database NAME` or `role NAME`.
     #[error("{scope} has {name} = {value}")]
     WeakSetting { name: String, value: String, scope: String },
+    /// A setting that has no effect while the database has a standby.
+    #[error("{message}")]
+    IgnoredSetting { message: String },
     #[error("unlogged tables are emptied by every restart, switchover and failover")]
     UnloggedTables,
     #[error("logical replication slots don't move to the standby")]

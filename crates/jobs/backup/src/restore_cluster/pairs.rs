@@ -10,15 +10,15 @@ use pontoon_model::stack::StackName;
 use pontoon_model::volumes::only_node;
 use pontoon_volumes::restore::awaited::Awaited;
 
-/// Only a primary is saved, but the roles may have changed since the state or the last backup was.
-/// The volumes must be marked with what they await.
+/// The backups of either server are those of the home seat's volume, unless that was gone. The
+/// volumes must be marked with what they await.
 pub(super) fn seat_with_newest_data<'p>(
     pair: &'p PostgresPair,
     volumes: &[PersistentVolume],
 ) -> &'p Seat {
     let time = |seat: &Seat| volume_of(seat, volumes).and_then(time_of_data);
-    let is_outdated = time(pair.standby_seat()) > time(pair.primary_seat());
-    if is_outdated && !pair.is_released() { pair.standby_seat() } else { pair.primary_seat() }
+    let [home, peer] = pair.seats();
+    if time(peer) > time(home) { peer } else { home }
 }
 
 pub(super) fn volume_of<'v>(
@@ -47,4 +47,55 @@ pub(super) fn note(pair: &PostgresPair) -> String {
          standby add {database} --stack {}`",
         StackName::new(namespace, &pair.spec.stack).argument()
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::names::{
+        ANNOTATION_DOCKER_VOLUME, ANNOTATION_PROVISIONED_BY, LABEL_HOSTNAME, PROVISIONER_DOCKER,
+    };
+    use serde_json::json;
+
+    use super::*;
+
+    fn volume(seat: &Seat, second: Option<i64>) -> PersistentVolume {
+        let awaited = second.map_or(Awaited::Decision, |second| Awaited::Backup {
+            snapshot: String::new(),
+            time: Timestamp::from_second(second).ok(),
+            bytes: 0,
+            dump: false,
+        });
+        let annotations = json!({
+            ANNOTATION_PROVISIONED_BY: PROVISIONER_DOCKER,
+            ANNOTATION_DOCKER_VOLUME: seat.volume,
+            ANNOTATION_AWAITS_RESTORE: json!(awaited).to_string(),
+        });
+        let host = json!({"key": LABEL_HOSTNAME, "operator": "In", "values": [seat.node]});
+        let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}});
+        let volume =
+            json!({"metadata": {"annotations": annotations}, "spec": {"nodeAffinity": affinity}});
+        serde_json::from_value(volume).unwrap()
+    }
+
+    #[test]
+    fn the_home_seat_comes_back_unless_the_peer_has_newer_backups() {
+        let seat = |name: &str| Seat {
+            service: name.to_owned(),
+            node: name.to_owned(),
+            volume: name.to_owned(),
+        };
+        let mut pair = PostgresPair::default();
+        pair.spec.home = seat("home");
+        pair.spec.peer = seat("peer");
+
+        for (home, peer, expected) in [
+            (Some(1), None, "home"),
+            (None, None, "home"),
+            (Some(1), Some(2), "peer"),
+            (None, Some(2), "peer"),
+        ] {
+            let volumes = [volume(&pair.spec.home, home), volume(&pair.spec.peer, peer)];
+            assert_eq!(seat_with_newest_data(&pair, &volumes).node, expected);
+        }
+    }
 }

@@ -1,0 +1,70 @@
+//! A cluster that was restored on new servers has lost the nodes of its pairs. The restore has ended
+//! each pair, and the leader then takes its standby out of the stack.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pontoon_backoff::Schedule;
+use pontoon_model::postgres_pair::PostgresPair;
+use pontoon_volumes::restore::awaited::AwaitedVolume;
+use tokio::time::sleep;
+
+use crate::DatabaseHost;
+use crate::operation::{Change, DatabaseName, DatabaseOperation, StandbyChange};
+
+/// Who the stack's history names.
+const USER: &str = "system:cluster-restore";
+/// How often the volumes that await their data are looked at.
+const INTERVAL: Duration = Duration::from_secs(1);
+const BACKOFF: Schedule = Schedule::new(Duration::from_secs(5), Duration::from_secs(600));
+
+impl DatabaseHost {
+    /// Returns when no such pair is left. Only a restore makes one, and that starts a new manager.
+    pub async fn remove_restored_standbys(&self) {
+        let mut backoff = BACKOFF.start();
+        loop {
+            let pairs = self.restored_pairs();
+            if pairs.is_empty() {
+                return;
+            }
+
+            let mut has_tried = false;
+            for pair in pairs.iter().filter(|pair| self.has_data(pair)) {
+                has_tried = true;
+                if let Err(error) = Box::pin(self.perform(removal(pair), Arc::new(drop))).await {
+                    tracing::warn!(
+                        stack = pair.spec.stack,
+                        database = pair.spec.database,
+                        error = error.message,
+                        "cannot remove the standby of a restored database; retrying"
+                    );
+                }
+            }
+            sleep(if has_tried { backoff.next_delay() } else { INTERVAL }).await;
+        }
+    }
+
+    fn restored_pairs(&self) -> Vec<Arc<PostgresPair>> {
+        let cache = self.stacks.view.read();
+        cache.list::<PostgresPair>(None).filter(|pair| pair.status.is_restored).cloned().collect()
+    }
+
+    /// The deployment would wait for the database, and fail, while its volume awaits the data.
+    fn has_data(&self, pair: &PostgresPair) -> bool {
+        let awaited = AwaitedVolume::all(&self.stacks.view.read());
+        let mut names = awaited.values().filter_map(|volume| volume.docker_name.as_ref());
+        !names.any(|name| pair.seats().iter().any(|seat| seat.volume == *name))
+    }
+}
+
+fn removal(pair: &PostgresPair) -> DatabaseOperation {
+    DatabaseOperation {
+        namespace: pair.metadata.namespace.clone().unwrap_or_default(),
+        database: DatabaseName::new(&pair.spec.stack, &pair.spec.database),
+        user: USER.to_owned(),
+        change: Change::Standby(StandbyChange::Remove),
+        earliest_restore: None,
+        discards: Vec::new(),
+        standby_nodes: Vec::new(),
+    }
+}
