@@ -11,6 +11,7 @@ mod clocks;
 mod closed_ports;
 pub(crate) mod conditions;
 mod confirm_access;
+mod current_pairs;
 pub(crate) mod docker;
 mod find_managers;
 mod follow;
@@ -235,6 +236,7 @@ impl ClusterMember {
         // Last, so that a member that cannot start does not disturb the containers.
         stop_other_agent.await;
         let agent = create_agent(config, Some(&membership), &images, reports, responder, tokens)?;
+        agent.set_current_pairs(Arc::new(current_pairs::RemotePairs(client.clone())));
         context.tunnel = tunnel::view(&agent);
         let receiver = AssignmentReceiver::new(&membership.node, cached_assignments);
         let inner = MemberInner {

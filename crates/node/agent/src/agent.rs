@@ -22,11 +22,12 @@ mod sampling;
 mod self_test;
 mod shutdown;
 mod sleeping_volumes;
+mod standbys;
 mod workers;
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
@@ -46,6 +47,7 @@ use pontoon_metrics::maps::{Counted, counted_channel};
 use pontoon_model::pod_state::PodPhase;
 use pontoon_mounts::VolumeManager;
 use pontoon_network::Network;
+use pontoon_standby::{CurrentPairs, Members};
 use thiserror::Error;
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
@@ -107,6 +109,8 @@ struct AgentInner {
     networking: Networking,
     volumes: VolumeManager,
     replicas: Replicas,
+    members: Arc<Members>,
+    current_pairs: OnceLock<Arc<dyn CurrentPairs>>,
     devices: DeviceManager,
     log_archive: LogArchive,
     /// Empty until the agent runs.
@@ -169,6 +173,8 @@ impl Agent {
         Ok(Self {
             inner: Arc::new(AgentInner {
                 replicas: Replicas::new(config.replicas(), report_queue.clone()),
+                members: Arc::new(Members::load(&config.data_dir)),
+                current_pairs: OnceLock::new(),
                 devices: DeviceManager::open(&config.data_dir),
                 log_archive: LogArchive::new(&config.data_dir),
                 config,
@@ -316,6 +322,7 @@ impl Agent {
             assignments,
             pod_ports: network_run.pod_ports(),
             volumes: inner.volumes.clone(),
+            members: inner.members.clone(),
             devices: inner.devices.clone(),
             log_archive: inner.log_archive.clone(),
             probe_counts: inner.probe_counts.clone(),
@@ -346,6 +353,8 @@ impl Agent {
         if self.inner.config.in_cluster {
             let replicas = self.inner.replicas.clone();
             tasks.spawn(replicas.run(assignments.clone(), shutdown.clone()).boxed());
+            let standbys = self.clone().run_standbys(assignments.clone());
+            tasks.spawn(shutdown.clone().run_until_cancelled_owned(standbys).map(drop).boxed());
             tasks.spawn(self.clone().test_repeatedly(shutdown.clone()).boxed());
             tasks.spawn(self.clone().register_plugins(shutdown.clone()).boxed());
             tasks.spawn(self.clone().serve_devices(assignments.clone(), shutdown.clone()).boxed());

@@ -48,6 +48,7 @@ pub use local::follow_mirror;
 pub use node::facts::{Facts, boot_id};
 pub use outdated::OutdatedPods;
 pub use pontoon_agent_network::relay::has_ipv6;
+pub use pontoon_standby::CurrentPairs;
 pub use probe::health::{ContainerHealth, HealthResult, HealthStatus};
 pub use usage::network::{Interface, Traffic, interfaces};
 pub use volume::tokens::TokenSource;

@@ -13,6 +13,7 @@ use pontoon_agent_state::{Assignments, Report, ReportQueue};
 use pontoon_devices::DeviceManager;
 use pontoon_logs::LogArchive;
 use pontoon_mounts::VolumeManager;
+use pontoon_standby::Members;
 use tokio::sync::watch;
 
 use crate::config::AgentConfig;
@@ -40,6 +41,8 @@ pub(crate) struct WorkerContext {
     pub networks: Arc<dyn PodMembership>,
     pub rehearsal: watch::Receiver<RehearsalState>,
     pub volumes: VolumeManager,
+    /// The database servers that have a standby, or are one.
+    pub members: Arc<Members>,
     pub devices: DeviceManager,
     pub log_archive: LogArchive,
     pub kubelet_files: Arc<KubeletFiles>,

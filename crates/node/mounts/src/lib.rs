@@ -32,6 +32,7 @@ mod pod_volumes;
 mod prepared;
 mod provisioned;
 mod recorded;
+mod replacement;
 mod sandbox_binds;
 mod sandbox_mounts;
 mod spec;
@@ -56,6 +57,7 @@ pub use pod_volumes::{PodVolumes, RenderFiles};
 pub use prepared::{Medium, PreparedVolume};
 pub use provisioned::VolumeStore;
 pub use recorded::{Standing, VolumeMark, missing};
+pub use replacement::Replacement;
 pub use sandbox_mounts::bind_sub_paths;
 pub use spec::{
     FilesSpec, LocalVolume, MEMORY_MODE, NfsShare, PodVolumeSpec, Storage, Tmpfs, VolumeFile,

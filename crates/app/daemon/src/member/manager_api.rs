@@ -54,7 +54,7 @@ use tokio_util::sync::CancellationToken;
 use crate::instances::{self, InstanceRegistry};
 use crate::member::access::{self, Access};
 use crate::member::raft_streams::RaftStreams;
-use crate::member::scrapers;
+use crate::member::{current_pairs, scrapers};
 
 /// Concurrent join requests. Each costs signatures and writes, and anybody can send one.
 pub(crate) const JOINS_MAX: usize = 16;
@@ -162,6 +162,7 @@ impl ManagerService {
                 Ok(json(&self.kube.pod_token(&node.name, read_json(body).await?).await?))
             }
             (&Method::POST, "/v1/report") => self.report(node, peer, &read_body(body).await?).await,
+            (&Method::POST, current_pairs::PATH) => self.current_pair(&node, body).await,
             (&Method::POST, usage::REPORT_PATH) => self.receive_usage(&node, body).await,
             (&Method::POST, scrapers::REVIEW_PATH) => self.review_scraper(&node, body).await,
             (&Method::GET, SURVEY_PATH) => Ok(json(&self.paths.survey().await)),
@@ -220,6 +221,16 @@ impl ManagerService {
         }
         self.reports.apply(Reporter { name: &node.name, role: node.role }, reports).await?;
         Ok(json(&()))
+    }
+
+    async fn current_pair(
+        &self,
+        node: &NodeRecord,
+        body: Incoming,
+    ) -> Result<Response<Body>, RpcError> {
+        self.leader_contact.check()?;
+        let request = read_json(body).await?;
+        Ok(json(&current_pairs::read(&self.reports.objects, &node.name, request).await?))
     }
 
     /// A node behind NAT finds out whether another machine has its identity.

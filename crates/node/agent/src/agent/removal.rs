@@ -160,6 +160,7 @@ impl Agent {
             [ended_tasks::DIRECTORY, pontoon_devices::DIRECTORY, crate::self_test::DIRECTORY]
                 .map(|name| data_dir.join(name))
                 .to_vec();
+        directories.push(data_dir.join(pontoon_standby::DIRECTORY));
         directories.push(self.log_archive().path().to_owned());
         if are_all_pods_gone {
             let mount_points = data_dir.join(mount_points::DIRECTORY);

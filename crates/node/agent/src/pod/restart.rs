@@ -46,6 +46,9 @@ impl RestartPolicy {
     /// When to restart the container; `None` if it has not exited, or is not restarted.
     pub(crate) fn restart_at(self, state: &TrackedContainer) -> Option<Timestamp> {
         let exit = state.exit()?;
+        if state.restarts_at_once {
+            return Some(exit.finished_at);
+        }
         let restarts = match self {
             Self::Always => true,
             Self::OnFailure => !exit.succeeded(),

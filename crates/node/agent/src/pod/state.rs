@@ -143,6 +143,9 @@ pub(crate) struct TrackedContainer {
     /// The grace period of the failed probe, if the probe has its own.
     #[serde(skip)]
     pub probe_grace: Option<Duration>,
+    /// Whether the node needs the next run at once, whatever the restart policy says.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restarts_at_once: bool,
     /// Whether the container is being stopped.
     #[serde(skip)]
     pub stopping: bool,
@@ -171,6 +174,7 @@ impl Default for TrackedContainer {
             kill_reason: None,
             kill_at: None,
             probe_grace: None,
+            restarts_at_once: false,
             stopping: false,
         }
     }
@@ -225,6 +229,7 @@ impl TrackedContainer {
     pub(crate) fn next_run(&mut self) {
         if let ContainerRun::Exited(exit) = &self.run {
             self.previous = Some(exit.clone());
+            self.restarts_at_once = false;
             self.restarts = self.restarts.saturating_add(1);
             self.run = ContainerRun::Waiting(Wait::default());
         }

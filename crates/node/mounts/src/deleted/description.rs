@@ -145,7 +145,7 @@ impl DeletedVolume {
     }
 
     /// Whether it is being brought back, so that the node must not erase it by itself.
-    pub(super) fn is_returning(&self, now: Timestamp) -> bool {
+    pub(crate) fn is_returning(&self, now: Timestamp) -> bool {
         self.taken.is_some() || self.read_until.is_some_and(|until| now < until)
     }
 

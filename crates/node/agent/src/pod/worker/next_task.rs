@@ -13,6 +13,7 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::PodWorker;
+use super::member::member_volume;
 use crate::ended_tasks::history_length;
 use crate::pod::compose;
 use crate::pod::kept_files::{BaseImage, KeptFiles, keeps_files};
@@ -22,11 +23,13 @@ use crate::pod::state::{PodState, TrackedContainer};
 impl PodWorker {
     /// Whether the container must not start before [`Self::renew_sandbox`]. The sandbox stays while
     /// `kubectl debug` uses it. It also stays if no manager has responded since the daemon started,
-    /// because no other one could be set up.
+    /// because no other one could be set up, and for a member of a pair, whose gate and helper
+    /// container are in it.
     pub(super) fn needs_new_sandbox(&self, name: &str) -> bool {
         containers(&self.pod).iter().any(|container| container.name == name)
             && ended_task(&self.pod, &self.state).is_some_and(|task| !task.lost)
             && !self.state.containers.values().any(TrackedContainer::is_running)
+            && member_volume(&self.shared, &self.pod, name).is_none()
             && self.shared.assignments.borrow().complete
     }
 

@@ -1,6 +1,8 @@
 //! Handles the events of a pod worker: exits of containers, pulled images, probe results,
 //! evictions.
 
+use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -67,6 +69,10 @@ pub(crate) enum PodEvent {
     TokenRenewed { key: TokenKey, issued: PodToken },
     /// A CSI driver has published or unpublished a volume, or has failed to.
     VolumesChanged,
+    /// The task of a pair is about to restart its server, or has new data for it.
+    SkipRestartDelay { container: String },
+    /// That task needs a container that copies the primary to this directory.
+    StartHelper { container: String, directory: PathBuf, reply: oneshot::Sender<io::Result<()>> },
     /// A verification container is to be made from a container.
     Describe { container: String, reply: oneshot::Sender<Result<Box<Original>, String>> },
 }
@@ -82,6 +88,10 @@ impl PodWorker {
             }
             PodEvent::VolumesChanged => self.retry_volumes().await,
             PodEvent::Describe { container, reply } => drop(reply.send(self.describe(&container))),
+            PodEvent::SkipRestartDelay { container } => self.skip_restart_delay(&container),
+            PodEvent::StartHelper { container, directory, reply } => {
+                drop(reply.send(Box::pin(self.start_helper(&container, &directory)).await));
+            }
             PodEvent::Resync => self.resync().await,
             PodEvent::DevicesChanged | PodEvent::ClientAttached => self.retry_starts(),
             PodEvent::ClientLeft => self.client_left(),

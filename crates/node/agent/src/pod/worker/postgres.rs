@@ -12,7 +12,7 @@ use std::os::unix::fs::PermissionsExt;
 use pontoon_container::{ContainerSpec, Mount, MountKind};
 use pontoon_database_engines::scripts::postgres_wrapper;
 use pontoon_model::stack::StackReplica;
-use rcgen::{CertificateParams, DnType, KeyPair, PKCS_ECDSA_P256_SHA256};
+use pontoon_postgres_driver::{new_certificate, start_script};
 
 use super::container_spec::SpecBuilder;
 use crate::container::program::ImageDefaults;
@@ -27,8 +27,13 @@ const TLS_VARIABLE: &str = "PONTOON_POSTGRES_TLS";
 const KEY_DIRECTORY_BYTES: u64 = 1 << 20;
 
 impl SpecBuilder<'_> {
-    /// Does nothing to other containers.
-    pub(super) fn wrap_postgres(&self, name: &str, spec: &mut ContainerSpec) -> io::Result<()> {
+    /// Does nothing to other containers. A member of a pair starts read-only, and always has TLS.
+    pub(super) fn wrap_postgres(
+        &self,
+        name: &str,
+        spec: &mut ContainerSpec,
+        is_member: bool,
+    ) -> io::Result<()> {
         let Some(image) = self.state.images.get(name).filter(|it| is_postgres(&it.defaults)) else {
             return Ok(());
         };
@@ -42,10 +47,11 @@ impl SpecBuilder<'_> {
         };
 
         *path = format!("{DIRECTORY}:{path}");
-        spec.mounts.push(self.provide(name, "postgres", &postgres_wrapper(&image.id), 0o755)?);
+        let wrapper = postgres_wrapper(&image.id, &start_script(is_member));
+        spec.mounts.push(self.provide(name, "postgres", &wrapper, 0o755)?);
 
         let tls = spec.env.iter().rfind(|(name, _)| name == TLS_VARIABLE);
-        if tls.is_some_and(|(_, value)| value == "on") {
+        if is_member || tls.is_some_and(|(_, value)| value == "on") {
             let pem = new_certificate().map_err(io::Error::other)?;
             // Any user in the container may run the server. On the node, only root gets to the file.
             spec.mounts.push(self.provide(name, "tls.pem", &pem, 0o644)?);
@@ -66,15 +72,6 @@ impl SpecBuilder<'_> {
         let target = format!("{DIRECTORY}/{file}");
         Ok(Mount { target, kind: MountKind::Bind { source }, read_only: true })
     }
-}
-
-/// A self-signed certificate and its key, as PEM. Each start gets a new pair, so the cluster stores
-/// no key. It's valid until the year 4096, rcgen's default, so a running server never needs another.
-fn new_certificate() -> Result<String, rcgen::Error> {
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-    let mut parameters = CertificateParams::new(["pontoon.invalid".to_owned()])?;
-    parameters.distinguished_name.push(DnType::CommonName, "Pontoon database");
-    Ok(parameters.self_signed(&key)?.pem() + key.serialize_pem().as_str())
 }
 
 /// The official image sets these variables, and so does every image that extends it.

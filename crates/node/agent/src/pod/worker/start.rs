@@ -21,6 +21,7 @@ use tracing::debug;
 use super::attach_first::start_program;
 use super::container_spec::{PreparedContainer, SpecBuilder};
 use super::devices::{MissingDevice, with_devices};
+use super::member::{REASON_AWAITS_COPY, member_volume};
 use super::run_files::kept;
 use super::{PodEventType, PodWorker};
 use crate::container::ConfigError;
@@ -33,6 +34,8 @@ use crate::start_failure;
 
 /// First and longest back-off after a container could not be created.
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(2), Duration::from_secs(60));
+/// How often a server without data checks whether it is still a member of a pair.
+const COPY_INTERVAL: Duration = Duration::from_secs(10);
 /// The exit code of a container that could not be started, as in Kubernetes.
 const START_ERROR: i32 = 128;
 
@@ -56,6 +59,8 @@ enum ContainerStartError {
     /// The container was created, but its program cannot be executed.
     #[error("{0}")]
     Program(ContainerError),
+    #[error("the database server waits for a copy of its primary's data")]
+    AwaitsCopy,
 }
 
 impl ContainerStartError {
@@ -67,6 +72,7 @@ impl ContainerStartError {
                 "CreateContainerError"
             }
             Self::Program(_) => REASON_NOT_STARTED,
+            Self::AwaitsCopy => REASON_AWAITS_COPY,
         }
     }
 
@@ -125,6 +131,13 @@ impl PodWorker {
                 self.recorder.normal(&self.pod, Some(name), "Started", message);
                 self.run_post_start(name);
             }
+            Err(error @ ContainerStartError::AwaitsCopy) => {
+                self.state.container_mut(name).run = ContainerRun::Waiting(Wait {
+                    reason: error.reason().to_owned(),
+                    message: Some(error.to_string()),
+                    retry_at: Some(after(self.shared.now(), COPY_INTERVAL)),
+                });
+            }
             Err(error) => self.start_failed(name, &error),
         }
     }
@@ -175,15 +188,9 @@ impl PodWorker {
             // It can be another one in each run.
             self.etc_files().write_names()?;
         }
-        let Self { id, shared, pod, state, files, volumes, .. } = &*self;
         let sandbox_pid = sandbox.pid();
-        let builder = SpecBuilder { id, shared, pod, state, files, volumes, sandbox_pid };
         let PreparedContainer { mut spec, mut sub_paths, must_not_be_root, filled_volumes } =
-            builder.prepare_container(name)?;
-        if spec.docker.is_some() {
-            builder.use_docker_root(name, &mut spec)?;
-            builder.wrap_postgres(name, &mut spec)?;
-        }
+            self.prepare_run(name, sandbox_pid).await?;
         spec = with_devices(&self.shared, &self.recorder, &self.pod, name, spec).await?;
         let copies = self.build_copies(name, sandbox_pid, &mut sub_paths).await?;
         bind_sub_paths(sandbox.pid(), sub_paths).await.map_err(ContainerStartError::SubPath)?;
@@ -226,6 +233,31 @@ impl PodWorker {
         let message = format!("Created container: {name}");
         self.recorder.normal(&self.pod, Some(name), "Created", message);
         Ok((sandbox, id))
+    }
+
+    /// Builds the spec of the container's next run.
+    async fn prepare_run(
+        &self,
+        name: &str,
+        sandbox_pid: u32,
+    ) -> Result<PreparedContainer, ContainerStartError> {
+        let Self { id, shared, pod, state, files, volumes, .. } = self;
+        let builder = SpecBuilder { id, shared, pod, state, files, volumes, sandbox_pid };
+        let mut prepared = builder.prepare_container(name)?;
+        if prepared.spec.docker.is_none() {
+            return Ok(prepared);
+        }
+
+        let volume = member_volume(shared, pod, name);
+        let is_member = volume.is_some();
+        if let Some(volume) = volume
+            && !self.provide_data(&prepared, volume).await?
+        {
+            return Err(ContainerStartError::AwaitsCopy);
+        }
+        builder.use_docker_root(name, &mut prepared.spec)?;
+        builder.wrap_postgres(name, &mut prepared.spec, is_member)?;
+        Ok(prepared)
     }
 
     /// Deletes the container of the previous run, which was kept for its files and exit status.

@@ -406,6 +406,7 @@ impl WorkerFixture {
             assignments: assignments.subscribe(),
             pod_ports: watch::Sender::default(),
             ledger: watch::Sender::default(),
+            members: Arc::default(),
             waiting_clients: Arc::default(),
             find_container: Box::new(|_| None),
             clock: Box::new(clock),

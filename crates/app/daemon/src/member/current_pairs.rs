@@ -1,0 +1,53 @@
+//! Linearizable reads of PostgresPairs. A node needs one before it replaces a server's data, or
+//! changes its membership, because its assignments may come from a manager that lags.
+
+use std::io;
+
+use futures::future::BoxFuture;
+use http::Method;
+use pontoon_agent::CurrentPairs;
+use pontoon_apiserver::Objects;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_cluster::rpc::client::ManagerClient;
+use pontoon_model::postgres_pair::PostgresPair;
+use pontoon_model::resource::POSTGRES_PAIRS;
+use serde::{Deserialize, Serialize};
+
+pub(super) const PATH: &str = "/v1/postgres-pair";
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct PairName {
+    namespace: String,
+    name: String,
+}
+
+/// Asks any manager.
+pub(super) struct RemotePairs(pub ManagerClient);
+
+impl CurrentPairs for RemotePairs {
+    fn get<'a>(
+        &'a self,
+        namespace: &'a str,
+        name: &'a str,
+    ) -> BoxFuture<'a, io::Result<Option<PostgresPair>>> {
+        Box::pin(async move {
+            let request = PairName { namespace: namespace.to_owned(), name: name.to_owned() };
+            let pair = self.0.call(Method::POST, PATH, &request).await;
+            pair.map_err(|error| io::Error::other(error.message))
+        })
+    }
+}
+
+/// The manager's side. A node only sees the pairs in which it has a seat.
+pub(super) async fn read(
+    objects: &Objects,
+    node: &str,
+    request: PairName,
+) -> Result<Option<PostgresPair>, RpcError> {
+    let object = match objects.get(POSTGRES_PAIRS, Some(&request.namespace), &request.name).await {
+        Err(status) if status.is_not_found() => return Ok(None),
+        object => object?,
+    };
+    let pair = object.typed::<PostgresPair>().map_err(|error| RpcError::internal(&error))?;
+    Ok(Some(pair).filter(|pair| pair.seat_of_node(node).is_some()))
+}
