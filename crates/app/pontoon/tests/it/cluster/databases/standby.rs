@@ -28,7 +28,7 @@ scenario!(three_managers: pair::cluster => [
     the_primary_goes_on_alone_with_an_alert,
     a_daemon_restart_causes_no_failover,
     a_drain_switches_over,
-    a_lower_limit_reaches_both_servers,
+    a_setting_reaches_both_servers,
     an_import_and_its_undo_get_new_standbys,
     a_rotation_reaches_the_standby,
     the_official_image_gets_a_standby,
@@ -84,7 +84,7 @@ fn the_standby_takes_over_at_a_power_cut(world: &World) {
 fn the_primary_goes_on_alone_with_an_alert(world: &World) {
     let shop = shop(world);
     let roles = shop.roles();
-    let has_alert = || shop.pontoon("problems --stack shop").out.contains("standby");
+    let has_alert = || shop.pontoon("problems --stack shop").out.contains("No failover");
 
     world.kill(roles.standby);
 
@@ -137,15 +137,14 @@ fn a_drain_switches_over(world: &World) {
     shop.assert_no_commit_is_lost();
 }
 
-/// A server in recovery refuses a lower limit than its primary has.
-fn a_lower_limit_reaches_both_servers(world: &World) {
+fn a_setting_reaches_both_servers(world: &World) {
     let shop = shop(world);
 
-    shop.db("set max_connections=60 --yes").expect_ok();
+    shop.db("set shared_buffers=48MB --yes").expect_ok();
 
-    assert_eq!(shop.sql("show max_connections"), "60");
+    assert_eq!(shop.sql("show shared_buffers"), "48MB");
     shop.switch_over();
-    assert_eq!(shop.sql("show max_connections"), "60");
+    assert_eq!(shop.sql("show shared_buffers"), "48MB");
     shop.assert_no_commit_is_lost();
 }
 

@@ -1,4 +1,4 @@
-"""power_cut.py INIT DATA_DIR: kills a local machine that has its own disk, and discards what it hasn't flushed."""
+"""power_cut.py INIT DATA_DIR: kills a machine, and discards what its own disk hasn't got yet."""
 
 import fcntl
 import os
