@@ -35,13 +35,23 @@ PAGE_ROWS = {
     "get a pod; 16 clients",
     "100,000 small files: first backup",
     "a replicated volume: writer powered off → next commit",
+    "PostgreSQL's primary powered off: time without writes, beside Patroni's fastest timings",
     "search 1,000 MB of logs on 3 nodes",
     "from a crash to the webhook's message",
     "puts, 3 nodes; 256 clients",
     "puts, 3 servers; 64 clients",
 }
 # The benchmarks whose rows are all shown.
-SHOWN_WHOLE = {"growth", "scale", "build", "replication", "visitors", "apps", "kubernetes"}
+SHOWN_WHOLE = {
+    "growth",
+    "scale",
+    "build",
+    "replication",
+    "standby",
+    "visitors",
+    "apps",
+    "kubernetes",
+}
 HEADLINES = {
     *README_ROWS,
     # Containers and nodes

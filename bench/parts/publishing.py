@@ -21,8 +21,8 @@ from results import Refusal, Results, build_info
 ROOT = Path(__file__).resolve().parents[2]
 IMAGES = ROOT / "target/tools/images"
 OPTIONS = ("--slow", "--require-peers", "--runs=3", "--seconds=1")
-# The proxy is close to its peers, so it needs more turns.
-OWN_OPTIONS = {"proxy": ("--seconds=2", "--repeats=5")}
+# The proxy is close to its peers, so it needs more turns. pgbench needs time to reach its rate.
+OWN_OPTIONS = {"proxy": ("--seconds=2", "--repeats=5"), "standby": ("--seconds=20",)}
 # Nothing leaves this namespace, and the host's packet filter does not slow it.
 ISOLATED = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 # The lab downloads its servers' image, and then makes a namespace itself.

@@ -29,6 +29,7 @@ PEERS = {
     "operators": KUBERNETES,
     "backup": ("restic",),
     "archiving": ("pgbackrest",),
+    "standby": ("patroni", "etcd"),
     "logs": ("grep",),
     "etcd": ("etcd",),
     "consul": ("Consul",),

@@ -20,7 +20,7 @@ use pontoon_model::{docker, drain, resource};
 use serde::{Deserialize, Serialize};
 
 use crate::edit;
-use crate::service_backends::{ServiceBackend, is_asleep, selected_workload};
+use crate::service_backends::{PairRoute, ServiceBackend, is_asleep, selected_workload};
 use crate::slice_writer::Annotations;
 
 /// How long a successor is awaited after the latest time at which the old pod may stop.
@@ -65,7 +65,9 @@ impl Handover {
             .chain(remembered)
             .filter(|gap| now < gap.until && wants_pods(&gap.workload, cache))
             .max_by_key(|gap| gap.until)
-            .filter(|_| !backends.iter().any(|backend| backend.ready));
+            .filter(|_| !backends.iter().any(|backend| backend.ready))
+            // A standby takes over sooner than a client would repeat a dropped SYN.
+            .filter(|_| !PairRoute::of(service, cache).is_some_and(PairRoute::is_recorded));
 
         let is_asleep = is_asleep(service, cache);
         Self {
