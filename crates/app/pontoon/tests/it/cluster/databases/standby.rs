@@ -54,7 +54,7 @@ fn a_standby_is_added_under_writes(world: &World) {
     let started = shop.sql(STARTED);
     assert_eq!(shop.summary(), None);
 
-    shop.db("standby add").expect_ok();
+    shop.add_standby();
 
     assert_eq!(shop.sql(STARTED), started);
     let roles = shop.wait_until_promotable();
@@ -240,6 +240,6 @@ fn a_quorum_must_survive_the_loss_of_a_server(world: &World) {
 
     let error = shop.db("standby add").expect_error();
 
-    assert!(error.contains("managers") && error.contains("--yes"), "{error}");
+    assert!(error.contains("no quorum") && error.contains("--yes"), "{error}");
     assert_eq!(shop.summary(), None);
 }

@@ -136,11 +136,20 @@ impl<'w> Pair<'w> {
         wait_until("the pair has a record", || Roles::of(&self.stored()?))
     }
 
+    /// A manager that seems silent for a moment doesn't count for the quorum.
+    #[track_caller]
+    pub(super) fn add_standby(&self) {
+        let result = wait_until("a quorum would survive the loss of a node", || {
+            Some(self.db("standby add")).filter(|result| !result.err.contains("no quorum"))
+        });
+        result.expect_ok();
+    }
+
     /// Adds a standby, unless the database has one.
     #[track_caller]
     pub(super) fn ensure_standby(&self) -> Roles {
         if self.summary().is_none() {
-            self.db("standby add").expect_ok();
+            self.add_standby();
         }
         self.wait_until_promotable()
     }
