@@ -24,6 +24,12 @@ pub(super) fn advance(cache: &Cache, pair: &mut PostgresPair) {
         }
         return;
     };
+    // No server has acted on the record, or the pair was dissolved after the store was saved.
+    if pair.seats().iter().all(|seat| matches!(answer(pair, &seat.node), Answer::NoNote)) {
+        let founder = pair.founder().0.node.clone();
+        pair.refound(&founder);
+        return;
+    }
     let outcome = authority::recover(&record, |node| answer(pair, node));
     apply(pair, outcome);
 }

@@ -255,3 +255,17 @@ fn force_ends_a_recovery_that_a_node_never_answers() {
     assert_eq!(cluster.record().primary, noted.primary);
     assert!(cluster.record().link > noted.epoch);
 }
+
+#[test]
+fn a_pair_that_no_node_remembers_forms_again() {
+    let mut cluster = Cluster::promotable();
+    let epoch = cluster.record().epoch;
+    cluster.pair.doubt("id".to_owned());
+
+    cluster.recall("a", None);
+    assert!(cluster.pair.is_member("a"));
+    cluster.recall("b", None);
+
+    assert_eq!(cluster.pair.backend(), Backend::Seat(&cluster.pair.spec.home));
+    assert!(cluster.pair.founder().1 > epoch);
+}
