@@ -6,7 +6,7 @@ use pontoon_cache::Cache;
 use pontoon_model::names::LABEL_CONTROL_PLANE;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::postgres_pair::{PostgresPair, Progress, ServerProblem, Status};
-use pontoon_model::resource::POSTGRES_PAIRS;
+use pontoon_model::resource::STACKS;
 use pontoon_model::stack::StackName;
 use pontoon_stack_types::Stack;
 
@@ -41,7 +41,7 @@ pub fn findings(cache: &Cache, stack: &Stack, clock: &Clock) -> Vec<Finding> {
 
     let finding = |state, cause: fn(String) -> AppCause, texts: Vec<String>| {
         let cause = (!texts.is_empty()).then(|| Cause::App(cause(texts.join(". "))))?;
-        Some(Finding::new(state, Show::Pods, cause).read_from(POSTGRES_PAIRS))
+        Some(Finding::new(state, Show::Pods, cause).read_from(STACKS))
     };
     let outage = finding(State::Failing, AppCause::NoPrimary, outages);
     outage.into_iter().chain(finding(State::Warning, AppCause::NoFailover, risks)).collect()

@@ -2,7 +2,7 @@
 
 use pontoon_model::object::Object;
 use pontoon_model::postgres_pair::{Candidate, Phase, Point, Record, Report};
-use pontoon_model::resource::NODES;
+use pontoon_model::resource::{NODES, POSTGRES_PAIRS};
 use serde_json::json;
 
 use super::*;

@@ -436,6 +436,9 @@ mod tests {
         let names: Vec<_> =
             pontoon_controllers::ALL.iter().filter(reserves_less).map(|it| it.name).collect();
 
-        assert_eq!(names, ["replicaset-controller", "node-lifecycle-controller"]);
+        assert_eq!(
+            names,
+            ["replicaset-controller", "node-lifecycle-controller", "postgrespair-controller"]
+        );
     }
 }

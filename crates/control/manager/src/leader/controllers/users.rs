@@ -7,10 +7,10 @@ use pontoon_rbac::{Identity, MASTERS};
 
 use crate::leader::context::Leader;
 
-/// The controllers whose writes pass no webhook. One declares nodes dead, which a webhook whose pod
-/// was on such a node must not prevent. The other deletes the objects of a deleted definition,
+/// The controllers whose writes pass no webhook. Two react to dead nodes, which a webhook whose pod
+/// was on such a node must not prevent. The third deletes the objects of a deleted definition,
 /// whose operator is usually gone by then.
-const EXEMPT: [&str; 2] = ["node-lifecycle-controller", "crd-finalizer"];
+const EXEMPT: [&str; 3] = ["node-lifecycle-controller", "postgrespair-controller", "crd-finalizer"];
 
 /// The leader for the writes of a controller.
 pub(in crate::leader) fn as_controller(leader: Leader, controller: &str) -> Leader {
