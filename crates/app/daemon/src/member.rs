@@ -66,6 +66,7 @@ use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::known_nodes::{KnownNodes, ManagerAddress};
+use pontoon_cluster::listen::bind;
 use pontoon_cluster::membership::{Membership, MembershipError};
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_cluster::rpc::{RpcError, error_chain, spread};
@@ -197,8 +198,7 @@ impl ClusterMember {
     ) -> Result<Self, RpcError> {
         // Bound first: if another program has the port, nothing has been started yet.
         let address = (membership.listen_ip(config.listen_ip()), membership.ports.node_api).into();
-        let node_api = pontoon_cluster::listen::bind(address);
-        let node_api = node_api.await.map_err(|e| RpcError::conflict(e.to_string()))?;
+        let node_api = bind(address).await.map_err(|e| RpcError::conflict(e.to_string()))?;
         let tls = Tls::new(membership.credentials.clone()).map_err(|e| RpcError::internal(&e))?;
         let client = ManagerClient::new(tls.clone(), other_managers(&membership));
         let (cached_assignments, cached_records, dns_changes) =
@@ -236,7 +236,7 @@ impl ClusterMember {
         // Last, so that a member that cannot start does not disturb the containers.
         stop_other_agent.await;
         let agent = create_agent(config, Some(&membership), &images, reports, responder, tokens)?;
-        agent.set_current_pairs(Arc::new(current_pairs::RemotePairs(client.clone())));
+        agent.set_current_pairs(current_pairs::create(&membership.node, &client, manager.as_ref()));
         context.tunnel = tunnel::view(&agent);
         let receiver = AssignmentReceiver::new(&membership.node, cached_assignments);
         let inner = MemberInner {

@@ -2,6 +2,7 @@
 //! changes its membership, because its assignments may come from a manager that lags.
 
 use std::io;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use http::Method;
@@ -12,6 +13,9 @@ use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::resource::POSTGRES_PAIRS;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::manager::Manager;
 
 pub(super) const PATH: &str = "/v1/postgres-pair";
 
@@ -21,10 +25,32 @@ pub(super) struct PairName {
     name: String,
 }
 
-/// Asks any manager.
-pub(super) struct RemotePairs(pub ManagerClient);
+/// `manager` is `None` on a worker.
+pub(super) fn create(
+    node: &str,
+    client: &ManagerClient,
+    manager: Option<&Manager>,
+) -> Arc<dyn CurrentPairs> {
+    let own = manager.map(|manager| OwnStore {
+        objects: manager.report_handler.objects.clone(),
+        stall: manager.quorum.stall(),
+    });
+    Arc::new(PairReader { node: node.to_owned(), client: client.clone(), own })
+}
 
-impl CurrentPairs for RemotePairs {
+/// A worker asks any manager. A manager reads its own store, unless that is stalled.
+struct PairReader {
+    node: String,
+    client: ManagerClient,
+    own: Option<OwnStore>,
+}
+
+struct OwnStore {
+    objects: Objects,
+    stall: watch::Receiver<Option<String>>,
+}
+
+impl CurrentPairs for PairReader {
     fn get<'a>(
         &'a self,
         namespace: &'a str,
@@ -32,7 +58,10 @@ impl CurrentPairs for RemotePairs {
     ) -> BoxFuture<'a, io::Result<Option<PostgresPair>>> {
         Box::pin(async move {
             let request = PairName { namespace: namespace.to_owned(), name: name.to_owned() };
-            let pair = self.0.call(Method::POST, PATH, &request).await;
+            let pair = match self.own.as_ref().filter(|own| own.stall.borrow().is_none()) {
+                Some(own) => read(&own.objects, &self.node, request).await,
+                None => self.client.call(Method::POST, PATH, &request).await,
+            };
             pair.map_err(|error| io::Error::other(error.message))
         })
     }

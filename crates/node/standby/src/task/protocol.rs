@@ -19,6 +19,8 @@ use crate::order::Order;
 
 /// For a while after a new record, each observation may be the one that writes are waiting for.
 const HURRIED_INTERVAL: Duration = Duration::from_millis(20);
+/// Each observation of a server without a session starts a process.
+const STARTING_INTERVAL: Duration = Duration::from_millis(100);
 const HURRY: Duration = Duration::from_secs(2);
 /// How long a primary that has lost its standby keeps its clients. Usually it gets the permission to
 /// go on alone by then, and they only notice a delay.
@@ -30,6 +32,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct ProtocolState {
     noted_at: Option<Instant>,
+    /// Whether the last observation has found a running server.
+    is_running: bool,
     /// Since when the primary's commits wait for a standby that is gone.
     blocked_since: Option<Instant>,
     /// Since when the promotable standby has no connection.
@@ -59,6 +63,7 @@ impl SeatTask {
 
         let upstream = order.upstream(record).filter(|_| !is_primary);
         let database = self.server.observe(record, upstream.as_ref()).boxed().await;
+        self.state.protocol.is_running = matches!(database, Some(Database::Running(_)));
         self.state.report.stalled_run =
             record.primary.run.filter(|_| self.is_stalled(record, database));
         let Some(database) = database else { return Ok(self.interval()) };
@@ -90,7 +95,7 @@ impl SeatTask {
         };
 
         self.cancel_rebuild().await;
-        if matches!(database, Database::Running(_)) && !pause.is_zero() {
+        if self.state.protocol.is_running && !pause.is_zero() {
             self.server.maintain().await;
         }
         Ok(pause)
@@ -140,7 +145,11 @@ impl SeatTask {
 
     fn interval(&self) -> Duration {
         let is_hurried = self.state.protocol.noted_at.is_some_and(|at| at.elapsed() < HURRY);
-        if is_hurried { HURRIED_INTERVAL } else { OBSERVE_INTERVAL }
+        match (is_hurried, self.state.protocol.is_running) {
+            (true, true) => HURRIED_INTERVAL,
+            (true, false) => STARTING_INTERVAL,
+            (false, _) => OBSERVE_INTERVAL,
+        }
     }
 
     pub(super) fn note_candidate(&mut self, database: Database) {
@@ -184,6 +193,8 @@ impl SeatTask {
         self.state.report.accepts_clients &= is_open;
         self.set_gate(order, is_open).await?;
         self.state.report.accepts_clients = is_open;
+        // The managers send no clients to a server whose status is from an earlier term.
+        self.state.report.report.take_if(|report| is_open && report.epoch < record.term);
         Ok(())
     }
 
