@@ -15,10 +15,11 @@ use pontoon_compose::databases::{
 };
 use pontoon_stack_types::{DatabaseData, DatabaseStandby, Password};
 use pontoon_stacks::new_password;
+use pontoon_volumes::LostNodes;
 use tokio::time::{Instant, sleep};
 
 use self::wait::{Ended, POLL_INTERVAL};
-use crate::operation::StandbyChange;
+use crate::operation::{Change, StandbyChange};
 use crate::pair::PairState;
 use crate::run::Attempt;
 use crate::servers::tool_error;
@@ -119,7 +120,10 @@ impl Attempt<'_> {
         let database = state.database(service)?;
         let Some(standby) = state.record(database).standby else { return Ok(()) };
 
-        let pair = self.caught_up_pair().await;
+        let pair = match self.caught_up_pair().await {
+            Some(pair) if self.gives_up_peer(&pair) => Some(Box::pin(self.return_home()).await?),
+            pair => pair,
+        };
         let keeps_peer = pair.as_ref().is_some_and(PairState::needs_peer_data);
         let last_epoch = pair.as_ref().map_or(standby.first_epoch, |it| it.pair.next_first_epoch());
         self.report(match keeps_peer {
@@ -152,6 +156,14 @@ impl Attempt<'_> {
             None => {}
         }
         Ok(())
+    }
+
+    /// Whether both servers are lost, and the user replaces their data. The database's own service
+    /// couldn't start on the peer's volume first.
+    fn gives_up_peer(&self, pair: &PairState) -> bool {
+        let is_off = LostNodes::new(&self.host.stacks.volumes).is_off(pair.primary_node());
+        let is_lost = is_off && !pair.is_peer_alive && !pair.is_home_alive;
+        is_lost && pair.needs_peer_data() && matches!(self.operation.change, Change::Data(_))
     }
 
     /// A switchover to the database's own service is faster than a restart on the peer's volume.

@@ -88,6 +88,14 @@ impl DatabaseHost {
             }
             Change::Data(change) if change.replaces_data() => {
                 let Some(pair) = &pair else { return Ok(()) };
+                if !pair.is_primary_at_home() && !pair.is_peer_alive && pair.is_home_alive {
+                    return refuse(format!(
+                        "the primary of {name} is on node {}, which doesn't respond; wait for the \
+                         failover, or first run {}",
+                        pair.primary_node(),
+                        text::command("failover --force", &name, &state.name)
+                    ));
+                }
                 plan.operation.standby_nodes = pair.pair.seats().map(|it| it.node.clone()).into();
                 if let Some(loss) = &mut plan.loss {
                     loss.push_str(" Its standby is rebuilt, and can't take over until then.");

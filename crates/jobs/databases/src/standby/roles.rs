@@ -68,6 +68,15 @@ impl Attempt<'_> {
         ))
     }
 
+    /// Forgets the record, so that the pair can end on the home seat's volume, whatever that lacks.
+    pub(super) async fn return_home(&self) -> Result<PairState, RpcError> {
+        let mut state = self.stored_pair().await?;
+        let home = state.pair.spec.home.node.clone();
+        state.pair.refound(&home);
+        Box::pin(self.host.stacks.objects.update_status_as(&state.pair)).await?;
+        Ok(state)
+    }
+
     /// Returns the pair once a primary accepts clients again.
     async fn change_primary(&self, next: &NextRequest<'_>) -> Result<PairState, RpcError> {
         let change = async {
