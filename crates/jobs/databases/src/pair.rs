@@ -52,17 +52,17 @@ impl PairState {
 
     pub(crate) fn state(&self) -> StandbyState {
         let standby = self.standby_node();
+        let status = self.pair.status_of(standby);
         let is_standby_down = !self.is_alive(standby)
             || self.pair.is_released()
-            || (self.pair.status_of(standby) == Some(Status::Unavailable)
-                && self.progress().is_none());
+            || (status == Some(Status::Unavailable) && self.progress().is_none());
         if self.pair.is_switching() {
             StandbyState::Switching
         } else if !self.is_serving() {
             StandbyState::PrimaryDown
         } else if is_standby_down {
             StandbyState::StandbyDown
-        } else if self.pair.is_promotable() {
+        } else if self.pair.is_promotable() && matches!(status, Some(Status::Streaming(_))) {
             StandbyState::Ready
         } else {
             StandbyState::Syncing
@@ -144,6 +144,9 @@ mod tests {
         pair.spec.home.node = "a".to_owned();
         pair.spec.peer.node = "b".to_owned();
         let standby = pair.other_seat(primary).node.clone();
+        let status = Status::Streaming(Candidate { run: 2, copy: Point::default() });
+        let report = Some(Report { epoch: 1, status });
+        pair.status.reports.insert(standby.clone(), ServerReport { report, ..Default::default() });
         let record = Record::new(1, primary.to_owned(), 1, standby);
         pair.status.record = Some(Record { phase, ..record });
         let pod_uid = Some("pod".to_owned());
@@ -184,6 +187,7 @@ mod tests {
     #[test]
     fn a_forced_failover_takes_the_longest_copy_on_a_node_that_responds() {
         let mut state = serving("a", Phase::Syncing);
+        state.pair.status.reports.clear();
         assert_eq!(state.best_candidate(), None);
 
         stop(&mut state, "a", 20);

@@ -114,9 +114,9 @@ impl DatabaseClient {
 
         let effect = format!("Stack: {}\n{}", self.stack.argument(), self.advice.complete(&effect));
         let question = match request.action {
-            DatabaseAction::Set { .. } | DatabaseAction::AddStandby { .. } => {
-                Question::undoable(effect)
-            }
+            DatabaseAction::Set { .. } => Question::undoable(effect),
+            // The manager only asks if the standby wouldn't protect everything.
+            DatabaseAction::AddStandby { .. } => Question::permanent(effect),
             DatabaseAction::Detach | DatabaseAction::RemoveStandby => {
                 Question::undoable(effect).implied(self.is_implied)
             }
