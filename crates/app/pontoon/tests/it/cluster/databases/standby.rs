@@ -2,6 +2,7 @@
 //!
 //! [`endurance`] has the long runs.
 
+mod deploys;
 mod endurance;
 mod faults;
 mod pair;
@@ -10,6 +11,7 @@ mod writers;
 
 use pontoon_admin_types::databases::StandbyState;
 
+use self::deploys::a_stack_keeps_the_data_of_its_primary;
 use self::pair::{ATTEMPTS, NODES, Pair};
 use self::recovery::restores_across_a_failover_are_exact;
 use self::writers::{TABLES, now};
@@ -32,6 +34,7 @@ scenario!(three_managers: pair::cluster => [
     an_import_and_its_undo_get_new_standbys,
     a_rotation_reaches_the_standby,
     the_official_image_gets_a_standby,
+    a_stack_keeps_the_data_of_its_primary,
     a_standby_is_removed_under_writes,
     a_quorum_must_survive_the_loss_of_a_server (after a_standby_is_removed_under_writes),
 ]);
