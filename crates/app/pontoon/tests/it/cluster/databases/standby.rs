@@ -3,6 +3,7 @@
 //! [`endurance`] has the long runs.
 
 mod deploys;
+mod disasters;
 mod endurance;
 mod faults;
 mod pair;
