@@ -124,7 +124,10 @@ impl Attempt<'_> {
             Some(pair) if self.gives_up_peer(&pair) => Some(Box::pin(self.return_home()).await?),
             pair => pair,
         };
-        let keeps_peer = pair.as_ref().is_some_and(PairState::needs_peer_data);
+        let keeps_peer = match &pair {
+            Some(pair) => pair.needs_peer_data(),
+            None => self.mounts(database, &standby.volume)?,
+        };
         let last_epoch = pair.as_ref().map_or(standby.first_epoch, |it| it.pair.next_first_epoch());
         self.report(match keeps_peer {
             true => format!("removing the standby, and restarting {service} on {}", standby.node),
@@ -156,6 +159,14 @@ impl Attempt<'_> {
             None => {}
         }
         Ok(())
+    }
+
+    /// A deployment may have failed after it has ended the pair. The record then doesn't say that
+    /// the database's own service has taken the peer's volume.
+    fn mounts(&self, database: &DatabaseService, volume: &str) -> Result<bool, RpcError> {
+        let spec = self.host.server(&self.stack, database).spec()?;
+        let volume = volume_name(&self.stack.name, volume);
+        Ok(spec.mounts().any(|mount| mount.source == volume))
     }
 
     /// Whether both servers are lost, and the user replaces their data. The database's own service
