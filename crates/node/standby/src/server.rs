@@ -34,8 +34,10 @@ pub(crate) struct SeatServer {
     is_known: bool,
     pod: Option<SeatPod>,
     run: Option<ContainerRun>,
-    /// The pod's restarts when its server last worked, or got new data.
+    /// The pod's restarts when its server last worked.
     good_restarts: u32,
+    /// Whether the server hasn't worked since it got new data.
+    has_untried_copy: bool,
     /// The gate that is in force, and the PID of its sandbox.
     gate: Option<(u32, ClientGate)>,
     peer: Option<Ipv4Addr>,
@@ -122,7 +124,10 @@ impl SeatServer {
         self.lag_bytes = observation.lag_bytes;
         match observation.database {
             Database::Stopped => return Some(self.without_server()),
-            Database::Running(_) => self.forgive_restarts(),
+            Database::Running(_) => {
+                self.good_restarts = self.pod.as_ref().map_or(0, |pod| pod.restarts);
+                self.has_untried_copy = false;
+            }
             Database::Unusable => {}
         }
         Some(observation.database)
@@ -130,7 +135,8 @@ impl SeatServer {
 
     fn without_server(&self) -> Database {
         let is_unusable = |pod: &SeatPod| {
-            pod.lacks_data || pod.restarts >= self.good_restarts + FAILED_STARTS_MAX
+            let keeps_failing = pod.restarts >= self.good_restarts + FAILED_STARTS_MAX;
+            pod.lacks_data || (keeps_failing && !self.has_untried_copy)
         };
         if self.pod.as_ref().is_some_and(is_unusable) {
             Database::Unusable
@@ -139,9 +145,10 @@ impl SeatServer {
         }
     }
 
-    /// The starts so far say nothing about the data.
-    pub(crate) fn forgive_restarts(&mut self) {
-        self.good_restarts = self.pod.as_ref().map_or(0, |pod| pod.restarts);
+    /// If the server can't start on a new copy either, as with a wrong setting, another copy would
+    /// only push older data out of the deleted volumes.
+    pub(crate) fn note_new_copy(&mut self) {
+        self.has_untried_copy = true;
     }
 
     /// Limits the slots and finds warnings from time to time, beside the task.
@@ -222,5 +229,40 @@ impl SeatServer {
         self.gate = Some((sandbox.pid(), gate));
         info!(is_open, peer = ?self.peer, "set the gate for the database's clients");
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pod(restarts: u32, lacks_data: bool) -> PodLookup {
+        PodLookup::Found(SeatPod {
+            uid: "u".to_owned(),
+            address: None,
+            sandbox: None,
+            container: "db".to_owned(),
+            running_id: None,
+            restarts,
+            lacks_data,
+            is_terminating: false,
+        })
+    }
+
+    #[test]
+    fn failed_starts_lead_to_one_new_copy() {
+        let mut server = SeatServer::default();
+        let mut after = |lookup, has_new_copy| {
+            if has_new_copy {
+                server.note_new_copy();
+            }
+            server.update(lookup);
+            server.without_server()
+        };
+        assert_eq!(after(pod(7, false), false), Database::Stopped, "earlier restarts don't count");
+        assert_eq!(after(pod(9, false), false), Database::Stopped);
+        assert_eq!(after(pod(10, false), false), Database::Unusable);
+        assert_eq!(after(pod(20, false), true), Database::Stopped);
+        assert_eq!(after(pod(20, true), false), Database::Unusable);
     }
 }

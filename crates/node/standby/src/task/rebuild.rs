@@ -153,12 +153,11 @@ impl SeatTask {
 
         let began = Instant::now();
         let swapped = self.swap(&order.membership.volume).await;
-        // The new data may not start either, as with a wrong setting.
         self.back_off();
         self.state.retry_at = self.state.retry_at.max(Some(Instant::now() + START_ALLOWANCE));
         self.discard_copy().await;
-        self.server.forgive_restarts();
         swapped.map_err(StepError::Copy)?;
+        self.server.note_new_copy();
         info!(epoch = record.epoch, took = ?began.elapsed(), "replaced the standby's data");
         Ok(Duration::ZERO)
     }
