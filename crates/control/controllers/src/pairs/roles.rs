@@ -29,7 +29,11 @@ pub(super) fn advance(now: Timestamp, cache: &Cache, pair: &mut PostgresPair) ->
     }
 
     let primary = observe_primary(cache, pair, &record);
-    let standby = observe(cache, pair, &pair.standby_seat().node);
+    // The other seat's node also reports while the record has no standby.
+    let standby = match &record.standby {
+        Some(standby) => observe(cache, pair, &standby.node),
+        None => Observed { report: None, liveness: Liveness::Unreachable },
+    };
     let record = match authority::decide(&record, primary, standby) {
         // Only the floor has risen, so the reports still count.
         Some(next) if next.epoch == record.epoch => next,

@@ -215,6 +215,9 @@ fn a_pair_dissolves_on_the_seat_that_is_kept() {
 
     cluster.report("b", Status::Unconfirmed { position: 10 });
     assert!(cluster.record().standby.is_none() && !cluster.pair.is_released());
+    let epoch = cluster.record().epoch;
+    cluster.report("a", Status::Disconnected(STANDBY));
+    assert_eq!(cluster.record().epoch, epoch, "the dropped server has no say");
     cluster.report("b", Status::Unconfirmed { position: 10 });
     assert!(cluster.pair.is_released() && !cluster.pair.is_dissolved());
     assert_eq!(["a", "b"].map(|node| cluster.pair.is_member(node)), [true, false]);
