@@ -4,6 +4,7 @@
 pub(crate) mod action;
 pub(crate) mod counts;
 pub(crate) mod first_response;
+pub(crate) mod gate;
 mod grpc;
 pub(crate) mod health;
 mod http;

@@ -147,6 +147,7 @@ impl VerificationContainer {
             sandbox: Arc::new(self.sandbox.clone()),
             container_id: CONTAINER.to_owned(),
             addresses: ADDRESSES,
+            gate: None,
         };
         let is_command = matches!(action, ProbeAction::Exec(_));
         let checking = async move { action.run(&target, CHECK_TIMEOUT).await }.boxed();

@@ -13,6 +13,7 @@ use pontoon_model::docker::Hook;
 use thiserror::Error;
 use tokio::time::timeout;
 
+use super::gate::GateCheck;
 use super::http::{HttpGet, get};
 use super::{dial_error, grpc};
 use crate::runtime::SandboxHandle;
@@ -27,6 +28,7 @@ pub(crate) struct ProbeTarget {
     /// The container's id in the sandbox.
     pub container_id: String,
     pub addresses: ProbeAddresses,
+    pub gate: Option<GateCheck>,
 }
 
 impl ProbeTarget {
@@ -105,6 +107,16 @@ impl ActionError {
 }
 
 impl ProbeTarget {
+    async fn connect(&self, address: SocketAddr) -> Result<(), ActionError> {
+        let Err(error) = pontoon_probe::connect(address).await else { return Ok(()) };
+        if let Some(gate) = &self.gate
+            && gate.listens_behind_gate(self.sandbox.netns(), address.port()).await
+        {
+            return Ok(());
+        }
+        Err(ActionError::Failed(dial_error(address, &error)))
+    }
+
     async fn exec(&self, command: ExecSpec) -> Result<(), ActionError> {
         match self.sandbox.run(&self.container_id, command).await {
             Ok(result) if result.code == 0 => Ok(()),
@@ -220,10 +232,7 @@ impl ProbeAction {
                 }
                 Err(error) => Err(ActionError::Failed(request.error_message(&error))),
             },
-            Self::Tcp(address) => match pontoon_probe::connect(*address).await {
-                Ok(_) => Ok(()),
-                Err(error) => Err(ActionError::Failed(dial_error(*address, &error))),
-            },
+            Self::Tcp(address) => target.connect(*address).await,
             Self::Grpc { address, service } => {
                 grpc::check(*address, service).await.map_err(ActionError::Failed)
             }

@@ -15,6 +15,7 @@ use super::{PodEvent, PodWorker};
 use crate::pod::record::container_id;
 use crate::probe::action::{ProbeAction, ProbeAddresses, ProbeTarget};
 use crate::probe::first_response::FirstResponse;
+use crate::probe::gate::GateCheck;
 use crate::probe::listeners::redirect_listeners;
 use crate::probe::worker::{await_port, run_probes};
 
@@ -138,6 +139,8 @@ impl PodWorker {
         };
         let addresses = ProbeAddresses { pod, allow_metadata: config.network.allow_metadata };
         let restarts = self.state.containers.get(name)?.restarts;
-        Some(ProbeTarget { sandbox, container_id: container_id(name, restarts), addresses })
+        let assignments = self.shared.assignments.clone();
+        let gate = Some(GateCheck { pod: self.pod.clone(), assignments });
+        Some(ProbeTarget { sandbox, container_id: container_id(name, restarts), addresses, gate })
     }
 }
