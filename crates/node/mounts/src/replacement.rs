@@ -32,16 +32,23 @@ const KEPT_MAX: usize = 3;
 pub struct Replacement {
     volumes: NamedVolumes,
     name: String,
+    keeps_old_data: bool,
 }
 
 impl NamedVolumes {
     #[must_use]
     pub fn replacement(&self, name: &str) -> Replacement {
-        Replacement { volumes: self.clone(), name: name.to_owned() }
+        Replacement { volumes: self.clone(), name: name.to_owned(), keeps_old_data: true }
     }
 }
 
 impl Replacement {
+    /// With `false`, a swap doesn't keep the old data.
+    #[must_use]
+    pub fn keeping_old_data(self, keeps_old_data: bool) -> Self {
+        Self { keeps_old_data, ..self }
+    }
+
     /// Discards an earlier attempt, and returns an empty directory for the new data.
     ///
     /// # Errors
@@ -84,7 +91,7 @@ impl Replacement {
         let volume = self.volume()?;
         let kept = DeletedVolume::of_named(&self.name, &volume.labels, None, DATA);
         // The directory moves before the exchange, so the old data is never where it's discarded.
-        let place = match kept.filter(|_| !volume.is_new) {
+        let place = match kept.filter(|_| self.keeps_old_data && !volume.is_new) {
             Some(kept) => self.move_to_deleted(&volume.path, kept)?,
             None => self.directory(),
         };
@@ -182,6 +189,9 @@ mod tests {
             replace(&replacement, text);
         }
         assert_eq!(read(data), "5");
+        assert_eq!(kept(), ["2", "3", "4"]);
+
+        replace(&replacement.clone().keeping_old_data(false), "6");
         assert_eq!(kept(), ["2", "3", "4"]);
     }
 

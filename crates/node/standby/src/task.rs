@@ -193,7 +193,8 @@ impl SeatTask {
 
     /// Completes the report, and sends it if it's due.
     fn publish(&mut self, order: &Order) {
-        let PairState { pair, report, candidate, outbox, logged, failure, .. } = &mut self.state;
+        let PairState { pair, report, candidate, outbox, logged, failure, rebuild, .. } =
+            &mut self.state;
         if pair.as_ref().is_none_or(|(uid, _)| *uid != order.membership.uid) {
             return;
         }
@@ -203,6 +204,7 @@ impl SeatTask {
         let recall = |id| Recalled { id, note: note.cloned(), candidate: *candidate };
         report.recalled = order.pair.status.recovery.clone().map(recall);
         report.problems = Vec::from_iter(failure.map(|failure| failure.problem.clone()));
+        report.problems.extend(rebuild.problem());
         report.problems.extend(self.server.warnings.iter().cloned());
         report.lag_bytes = self.server.lag_bytes;
         report.pod_uid = self.server.pod().map(|pod| pod.uid.clone());

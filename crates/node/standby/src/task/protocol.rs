@@ -61,6 +61,8 @@ impl SeatTask {
             self.set_gate(order, false).await?;
         }
 
+        self.note_use_of_copy(record);
+
         let upstream = order.upstream(record).filter(|_| !is_primary);
         let database = self.server.observe(record, upstream.as_ref()).boxed().await;
         self.state.protocol.is_running = matches!(database, Some(Database::Running(_)));

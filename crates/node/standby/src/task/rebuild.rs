@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use pontoon_backoff::Schedule;
 use pontoon_failover::{Database, Report, Status};
-use pontoon_model::postgres_pair::{Progress, Record};
+use pontoon_model::postgres_pair::{Progress, Record, ServerProblem};
 use pontoon_mounts::{NamedVolumes, Replacement};
 use pontoon_postgres_driver::Upstream;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -33,8 +33,11 @@ const BACKOFF: Schedule = Schedule::new(Duration::from_millis(200), Duration::fr
 const RESERVE_BYTES: u64 = 64 << 20;
 /// How long a finished copy waits for the server's next start.
 const SWAP_TIMEOUT: Duration = Duration::from_secs(60);
-/// After a swap, the pod may still show for a moment that it has no data.
-const START_ALLOWANCE: Duration = Duration::from_secs(5);
+/// The pause after a complete copy, which grows while none leads to a working standby. Even after
+/// the first, the pod may still show for a moment that it has no data.
+const REPEAT_BACKOFF: Schedule = Schedule::new(Duration::from_secs(10), Duration::from_secs(3600));
+/// If the server needs yet another copy after this many, the report says so.
+const UNUSED_COPIES_MAX: u32 = 2;
 const SWAP_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
@@ -42,8 +45,22 @@ pub(super) struct RebuildState {
     copying: Option<Copying>,
     /// Whether no helper and no unfinished copy is left, not even by an earlier daemon.
     is_clean: bool,
-    /// The copies that were begun since the server last needed none.
-    attempts: u32,
+    /// The copies that have failed in a row.
+    failures: u32,
+    /// The complete copies since the server was last promotable, or the primary.
+    unused_copies: u32,
+    is_futile: bool,
+}
+
+impl RebuildState {
+    pub(super) fn problem(&self) -> Option<ServerProblem> {
+        self.is_futile.then(|| ServerProblem::Unsuitable {
+            message:
+                "the standby can't follow the primary, even after several new copies; see the \
+                      logs of both database servers"
+                    .to_owned(),
+        })
+    }
 }
 
 struct Copying {
@@ -62,6 +79,7 @@ impl SeatTask {
         record: &Record,
         database: Database,
     ) -> Turn {
+        self.state.rebuild.is_futile = self.state.rebuild.unused_copies >= UNUSED_COPIES_MAX;
         let status = self.state.candidate.map_or(Status::Unavailable, Status::Disconnected);
         self.state.report.report = Some(Report { epoch: record.epoch, status });
         if self.state.rebuild.copying.as_ref().is_some_and(|it| it.link != record.link) {
@@ -123,11 +141,11 @@ impl SeatTask {
         let state = &mut self.state.rebuild;
         state.copying = Some(Copying { link: record.link, began: Instant::now(), progress, task });
         state.is_clean = false;
-        state.attempts = state.attempts.saturating_add(1);
     }
 
     fn back_off(&mut self) {
-        let pause = BACKOFF.delay(self.state.rebuild.attempts.saturating_sub(1));
+        let pause = BACKOFF.delay(self.state.rebuild.failures);
+        self.state.rebuild.failures = self.state.rebuild.failures.saturating_add(1);
         self.state.retry_at = Some(Instant::now() + pause);
     }
 
@@ -153,8 +171,11 @@ impl SeatTask {
 
         let began = Instant::now();
         let swapped = self.swap(&order.membership.volume).await;
-        self.back_off();
-        self.state.retry_at = self.state.retry_at.max(Some(Instant::now() + START_ALLOWANCE));
+        let state = &mut self.state.rebuild;
+        self.state.retry_at = Some(Instant::now() + REPEAT_BACKOFF.delay(state.unused_copies));
+        state.failures = 0;
+        state.is_futile = false;
+        state.unused_copies += u32::from(swapped.is_ok());
         self.discard_copy().await;
         swapped.map_err(StepError::Copy)?;
         self.server.note_new_copy();
@@ -164,7 +185,10 @@ impl SeatTask {
 
     /// Restarts the server until the pod's worker has put the new data in place.
     async fn swap(&mut self, volume: &str) -> io::Result<()> {
-        let mut done = self.node.members.request_swap(&self.id, self.replacement(volume));
+        // A copy that was never used has nothing of its own, and would push out data that has.
+        let was_used = self.state.rebuild.unused_copies == 0;
+        let replacement = self.replacement(volume).keeping_old_data(was_used);
+        let mut done = self.node.members.request_swap(&self.id, replacement);
         let deadline = Instant::now() + SWAP_TIMEOUT;
         loop {
             // In this order, so that a server on the new data is never stopped.
@@ -186,11 +210,18 @@ impl SeatTask {
         }
     }
 
+    /// Ends the backoff once the copy has been of use.
+    pub(super) fn note_use_of_copy(&mut self, record: &Record) {
+        if record.is_promotable() || record.primary.node == self.node.name {
+            self.state.rebuild.is_futile = false;
+            self.state.rebuild.failures = 0;
+            self.state.rebuild.unused_copies = 0;
+            self.state.retry_at = None;
+        }
+    }
+
     /// The server needs no new data, or none any more.
     pub(super) async fn cancel_rebuild(&mut self) {
-        if self.state.candidate.is_some() {
-            self.state.rebuild.attempts = 0;
-        }
         if !self.state.rebuild.is_clean {
             self.discard_copy().await;
         }
