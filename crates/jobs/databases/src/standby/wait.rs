@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pontoon_admin_types::databases::StandbyState;
-use pontoon_model::postgres_pair::{Progress, ServerProblem};
+use pontoon_model::postgres_pair::ServerProblem;
 use pontoon_units::format_size;
 use tokio::time::{Instant, sleep};
 
@@ -14,8 +14,6 @@ use crate::run::{Attempt, TURN_INTERVAL};
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a standby may show no progress. Its node may have to pull the image.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
-/// A standby that needs more base backups than this can't follow its primary.
-const COPIES_MAX: u32 = 5;
 
 /// Why the wait has ended without a standby that can take over.
 #[derive(Debug, thiserror::Error)]
@@ -43,11 +41,6 @@ fn lasting_problem(state: &PairState) -> Option<String> {
     })
 }
 
-fn is_copying(state: &PairState) -> bool {
-    let mut reports = state.pair.status.reports.values();
-    reports.any(|report| matches!(report.progress, Some(Progress::Copying { .. })))
-}
-
 fn step_of(state: &PairState) -> String {
     let mut problems = state.pair.status.reports.values().flat_map(|report| &report.problems);
     let failure = problems.find(|problem| matches!(problem, ServerProblem::StepFailed { .. }));
@@ -65,8 +58,6 @@ impl Attempt<'_> {
     pub(super) async fn wait_until_promotable(&self) -> Result<(), Ended> {
         let mut reported = String::new();
         let mut progress = None;
-        let mut copies = 0;
-        let mut was_copying = false;
         let mut progressed = Instant::now();
         loop {
             if let Some(state) = self.pair() {
@@ -75,12 +66,6 @@ impl Attempt<'_> {
                 }
                 if let Some(problem) = lasting_problem(&state) {
                     return Err(Ended::Failed(problem));
-                }
-                copies += u32::from(is_copying(&state) && !was_copying);
-                was_copying = is_copying(&state);
-                if copies > COPIES_MAX {
-                    let why = format!("it hasn't caught up after {COPIES_MAX} base backups");
-                    return Err(Ended::Failed(format!("{why} ({reported})")));
                 }
                 let step = step_of(&state);
                 if step != reported {
