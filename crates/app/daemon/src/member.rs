@@ -236,7 +236,7 @@ impl ClusterMember {
         // Last, so that a member that cannot start does not disturb the containers.
         stop_other_agent.await;
         let agent = create_agent(config, Some(&membership), &images, reports, responder, tokens)?;
-        agent.set_current_pairs(current_pairs::create(&membership.node, &client, manager.as_ref()));
+        agent.set_current_pairs(current_pairs::create(&membership.node, &client, own));
         context.tunnel = tunnel::view(&agent);
         let receiver = AssignmentReceiver::new(&membership.node, cached_assignments);
         let inner = MemberInner {

@@ -8,14 +8,14 @@ use futures::future::BoxFuture;
 use http::Method;
 use pontoon_agent::CurrentPairs;
 use pontoon_apiserver::Objects;
+use pontoon_cluster::quorum::Quorum;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::client::ManagerClient;
+use pontoon_manager::report::ReportHandler;
 use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::resource::POSTGRES_PAIRS;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-
-use super::manager::Manager;
 
 pub(super) const PATH: &str = "/v1/postgres-pair";
 
@@ -29,11 +29,11 @@ pub(super) struct PairName {
 pub(super) fn create(
     node: &str,
     client: &ManagerClient,
-    manager: Option<&Manager>,
+    manager: Option<(&ReportHandler, &Quorum)>,
 ) -> Arc<dyn CurrentPairs> {
-    let own = manager.map(|manager| OwnStore {
-        objects: manager.report_handler.objects.clone(),
-        stall: manager.quorum.stall(),
+    let own = manager.map(|(reports, quorum)| OwnStore {
+        objects: reports.objects.clone(),
+        stall: quorum.stall(),
     });
     Arc::new(PairReader { node: node.to_owned(), client: client.clone(), own })
 }

@@ -50,6 +50,7 @@ fn the_client_uses_only_the_model_and_small_libraries() {
         "build-wire",
         "codec",
         "database-engines",
+        "failover",
         "model",
         "replication",
         "stack-edits",
