@@ -13,9 +13,10 @@ use tempfile::TempDir;
 
 use crate::{Command, Container, ExecError, Process, new_certificate, start_script};
 
-const ENVIRONMENT: [&str; 6] = [
+const ENVIRONMENT: [&str; 7] = [
     "PATH=/.pontoon:/usr/local/bin:/usr/sbin:/usr/bin:/usr/lib/postgresql/17/bin",
     "PGDATA=/var/lib/postgresql/data",
+    "PG_MAJOR=17",
     "POSTGRES_USER=owner",
     "POSTGRES_DB=postgres",
     "POSTGRES_PASSWORD=secret",

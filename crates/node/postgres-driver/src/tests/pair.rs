@@ -13,7 +13,7 @@ use crate::{Command, Container, Driver, Error, PORT, Upstream};
 
 pub(super) const PASSWORD: &str = r"pa:s'wo\rd";
 const ADDRESSES: [&str; 2] = ["127.0.0.2", "127.0.0.3"];
-const DEADLINE: Duration = Duration::from_secs(90);
+const DEADLINE: Duration = Duration::from_secs(45);
 
 pub(super) struct Node {
     pub(super) machine: Arc<Machine>,
