@@ -88,7 +88,12 @@ fn the_standby_takes_over_at_a_power_cut(world: &World) {
 fn the_primary_goes_on_alone_with_an_alert(world: &World) {
     let shop = shop(world);
     let roles = shop.roles();
-    let has_alert = || shop.pontoon("problems --stack shop").out.contains("No failover");
+    // A problem stays in the list for a while after its cause has ended.
+    let has_alert = || {
+        let listed = world.json_or_null(roles.primary, &["problems", "--stack", "shop"]);
+        let mut problems = listed["problems"].as_array()?.iter();
+        Some(problems.any(|it| it["verdict"] == "No failover" && it["isRecovering"] != true))
+    };
 
     world.kill(roles.standby);
 
@@ -97,13 +102,13 @@ fn the_primary_goes_on_alone_with_an_alert(world: &World) {
     wait_until("the standby is listed as down", || {
         (shop.summary()?.state == StandbyState::StandbyDown).then_some(())
     });
-    wait_until("the loss is a problem", || has_alert().then_some(()));
+    wait_until("the loss is a problem", || has_alert()?.then_some(()));
     let error = shop.db("switchover").expect_error();
     assert!(error.contains("standby"), "{error}");
 
     shop.start(roles.standby);
     shop.wait_until_promotable();
-    wait_until("the problem has ended", || (!has_alert()).then_some(()));
+    wait_until("the problem has ended", || (!has_alert()?).then_some(()));
     shop.assert_no_commit_is_lost();
 }
 
