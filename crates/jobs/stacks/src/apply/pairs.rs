@@ -7,7 +7,7 @@ use pontoon_backoff::Schedule;
 use pontoon_cache::Cache;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::postgres_pair::{PairStatus, PostgresPair};
-use pontoon_model::resource::Typed;
+use pontoon_model::resource::{PODS, Typed};
 use pontoon_model::stack::StackName;
 use pontoon_model::status::Status;
 use tokio::time::{Instant, sleep};
@@ -89,6 +89,29 @@ pub(crate) async fn wait_for_stop(host: &StackHost, stack: &StackName, service: 
         })
     };
     wait(host, STOP_TIMEOUT, &has_stopped).await
+}
+
+/// Deletes a seat's pods on a node that can't confirm their end, so that its service can start
+/// elsewhere. That is only safe for a standby's pods, which accept no writes.
+pub(crate) async fn abandon_pods(
+    host: &StackHost,
+    stack: &StackName,
+    service: &str,
+    node: &str,
+) -> Result<(), Status> {
+    let mut pods = server::pods(stack, service, &host.view.read());
+    pods.retain(|pod| pod.node_name() == Some(node));
+    for pod in pods {
+        let name = pod.metadata.name.as_deref().unwrap_or_default();
+        let uid = pod.metadata.uid.clone();
+        let options = DeleteOptions { grace_seconds: Some(0), uid, ..DeleteOptions::default() };
+        let namespace = Some(stack.namespace.as_str());
+        match retry(|| host.objects.delete(PODS, namespace, name, &options)).await {
+            Err(status) if !status.is_not_found() => return Err(status),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 async fn retry<T, F: Future<Output = Result<T, Status>>>(

@@ -62,13 +62,13 @@ impl Rollout<'_> {
             if !has_stopped {
                 return Err(PairError::NotStopped(peer));
             }
-            Box::pin(self.take_volume_of_peer(name)).await?;
+            Box::pin(self.take_volume_of_peer(name, &pair.spec.home.node)).await?;
         }
         Ok(Box::pin(stored.delete()).await?)
     }
 
     /// Without the pair, the database's old pod would start as a writable server on its old data.
-    async fn take_volume_of_peer(&self, name: &str) -> Result<(), PairError> {
+    async fn take_volume_of_peer(&self, name: &str, home: &str) -> Result<(), PairError> {
         let Some(own) = self.desired.services.iter().find(|it| it.name == name) else {
             return Ok(());
         };
@@ -76,7 +76,14 @@ impl Rollout<'_> {
         self.write_seat(own).await?;
         let namespace = &self.desired.name.namespace;
         let is_replaced = |cache: &Cache| !has_outdated_pod(own, namespace, cache);
-        pairs::wait(self.account.host, OPTIONAL_TIMEOUT, &is_replaced).await;
+        let is_lost = |cache: &Cache| Outage::of(home, cache).is_some();
+        let host = self.account.host;
+        pairs::wait(host, OPTIONAL_TIMEOUT, &|cache| is_replaced(cache) || is_lost(cache)).await;
+        // The new pod only starts when the old one is gone, and the database is down until then.
+        let is_stuck = |cache: &Cache| is_lost(cache) || !is_replaced(cache);
+        if is_stuck(&host.view.read()) {
+            Box::pin(pairs::abandon_pods(host, &self.desired.name, name, home)).await?;
+        }
         Ok(())
     }
 }
