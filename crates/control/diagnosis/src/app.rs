@@ -57,7 +57,7 @@ impl AppCase<'_> {
         } else if self.entry.get::<CronJob>().is_some() {
             self.of_cron_job()
         } else {
-            self.of_replicas()
+            crate::pairs::of_app(self.cache, self.key, self.of_replicas())
         }
     }
 

@@ -174,7 +174,8 @@ fn of_volume(cache: &Cache, volume: &PersistentVolume) -> Option<Finding> {
     let is_missed = volumes::is_provisioned_here(volume)
         || (docker_volumes::is_record(volume) && docker_volumes::is_worth_restoring(volume));
     let node = volumes::only_node(volume).filter(|_| is_missed);
-    let away = node.filter(|node| is_away(cache, node));
+    // The database's stack says what the loss of one of its servers means.
+    let away = node.filter(|node| is_away(cache, node) && !crate::pairs::has_volume(cache, volume));
 
     let finding = match away {
         Some(node) => {

@@ -1,13 +1,15 @@
 //! Why a database with a standby has no primary, or wouldn't survive the loss of it.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Node;
-use pontoon_cache::Cache;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use pontoon_cache::{Cache, Key};
+use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::LABEL_CONTROL_PLANE;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::postgres_pair::{PostgresPair, Progress, ServerProblem, Status};
-use pontoon_model::resource::STACKS;
+use pontoon_model::resource::{DEPLOYMENTS, STACKS};
 use pontoon_model::stack::StackName;
+use pontoon_model::volumes::only_node;
 use pontoon_stack_types::Stack;
 
 use crate::cause::{AppCause, Cause};
@@ -45,6 +47,27 @@ pub fn findings(cache: &Cache, stack: &Stack, clock: &Clock) -> Vec<Finding> {
     };
     let outage = finding(State::Failing, AppCause::NoPrimary, outages);
     outage.into_iter().chain(finding(State::Warning, AppCause::NoFailover, risks)).collect()
+}
+
+/// A database works without its standby, so the findings of that service are at most warnings. The
+/// loss of its node is the stack's problem, with the advice that fits.
+pub(crate) fn of_app(cache: &Cache, app: &Key, mut findings: Vec<Finding>) -> Vec<Finding> {
+    let pairs = cache.list::<PostgresPair>(app.namespace.as_deref());
+    let mut standbys = pairs.map(|pair| pair.standby_seat());
+    if let Some(seat) = standbys.find(|seat| app.is(DEPLOYMENTS) && seat.service == app.name) {
+        for finding in &mut findings {
+            finding.state = finding.state.max(State::Warning);
+            finding.is_problem &= !is_down(cache, &seat.node);
+        }
+    }
+    findings
+}
+
+/// Whether this is the volume of a seat.
+pub(crate) fn has_volume(cache: &Cache, volume: &PersistentVolume) -> bool {
+    let Some((name, node)) = recorded_name(volume).zip(only_node(volume)) else { return false };
+    let mut seats = cache.list::<PostgresPair>(None).filter_map(|pair| pair.seat_of_node(node));
+    seats.any(|seat| seat.volume == name)
 }
 
 /// A `pontoon db` command for the pair's database, such as `standby rm`.

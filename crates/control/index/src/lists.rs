@@ -23,9 +23,9 @@ use pontoon_model::names::{ANNOTATION_AWAITS_SUCCESSOR, CONDITION_INGRESS_UNAVAI
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_model::resource::{
-    CONFIG_MAPS, CONTROLLER_REVISIONS, ENDPOINT_SLICES, ENDPOINTS, INGRESSES, NETWORKS, NODES,
-    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, POSTGRES_PAIRS, SECRETS, SERVICES,
-    STACK_DEPLOYMENTS, STACKS,
+    CONFIG_MAPS, CONTROLLER_REVISIONS, DEPLOYMENTS, ENDPOINT_SLICES, ENDPOINTS, INGRESSES,
+    NETWORKS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, POSTGRES_PAIRS, SECRETS,
+    SERVICES, STACK_DEPLOYMENTS, STACKS,
 };
 use pontoon_model::stack::LABEL_STACK;
 use pontoon_stack_types::{Stack, deployment_name};
@@ -101,8 +101,7 @@ pub(crate) fn mark_dependents(
     } else if key.is(NODES) {
         mark_users_of_node(change, cache, relations, outdated);
     } else if key.is(POSTGRES_PAIRS) {
-        let pairs = change.states().filter_map(|state| state.get::<PostgresPair>());
-        outdated.mark(List::Stacks, pairs.map(|pair| stack_of(pair)));
+        mark_parts_of_pair(change, cache, outdated);
     } else if key.is(STACKS) {
         mark_parts_of_stack(change, cache, outdated);
     } else if key.is(STACK_DEPLOYMENTS) && change.old.is_none() {
@@ -111,6 +110,20 @@ pub(crate) fn mark_dependents(
         mark_app(change, cache, outdated);
     } else if ingress::changes_classes(change) {
         outdated.mark(List::Hosts, cache.entries(INGRESSES, None).map(|(key, _)| key.clone()));
+    }
+}
+
+/// Marks the stack of a changed pair, and the apps and volumes of its seats if it has other roles.
+fn mark_parts_of_pair(change: &CacheChange, cache: &Cache, outdated: &mut Outdated) {
+    let states = [&change.old, &change.new].map(|state| state.as_ref()?.get::<PostgresPair>());
+    let [old, new] = states.map(|pair| pair.map(|pair| pair.primary_seat()));
+    for pair in states.into_iter().flatten() {
+        outdated.mark(List::Stacks, [stack_of(pair)]);
+        for seat in pair.seats().into_iter().filter(|_| old != new) {
+            let app = Key::new(DEPLOYMENTS, Some(change.key.namespace()), &seat.service);
+            outdated.mark(List::Apps, [app]);
+            outdated.mark(List::Volumes, volumes::claims_on(cache, &seat.node));
+        }
     }
 }
 
