@@ -5,7 +5,7 @@
 //! that could lie about a flush, and the kernel and its clock keep running.
 
 use std::collections::BTreeSet;
-use std::process::Command;
+use std::process::{Child, Command};
 
 use pontoon_network::Partitions;
 use tokio::runtime::Runtime;
@@ -60,6 +60,8 @@ pub(super) struct Injector<'w> {
     /// Packets from the first to the second node are dropped.
     dropped: BTreeSet<(&'static str, &'static str)>,
     injected: Vec<(Kind, &'static str)>,
+    /// Keeps a disk full until its file is removed.
+    filler: Option<Child>,
 }
 
 impl<'w> Injector<'w> {
@@ -70,6 +72,7 @@ impl<'w> Injector<'w> {
             partitions: Partitions::new(&format!("pontoon-it-pair-{}", world.pid("a"))).unwrap(),
             dropped: BTreeSet::new(),
             injected: Vec::new(),
+            filler: None,
         }
     }
 
@@ -121,6 +124,7 @@ impl<'w> Injector<'w> {
                 Kind::FreezeDaemon => self.signal(node, &["-CONT", "-f", "^[^ ]*pontoon daemon"]),
                 Kind::FullDisk => {
                     self.world.run_inside(node, &["rm", &self.ballast(node)]).expect_ok();
+                    self.filler.take().unwrap().wait().unwrap();
                 }
                 _ => {}
             }
@@ -157,12 +161,17 @@ impl<'w> Injector<'w> {
         self.world.data_dir(node).join("ballast").display().to_string()
     }
 
-    fn fill_disk(&self, node: &str) {
+    fn fill_disk(&mut self, node: &str) {
         // A failed `fallocate` keeps the blocks that it has got.
         let script = r#"fallocate -l 1T "$0"; cat /dev/zero >> "$0""#;
         let result = self.world.run_inside(node, &["sh", "-c", script, &self.ballast(node)]);
         let error = result.expect_error();
         assert!(error.contains("No space"), "{error}");
+
+        // The node makes room, as by erasing the data that earlier failovers have replaced.
+        let script = r#"while [ -e "$0" ]; do cat /dev/zero; sleep 0.2; done >> "$0""#;
+        self.filler =
+            Some(self.world.spawn_inside(node, &["sh", "-c", script, &self.ballast(node)]));
     }
 }
 
