@@ -70,17 +70,19 @@ impl SeatTask {
             record.primary.run.filter(|_| self.is_stalled(record, database));
         let Some(database) = database else { return Ok(self.interval()) };
         self.note_candidate(database);
+        let step = next(&self.node.name, record, Some(&note), database);
+        if let Step::Report(report) = step {
+            self.state.report.report = Some(report);
+        }
         self.admit_clients(order, record, database).await?;
 
-        let step = next(&self.node.name, record, Some(&note), database);
         if !matches!(step, Step::Mark(_)) {
             self.state.protocol.marking = None;
         }
         let last_step = self.state.protocol.last_step.replace(step.clone());
         let pause = match (step, database) {
             (Step::Rebuild, _) => return self.rebuild(order, record, database).boxed().await,
-            (Step::Report(report), _) => {
-                self.state.report.report = Some(report);
+            (Step::Report(_), _) => {
                 self.state.failure = None;
                 self.interval()
             }
@@ -90,7 +92,7 @@ impl SeatTask {
             (step, Database::Running(server)) => {
                 // Clients needn't wait for the steps that follow a promotion.
                 self.publish(order);
-                self.perform(&step, &server, record, upstream.as_ref()).boxed().await?;
+                self.perform(order, &step, &server, record, upstream.as_ref()).boxed().await?;
                 if last_step == Some(step) { HURRIED_INTERVAL } else { Duration::ZERO }
             }
             _ => self.interval(),
@@ -173,7 +175,8 @@ impl SeatTask {
         lasts(&mut self.state.protocol.disconnected_since, is_disconnected, STALL_TIMEOUT)
     }
 
-    /// The gate opens before the report says so.
+    /// The gate opens before the report says so. It closes after that, which can take a while, and
+    /// a failover waits for the report.
     async fn admit_clients(
         &mut self,
         order: &Order,
@@ -193,6 +196,9 @@ impl SeatTask {
         let is_open = could_accept && !is_cut_off;
 
         self.state.report.accepts_clients &= is_open;
+        if !is_open {
+            self.publish(order);
+        }
         self.set_gate(order, is_open).await?;
         self.state.report.accepts_clients = is_open;
         // The managers send no clients to a server whose status is from an earlier term.
@@ -202,6 +208,7 @@ impl SeatTask {
 
     async fn perform(
         &mut self,
+        order: &Order,
         step: &Step<String>,
         server: &Server,
         record: &Record,
@@ -216,7 +223,14 @@ impl SeatTask {
         }
 
         let began = Instant::now();
-        let result = driver.perform(server.run, step, record, upstream).await;
+        // This saves time. No client is sent here before the report, and the next turn checks the gate.
+        let open_gate = async {
+            if *step == Step::Promote {
+                drop(self.set_gate(order, true).await);
+            }
+        };
+        let (result, ()) =
+            tokio::join!(driver.perform(server.run, step, record, upstream), open_gate);
         if is_restart {
             if result.is_err() {
                 pod.signal(SIGKILL).await;
