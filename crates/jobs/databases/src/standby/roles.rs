@@ -5,6 +5,7 @@ use std::time::Duration;
 use pontoon_admin_types::databases::StandbyState;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::postgres_pair::{PostgresPair, Request};
+use pontoon_volumes::LostNodes;
 use tokio::time::{sleep, timeout};
 
 use super::wait::POLL_INTERVAL;
@@ -12,6 +13,7 @@ use crate::pair::PairState;
 use crate::run::Attempt;
 use crate::servers::pair_name;
 use crate::steps::Outdated;
+use crate::text;
 
 /// How long the servers may take. A standby replays all of its WAL before it is promoted.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(300);
@@ -59,13 +61,16 @@ impl Attempt<'_> {
         if state.primary_node() != node {
             return Err(Outdated.into());
         }
-        let other = state.standby_node();
-        Ok(format!(
-            "The primary of {} is now on node {node}. When node {other} works again, it gets a new \
-             standby. If it is lost for good, run `pontoon db standby rm`, and add a standby \
-             elsewhere.",
-            self.service()
-        ))
+        let (service, other) = (self.service(), state.standby_node());
+        let next = match LostNodes::new(&self.host.stacks.volumes).is_off(other) {
+            true => format!(
+                "If node {other} comes back, run `pontoon node activate {other}`, and it gets a \
+                 new standby. Otherwise run {}, and add a standby elsewhere.",
+                text::command("standby rm", service, &self.stack)
+            ),
+            false => format!("Node {other} gets a new standby."),
+        };
+        Ok(format!("The primary of {service} is now on node {node}. {next}"))
     }
 
     /// Forgets the record, so that the pair can end on the home seat's volume, whatever that lacks.
