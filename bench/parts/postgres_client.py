@@ -14,7 +14,7 @@ CLIENTS = 8
 WRITER = r"""
 while sleep 0.02; do
     printf '%s\n' 'INSERT INTO writes DEFAULT VALUES RETURNING 1 \watch 0.01' |
-        psql "$DATABASE_URL" -XqAt -v ON_ERROR_STOP=1 2> /dev/null
+        psql "$DATABASE_URL${1:+ $1}" -XqAt -v ON_ERROR_STOP=1 2> /dev/null
 done
 """
 
@@ -31,6 +31,8 @@ class Writes:
 class Client:
     # Runs a program on the third machine, with `$DATABASE_URL`.
     prefix: list[str]
+    # More parameters for the writer's connections.
+    writer_options: str = ""
 
     def command(self, script: str) -> list[str]:
         settings = ("PGSSLMODE=disable", "PGCONNECT_TIMEOUT=1")
@@ -59,9 +61,8 @@ class Client:
     def writing(self) -> Iterator[Writes]:
         """Runs the writer. Its processes on the machine end with that machine."""
         writes = Writes()
-        process = subprocess.Popen(
-            self.command(WRITER), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE
-        )
+        command = [*self.command(WRITER), "writer", self.writer_options]
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
 
         def read() -> None:
             for line in process.stdout or ():

@@ -31,10 +31,9 @@ PATRONI_PORT = 8008
 ETCD_PORT = 2379
 ETCD_PEER_PORT = 2380
 # Patroni has no address that moves, and resets no connections. So its client tries both servers,
-# and gives up on a silent one after a second.
-CLIENT_OPTIONS = (
-    "target_session_attrs=read-write tcp_user_timeout=1000 keepalives_idle=1 keepalives_interval=1"
-)
+# and the writer gives up on a silent one after a second.
+CLIENT_OPTIONS = "target_session_attrs=read-write"
+WRITER_OPTIONS = "tcp_user_timeout=1000 keepalives_idle=1 keepalives_interval=1"
 
 
 @dataclass(frozen=True)
@@ -82,7 +81,7 @@ class Machines:
     def client(self) -> Client:
         hosts = ",".join(self.addresses[name] for name in self.servers)
         url = f"DATABASE_URL=host={hosts} user=postgres dbname=postgres {CLIENT_OPTIONS}"
-        return Client([*self.prefix(self.cluster.names[2]), url])
+        return Client([*self.prefix(self.cluster.names[2]), url], WRITER_OPTIONS)
 
 
 @contextlib.contextmanager
