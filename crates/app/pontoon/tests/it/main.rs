@@ -28,7 +28,10 @@
 //     # CI runs this for 20 s, and until each fault has occurred.
 //     PONTOON_NEMESIS_SECONDS=3600 cargo xtask test -p pontoon --test it nemesis
 //
-//     # Inject random faults into PostgreSQL with a standby, and print the times without writes. Takes about an hour.
+//     # Test restores, deploys and disasters of PostgreSQL with a standby.
+//     PONTOON_STANDBY_SLOW=1 cargo xtask test -p pontoon --test it standby
+//
+//     # Inject random faults into PostgreSQL with a standby, and print the times without writes. Takes about 40 minutes.
 //     # Its power cuts discard unflushed data, but don't tear writes or restart the kernel.
 //     PONTOON_STANDBY_FAULTS=100 cargo xtask test -p pontoon --test it standby::endurance
 //

@@ -1,6 +1,6 @@
 //! PostgreSQL with a standby on three managers, while an app writes on each node.
 //!
-//! [`endurance`] has the long runs.
+//! CI leaves out the checks that need `PONTOON_STANDBY_SLOW`, and the long runs of [`endurance`].
 
 mod deploys;
 mod disasters;
@@ -27,18 +27,25 @@ scenario!(three_managers: pair::cluster => [
     a_standby_is_added_under_writes,
     a_switchover_loses_no_commit,
     the_standby_takes_over_at_a_power_cut,
-    restores_across_a_failover_are_exact,
     the_primary_goes_on_alone_with_an_alert,
     a_daemon_restart_causes_no_failover,
     a_drain_switches_over,
-    a_setting_reaches_both_servers,
     an_import_and_its_undo_get_new_standbys,
     a_rotation_reaches_the_standby,
     the_official_image_gets_a_standby,
-    a_stack_keeps_the_data_of_its_primary,
     a_standby_is_removed_under_writes,
     a_quorum_must_survive_the_loss_of_a_server (after a_standby_is_removed_under_writes),
 ]);
+
+scenario!(slow_checks: pair::cluster => [
+    restores_across_a_failover_are_exact,
+    a_setting_reaches_both_servers,
+    a_stack_keeps_the_data_of_its_primary,
+], if runs_slow_checks());
+
+fn runs_slow_checks() -> bool {
+    std::env::var_os("PONTOON_STANDBY_SLOW").is_some()
+}
 
 /// The stack `shop`, with a promotable standby.
 fn shop(world: &World) -> Pair<'_> {

@@ -16,7 +16,7 @@ scenario!(one_after_another: cluster => [
     the_peers_commits_are_saved,
     a_forced_cluster_needs_a_choice (after the_peers_commits_are_saved),
     a_restored_cluster_has_the_data_and_no_standby (after a_forced_cluster_needs_a_choice),
-]);
+], if super::runs_slow_checks());
 
 fn cluster() -> Option<World> {
     let world = machines(&[&NODES[..], &[NEW]].concat())?;

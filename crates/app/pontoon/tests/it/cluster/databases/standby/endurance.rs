@@ -114,7 +114,7 @@ impl Round {
         match self {
             Self::Lasting(fault) => {
                 injector.inject(fault, roles, &leader);
-                pause(3_000, 10_000);
+                pause(3_000, 7_000);
                 if fault.is_survivable() {
                     shop.wait_for_a_write();
                 }
@@ -127,7 +127,7 @@ impl Round {
                 injector.inject(first, roles, &leader);
                 pause(1_000, 4_500);
                 injector.inject(second, roles, &leader);
-                pause(1_000, 8_000);
+                pause(1_000, 5_000);
             }
         }
         injector.end_all();

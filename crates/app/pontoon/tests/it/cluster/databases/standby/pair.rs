@@ -64,7 +64,7 @@ impl Roles {
     }
 }
 
-/// The only database of a stack.
+/// The database of a stack: `postgres` in `shop`, and `db` in any other.
 pub(super) struct Pair<'w> {
     pub world: &'w World,
     pub writers: Writers,
@@ -105,8 +105,7 @@ impl<'w> Pair<'w> {
     }
 
     fn try_sql(&self, statements: &str) -> Option<String> {
-        let listed = self.listed()?;
-        let name = listed["name"].as_str()?;
+        let name = if self.stack == "shop" { "postgres" } else { "db" };
         let command = ["db", "connect", name, "--stack", self.stack, "--", "-qAtc", statements];
         let result = self.world.pontoon(self.manager(), &command);
         result.ok.then(|| result.out.trim().to_owned())
