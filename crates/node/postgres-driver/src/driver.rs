@@ -82,7 +82,7 @@ impl Driver {
             match session.run("SELECT;").await {
                 Ok(_) => return Ok(Access::Sql(session)),
                 Err(error) => {
-                    self.sessions.lock().clear();
+                    self.close_sessions();
                     if matches!(error, Error::TimedOut(_)) {
                         return Err(error);
                     }
@@ -110,6 +110,10 @@ impl Driver {
             Access::Sql(session) => Ok(session),
             Access::Files(_) => Err(Error::Replaying),
         }
+    }
+
+    pub(crate) fn close_sessions(&self) {
+        self.sessions.lock().clear();
     }
 
     pub(crate) fn release(&self, session: Session) {

@@ -114,6 +114,9 @@ impl Driver {
             Err(Error::Replaying) => return Err(Error::ReadOnly),
             other => other?,
         };
+        // An idle session would keep its database from being dropped.
+        self.close_sessions();
+
         // A server that was refused must keep its user's settings.
         let has_traces = format!(
             "pg_read_file('{TERM_FILE}', 0, 32, true) IS NOT NULL

@@ -206,11 +206,9 @@ impl Driver {
     /// Only the server's log says why its receiver fails. But if the primary keeps accepting the
     /// login and offering the slot, the reason is in the WAL.
     async fn lacks_wal(&self, server: &Server, is_streaming: bool, wanted: Wanted<'_>) -> bool {
-        let Some(primary) = wanted.primary.filter(|_| server.upstream_link == Some(wanted.link))
-        else {
-            return false;
-        };
-        let should_ask = self.memory.lock().should_ask(is_streaming, Instant::now());
+        let Some(primary) = wanted.primary else { return false };
+        let should_ask = server.upstream_link == Some(wanted.link)
+            && self.memory.lock().should_ask(is_streaming, Instant::now());
         if should_ask {
             let connection = primary.connection("pontoon-probe") + " replication=true";
             let slot = link::name(wanted.link);
@@ -221,7 +219,13 @@ impl Driver {
             let is_offer = answer.is_ok_and(|answer| answer.ends_with(NO_TIMELINE_CODE));
             self.memory.lock().note_answer(is_offer, Instant::now());
         }
-        self.memory.lock().lacks_wal()
+
+        let lacks_wal = self.memory.lock().lacks_wal();
+        if lacks_wal && server.upstream_link.is_some() {
+            // Each attempt would take the slot from the base backup, and move it back to lost WAL.
+            drop(Box::pin(self.forget_upstream(server.run)).await);
+        }
+        lacks_wal
     }
 }
 

@@ -175,8 +175,12 @@ impl Driver {
             .await
     }
 
+    pub(crate) async fn forget_upstream(&self, run: u64) -> Result<(), Error> {
+        self.configure(run, &[(CONNECTION, None), (SLOT, None)]).await
+    }
+
     async fn disconnect(&self, run: u64) -> Result<(), Error> {
-        self.configure(run, &[(CONNECTION, None), (SLOT, None)]).await?;
+        self.forget_upstream(run).await?;
         let is_done = "current_setting('primary_conninfo') = ''
             AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'walreceiver')";
         within(EXIT_TIMEOUT, "the WAL receiver to exit", self.outlast_receiver(run, is_done, true))
@@ -184,7 +188,7 @@ impl Driver {
     }
 
     pub(crate) async fn promote(&self, run: u64, keeps_wal: bool) -> Result<(), Error> {
-        self.configure(run, &[(CONNECTION, None), (SLOT, None)]).await?;
+        self.forget_upstream(run).await?;
         match self.access_run(run).await? {
             Access::Sql(mut session) => {
                 // The checkpoint after the promotion must not remove what the other copy needs.

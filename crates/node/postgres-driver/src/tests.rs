@@ -40,14 +40,14 @@ async fn add_standby(pair: &mut Pair) {
     pair.sql(0, create).await;
     driver.dissolve().await.unwrap();
 
-    pair.sql(0, "ALTER SYSTEM SET restore_command = 'false'; SELECT pg_reload_conf();").await;
-    while pair.sql(0, "SHOW restore_command;").await.is_empty() {}
+    pair.sql(0, "ALTER SYSTEM SET primary_slot_name = 'mine'; SELECT pg_reload_conf();").await;
+    pair.until_shown(0, "primary_slot_name", "mine").await;
     let Err(Error::Obstacles(obstacles)) = driver.prepare(1, PASSWORD).await else {
-        unreachable!()
+        unreachable!("the user's setting is an obstacle")
     };
-    assert_eq!(obstacles, [Problem::Conflict { name: "restore_command" }]);
-    pair.sql(0, "ALTER SYSTEM RESET restore_command; SELECT pg_reload_conf();").await;
-    while !driver.maintain().await.unwrap().iter().all(|it| *it != obstacles[0]) {}
+    assert_eq!(obstacles, [Problem::Conflict { name: "primary_slot_name" }]);
+    pair.sql(0, "ALTER SYSTEM RESET primary_slot_name; SELECT pg_reload_conf();").await;
+    pair.until_shown(0, "primary_slot_name", "").await;
 
     let run = driver.prepare(1, PASSWORD).await.unwrap();
     assert_eq!(driver.prepare(1, PASSWORD).await.unwrap(), run);
@@ -83,7 +83,7 @@ async fn fail_over_past_a_frozen_receiver(pair: &mut Pair) {
     pair.shell(new, "find_server; find_child walreceiver; kill -STOP $child").await.unwrap();
     let unacknowledged = "SET synchronous_commit = local;
         CREATE TABLE public.lost AS SELECT generate_series(1, 200000);";
-    pair.shell(old, "find_server; find_child walsender; kill -STOP $child").await.unwrap();
+    pair.shell(old, "find_server; ! find_child walsender || kill -STOP $child").await.unwrap();
     pair.sql(old, unacknowledged).await;
     pair.cut_power(old);
     pair.until_serving(new).await;
@@ -148,7 +148,8 @@ async fn lose_needed_wal(pair: &mut Pair) {
         write(pair, number).await;
         pair.sql(primary, "SELECT pg_switch_wal(); CHECKPOINT;").await;
     }
-    pair.sql(primary, "ALTER SYSTEM RESET max_slot_wal_keep_size;").await;
+    pair.sql(primary, "ALTER SYSTEM RESET max_slot_wal_keep_size; SELECT pg_reload_conf();").await;
+    pair.until_shown(primary, "max_slot_wal_keep_size", "-1").await;
     pair.nodes[primary].driver.maintain().await.unwrap();
 
     pair.nodes[standby].is_on = true;

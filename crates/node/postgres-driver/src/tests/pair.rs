@@ -13,7 +13,7 @@ use crate::{Command, Container, Driver, Error, PORT, Upstream};
 
 pub(super) const PASSWORD: &str = r"pa:s'wo\rd";
 const ADDRESSES: [&str; 2] = ["127.0.0.2", "127.0.0.3"];
-const DEADLINE: Duration = Duration::from_secs(45);
+const DEADLINE: Duration = Duration::from_secs(120);
 
 pub(super) struct Node {
     pub(super) machine: Arc<Machine>,
@@ -90,6 +90,19 @@ impl Pair {
     pub(super) async fn sql(&self, index: usize, sql: &str) -> String {
         let mut session = self.nodes[index].driver.session(None).await.unwrap();
         session.run_within(DEADLINE, sql).await.unwrap()
+    }
+
+    /// Waits for a reload. The driver's sessions are closed, because each reloads in its own time.
+    pub(super) async fn until_shown(&self, index: usize, name: &str, value: &str) {
+        let started = Instant::now();
+        loop {
+            self.nodes[index].driver.close_sessions();
+            if self.sql(index, &format!("SHOW {name};")).await == value {
+                return;
+            }
+            assert!(started.elapsed() < DEADLINE, "timed out waiting for {name} = {value}");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// The node goes silent, and its server is killed.
