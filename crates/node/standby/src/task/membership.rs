@@ -143,6 +143,15 @@ impl SeatTask {
         self.end_work().await;
         self.node.members.remove(&self.id);
 
+        // A start that is under way may still be a member's, whose server would stay read-only.
+        self.find_pod(None);
+        let is_starting = self
+            .server
+            .pod()
+            .is_some_and(|pod| pod.running_id.is_none() && !pod.is_terminating && !pod.lacks_data);
+        if is_starting || !self.server.is_known() {
+            return Ok(IDLE_INTERVAL);
+        }
         if self.server.pod().is_some_and(|pod| !pod.is_terminating) {
             // Without a note, no commit has ever waited.
             let is_dissolved = match self.server.driver().filter(|_| membership.note.is_none()) {
