@@ -1,7 +1,6 @@
 //! What in a database's service keeps it from having a standby.
 
 use pontoon_docker_types::spec::TaskMount;
-use pontoon_model::names::STORAGE_CLASS_REPLICATED;
 use pontoon_stack_types::DatabaseEngine;
 
 use super::{command, is_for_init, peer_name};
@@ -53,8 +52,12 @@ pub enum StandbyObstacle {
     Replicas,
     #[error("its data isn't in a named volume of its own; move the data to one")]
     NoVolume,
-    #[error("its volume is replicated, or isn't on a node's disk; move the data to a local volume")]
+    #[error("its volume isn't on a node's disk; move the data to a local volume")]
     NotLocal,
+    #[error(
+        "its volume has a storage class; use a volume without a driver, in the namespace `default`"
+    )]
+    Claim,
     #[error("it sets POSTGRES_INITDB_WALDIR, so its files aren't in one volume")]
     WalDirectory,
     #[error(
@@ -111,9 +114,11 @@ fn of_storage(service: &StackService, database: &DatabaseService) -> Option<Stan
     let Some(data) = service.spec.mounts().find(is_data).filter(is_whole) else {
         return Some(StandbyObstacle::NoVolume);
     };
-    // The deployment checks the volumes of other classes.
-    let has_device = data.volume_options.driver_config.options.contains_key("device");
-    if has_device || data.storage_class() == Some(STORAGE_CLASS_REPLICATED) {
+    // A node can only find and replace the data of Docker's volumes.
+    if data.storage_class().is_some() {
+        return Some(StandbyObstacle::Claim);
+    }
+    if data.volume_options.driver_config.options.contains_key("device") {
         return Some(StandbyObstacle::NotLocal);
     }
     if variable(service, "POSTGRES_INITDB_WALDIR").is_some_and(|path| !path.is_empty()) {

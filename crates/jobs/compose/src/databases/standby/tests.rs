@@ -87,6 +87,16 @@ fn an_obstacle_only_invalidates_a_version_that_has_a_standby() {
 }
 
 #[test]
+fn a_database_on_a_claim_gets_no_standby() {
+    let mut plain = version("init: true");
+    let file = plain.files["compose.yaml"].replace("data: {}", "data: {driver: replicated}");
+    plain.files.insert("compose.yaml".to_owned(), file);
+
+    let stack = render(&plain).unwrap();
+    assert_eq!(stack.databases[0].standby_obstacle, Some(StandbyObstacle::Claim));
+}
+
+#[test]
 fn neither_a_file_nor_a_scale_can_end_a_pair() {
     let mut removed = with_standby(version("init: true"));
     removed.files.insert("compose.yaml".to_owned(), "services: {web: {image: a}}".to_owned());
