@@ -70,6 +70,8 @@ fn the_peers_commits_are_saved(world: &World) {
 
     shop.pontoon(&backup_command(world, "setup")).expect_ok();
     shop.pontoon("backup now").expect_ok();
+    // The forced cluster would add backups of its own, and a restore would have to choose.
+    shop.pontoon("backup off --yes").expect_ok();
 }
 
 /// The standby may have taken over without this manager knowing it.
