@@ -115,6 +115,7 @@ pub(crate) struct ContainerSnapshot {
     /// The working directory and the volumes in its image's config.
     pub image_directory: String,
     pub image_volumes: Vec<String>,
+    pub is_postgres: bool,
 }
 
 /// The agent's handle of a pod worker. Dropping it aborts the worker, and its containers keep
@@ -142,10 +143,25 @@ impl PodHandle {
     }
 
     /// Whether this pod is being stopped, and `newer` must wait for its end: both have the same
-    /// name, or use a claim that only one node or pod may use.
+    /// name, or use a claim that only one node or pod may use, or run PostgreSQL on one volume.
     pub(crate) fn must_end_before(&self, newer: &Pod, assignments: &Assignments) -> bool {
         let update = self.updates.borrow();
         let namespace = &self.id.namespace;
+        // A node that was cut off gets both changes at once, and this worker may not know yet.
+        let is_deleted = || {
+            let assigned = assignments.pods.get(&(namespace.clone(), self.id.name.clone()));
+            assigned.is_some_and(|pod| pod.metadata.deletion_timestamp.is_some())
+        };
+        let runs_postgres = |snapshot: &PodSnapshot| {
+            snapshot.containers.values().any(|it| it.is_postgres && it.running_id.is_some())
+        };
+        let is_postgres = self.snapshot.lock().as_ref().is_some_and(runs_postgres);
+        if is_postgres
+            && (update.stop.is_some() || is_deleted())
+            && member::takes_over_volume(&update.pod, newer)
+        {
+            return true;
+        }
         if update.stop.is_none() || newer.metadata.namespace.as_ref() != Some(namespace) {
             return false;
         }
@@ -521,6 +537,7 @@ impl PodWorker {
                 health: self.health.get(name).cloned(),
                 start_failure: container_state.start_failure.clone(),
                 image_directory: image.map(|it| it.working_dir.clone()).unwrap_or_default(),
+                is_postgres: image.is_some_and(postgres::is_postgres),
                 image_volumes: image.map(|it| it.volumes.clone()).unwrap_or_default(),
             };
             (name.clone(), snapshot)

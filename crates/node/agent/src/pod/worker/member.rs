@@ -32,6 +32,17 @@ pub(crate) fn server_container<'p>(pod: &'p Pod, volume: &str) -> Option<&'p Con
     })
 }
 
+/// Whether `newer` runs the same image on one of the older pod's Docker volumes. A database's own
+/// service does that when it keeps the data of its peer.
+pub(super) fn takes_over_volume(older: &Pod, newer: &Pod) -> bool {
+    let volumes = docker_settings(older).unwrap_or_default().volumes;
+    volumes.values().filter(|volume| !volume.name.is_empty()).any(|volume| {
+        let servers =
+            server_container(older, &volume.name).zip(server_container(newer, &volume.name));
+        servers.is_some_and(|(old, new)| old.image == new.image)
+    })
+}
+
 /// The directory of the container's volume, if the container is a member's server.
 pub(super) fn member_volume(shared: &WorkerContext, pod: &Pod, name: &str) -> Option<PathBuf> {
     let assignments = shared.assignments.borrow().clone();

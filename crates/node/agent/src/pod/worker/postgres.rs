@@ -75,7 +75,7 @@ impl SpecBuilder<'_> {
 }
 
 /// The official image sets these variables, and so does every image that extends it.
-fn is_postgres(image: &ImageDefaults) -> bool {
+pub(super) fn is_postgres(image: &ImageDefaults) -> bool {
     let has = |prefix: &str| image.environment.iter().any(|line| line.starts_with(prefix));
     has("PG_MAJOR=") && has("PGDATA=")
 }
