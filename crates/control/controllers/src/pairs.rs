@@ -7,14 +7,13 @@ mod roles;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::{Cache, CacheChange, Key};
-use pontoon_model::pod_state::PodExt;
 use pontoon_model::postgres_pair::{Phase, PostgresPair, Record, Request, Seat, Stage};
 use pontoon_model::resource::{NODES, POSTGRES_PAIRS};
 
 use crate::edit;
 use crate::plan::{EventType, Plan};
 
-/// The changed pair, or those with a seat on a changed node, or with a pod that is being deleted.
+/// The changed pair, or those whose seats have a changed node or pod.
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     let key = &change.key;
     if key.is(POSTGRES_PAIRS) {
@@ -26,7 +25,7 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
         return with_seat.map(|pair| key_of(pair)).collect();
     }
     let pod = change.states().find_map(|state| state.get::<Pod>());
-    let pair = pod.filter(|pod| pod.is_terminating()).and_then(|pod| pair_of_pod(cache, pod));
+    let pair = pod.and_then(|pod| pair_of_pod(cache, pod));
     pair.map(|(pair, _)| key_of(pair)).into_iter().collect()
 }
 

@@ -13,9 +13,9 @@ use pontoon_model::volumes::only_node;
 use pontoon_stack_types::Stack;
 
 use crate::cause::{AppCause, Cause};
-use crate::clock::Clock;
+use crate::clock::{Clock, LONG_SECONDS};
 use crate::finding::{Finding, Show, State};
-use crate::words::{clause, text};
+use crate::words::{clause, seconds, text};
 
 /// How long a standby may take to catch up, as after a switchover, before that is a problem.
 const CATCHING_UP_SECONDS: i64 = 60;
@@ -49,15 +49,15 @@ pub fn findings(cache: &Cache, stack: &Stack, clock: &Clock) -> Vec<Finding> {
     outage.into_iter().chain(finding(State::Warning, AppCause::NoFailover, risks)).collect()
 }
 
-/// A database works without its standby, so the findings of that service are at most warnings. The
-/// loss of its node is the stack's problem, with the advice that fits.
+/// A database works without its standby, so the findings of that service are at most warnings. They
+/// are no problems of their own: the stack has one if the standby stays away.
 pub(crate) fn of_app(cache: &Cache, app: &Key, mut findings: Vec<Finding>) -> Vec<Finding> {
     let pairs = cache.list::<PostgresPair>(app.namespace.as_deref());
     let mut standbys = pairs.map(|pair| pair.standby_seat());
-    if let Some(seat) = standbys.find(|seat| app.is(DEPLOYMENTS) && seat.service == app.name) {
+    if app.is(DEPLOYMENTS) && standbys.any(|seat| seat.service == app.name) {
         for finding in &mut findings {
             finding.state = finding.state.max(State::Warning);
-            finding.is_problem &= !is_down(cache, &seat.node);
+            finding.is_problem = false;
         }
     }
     findings
@@ -99,7 +99,7 @@ fn outage(cache: &Cache, pair: &PostgresPair) -> Option<String> {
         return Some(format!(
             "The roles of the database {database} are unknown since the cluster's state was \
              restored, because {why}. To go on with the remaining server, which may lack commits, \
-             run `{force} --force`"
+             run `{force} --force`. If that finds none, see `pontoon db restore`"
         ));
     }
 
@@ -136,7 +136,12 @@ fn unready_standby(cache: &Cache, pair: &PostgresPair, clock: &Clock) -> Option<
     }
     let node = &pair.standby_seat().node;
     let since = pair.status.alone_since.map(Timestamp::as_second);
-    let is_late = since.is_some() && clock.has_passed(since, CATCHING_UP_SECONDS);
+    let created = seconds(&pair.metadata.creation_timestamp);
+    let progress = pair.status.reports.get(node).and_then(|server| server.progress);
+    let is_late = match since {
+        Some(_) => clock.has_passed(since, CATCHING_UP_SECONDS),
+        None => progress.is_none() && created.is_some() && clock.has_passed(created, LONG_SECONDS),
+    };
     let mut problems = pair.status.reports.values().flat_map(|server| &server.problems);
     let obstacle = problems.find(|problem| match problem {
         ServerProblem::Unsuitable { .. } | ServerProblem::NoSpace { .. } => true,
@@ -144,7 +149,6 @@ fn unready_standby(cache: &Cache, pair: &PostgresPair, clock: &Clock) -> Option<
         _ => false,
     });
 
-    let progress = pair.status.reports.get(node).and_then(|server| server.progress);
     let why = match (obstacle, progress) {
         _ if is_down(cache, node) => format!(
             "doesn't respond. If it stays away, run `{}`, and add another standby",

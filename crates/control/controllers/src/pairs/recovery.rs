@@ -1,10 +1,14 @@
 //! The next version of a pair in a restored store, which may have forgotten records.
 
+use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::Cache;
 use pontoon_failover::authority::{self, Answer, Recovery};
 use pontoon_model::postgres_pair::{PostgresPair, Record, Request};
 
 use super::roles::responds;
+
+/// Why a node doesn't start a member whose volume is empty.
+pub(super) const AWAITS_COPY: &str = "WaitingForCopy";
 
 pub(super) fn advance(cache: &Cache, pair: &mut PostgresPair) {
     if let Some(Request::Force { node }) = pair.status.request.take()
@@ -24,14 +28,33 @@ pub(super) fn advance(cache: &Cache, pair: &mut PostgresPair) {
         }
         return;
     };
-    // No server has acted on the record, or the pair was dissolved after the store was saved.
-    if pair.seats().iter().all(|seat| matches!(answer(pair, &seat.node), Answer::NoNote)) {
-        let founder = pair.founder().0.node.clone();
-        pair.refound(&founder);
+    if let Some(node) = only_copy(cache, pair) {
+        pair.refound(&node);
         return;
     }
     let outcome = authority::recover(&record, |node| answer(pair, node));
     apply(pair, outcome);
+}
+
+/// If no node has a note, the pair has ended since the store was saved, and either seat may have
+/// been kept. This is the node that must have the data, because the other one has none.
+fn only_copy(cache: &Cache, pair: &PostgresPair) -> Option<String> {
+    let seats = pair.seats();
+    if !seats.iter().all(|seat| matches!(answer(pair, &seat.node), Answer::NoNote)) {
+        return None;
+    }
+    let is_empty = |node: &str| {
+        let uid = pair.status.reports.get(node).and_then(|server| server.pod_uid.as_ref());
+        cache.pods_on(node).any(|pod| pod.metadata.uid.as_ref() == uid && awaits_copy(pod))
+    };
+    let kept = seats.into_iter().find(|seat| is_empty(&pair.other_seat(&seat.node).node))?;
+    Some(kept.node.clone())
+}
+
+fn awaits_copy(pod: &Pod) -> bool {
+    let all = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+    let mut waiting = all.filter_map(|container| container.state.as_ref()?.waiting.as_ref());
+    waiting.any(|waiting| waiting.reason.as_deref() == Some(AWAITS_COPY))
 }
 
 /// Goes on with this node's copy, whatever the other node knows.

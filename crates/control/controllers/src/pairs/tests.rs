@@ -19,6 +19,8 @@ struct Cluster {
     liveness: Vec<(&'static str, Liveness)>,
     /// The nodes whose pods are being deleted.
     terminating: Vec<&'static str>,
+    /// The node whose volume has no data.
+    empty: Option<&'static str>,
 }
 
 impl Cluster {
@@ -30,7 +32,7 @@ impl Cluster {
         pair.spec.home.node = "a".to_owned();
         pair.spec.peer.node = "b".to_owned();
         pair.spec.first_epoch = EPOCH;
-        Self { pair, liveness: Vec::new(), terminating: Vec::new() }
+        Self { pair, liveness: Vec::new(), terminating: Vec::new(), empty: None }
     }
 
     fn syncing() -> Self {
@@ -98,6 +100,13 @@ impl Cluster {
             });
             if self.terminating.contains(&node) {
                 pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+            }
+            if self.empty == Some(node) {
+                let container = json!({
+                    "name": "db", "image": "", "imageID": "", "ready": false, "restartCount": 0,
+                    "state": {"waiting": {"reason": recovery::AWAITS_COPY}},
+                });
+                pod["status"] = json!({"containerStatuses": [container]});
             }
             add_object(&mut cache, PODS, pod);
         }
@@ -260,15 +269,17 @@ fn force_ends_a_recovery_that_a_node_never_answers() {
 }
 
 #[test]
-fn a_pair_that_no_node_remembers_forms_again() {
-    let mut cluster = Cluster::promotable();
-    let epoch = cluster.record().epoch;
-    cluster.pair.doubt("id".to_owned());
+fn a_pair_that_no_node_remembers_forms_again_if_only_one_seat_has_data() {
+    for (empty, founder) in [(Some("a"), Some("b")), (Some("b"), Some("a")), (None, None)] {
+        let mut cluster = Cluster { empty, ..Cluster::promotable() };
+        cluster.pair.doubt("id".to_owned());
 
-    cluster.recall("a", None);
-    assert!(cluster.pair.is_member("a"));
-    cluster.recall("b", None);
+        cluster.recall("a", None);
+        assert!(cluster.pair.is_member("a"));
+        cluster.recall("b", None);
 
-    assert_eq!(cluster.pair.backend(), Backend::Seat(&cluster.pair.spec.home));
-    assert!(cluster.pair.founder().1 > epoch);
+        let status = &cluster.pair.status;
+        assert_eq!(status.refounding.as_ref().map(|again| again.node.as_str()), founder);
+        assert_eq!(status.recovery.is_some(), founder.is_none());
+    }
 }
