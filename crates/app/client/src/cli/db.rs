@@ -82,7 +82,10 @@ pub enum DbCommand {
         change: DatabaseChange,
     },
     /// Add or remove a standby, which takes over if PostgreSQL's node fails
-    #[command(subcommand)]
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  pontoon db standby add\n  pontoon db standby rm"
+    )]
     Standby(StandbyCommand),
     /// Make the standby the primary, without losing a commit
     #[command(
