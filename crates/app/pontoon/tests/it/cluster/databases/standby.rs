@@ -30,7 +30,6 @@ scenario!(three_managers: pair::cluster => [
     the_primary_goes_on_alone_with_an_alert,
     a_daemon_restart_causes_no_failover,
     a_drain_switches_over,
-    an_import_and_its_undo_get_new_standbys,
     a_rotation_reaches_the_standby,
     the_official_image_gets_a_standby,
     a_standby_is_removed_under_writes,
@@ -40,6 +39,7 @@ scenario!(three_managers: pair::cluster => [
 scenario!(slow_checks: pair::cluster => [
     restores_across_a_failover_are_exact,
     a_setting_reaches_both_servers,
+    an_import_and_its_undo_get_new_standbys,
     a_stack_keeps_the_data_of_its_primary,
 ], if runs_slow_checks());
 
