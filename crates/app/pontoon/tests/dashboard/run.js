@@ -51,7 +51,6 @@ const JOURNEYS = [
   [work.aLinkShowsTheSame, OTHER],
   [work.aChangedKeyIsNotOverwritten, MAIN],
   [work.consulsPortShowsTheCatalog, MAIN],
-  [theCatalogShowsWhatIsThere, MAIN],
   [safety.aViewerSeesNoSecret, MAIN],
   [safety.anotherSiteCannotAct, MAIN],
   [safety.anAddressAloneDoesNothing, MAIN],
@@ -87,6 +86,8 @@ const JOURNEYS = [
   [work.twentyPodsAreDeleted, OTHER],
   [problems.aBadImageIsRolledBack, OTHER],
   [views.nodesShowTheirTunnel, OTHER],
+  // This enables ACLs, which can close Consul's port for good. No later journey may need that port.
+  [theCatalogShowsWhatIsThere, MAIN],
   [editing.aSaveSurvivesARestartOfTheManager, OTHER],
   [failures.onePressGoesOnAtAnotherManager, OTHER],
   [failures.aNodeIsDrainedAndLostAndThenTheQuorum, MAIN],
