@@ -85,7 +85,7 @@ impl DatabaseSeat {
     }
 
     /// The seat's service: the database's own, without its names, ports and sites. It keeps the
-    /// database's name in the file, because it stands in for it while it is the primary.
+    /// database's name in the file, because it serves the database while it is the primary.
     #[must_use]
     pub fn service(&self, database: &DatabaseService, own: &DesiredService) -> DesiredService {
         let original = &own.spec;

@@ -99,7 +99,7 @@ fn assert_restores_are_exact(shop: &Pair, start: f64, times: &[f64]) {
         shop.world.run_leader_job("wal-archive");
         windows(shop).pop().filter(|window| window.until >= end)
     });
-    assert!(window.from <= timestamp(start), "there is a gap: {:?}", windows(shop));
+    assert!(window.from <= timestamp(start), "the window starts late: {:?}", windows(shop));
 
     for time in times {
         assert_restore_is_exact(shop, *time);
