@@ -9,7 +9,7 @@ mod report;
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
 use pontoon_failover::authority::EPOCH_LEAP;
@@ -17,8 +17,10 @@ pub use pontoon_failover::{Candidate, Phase, Point, Report, Status};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::names::LABEL_DOCKER_SERVICE;
+use crate::docker_volumes::recorded_name;
+use crate::names::{LABEL_DOCKER_SERVICE, NAMESPACE_DEFAULT};
 use crate::pod_state::PodExt;
+use crate::volumes::only_node;
 pub use report::{Progress, Recalled, ServerProblem, ServerReport};
 
 pub type Record = pontoon_failover::Record<String>;
@@ -67,6 +69,10 @@ pub struct Seat {
     pub node: String,
     /// Docker's name of the volume with its data.
     pub volume: String,
+    /// The claim of that volume, if it has a storage class. Otherwise it is one of the node's named
+    /// volumes, which all belong to the namespace `default`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claim: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,6 +180,25 @@ impl PostgresPair {
             self.seat_of_service(pod.metadata.labels.as_ref()?.get(LABEL_DOCKER_SERVICE)?)?;
         let is_in_namespace = pod.metadata.namespace == self.metadata.namespace;
         (is_in_namespace && pod.node_name() == Some(seat.node.as_str())).then_some(seat)
+    }
+
+    /// The seat whose data is in this volume.
+    pub fn seat_of_volume(&self, volume: &PersistentVolume) -> Option<&Seat> {
+        self.seat_of_node(only_node(volume)?).filter(|seat| self.names_volume(seat, volume))
+    }
+
+    /// Whether a seat's name for its volume fits this one, which may be on another node.
+    pub fn names_volume(&self, seat: &Seat, volume: &PersistentVolume) -> bool {
+        let namespace = self.metadata.namespace.as_deref();
+        if seat.claim.is_none() {
+            return namespace == Some(NAMESPACE_DEFAULT)
+                && recorded_name(volume) == Some(seat.volume.as_str());
+        }
+        // A retained volume still names its deleted claim.
+        let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+        let owner = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
+        phase != Some("Released")
+            && owner.is_some_and(|it| it.namespace.as_deref() == namespace && it.name == seat.claim)
     }
 
     /// The seat that isn't on this node.
@@ -357,5 +382,49 @@ impl Serialize for PostgresPair {
         object.serialize_field("spec", &self.spec)?;
         object.serialize_field("status", &self.status)?;
         object.end()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::names::{
+        ANNOTATION_DOCKER_VOLUME, ANNOTATION_PROVISIONED_BY, LABEL_HOSTNAME, PROVISIONER_DOCKER,
+    };
+
+    fn has_seat(namespace: &str, claim: Option<&str>, mut volume: Value) -> bool {
+        let mut pair = PostgresPair::default();
+        pair.metadata.namespace = Some(namespace.to_owned());
+        pair.spec.home = Seat {
+            service: "db".to_owned(),
+            node: "a".to_owned(),
+            volume: "data".to_owned(),
+            claim: claim.map(str::to_owned),
+        };
+        let host = json!({"key": LABEL_HOSTNAME, "operator": "In", "values": ["a"]});
+        volume["spec"]["nodeAffinity"] =
+            json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}});
+        pair.seat_of_volume(&serde_json::from_value(volume).unwrap()).is_some()
+    }
+
+    #[test]
+    fn a_seat_only_has_a_volume_of_its_own_namespace() {
+        let annotations = json!({
+            ANNOTATION_PROVISIONED_BY: PROVISIONER_DOCKER, ANNOTATION_DOCKER_VOLUME: "data",
+        });
+        let named = json!({"metadata": {"annotations": annotations}});
+        assert!(has_seat("default", None, named.clone()));
+        assert!(!has_seat("shop", None, named.clone()));
+        assert!(!has_seat("default", Some("data"), named));
+
+        let claimed = |phase: &str| {
+            let owner = json!({"namespace": "shop", "name": "data"});
+            json!({"metadata": {}, "spec": {"claimRef": owner}, "status": {"phase": phase}})
+        };
+        assert!(has_seat("shop", Some("data"), claimed("Bound")));
+        assert!(!has_seat("other", Some("data"), claimed("Bound")));
+        assert!(!has_seat("shop", Some("data"), claimed("Released")));
     }
 }
