@@ -136,6 +136,10 @@ restore_files() {
     rm -f "$data/$collation_output"
 }
 
+# The image's entrypoint appends the rule that admits clients to pg_hba.conf, and init scripts may add
+# settings. Neither flushes them, and neither runs again after a power cut.
+flush_settings() { sync "$data"/*.conf "$data" || true; }
+
 prepare_data() {
     local data last state served is_requested=false was_tried=false is_way_back=false
     data=$(postgres -C data_directory "$@" 2> /dev/null) && [ -s "$data/PG_VERSION" ] || return 0
@@ -153,6 +157,7 @@ prepare_data() {
         "trying $pontoon_image") was_tried=true ;;
         trying*) was_tried=true is_way_back=true ;;
     esac
+    flush_settings
     if is_recovering "$@"; then
         note_served
         write_cache "$last" ''
