@@ -158,7 +158,12 @@ pub fn print_line(line: &str) -> io::Result<()> {
 
 /// Prints a text that is JSON, and a line break.
 pub fn print_json(json: &str) -> io::Result<()> {
-    writeln!(Stdout, "{}", escape(json.trim_end(), Layout::Json))
+    write_json(&mut Stdout, json)
+}
+
+/// Like [`print_json`], for a buffer in front of standard output.
+pub(crate) fn write_json(out: &mut impl Write, json: &str) -> io::Result<()> {
+    writeln!(out, "{}", escape(json.trim_end(), Layout::Json))
 }
 
 /// Prints a value in the requested format: as JSON or YAML, or as the table that `table` makes of

@@ -7,7 +7,7 @@ mod stream;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
-use std::io::Write;
+use std::io::{BufWriter, Write};
 use std::time::Duration;
 
 use anyhow::bail;
@@ -28,6 +28,8 @@ use stream::{LogLine, LogStream};
 
 /// The most logs that are read at the same time.
 const STREAMS_MAX: usize = 100;
+/// Standard output alone would make a system call for each line.
+const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
 /// How often the pods are listed while their logs are followed.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 /// The pauses before a log that has failed repeatedly is read again.
@@ -138,14 +140,19 @@ impl Progress {
 }
 
 impl ApplicationLogs<'_> {
-    fn print_line(&self, source: &LogSource, line: &LogLine) -> std::io::Result<()> {
+    fn write_line(
+        &self,
+        out: &mut impl Write,
+        source: &LogSource,
+        line: &LogLine,
+    ) -> std::io::Result<()> {
         if self.output == OutputFormat::Json {
             let (time, text) = (line.time.to_string(), String::from_utf8_lossy(&line.text));
             let (pod, container) = (&source.pod, &source.container);
             let entry = json!({"pod": pod, "container": container, "time": time, "line": text});
-            return output::print_json(&entry.to_string());
+            return output::write_json(out, &entry.to_string());
         }
-        Stdout.write_all(&[source.prefix.as_bytes(), b" | ", &line.text[..], b"\n"].concat())
+        out.write_all(&[source.prefix.as_bytes(), b" | ", &line.text[..], b"\n"].concat())
     }
 
     fn note_limit(&self) {
@@ -187,20 +194,26 @@ impl ApplicationLogs<'_> {
         for (index, stream) in opened.into_iter().enumerate() {
             streams.push(stream.map_err(|error| fail(index, error)).ok());
         }
+        let mut out = BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, Stdout);
         let mut next_lines = BinaryHeap::new();
         let mut to_read: Vec<usize> = (0..streams.len()).collect();
         loop {
             while let Some(index) = to_read.pop() {
                 let Some(stream) = &mut streams[index] else { continue };
+                // A slow node must not hold back the lines so far.
+                if !stream.has_buffered_line() {
+                    out.flush()?;
+                }
                 match stream.next_line().await {
                     Ok(line) => next_lines.extend(line.map(|line| Reverse((line, index)))),
                     Err(error) => fail(index, error),
                 }
             }
             let Some(Reverse((line, index))) = next_lines.pop() else { break };
-            self.print_line(&sources[index], &line)?;
+            self.write_line(&mut out, &sources[index], &line)?;
             to_read.push(index);
         }
+        out.flush()?;
         if failures > 0 {
             bail!("{failures} of {} logs could not be read", sources.len());
         }
@@ -290,7 +303,7 @@ impl ApplicationLogs<'_> {
             match stream.next_line().await {
                 Ok(Some(line)) if Some(line.time) <= since => {}
                 Ok(Some(line)) => {
-                    self.print_line(&source, &line)?;
+                    self.write_line(&mut Stdout, &source, &line)?;
                     printed = Some(line.time);
                 }
                 ended => return Ok((source, printed, ended.err())),

@@ -148,8 +148,9 @@ impl Application {
             return Ok(found);
         }
 
-        let services = Workload::all_services(client, namespace).await?;
-        Ok(Vec::from_iter(Self::of_stack(&StackName::new(namespace, name), services)))
+        let stack = StackName::new(namespace, name);
+        let services = Workload::stack_services(client, &stack).await?;
+        Ok(Vec::from_iter(Self::of_stack(&stack, services)))
     }
 
     fn of_workload(namespace: &str, workload: Workload) -> Option<Self> {
@@ -192,6 +193,9 @@ impl Application {
 
     /// Says so if it has no pods because its stack sleeps.
     pub async fn note_sleep(&self, client: &DaemonClient) {
+        if self.workloads.iter().all(Workload::has_replicas) {
+            return;
+        }
         let Some((stack, _)) = self.workloads.iter().find_map(Workload::stack_service) else {
             return;
         };

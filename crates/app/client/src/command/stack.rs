@@ -286,7 +286,7 @@ async fn withdraw_domain(client: StackClient<'_>, written: &Written) -> anyhow::
         stack.spec.rollback_to = Some(stack.status.current);
         Ok(())
     };
-    wait::until_ended(client, &client.change_version(None, withdraw).await?).await?;
+    wait::until_ended(client, &client.change_version(None, None, withdraw).await?).await?;
     Ok(true)
 }
 

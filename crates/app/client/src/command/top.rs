@@ -89,9 +89,9 @@ async fn print_nodes(
     query: &str,
     order: Option<TopOrder>,
 ) -> anyhow::Result<()> {
-    let nodes = client.get(&format!("/api/v1/nodes{query}")).await?;
-    let metrics = client.get(&format!("{METRICS}/nodes{query}")).await?;
-    let rows = sorted(node_rows(&nodes, &metrics), order);
+    let get = async |api: &str| client.get(&format!("{api}/nodes{query}")).await;
+    let (nodes, metrics) = tokio::join!(get("/api/v1"), get(METRICS));
+    let rows = sorted(node_rows(&nodes?, &metrics?), order);
     output::print(output, &json!({"nodes": rows}), |_| node_table(&rows))
 }
 

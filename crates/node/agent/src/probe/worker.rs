@@ -11,11 +11,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::action::{ActionError, ProbeAction, ProbeTarget};
 use super::first_response::{FirstRequest, FirstResponse};
-use super::timing::{ProbeKind, Timing};
+use super::timing::{Pace, ProbeKind, Timing, port_pause};
 
 /// How long a program gets to open a port that it may never open.
 const EXPECTED_PORT_TIMEOUT: Duration = Duration::from_secs(30);
-const EXPECTED_PORT_PAUSE: Duration = Duration::from_millis(100);
+const EXPECTED_PORT_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How often an event says that a replica has not sent its first response.
 const SILENCE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -67,7 +67,7 @@ pub(crate) async fn await_port(
 
     let (began, limit) = (Instant::now(), Timing::of(&probe).timeout);
     while began.elapsed() < EXPECTED_PORT_TIMEOUT && action.run(target, limit).await.is_err() {
-        sleep(EXPECTED_PORT_PAUSE).await;
+        sleep(port_pause(began.elapsed()).min(EXPECTED_PORT_PAUSE_MAX)).await;
     }
 
     let duration = began.elapsed();
@@ -103,7 +103,10 @@ async fn repeat<F: Future<Output = ()>>(
     let timing = Timing::of(probe);
     let action = ProbeAction::of_probe(container, probe, target.addresses);
     let mut counter = ThresholdCounter::default();
+    let awaits_port = kind == ProbeKind::Readiness && matches!(action, ProbeAction::Tcp(_));
+    let mut pace = Pace::new(timing.period, awaits_port);
     sleep(timing.delay).await;
+    let first_run = Instant::now();
     loop {
         let began = Instant::now();
         let request = first_response.as_ref().and_then(|first| first.request_for(&action));
@@ -116,6 +119,10 @@ async fn repeat<F: Future<Output = ()>>(
             continue;
         };
         let is_healthy = outcome.is_ok();
+        if !pace.record(first_run.elapsed(), is_healthy) {
+            sleep(pace.pause(first_run.elapsed())).await;
+            continue;
+        }
         if is_healthy {
             first_response = None;
         }
@@ -129,6 +136,6 @@ async fn repeat<F: Future<Output = ()>>(
         if kind == ProbeKind::Startup && healthy == Some(true) {
             return;
         }
-        sleep(timing.period).await;
+        sleep(pace.pause(first_run.elapsed())).await;
     }
 }

@@ -170,7 +170,7 @@ impl NextCommit<'_> {
             edit(spec);
             Ok(())
         };
-        client.plan(Some(&version), change).await
+        client.plan(None, Some(&version), change).await
     }
 
     /// Has the manager try credentials that would replace the stored ones, which may still work.

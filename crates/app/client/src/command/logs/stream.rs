@@ -72,6 +72,11 @@ impl LogStream {
         Ok(Self { body, lines: LineSplitter::default() })
     }
 
+    /// Whether [`Self::next_line`] returns without waiting for the network.
+    pub(super) fn has_buffered_line(&self) -> bool {
+        self.lines.buffer.contains(&b'\n')
+    }
+
     /// `None` at the end.
     pub(super) async fn next_line(&mut self) -> anyhow::Result<Option<LogLine>> {
         loop {

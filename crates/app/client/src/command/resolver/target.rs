@@ -177,7 +177,7 @@ enum Part<'p> {
 }
 
 async fn services_of(client: &DaemonClient, stack: &StackName) -> anyhow::Result<Vec<Workload>> {
-    let mut services = Workload::all_services(client, &stack.namespace).await?;
+    let mut services = Workload::stack_services(client, stack).await?;
     services.retain(|service| service.stack_service().is_some_and(|(own, _)| own == *stack));
     Ok(services)
 }

@@ -10,6 +10,7 @@ use pontoon_model::names::{
 };
 use pontoon_model::resource::{CRON_JOBS, Resource};
 use pontoon_model::stack::StackName;
+use pontoon_model::validate::name::label_value;
 use pontoon_stack_types::LABEL_ADDED_DATABASE;
 use serde_json::Value;
 
@@ -29,6 +30,13 @@ pub(super) fn collection(resource: &Resource, namespace: &str) -> String {
     format!("/apis/{}/namespaces/{}/{}", resource.api_version(), encode(namespace), resource.plural)
 }
 
+/// `None` for a name that no label can have.
+fn stack_selector(stack: &StackName) -> Option<String> {
+    let label = stack.label();
+    let is_valid = label_value(&label).is_empty();
+    is_valid.then(|| format!("{LABEL_DOCKER_SERVICE},{LABEL_DOCKER_STACK}={label}"))
+}
+
 impl Workload {
     /// The workload of this kind that has the name in Kubernetes, or else in Docker.
     pub(super) async fn find(
@@ -39,7 +47,8 @@ impl Workload {
     ) -> anyhow::Result<Option<Self>> {
         match client.get(&format!("{}/{}", collection(resource, namespace), encode(name))).await {
             Err(error) if is_not_found(&error) => {
-                let services = Self::services(client, resource, namespace).await?;
+                let services =
+                    Self::services(client, resource, namespace, LABEL_DOCKER_SERVICE).await?;
                 Ok(services.into_iter().find(|service| service.docker_name() == Some(name)))
             }
             result => Ok(Some(Self { resource, object: result? })),
@@ -51,9 +60,10 @@ impl Workload {
         client: &DaemonClient,
         resource: &'static Resource,
         namespace: &str,
+        selector: &str,
     ) -> anyhow::Result<Vec<Self>> {
-        let (path, selector) = (collection(resource, namespace), encode(LABEL_DOCKER_SERVICE));
-        let list = client.get(&format!("{path}?labelSelector={selector}")).await?;
+        let path = collection(resource, namespace);
+        let list = client.get(&format!("{path}?labelSelector={}", encode(selector))).await?;
 
         let all = items(&list["items"]).map(|object| Self { resource, object: object.clone() });
         Ok(all.filter(|workload| !workload.is_scheduled_run()).collect())
@@ -68,8 +78,27 @@ impl Workload {
         client: &DaemonClient,
         namespace: &str,
     ) -> anyhow::Result<Vec<Self>> {
-        let lists = try_join_all(KINDS.map(|resource| Self::services(client, resource, namespace)));
-        Ok(lists.await?.into_iter().flatten().collect())
+        Self::select(client, namespace, LABEL_DOCKER_SERVICE).await
+    }
+
+    /// The services with a stack's label. The manager selects them, since there may be many stacks.
+    pub(super) async fn stack_services(
+        client: &DaemonClient,
+        stack: &StackName,
+    ) -> anyhow::Result<Vec<Self>> {
+        match stack_selector(stack) {
+            Some(selector) => Self::select(client, &stack.namespace, &selector).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    async fn select(
+        client: &DaemonClient,
+        namespace: &str,
+        selector: &str,
+    ) -> anyhow::Result<Vec<Self>> {
+        let lists = KINDS.map(|resource| Self::services(client, resource, namespace, selector));
+        Ok(try_join_all(lists).await?.into_iter().flatten().collect())
     }
 
     fn names(&self) -> WorkloadNames<'_> {
@@ -97,6 +126,10 @@ impl Workload {
         let text = self.object["metadata"]["annotations"][ANNOTATION_DOCKER_LABELS].as_str();
         let labels = text.and_then(|text| serde_json::from_str::<Value>(text).ok());
         labels.is_some_and(|labels| labels.get(LABEL_ADDED_DATABASE).is_some())
+    }
+
+    pub(super) fn has_replicas(&self) -> bool {
+        self.object["spec"]["replicas"].as_u64().is_some_and(|count| count > 0)
     }
 
     /// The image of its first container.
@@ -142,5 +175,19 @@ impl Workload {
             Some(selector) if !selector.is_empty() => Some(selector.to_string()),
             _ => Some(format!("{LABEL_DOCKER_SERVICE}={}", self.label(LABEL_DOCKER_SERVICE)?)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_typed_name_cannot_change_the_selector_of_a_stack() {
+        let selector = |name| stack_selector(&StackName::new("eu", name));
+
+        let expected = format!("{LABEL_DOCKER_SERVICE},{LABEL_DOCKER_STACK}=eu_shop");
+        assert_eq!(selector("shop"), Some(expected));
+        assert_eq!(["shop,a=b", "my shop", "a/b"].map(selector), [None, None, None]);
     }
 }

@@ -107,8 +107,11 @@ async fn read(
 ) -> anyhow::Result<Vec<ListedService>> {
     let segment = namespaces::segment(namespace);
     let paths = KINDS.map(|kind| format!("/apis/{}{segment}/{}", kind.api_version(), kind.plural));
-    let lists = try_join_all(paths.iter().map(|path| client.get(path))).await?;
-    let endpoints = match client.get(&format!("/api/v1{segment}/services")).await {
+    let lists = try_join_all(paths.iter().map(|path| client.get(path)));
+    let endpoints_path = format!("/api/v1{segment}/services");
+    let (lists, endpoints) = tokio::join!(lists, client.get(&endpoints_path));
+    let lists = lists?;
+    let endpoints = match endpoints {
         // A deployer may read workloads, but not Kubernetes Services.
         Err(error) if is_refusal(&error) => {
             output::warn_once("published ports aren't shown, because you may not list Services");

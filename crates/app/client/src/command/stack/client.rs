@@ -118,16 +118,18 @@ impl StackClient<'_> {
         &self,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Stack> {
-        Ok(self.change_version(None, change).await?.stack)
+        Ok(self.change_version(None, None, change).await?.stack)
     }
 
-    /// Like [`Self::change`], for a change that may put a new `version` in place.
+    /// Like [`Self::change`], for a change that may put a new `version` in place. The first attempt
+    /// starts from the `known` stack, which saves a round trip unless it has changed since.
     pub(super) async fn change_version(
         &self,
+        known: Option<&Whole<Stack>>,
         version: Option<&Whole<StackVersion>>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Written> {
-        let written = self.write("", version, change).await?;
+        let written = self.write("", known, version, change).await?;
         note_grants(&written.stack, &written.replaced.granted());
         Ok(written)
     }
@@ -135,10 +137,11 @@ impl StackClient<'_> {
     /// The plan of a change, which is not made. `None` if it deploys nothing.
     pub(in crate::command) async fn plan(
         &self,
+        known: Option<&Whole<Stack>>,
         version: Option<&Whole<StackVersion>>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Option<DeploymentPlan>> {
-        let stack = self.write("?dryRun=All", version, change).await?.stack;
+        let stack = self.write("?dryRun=All", known, version, change).await?.stack;
         let plan = stack.metadata.annotations.and_then(|mut all| all.remove(ANNOTATION_PLAN));
         Ok(plan.as_deref().map(serde_json::from_str).transpose()?)
     }
@@ -146,11 +149,16 @@ impl StackClient<'_> {
     async fn write(
         &self,
         query: &str,
+        mut known: Option<&Whole<Stack>>,
         version: Option<&Whole<StackVersion>>,
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
     ) -> anyhow::Result<Written> {
         for _ in 0..ATTEMPTS {
-            let present = self.find_whole().await?.unwrap_or_default();
+            let may_be_gone = known.is_some();
+            let present = match known.take() {
+                Some(known) => known,
+                None => &self.find_whole().await?.unwrap_or_default(),
+            };
             let mut stack = present.known.clone();
             if stack.metadata.deletion_timestamp.is_some() {
                 return Err(anyhow!(
@@ -175,9 +183,10 @@ impl StackClient<'_> {
             };
             match self.cluster.call(method, &(path + query), Some(&document)).await {
                 Err(error) if is_conflict(&error) || already_exists(&error) => {}
+                Err(error) if may_be_gone && is_not_found(&error) => {}
                 written => {
                     let stack = serde_json::from_value(written?)?;
-                    return Ok(Written { stack, replaced: present.known.spec });
+                    return Ok(Written { stack, replaced: present.known.spec.clone() });
                 }
             }
         }

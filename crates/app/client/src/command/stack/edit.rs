@@ -1,6 +1,6 @@
 //! Applies a [`StackEdit`], and adds the CLI's advice to its errors and warnings.
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context, anyhow, ensure};
 use pontoon_stack_edits::{EditContext, EditError, EditNote, StackEdit};
 use pontoon_stack_types::plan::DeploymentPlan;
 use pontoon_stack_types::{Stack, StackDeployment, StackVersion};
@@ -49,8 +49,8 @@ pub(super) async fn submit_edit(
     amend: impl FnOnce(&mut DeploymentPlan),
 ) -> anyhow::Result<Option<Written>> {
     let client = deployer.client;
-    let present = client.get().await?;
-    let history = match edit.needs_history(&present) {
+    let present = client.find_whole().await?.with_context(|| client.not_found())?;
+    let history = match edit.needs_history(&present.known) {
         true => client.history().await?,
         false => Vec::new(),
     };
@@ -58,13 +58,14 @@ pub(super) async fn submit_edit(
     let context = EditContext { request: &request, history: &history };
 
     // A manager of 0.6.0 doesn't put that in its plan.
-    let question = edit.discard_question(&present, context);
+    let question = edit.discard_question(&present.known, context);
     let amend = |plan: &mut DeploymentPlan| {
         let missing = question.filter(|own| !plan.questions.contains(own));
         plan.questions.extend(missing);
         amend(plan);
     };
-    deployer.submit_amended(None, |stack| apply_edit(client, edit, stack, context), amend).await
+    let change = |stack: &mut Stack| apply_edit(client, edit, stack, context);
+    deployer.submit_from(&present, None, change, amend).await
 }
 
 pub(super) fn note_warnings(edit: &StackEdit, version: &StackVersion, history: &[StackDeployment]) {

@@ -7,9 +7,9 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use k8s_openapi::ByteString;
 use pontoon_stack_edits::StackEdit;
-use pontoon_stack_types::VERSION_BYTES_MAX;
 use pontoon_stack_types::failure::resume_running;
 use pontoon_stack_types::requests::{EnvFileOrder, UnusedVariablesOrder};
+use pontoon_stack_types::{Stack, VERSION_BYTES_MAX};
 use serde::Serialize;
 use serde_json::json;
 
@@ -19,6 +19,7 @@ use super::edit::{deploy_edit, note_warnings};
 use super::plan::Deployer;
 use super::retained;
 use crate::cli::{EnvCommand, Global, OutputFormat, StackAction};
+use crate::client::Whole;
 use crate::command::project::SharedFiles;
 use crate::output::{self, Stdout, TextTable, UsageError};
 
@@ -52,7 +53,10 @@ pub(in crate::command) async fn run(
         EnvCommand::List { show_values, .. } => list(&chosen, show_values),
         EnvCommand::Set { variables, plan } => set(chosen.deployer(plan), &variables).await,
         EnvCommand::Unset { names, plan } => {
-            deploy_variables(chosen.deployer(plan), &StackEdit::UnsetVariables(names)).await
+            let deployer = chosen.deployer(plan);
+            let edit = StackEdit::UnsetVariables(names);
+            note_warnings(&edit, &deployer.client.get().await?.spec.version, &[]);
+            deploy_edit(deployer, &edit).await
         }
         EnvCommand::Import { file, plan } => {
             let piped = (!io::stdin().is_terminal()).then(|| "-".into());
@@ -147,21 +151,21 @@ async fn read_file(client: StackClient<'_>, path: &Path) -> anyhow::Result<Vec<(
 }
 
 async fn set(deployer: Deployer<'_>, variables: &[(String, String)]) -> anyhow::Result<()> {
-    note_unused(deployer.client, variables.iter().map(|(name, _)| name)).await?;
-    deploy_variables(deployer, &StackEdit::SetVariables(variables.iter().cloned().collect())).await
-}
+    let client = deployer.client;
+    let stack = client.find_whole().await?.with_context(|| client.not_found())?;
+    note_unused(client, &stack, variables.iter().map(|(name, _)| name)).await?;
 
-async fn deploy_variables(deployer: Deployer<'_>, edit: &StackEdit) -> anyhow::Result<()> {
-    note_warnings(edit, &deployer.client.get().await?.spec.version, &[]);
-    deploy_edit(deployer, edit).await
+    let edit = StackEdit::SetVariables(variables.iter().cloned().collect());
+    note_warnings(&edit, &stack.known.spec.version, &[]);
+    deploy_edit(deployer, &edit).await
 }
 
 /// Warns of variables that the stack's files do not use.
 async fn note_unused(
     client: StackClient<'_>,
+    stack: &Whole<Stack>,
     names: impl Iterator<Item = &String>,
 ) -> anyhow::Result<()> {
-    let stack = client.find_whole().await?.with_context(|| client.not_found())?;
     let order =
         UnusedVariablesOrder { version: stack.version().json(), names: names.cloned().collect() };
     let unused = SharedFiles::none(client.cluster).order(&client.id(), &order).await?;

@@ -99,7 +99,19 @@ impl<'d> Deployer<'d> {
         change: impl Fn(&mut Stack) -> anyhow::Result<()>,
         amend: impl FnOnce(&mut DeploymentPlan),
     ) -> anyhow::Result<Option<Written>> {
-        let mut plan = self.client.plan(version, &change).await?;
+        let present = self.client.find_whole().await?.unwrap_or_default();
+        self.submit_from(&present, version, change, amend).await
+    }
+
+    /// Like [`Self::submit_amended`], for a command that has just read the stack.
+    pub(super) async fn submit_from(
+        &self,
+        present: &Whole<Stack>,
+        version: Option<&Whole<StackVersion>>,
+        change: impl Fn(&mut Stack) -> anyhow::Result<()>,
+        amend: impl FnOnce(&mut DeploymentPlan),
+    ) -> anyhow::Result<Option<Written>> {
+        let mut plan = self.client.plan(Some(present), version, &change).await?;
         if let Some(plan) = &mut plan {
             amend(plan);
         }
@@ -126,7 +138,7 @@ impl<'d> Deployer<'d> {
                 .remove(ANNOTATION_REQUIRED_REGISTRIES);
             Ok(())
         };
-        self.client.change_version(version, change).await.map(Some)
+        self.client.change_version(Some(present), version, change).await.map(Some)
     }
 
     /// The plan is the result of a dry run, and otherwise part of the progress.

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use http::Method;
+use pontoon_backoff::Schedule;
 use pontoon_stack_types::Stack;
 use serde_json::json;
 
@@ -14,7 +15,8 @@ use crate::client::explain_not_found;
 use crate::output;
 
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
-const REMOVAL_PAUSE: Duration = Duration::from_millis(200);
+const REMOVAL_PAUSES: Schedule =
+    Schedule::new(Duration::from_millis(10), Duration::from_millis(200));
 
 pub(super) async fn run(
     client: StackClient<'_>,
@@ -74,6 +76,7 @@ async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result
     };
 
     let spinner = output::spinner(format!("removing {name}"));
+    let mut pauses = REMOVAL_PAUSES.start();
     while let Some(stack) =
         client.find().await?.filter(|stack| stack.metadata.deletion_timestamp.is_some())
     {
@@ -83,7 +86,7 @@ async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result
                 stack.status.cause
             );
         }
-        tokio::time::sleep(REMOVAL_PAUSE).await;
+        tokio::time::sleep(pauses.next_exact_delay()).await;
     }
     drop(spinner);
 

@@ -258,7 +258,9 @@ impl<'d> HistoryEntry<'d> {
 }
 
 pub(super) async fn history(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
-    let (current, history) = (client.get().await?.status.current, client.history().await?);
+    let (stack, history) = tokio::join!(client.get(), client.history());
+    let current = stack?.status.current;
+    let history = history?;
     let entries =
         Vec::from_iter(history.iter().map(|deployment| HistoryEntry::new(deployment, current)));
     output::print(output, &json!({ "deployments": entries }), |_| {

@@ -96,11 +96,16 @@ pub(in crate::command) async fn for_sites(
         deployment.status.phase == DeploymentPhase::Succeeded && !deployment.spec.version.stopped;
     let mut urls = if is_serving { deployment.status.urls.clone() } else { Vec::new() };
     urls.retain(|url| domain.is_none_or(|domain| site_check::has_domain(url, domain)));
+    let closed_ports = async {
+        match is_serving && domain.is_none() {
+            true => site_check::closed_ports::find(client).await,
+            false => Vec::new(),
+        }
+    };
     // The result line stays the last one in a log.
-    let checks = site_check::run(client, &urls, &stack.status.urls).await;
-    if is_serving && domain.is_none() {
-        site_check::closed_ports::note(client).await;
-    }
+    let (checks, closed_ports) =
+        tokio::join!(site_check::run(client, &urls, &stack.status.urls), closed_ports);
+    site_check::closed_ports::note(closed_ports);
     report_with(client, deployment, Some(&checks), output).await
 }
 

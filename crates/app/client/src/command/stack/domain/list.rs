@@ -87,12 +87,19 @@ async fn hosts(client: &DaemonClient, namespace: Option<&str>) -> anyhow::Result
 /// The domains that a stack asks for, even if they aren't served.
 async fn of_stack(cluster: &DaemonClient, id: &StackName) -> anyhow::Result<Vec<Domain>> {
     let client = StackClient { cluster, namespace: &id.namespace, name: &id.name };
-    client.get().await?;
-    let history = client.history().await?;
+    let mut files = SharedFiles::none(cluster);
+    let (stack, history, services, hosts) = tokio::join!(
+        client.get(),
+        client.history(),
+        files.order(id, &OutlineOrder {}),
+        hosts(cluster, Some(&id.namespace)),
+    );
+    // A missing stack explains the other errors.
+    stack?;
+    let history = history?;
     let version = current(&history).map(|current| current.spec.version.clone()).unwrap_or_default();
-    let services: Vec<ServiceOutline> =
-        SharedFiles::none(cluster).order(id, &OutlineOrder {}).await?;
-    let hosts = match hosts(cluster, Some(&id.namespace)).await {
+    let services: Vec<ServiceOutline> = services?;
+    let hosts = match hosts {
         Err(error) if is_not_found(&error) => {
             output::note("to see certificates here, upgrade the cluster");
             Vec::new()
