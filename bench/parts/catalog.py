@@ -21,6 +21,7 @@ GROUPS: dict[str, tuple[str, ...]] = {
     "Replicated volumes": ("replication",),
     "PostgreSQL with a standby": ("standby",),
     "Logs and notifications": ("logs",),
+    "Everyday operations, small and large": ("wide",),
     "etcd's API": ("etcd",),
     "Consul's API and DNS": ("consul", "parked", "dns"),
 }
@@ -65,6 +66,7 @@ SLOW = {
     "visitors",
     "apps",
     "kubernetes",
+    "wide",
 }
 # What the measured programs are made of.
 SOURCES = ("crates", ".cargo", "Cargo.toml", "Cargo.lock")
