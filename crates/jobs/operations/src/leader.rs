@@ -13,7 +13,7 @@ use pontoon_model::stack::LogTail;
 use pontoon_store::Store;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use uuid::Uuid;
 
 use crate::records::{BACKOFF, OperationRecord, OperationRecords};
@@ -72,6 +72,8 @@ async fn find_new(records: &OperationRecords<'_>, found: mpsc::Sender<String>) {
     let mut backoff = BACKOFF.start();
     loop {
         let changed = records.changed("");
+        // The limit counts from this read, so that an idle leader starts a new operation at once.
+        let next_read = Instant::now() + SAVE_PAUSE_MIN;
         let Ok(all) = records.all().await else {
             sleep(backoff.next_delay()).await;
             continue;
@@ -91,7 +93,7 @@ async fn find_new(records: &OperationRecords<'_>, found: mpsc::Sender<String>) {
             drop(records.remove(&record.id).await);
         }
         changed.await;
-        sleep(SAVE_PAUSE_MIN).await;
+        sleep_until(next_read).await;
     }
 }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use http::StatusCode;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_backoff::Schedule;
 use pontoon_cache::Cache;
 use pontoon_compose::{APP_SERVICE, DesiredService, DesiredStack, StackEvent, StackReporter};
 use pontoon_docker_types::names::object_name;
@@ -32,7 +33,8 @@ use self::rule::{Check, Responses, Verdict};
 use crate::read::host::StackHost;
 use crate::shared::workloads::spec_of;
 
-const PAUSE: Duration = Duration::from_millis(250);
+/// The first request often comes just before the proxy has the route.
+const PAUSES: Schedule = Schedule::new(Duration::from_millis(15), Duration::from_millis(250));
 /// After this time without a response, the progress names the site.
 const PROGRESS_DELAY: Duration = Duration::from_secs(1);
 /// How long a site may return the errors of an app that is starting. It also gets this long to
@@ -243,6 +245,7 @@ impl SiteCheck<'_> {
         let site = format!("the site {}", target.name);
         let mut first_obstacle = None;
         let mut first_error = None;
+        let mut pauses = PAUSES.start();
         loop {
             let obstacle = match self.probe(service, target, check).await {
                 Ok(status) => return Ok(status),
@@ -277,7 +280,7 @@ impl SiteCheck<'_> {
                 Obstacle::Unknown(why) => format!("{site}: {why}"),
             };
             (self.report)(StackEvent::Waiting(progress));
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(pauses.next_exact_delay()).await;
             *warmed_up = Some(Timestamp::now());
         }
     }

@@ -18,7 +18,7 @@ use crate::coordinator::{ReportStep, VolumeCoordinator};
 const RETURN_TIMEOUT: Duration = Duration::from_secs(120);
 /// The same for an app that wasn't ready. It may lack more than this volume's data.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The long-running pods of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

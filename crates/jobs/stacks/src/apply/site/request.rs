@@ -14,11 +14,12 @@ use pontoon_model::ingress_problem::{self, ProblemKind};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Obstacle, PAUSE, RunningService};
+use super::{Obstacle, RunningService};
 use crate::plan::changes::conflicts::CONFLICTS;
 use crate::read::host::StackHost;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const BODY_TIMEOUT: Duration = Duration::from_millis(250);
 /// The body of the proxy's own answer for a site that it does not know.
 const NO_ROUTE: &[u8] = b"404 Not Found\n";
 
@@ -110,7 +111,8 @@ impl Target {
 
         let status = response.status();
         if status == StatusCode::NOT_FOUND && matches!(self.entrance, Entrance::Proxy(_)) {
-            let body = client::read_body_within(response.into_body(), NO_ROUTE.len(), PAUSE).await;
+            let body =
+                client::read_body_within(response.into_body(), NO_ROUTE.len(), BODY_TIMEOUT).await;
             if body.is_ok_and(|body| body == NO_ROUTE) {
                 return Err(io::Error::other("its proxy has no route for the site"));
             }
