@@ -14,6 +14,7 @@ use pontoon_backup_types::{
     JOB_NODE_PREFIX, JOB_PRUNE, JOB_VERIFY, JobRecord, RestoreRecord, VerifyScope,
 };
 use pontoon_cache::{Cache, Key};
+use pontoon_controllers::volumes::volumes_named_by;
 use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{
     ANNOTATION_BACKUP_STATUS, ANNOTATION_COPIES, ANNOTATION_COPIES_STATUS,
@@ -171,10 +172,12 @@ pub fn of_cluster(cache: &Cache, clock: &Clock) -> Vec<Finding> {
 }
 
 /// Whether this is the second volume of a database with a standby. The database's backups are all
-/// recorded on its first one.
+/// recorded on its first one, while that exists.
 pub fn is_peer_volume(cache: &Cache, volume: &PersistentVolume) -> bool {
-    let Some(name) = recorded_name(volume) else { return false };
-    cache.list::<PostgresPair>(None).any(|pair| pair.spec.peer.volume == name)
+    cache.list::<PostgresPair>(None).any(|pair| {
+        pair.names_volume(&pair.spec.peer, volume)
+            && !volumes_named_by(cache, pair, &pair.spec.home).is_empty()
+    })
 }
 
 /// `volume` is the one that is bound to the claim.

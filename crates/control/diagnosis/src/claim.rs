@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::{
-    duplicate_in_use, is_split, pods_naming_claim, services_by_node,
+    duplicate_in_use, is_split, pair_of_volume, pods_naming_claim, services_by_node,
 };
 use pontoon_model::conditions::{self, ConditionExt};
 use pontoon_model::docker_volumes;
@@ -175,7 +175,7 @@ fn of_volume(cache: &Cache, volume: &PersistentVolume) -> Option<Finding> {
         || (docker_volumes::is_record(volume) && docker_volumes::is_worth_restoring(volume));
     let node = volumes::only_node(volume).filter(|_| is_missed);
     // The database's stack says what the loss of one of its servers means.
-    let away = node.filter(|node| is_away(cache, node) && !crate::pairs::has_volume(cache, volume));
+    let away = node.filter(|node| is_away(cache, node) && pair_of_volume(cache, volume).is_none());
 
     let finding = match away {
         Some(node) => {

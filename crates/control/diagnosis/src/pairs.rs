@@ -1,15 +1,13 @@
 //! Why a database with a standby has no primary, or wouldn't survive the loss of it.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use k8s_openapi::api::core::v1::Node;
 use pontoon_cache::{Cache, Key};
-use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::LABEL_CONTROL_PLANE;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::postgres_pair::{PostgresPair, Progress, ServerProblem, Status};
 use pontoon_model::resource::{DEPLOYMENTS, STACKS};
 use pontoon_model::stack::StackName;
-use pontoon_model::volumes::only_node;
 use pontoon_stack_types::Stack;
 
 use crate::cause::{AppCause, Cause};
@@ -61,13 +59,6 @@ pub(crate) fn of_app(cache: &Cache, app: &Key, mut findings: Vec<Finding>) -> Ve
         }
     }
     findings
-}
-
-/// Whether this is the volume of a seat.
-pub(crate) fn has_volume(cache: &Cache, volume: &PersistentVolume) -> bool {
-    let Some((name, node)) = recorded_name(volume).zip(only_node(volume)) else { return false };
-    let mut seats = cache.list::<PostgresPair>(None).filter_map(|pair| pair.seat_of_node(node));
-    seats.any(|seat| seat.volume == name)
 }
 
 /// A `pontoon db` command for the pair's database, such as `standby rm`.

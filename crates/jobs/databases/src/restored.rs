@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_backoff::Schedule;
 use pontoon_model::postgres_pair::PostgresPair;
 use pontoon_volumes::restore::awaited::AwaitedVolume;
@@ -51,9 +52,12 @@ impl DatabaseHost {
 
     /// The deployment would wait for the database, and fail, while its volume awaits the data.
     fn has_data(&self, pair: &PostgresPair) -> bool {
-        let awaited = AwaitedVolume::all(&self.stacks.view.read());
-        let mut names = awaited.values().filter_map(|volume| volume.docker_name.as_ref());
-        !names.any(|name| pair.seats().iter().any(|seat| seat.volume == *name))
+        let cache = self.stacks.view.read();
+        let is_of_pair = |awaited: &AwaitedVolume| {
+            let volume = cache.get::<PersistentVolume>(None, &awaited.volume);
+            volume.is_some_and(|it| pair.seats().iter().any(|seat| pair.names_volume(seat, it)))
+        };
+        !AwaitedVolume::all(&cache).values().any(is_of_pair)
     }
 }
 

@@ -8,9 +8,10 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use pontoon_apiserver::{DeleteOptions, EvictOptions};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_model::docker_volumes::{is_container, recorded_name};
+use pontoon_controllers::volumes::pair_of_volume;
+use pontoon_model::docker_volumes::is_container;
 use pontoon_model::names::TAINT_OUT_OF_SERVICE;
-use pontoon_model::postgres_pair::{PairSpec, PostgresPair};
+use pontoon_model::stack::StackName;
 use tokio::time::Instant;
 
 pub(crate) use self::switch::{FormerData, NewData};
@@ -59,14 +60,13 @@ impl<'a> Cutover<'a> {
     /// Other data in one of a pair's volumes would only be replaced with the other server's.
     fn check_has_no_standby(self, volume: &ClaimedVolume) -> Result<(), RpcError> {
         let cache = self.coordinator.view.read();
-        let record = cache.get::<PersistentVolume>(None, &volume.data.volume);
-        let Some(name) = record.and_then(|record| recorded_name(record)) else { return Ok(()) };
-        let mut pairs = cache.list::<PostgresPair>(Some(volume.claim.namespace.as_str()));
-        let pair = pairs
-            .find(|pair| pair.seat_of_node(&volume.node).is_some_and(|seat| seat.volume == name));
-        let Some(PairSpec { database, stack, .. }) = pair.map(|pair| &pair.spec) else {
+        let stored = cache.get::<PersistentVolume>(None, &volume.data.volume);
+        let Some(pair) = stored.and_then(|stored| pair_of_volume(&cache, stored)) else {
             return Ok(());
         };
+        let name = pair.seat_of_node(&volume.node).map_or("", |seat| seat.volume.as_str());
+        let database = &pair.spec.database;
+        let stack = StackName::new(&volume.claim.namespace, &pair.spec.stack).argument();
         Err(RpcError::conflict(format!(
             "the volume {name} belongs to a database with a standby; run `pontoon db standby rm \
              {database} --stack {stack}` first, or go back in time with `pontoon db restore`"

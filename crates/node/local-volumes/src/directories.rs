@@ -21,7 +21,7 @@ use pontoon_model::docker_volumes::is_record_name;
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use pontoon_model::replicated::{DATA_DIRECTORY, MOUNT_POINT, copy_directory, data_path};
 use pontoon_mounts::NamedVolumes;
-use pontoon_mounts::deleted::{DELETED, DeletedVolumes};
+use pontoon_mounts::deleted::DeletedVolumes;
 use pontoon_tree::{BasisTree, FileTree};
 use rustix::fs::{StatVfs, statvfs, syncfs};
 use uuid::Uuid;
@@ -235,7 +235,9 @@ impl TreeDirectories {
     /// The current and former data of PersistentVolumes on this node.
     pub(crate) fn list_volumes(&self) -> Vec<VolumeData> {
         let name = |path: &Path| Some(path.file_name()?.to_str()?.to_owned());
-        let volumes = entries(&self.volumes()).into_iter().filter(|path| !path.ends_with(DELETED));
+        // Such as the deleted volumes, and a standby's unfinished copy.
+        let is_hidden = |path: &PathBuf| name(path).is_some_and(|name| name.starts_with('.'));
+        let volumes = entries(&self.volumes()).into_iter().filter(|path| !is_hidden(path));
         let directories = volumes.flat_map(|volume| entries(&volume));
         let data = directories.filter(|path| path.is_dir()).filter_map(|directory| {
             Some(VolumeData { volume: name(directory.parent()?)?, directory: name(&directory)? })

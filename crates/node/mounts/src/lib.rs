@@ -57,7 +57,7 @@ pub use pod_volumes::{PodVolumes, RenderFiles};
 pub use prepared::{Medium, PreparedVolume};
 pub use provisioned::VolumeStore;
 pub use recorded::{Standing, VolumeMark, missing};
-pub use replacement::Replacement;
+pub use replacement::{ReplacedVolume, Replacement};
 pub use sandbox_mounts::bind_sub_paths;
 pub use spec::{
     FilesSpec, LocalVolume, MEMORY_MODE, NfsShare, PodVolumeSpec, Storage, Tmpfs, VolumeFile,

@@ -63,15 +63,11 @@ impl VolumeStore {
     /// The directory with the volume's files. Fails if the PersistentVolume names another
     /// directory.
     fn data_of(&self, volume: &PersistentVolume) -> Result<PathBuf, String> {
-        let (name, path) =
-            (volume.metadata.name.as_deref().unwrap_or_default(), local_path(volume));
-        let is_below = path.file_name().is_some()
-            && path.parent() == Some(self.directory.join(name).as_path());
-        if is_safe_file_name(name) && is_below {
-            return Ok(path);
-        }
-        let (path, directory) = (path.display(), self.directory.display());
-        Err(format!("{path} is not the volume's directory below {directory}"))
+        data_directory(&self.directory, volume).ok_or_else(|| {
+            let path = local_path(volume);
+            let directory = self.directory.display();
+            format!("{} is not the volume's directory below {directory}", path.display())
+        })
     }
 
     /// Creates the directory, or resizes it.
@@ -169,6 +165,15 @@ impl VolumeStore {
             }
         }
     }
+}
+
+/// The directory with a volume's files, if that is in the volume's own directory in `volumes`.
+pub(crate) fn data_directory(volumes: &Path, volume: &PersistentVolume) -> Option<PathBuf> {
+    let name = volume.metadata.name.as_deref().unwrap_or_default();
+    let path = local_path(volume);
+    let is_below =
+        path.file_name().is_some() && path.parent() == Some(volumes.join(name).as_path());
+    (is_safe_file_name(name) && is_below).then_some(path)
 }
 
 fn local_path(volume: &PersistentVolume) -> PathBuf {

@@ -23,6 +23,8 @@ const STALL: Duration = Duration::from_secs(30);
 const ASKING_INTERVAL: Duration = Duration::from_secs(1);
 /// After this many answers of yes in a row, the primary doesn't have the WAL.
 const FUTILE_OFFERS: u32 = 4;
+/// How long users are told about another role's connection under a link's name.
+const INTRUDER_WARNING: Duration = Duration::from_secs(3600);
 
 /// How long a value has stayed the same.
 #[derive(Debug)]
@@ -67,12 +69,17 @@ pub(crate) struct Memory {
     silence: Steady<()>,
     /// The slots of earlier links aren't needed any more.
     pub(crate) oldest_needed_link: u64,
+    /// The last such role, and when it was seen.
+    intruder: Option<(String, Instant)>,
 }
 
 #[derive(Debug, Default)]
 struct LinkMemory {
     link: u64,
     has_connected: bool,
+    /// Another role may have acknowledged commits that the standby lacks, so the link's mark proves
+    /// nothing. The link counts as lost, and the next one gets a new mark.
+    had_intruder: bool,
     reply: Steady<Option<String>>,
     absence: Steady<()>,
     asked_at: Option<Instant>,
@@ -111,6 +118,11 @@ impl Memory {
         let absence = self.link.absence.see(sender.is_none().then_some(()), now);
         let patience = if self.link.has_connected { RECONNECTION } else { FIRST_CONNECTION };
 
+        if let Some(role) = &facts.intruder {
+            self.link.had_intruder = true;
+            self.intruder = Some((role.clone(), now));
+        }
+
         let is_caught_up = |sender: &SenderFacts| {
             sender.is_streaming && facts.flushed.saturating_sub(sender.flushed) <= CAUGHT_UP_BYTES
         };
@@ -118,9 +130,14 @@ impl Memory {
             position: self.flushed_end(facts),
             sender: sender
                 .map(|it| Sender { replayed: it.replayed, is_caught_up: is_caught_up(it) }),
-            is_standby_overdue: absence >= patience,
+            is_standby_overdue: absence >= patience || self.link.had_intruder,
             lag_bytes: sender.map(|sender| facts.flushed.saturating_sub(sender.replayed)),
         }
+    }
+
+    pub(crate) fn recent_intruder(&self, now: Instant) -> Option<String> {
+        let (role, seen) = self.intruder.as_ref()?;
+        (now.saturating_duration_since(*seen) < INTRUDER_WARNING).then(|| role.clone())
     }
 
     /// The flush position itself can be inside a record.

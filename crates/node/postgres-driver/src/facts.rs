@@ -126,6 +126,8 @@ pub(crate) struct Writable {
     /// Whether the record's link has a valid slot.
     pub(crate) has_slot: bool,
     pub(crate) sender: Option<SenderFacts>,
+    /// Another role with a WAL sender that can acknowledge commits, or has the name for that.
+    pub(crate) intruder: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

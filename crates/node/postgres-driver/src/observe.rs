@@ -116,11 +116,17 @@ impl Driver {
         };
 
         let is_frozen = ProcessState::parse(&facts.process).is_some_and(|it| it.is_frozen);
-        let mut memory = self.memory.lock();
-        let primary =
-            memory.of(server.run, wanted.link).primary(&writable, is_frozen, Instant::now());
-        if writable.has_slot || !wanted.has_standby {
-            memory.oldest_needed_link = wanted.link;
+        let primary = {
+            let mut memory = self.memory.lock();
+            let memory = memory.of(server.run, wanted.link);
+            if writable.has_slot || !wanted.has_standby {
+                memory.oldest_needed_link = wanted.link;
+            }
+            memory.primary(&writable, is_frozen, Instant::now())
+        };
+        if writable.intruder.is_some() {
+            // The next observation tries again. This one must be reported either way.
+            drop(Box::pin(self.end_intruders(server.run, wanted.link)).await);
         }
         server.is_writable = true;
         server.copy.position = primary.position;
@@ -128,6 +134,22 @@ impl Driver {
         server.sender = primary.sender;
         server.is_standby_overdue = primary.is_standby_overdue;
         Ok(Observation { database: Database::Running(server), lag_bytes: primary.lag_bytes })
+    }
+
+    /// PostgreSQL takes any replication connection with the link's name for the standby, and every
+    /// role can read that name.
+    async fn end_intruders(&self, run: u64, link: u64) -> Result<(), Error> {
+        let mut session = self.session(Some(run)).await?;
+        let terminate = format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_replication
+            WHERE usename IS DISTINCT FROM '{}'
+                AND (sync_priority > 0 OR lower(application_name) = '{}');",
+            link::ROLE,
+            link::name(link)
+        );
+        session.run(&terminate).await?;
+        self.release(session);
+        Ok(())
     }
 
     async fn observe_read_only(

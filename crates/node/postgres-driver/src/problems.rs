@@ -25,7 +25,7 @@ const RECOVERY_SETTINGS: [&str; 7] = [
     "restore_command",
 ];
 
-/// The first four are warnings. The others, and some weak settings, are obstacles.
+/// The first five are warnings. The others, and some weak settings, are obstacles.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     /// `scope` is such as `the server`, `database NAME` or `role NAME`.
@@ -39,6 +39,11 @@ pub enum Problem {
         "the server keeps {limits}; to lower a limit, remove the standby, and restart the database"
     )]
     KeptLimits { limits: String },
+    #[error(
+        "the role {role:?} has connected under the standby's name, with which it could acknowledge \
+         commits; give it another application_name, or take REPLICATION from it"
+    )]
+    Intruder { role: String },
     #[error(
         "a standby needs PostgreSQL {VERSION_MIN} or later, but this is {version}; upgrade it first"
     )]

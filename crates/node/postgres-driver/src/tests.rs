@@ -18,6 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(30);
 async fn a_pair_keeps_its_commits_through_failures() {
     let Some(mut pair) = Pair::new().await else { return };
     Box::pin(add_standby(&mut pair)).await;
+    Box::pin(end_another_roles_sender(&mut pair)).await;
     Box::pin(switch_over(&mut pair)).await;
     Box::pin(fail_over_past_a_frozen_receiver(&mut pair)).await;
     Box::pin(restart_both_without_sql(&mut pair)).await;
@@ -66,6 +67,27 @@ async fn add_standby(pair: &mut Pair) {
     assert_eq!(pair.sql(0, sender).await, "t|sync");
     assert_eq!(pair.nodes[1].driver.maintain().await.unwrap(), problems[..1]);
     write(pair, 1).await;
+}
+
+/// The name of a link isn't case-sensitive. A connection under another name stays.
+async fn end_another_roles_sender(pair: &mut Pair) {
+    const NAMES: &str = "SELECT application_name FROM pg_stat_replication WHERE usename = 'owner';";
+    let link = format!("PONTOON_LINK_{}", pair.record.link);
+    for name in ["other", &link] {
+        let connect = format!(
+            "find_server; log_in; sleep 600 2> /dev/null | \
+             PGAPPNAME={name} psql 'dbname=postgres replication=database' > /dev/null 2>&1 & disown"
+        );
+        pair.shell(0, &format!("({connect}) < /dev/null > /dev/null 2>&1")).await.unwrap();
+    }
+
+    pair.until_promotable_again().await;
+
+    assert_eq!(pair.sql(0, NAMES).await, "other");
+    let problems = pair.nodes[0].driver.maintain().await.unwrap();
+    assert_eq!(problems[0], Problem::Intruder { role: "owner".to_owned() });
+    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE usename = 'owner';";
+    pair.sql(0, end).await;
 }
 
 async fn switch_over(pair: &mut Pair) {

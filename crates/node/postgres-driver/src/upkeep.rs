@@ -38,7 +38,9 @@ impl Driver {
             session.run("SELECT pg_reload_conf();").await?;
         }
 
-        let mut problems = settings.warnings();
+        let intruder = self.memory.lock().recent_intruder(Instant::now());
+        let mut problems = Vec::from_iter(intruder.map(|role| Problem::Intruder { role }));
+        problems.extend(settings.warnings());
         if !settings.is_read_only {
             Box::pin(self.limit_slots(&mut session, &settings)).await?;
             let has_tables = Box::pin(self.has_unlogged_tables(&mut session)).await?;

@@ -19,7 +19,9 @@ pub const DIRECTORY: &str = "standbys";
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Membership {
     pub seat: SeatId,
+    /// These two are those of the pair's seat.
     pub volume: String,
+    pub claim: Option<String>,
     pub port: u16,
     /// The pair's name and UID.
     pub pair: String,
@@ -83,6 +85,7 @@ pub(crate) mod tests {
         Membership {
             seat: SeatId { namespace: "shop".to_owned(), service: "db".to_owned() },
             volume: "data".to_owned(),
+            claim: None,
             port: 5432,
             pair: "db".to_owned(),
             uid: "u".to_owned(),

@@ -57,8 +57,8 @@ impl Members {
         Self { volumes, swaps: Mutex::default() }
     }
 
-    /// The Docker volume of the pod's server, if that must start as a member. The disk says so
-    /// without a manager, and the assignments before the seat's task has run.
+    /// Docker's name for the volume of the pod's server, if that must start as a member. The disk says
+    /// so without a manager, and the assignments before the seat's task has run.
     pub fn volume_of(&self, pod: &Pod, node: &str, assignments: &Assignments) -> Option<String> {
         let id = SeatId::of_pod(pod)?;
         let mut pairs = assignments.pairs.values().filter(|pair| pair.is_member(node));

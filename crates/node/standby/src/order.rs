@@ -3,8 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_agent_state::Assignments;
 use pontoon_model::postgres_pair::{PASSWORD_KEY, PostgresPair, Record};
+use pontoon_model::volumes::volume_name;
 use pontoon_postgres_driver::Upstream;
 
 use crate::files::Membership;
@@ -27,6 +29,8 @@ pub(crate) struct Order {
     pub password: Option<String>,
     /// What the seat's file is at first.
     pub membership: Membership,
+    /// The seat's claim and its volume, while a pod on the node uses them.
+    pub claim: Option<(Arc<PersistentVolumeClaim>, Arc<PersistentVolume>)>,
 }
 
 impl Order {
@@ -34,9 +38,17 @@ impl Order {
         let (_, pair) = seats(assignments, node).find(|(seat, _)| seat == id)?;
         let secret = assignments.secrets.get(&(id.namespace.clone(), pair.spec.secret.clone()));
         let password = secret.and_then(|secret| secret.data.as_ref()?.get(PASSWORD_KEY));
+        let seat = pair.seat_of_node(node)?;
+        let claim = seat.claim.clone().and_then(|name| {
+            let claim = assignments.claims.get(&(id.namespace.clone(), name))?;
+            let volume =
+                assignments.volumes.get(&(String::new(), volume_name(claim)?.to_owned()))?;
+            Some((Arc::clone(claim), Arc::clone(volume)))
+        });
         let membership = Membership {
             seat: id.clone(),
-            volume: pair.seat_of_node(node)?.volume.clone(),
+            volume: seat.volume.clone(),
+            claim: seat.claim.clone(),
             port: pair.spec.port,
             pair: pair.metadata.name.clone()?,
             uid: pair.metadata.uid.clone()?,
@@ -44,7 +56,7 @@ impl Order {
             note: None,
         };
         let password = password.and_then(|bytes| String::from_utf8(bytes.0.clone()).ok());
-        Some(Self { pair: pair.clone(), password, membership })
+        Some(Self { pair: pair.clone(), password, membership, claim })
     }
 
     pub(crate) fn address_of(&self, node: &str) -> Option<IpAddr> {
@@ -106,7 +118,7 @@ mod tests {
     fn order(change: impl FnOnce(&mut PostgresPair)) -> Order {
         let mut pair = PostgresPair::default();
         change(&mut pair);
-        Order { pair: Arc::new(pair), password: None, membership: membership() }
+        Order { pair: Arc::new(pair), password: None, membership: membership(), claim: None }
     }
 
     #[test]

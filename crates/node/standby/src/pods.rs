@@ -16,7 +16,7 @@ pub const HELPER: &str = "pontoon-copy";
 
 /// The node's pods.
 pub trait Pods: Send + Sync + 'static {
-    /// The seat's pod, whose server uses this Docker volume.
+    /// The seat's pod, whose server uses the volume with this name in Docker.
     fn find(&self, seat: &SeatId, volume: &str) -> PodLookup;
     /// Makes the server's next start happen without a delay, whatever its restart policy says.
     fn skip_restart_delay(&self, pod: &SeatPod);

@@ -166,6 +166,18 @@ fn only_a_new_image_is_refused_when_the_indexes_cannot_be_rebuilt() {
     }
 }
 
+#[test]
+fn the_settings_are_flushed_before_an_image_first_serves() {
+    let flushes = r#"sync() { echo "flushes ${1##*/}"; }"#;
+    let starts =
+        MOCK_STARTS.replace("PG_VERSION\"", "PG_VERSION\"; : > \"$directory/pg_hba.conf\"");
+    let scripts = [include_str!("postgres/collation.sh"), include_str!("postgres/start.sh")];
+
+    let output = run(&[&scripts.join("\n"), flushes, &starts], "a a");
+
+    assert_eq!(String::from_utf8(output.stdout).unwrap(), "flushes pg_hba.conf\nserves\nserves\n");
+}
+
 /// `$1` has the server's last option, and the state of its check.
 const MOCK_STARTED: &str = r#"
     PGDATA=$(mktemp -d)

@@ -3,11 +3,9 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_model::docker::annotation;
-use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::ANNOTATION_AWAITS_RESTORE;
 use pontoon_model::postgres_pair::{PostgresPair, Seat};
 use pontoon_model::stack::StackName;
-use pontoon_model::volumes::only_node;
 use pontoon_volumes::restore::awaited::Awaited;
 
 /// The backups of either server are those of the home seat's volume, unless that was gone. The
@@ -16,19 +14,17 @@ pub(super) fn seat_with_newest_data<'p>(
     pair: &'p PostgresPair,
     volumes: &[PersistentVolume],
 ) -> &'p Seat {
-    let time = |seat: &Seat| volume_of(seat, volumes).and_then(time_of_data);
+    let time = |seat: &Seat| volume_of(pair, seat, volumes).and_then(time_of_data);
     let [home, peer] = pair.seats();
     if time(peer) > time(home) { peer } else { home }
 }
 
 pub(super) fn volume_of<'v>(
+    pair: &PostgresPair,
     seat: &Seat,
     volumes: &'v [PersistentVolume],
 ) -> Option<&'v PersistentVolume> {
-    volumes.iter().find(|volume| {
-        recorded_name(volume) == Some(seat.volume.as_str())
-            && only_node(volume) == Some(seat.node.as_str())
-    })
+    volumes.iter().find(|volume| pair.seat_of_volume(volume) == Some(seat))
 }
 
 fn time_of_data(volume: &PersistentVolume) -> Option<Timestamp> {
@@ -83,8 +79,10 @@ mod tests {
             service: name.to_owned(),
             node: name.to_owned(),
             volume: name.to_owned(),
+            claim: None,
         };
         let mut pair = PostgresPair::default();
+        pair.metadata.namespace = Some("default".to_owned());
         pair.spec.home = seat("home");
         pair.spec.peer = seat("peer");
 

@@ -231,7 +231,7 @@ impl Editor<'_> {
                 volumes.filter_map(|(object, _)| object.typed().ok()).collect();
 
             let kept = pairs::seat_with_newest_data(&pair, &volumes).node.clone();
-            if let Some(dropped) = pairs::volume_of(pair.other_seat(&kept), &volumes) {
+            if let Some(dropped) = pairs::volume_of(&pair, pair.other_seat(&kept), &volumes) {
                 let mut value = json!(dropped);
                 Awaited::Scratch.mark(&mut value);
                 self.put(PERSISTENT_VOLUMES, value)?;

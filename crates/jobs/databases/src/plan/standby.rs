@@ -5,7 +5,10 @@ use pontoon_admin_types::databases::StandbyState;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tags;
-use pontoon_compose::databases::DatabaseService;
+use pontoon_compose::databases::{DatabaseService, StandbyObstacle};
+use pontoon_controllers::volumes::claim_fits_seat;
+use pontoon_docker_types::app::AppService;
+use pontoon_docker_types::names::object_name;
 use pontoon_model::postgres_pair::PAIRS_PROTOCOL;
 use pontoon_stack_types::DatabaseEngine;
 use pontoon_volumes::LostNodes;
@@ -132,7 +135,9 @@ impl DatabaseHost {
         lookup.check_node()?;
         let server = lookup.started().await?;
         let primary = lookup.node().unwrap_or_default();
-        let nodes = self.standby_nodes(&lookup.spec()?.placement.constraints);
+        let spec = lookup.spec()?;
+        self.check_storage(&state.name.namespace, database, &spec)?;
+        let nodes = self.standby_nodes(&spec.placement.constraints);
         if node.is_empty() {
             *node = nodes.choose(&primary, &[])?;
         }
@@ -158,6 +163,26 @@ impl DatabaseHost {
         }
         let effect = format!("This adds a standby of {name} on node {node}.");
         Ok((!warnings.is_empty()).then(|| format!("{effect} {}", warnings.join(" "))))
+    }
+
+    fn check_storage(
+        &self,
+        namespace: &str,
+        database: &DatabaseService,
+        spec: &AppService,
+    ) -> Result<(), RpcError> {
+        let cache = self.stacks.view.read();
+        let mut claims = spec
+            .mounts()
+            .filter(|mount| mount.target == database.data.path && mount.storage_class().is_some());
+        if claims.all(|mount| claim_fits_seat(&cache, namespace, &object_name(&mount.source))) {
+            return Ok(());
+        }
+        refuse(format!(
+            "{} can't have a standby, because {}",
+            database.name,
+            StandbyObstacle::Storage
+        ))
     }
 
     /// An older node would keep its clients connected to a former primary.

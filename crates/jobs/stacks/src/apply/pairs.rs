@@ -27,6 +27,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) enum PairError {
     #[error("{0} can't have a standby, because its volume isn't on the disk of exactly one node")]
     NotLocal(String),
+    #[error("create the volume of the standby of {database}: {cause}")]
+    Claim { database: String, cause: String },
     #[error(
         "the standby of {database} can't run on {node}, which isn't another node of the cluster"
     )]

@@ -5,17 +5,20 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
-use pontoon_controllers::volumes::{record_on, records_named};
+use pontoon_controllers::volumes::{volume_of_seat, volumes_named_by};
 use pontoon_data_wire::volume_files::{Place, VolumeFiles};
-use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::postgres_pair::{PostgresPair, Seat};
 
 use crate::coordinator::location;
 
 /// The name of a seat's PersistentVolume, and where its node finds the files.
 #[must_use]
-pub fn seat_files(cache: &Cache, seat: &Seat) -> Option<(String, VolumeFiles)> {
-    let volume = record_on(cache, &seat.node, &seat.volume)?;
+pub fn seat_files(
+    cache: &Cache,
+    pair: &PostgresPair,
+    seat: &Seat,
+) -> Option<(String, VolumeFiles)> {
+    let volume = volume_of_seat(cache, pair, seat)?;
     let (_, data) = location(&volume)?;
     Some((data.volume.clone(), VolumeFiles(Place::Kept(data))))
 }
@@ -35,19 +38,18 @@ pub(super) fn data_of(
     namespace: &str,
     volume: &Arc<PersistentVolume>,
 ) -> Option<Arc<PersistentVolume>> {
-    let has_seat = |pair: &&Arc<PostgresPair>| {
-        pair.seats().iter().any(|seat| recorded_name(volume) == Some(seat.volume.as_str()))
-    };
+    let has_seat =
+        |pair: &&Arc<PostgresPair>| pair.seats().iter().any(|seat| pair.names_volume(seat, volume));
     let Some(pair) = cache.list::<PostgresPair>(Some(namespace)).find(has_seat) else {
         return Some(Arc::clone(volume));
     };
 
-    let of_seat = |seat: &Seat| record_on(cache, &seat.node, &seat.volume);
+    let of_seat = |seat: &Seat| volume_of_seat(cache, pair, seat);
     let is_this = |other: &Arc<PersistentVolume>| other.metadata.name == volume.metadata.name;
     let peer = of_seat(&pair.spec.peer);
     // The home seat's node may have been removed, and its volume too.
     let owner = of_seat(&pair.spec.home)
-        .or_else(|| records_named(cache, &pair.spec.home.volume).pop())
+        .or_else(|| volumes_named_by(cache, pair, &pair.spec.home).pop())
         .or_else(|| peer.clone());
     if owner.as_ref().is_some_and(is_this) {
         return of_seat(pair.primary_seat()).or(owner);

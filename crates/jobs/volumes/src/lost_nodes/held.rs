@@ -8,7 +8,8 @@ use pontoon_admin_types::data::lost_nodes::LostVolume;
 use pontoon_cache::Cache;
 use pontoon_controllers::volumes::binds::BindRecord;
 use pontoon_controllers::volumes::{
-    claims_used_by, node_of_claim, pin_of, pins_of, pods_using_claim, records_named, why_pods_avoid,
+    claims_used_by, node_of_claim, pair_of_volume, pin_of, pins_of, pods_using_claim,
+    records_named, why_pods_avoid,
 };
 use pontoon_data_wire::host_directory::configures_host;
 use pontoon_model::docker_volumes::{VolumeUse, is_record, is_worth_restoring, recorded_name};
@@ -64,7 +65,7 @@ fn describe(cache: &Cache, volume: &Arc<PersistentVolume>, node: &str) -> Option
         return None;
     }
 
-    let pair = pair_with(cache, volume, node);
+    let pair = pair_of_volume(cache, volume);
     // The primary has everything that a lost standby had.
     if pair.is_some_and(|pair| pair.primary_seat().node != node) {
         return None;
@@ -125,17 +126,6 @@ fn describe(cache: &Cache, volume: &Arc<PersistentVolume>, node: &str) -> Option
         obstacle,
         lost,
     })
-}
-
-/// The database with a standby that has this volume in its seat on the node.
-fn pair_with<'c>(
-    cache: &'c Cache,
-    volume: &PersistentVolume,
-    node: &str,
-) -> Option<&'c PostgresPair> {
-    let name = recorded_name(volume)?;
-    let mut pairs = cache.list::<PostgresPair>(None).map(|pair| &**pair);
-    pairs.find(|pair| pair.seat_of_node(node).is_some_and(|seat| seat.volume == name))
 }
 
 /// The standby is probably newer than any backup.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use data_encoding::HEXLOWER;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::PersistentVolume;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_model::docker::docker_name;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::volume_undo::{DeletedClaim, asks_for_erasure};
@@ -86,8 +86,28 @@ impl DeletedVolume {
     /// Describes a PersistentVolume that is deleted now. `None` if its data is to be erased.
     #[must_use]
     pub fn of_claim(volume: &PersistentVolume, kind: DeletedKind) -> Option<Self> {
+        Self::of_volume(volume, DeletedClaim::of(volume).unwrap_or_default(), kind)
+    }
+
+    /// The same for the former data of a claim that keeps its volume.
+    pub(crate) fn of_replaced(
+        claim: &PersistentVolumeClaim,
+        volume: &PersistentVolume,
+        directory: &str,
+    ) -> Option<Self> {
+        let claim = DeletedClaim::new(claim).unwrap_or_default();
+        let whole = Self::of_volume(volume, claim, DeletedKind::Local)?;
+        let id = id(&whole.id, whole.deleted);
+        Some(Self { id, volume: None, directory: directory.to_owned(), ..whole })
+    }
+
+    fn of_volume(
+        volume: &PersistentVolume,
+        claim: DeletedClaim,
+        kind: DeletedKind,
+    ) -> Option<Self> {
         let (metadata, spec) = (&volume.metadata, volume.spec.clone().unwrap_or_default());
-        let DeletedClaim { labels, annotations, .. } = DeletedClaim::of(volume).unwrap_or_default();
+        let DeletedClaim { labels, annotations, .. } = claim;
         let is_asked = metadata.annotations.iter().chain([&annotations]).any(asks_for_erasure);
         if super::erases_at_once() || is_asked {
             return None;

@@ -8,11 +8,12 @@ mod direct;
 mod marks;
 mod mss;
 mod nat;
+mod sets;
 mod vxlan;
 
 pub(super) use connection::ConnectionField;
+pub(super) use sets::{ANONYMOUS, SetRef, write_data};
 
-use super::element::Data;
 use super::table::TransportProtocol;
 use crate::netlink::{NetlinkMessage, nfta};
 use ipnet::IpNet;
@@ -63,17 +64,6 @@ impl Register {
 pub(super) const KEY: Register = Register::new(0);
 /// The register for a backend's address and port, for DNAT.
 pub(super) const TARGET: Register = Register::new(4);
-
-/// A set or map in a lookup.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum SetRef<'a> {
-    Named(&'a str),
-    /// An anonymous set, deleted with its rule. The id is unique in the transaction.
-    Anonymous(u32),
-}
-
-/// The kernel replaces `%d` by a number.
-pub(super) const ANONYMOUS: &str = "__set%d";
 
 /// The source or destination of a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -444,53 +434,6 @@ impl<'m> RuleWriter<'m> {
             .set_mark(KEY)
     }
 
-    /// Looks the key up in a set, or in a map, whose value goes to the register `to`.
-    fn lookup_to(
-        &mut self,
-        set: SetRef<'_>,
-        key: Register,
-        to: Option<u32>,
-        flags: u32,
-    ) -> &mut Self {
-        self.expression("lookup", |m| {
-            match set {
-                SetRef::Named(name) => m.put_text(nfta::LOOKUP_SET, name),
-                SetRef::Anonymous(id) => {
-                    m.put_text(nfta::LOOKUP_SET, ANONYMOUS).put_be32(nfta::LOOKUP_SET_ID, id)
-                }
-            };
-            m.put_be32(nfta::LOOKUP_SREG, key.0);
-            if let Some(to) = to {
-                m.put_be32(nfta::LOOKUP_DREG, to);
-            }
-            if flags != 0 {
-                m.put_be32(nfta::LOOKUP_FLAGS, flags);
-            }
-        })
-    }
-
-    /// Matches if the key is not in the set.
-    pub(super) fn if_not_member(&mut self, set: SetRef<'_>, key: Register) -> &mut Self {
-        const INVERTED: u32 = 1;
-        self.lookup_to(set, key, None, INVERTED)
-    }
-
-    /// Matches if the key is in the set.
-    pub(super) fn if_member(&mut self, set: SetRef<'_>, key: Register) -> &mut Self {
-        self.lookup_to(set, key, None, 0)
-    }
-
-    /// Loads the map's value for the key. If the map does not have the key, the rule does not
-    /// match.
-    pub(super) fn lookup(&mut self, set: SetRef<'_>, key: Register, to: Register) -> &mut Self {
-        self.lookup_to(set, key, Some(to.0), 0)
-    }
-
-    /// Applies the verdict map (`vmap`).
-    pub(super) fn vmap(&mut self, set: SetRef<'_>, key: Register) -> &mut Self {
-        self.lookup_to(set, key, Some(VERDICT_REGISTER), 0)
-    }
-
     /// Loads 0, 1, … `count` - 1, 0, …: the next number for each packet (`numgen inc`).
     pub(super) fn numgen_inc(&mut self, count: u32, to: Register) -> &mut Self {
         self.numgen(libc::NFT_NG_INCREMENTAL, count, to)
@@ -555,16 +498,6 @@ impl<'m> RuleWriter<'m> {
             m.put_u8(nfta::REJECT_ICMP_CODE, port_unreachable);
         })
     }
-
-    /// Adds the key in [`KEY`] to a set, or resets its timeout.
-    pub(super) fn add_to_set(&mut self, set: &str, seconds: u32) -> &mut Self {
-        const UPDATE: u32 = 1;
-        self.expression("dynset", |m| {
-            m.put_text(nfta::DYNSET_SET_NAME, set).put_be32(nfta::DYNSET_OP, UPDATE);
-            m.put_be32(nfta::DYNSET_SREG_KEY, KEY.0);
-            m.put_be64(nfta::DYNSET_TIMEOUT, u64::from(seconds) * 1000);
-        })
-    }
 }
 
 fn write_verdict(data: &mut NetlinkMessage, verdict: RuleVerdict<'_>) {
@@ -580,21 +513,6 @@ fn write_verdict(data: &mut NetlinkMessage, verdict: RuleVerdict<'_>) {
             m.put_text(nfta::VERDICT_CHAIN, chain);
         }
     });
-}
-
-/// Writes the data of a set's or map's element.
-pub(super) fn write_data(element: &mut NetlinkMessage, data: &Data) {
-    match data {
-        Data::Member => {}
-        Data::Value(value) => {
-            element.nest(nfta::SET_ELEM_DATA, |m| {
-                m.put(nfta::DATA_VALUE, value);
-            });
-        }
-        Data::Goto(chain) => {
-            element.nest(nfta::SET_ELEM_DATA, |m| write_verdict(m, RuleVerdict::Goto(chain)));
-        }
-    }
 }
 
 #[cfg(test)]

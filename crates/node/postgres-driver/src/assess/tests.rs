@@ -49,6 +49,21 @@ fn a_sender_counts_while_replies_arrive_and_the_primary_has_fsync() {
 }
 
 #[test]
+fn a_link_that_another_role_has_used_counts_as_lost() {
+    let at = clock();
+    let mut memory = Memory::default();
+    for (link, intruder, is_overdue) in
+        [(1, None, false), (1, Some("other"), true), (1, None, true), (2, None, false)]
+    {
+        let facts = Writable { intruder: intruder.map(str::to_owned), ..writable(Some("a")) };
+        let primary = memory.of(1, link).primary(&facts, false, at(0));
+        assert_eq!(primary.is_standby_overdue, is_overdue, "{link} {intruder:?}");
+    }
+    assert_eq!(memory.recent_intruder(at(1_000)).as_deref(), Some("other"));
+    assert_eq!(memory.recent_intruder(at(3_600_000)), None);
+}
+
+#[test]
 fn the_position_is_the_end_of_a_flushed_record() {
     let at = clock();
     let mut memory = Memory::default();

@@ -24,6 +24,9 @@ PREPARE observe AS SELECT json_build_object(
             AND lower(wait_event) IN ('walwrite', 'walsync', 'walinsert')),
         'hasSlot', EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $2::text
             AND restart_lsn IS NOT NULL AND wal_status <> 'lost'),
+        'intruder', (SELECT coalesce(usename::text, '') FROM pg_stat_replication
+            WHERE usename IS DISTINCT FROM 'pontoon_replication'
+                AND (sync_priority > 0 OR lower(application_name) = $2::text) LIMIT 1),
         'sender', (SELECT json_build_object('isStreaming', state = 'streaming', 'replyTime', reply_time,
                 'flushed', flush_lsn - '0/0', 'replayed', replay_lsn - '0/0')
             FROM pg_stat_replication

@@ -10,8 +10,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use pontoon_backoff::Schedule;
 use pontoon_failover::{Database, Report, Status};
+use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::postgres_pair::{Progress, Record, ServerProblem};
-use pontoon_mounts::{NamedVolumes, Replacement};
+use pontoon_mounts::{ReplacedVolume, Replacement};
 use pontoon_postgres_driver::Upstream;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::watch;
@@ -22,6 +23,7 @@ use tracing::{Instrument, info, warn};
 use super::{OBSERVE_INTERVAL, SeatTask, Turn};
 use crate::blocking;
 use crate::error::StepError;
+use crate::files::Membership;
 use crate::node::StandbyNode;
 use crate::order::Order;
 use crate::pods::{HELPER, SeatPod};
@@ -132,7 +134,7 @@ impl SeatTask {
         let job = CopyJob {
             node: self.node.clone(),
             pod: pod.clone(),
-            replacement: self.replacement(&order.membership.volume),
+            replacement: self.replacement(&order.membership, Some(order)),
             upstream,
             link: record.link,
             progress: sender,
@@ -149,8 +151,19 @@ impl SeatTask {
         self.state.retry_at = Some(Instant::now() + pause);
     }
 
-    fn replacement(&self, volume: &str) -> Replacement {
-        NamedVolumes::new(&self.node.data_dir).replacement(volume)
+    /// Without an order, it can only be discarded. Named volumes belong to the namespace `default`,
+    /// so a seat in another one never gets to them.
+    fn replacement(&self, membership: &Membership, order: Option<&Order>) -> Replacement {
+        let Membership { seat, volume, claim, .. } = membership;
+        let volume = match claim {
+            None if seat.namespace == NAMESPACE_DEFAULT => ReplacedVolume::Named(volume.clone()),
+            _ => ReplacedVolume::Claimed {
+                namespace: seat.namespace.clone(),
+                name: claim.clone().unwrap_or_default(),
+                objects: order.and_then(|order| order.claim.clone()),
+            },
+        };
+        Replacement::new(&self.node.data_dir, volume)
     }
 
     /// A newer record may have chosen the old data, so this one must still be the current one.
@@ -170,7 +183,7 @@ impl SeatTask {
         self.publish(order);
 
         let began = Instant::now();
-        let swapped = self.swap(&order.membership.volume).await;
+        let swapped = self.swap(order).await;
         let state = &mut self.state.rebuild;
         self.state.retry_at = Some(Instant::now() + REPEAT_BACKOFF.delay(state.unused_copies));
         state.failures = 0;
@@ -184,15 +197,16 @@ impl SeatTask {
     }
 
     /// Restarts the server until the pod's worker has put the new data in place.
-    async fn swap(&mut self, volume: &str) -> io::Result<()> {
+    async fn swap(&mut self, order: &Order) -> io::Result<()> {
         // A copy that was never used has nothing of its own, and would push out data that has.
         let was_used = self.state.rebuild.unused_copies == 0;
-        let replacement = self.replacement(volume).keeping_old_data(was_used);
+        let replacement =
+            self.replacement(&order.membership, Some(order)).keeping_old_data(was_used);
         let mut done = self.node.members.request_swap(&self.id, replacement);
         let deadline = Instant::now() + SWAP_TIMEOUT;
         loop {
             // In this order, so that a server on the new data is never stopped.
-            self.server.update(self.node.pods.find(&self.id, volume));
+            self.server.update(self.node.pods.find(&self.id, &order.membership.volume));
             match done.try_recv() {
                 Ok(result) => return result,
                 Err(TryRecvError::Closed) => {
@@ -240,7 +254,7 @@ impl SeatTask {
         }
 
         let Some(membership) = &self.membership else { return };
-        let replacement = self.replacement(&membership.volume);
+        let replacement = self.replacement(membership, None);
         if let Err(error) = blocking(move || replacement.discard()).await {
             warn!(%error, "cannot remove an unfinished copy of the database");
         }

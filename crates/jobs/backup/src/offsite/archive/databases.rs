@@ -187,7 +187,7 @@ fn server_of(
 ) -> Option<Server> {
     let (node, data) = (pod.node_name()?, DumpOptions::of_postgres_data(pod)?);
     let on_node = volumes.sets.iter().filter(|set| set.node == node);
-    let of_primary = pair.and_then(|pair| seat_files(cache, pair.primary_seat()));
+    let of_primary = pair.and_then(|pair| seat_files(cache, pair, pair.primary_seat()));
     let (volume, files) = on_node.flat_map(|set| &set.volumes).find(|(volume, files)| {
         if let Some((_, of_primary)) = &of_primary {
             return files == of_primary;
@@ -208,7 +208,7 @@ fn server_of(
         volume: volume.clone(),
         restored_at: annotations.and_then(|all| all.get(ANNOTATION_RESTORED_AT)?.parse().ok()),
         pair: pair.map(|pair| Pair {
-            peer_volume: seat_files(cache, &pair.spec.peer).map(|(volume, _)| volume),
+            peer_volume: seat_files(cache, pair, &pair.spec.peer).map(|(volume, _)| volume),
             standby: standby_of(cache, pair, &claim),
         }),
         location: ArchivedServer { container: describe(pod, &data)?, claim, files: files.clone() },
@@ -223,7 +223,7 @@ fn standby_of(
     let seat = pair.standby_seat();
     let pod = pods_in_seat(cache, pair, seat).pop()?;
     let container = describe(&pod, &DumpOptions::of_postgres_data(&pod)?)?;
-    let (_, files) = seat_files(cache, seat)?;
+    let (_, files) = seat_files(cache, pair, seat)?;
     Some((seat.node.clone(), ArchivedServer { container, claim: claim.clone(), files }))
 }
 

@@ -54,10 +54,12 @@ pub enum StandbyObstacle {
     NoVolume,
     #[error("its volume isn't on a node's disk; move the data to a local volume")]
     NotLocal,
+    /// Only the cluster knows what a storage class provides, so rendering never finds this.
     #[error(
-        "its volume has a storage class; use a volume without a driver, in the namespace `default`"
+        "its volume is replicated, shared or not made by Pontoon; move the data to a volume \
+         without a driver"
     )]
-    Claim,
+    Storage,
     #[error("it sets POSTGRES_INITDB_WALDIR, so its files aren't in one volume")]
     WalDirectory,
     #[error(
@@ -114,10 +116,6 @@ fn of_storage(service: &StackService, database: &DatabaseService) -> Option<Stan
     let Some(data) = service.spec.mounts().find(is_data).filter(is_whole) else {
         return Some(StandbyObstacle::NoVolume);
     };
-    // A node can only find and replace the data of Docker's volumes.
-    if data.storage_class().is_some() {
-        return Some(StandbyObstacle::Claim);
-    }
     if data.volume_options.driver_config.options.contains_key("device") {
         return Some(StandbyObstacle::NotLocal);
     }

@@ -87,13 +87,16 @@ fn an_obstacle_only_invalidates_a_version_that_has_a_standby() {
 }
 
 #[test]
-fn a_database_on_a_claim_gets_no_standby() {
-    let mut plain = version("init: true");
-    let file = plain.files["compose.yaml"].replace("data: {}", "data: {driver: replicated}");
-    plain.files.insert("compose.yaml".to_owned(), file);
+fn both_seats_have_claims_in_another_namespace() {
+    let name = StackName::new("team", "shop");
+    let version = with_standby(version("init: true"));
+    let stack = DesiredStack::of(&name, &version, &DeploymentInputs::default()).unwrap();
+    let database = &stack.databases[0];
+    let peer = database.standby.as_ref().unwrap().service(database, &stack.services[0]).spec;
 
-    let stack = render(&plain).unwrap();
-    assert_eq!(stack.databases[0].standby_obstacle, Some(StandbyObstacle::Claim));
+    let mount = peer.mounts().next().unwrap();
+    assert_eq!(mount.source, "shop_second");
+    assert!(mount.storage_class().is_some());
 }
 
 #[test]

@@ -3,16 +3,18 @@
 //! The rest of a rollout only knows the primary's seat, so a lost standby delays and fails nothing.
 //! A change that restarts the server goes to the standby first, which then takes over.
 
+mod claim;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pontoon_cache::Cache;
 use pontoon_compose::databases::{DatabaseSeat, DatabaseService};
 use pontoon_compose::{DesiredService, StackEvent};
-use pontoon_controllers::volumes::nodes_meeting;
+use pontoon_controllers::volumes::{claim_fits_seat, nodes_meeting};
 use pontoon_docker_types::names::object_name;
 use pontoon_model::postgres_pair::{PairSpec, PostgresPair, Request, Seat};
-use pontoon_services::mounted::{Mounted, constraints};
+use pontoon_services::mounted::{Mounted, Storage, constraints};
 use pontoon_services::{UpdateEffect, effect, named};
 
 use super::progress::has_failed;
@@ -50,6 +52,7 @@ impl Rollout<'_> {
             Some(pair) => Box::pin(resume(stored, pair, database, seat)).await?,
             None => {
                 let pair = self.new_pair(database, seat, own, &peer)?;
+                Box::pin(claim::create_for_peer(self.account, &pair, &peer)).await?;
                 let created = Box::pin(stored.create(&pair)).await?;
                 (self.report)(StackEvent::Done(format!("added a standby to {}", database.name)));
                 created
@@ -105,7 +108,12 @@ impl Rollout<'_> {
             return Err(PairError::Forgotten(database.name.clone()));
         }
         let volume = database.volume.clone().unwrap_or_default();
-        let homes = nodes_of(own, &volume).filter(|nodes| nodes.len() == 1);
+        let mut mounts = Mounted::all(&own.spec).into_iter();
+        let has_claims = mounts.any(|it| it.name() == volume && it.storage() == Storage::Claim);
+        let claim_of = |volume: &str| has_claims.then(|| object_name(volume));
+        let claim = claim_of(&volume);
+        let fits = claim.as_ref().is_none_or(|it| claim_fits_seat(&cache, &stack.namespace, it));
+        let homes = nodes_of(own, &volume).filter(|nodes| fits && nodes.len() == 1);
         let home = homes.and_then(|mut nodes| nodes.pop_first());
         let home = home.ok_or_else(|| PairError::NotLocal(database.name.clone()))?;
         let mut others = nodes_meeting(&cache, constraints(&peer.spec)).into_iter();
@@ -123,11 +131,12 @@ impl Rollout<'_> {
             client_service: object_name(&own.spec.name),
             secret: object_name(&seat.secret_name()),
             port: seat.port,
-            home: Seat { service: object_name(&own.spec.name), node: home, volume },
+            home: Seat { service: object_name(&own.spec.name), node: home, volume, claim },
             peer: Seat {
                 service: object_name(&peer.spec.name),
                 node: other,
                 volume: seat.volume.clone(),
+                claim: claim_of(&seat.volume),
             },
             first_epoch: seat.first_epoch,
         };

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use pontoon_agent_state::pod_spec::{containers, docker_settings};
 use pontoon_container::{ContainerSpec, LogConfig, Mount, MountKind, PidNamespace};
-use pontoon_mounts::NamedVolumes;
 use pontoon_standby::HELPER;
 use pontoon_tree::{Confinement, open_in};
 use rustix::fs::OFlags;
@@ -18,37 +17,37 @@ use rustix::io::Errno;
 use super::PodWorker;
 use super::container_spec::{PreparedContainer, SpecBuilder};
 use crate::pod::state::ContainerRun;
-use crate::shared::WorkerContext;
 
 /// Why a member's container waits. On an empty volume, its image would create another database.
 pub(crate) const REASON_AWAITS_COPY: &str = "WaitingForCopy";
 
-/// The first container that mounts this Docker volume.
+/// The first container that mounts the volume with this name in Docker.
 pub(crate) fn server_container<'p>(pod: &'p Pod, volume: &str) -> Option<&'p Container> {
+    server_mount(pod, volume).map(|(container, _)| container)
+}
+
+/// That container, and the name that the volume has in the pod.
+fn server_mount<'p>(pod: &'p Pod, volume: &str) -> Option<(&'p Container, &'p str)> {
     let volumes = docker_settings(pod)?.volumes;
-    containers(pod).iter().find(|container| {
-        let mut mounts = container.volume_mounts.iter().flatten();
-        mounts.any(|mount| volumes.get(&mount.name).is_some_and(|it| it.name == volume))
+    containers(pod).iter().find_map(|container| {
+        let mut names = container.volume_mounts.iter().flatten().map(|mount| mount.name.as_str());
+        let name = names.find(|name| volumes.get(*name).is_some_and(|it| it.name == volume))?;
+        Some((container, name))
     })
 }
 
 /// Whether `newer` runs the same image on one of the older pod's Docker volumes. A database's own
 /// service does that when it keeps the data of its peer.
 pub(super) fn takes_over_volume(older: &Pod, newer: &Pod) -> bool {
+    if older.metadata.namespace != newer.metadata.namespace {
+        return false;
+    }
     let volumes = docker_settings(older).unwrap_or_default().volumes;
     volumes.values().filter(|volume| !volume.name.is_empty()).any(|volume| {
         let servers =
             server_container(older, &volume.name).zip(server_container(newer, &volume.name));
         servers.is_some_and(|(old, new)| old.image == new.image)
     })
-}
-
-/// The directory of the container's volume, if the container is a member's server.
-pub(super) fn member_volume(shared: &WorkerContext, pod: &Pod, name: &str) -> Option<PathBuf> {
-    let assignments = shared.assignments.borrow().clone();
-    let volume = shared.members.volume_of(pod, &shared.config.node_name, &assignments)?;
-    server_container(pod, &volume).filter(|container| container.name == name)?;
-    Some(NamedVolumes::new(&shared.config.data_dir).data_path(&volume))
 }
 
 /// The mount that has `PGDATA`.
@@ -93,12 +92,28 @@ impl DataMount {
 }
 
 impl PodWorker {
+    /// The name in the pod of the container's data volume, if the container is a member's server.
+    pub(super) fn member_volume(&self, name: &str) -> Option<&str> {
+        let Self { shared, pod, .. } = self;
+        let assignments = shared.assignments.borrow().clone();
+        let volume = shared.members.volume_of(pod, &shared.config.node_name, &assignments)?;
+        let (container, volume) = server_mount(pod, &volume)?;
+        (container.name == name).then_some(volume)
+    }
+
+    /// The directory that the pod was given for one of its volumes.
+    fn directory_of(&self, volume: &str) -> io::Result<PathBuf> {
+        let prepared = self.volumes.prepared().get(volume).map(|volume| volume.path.clone());
+        prepared.ok_or_else(|| io::Error::other("the database's volume isn't set up yet"))
+    }
+
     /// Gives a member's server its new data, if there is any. Returns whether it has data then.
     pub(super) async fn provide_data(
         &self,
         prepared: &PreparedContainer,
-        volume: PathBuf,
+        volume: &str,
     ) -> io::Result<bool> {
+        let volume = self.directory_of(volume)?;
         let mount = DataMount::find(prepared, &volume)?;
         self.shared.members.swap_data(&self.pod).await;
         tokio::task::spawn_blocking(move || mount.has_data(&volume)).await?
@@ -116,14 +131,15 @@ impl PodWorker {
     pub(super) async fn start_helper(&self, name: &str, directory: &Path) -> io::Result<()> {
         let Self { id, shared, pod, state, files, volumes, .. } = self;
         let sandbox = self.sandbox.as_ref().filter(|_| state.images.contains_key(name));
-        let (Some(sandbox), Some(volume)) = (sandbox, member_volume(shared, pod, name)) else {
+        let (Some(sandbox), Some(volume)) = (sandbox, self.member_volume(name)) else {
             return Err(io::Error::other("the standby's pod is still starting"));
         };
         let sandbox_pid = sandbox.pid();
         let builder = SpecBuilder { id, shared, pod, state, files, volumes, sandbox_pid };
         let prepared = builder.prepare_container(name).map_err(io::Error::other)?;
 
-        let DataMount { target, sub_path, .. } = DataMount::find(&prepared, &volume)?;
+        let DataMount { target, sub_path, .. } =
+            DataMount::find(&prepared, &self.directory_of(volume)?)?;
         let source = directory.join(sub_path);
         fs::create_dir_all(&source)?;
         let kind = MountKind::Bind { source: source.clone() };

@@ -13,7 +13,6 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::PodWorker;
-use super::member::member_volume;
 use crate::ended_tasks::history_length;
 use crate::pod::compose;
 use crate::pod::kept_files::{BaseImage, KeptFiles, keeps_files};
@@ -29,7 +28,7 @@ impl PodWorker {
         containers(&self.pod).iter().any(|container| container.name == name)
             && ended_task(&self.pod, &self.state).is_some_and(|task| !task.lost)
             && !self.state.containers.values().any(TrackedContainer::is_running)
-            && member_volume(&self.shared, &self.pod, name).is_none()
+            && self.member_volume(name).is_none()
             && self.shared.assignments.borrow().complete
     }
 

@@ -21,7 +21,7 @@ use tracing::debug;
 use super::attach_first::start_program;
 use super::container_spec::{PreparedContainer, SpecBuilder};
 use super::devices::{MissingDevice, with_devices};
-use super::member::{REASON_AWAITS_COPY, member_volume};
+use super::member::REASON_AWAITS_COPY;
 use super::run_files::kept;
 use super::{PodEventType, PodWorker};
 use crate::container::ConfigError;
@@ -248,7 +248,7 @@ impl PodWorker {
             return Ok(prepared);
         }
 
-        let volume = member_volume(shared, pod, name);
+        let volume = self.member_volume(name);
         let is_member = volume.is_some();
         if let Some(volume) = volume
             && !self.provide_data(&prepared, volume).await?

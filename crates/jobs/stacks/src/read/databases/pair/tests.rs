@@ -37,6 +37,7 @@ fn pair(primary: &str, phase: Phase, streaming_run: u64) -> PostgresPair {
         service: object_name(service),
         node: node.to_owned(),
         volume: volume.to_owned(),
+        claim: None,
     };
     let mut pair = PostgresPair::default();
     pair.metadata.namespace = Some("default".to_owned());

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use pontoon_agent_state::Assignments;
 use pontoon_model::names::ANNOTATION_DRAIN_TIMEOUT;
 use serde_json::json;
 

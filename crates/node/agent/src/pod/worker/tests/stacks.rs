@@ -1,5 +1,7 @@
 //! Tests of the pods of stacks: their health checks, and the files that they keep.
 
+use std::path::PathBuf;
+
 use pontoon_container::MountKind;
 use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_RESTART, LABEL_DOCKER_SERVICE};
 use pontoon_model::stack::ANNOTATION_STACK_REPLICA;
