@@ -6,7 +6,8 @@
 # pgbench runs for 60 s without archiving and then with it, and the result is the median of three
 # rounds. The base backup and the restore are timed once. Pontoon runs PostgreSQL 17 in a container,
 # while pgBackRest runs it directly on the host. Both sides compress and encrypt their backups, and
-# store them on the same disk.
+# store them on the same disk. Each base backup follows a run of pgbench and a checkpoint, and counts
+# until its WAL is archived too.
 
 # The other parts have no annotations.
 # mypy: allow-untyped-calls
@@ -65,10 +66,11 @@ class Database:
         return self.sql("SELECT count(*) FROM pg_replication_slots") != "0"
 
     def wait_until(self, condition: Callable[[], bool], description: str) -> None:
-        self.cluster.wait_until(condition, description, pause=0.25)
+        self.cluster.wait_until(condition, description, pause=0.1)
 
     def start_archiving(self, windows: int) -> float:
         """Returns the seconds from the first round until this many recovery windows exist."""
+        self.sql("CHECKPOINT")
         self.run("db", "pitr", "on", *STACK, "--yes")
         self.wait_until(self.has_slot, "archiving has started")
         started = time.monotonic()
@@ -83,7 +85,9 @@ class Database:
 def measure_peer() -> tuple[float, float]:
     """Returns pgBackRest's seconds for the backup and for the restore."""
     with PgBackRest() as peer:
-        backup_seconds = peer.back_up(SCALE)
+        peer.fill(SCALE)
+        peer.run("pgbench", *LOAD)
+        backup_seconds = peer.back_up()
         peer.run("pgbench", *LOAD)
         return backup_seconds, peer.restore()
 

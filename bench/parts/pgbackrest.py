@@ -57,8 +57,7 @@ class PgBackRest:
         options = " ".join(f"-c {setting}" for setting in settings)
         self.run("pg_ctl", "start", "--log", str(self.home / "log"), "--options", options)
 
-    def back_up(self, scale: int) -> float:
-        """Fills a database, and returns the seconds of its first backup."""
+    def fill(self, scale: int) -> None:
         self.run("initdb")
         self.start()
         self.run("pgbench", "-i", "-q", "-s", str(scale))
@@ -66,13 +65,21 @@ class PgBackRest:
         self.start("archive_mode=on", "archive_command='pgbackrest archive-push %p'")
         self.run("pgbackrest", "stanza-create")
 
+    def back_up(self) -> float:
+        """Returns the seconds of the first backup."""
+        # The WAL of the load must not be waiting to be archived.
+        self.run("pgbackrest", "check")
+        self.run("psql", "-XAtc", "CHECKPOINT")
         started = time.monotonic()
         self.run("pgbackrest", "backup", "--type=full")
         return time.monotonic() - started
 
     def restore(self) -> float:
         """Returns the seconds until a restored server has replayed all WAL and accepts writes."""
+        # Like `db restore`, this first archives the latest commits.
+        started = time.monotonic()
         self.run("pgbackrest", "check")
+        archive_seconds = time.monotonic() - started
         self.run("pg_ctl", "stop")
         shutil.rmtree(self.home / "data")
 
@@ -81,4 +88,4 @@ class PgBackRest:
         self.start()
         while self.run("psql", "-XAtc", "SELECT pg_is_in_recovery()").strip() == "t":
             time.sleep(0.1)
-        return time.monotonic() - started
+        return archive_seconds + time.monotonic() - started

@@ -20,6 +20,7 @@ use tokio::io::AsyncReadExt;
 
 use crate::hook_command::finish;
 use crate::other_files::has_other_files;
+use crate::segments::header_bytes_at;
 use crate::wal_files::WalFiles;
 
 /// Less than a manager waits for the response.
@@ -30,7 +31,11 @@ const OUTPUT_BYTES_MAX: u64 = 8 << 10;
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Reported {
+    now: Timestamp,
+    /// The commits up to this time are flushed in any case.
     until: Timestamp,
+    /// Where the next record goes, which is after the header if it begins a page.
+    inserted: Lsn,
     flushed: Lsn,
     /// The name of the current segment.
     file: String,
@@ -41,6 +46,12 @@ struct Reported {
 }
 
 impl Reported {
+    /// Whether every record that existed at the time `now` is flushed.
+    fn is_all_flushed(&self) -> bool {
+        let Lsn(flushed) = self.flushed;
+        self.inserted.0 <= flushed.saturating_add(header_bytes_at(flushed, self.segment_bytes))
+    }
+
     /// `None` if the data isn't in the volume.
     fn segments(&self, container: &DatabaseContainer) -> Option<Segments> {
         let data = self.directory.strip_prefix(&container.mount_path).ok()?;
@@ -89,7 +100,9 @@ pub async fn inspect(
     let segments = reported.segments(container);
     let segments = segments.ok_or_else(|| failure(container, "has its data outside the volume"))?;
 
-    let Reported { until, flushed, slot, .. } = reported;
+    let is_current = reported.is_all_flushed();
+    let until = if is_current { reported.now } else { reported.until };
+    let Reported { flushed, slot, .. } = reported;
     let complete = move || {
         let files = WalFiles { volume: &volume, segments: &segments };
         let digest_at = |end: Lsn| match keeps_slot && end <= flushed {
@@ -108,6 +121,7 @@ pub async fn inspect(
         let has_other_files = has_other_files(&volume, data).unwrap_or(true);
         Ok(ServerState {
             until,
+            is_current,
             flushed,
             segments,
             slot,
@@ -166,4 +180,35 @@ async fn block<T: Send + 'static>(
 ) -> Result<T, JobError> {
     let result = tokio::task::spawn_blocking(work).await;
     result.map_err(io::Error::other).flatten().map_err(|error| JobError::local(action, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_page_header_may_follow_the_flushed_wal() {
+        const SEGMENT: u64 = 16 << 20;
+        for (flushed, unflushed_bytes, expected) in [
+            (SEGMENT + 800, 0, true),
+            (SEGMENT + 800, 24, false),
+            (SEGMENT, 40, true),
+            (SEGMENT, 48, false),
+            (SEGMENT + 8192, 24, true),
+            // The end of a commit record that began on the page before.
+            (SEGMENT + 8192, 32, false),
+        ] {
+            let reported = Reported {
+                now: Timestamp::UNIX_EPOCH,
+                until: Timestamp::UNIX_EPOCH,
+                inserted: Lsn(flushed + unflushed_bytes),
+                flushed: Lsn(flushed),
+                file: String::new(),
+                segment_bytes: SEGMENT,
+                directory: PathBuf::new(),
+                slot: None,
+            };
+            assert_eq!(reported.is_all_flushed(), expected, "{flushed} and {unflushed_bytes}");
+        }
+    }
 }

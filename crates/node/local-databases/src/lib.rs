@@ -11,5 +11,5 @@ mod segments;
 mod wal_files;
 
 pub use contents::Contents;
-pub use replay::{WAL_MOUNT, replay};
+pub use replay::{WAL_MOUNT, buffer_bytes, replay};
 pub use segments::Segments;

@@ -78,7 +78,7 @@ impl Segments {
     /// Fails unless a replay that has ended at this position has applied every complete record.
     /// PostgreSQL takes a damaged record for the end of the WAL. Blocking.
     pub fn check_end(&self, Lsn(end): Lsn) -> io::Result<()> {
-        let record = end.saturating_add(self.header_bytes_at(end));
+        let record = end.saturating_add(header_bytes_at(end, self.segment_bytes));
         if record >= self.to {
             return Ok(());
         }
@@ -88,7 +88,8 @@ impl Segments {
         let file = self.files.get(&(record - offset)).ok_or_else(|| missing(record))?;
         let length = read_u32(file, offset)?;
         let pages = (record / PAGE_BYTES + 1)..self.to.div_ceil(PAGE_BYTES);
-        let headers: u64 = pages.map(|page| self.header_bytes_at(page * PAGE_BYTES)).sum();
+        let headers: u64 =
+            pages.map(|page| header_bytes_at(page * PAGE_BYTES, self.segment_bytes)).sum();
         if RECORD_BYTES.contains(&length) && length + headers > self.to - record {
             return Ok(());
         }
@@ -99,13 +100,16 @@ impl Segments {
             Lsn(self.to)
         )))
     }
+}
 
-    fn header_bytes_at(&self, position: u64) -> u64 {
-        match (position % self.segment_bytes, position % PAGE_BYTES) {
-            (0, _) => LONG_HEADER_BYTES,
-            (_, 0) => SHORT_HEADER_BYTES,
-            _ => 0,
-        }
+/// The length of the page header that begins at a position, if one does.
+pub(crate) fn header_bytes_at(position: u64, segment_bytes: u64) -> u64 {
+    if position.is_multiple_of(segment_bytes) {
+        LONG_HEADER_BYTES
+    } else if position.is_multiple_of(PAGE_BYTES) {
+        SHORT_HEADER_BYTES
+    } else {
+        0
     }
 }
 

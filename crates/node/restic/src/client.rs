@@ -137,6 +137,13 @@ impl Client {
         self
     }
 
+    /// Lets a restore return before its files are durable: for temporary files, which a crash makes
+    /// useless anyway. A sync waits for everything that any program has written to the file system.
+    pub fn without_sync(mut self) -> Self {
+        self.settings.syncs_restores = false;
+        self
+    }
+
     /// Lets a prune go on although these snapshots, which a check has named, are damaged. It keeps
     /// what can be restored of them, and removes those whose own files cannot be read.
     pub fn accept_damage(mut self, snapshots: Vec<String>) -> Self {

@@ -214,7 +214,9 @@ impl<'a> Writer<'a> {
 
         self.complete.extend(self.open.drain(..).rev());
         self.flush()?;
-        self.destination.sync()?;
+        if self.blobs.session.store.settings.syncs_restores {
+            self.destination.sync()?;
+        }
         Ok(self.damaged)
     }
 

@@ -312,26 +312,24 @@ impl Replacement<'_> {
         &self,
         time: Option<Timestamp>,
     ) -> Result<RecoveryPoint, RpcError> {
-        let point = Box::pin(self.find_recovery_point(time)).await?;
-        self.attempt.operation.check_restore(point.time)?;
-        Ok(point)
-    }
-
-    async fn find_recovery_point(
-        &self,
-        time: Option<Timestamp>,
-    ) -> Result<RecoveryPoint, RpcError> {
-        let StackName { namespace, name } = self.attempt.stack.clone();
-        let service = self.database.name.clone();
-        let database = wal_archive::DatabaseName { namespace, stack: name, service };
-        let recoveries = Recoveries::new(&self.attempt.host.stacks.volumes);
         if time.is_some()
-            && let Ok(point) = Box::pin(recoveries.plan(&database, time)).await
+            && let Ok(point) = self.archived_point(time).await
         {
             return Ok(point);
         }
         self.archive_now().await;
-        Box::pin(recoveries.plan(&database, time)).await
+        self.archived_point(time).await
+    }
+
+    /// Like [`Self::recovery_point`], but only with what is archived already.
+    async fn archived_point(&self, time: Option<Timestamp>) -> Result<RecoveryPoint, RpcError> {
+        let StackName { namespace, name } = self.attempt.stack.clone();
+        let service = self.database.name.clone();
+        let database = wal_archive::DatabaseName { namespace, stack: name, service };
+        let recoveries = Recoveries::new(&self.attempt.host.stacks.volumes);
+        let point = Box::pin(recoveries.plan(&database, time)).await?;
+        self.attempt.operation.check_restore(point.time)?;
+        Ok(point)
     }
 
     pub(super) async fn recover(&self) -> Result<(), RpcError> {
@@ -339,7 +337,8 @@ impl Replacement<'_> {
         let CopyOrigin::Restore(time) = copy.origin else { return Err(Outdated.into()) };
         // If the clock has stepped back, the time of the latest data also names older data.
         let is_latest = matches!(self.source(), Some(DataSource::Restore { time: None }));
-        let point = self.recovery_point((!is_latest).then_some(time)).await?;
+        // The step that created the copy has archived the writes from before the command.
+        let point = self.archived_point((!is_latest).then_some(time)).await?;
         if self.database.data_for(&point.image, &copy.data.volume) != copy.data {
             return Err(Outdated.into());
         }

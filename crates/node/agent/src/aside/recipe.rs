@@ -151,9 +151,13 @@ impl Program {
         }
     }
 
+    fn memory_within(&self, memory_max: u64) -> u64 {
+        self.memory_limit.unwrap_or(u64::MAX).min(memory_max)
+    }
+
     /// The container's specification, without its files.
     pub(super) fn into_spec(self, memory_max: u64) -> ContainerSpec {
-        let memory = self.memory_limit.unwrap_or(u64::MAX).min(memory_max);
+        let memory = self.memory_within(memory_max);
         ContainerSpec {
             id: CONTAINER.to_owned(),
             argv: self.argv,
@@ -190,6 +194,12 @@ impl Recipe {
     #[must_use]
     pub fn has_check(&self) -> bool {
         self.check.is_some()
+    }
+
+    /// The container's memory limit on a node with so much memory to spare.
+    #[must_use]
+    pub fn memory_limit(&self, spare: u64) -> u64 {
+        self.program.memory_within(spare)
     }
 
     /// Replaces the program with one that only waits, for a caller that runs its own commands.

@@ -118,6 +118,10 @@ impl History {
 pub struct ServerState {
     /// By the server's clock, all commits up to this time are before `flushed`.
     pub until: Timestamp,
+    /// Whether `until` is the time of the inspection. It is earlier if some WAL was still waiting
+    /// to be flushed.
+    #[serde(default)]
+    pub is_current: bool,
     pub flushed: Lsn,
     pub segments: Segments,
     /// The position from which the slot holds WAL.

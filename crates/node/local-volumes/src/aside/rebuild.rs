@@ -168,7 +168,7 @@ impl LocalVolumes {
             path: recipe_path(saved),
             destination: files.clone(),
         };
-        job.quiet_client().restore(&restore).await.map_err(io::Error::other)?;
+        job.quiet_client().without_sync().restore(&restore).await.map_err(io::Error::other)?;
         let image = Box::pin(self.restore_image(job, &mut recipe.container)).await?;
 
         let root = &recipe.top.as_ref().map_or(Ok(tree.to_owned()), |top| top.create(tree))?;

@@ -11,7 +11,7 @@ use pontoon_agent::aside::{AsideDirectory, VerificationContainer};
 use pontoon_data_wire::wal_archive::{
     ArchiveSnapshot, BASE_PATH, RecoveryPoint, WAL_PATH, wal_between,
 };
-use pontoon_local_databases::{Contents, Segments, WAL_MOUNT, replay};
+use pontoon_local_databases::{Contents, Segments, WAL_MOUNT, buffer_bytes, replay};
 use pontoon_restic::{Reason, Restore};
 use tokio::io::sink;
 use tokio::time::timeout;
@@ -46,11 +46,12 @@ impl LocalVolumes {
         options.volumes.push(wal);
 
         tracing::info!(claim = %point.claim, time = %point.time, "recovering a database");
+        let memory = recipe.container.memory_limit(self.agent.memory_for_verification(0)?);
+        let buffers = buffer_bytes(point, memory, job.is_test);
         let container =
             self.agent.start_verification_container(&recipe.container, &options).await?;
-        let replayed =
-            timeout(LOAD_TIMEOUT, replay(&container, job.client, job.snapshot, point).boxed())
-                .await;
+        let replaying = replay(&container, job.client, job.snapshot, point, buffers).boxed();
+        let replayed = timeout(LOAD_TIMEOUT, replaying).await;
         let result = match replayed.unwrap_or_else(|_| Err("timed out after two days".to_owned())) {
             Ok(end) => Ok(end),
             Err(setback) => Err(explain(&container, job, point, &setback).boxed().await),
@@ -58,7 +59,6 @@ impl LocalVolumes {
         let end = container.remove().await.and(result)?;
 
         let tree = job.tree.to_owned();
-        let is_test = job.is_test;
         blocking(move || {
             if end != "target" {
                 segments.check_end(end.parse().map_err(io::Error::other)?)?;
@@ -66,12 +66,13 @@ impl LocalVolumes {
             if !Contents::of(&tree)?.has_postgres() {
                 return Err(io::Error::other("PGDATA is not in the database's volume"));
             }
-            recipe.restore_record(&tree, &options.files)?;
-            if is_test { Ok(()) } else { Ok(rustix::fs::syncfs(disk)?) }
+            recipe.restore_record(&tree, &options.files)
         })
         .await?;
+
+        // The WAL goes first, or it would be written to the disk too.
         directory.remove().await;
-        Ok(())
+        if job.is_test { Ok(()) } else { blocking(move || Ok(rustix::fs::syncfs(disk)?)).await }
     }
 
     /// Returns a directory for each snapshot, oldest first.
@@ -100,7 +101,7 @@ impl LocalVolumes {
                     path: WAL_PATH.to_owned(),
                     destination: directory.join(format!("{listings}.{number}")),
                 }));
-            match job.client.restore_all(&restores).await {
+            match job.client.clone().without_sync().restore_all(&restores).await {
                 Ok(()) => return Ok(restores.into_iter().map(|it| it.destination).collect()),
                 Err(error) if error.reason == Reason::NotFound && listings < LISTINGS_MAX => {}
                 Err(error) => return Err(io::Error::other(error)),

@@ -110,6 +110,7 @@ impl NodeBackups {
             let digest_at = |end: Lsn| digest(directory, end).filter(|_| request.keeps_slot);
             Some(ServerState {
                 until: Timestamp::now() - FLUSH_TIME,
+                is_current: false,
                 flushed,
                 segments: Segments {
                     directory: "pg_wal".to_owned(),

@@ -126,13 +126,17 @@ check_archiver() {
         "backup has to wait for it; see the database's log, and fix the command or turn off archive_mode"
 }
 
-# The time is read before the position. An asynchronous commit is flushed within three times
-# wal_writer_delay.
+# The time is read first, then the end of the WAL, and last how much of it is flushed. An
+# asynchronous commit is flushed within three times wal_writer_delay.
 print_state() {
     cat << 'SQL'
-SELECT to_json(clock_timestamp() - 3 * current_setting('wal_writer_delay')::interval) AS until \gset
+SELECT to_json(clock) AS now, to_json(clock - 3 * current_setting('wal_writer_delay')::interval) AS until
+FROM clock_timestamp() AS clock \gset
+SELECT pg_current_wal_insert_lsn() - '0/0' AS inserted \gset
 SELECT json_build_object(
+    'now', :'now'::json,
     'until', :'until'::json,
+    'inserted', :inserted,
     'flushed', flushed - '0/0',
     'file', pg_walfile_name(flushed),
     'segmentBytes', pg_size_bytes(current_setting('wal_segment_size')),

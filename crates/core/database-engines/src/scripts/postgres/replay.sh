@@ -2,7 +2,8 @@
 # Recovers PostgreSQL in a verification container, in two steps:
 #
 #   unpack             extracts the base backup on standard input, and prints the owner of its files
-#   replay WAL [TIME]  as that owner, replays the segments in the directory WAL and stops the server
+#   replay WAL [TIME]  as that owner, replays the segments in the directory WAL and stops the server.
+#                      It uses BUFFERS_MB of memory for the pages that it changes
 #
 # WAL that spans several timelines comes with the history file of the last one.
 #
@@ -16,7 +17,8 @@ unpack() {
     mkdir -p "$PGDATA"
     # The volume's other files may have come from a backup that also has an older data directory.
     (shopt -s dotglob nullglob && rm -rf -- "${PGDATA:?}"/*)
-    tar --numeric-owner -xpf - -C "$PGDATA"
+    # GNU tar otherwise moves 10 KiB at a time. BusyBox lacks these options, and ignores the variable.
+    TAR_OPTIONS='--blocking-factor=512 --read-full-records' tar --numeric-owner -xpf - -C "$PGDATA"
     cat > /dev/null
 
     owner=$(stat -c %u:%g "$PGDATA/PG_VERSION")
@@ -45,6 +47,8 @@ listen_addresses = ''
 lc_messages = 'C'
 log_line_prefix = ''
 log_checkpoints = off
+shared_buffers = ${BUFFERS_MB}MB
+huge_pages = off
 hot_standby = off
 autovacuum = off
 restart_after_crash = off

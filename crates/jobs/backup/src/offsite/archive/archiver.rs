@@ -31,11 +31,11 @@ use self::seats::Origin;
 use super::POSITIONS_PROTOCOL;
 use super::databases::{Server, database_of};
 use super::jobs::Destination;
-use super::rules::{DIGEST_TAG, Head, Step, awaits_wal, next_step};
+use super::rules::{DIGEST_TAG, Head, Step, awaits_flush, awaits_wal, next_step};
 use crate::offsite::coordinator::BackupCoordinator;
 use crate::offsite::records::next_failure;
 
-/// How long it takes until a server reports a time as archivable: see [`ServerState::until`].
+/// How long it can take until a server reports a time as archivable: see [`ServerState::until`].
 pub(super) const FLUSH_DELAY: Duration = Duration::from_secs(1);
 /// The most windows in a record. A restore still finds the older ones.
 const WINDOWS_MAX: usize = 32;
@@ -219,12 +219,17 @@ impl Archiver {
             timeline: head.as_ref().and_then(|head| head.timeline),
             ..Inspection::of(server.location.clone())
         };
-        let state = self.coordinator.inspect_server(&server.node, &request).await?;
+        let is_forced =
+            is_forced || head.as_ref().is_some_and(|head| awaits_wal(self.snapshots(), head));
+        let mut state = self.coordinator.inspect_server(&server.node, &request).await?;
+        if state.as_ref().is_some_and(|state| awaits_flush(head.as_ref(), state, is_forced)) {
+            tokio::time::sleep(FLUSH_DELAY).await;
+            state = self.coordinator.inspect_server(&server.node, &request).await?;
+        }
         let Some(mut state) = state else { return Ok(Archived::Standby) };
 
-        let awaits_wal = head.as_ref().is_some_and(|head| awaits_wal(self.snapshots(), head));
         let now = Timestamp::now();
-        let step = next_step(head.as_ref(), &state, is_forced || awaits_wal, now);
+        let step = next_step(head.as_ref(), &state, is_forced, now);
         self.keep_standby_slot(server, archived.filter(|_| step != Step::NewChain));
         let destination = opened?;
 
@@ -232,7 +237,10 @@ impl Archiver {
         match step {
             Step::Idle => return Ok(Archived::Idle),
             Step::NewChain => {
+                let until = state.until;
                 origin = self.find_origin(server, &mut state).await?;
+                // What was flushed at the first inspection still is.
+                state.until = state.until.max(until);
                 self.end_chain(head.as_ref(), server, &state, &origin, record);
             }
             Step::Extend(_) | Step::NewRun(_) => {}
@@ -355,6 +363,14 @@ impl Archiver {
         let (destination, snapshots) = self.coordinator.open_archive(&self.name).await?;
         self.listing = Some(Listing { destination: destination.clone(), snapshots, maintenance });
         Ok(destination)
+    }
+
+    /// Updates the listing without opening the repository again, which derives two keys from its
+    /// password. After a failure, the next round does that.
+    async fn list_again(&mut self) {
+        let Some(listing) = self.listing.take() else { return };
+        let listed = self.coordinator.list_archive(&listing.destination, &self.name).await;
+        self.listing = listed.ok().map(|snapshots| Listing { snapshots, ..listing });
     }
 
     fn snapshots(&self) -> &[ArchiveSnapshot] {

@@ -66,13 +66,21 @@ impl BackupCoordinator {
             false => root.clone(),
         };
         let destination = Destination { root, repository, writer: self.writer().await? };
+        let history = self.list_archive(&destination, database).await?;
+        Ok((destination, history))
+    }
 
+    pub(super) async fn list_archive(
+        &self,
+        destination: &Destination,
+        database: &DatabaseName,
+    ) -> Result<Vec<ArchiveSnapshot>, JobError> {
         let all = destination.client().snapshots().await?;
         let mut history = ArchiveSnapshot::history(&all, &self.cluster, &destination.writer);
         // Without the damaged snapshots, the rules see the hole and take a new base backup.
         let damage = self.known_damage().await?;
         history.retain(|saved| saved.tags.database == *database && !damage.has(&saved.snapshot.id));
-        Ok((destination, history))
+        Ok(history)
     }
 
     /// `None` for a standby.

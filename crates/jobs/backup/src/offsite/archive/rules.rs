@@ -164,6 +164,13 @@ pub(super) fn awaits_wal(all: &[ArchiveSnapshot], head: &Head) -> bool {
     bases(all, head).any(|base| base_end(all, base).is_none())
 }
 
+/// Whether a round has to ask the server again, once its latest commits are flushed. `until` must
+/// not be before a request or the end of a base backup. And if it were before the archive's end,
+/// the clock would seem to have stepped back.
+pub(super) fn awaits_flush(head: Option<&Head>, state: &ServerState, is_forced: bool) -> bool {
+    !state.is_current && (is_forced || head.is_some_and(|head| state.until < head.range.until))
+}
+
 /// Whether the chain has a base backup, and the state was last saved before the first one.
 pub(super) fn is_state_due(all: &[ArchiveSnapshot], head: &Head, saved: Option<Timestamp>) -> bool {
     let first = bases(all, head).min_by_key(|saved| saved.base().map(|base| base.lsn));

@@ -191,10 +191,13 @@ impl BackupCoordinator {
             Placement::Unsupported(why) => return Err(failed(why)),
         }
 
-        tokio::time::sleep(FLUSH_DELAY).await;
+        let store = self.volumes.objects.store();
+        // A leader of 0.6.0 doesn't wait for the latest commits to be flushed.
+        if store.protocol() < POSITIONS_PROTOCOL {
+            tokio::time::sleep(FLUSH_DELAY).await;
+        }
         let asked = Some(Timestamp::now());
         let request = serde_json::to_vec(&name).expect("plain data becomes JSON");
-        let store = self.volumes.objects.store();
         let mut first_revision = None;
         for _ in 0..REQUESTS_MAX {
             let written = store.put(REQUEST_KEY, request.clone()).await;

@@ -11,7 +11,7 @@ use pontoon_diagnosis::backup::{jobs, settings};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Archiver, FLUSH_DELAY};
+use super::Archiver;
 use crate::offsite::archive::databases::Server;
 use crate::offsite::archive::rules::{is_base_due, is_state_due, newest_base};
 use crate::offsite::coordinator::BackupCoordinator;
@@ -77,7 +77,7 @@ impl Archiver {
         }
     }
 
-    /// A round has to follow, to list the new snapshot and archive the WAL up to its end.
+    /// A round has to follow, to archive the WAL up to the end of the backup.
     pub(super) async fn finish_base(
         &mut self,
         server: &Server,
@@ -85,10 +85,13 @@ impl Archiver {
         waiters: &[mpsc::Sender<()>],
     ) {
         let is_first_of_chain = self.base.take().is_some_and(|base| base.is_first_of_chain);
-        self.listing = None;
         match &result {
-            Ok(()) => tracing::info!(database = %self.name, "finished a base backup"),
+            Ok(()) => {
+                tracing::info!(database = %self.name, "finished a base backup");
+                Box::pin(self.list_again()).await;
+            }
             Err(error) => {
+                self.listing = None;
                 tracing::warn!(database = %self.name, error = error.message, "a base backup failed");
             }
         }
@@ -105,7 +108,6 @@ impl Archiver {
                 result.err().map(|error| next_failure(earlier.as_ref(), &error, Timestamp::now()));
             self.store(server, &record).await;
         }
-        tokio::time::sleep(FLUSH_DELAY).await;
     }
 }
 

@@ -44,6 +44,7 @@ fn head(all: &[ArchiveSnapshot]) -> Head {
 fn state(slot: u64, flushed: u64, archived_digest: &str) -> ServerState {
     ServerState {
         until: at(30),
+        is_current: false,
         flushed: Lsn(flushed),
         segments: Segments { directory: String::new(), timeline: 1, bytes: 1 << 24 },
         slot: Some(Lsn(slot)),
@@ -52,6 +53,20 @@ fn state(slot: u64, flushed: u64, archived_digest: &str) -> ServerState {
         has_other_files: false,
         continuation: None,
     }
+}
+
+#[test]
+fn a_round_only_waits_for_unflushed_commits_that_it_needs() {
+    let head = head(&[wal("a", 20, 1, 900)]);
+    let lagging = ServerState { until: head.range.until, ..state(1, 950, "d") };
+    assert!(!awaits_flush(Some(&head), &lagging, false));
+    assert!(awaits_flush(Some(&head), &lagging, true));
+    assert!(awaits_flush(None, &lagging, true));
+
+    let before_head =
+        ServerState { until: lagging.until - SignedDuration::from_secs(1), ..lagging };
+    assert!(awaits_flush(Some(&head), &before_head, false));
+    assert!(!awaits_flush(Some(&head), &ServerState { is_current: true, ..before_head }, true));
 }
 
 #[test]
