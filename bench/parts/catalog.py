@@ -9,6 +9,8 @@ GROUPS: dict[str, tuple[str, ...]] = {
         "visitors",
         "memory",
         "apps",
+        "stacks",
+        "plateau",
         "sampler",
         "scheduling",
     ),
@@ -65,6 +67,8 @@ SLOW = {
     "standby",
     "visitors",
     "apps",
+    "stacks",
+    "plateau",
     "kubernetes",
     "wide",
 }

@@ -27,6 +27,8 @@ OWN_OPTIONS = {"proxy": ("--seconds=2", "--repeats=5"), "standby": ("--seconds=2
 ISOLATED = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 # The lab downloads its servers' image, and then makes a namespace itself.
 NOT_ISOLATED = {"replication"}
+# The benchmarks that get a multiple of `--timeout`.
+TIMEOUT_FACTORS = {"plateau": 10}
 CLEAN_UP_SECONDS = 120
 LOG_LINES_SHOWN = 15
 
@@ -133,7 +135,7 @@ def measure_all(options: argparse.Namespace, results: Results) -> list[str]:
     for name in options.names or results.missing():
         runner = [*(() if name in NOT_ISOLATED else ISOLATED), str(ROOT / "bench/run")]
         runner += [*OPTIONS, *OWN_OPTIONS.get(name, ()), *options.for_run]
-        if not measure(name, runner, results, options.timeout):
+        if not measure(name, runner, results, options.timeout * TIMEOUT_FACTORS.get(name, 1)):
             failed.append(name)
     return failed
 
