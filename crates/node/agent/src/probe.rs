@@ -9,6 +9,7 @@ mod grpc;
 pub(crate) mod health;
 mod http;
 pub(crate) mod listeners;
+mod ready_port;
 pub(crate) mod timing;
 pub(crate) mod worker;
 

@@ -53,7 +53,7 @@ pub use firewall::{
 };
 pub use firewall::{Connection, InputRules, OpenedDevices, Prediction};
 pub use links::is_link_down;
-pub use listeners::{Listener, PROXY_UID, tcp_listeners};
+pub use listeners::{Listener, ListenerLookup, PROXY_UID, tcp_listeners};
 pub use metrics::write_metrics;
 pub use name_server::{EMBEDDED_DNS, NameServerSockets};
 pub use netns::Netns;

@@ -3,7 +3,7 @@
 use crate::netlink::{NetlinkFamily, NetlinkMessage, NetlinkSocket, attributes, ne_u32};
 use crate::nft::TransportProtocol;
 use crate::{Netns, Result};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
 pub(crate) const SOCK_DIAG_BY_FAMILY: u16 = 20;
 pub(crate) const TCP_LISTEN: u32 = 10;
@@ -13,8 +13,11 @@ const TCP_CLOSE: u32 = 7;
 /// Sizes of `inet_diag_req_v2` and `inet_diag_msg`, and offsets in the latter.
 pub(crate) const REQUEST_SIZE: usize = 56;
 pub(crate) const INFO_SIZE: usize = 72;
+const INFO_QUEUE: usize = 56;
 const INFO_UID: usize = 64;
 const INFO_INODE: usize = 68;
+/// Holds the description of one socket, with its attributes.
+const LOOKUP_RESPONSE_MAX: usize = 1024;
 /// Set if the socket accepts only IPv6.
 const INET_DIAG_SKV6ONLY: u16 = 11;
 
@@ -74,6 +77,53 @@ pub fn tcp_listeners(netns: &Netns) -> Result<Vec<Listener>> {
     Ok(listening)
 }
 
+/// Finds the TCP listener that a connection to one address would reach. That is a single lookup in
+/// the kernel's hash table, which takes microseconds. It keeps the namespace alive.
+#[derive(Debug)]
+pub struct ListenerLookup {
+    socket: NetlinkSocket,
+    address: SocketAddrV4,
+}
+
+impl ListenerLookup {
+    /// Blocking, because the kernel may have to load a module.
+    ///
+    /// # Errors
+    /// Also if nothing listens at the address, or the kernel lacks `tcp_diag`.
+    pub fn open(netns: &Netns, address: SocketAddrV4) -> Result<Self> {
+        Self::on(netns.run(|| NetlinkSocket::open(NetlinkFamily::SockDiag))??, address)
+    }
+
+    fn on(socket: NetlinkSocket, address: SocketAddrV4) -> Result<Self> {
+        let mut lookup = Self { socket: socket.for_responses_of(LOOKUP_RESPONSE_MAX), address };
+        lookup.waiting_connections()?;
+        Ok(lookup)
+    }
+
+    /// Whether the address has a listener that has accepted all its connections. False if unknown.
+    pub fn is_idle(&mut self) -> bool {
+        matches!(self.waiting_connections(), Ok(Some(0)))
+    }
+
+    fn waiting_connections(&mut self) -> Result<Option<u32>> {
+        let mut request = [0; REQUEST_SIZE];
+        (request[0], request[1]) = (libc::AF_INET as u8, TransportProtocol::Tcp.number());
+        request[8..10].copy_from_slice(&self.address.port().to_be_bytes());
+        request[12..16].copy_from_slice(&self.address.ip().octets());
+        // `INET_DIAG_NOCOOKIE`, for any socket with this address.
+        request[48..].fill(u8::MAX);
+        let message = NetlinkMessage::new(SOCK_DIAG_BY_FAMILY, 0, &request, "find a listener");
+
+        let mut waiting = None;
+        self.socket.query(message, |response| {
+            let info = response.payload.get(..INFO_SIZE);
+            let listener = info.filter(|info| u32::from(info[1]) == TCP_LISTEN);
+            waiting = listener.map(|info| ne_u32(&info[INFO_QUEUE..]));
+        })?;
+        Ok(waiting)
+    }
+}
+
 fn request(family: u8, protocol: u8, state: u32, port: Option<u16>) -> NetlinkMessage {
     let mut request = [0; REQUEST_SIZE];
     (request[0], request[1]) = (family, protocol);
@@ -110,8 +160,35 @@ fn parse(payload: &[u8], protocol: TransportProtocol) -> Option<Listener> {
 
 #[cfg(test)]
 mod tests {
-    use super::{TCP_CLOSE, request};
+    use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream};
+
+    use rustix::event::{PollFd, PollFlags, poll};
+
+    use super::{ListenerLookup, TCP_CLOSE, request};
     use crate::netlink::{NetlinkFamily, NetlinkSocket};
+
+    #[test]
+    fn a_listener_is_idle_unless_it_is_closed_or_a_connection_waits() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let open = |address| {
+            let socket = NetlinkSocket::open(NetlinkFamily::SockDiag).unwrap();
+            ListenerLookup::on(socket, SocketAddrV4::new(address, port))
+        };
+        assert!(open(Ipv4Addr::new(127, 0, 0, 2)).unwrap_err().is_missing());
+        let mut lookup = open(Ipv4Addr::LOCALHOST).unwrap();
+        assert!(lookup.is_idle());
+
+        let _client = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
+        poll(&mut [PollFd::new(&listener, PollFlags::IN)], None).unwrap();
+        assert!(!lookup.is_idle());
+        let _server = listener.accept().unwrap();
+        assert!(lookup.is_idle());
+
+        // Unlike a drop, this also works if another test's child has a copy of the descriptor.
+        rustix::net::shutdown(&listener, rustix::net::Shutdown::Read).unwrap();
+        assert!(!lookup.is_idle());
+    }
 
     /// `list` recognises by this error that the kernel lacks a protocol's module.
     #[test]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pontoon_backoff::Schedule;
-use pontoon_network::{Netns, redirect_to_listeners};
+use pontoon_network::{Netns, redirect_to_listeners, tcp_listeners};
 
 use crate::runtime::SandboxHandle;
 
@@ -27,8 +27,9 @@ pub(crate) async fn redirect_listeners(
     let mut redirected = Vec::new();
     for _ in 0..LOOKS {
         tokio::time::sleep(intervals.next_delay()).await;
-        let table = tokio::fs::read_to_string(format!("/proc/{}/net/tcp", sandbox.pid())).await;
-        let found = listeners(&table.unwrap_or_default(), &own);
+        let (handle, own) = (sandbox.clone(), own.clone());
+        let search = tokio::task::spawn_blocking(move || find_listeners(&*handle, &own));
+        let Ok(found) = search.await else { continue };
         if found == redirected {
             continue;
         }
@@ -39,6 +40,18 @@ pub(crate) async fn redirect_listeners(
             tracing::warn!(%error, "cannot redirect connections to a task's listeners");
         }
     }
+}
+
+/// The sockets that listen on one of these addresses. Blocking.
+fn find_listeners(sandbox: &dyn SandboxHandle, addresses: &[Ipv4Addr]) -> Vec<SocketAddrV4> {
+    let Ok(all) = Netns::open(&sandbox.netns()).and_then(|netns| tcp_listeners(&netns)) else {
+        // Works without `tcp_diag`, but takes milliseconds: it visits the table of all connections
+        // on the machine, which is large even when it is empty.
+        let table = std::fs::read_to_string(format!("/proc/{}/net/tcp", sandbox.pid()));
+        return listeners(&table.unwrap_or_default(), addresses);
+    };
+    let sockets = all.iter().filter_map(|it| Some(SocketAddrV4::new(it.address?, it.port)));
+    sockets.filter(|socket| addresses.contains(socket.ip())).take(LISTENERS_MAX).collect()
 }
 
 /// The sockets in the text of `/proc/net/tcp` that listen on one of these addresses.

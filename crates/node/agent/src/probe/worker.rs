@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::action::{ActionError, ProbeAction, ProbeTarget};
 use super::first_response::{FirstRequest, FirstResponse};
+use super::ready_port::ReadyPort;
 use super::timing::{Pace, ProbeKind, Timing, port_pause};
 
 /// How long a program gets to open a port that it may never open.
@@ -31,6 +32,14 @@ pub(crate) struct ProbeResult {
     pub duration: Duration,
 }
 
+/// How the readiness probe of a service's task differs from other probes.
+#[derive(Default)]
+pub(crate) struct TaskReadiness {
+    pub first_response: Option<FirstResponse>,
+    /// Whether a [`ReadyPort`] may replace connections.
+    pub watches_port: bool,
+}
+
 /// Runs the startup probe until it succeeds, then the others concurrently, and reports all results.
 /// Returns only if the container has no other probes. `started` is whether the startup probe has
 /// succeeded before, under an earlier daemon.
@@ -38,20 +47,21 @@ pub(crate) async fn run_probes<F: Future<Output = ()>>(
     container: &Container,
     target: &ProbeTarget,
     started: bool,
-    first_response: Option<FirstResponse>,
+    readiness: TaskReadiness,
     report: impl Fn(ProbeResult) -> F,
 ) {
     if let Some(probe) = container.startup_probe.as_ref().filter(|_| !started) {
-        repeat(container, probe, ProbeKind::Startup, target, None, &report).await;
+        repeat(container, probe, ProbeKind::Startup, target, TaskReadiness::default(), &report)
+            .await;
     }
-    let run = async |probe: &Option<Probe>, kind, first_response: Option<FirstResponse>| {
+    let run = async |probe: &Option<Probe>, kind, readiness: TaskReadiness| {
         if let Some(probe) = probe {
-            repeat(container, probe, kind, target, first_response, &report).await;
+            repeat(container, probe, kind, target, readiness, &report).await;
         }
     };
     tokio::join!(
-        run(&container.liveness_probe, ProbeKind::Liveness, None),
-        run(&container.readiness_probe, ProbeKind::Readiness, first_response),
+        run(&container.liveness_probe, ProbeKind::Liveness, TaskReadiness::default()),
+        run(&container.readiness_probe, ProbeKind::Readiness, readiness),
     );
 }
 
@@ -97,11 +107,13 @@ async fn repeat<F: Future<Output = ()>>(
     probe: &Probe,
     kind: ProbeKind,
     target: &ProbeTarget,
-    mut first_response: Option<FirstResponse>,
+    readiness: TaskReadiness,
     report: &impl Fn(ProbeResult) -> F,
 ) {
     let timing = Timing::of(probe);
     let action = ProbeAction::of_probe(container, probe, target.addresses);
+    let TaskReadiness { mut first_response, watches_port } = readiness;
+    let mut ready_port = ReadyPort::of(&action, timing, target).filter(|_| watches_port);
     let mut counter = ThresholdCounter::default();
     let awaits_port = kind == ProbeKind::Readiness && matches!(action, ProbeAction::Tcp(_));
     let mut pace = Pace::new(timing.period, awaits_port);
@@ -136,6 +148,9 @@ async fn repeat<F: Future<Output = ()>>(
         if kind == ProbeKind::Startup && healthy == Some(true) {
             return;
         }
-        sleep(pace.pause(first_run.elapsed())).await;
+        match &mut ready_port {
+            Some(port) if healthy == Some(true) => port.wait().await,
+            _ => sleep(pace.pause(first_run.elapsed())).await,
+        }
     }
 }

@@ -87,6 +87,11 @@ impl NetlinkSocket {
         Ok(Self { fd, sequence: 0, buffer: Vec::with_capacity(MAX_RESPONSE) })
     }
 
+    /// For a socket that stays open, and whose responses never have more bytes than this.
+    pub(crate) fn for_responses_of(self, bytes: usize) -> Self {
+        Self { buffer: Vec::with_capacity(bytes), ..self }
+    }
+
     /// The namespace on which it acts.
     pub(crate) fn netns(&self) -> Result<Netns> {
         const SIOCGSKNS: u16 = 0x894C;

@@ -17,7 +17,7 @@ use crate::probe::action::{ProbeAction, ProbeAddresses, ProbeTarget};
 use crate::probe::first_response::FirstResponse;
 use crate::probe::gate::GateCheck;
 use crate::probe::listeners::redirect_listeners;
-use crate::probe::worker::{await_port, run_probes};
+use crate::probe::worker::{TaskReadiness, await_port, run_probes};
 
 /// The timeout of a postStart hook.
 const HOOK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(600);
@@ -72,6 +72,7 @@ impl PodWorker {
         }
         let started = container_state.started;
         let first_response = self.first_response(name);
+        let readiness = TaskReadiness { first_response, watches_port: is_task(&pod) };
         let is_compose = crate::pod::compose::settings(&pod, name).is_some();
         let own = self.networks.addresses_in_hosts(&self.state);
         let address = self.state.ip.filter(|address| is_compose && !own.contains(address));
@@ -91,7 +92,7 @@ impl PodWorker {
             match port {
                 Some(port) => report(await_port(&container, port, &target).await).await,
                 None if has_probes => {
-                    run_probes(&container, &target, started, first_response, report).await
+                    run_probes(&container, &target, started, readiness, report).await
                 }
                 None => {}
             }
