@@ -54,9 +54,9 @@ pub(crate) async fn run(handle: &StackHandle) {
         let git = handle.stack.borrow().spec.git.clone();
         let following = async {
             match &git {
-                Some(git) => follow(handle, git).await,
+                Some(git) => Box::pin(follow(handle, git)).await,
                 None if handle.stack.borrow().status.git.is_none() => {}
-                None => handle.retry(|| handle.patch_status(json!({"git": null}))).await,
+                None => handle.retry(|| Box::pin(handle.patch_status(json!({"git": null})))).await,
             }
             std::future::pending().await
         };

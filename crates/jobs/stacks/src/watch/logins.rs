@@ -31,17 +31,15 @@ const RETRY: Schedule = Schedule::new(LOOK_INTERVAL, CHECK_INTERVAL);
 /// A server that is still starting isn't reported as read-only before this many retries.
 const RETRIES_BEFORE_PROBLEM: u32 = 4;
 
-/// Never returns. The reconciler ends it before each deployment.
+/// Returns if the stack has no database. The reconciler ends it before each deployment.
 pub(crate) async fn watch_logins(handle: &StackHandle) {
     let (host, name) = (&*handle.host, &handle.name);
-    let Some(running) = handle.retry(|| read(host, name)).await else {
-        return std::future::pending().await;
-    };
+    let Some(running) = handle.retry(|| read(host, name)).await else { return };
     let services = running.services().await.unwrap_or_default();
     let version = running.version;
     if services.is_empty() {
         report_read_only(handle, BTreeMap::new()).await;
-        return std::future::pending().await;
+        return;
     }
 
     let began = Instant::now();

@@ -67,22 +67,27 @@ pub async fn running_parent(objects: &Objects, parent: Stack) -> Result<Stack, S
 pub(crate) async fn run(handle: &StackHandle) {
     loop {
         handle.wait_for(may_have_previews).await;
-        handle.host.view.wait_until_synced().await;
-        let newest = handle.retry(|| handle.newest()).await;
-        let parent = handle.retry(|| running_parent(handle.objects(), newest.clone())).await;
-        let has_command = databases::has_command(&parent);
-        match &parent.spec.previews {
-            Some(settings) => Box::pin(follow(handle, &parent, settings)).await,
-            None => handle.retry(|| turn_off(handle)).await,
-        }
-
-        let has_news = |newer: &Stack| {
-            newer.status.notified_at > parent.status.notified_at
-                || newer.metadata.generation > parent.metadata.generation
-                || (has_command && newer.status.current > parent.status.current)
-        };
-        drop(tokio::time::timeout(interval(&parent), handle.wait_for(has_news)).await);
+        Box::pin(update_and_wait(handle)).await;
     }
+}
+
+/// Updates the previews, and waits for a reason to do that again.
+async fn update_and_wait(handle: &StackHandle) {
+    handle.host.view.wait_until_synced().await;
+    let newest = handle.retry(|| handle.newest()).await;
+    let parent = handle.retry(|| running_parent(handle.objects(), newest.clone())).await;
+    let has_command = databases::has_command(&parent);
+    match &parent.spec.previews {
+        Some(settings) => Box::pin(follow(handle, &parent, settings)).await,
+        None => handle.retry(|| turn_off(handle)).await,
+    }
+
+    let has_news = |newer: &Stack| {
+        newer.status.notified_at > parent.status.notified_at
+            || newer.metadata.generation > parent.metadata.generation
+            || (has_command && newer.status.current > parent.status.current)
+    };
+    drop(tokio::time::timeout(interval(&parent), handle.wait_for(has_news)).await);
 }
 
 /// Deletes what a deleted stack has as a parent, or as a preview.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pontoon_apiserver::DeleteOptions;
 use pontoon_distribution::records::{ImageRecords, SharedImage};
@@ -41,9 +42,16 @@ pub(crate) struct Reconciler {
     pub unused: Mutex<BTreeMap<String, Instant>>,
 }
 
+/// Frees a task's memory when it has nothing more to do. Never returns.
+async fn then_wait(task: BoxFuture<'_, ()>) {
+    task.await;
+    std::future::pending().await
+}
+
 impl Reconciler {
     pub(crate) async fn run(self) {
         // The large futures are boxed, or an unoptimized build has 1 MB of their copies on the stack.
+        // Each part also boxes its work, so that a stack only has memory for the features it uses.
         let deploying = async {
             loop {
                 let (generation, records) = self.handle.retry(|| self.reconcile().boxed()).await;
@@ -53,8 +61,8 @@ impl Reconciler {
                     _ = tokio::time::timeout(BUILD_LIFETIME, changed) => {}
                     () = self.report_drift(&records) => {}
                     () = sleep::run(&self.handle, &self.sleep) => {}
-                    () = logins::watch_logins(&self.handle).boxed() => {}
-                    () = restarts::watch_restarts(&self.handle).boxed() => {}
+                    () = then_wait(logins::watch_logins(&self.handle).boxed()) => {}
+                    () = then_wait(restarts::watch_restarts(&self.handle).boxed()) => {}
                 }
             }
         };

@@ -44,11 +44,9 @@ struct IndexCheck {
     at: Instant,
 }
 
-/// Never returns. The reconciler ends it before each deployment.
+/// Returns if the stack has no database. The reconciler ends it before each deployment.
 pub(crate) async fn watch_restarts(handle: &StackHandle) {
-    let Some(running) = handle.retry(|| read(&handle.host, &handle.name)).await else {
-        return std::future::pending().await;
-    };
+    let Some(running) = handle.retry(|| read(&handle.host, &handle.name)).await else { return };
     let services = running.services().await.unwrap_or_default();
     let mut known = running.stack.status.servers;
 
@@ -85,7 +83,6 @@ pub(crate) async fn watch_restarts(handle: &StackHandle) {
             }
         }
     }
-    std::future::pending().await
 }
 
 async fn observe(handle: &StackHandle, service: &DatabaseService) -> Observation {

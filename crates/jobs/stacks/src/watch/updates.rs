@@ -51,7 +51,9 @@ pub(crate) async fn run(handle: &StackHandle) {
                     handle.retry(|| advance(handle, schedule).boxed()).await;
                 },
                 None if handle.stack.borrow().status.updates.is_none() => {}
-                None => handle.retry(|| handle.patch_status(json!({"updates": null}))).await,
+                None => {
+                    handle.retry(|| handle.patch_status(json!({"updates": null})).boxed()).await
+                }
             }
             std::future::pending().await
         };

@@ -23,7 +23,7 @@ impl Reconciler {
             );
             if reported.as_ref() != Some(&drift) {
                 let status = json!({ "drift": Some(&drift).filter(|drift| !drift.is_empty()) });
-                self.handle.retry(|| self.handle.patch_status(status.clone())).await;
+                self.handle.retry(|| Box::pin(self.handle.patch_status(status.clone()))).await;
             }
             reported = Some(drift);
 
