@@ -70,3 +70,41 @@ fn own_volume<'c>(
     let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
     (owner.uid == claim.metadata.uid).then_some(volume)
 }
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::names::{ANNOTATION_PROVISIONED_BY, PARAMETER_REPLICATED};
+    use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
+    use serde_json::json;
+
+    use super::*;
+    use crate::cases::add_object;
+
+    fn fits(provisioner: &str, replicated: &str, owner: &str) -> bool {
+        let mut cache = Cache::default();
+        let class = json!({
+            "metadata": {"name": "fast"}, "provisioner": provisioner,
+            "parameters": {PARAMETER_REPLICATED: replicated},
+        });
+        add_object(&mut cache, STORAGE_CLASSES, class);
+        let claim = json!({
+            "metadata": {"namespace": "default", "name": "db", "uid": "own"},
+            "spec": {"storageClassName": "fast", "volumeName": "v"},
+        });
+        add_object(&mut cache, PERSISTENT_VOLUME_CLAIMS, claim);
+        let volume = json!({
+            "metadata": {"name": "v", "annotations": {ANNOTATION_PROVISIONED_BY: provisioner}},
+            "spec": {"claimRef": {"uid": owner}, "local": {"path": "/volumes/v/data"}},
+        });
+        add_object(&mut cache, PERSISTENT_VOLUMES, volume);
+        claim_fits_seat(&cache, "default", "db")
+    }
+
+    #[test]
+    fn only_a_claims_own_plain_directory_fits_a_seat() {
+        assert!(fits(PROVISIONER_LOCAL, "false", "own"));
+        assert!(!fits(PROVISIONER_LOCAL, "true", "own"));
+        assert!(!fits("nfs.example.com", "false", "own"));
+        assert!(!fits(PROVISIONER_LOCAL, "false", "other"));
+    }
+}
