@@ -72,7 +72,9 @@ enum Question {
     Entries { path: String, skipped: Vec<String> },
     /// The manifest of a path that becomes a volume. It comes as data, before the answer null.
     Scan { path: String, skipped: Vec<String> },
-    /// The contents of these files of the last manifest, in the same way.
+    /// The digest of that manifest. If a scan of the same path follows, it reads no file again.
+    Digest { path: String, skipped: Vec<String> },
+    /// The contents of these files of the last manifest. They come as data, too.
     Upload { files: BTreeSet<String> },
     /// The sorted names in a directory. Those of directories end with `/`.
     Names { path: String },

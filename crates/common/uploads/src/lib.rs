@@ -9,7 +9,7 @@ mod manifest;
 mod merge;
 mod scan;
 
-pub use digest::{copy_with_digest, digest_of};
+pub use digest::{buffered, copy_with_digest, digest_of};
 pub use manifest::{Content, ENTRIES_MAX, Entry, Manifest, Owner, Upload, is_within};
 pub use merge::{Comparison, Found, LiveFiles, compare, conflicts, keep_data};
 pub use scan::{mode_and_owner, scan, scan_with_progress, write_files};

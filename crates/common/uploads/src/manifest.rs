@@ -1,11 +1,11 @@
 //! The list of a directory's files. Volumes store it, so only add fields to these types.
 
+mod identity;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, ErrorKind, Read, Write};
 
 use serde::{Deserialize, Serialize};
-
-use crate::digest::digest_of;
 
 /// The most files, directories and symlinks in one upload.
 pub const ENTRIES_MAX: usize = 200_000;
@@ -117,13 +117,6 @@ impl Manifest {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.0.values().map(Entry::size).sum()
-    }
-
-    /// It is the same for two manifests unless there are changes between them.
-    #[must_use]
-    pub fn digest(&self) -> String {
-        let entries = Vec::from_iter(self.0.iter().map(|(path, entry)| (path, entry.identity())));
-        digest_of(&serde_json::to_vec(&entries).unwrap_or_default())
     }
 
     /// The entries that are new or changed since the baseline. Parents come first.

@@ -4,15 +4,21 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::thread;
 use std::time::UNIX_EPOCH;
 
+use parking_lot::Mutex;
 use pontoon_units::format_size;
 
-use crate::digest::copy_with_digest;
+use crate::digest::{buffered, copy_with_digest};
 use crate::manifest::{Content, ENTRIES_MAX, Entry, Manifest, Owner};
 
 /// The total size of the files in one path. Each deploy reads all of them.
 const BYTES_MAX: u64 = 64 << 30;
+/// A scan uses another thread for this many bytes, and for this many files.
+const BYTES_PER_THREAD: u64 = 8 << 20;
+const FILES_PER_THREAD: usize = 1_000;
+const THREADS_MAX: usize = 8;
 
 #[cfg(unix)]
 #[must_use]
@@ -54,35 +60,56 @@ pub fn scan(root: &Path, is_skipped: &dyn Fn(&str) -> bool) -> io::Result<Manife
 pub fn scan_with_progress(
     root: &Path,
     is_skipped: &dyn Fn(&str) -> bool,
-    progress: &mut dyn FnMut(u64, u64),
+    progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> io::Result<Manifest> {
     let root = fs::canonicalize(root)?;
     let mut manifest = list(&root, is_skipped)?;
     let total = check_size(&root, &manifest)?;
 
-    let mut counter = Counter { done: 0, total, progress };
-    for (path, entry) in &mut manifest.0 {
-        let Content::File { size, digest } = &mut entry.content else { continue };
-        let place = place(&root, path);
-        let file = File::open(&place).map_err(with_path(&place))?;
-        // The file may grow while it is read.
-        let hashed = copy_with_digest(&mut file.take(BYTES_MAX), &mut counter);
-        (*size, *digest) = hashed.map_err(with_path(&place))?;
-    }
+    let wanted = 1 + (total / BYTES_PER_THREAD) as usize + manifest.0.len() / FILES_PER_THREAD;
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let counter = Counter { total, progress: Mutex::new((0, progress)) };
+    let queue = Mutex::new(manifest.0.iter_mut());
+    let hash_files = || loop {
+        let Some((path, entry)) = queue.lock().next() else { return Ok(()) };
+        if let Err(error) = hash_file(&place(&root, path), entry, &counter) {
+            // This stops the other threads.
+            queue.lock().by_ref().for_each(drop);
+            return Err(error);
+        }
+    };
+    thread::scope(|scope| {
+        let others = 1..wanted.min(cores).min(THREADS_MAX);
+        let others = Vec::from_iter(others.map(|_| scope.spawn(hash_files)));
+        hash_files()?;
+        others.into_iter().try_for_each(|other| other.join().expect("hashing doesn't panic"))
+    })?;
     Ok(manifest)
 }
 
-/// Reports the bytes that are written to it.
-struct Counter<'p> {
-    done: u64,
-    total: u64,
-    progress: &'p mut dyn FnMut(u64, u64),
+fn hash_file(place: &Path, entry: &mut Entry, mut counter: &Counter<'_>) -> io::Result<()> {
+    let Content::File { size, digest } = &mut entry.content else { return Ok(()) };
+    let file = File::open(place).map_err(with_path(place))?;
+    // The file may grow while it is read.
+    let hashed = copy_with_digest(&mut buffered(file.take(BYTES_MAX)), &mut counter);
+    (*size, *digest) = hashed.map_err(with_path(place))?;
+    Ok(())
 }
 
-impl Write for Counter<'_> {
+type Report<'p> = &'p mut (dyn FnMut(u64, u64) + Send);
+
+/// Reports the bytes that all threads write to it.
+struct Counter<'p> {
+    total: u64,
+    progress: Mutex<(u64, Report<'p>)>,
+}
+
+impl Write for &Counter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.done += bytes.len() as u64;
-        (self.progress)(self.done, self.total);
+        let mut progress = self.progress.lock();
+        let (done, report) = &mut *progress;
+        *done += bytes.len() as u64;
+        report(*done, self.total);
         Ok(bytes.len())
     }
 
@@ -160,7 +187,8 @@ pub fn write_files(
     for (path, size) in files {
         let place = place(root, path);
         let file = File::open(&place).map_err(with_path(&place))?;
-        if io::copy(&mut (&file).take(*size), writer)? != *size || file.metadata()?.len() != *size {
+        let copied = io::copy(&mut buffered((&file).take(*size)), writer)?;
+        if copied != *size || file.metadata()?.len() != *size {
             let why = "it changed during the upload; stop the program that writes to it";
             return Err(with_path(&place)(io::Error::other(why)));
         }
@@ -187,6 +215,22 @@ mod tests {
             let mut invalid = manifest.clone();
             invalid.0.insert(path.to_owned(), manifest.0["a/file"].clone());
             assert!(invalid.validate().is_err(), "{path}");
+        }
+    }
+
+    #[test]
+    fn each_file_of_a_large_directory_gets_its_own_digest() {
+        let root = tempfile::tempdir().unwrap();
+        let names = Vec::from_iter((0..FILES_PER_THREAD).map(|number| number.to_string()));
+        names.iter().for_each(|name| fs::write(root.path().join(name), name).unwrap());
+
+        let manifest = scan(root.path(), &|_| false).unwrap();
+        for name in names {
+            let digest = crate::digest_of(name.as_bytes());
+            assert_eq!(
+                manifest.0[&name].content,
+                Content::File { size: name.len() as u64, digest }
+            );
         }
     }
 

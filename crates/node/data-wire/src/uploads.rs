@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::requests::VolumeData;
 
-pub use self::spool::{PartialUpload, UploadSpool};
+pub use self::spool::{PartialUpload, SpooledUpload, UploadSpool};
 
 /// A node may have to hash large files for a comparison.
 pub const COMPARE_TIMEOUT: Duration = Duration::from_mins(15);
@@ -37,6 +37,8 @@ pub struct VolumeState {
     pub comparison: Comparison,
     /// The disk space that an upload may use on the volume's node.
     pub free_bytes: Option<u64>,
+    /// The digest of the baseline, if the request has no project. Nodes of 0.6.0 leave it out.
+    pub baseline_digest: Option<String>,
 }
 
 /// Reads a JSON body that contains manifests.

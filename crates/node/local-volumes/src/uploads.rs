@@ -2,9 +2,10 @@
 //!
 //! The node is often unknown during the upload, so the manager keeps it in its
 //! [spool](UploadSpool).
-//! The task that needs it downloads it from there, and then the manager deletes it.
+//! The task that needs it downloads it from there, or links its large files if it runs on that
+//! manager. Then the manager deletes it.
 
-use std::io::{self, BufRead, BufReader};
+use std::io;
 use std::sync::Arc;
 
 use http::Response;
@@ -16,7 +17,8 @@ use pontoon_data_wire::uploads::{CompareRequest, VolumeState, read_large};
 use pontoon_distribution::Peers;
 use pontoon_http::Body;
 use pontoon_mounts::uploads::UploadName;
-use pontoon_mounts::uploads::{ProjectDirectory, UploadSource};
+use pontoon_mounts::uploads::{ProjectDirectory, UploadContents, UploadSource};
+use pontoon_uploads::buffered;
 use tokio::runtime::Handle;
 
 use crate::local::LocalVolumes;
@@ -40,6 +42,9 @@ impl LocalVolumes {
             if let Some(project) = &request.project {
                 (state.baseline, state.comparison) =
                     directory.compare(project, &request.overwrite, !request.is_read_only)?;
+            } else {
+                // Without it the manager asks for a comparison, which reports the error.
+                state.baseline_digest = directory.baseline_digest().unwrap_or_default();
             }
             Ok(json(&state))
         })
@@ -58,8 +63,10 @@ impl LocalVolumes {
             tokio::task::spawn_blocking(move || spool.remove(&name));
             return Ok(json(&()));
         }
-        let mut file = spool.open(&name).map_err(|error| RpcError::not_found(error.to_string()))?;
-        Ok(write_response(move |writer| io::copy(&mut file, writer).map(drop)))
+        let opened = tokio::task::spawn_blocking(move || spool.open(&name)).await;
+        let opened = opened.map_err(|error| RpcError::internal(&error))?;
+        let upload = opened.map_err(|error| RpcError::not_found(error.to_string()))?;
+        Ok(write_response(move |writer| io::copy(&mut buffered(upload), writer).map(drop)))
     }
 }
 
@@ -76,21 +83,21 @@ impl Downloads {
         node: &str,
         request: &str,
         name: &UploadName,
-    ) -> io::Result<Box<dyn BufRead>> {
+    ) -> io::Result<Box<dyn UploadContents>> {
         let manager = RemoteSource {
             peers: self.peers.clone(),
             node: node.to_owned(),
             ticket: String::new(),
             runtime: Handle::current(),
         };
-        Ok(Box::new(BufReader::new(manager.stream(request, serde_json::to_vec(name)?)?)))
+        Ok(Box::new(buffered(manager.stream(request, serde_json::to_vec(name)?)?)))
     }
 }
 
 impl UploadSource for Downloads {
-    fn open(&self, node: &str, name: &UploadName) -> io::Result<Box<dyn BufRead>> {
+    fn open(&self, node: &str, name: &UploadName) -> io::Result<Box<dyn UploadContents>> {
         match node == self.node {
-            true => Ok(Box::new(BufReader::new(self.spool.open(name)?))),
+            true => Ok(Box::new(self.spool.open(name)?)),
             false => self.request(node, "upload", name),
         }
     }

@@ -14,11 +14,11 @@ mod ledger;
 #[cfg(test)]
 mod tests;
 
-use std::io::{self, BufRead, ErrorKind, Read};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::path::Path;
 
 use pontoon_model::docker::{FileOwner, VolumeUpload};
-use pontoon_uploads::{Comparison, Content, Entry, Manifest, Upload};
+use pontoon_uploads::{Comparison, Content, Entry, Manifest, Upload, buffered};
 use serde::{Deserialize, Serialize};
 
 use self::files::VolumeFiles;
@@ -35,11 +35,26 @@ pub struct UploadName {
     pub id: String,
 }
 
+/// An upload's header, followed by the contents of its files.
+pub trait UploadContents: BufRead {
+    /// Creates the next file as a hard link instead of reading it, and returns whether it could.
+    /// Only a file whose digest has been checked is linked.
+    ///
+    /// # Errors
+    /// If the upload cannot be read.
+    fn link_next(&mut self, _size: u64, _place: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+}
+
+impl<R: Read> UploadContents for BufReader<R> {}
+impl UploadContents for io::Empty {}
+
 /// The managers that keep uploads. Both methods block.
 pub trait UploadSource: Send + Sync {
     /// # Errors
     /// If the node cannot be reached, or no longer has the upload.
-    fn open(&self, node: &str, name: &UploadName) -> io::Result<Box<dyn BufRead>>;
+    fn open(&self, node: &str, name: &UploadName) -> io::Result<Box<dyn UploadContents>>;
 
     /// Lets the node delete an upload that its volume has.
     fn release(&self, node: &str, name: &UploadName);
@@ -120,6 +135,15 @@ impl ProjectDirectory {
         Ok((baseline, comparison))
     }
 
+    /// The digest of the last upload's manifest, if the volume still has its top. A project with
+    /// this digest has nothing to upload.
+    ///
+    /// # Errors
+    /// If the volume cannot be read.
+    pub fn baseline_digest(&self) -> io::Result<Option<String>> {
+        if self.files.has_top()? { self.ledger.digest(&self.files) } else { Ok(None) }
+    }
+
     /// Records that the files in a new volume are a copy of the project's.
     ///
     /// # Errors
@@ -164,7 +188,7 @@ impl ProjectDirectory {
     pub fn update(
         &mut self,
         wanted: &VolumeUpload,
-        download: &dyn Fn() -> io::Result<Box<dyn BufRead>>,
+        download: &dyn Fn() -> io::Result<Box<dyn UploadContents>>,
     ) -> Result<UploadOutcome, UploadError> {
         adopt::run(&self.files)?;
         commit::finish(&self.files, &mut self.ledger)?;
@@ -198,7 +222,7 @@ impl ProjectDirectory {
         &mut self,
         wanted: &VolumeUpload,
         is_known: bool,
-        download: &dyn Fn() -> io::Result<Box<dyn BufRead>>,
+        download: &dyn Fn() -> io::Result<Box<dyn UploadContents>>,
     ) -> Result<(), UploadError> {
         // Reverting that upload would leave the service with neither its files nor the project's.
         let later = self.ledger.history.iter().rev().take_while(|id| **id != wanted.id);
@@ -209,7 +233,8 @@ impl ProjectDirectory {
             }
         }
 
-        let mut contents = if is_known { Box::new(io::empty()) } else { download()? };
+        let mut contents: Box<dyn UploadContents> =
+            if is_known { Box::new(io::empty()) } else { download()? };
         let mut upload = if is_known {
             let manifest = self.ledger.manifest(&self.files, &wanted.id)?;
             Upload { manifest: manifest.unwrap_or_else(empty_directory), ..Upload::default() }
@@ -222,7 +247,7 @@ impl ProjectDirectory {
         }
         let Upload { manifest, overwrite, .. } = &upload;
         let baseline = self.baseline()?.without(overwrite);
-        self.stage(&baseline, &upload, &mut contents)?;
+        self.stage(&baseline, &upload, &mut *contents)?;
         self.files.sync()?;
 
         // After the download, since another service may have written meanwhile.
@@ -266,17 +291,17 @@ impl ProjectDirectory {
         &self,
         baseline: &Manifest,
         upload: &Upload,
-        contents: &mut dyn Read,
+        contents: &mut dyn UploadContents,
     ) -> Result<(), UploadError> {
         ledger::clear_staged(&self.files)?;
-        let stage = |path: &str, entry, content: &mut dyn Read| {
+        let stage = |path: &str, entry, content: &mut dyn UploadContents| {
             let is_intact = commit::stage(&self.files, path, entry, content)?;
             is_intact.then_some(()).ok_or_else(|| UploadError::Changed(self.files.in_top(path)))
         };
         for (path, entry) in
             upload.manifest.0.iter().filter(|(path, _)| upload.files.contains(*path))
         {
-            stage(path, entry, &mut contents.take(entry.size()))?;
+            stage(path, entry, &mut *contents)?;
         }
 
         let changed = upload.manifest.changed_since(baseline);
@@ -289,7 +314,7 @@ impl ProjectDirectory {
                 Err(error) if error.kind() == ErrorKind::NotFound => {
                     return Err(UploadError::Missing(self.files.in_top(path)));
                 }
-                file => stage(path, entry, &mut file?)?,
+                file => stage(path, entry, &mut buffered(file?))?,
             }
         }
         Ok(())

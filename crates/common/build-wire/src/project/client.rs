@@ -48,6 +48,7 @@ pub fn order_project<'a>(
         report,
         ending: None,
         scanned: ScannedFiles::default(),
+        digested: None,
     };
     Box::pin(async move {
         let result = session.run(order).await;
@@ -64,6 +65,8 @@ struct Session<'a> {
     /// What has ended the whole order in the middle of an answer.
     ending: Option<io::Error>,
     scanned: ScannedFiles,
+    /// The path and the skipped files of `scanned`, while the manager has only its digest.
+    digested: Option<(String, Vec<String>)>,
 }
 
 impl Session<'_> {
@@ -120,12 +123,16 @@ impl Session<'_> {
             Question::Describe { path, skipped } => json!(self.project.describe(&path, &skipped)?),
             Question::Entries { path, skipped } => json!(self.project.entries(&path, &skipped)?),
             Question::Scan { path, skipped } => {
-                let root = self.project.locate_upload(&path)?;
-                let is_remote = self.project.is_confined();
-                let (connection, report) = (&mut self.connection, &mut *self.report);
-                self.scanned =
-                    ScannedFiles::scan(connection, root, skipped, is_remote, report).await?;
-                Value::Null
+                let digested = self.digested.take();
+                if digested.is_none_or(|it| it.0 != path || it.1 != skipped) {
+                    self.scan(&path, skipped).await?;
+                }
+                json!(self.scanned.send_manifest(&mut self.connection).await?)
+            }
+            Question::Digest { path, skipped } => {
+                self.scan(&path, skipped.clone()).await?;
+                self.digested = Some((path, skipped));
+                self.scanned.digest().into()
             }
             Question::Upload { files } => {
                 json!(self.scanned.send(&mut self.connection, files).await?)
@@ -138,6 +145,15 @@ impl Session<'_> {
             }
             Question::Build(files) => self.build(files).await.map(|()| Value::Null)?,
         })
+    }
+
+    async fn scan(&mut self, path: &str, skipped: Vec<String>) -> io::Result<()> {
+        let root = self.project.locate_upload(path)?;
+        let is_remote = self.project.is_confined();
+        let connection = &mut self.connection;
+        self.scanned =
+            ScannedFiles::scan(connection, root, skipped, is_remote, &mut *self.report).await?;
+        Ok(())
     }
 
     async fn build(&mut self, files: BuildFiles) -> io::Result<()> {

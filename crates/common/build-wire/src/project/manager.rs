@@ -16,7 +16,6 @@ use pontoon_http::BoxedStream;
 use pontoon_uploads::Manifest;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -186,7 +185,14 @@ impl ProjectClient {
     pub async fn scan(&self, path: &Path, skipped: Vec<String>) -> io::Result<Manifest> {
         let mut json = Vec::new();
         let question = Question::Scan { path: wire_path(path), skipped };
-        self.receive(&question, Manifest::BYTES_MAX as u64, &mut json).await?;
+        let (sender, mut chunks) = mpsc::channel::<Bytes>(1);
+        let collecting = async {
+            while let Some(chunk) = chunks.recv().await {
+                json.extend_from_slice(&chunk);
+            }
+        };
+        let receiving = self.receive::<()>(&question, Manifest::BYTES_MAX as u64, sender);
+        futures::future::join(receiving, collecting).await.0?;
         let parse = move || {
             let manifest: Manifest = serde_json::from_slice(&json)?;
             manifest.validate().map(|()| manifest)
@@ -194,36 +200,48 @@ impl ProjectClient {
         tokio::task::spawn_blocking(parse).await?
     }
 
-    /// Writes the contents of these files of the last manifest, given their paths and sizes.
+    /// The digest of that manifest. Clients of 0.6.0 refuse with [`ErrorKind::Unsupported`].
+    pub async fn digest(&self, path: &Path, skipped: Vec<String>) -> io::Result<String> {
+        let question = Question::Digest { path: wire_path(path), skipped };
+        self.receive(&question, 0, mpsc::channel(1).0).await
+    }
+
+    /// Passes on the contents of these files of the last manifest, given their paths and sizes.
+    ///
+    /// # Errors
+    /// [`ErrorKind::BrokenPipe`] if `chunks` is closed.
     pub async fn upload(
         &self,
         files: &BTreeMap<String, u64>,
-        writer: &mut (dyn AsyncWrite + Send + Unpin),
+        chunks: mpsc::Sender<Bytes>,
     ) -> io::Result<()> {
         let question = Question::Upload { files: files.keys().cloned().collect() };
-        self.receive(&question, files.values().sum(), writer).await
+        self.receive(&question, files.values().sum(), chunks).await
     }
 
     /// Asks a question whose data precedes its answer.
-    async fn receive(
+    async fn receive<T: DeserializeOwned>(
         &self,
         question: &Question,
         mut bytes_left: u64,
-        writer: &mut (dyn AsyncWrite + Send + Unpin),
-    ) -> io::Result<()> {
+        chunks: mpsc::Sender<Bytes>,
+    ) -> io::Result<T> {
         let mut state = self.0.state.lock().await;
         self.send_question(&mut state, question, 0).await?;
         let deadline = Instant::now() + UPLOAD_TIME_MAX;
         while Instant::now() < deadline {
             let frame =
                 timeout(ANSWER_TIMEOUT, state.incoming.next()).await.map_err(|_| too_slow())?;
-            let frame = frame.ok_or_else(disconnected)??;
-            let Some(data) = frame.strip_prefix(&[DATA_FRAME]) else {
+            let frame = frame.ok_or_else(disconnected)??.freeze();
+            if !frame.starts_with(&[DATA_FRAME]) {
                 state.unanswered -= 1;
                 return parse_answer(&frame);
-            };
+            }
+            let data = frame.slice(1..);
             bytes_left = bytes_left.checked_sub(data.len() as u64).ok_or_else(unexpected)?;
-            writer.write_all(data).await?;
+            if !data.is_empty() {
+                chunks.send(data).await.map_err(|_| ErrorKind::BrokenPipe)?;
+            }
         }
         Err(too_slow())
     }

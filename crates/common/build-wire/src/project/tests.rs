@@ -94,6 +94,30 @@ async fn a_manager_gets_the_projects_files_and_their_variables() {
     }
 }
 
+#[tokio::test]
+async fn a_scan_after_a_digest_reads_no_file_again() {
+    let (result, _) = run(async |stream, root| {
+        let (client, order) = ProjectClient::accept(stream).await.unwrap();
+        let path = root.join("bin");
+        let digest = client.digest(&path, Vec::new()).await.unwrap();
+        fs::write(path.join("start"), "new").unwrap();
+        assert_eq!(client.scan(&path, Vec::new()).await.unwrap().digest(), digest);
+        assert_ne!(client.scan(&path, Vec::new()).await.unwrap().digest(), digest);
+
+        let (sender, mut chunks) = tokio::sync::mpsc::channel(1);
+        client.upload(&[("start".to_owned(), 3)].into(), sender).await.unwrap();
+        assert_eq!(chunks.recv().await.unwrap(), "new");
+
+        client.digest(&path, Vec::new()).await.unwrap();
+        assert_eq!(client.scan(&path, vec!["start".to_owned()]).await.unwrap().0.len(), 1);
+        let outside = client.digest(&root.join("link"), Vec::new()).await;
+        assert_eq!(outside.unwrap_err().kind(), ErrorKind::PermissionDenied);
+        client.finish(Ok(order)).await;
+    })
+    .await;
+    result.unwrap();
+}
+
 async fn next(frames: &mut Frames) -> Option<FromClient> {
     Some(decode(&frames.next().await?.ok()?).unwrap())
 }

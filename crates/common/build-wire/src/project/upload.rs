@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use pontoon_uploads::{scan_with_progress, write_files};
+use pontoon_uploads::{Entry, Manifest, scan_with_progress, write_files};
 use tokio::sync::{mpsc, watch};
 
 use super::DATA_FRAME;
@@ -18,16 +19,16 @@ const CHUNK_BYTES: usize = 256 << 10;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The regular files of the last manifest, with their sizes. The manager gets no other file.
+/// The last manifest. The manager gets no other file than the regular files in it.
 #[derive(Default)]
 pub(super) struct ScannedFiles {
     root: PathBuf,
-    sizes: BTreeMap<String, u64>,
+    manifest: Arc<Manifest>,
 }
 
 impl ScannedFiles {
-    /// Sends the manifest of a path. A cluster on another computer gets no Git settings, which can
-    /// hold passwords.
+    /// Lists and hashes a path. A cluster on another computer gets no Git settings, which can hold
+    /// passwords.
     pub(super) async fn scan(
         connection: &mut Connection,
         root: PathBuf,
@@ -44,7 +45,7 @@ impl ScannedFiles {
                 report(ProjectEvent::Hashing { path: path.clone(), done, total });
             }
         };
-        let scanning = stream(connection, move |writer| {
+        let scanning = stream(connection, move |_| {
             let is_skipped = |path: &str| {
                 skipped.iter().any(|other| other == path)
                     || (is_remote && is_git_config(Path::new(path)))
@@ -52,9 +53,7 @@ impl ScannedFiles {
             let manifest = scan_with_progress(&root, &is_skipped, &mut |done, total| {
                 hashed.send_replace((done, total));
             })?;
-            serde_json::to_writer(writer, &manifest)?;
-            let sizes = manifest.0.into_iter().map(|(path, entry)| (path, entry.size()));
-            Ok(Self { root, sizes: sizes.filter(|(_, size)| *size > 0).collect() })
+            Ok(Self { root, manifest: Arc::new(manifest) })
         });
         tokio::select! {
             scanned = scanning => scanned,
@@ -62,12 +61,24 @@ impl ScannedFiles {
         }
     }
 
+    pub(super) fn digest(&self) -> String {
+        self.manifest.digest()
+    }
+
+    pub(super) async fn send_manifest(&self, connection: &mut Connection) -> io::Result<()> {
+        let manifest = Arc::clone(&self.manifest);
+        stream(connection, move |writer| Ok(serde_json::to_writer(writer, &*manifest)?)).await
+    }
+
     pub(super) async fn send(
         &self,
         connection: &mut Connection,
         files: BTreeSet<String>,
     ) -> io::Result<()> {
-        let with_size = |path: String| self.sizes.get(&path).map(|size| (path, *size));
+        let with_size = |path: String| {
+            let size = self.manifest.0.get(&path).map(Entry::size).filter(|size| *size > 0)?;
+            Some((path, size))
+        };
         let files: Option<BTreeMap<_, _>> = files.into_iter().map(with_size).collect();
         let files = files
             .ok_or_else(|| io::Error::other("the manager wants a file that was not listed"))?;

@@ -3,14 +3,15 @@
 pub(crate) mod client;
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use pontoon_compose::{DetailedListing, LocalFiles, ProjectFiles, ProjectOptions, VariableLookups};
 use pontoon_model::docker::CopiedEntries;
 use pontoon_uploads::Manifest;
-use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc;
 
 use self::client::ClientTree;
 use crate::shared::blocking::off_runtime;
@@ -111,21 +112,27 @@ impl SourceTree {
         Ok(manifest)
     }
 
-    /// Appends these files of the last manifest to a file, given their paths and sizes.
+    /// The digest of a client's manifest, if the client can compute it. [`Self::manifest`] reports
+    /// the errors.
+    pub(crate) async fn digest(&self, path: &Path, skipped: Vec<String>) -> Option<String> {
+        let Self::Client(tree) = self else { return None };
+        tree.client.digest(path, skipped).await.ok()
+    }
+
+    /// Passes on the contents of these files of the last manifest, given their paths and sizes.
+    /// Fails with [`ErrorKind::BrokenPipe`] if `chunks` is closed.
     pub(crate) async fn upload(
         &self,
         path: &Path,
         files: BTreeMap<String, u64>,
-        mut target: std::fs::File,
+        chunks: mpsc::Sender<Bytes>,
     ) -> io::Result<()> {
         if let Self::Client(tree) = self {
-            let mut target = tokio::fs::File::from_std(target);
-            tree.client.upload(&files, &mut target).await?;
-            return target.flush().await;
+            return tree.client.upload(&files, chunks).await;
         }
         let root = self.locate(path)?;
         tokio::task::spawn_blocking(move || {
-            pontoon_uploads::write_files(&root, &files, &mut target)
+            pontoon_uploads::write_files(&root, &files, &mut ChunkWriter(chunks))
         })
         .await?
     }
@@ -146,6 +153,19 @@ impl SourceTree {
             ));
         }
         Ok(place)
+    }
+}
+
+struct ChunkWriter(mpsc::Sender<Bytes>);
+
+impl Write for ChunkWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.blocking_send(Bytes::copy_from_slice(bytes)).map_err(|_| ErrorKind::BrokenPipe)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

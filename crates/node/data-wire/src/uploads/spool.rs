@@ -1,4 +1,10 @@
-//! The uploads that a manager keeps until their volumes have them. Each is one file.
+//! The uploads that a manager keeps until their volumes have them. Each is a directory of
+//! [parts], which appears once all of them are checked and on disk.
+
+mod parts;
+mod receive;
+#[cfg(test)]
+mod tests;
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -8,10 +14,11 @@ use std::time::{Duration, SystemTime};
 
 use pontoon_mounts::uploads::UploadName;
 use pontoon_units::format_size;
-use pontoon_uploads::digest_of;
-use rustix::fs::FallocateFlags;
-use rustix::io::Errno;
+use pontoon_uploads::{Upload, digest_of};
 use uuid::Uuid;
+
+pub use self::parts::SpooledUpload;
+pub use self::receive::PartialUpload;
 
 /// A dry run, or a service that never starts, leaves its upload behind.
 const LIFETIME: Duration = Duration::from_hours(8 * 24);
@@ -25,15 +32,23 @@ const SMALL_BYTES: u64 = 64 << 10;
 #[derive(Clone)]
 pub struct UploadSpool(PathBuf);
 
-/// An upload that is being received. Dropping it deletes it.
-pub struct PartialUpload {
-    pub file: File,
-    temporary: PathBuf,
-    path: PathBuf,
-}
-
 fn prefix(name: &UploadName) -> String {
     digest_of(format!("{}/{}", name.namespace, name.volume).as_bytes())
+}
+
+/// A name that no upload has, and that expires like one.
+fn temporary(path: &Path) -> PathBuf {
+    path.with_extension(Uuid::new_v4().simple().to_string())
+}
+
+/// Deletes an upload, if it exists. A crash never leaves some of its parts under its name.
+fn discard(path: &Path) -> io::Result<()> {
+    let doomed = temporary(path);
+    match fs::rename(path, &doomed) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        renamed => renamed?,
+    }
+    if doomed.is_dir() { fs::remove_dir_all(doomed) } else { fs::remove_file(doomed) }
 }
 
 impl UploadSpool {
@@ -46,18 +61,30 @@ impl UploadSpool {
         self.0.join(format!("{}-{}", prefix(name), digest_of(name.id.as_bytes())))
     }
 
-    /// Begins an upload of this size; `None` if the spool has it already. Blocking.
+    /// Begins an upload, given its serialized header; `None` if the spool has it already. Blocking.
     ///
     /// # Errors
     /// If the disk lacks the space.
-    pub fn create(&self, name: &UploadName, bytes: u64) -> io::Result<Option<PartialUpload>> {
-        if let Ok(file) = self.open(name) {
-            return file.set_modified(SystemTime::now()).map(|()| None);
+    pub fn create(
+        &self,
+        name: &UploadName,
+        upload: &Upload,
+        header: Vec<u8>,
+    ) -> io::Result<Option<PartialUpload>> {
+        let path = self.path(name);
+        if parts::is_pristine(&path) {
+            return File::open(&path)?.set_modified(SystemTime::now()).map(|()| None);
         }
+        discard(&path)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
         for (_, path) in self.files(&prefix(name)).iter().rev().skip(UPLOADS_MAX - 1) {
-            fs::remove_file(path)?;
+            discard(path)?;
         }
+        self.check_space(upload.sizes().map(|(_, size)| size).sum())?;
+        PartialUpload::reserve(path, upload, header).map(Some)
+    }
+
+    fn check_space(&self, bytes: u64) -> io::Result<()> {
         let disk = rustix::fs::statvfs(&self.0)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         if bytes.saturating_add(RESERVED_BYTES.min(bytes.saturating_mul(10))) > free {
@@ -67,8 +94,7 @@ impl UploadSpool {
             return Err(io::Error::new(ErrorKind::StorageFull, why));
         }
         // Dry runs under many names must not fill the disk.
-        let sizes = self.files("").into_iter().flat_map(|(_, path)| fs::metadata(path));
-        let waiting: u64 = sizes.map(|metadata| metadata.len()).sum();
+        let waiting: u64 = self.files("").iter().map(|(_, path)| parts::size(path)).sum();
         if waiting > free && bytes > SMALL_BYTES {
             let why = format!(
                 "{} of uploads are waiting in {} on the manager; deploy or delete those first",
@@ -77,36 +103,26 @@ impl UploadSpool {
             );
             return Err(io::Error::new(ErrorKind::StorageFull, why));
         }
-
-        let path = self.path(name);
-        let temporary = path.with_extension(Uuid::new_v4().simple().to_string());
-        let partial = PartialUpload { file: File::create_new(&temporary)?, temporary, path };
-        // Concurrent uploads must not count on the same space. Some file systems cannot reserve it.
-        match rustix::fs::fallocate(&partial.file, FallocateFlags::KEEP_SIZE, 0, bytes) {
-            Err(error @ Errno::NOSPC) => Err(error.into()),
-            _ => Ok(Some(partial)),
-        }
+        Ok(())
     }
 
-    pub fn open(&self, name: &UploadName) -> io::Result<File> {
-        File::open(self.path(name)).map_err(|error| match error.kind() {
-            ErrorKind::NotFound => io::Error::other(
-                "the uploaded files are no longer available; run `pontoon deploy` again in the \
-                 project directory",
-            ),
-            _ => error,
-        })
+    /// Blocking.
+    ///
+    /// # Errors
+    /// If the spool doesn't have the upload.
+    pub fn open(&self, name: &UploadName) -> io::Result<SpooledUpload> {
+        SpooledUpload::open(&self.path(name))
     }
 
     pub fn remove(&self, name: &UploadName) {
-        // After a rollback, it is gone already.
-        drop(fs::remove_file(self.path(name)));
+        // What cannot be deleted now expires.
+        drop(discard(&self.path(name)));
     }
 
     pub fn remove_expired(&self) {
         for (modified, path) in self.files("") {
             if modified.elapsed().is_ok_and(|age| age > LIFETIME)
-                && let Err(error) = fs::remove_file(path)
+                && let Err(error) = discard(&path)
             {
                 tracing::warn!(%error, "cannot remove an expired upload");
             }
@@ -124,23 +140,5 @@ impl UploadSpool {
         );
         files.sort();
         files
-    }
-}
-
-impl PartialUpload {
-    /// Blocking.
-    ///
-    /// # Errors
-    /// If the disk fails.
-    pub fn finish(self) -> io::Result<()> {
-        self.file.sync_all()?;
-        fs::rename(&self.temporary, &self.path)
-    }
-}
-
-impl Drop for PartialUpload {
-    fn drop(&mut self) {
-        // A finished upload has another name.
-        drop(fs::remove_file(&self.temporary));
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use pontoon_uploads::{Content, Entry, Found, LiveFiles, Owner, copy_with_digest};
 
+use super::UploadContents;
 use super::files::{VolumeFiles, if_found};
 use super::ledger::{self, Ledger};
 
@@ -22,7 +23,7 @@ pub(super) fn stage(
     files: &VolumeFiles,
     path: &str,
     entry: &Entry,
-    content: &mut dyn Read,
+    content: &mut dyn UploadContents,
 ) -> io::Result<bool> {
     let staged = ledger::staged(path);
     let place = files.make_place(&staged)?;
@@ -32,12 +33,17 @@ pub(super) fn stage(
             fs::create_dir(&place)?;
             Some(files.open_directory(&staged)?)
         }
-        Content::File { .. } => {
-            let mut file = File::create_new(&place)?;
-            let (size, digest) = copy_with_digest(content, &mut file)?;
-            if entry.content != (Content::File { size, digest }) {
-                return Ok(false);
-            }
+        Content::File { size, .. } => {
+            let file = if content.link_next(*size, place.as_ref())? {
+                files.open_file(&staged)?
+            } else {
+                let mut file = File::create_new(&place)?;
+                let (size, digest) = copy_with_digest(&mut Read::take(content, *size), &mut file)?;
+                if entry.content != (Content::File { size, digest }) {
+                    return Ok(false);
+                }
+                file
+            };
             let modified = UNIX_EPOCH.checked_add(Duration::from_secs(entry.modified));
             file.set_modified(modified.unwrap_or(UNIX_EPOCH))?;
             Some(file)

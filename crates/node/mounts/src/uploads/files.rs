@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use pontoon_model::docker::FileOwner;
 use pontoon_tree::{Confinement, open_in, path_of};
-use pontoon_uploads::{Content, Found, LiveFiles, Manifest, copy_with_digest};
+use pontoon_uploads::{Content, Found, LiveFiles, Manifest, buffered, copy_with_digest};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
@@ -161,8 +161,8 @@ impl LiveFiles for VolumeFiles {
         } else if metadata.is_symlink() {
             let target = fs::read_link(self.place(&path)?)?.to_string_lossy().into_owned();
             Found::Content(Content::Symlink { target })
-        } else if let Some(mut file) = if_found(self.open_file(&path))? {
-            let (size, digest) = copy_with_digest(&mut file, &mut io::sink())?;
+        } else if let Some(file) = if_found(self.open_file(&path))? {
+            let (size, digest) = copy_with_digest(&mut buffered(file), &mut io::sink())?;
             Found::Content(Content::File { size, digest })
         } else {
             Found::Other

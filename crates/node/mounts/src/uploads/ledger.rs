@@ -125,6 +125,14 @@ impl Ledger {
         Ok(Some(manifest))
     }
 
+    /// The digest of the current manifest.
+    pub(super) fn digest(&self, files: &VolumeFiles) -> io::Result<Option<String>> {
+        if !self.history.contains(&self.id) {
+            return Ok(None);
+        }
+        Manifest::digest_of_json(&mut files.open_file(&manifest_path(&self.id))?).map(Some)
+    }
+
     pub(super) fn add_manifest(
         &mut self,
         files: &VolumeFiles,

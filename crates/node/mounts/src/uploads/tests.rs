@@ -61,7 +61,7 @@ impl Setup {
 
     fn start(&self, id: u32, serial: u32, upload: &[u8]) -> Result<UploadOutcome, UploadError> {
         let wanted = VolumeUpload { id: id.to_string(), serial, ..VolumeUpload::default() };
-        self.open().update(&wanted, &|| Ok(Box::new(Cursor::new(upload.to_vec()))))
+        self.open().update(&wanted, &|| Ok(Box::new(buffered(Cursor::new(upload.to_vec())))))
     }
 
     fn deploy(&mut self, edits: &str, overwrite: &[&str]) -> String {
@@ -111,6 +111,23 @@ fn only_changes_of_the_project_are_uploaded_and_never_over_those_of_the_service(
 fn unchanged_files_are_not_sent_again() {
     let (upload, _) = Setup::seeded("a=old b=old").upload("b=new", &[]);
     assert!(upload.ends_with(b"}\nnew"));
+}
+
+#[test]
+fn the_baseline_has_the_projects_digest_only_if_there_is_nothing_to_upload() {
+    let mut setup = Setup::seeded("conf=1 db=1");
+    let is_current = |setup: &Setup| {
+        let project = scan(setup.project.path(), &|_| false).unwrap();
+        setup.open().baseline_digest().unwrap() == Some(project.digest())
+    };
+    edit(&setup.top(), "db=live");
+    assert!(is_current(&setup));
+    setup.deploy("db=laptop", &[]);
+    assert!(!is_current(&setup));
+    setup.deploy("", &["db"]);
+    assert!(is_current(&setup));
+    fs::remove_dir_all(setup.top()).unwrap();
+    assert!(!is_current(&setup));
 }
 
 #[test]
@@ -169,7 +186,10 @@ fn the_next_start_completes_an_interrupted_upload() {
     let setup = Setup::seeded("a=1 b=1");
     let (upload, _) = setup.upload("a=2 b=2", &[]);
     let wanted = VolumeUpload { id: "2".to_owned(), serial: 2, ..VolumeUpload::default() };
-    setup.open().prepare(&wanted, false, &|| Ok(Box::new(Cursor::new(upload.clone())))).unwrap();
+    setup
+        .open()
+        .prepare(&wanted, false, &|| Ok(Box::new(buffered(Cursor::new(upload.clone())))))
+        .unwrap();
     setup.open().files.rename(&ledger::staged("a"), "data/a").unwrap();
     edit(&setup.top(), "b=late");
     setup.start(1, 1, b"").unwrap();

@@ -1,10 +1,13 @@
 //! Compares one path of a project with its volume, and receives the files that have changed.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use pontoon_compose::{ProjectPath, preview_filter};
+use pontoon_data_wire::ClaimName;
 use pontoon_data_wire::uploads::{UploadSpool, VolumeState};
 use pontoon_mounts::uploads::UploadName;
 use pontoon_services::mounted::Mounted;
@@ -12,6 +15,7 @@ use pontoon_stack_types::ProjectVolume;
 use pontoon_units::format_size;
 use pontoon_uploads::{Manifest, Upload, digest_of};
 use pontoon_volumes::Uploads;
+use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use super::{Note, claim_of, offline_node};
@@ -19,9 +23,12 @@ use crate::read::host::StackHost;
 use crate::read::preview_volumes::has_opted_out;
 use crate::read::source::Source;
 
-/// One request to the client has at most this many files, and ends once it has this many bytes.
-const BATCH_FILES: usize = 1_000;
+/// One request to the client ends once its paths or its files have this many bytes. Each request
+/// costs a round trip, and must fit into a message even if all of its paths are escaped.
+const BATCH_PATH_BYTES: usize = 512 << 10;
 const BATCH_BYTES: u64 = 256 << 20;
+/// How many received chunks wait for the disk.
+const CHUNKS_WAITING: usize = 8;
 /// A change of configuration up to this size may use a node's reserved disk space.
 const SMALL_BYTES: u64 = 1 << 20;
 
@@ -76,6 +83,43 @@ impl Uploader<'_> {
         if starts_empty || (self.is_copied && claim == Ok(None)) {
             return Ok(ProjectVolume::default());
         }
+        if let Ok(Some(claim)) = &claim
+            && Box::pin(self.is_unchanged(claim, earlier)).await
+        {
+            return Ok(earlier.clone());
+        }
+        Box::pin(self.compare_and_upload(claim, earlier, note)).await
+    }
+
+    /// Whether the project, the last deployment and the volume agree. It compares only digests, so
+    /// its memory doesn't grow with the number of files.
+    async fn is_unchanged(&self, claim: &ClaimName, earlier: &ProjectVolume) -> bool {
+        let Self { source, host, path, .. } = *self;
+        // A preview's manifest is filtered here, so its client doesn't know the digest.
+        let needs_manifest = path.is_spread
+            || source.earlier.preview.is_some()
+            || !self.overwrite.is_empty()
+            || !earlier.conflicts.is_empty()
+            || earlier.digest.is_empty()
+            || offline_node(host, &source.stack.namespace, path).is_some();
+        if needs_manifest {
+            return false;
+        }
+        let digest = source.tree.digest(&path.source, Vec::from_iter(path.skipped.clone())).await;
+        if digest.as_ref() != Some(&earlier.digest) {
+            return false;
+        }
+        let uploads = Uploads::new(&host.volumes);
+        let state = uploads.compare_upload(claim, path.top(), None, Vec::new(), false).await;
+        state.is_ok_and(|it| it.status.id == earlier.upload && it.baseline_digest == digest)
+    }
+
+    async fn compare_and_upload(
+        &self,
+        claim: Result<Option<ClaimName>, String>,
+        earlier: &ProjectVolume,
+        note: Note<'_>,
+    ) -> Result<ProjectVolume, String> {
         let project = self
             .read_project(claim != Ok(None) && is_only_data(self.path.is_written, earlier), note)
             .await?;
@@ -109,7 +153,7 @@ impl Uploader<'_> {
                 state = comparing.await.map_err(|error| error.message)?;
             }
         }
-        let VolumeState { status, baseline, comparison, free_bytes } = state;
+        let VolumeState { status, baseline, comparison, free_bytes, .. } = state;
         if let Some(first) = &comparison.first_kept {
             let first = Path::new(&self.path.shown()).join(first).display().to_string();
             note(&format!(
@@ -153,7 +197,7 @@ impl Uploader<'_> {
             return Ok(());
         };
 
-        // This manager keeps a second copy until the volume has the files.
+        // The volume may need a copy of what this manager keeps, if it cannot link the files.
         let needed = if node == self.host.node { 2 * bytes } else { bytes };
         if needed <= free || bytes <= SMALL_BYTES {
             return Ok(());
@@ -234,16 +278,8 @@ impl Uploader<'_> {
             volume: self.path.mount.source.clone(),
             id: id.clone(),
         };
-        let spool = UploadSpool::new(self.host.images.data_dir());
-        let begin = move || {
-            let mut partial = spool.create(&name, bytes)?;
-            partial.iter_mut().try_for_each(|partial| partial.file.write_all(&header))?;
-            io::Result::Ok(partial)
-        };
-        if let Some(partial) = spawn_blocking(begin).await?? {
-            self.transfer(&upload, bytes, &partial.file, note).await?;
-            spawn_blocking(|| partial.finish()).await??;
-        }
+        let upload = Arc::new(upload);
+        self.spool(name, &upload, header, note).await?;
 
         let manifest = &upload.manifest;
         let before = baseline.without(&self.overwrite);
@@ -261,21 +297,50 @@ impl Uploader<'_> {
         })
     }
 
+    /// Gets the upload's files into this manager's spool, unless that has them.
+    async fn spool(
+        &self,
+        name: UploadName,
+        upload: &Arc<Upload>,
+        header: Vec<u8>,
+        note: Note<'_>,
+    ) -> io::Result<()> {
+        let spool = UploadSpool::new(self.host.images.data_dir());
+        let shared = Arc::clone(upload);
+        let begin = move || spool.create(&name, &shared, header);
+        let Some(partial) = spawn_blocking(begin).await?? else { return Ok(()) };
+
+        let (sender, mut chunks) = mpsc::channel(CHUNKS_WAITING);
+        let shared = Arc::clone(upload);
+        let receiving = spawn_blocking(move || {
+            partial.receive(&shared, &mut std::iter::from_fn(|| chunks.blocking_recv()))
+        });
+        let sent = self.transfer(upload, sender, note).await;
+        let received = receiving.await?;
+        // When one side fails, the other only sees that it has gone.
+        match sent {
+            Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error),
+            sent => received.and(sent),
+        }
+    }
+
     async fn transfer(
         &self,
         upload: &Upload,
-        total: u64,
-        target: &std::fs::File,
+        chunks: mpsc::Sender<Bytes>,
         note: Note<'_>,
     ) -> io::Result<()> {
+        let total: u64 = upload.sizes().map(|(_, size)| size).sum();
         let mut batch = BTreeMap::new();
+        let mut path_bytes = 0;
         let mut sent = 0;
         let mut queued = 0;
         let mut next_note = 0;
         for (path, size) in Vec::from_iter(upload.sizes()) {
             batch.insert(path.clone(), size);
+            path_bytes += path.len();
             queued += size;
-            if batch.len() < BATCH_FILES && queued - sent < BATCH_BYTES && queued < total {
+            if path_bytes < BATCH_PATH_BYTES && queued - sent < BATCH_BYTES && queued < total {
                 continue;
             }
             if sent >= next_note && total > 1 << 20 {
@@ -289,8 +354,9 @@ impl Uploader<'_> {
             }
             self.source
                 .tree
-                .upload(&self.path.source, std::mem::take(&mut batch), target.try_clone()?)
+                .upload(&self.path.source, std::mem::take(&mut batch), chunks.clone())
                 .await?;
+            path_bytes = 0;
             sent = queued;
         }
         Ok(())
