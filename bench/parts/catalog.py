@@ -40,7 +40,7 @@ LABELS = {
     "seed": "seeding a volume: cp -a",
     "overlay": "networks between nodes: Swarm",
     "tunnel": "encryption: WireGuard by hand",
-    "proxy": "the proxy: nginx, haproxy",
+    "proxy": "the proxy: nginx and others",
     "takeover": "moving an address: keepalived",
     "scheduling": "scheduling: kube-scheduler",
     "api": "Kubernetes API: kube-apiserver",

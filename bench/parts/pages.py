@@ -1,21 +1,20 @@
-"""Writes results into the docs: the benchmarks page, its CSV file and chart, and the README."""
+"""Writes the published results into the benchmarks page, its chart, and the README."""
 
 import re
 from dataclasses import replace
 from pathlib import Path
 
-import data
 import report
 import versions
-from catalog import GROUPS, LABELS
+from catalog import LABELS
 from headlines import PAGE_ROWS, README_ROWS, WITHOUT_PEER
+from published import RUNS, Published, Run
 from report import BASELINES, Row
-from results import Refusal, Results, build_info
+from results import Refusal
 
 PAGE, README = "docs/benchmarks.md", "README.md"
-CSV, CHART = "docs/benchmarks.csv", "docs/images/benchmarks.svg"
+CHART = "docs/images/benchmarks.svg"
 BEGIN, END = "<!-- bench/publish writes from here -->", "<!-- to here -->"
-CELLS = ("benchmark", "what", "Pontoon", "peer", "ratio", "others")
 
 
 def with_section(file: Path, lines: list[str]) -> str:
@@ -27,17 +26,29 @@ def with_section(file: Path, lines: list[str]) -> str:
     return "\n".join([before + BEGIN, "", *lines, "", END + after])
 
 
-def header(results: Results) -> list[str]:
-    """What was measured, where, when, and how."""
-    rows, origin, info = results.rows(), results.origin(), build_info(results.bin)
-    dates = " and ".join(sorted({row["started"][:10] for row in rows}))
-    peers = results.peer_versions()
-    guided = "with" if info.get("profile-guided") == "yes" else "without"
+def builds(runs: list[Run]) -> str:
+    """Each commit with its benchmarks. Those of the most frequent commit are not listed."""
+    by_commit: dict[str, list[Run]] = {}
+    for run in runs:
+        by_commit.setdefault(run.commit, []).append(run)
+    *rare, usual = sorted(by_commit, key=lambda commit: len(by_commit[commit]))
+
+    parts = []
+    for commit in rare:
+        names = ", ".join(f"`{run.benchmark}`" for run in by_commit[commit])
+        parts.append(f"commit {commit} for {names}")
+    return "; ".join([*parts, f"commit {usual} for all {'other ' if rare else ''}rows"])
+
+
+def header(published: Published) -> list[str]:
+    """What was measured, and when."""
+    runs, peers = published.runs(), published.peer_versions()
+    dates = sorted(run.date for run in runs)
+    period = f"on {dates[0]}" if dates[0] == dates[-1] else f"from {dates[0]} to {dates[-1]}"
     lines = [
-        f"- **Build:** the package of commit {info['commit']}, {guided} profile-guided"
-        f" optimization, and with its functions {info['functions']}."
-        f" The binary's SHA-256 begins with {origin['pontoon'][:12]}.",
-        f"- **Machine:** {origin['machine']}, on {dates}.",
+        f"- **Builds:** {builds(runs)}. Measured {period}."
+        f" [runs.csv](../{RUNS}) has each benchmark's build, machine, options and peers.",
+        f"- **Machines:** {'; '.join(sorted({run.machine for run in runs}))}.",
         f"- **Peers:** {', '.join(peers)}.",
     ]
 
@@ -45,13 +56,7 @@ def header(results: Results) -> list[str]:
     if old:
         lines.append(f"- **Old peers,** with a newer release that exists: {', '.join(old)}.")
 
-    # `bench/run` ends its description of a run with the options that are not its defaults.
-    options = {row["benchmark"]: "".join(re.findall(r"`.*`$", row["origin"])) for row in rows}
-    usual = max(options.values(), key=list(options.values()).count)
-    unusual = [f"for `{name}` {own or 'none'}" for name, own in options.items() if own != usual]
-    lines.append(f"- **Options:** {'; '.join([usual or 'none', *unusual])}.")
-
-    if missing := [f"`{name}`" for name in results.missing()]:
+    if missing := [f"`{name}`" for name in published.missing()]:
         lines.append(f"- **Not measured,** so a peer may be ahead there: {', '.join(missing)}.")
     return lines
 
@@ -61,7 +66,7 @@ def main_figure(cell: str) -> str:
     return cell.partition(" (")[0]
 
 
-def readme(rows: list[Row], results: Results) -> list[str]:
+def readme(rows: list[Row], published: Published) -> list[str]:
     compared = [row for row in rows if row.ratios()]
     eligible = compared + [row for row in rows if row.what in WITHOUT_PEER]
     lines = ["| | Pontoon | Compared with | Ratio |", "|---|---|---|---|"]
@@ -69,7 +74,7 @@ def readme(rows: list[Row], results: Results) -> list[str]:
         if row := next((row for row in eligible if row.what == what), None):
             peer = re.sub(r" (?=\d)", ": ", main_figure(row.peer), count=1)
             lines.append(f"| {name}{row.mark()} | {main_figure(row.ours)} | {peer} | {row.ratio} |")
-        elif results.missing():
+        elif published.missing():
             lines.append(f"| {name} | not measured | | |")
         else:
             raise Refusal(f"no benchmark has the README's row `{what}`, or its peer is missing")
@@ -77,12 +82,12 @@ def readme(rows: list[Row], results: Results) -> list[str]:
     behind = sum(row.is_behind() for row in compared)
     lines += [
         "",
-        f"All rows were measured with one build on one machine ({results.origin()['machine']}).",
+        "Each row was measured on the same machine as the program that it's compared with.",
         f"A ratio below 1 means that the other program wins, which happens in {behind} of all"
         f" {len(compared)} comparisons.",
-        f"See [Benchmarks]({PAGE}) for those results and how to reproduce them.",
+        f"See [Benchmarks]({PAGE}) for those results, their builds, and how to reproduce them.",
     ]
-    if any(map(versions.newer_release, results.peer_versions())):
+    if any(map(versions.newer_release, published.peer_versions())):
         lines.append("That page also lists programs that weren't tested at their latest release.")
     if any(row.mark() for row in eligible if row.what in README_ROWS):
         lines.append("† Measured while the machine was running other work.")
@@ -101,20 +106,19 @@ def tables(rows: list[Row]) -> list[str]:
     return lines
 
 
-def write(root: Path, results: Results) -> None:
-    rows = report.in_order([Row(*(row[key] for key in CELLS)) for row in results.rows()], GROUPS)
+def write(published: Published) -> None:
+    root, rows = published.root, published.rows()
     if not rows:
-        raise Refusal(f"there are no results in {results.dir}")
+        raise Refusal("there are no results yet: run `bench/publish`")
 
     texts = {
-        PAGE: with_section(root / PAGE, header(results) + tables(rows)),
-        README: with_section(root / README, readme(rows, results)),
+        PAGE: with_section(root / PAGE, header(published) + tables(rows)),
+        README: with_section(root / README, readme(rows, published)),
         CHART: report.chart(rows, LABELS),
     }
     for name, text in texts.items():
         (root / name).write_text(text)
-    data.write(root / CSV, rows)
-    print(f"wrote {', '.join(texts)} and {CSV}")
+    print(f"wrote {', '.join(texts)}")
     for row in rows:
         if row.mark() or row.ours.startswith(("not ", "–")):
             print(f"consider repeating `{row.benchmark}`: {row.what}{row.mark()}: {row.ours}")

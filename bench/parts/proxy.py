@@ -1,17 +1,18 @@
-"""The ingress proxy beside nginx and haproxy: requests per second on one core, the time until a new
-route answers, and memory.
+"""The ingress proxy beside nginx, haproxy, Traefik and Caddy: requests per second on one core, the
+time until a new route answers, and memory.
 
 The proxies run in turn on the first core of one machine, with the same backend, key and headers.
 The client and the backend, an nginx, share the second core."""
 
-# Pontoon's proxy, nginx and haproxy take turns on one core. The tables compare Pontoon with
-# whichever of the other two is faster. The client keeps 64 requests in flight and shares the second
-# core with the backend, which limits the TLS connection rate.
+# The proxies take turns on one core. Each load has rows that compare Pontoon with the faster of
+# nginx and haproxy, with Traefik, and with Caddy. The client keeps 64 requests in flight and shares
+# the second core with the backend, which limits the TLS connection rate.
 #
 # - Access logs are off, except in the rows that mention them. Those rows use Pontoon's default, and
-#   compare it only with nginx, which writes the `combined` format through a 64 KiB buffer.
-# - All three proxies use X25519 for the TLS key exchange. The p99 latency for TLS includes the
-#   initial handshakes.
+#   leave out haproxy. nginx writes the `combined` format through a 64 KiB buffer.
+# - `proxy_peers.py` describes the settings of Traefik and Caddy.
+# - All proxies use X25519 for the TLS key exchange. The p99 latency for TLS includes the initial
+#   handshakes.
 # - nginx has one server block per route. Memory is the total for the master and worker processes
 #   after the reloads.
 # - The browser test adds 12 request headers and 6 response headers, and uses a 2 KiB body.
@@ -51,6 +52,8 @@ from cluster import Cluster, comm
 from load import Cgroup, CpuOfOthers
 from memory import cpu_seconds, memory_mb
 from parked import wait_until_idle
+from peers import has_peer
+from proxy_peers import Caddy, Peer, Traefik
 from table import Table, series, summary
 
 HOST = "bench.test"
@@ -60,6 +63,8 @@ CONNECTIONS = 64
 # The routes beside which a new one is added, and those for the memory.
 ROUTES, MANY_ROUTES = 3000, 5000
 NEW_ROUTES = 20
+# The time without changes before memory is read.
+SETTLE_SECONDS = 5
 PORTS = {"Pontoon": (80, 443), "nginx": (8080, 8443), "haproxy": (9080, 9443)}
 BROWSER, LARGE = "a browser's headers", "bodies of 256 KiB"
 LOADS = ("plain", BROWSER, LARGE, "TLS", "HTTP/2", "a connection each", "a TLS connection each")
@@ -192,6 +197,13 @@ class Site:
         process = self.stack.enter_context(subprocess.Popen(self.command(core, *args)))
         self.stack.callback(process.terminate)
         return process.pid
+
+    def start(self, kind: type[Peer], is_logged: bool = False) -> tuple[Peer, int]:
+        """Starts Traefik or Caddy on the proxies' core. Also returns its process."""
+        peer = kind(self.dir, HOST, f"{self.address}:{BACKEND_PORT}", is_logged)
+        pid = self.spawn(0, *peer.prepare())
+        self.wait_for(HOST, peer.ports[0])
+        return peer, pid
 
     def fill(self, text: str, **more: str) -> str:
         return text.format(
@@ -373,7 +385,7 @@ class Comparison:
         return rate, p99, (cpu_seconds(self.pids[name]) - before) / (rate * seconds) * 1e6
 
     def add_rows(self, title: str, load: str, ports: dict[str, tuple[int, int]]) -> None:
-        """Compares Pontoon with the fastest of the other proxies in `ports`."""
+        """Compares Pontoon with the other proxies in `ports`."""
         runs: dict[str, list[tuple[float, ...]]] = {name: [] for name in ports}
         with CpuOfOthers(self.group) as others:
             for name in list(ports) * self.options.repeats:
@@ -383,16 +395,29 @@ class Comparison:
         }
         print(f"   {title}: requests/s, p99 in ms, CPU in µs: {medians}", flush=True)
 
-        peer = max(ports.keys() - {"Pontoon"}, key=medians.__getitem__)
-        sides, what = ("Pontoon", peer), f"proxy on one core: {title}"
-        ours, theirs = (summary([run[0] for run in runs[name]], "req/s", others) for name in sides)
-        self.rows.add(what, ours, peer, theirs, more_is_better=True)
-        for column, detail, unit in ((1, "p99", "ms"), (2, "CPU time per request", "µs")):
-            ours, theirs = (series([medians[name][column]], unit, others) for name in sides)
-            self.rows.add(f"{what}: {detail}", ours, peer, theirs)
+        fastest = max(ports.keys() & {"nginx", "haproxy"}, key=medians.__getitem__)
+        what = f"proxy on one core: {title}"
+        for peer in [fastest, *(name for name in ports if name not in PORTS)]:
+            sides = ("Pontoon", peer)
+            rates = ([run[0] for run in runs[name]] for name in sides)
+            ours, theirs = (summary(values, "req/s", others) for values in rates)
+            self.rows.add(what, ours, peer, theirs, more_is_better=True)
+            for column, detail, unit in ((1, "p99", "ms"), (2, "CPU time per request", "µs")):
+                ours, theirs = (series([medians[name][column]], unit, others) for name in sides)
+                self.rows.add(f"{what}: {detail}", ours, peer, theirs)
+
+    def start_peers(self, kinds: list[type[Peer]], is_logged: bool) -> dict[str, tuple[int, int]]:
+        """Returns their ports."""
+        ports = {}
+        for kind in kinds:
+            peer, self.pids[kind.name] = self.made.start(kind, is_logged)
+            ports[kind.name] = peer.ports
+        return ports
 
 
-def throughput(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
+def throughput(
+    options: argparse.Namespace, rows: Table, group: Cgroup, kinds: list[type[Peer]]
+) -> None:
     with site(options, 0, {0}) as made:
         (made.dir / "haproxy.cfg").write_text(made.fill(HAPROXY))
         master = made.spawn(0, "nginx", "-e", "stderr", "-c", made.write_routes(0))
@@ -400,22 +425,50 @@ def throughput(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
             "Pontoon": made.proxy(),
             "haproxy": made.spawn(0, "haproxy", "-db", "-f", str(made.dir / "haproxy.cfg")),
         }
-        for name, ports in PORTS.items():
-            made.wait_for(HOST, ports[0])
-            print(f"   {name} negotiates {made.describe_tls(ports[1])}", flush=True)
+        comparison = Comparison(options, rows, group, made, pids)
+        ports = PORTS | comparison.start_peers(kinds, is_logged=False)
+        for name, (plain, secure) in ports.items():
+            made.wait_for(HOST, plain)
+            print(f"   {name} negotiates {made.describe_tls(secure)}", flush=True)
         pids["nginx"] = children(master)[0]
 
-        comparison = Comparison(options, rows, group, made, pids)
         for load in LOADS:
-            comparison.add_rows(load, load, PORTS)
+            comparison.add_rows(load, load, ports)
 
         made.start_access_log()
-        logged_ports = {"Pontoon": PORTS["Pontoon"], "nginx": (NGINX_LOGGED_PORT, 0)}
+        ports = {"Pontoon": PORTS["Pontoon"], "nginx": (NGINX_LOGGED_PORT, 0)}
+        ports |= comparison.start_peers(kinds, is_logged=True)
         for load in LOGGED_LOADS:
-            comparison.add_rows(f"{load}, with access logs", load, logged_ports)
+            comparison.add_rows(f"{load}, with access logs", load, ports)
 
 
-def routes(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
+def routes_of_peer(made: Site, kind: type[Peer]) -> tuple[list[float], list[float]]:
+    """Returns the ms until each new route answers, and the MB without and with many routes."""
+    peer, pid = made.start(kind)
+
+    def reload(count: int) -> float:
+        peer.stage_routes(count)
+        wait_until_idle(pid)
+        time.sleep(peer.seconds_between_reloads)
+        began = time.monotonic()
+        peer.reload(pid)
+        made.wait_for(f"r{count - 1}.test", peer.ports[0])
+        return (time.monotonic() - began) * 1e3
+
+    def memory() -> float:
+        time.sleep(SETTLE_SECONDS)
+        return float(memory_mb(pid)[1])
+
+    idle = memory()
+    reload(ROUTES)
+    times = [reload(ROUTES + number + 1) for number in range(NEW_ROUTES)]
+    reload(MANY_ROUTES)
+    return times, [idle, memory()]
+
+
+def routes(
+    options: argparse.Namespace, rows: Table, group: Cgroup, kinds: list[type[Peer]]
+) -> None:
     with site(options, 2, os.sched_getaffinity(0)) as made, CpuOfOthers(group) as others:
         master = made.spawn(0, "nginx", "-e", "stderr", "-c", made.write_routes(0))
 
@@ -427,7 +480,7 @@ def routes(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
             return (time.monotonic() - began) * 1e3
 
         def memory() -> tuple[float, float]:
-            time.sleep(5)
+            time.sleep(SETTLE_SECONDS)
             return memory_mb(made.proxy())[1], sum(
                 memory_mb(pid)[1] for pid in [master, *children(master)]
             )
@@ -447,14 +500,16 @@ def routes(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
         made.create_routes(ROUTES + NEW_ROUTES, MANY_ROUTES)
         made.wait_for(f"r{MANY_ROUTES - 1}.test", 80)
         reload(MANY_ROUTES)
-        sizes = [series(pair, "MB", others) for pair in zip(idle, memory(), strict=True)]
-    what = f"a new route answers on 3 nodes, beside {ROUTES:,} others"
-    rows.add(
-        what, summary(ours, "ms", others), "a reload of one nginx", summary(theirs, "ms", others)
-    )
-    rows.add(
-        f"the proxy's memory (PSS) with 1 · {MANY_ROUTES:,} routes", sizes[0], "nginx", sizes[1]
-    )
+        our_sizes, their_sizes = zip(idle, memory(), strict=True)
+        peers = {"nginx": (theirs, list(their_sizes))}
+        peers |= {kind.name: routes_of_peer(made, kind) for kind in kinds}
+
+    for name, (times, sizes) in peers.items():
+        what = f"a new route answers on 3 nodes, beside {ROUTES:,} others"
+        peer = f"a reload of one {name}"
+        rows.add(what, summary(ours, "ms", others), peer, summary(times, "ms", others))
+        what = f"the proxy's memory (PSS) with 1 · {MANY_ROUTES:,} routes"
+        rows.add(what, series(our_sizes, "MB", others), name, series(sizes, "MB", others))
 
 
 def measure(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
@@ -463,5 +518,7 @@ def measure(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
             "   skipped: needs the Debian packages nginx, haproxy, wrk, nghttp2-client and openssl"
         )
         return
-    throughput(options, rows, group)
-    routes(options, rows, group)
+    known: list[type[Peer]] = [Traefik, Caddy]
+    kinds = [kind for kind in known if has_peer(options, kind.name, [kind.program])]
+    throughput(options, rows, group, kinds)
+    routes(options, rows, group, kinds)

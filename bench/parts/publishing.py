@@ -1,7 +1,8 @@
-"""Measures one packaged build on this machine, and writes the results into the docs. Needs root.
+"""Measures a packaged build on this machine, and writes the results into the docs. Needs root.
 
-A later call keeps that build, and runs the benchmarks that have no results yet. The docs are
-written once each benchmark has been tried. Options after `--` are for `bench/run`.
+Each benchmark replaces its own rows in the repository when it finishes, and the other rows stay.
+Without names, this runs the benchmarks whose rows are not from the build's sources. A later call
+keeps the build, unless it has --build or --package. Options after `--` are for `bench/run`.
 """
 
 import argparse
@@ -16,6 +17,7 @@ from pathlib import Path
 
 import pages
 from catalog import BENCHMARKS, SOURCES
+from published import Published
 from results import Refusal, Results, build_info
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -37,9 +39,9 @@ def output_of(*command: str | Path, directory: Path = ROOT) -> str:
     return subprocess.check_output(command, cwd=directory, text=True).strip()
 
 
-def has_sources_of(commit: str) -> bool:
-    """Whether the checkout would build the same programs as this commit."""
-    command = ["git", "diff", "--quiet", commit, "--", *SOURCES, ":!*.md", ":!*/tests/*"]
+def have_same_sources(*commits: str) -> bool:
+    """Whether two commits, or one and the checkout, would build the same programs."""
+    command = ["git", "diff", "--quiet", *commits, "--", *SOURCES, ":!*.md", ":!*/tests/*"]
     return subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode == 0
 
 
@@ -51,22 +53,24 @@ def build_package(results: Results) -> Path:
 
 
 def build_examples(commit: str) -> Path:
-    if not has_sources_of(commit):
+    if not have_same_sources(commit):
         raise Refusal(f"the package is of commit {commit}: check that out, or use --examples")
     output_of("cargo", "build", "--release", "--locked", "--package=pontoon-bench", "--examples")
     target = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
     return target / output_of("rustc", "--print", "host-tuple") / "release/examples"
 
 
-def get_programs(options: argparse.Namespace, results: Results) -> None:
-    if options.package or not results.bin.exists():
+def get_programs(options: argparse.Namespace, results: Results) -> str:
+    """Returns their commit."""
+    if options.build or options.package or not results.bin.exists():
         staged = results.unpack(options.package or build_package(results))
         results.install(staged, options.examples or build_examples(build_info(staged)["commit"]))
-    results.require_same_origin(results.bin)
 
     commit = build_info(results.bin)["commit"]
-    differs = "" if has_sources_of(commit) else ", from which the checkout differs"
-    print(f"measuring the build of commit {commit}{differs}; logs are in {results.dir}", flush=True)
+    print(f"measuring the build of commit {commit}; logs are in {results.dir}", flush=True)
+    if not have_same_sources(commit):
+        print("the checkout has other sources; use --build to measure those", flush=True)
+    return commit
 
 
 def get_peers() -> None:
@@ -103,15 +107,18 @@ def stop(process: subprocess.Popen[bytes]) -> None:
         sys.exit("error: the benchmark did not stop; end what it has left, and run this again")
 
 
-def measure(name: str, runner: list[str], results: Results, minutes: float) -> bool:
-    """Runs a benchmark. If it fails, its earlier results stay."""
-    attempt, began = results.dir / "attempt.jsonl", time.monotonic()
-    attempt.write_text("")
-    places = [f"--bin={results.bin}", f"--peer-results={results.peers}", f"--results={attempt}"]
+def measure(
+    name: str, runner: list[str], results: Results, published: Published, minutes: float
+) -> bool:
+    """Runs a benchmark, and saves its rows. If it fails, its earlier rows stay."""
+    began = time.monotonic()
+    results.attempt.write_text("")
+    places = [f"--bin={results.bin}", f"--peer-results={results.peers}"]
+    places.append(f"--results={results.attempt}")
     print(f"{name:<12}", end="", flush=True)
     try:
         run_logged([*runner, *places, name], results.log(name), minutes)
-        results.accept(name, attempt)
+        published.save(*results.read_attempt(name))
     except Refusal as reason:
         end = results.log(name).read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:]
         print(f"{time.monotonic() - began:5.0f} s  FAILED: {reason}", *end, sep="\n    ")
@@ -121,21 +128,28 @@ def measure(name: str, runner: list[str], results: Results, minutes: float) -> b
     return True
 
 
-def measure_all(options: argparse.Namespace, results: Results) -> list[str]:
+def due(published: Published, commit: str) -> list[str]:
+    """The benchmarks that have no rows from the sources of this commit."""
+    done = {run.benchmark for run in published.runs() if have_same_sources(run.commit, commit)}
+    return [name for name in BENCHMARKS if name not in done]
+
+
+def measure_all(options: argparse.Namespace, results: Results, published: Published) -> list[str]:
     """Returns the benchmarks that have failed."""
     if os.geteuid() != 0:
         raise Refusal("run this as root, which namespaces and cgroups require")
     get_peers()
-    get_programs(options, results)
-    if set(options.names) - set(results.missing()):
-        # A repetition measures both sides again.
-        shutil.rmtree(results.peers, ignore_errors=True)
+    commit = get_programs(options, results)
+    # Both sides of a row are measured in the same call.
+    shutil.rmtree(results.peers, ignore_errors=True)
 
     failed = []
-    for name in options.names or results.missing():
+    for name in options.names or due(published, commit):
         runner = [*(() if name in NOT_ISOLATED else ISOLATED), str(ROOT / "bench/run")]
         runner += [*OPTIONS, *OWN_OPTIONS.get(name, ()), *options.for_run]
-        if not measure(name, runner, results, options.timeout * TIMEOUT_FACTORS.get(name, 1)):
+        if not measure(
+            name, runner, results, published, options.timeout * TIMEOUT_FACTORS.get(name, 1)
+        ):
             failed.append(name)
     return failed
 
@@ -143,12 +157,13 @@ def measure_all(options: argparse.Namespace, results: Results) -> list[str]:
 def parse_arguments(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="bench/publish", description=__doc__)
     add = parser.add_argument
-    add("names", nargs="*", metavar="NAME", help="run these, even if they have results")
+    add("names", nargs="*", metavar="NAME", help="run only these, and keep the other rows")
     add("--dir", type=Path, default=ROOT / "target/benchmarks", help="[default: target/benchmarks]")
+    add("--build", action="store_true", help="package the checkout, to replace the kept build")
     add("--package", type=Path, metavar="TARBALL", help="from `packaging/build`, to save the build")
     add("--examples", type=Path, metavar="DIR", help="those of pontoon-bench, of the same build")
     add("--timeout", type=float, default=30, metavar="MINUTES", help="for each [default: 30]")
-    add("--write", action="store_true", help="measure nothing, and write the results so far")
+    add("--write", action="store_true", help="measure nothing, and write the docs again")
 
     own = words[: words.index("--")] if "--" in words else words
     options = parser.parse_args(own, argparse.Namespace(for_run=words[len(own) + 1 :]))
@@ -156,13 +171,20 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
         parser.error(f"unknown benchmark: {', '.join(unknown)}; there are {', '.join(BENCHMARKS)}")
     if options.examples and not options.package:
         parser.error("--examples needs --package")
-    if options.write and (options.names or options.package or options.for_run):
-        parser.error("--write measures nothing, so it takes only --dir")
+    if options.build and options.package:
+        parser.error("use either --build or --package")
+    if options.write and (options.names or options.build or options.package or options.for_run):
+        parser.error("--write measures nothing, so it takes no other arguments")
     return options
 
 
 def main() -> None:
     options = parse_arguments(sys.argv[1:])
+    published = Published(ROOT)
+    if options.write:
+        pages.write(published)
+        return
+
     results = Results(options.dir.resolve())
     results.dir.mkdir(parents=True, exist_ok=True)
     try:
@@ -170,12 +192,10 @@ def main() -> None:
     except BlockingIOError:
         raise Refusal(f"another run uses {results.dir}") from None
 
-    failed = [] if options.write else measure_all(options, results)
-    untried = [name for name in results.missing() if not results.log(name).exists()]
-    if untried and not options.write:
-        print(f"the docs are unchanged until these have run: {' '.join(untried)}")
-    else:
-        pages.write(ROOT, results)
+    try:
+        failed = measure_all(options, results, published)
+    finally:
+        pages.write(published)
     if failed:
         raise Refusal(f"these have failed; name them to try again: {' '.join(failed)}")
 
@@ -187,4 +207,4 @@ if __name__ == "__main__":
     except (Refusal, OSError, subprocess.CalledProcessError) as failure:
         sys.exit(f"error: {failure}")
     except KeyboardInterrupt:
-        sys.exit("interrupted; `bench/publish` goes on with the benchmarks that have no results")
+        sys.exit("interrupted; the rows of the benchmarks that have finished are saved")

@@ -22,7 +22,7 @@ PEERS = {
     "docker": (*DOCKER, "Docker CLI"),
     "build": (*DOCKER, "Docker CLI", "docker-buildx"),
     "overlay": DOCKER,
-    "proxy": ("nginx", "haproxy"),
+    "proxy": ("nginx", "haproxy", "traefik", "caddy"),
     "tunnel": ("wireguard-go",),
     "takeover": ("keepalived",),
     "api": KUBERNETES,
@@ -40,6 +40,8 @@ PEERS = {
 OPTIONS = {
     "nginx": "-v",
     "haproxy": "-v",
+    "traefik": "version",
+    "caddy": "version",
     "restic": "version",
     "docker-buildx": "version",
     "pgbackrest": "version",
