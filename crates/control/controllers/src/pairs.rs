@@ -7,11 +7,12 @@ mod roles;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::{Cache, CacheChange, Key};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::postgres_pair::{Phase, PostgresPair, Record, Request, Seat, Stage};
 use pontoon_model::resource::{NODES, POSTGRES_PAIRS};
 
 use crate::edit;
-use crate::plan::{EventType, Plan};
+use crate::plan::{EventType, Plan, PlanAction};
 
 /// The changed pair, or those whose seats have a changed node or pod.
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
@@ -35,9 +36,18 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         return plan;
     };
 
+    // If the peer's copy was chosen, a deployment has to move the database there first.
+    if old.is_forgotten() && old.is_dissolved() && *old.primary_seat() == old.spec.home {
+        plan.push(PlanAction::delete(key.clone(), old.metadata.uid.clone().unwrap_or_default()));
+        return plan;
+    }
+
     let mut new = PostgresPair::clone(old);
+    withdraw_addresses(cache, &mut new);
     if new.is_released() {
         finish_release(&mut new);
+    } else if new.is_forgotten() {
+        recovery::advance_forgotten(&mut new);
     } else if new.status.recovery.is_some() {
         recovery::advance(cache, &mut new);
     } else if let Some(after) = roles::advance(now, cache, &mut new) {
@@ -63,6 +73,17 @@ pub fn pair_of_pod<'c>(cache: &'c Cache, pod: &Pod) -> Option<(&'c PostgresPair,
 fn key_of(pair: &PostgresPair) -> Key {
     let name = pair.metadata.name.as_deref().unwrap_or_default();
     Key::new(POSTGRES_PAIRS, pair.metadata.namespace.as_deref(), name)
+}
+
+/// The other node lets a reported address through its network policies. Once the pod is gone, any
+/// other one can get that address, and a node that is lost or removed never takes its report back.
+fn withdraw_addresses(cache: &Cache, pair: &mut PostgresPair) {
+    for (node, report) in &mut pair.status.reports {
+        let mut pods = cache.pods_on(node);
+        if !pods.any(|pod| pod.metadata.uid == report.pod_uid && !pod.is_finished()) {
+            report.address = None;
+        }
+    }
 }
 
 fn finish_release(pair: &mut PostgresPair) {

@@ -28,7 +28,13 @@ pub fn findings(cache: &Cache, stack: &Stack, clock: &Clock) -> Vec<Finding> {
     let mut outages = Vec::new();
     let mut risks = Vec::new();
     for pair in cache.list::<PostgresPair>(stack.metadata.namespace.as_deref()) {
-        if pair.spec.stack != text(&stack.metadata.name) || pair.is_released() {
+        if pair.spec.stack != text(&stack.metadata.name) {
+            continue;
+        }
+        if pair.is_forgotten() {
+            outages.extend(forgotten(cache, pair));
+        }
+        if pair.is_forgotten() || pair.is_released() {
             continue;
         }
         match outage(cache, pair) {
@@ -74,6 +80,25 @@ pub fn is_down(cache: &Cache, node: &str) -> bool {
     cache.node(node).is_none_or(|node| node.is_recorded_lost())
 }
 
+/// The store was restored to before the standby, which may have the newest data.
+fn forgotten(cache: &Cache, pair: &PostgresPair) -> Option<String> {
+    let [home, peer] = pair.seats().map(|seat| &seat.node);
+    let chosen = pair.is_released().then(|| pair.primary_seat().node.as_str());
+    let why = match chosen.or_else(|| pair.noted_primary()) {
+        Some(node) if node == home => return None,
+        Some(_) => "was its last primary",
+        None if pair.recalled(peer).is_none() && !is_down(cache, peer) => return None,
+        None => "may have newer data",
+    };
+    Some(format!(
+        "The database {} is down, because the cluster's state was restored to before its standby \
+         was added, and that server on node {peer} {why}. To go on with its data, run `{force} \
+         --force --node {peer}`. To give that up, run `{force} --force --node {home}`",
+        pair.spec.database,
+        force = command(pair, "failover")
+    ))
+}
+
 /// The primary is out, and no server is known to have every acknowledged commit.
 fn outage(cache: &Cache, pair: &PostgresPair) -> Option<String> {
     let database = &pair.spec.database;
@@ -84,6 +109,14 @@ fn outage(cache: &Cache, pair: &PostgresPair) -> Option<String> {
         let has_note = |node: &str| pair.recalled(node).is_none_or(|it| it.note.is_some());
         let why = match [primary, standby].into_iter().find(|node| is_down(cache, node)) {
             Some(node) => format!("node {node} doesn't respond"),
+            None if !has_note(primary) && !has_note(standby) => {
+                return Some(format!(
+                    "The database {database} is down, because the cluster's state was restored to \
+                     before its standby was removed, and either node may have its newest data. \
+                     Choose one with `{force} --force --node {primary}` or `{force} --force --node \
+                     {standby}`"
+                ));
+            }
             None if !has_note(primary) => format!("node {primary} has lost its record of them"),
             None => return None,
         };

@@ -204,8 +204,11 @@ pub enum DatabaseAction {
     RemoveStandby,
     /// Swaps the roles of the primary and the standby, without losing a commit.
     Switchover,
-    /// Makes the server that is left the primary, although it may lack commits.
-    ForceFailover,
+    /// Makes the server that is left the primary, although it may lack commits. Without `node`, the
+    /// manager chooses the one that loses the least.
+    ForceFailover {
+        node: Option<String>,
+    },
 }
 
 /// A line of the response to a [`DatabaseRequest`]. Only the last one is not `Progress`.

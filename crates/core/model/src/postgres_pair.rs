@@ -58,6 +58,11 @@ pub struct PairSpec {
     pub peer: Seat,
     /// Above every epoch of the database's earlier pairs. See [`PostgresPair::next_first_epoch`].
     pub first_epoch: u64,
+    /// Set if the store was restored to before the pair, and the home seat's node has brought it back.
+    /// This is the UID that the nodes know it by. Such a pair has no peer service and no password,
+    /// and only exists until one of its copies is [chosen](PostgresPair::end_forgotten).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forgotten_uid: Option<String>,
 }
 
 /// A place for a server. The roles move between the seats, but a seat never leaves its node.
@@ -234,6 +239,20 @@ impl PostgresPair {
         self.status.dissolution.as_ref().is_some_and(|it| it.stage == Stage::Done)
     }
 
+    pub fn is_forgotten(&self) -> bool {
+        self.spec.forgotten_uid.is_some()
+    }
+
+    /// The UID under which the nodes keep their notes.
+    pub fn noted_uid(&self) -> Option<&String> {
+        self.spec.forgotten_uid.as_ref().or(self.metadata.uid.as_ref())
+    }
+
+    /// Whether the pair is forgotten, and neither copy is chosen yet.
+    pub fn is_undecided(&self) -> bool {
+        self.is_forgotten() && !self.is_released()
+    }
+
     /// The record, from the forming of the pair until its release. It may be in doubt.
     pub fn active_record(&self) -> Option<&Record> {
         self.status.record.as_ref().filter(|_| !self.is_released())
@@ -241,7 +260,7 @@ impl PostgresPair {
 
     /// Whether a record decides the roles, or may do so without a restored store knowing it.
     fn is_in_force(&self) -> bool {
-        self.active_record().is_some() || self.status.recovery.is_some()
+        self.active_record().is_some() || self.status.recovery.is_some() || self.is_undecided()
     }
 
     /// Whether this node's server must start read-only. Only the primary's is ever an ordinary
@@ -275,7 +294,7 @@ impl PostgresPair {
         let report = self.primary_report().filter(|report| report.accepts_clients)?;
         let term = self.status.record.as_ref().map_or(0, |record| record.term);
         let is_of_term = report.report.is_none_or(|report| report.epoch >= term);
-        report.pod_uid.as_deref().filter(|_| is_of_term)
+        report.pod_uid.as_deref().filter(|_| is_of_term && !self.is_undecided())
     }
 
     pub fn primary_report(&self) -> Option<&ServerReport> {
@@ -294,6 +313,14 @@ impl PostgresPair {
         self.status.reports.get(node)?.recalled.as_ref().filter(|recalled| recalled.id == *id)
     }
 
+    /// The last primary, if both nodes have answered the recovery with a note. One note proves
+    /// nothing, because the other node may have taken over since.
+    pub fn noted_primary(&self) -> Option<&str> {
+        let noted = |seat: &Seat| Some(&self.recalled(&seat.node)?.note.as_ref()?.record);
+        let [home, peer] = self.seats().map(noted);
+        Some(&std::cmp::max_by_key(home?, peer?, |record| record.epoch).primary.node)
+    }
+
     /// The node's read-only server, which [`Request::Force`] would make the primary.
     pub fn candidate(&self, node: &str) -> Option<Candidate> {
         if self.status.recovery.is_some() {
@@ -310,8 +337,9 @@ impl PostgresPair {
     pub fn can_be_forced(&self, node: &str) -> bool {
         let is_writable = self.status.reports.get(node).is_some_and(|it| it.accepts_clients);
         let has_data = self.recalled(node).is_some_and(|recalled| match &recalled.note {
+            _ if self.is_forgotten() => true,
             Some(note) => note.record.primary.node == node,
-            None => is_writable,
+            None => is_writable || recalled.is_ordinary,
         });
         !self.is_released() && (has_data || self.candidate(node).is_some())
     }
@@ -339,6 +367,16 @@ impl PostgresPair {
         self.status = PairStatus {
             refounding: Some(Refounding { node: node.to_owned(), epoch: self.next_first_epoch() }),
             dissolution: self.status.dissolution.take(),
+            ..PairStatus::default()
+        };
+    }
+
+    /// Ends a forgotten pair with this node's copy. The peer has no server that could be released.
+    pub fn end_forgotten(&mut self, node: &str) {
+        let stage = if node == self.spec.home.node { Stage::Releasing } else { Stage::Done };
+        self.status = PairStatus {
+            refounding: Some(Refounding { node: node.to_owned(), epoch: self.founder().1 }),
+            dissolution: Some(Dissolution { keep: node.to_owned(), stage }),
             ..PairStatus::default()
         };
     }

@@ -72,6 +72,10 @@ pub struct StackDatabase {
     /// The highest epoch of a standby that was removed. The next one begins above it.
     #[serde(skip_serializing_if = "is_default")]
     pub last_epoch: u64,
+    /// The nodes of a pair that was dissolved in order to replace the data. If there are any, the
+    /// database has yet to get its new standby.
+    #[serde(skip_serializing_if = "is_default")]
+    pub former_nodes: Vec<String>,
 }
 
 impl StackDatabase {

@@ -1,6 +1,8 @@
 //! The commands of `pontoon db`. The README of this crate says how a database's data is replaced.
 
+mod abandoned;
 mod config;
+mod forgotten;
 mod list;
 mod operation;
 mod pair;
@@ -24,6 +26,7 @@ use pontoon_operations::ReportStep;
 use pontoon_stacks::StackHost;
 use pontoon_store::Store;
 
+pub use forgotten::recall_pair;
 pub use operation::DatabaseOperation;
 pub use plan::Plan;
 

@@ -78,7 +78,9 @@ impl DatabaseHost {
         let name = &database.name;
         let record = state.record(database);
         let lookup = self.server(&state.name, database);
-        let pair = self.pair_state(&state.name, name).filter(|_| record.standby.is_some());
+        let pair = self
+            .pair_state(&state.name, name)
+            .filter(|it| record.standby.is_some() || it.pair.is_undecided());
         let is_serving = pair.as_ref().is_none_or(PairState::is_serving);
         let server = lookup.running().ok().filter(|_| is_serving);
 
@@ -214,6 +216,11 @@ fn is_refusing(response: Option<&Result<u64, EngineError>>) -> bool {
 fn pair_problems(stack: &StackName, name: &str, pair: &PairState) -> Vec<String> {
     let (primary, standby) = (pair.primary_node(), pair.standby_node());
     let advice = match pair.state() {
+        StandbyState::PrimaryDown if pair.pair.status.recovery.is_some() => Some(format!(
+            "the cluster's state was restored, and node {primary} or node {standby} may have the \
+             newest data; see `pontoon problems`, and choose with {}",
+            text::command("failover --force", name, stack)
+        )),
         StandbyState::StandbyDown => Some(format!(
             "the standby on node {standby} is down, so nothing can take over; if it is lost for \
              good, run {}, and add another",

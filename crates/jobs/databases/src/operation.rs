@@ -27,10 +27,6 @@ pub struct DatabaseOperation {
     /// deployment, only this list tells the next leader about them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) discards: Vec<String>,
-    /// The nodes of the pair that it dissolves in order to replace the data. If there are any, the
-    /// database gets a new standby afterward, whether or not the operation succeeds.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) standby_nodes: Vec<String>,
 }
 
 /// A database in the operation's namespace.
@@ -93,6 +89,8 @@ pub(crate) enum StandbyChange {
     Add {
         node: String,
     },
+    /// Adds the standby that an abandoned operation has removed.
+    AddAgain,
     Remove,
     /// `node` is always that of the new primary.
     Switchover {
@@ -102,6 +100,10 @@ pub(crate) enum StandbyChange {
     Force {
         node: String,
         term: u64,
+    },
+    /// Ends a pair that the store had forgotten, with this node's copy.
+    Keep {
+        node: String,
     },
 }
 
@@ -154,10 +156,10 @@ impl DataChange {
 impl StandbyChange {
     fn words(&self) -> &'static str {
         match self {
-            Self::Add { .. } => "standby add",
+            Self::Add { .. } | Self::AddAgain => "standby add",
             Self::Remove => "standby rm",
             Self::Switchover { .. } => "switchover",
-            Self::Force { .. } => "failover --force",
+            Self::Force { .. } | Self::Keep { .. } => "failover --force",
         }
     }
 }
@@ -188,6 +190,23 @@ pub(crate) enum Turn<'o> {
 }
 
 impl DatabaseOperation {
+    /// An operation that no user has asked for.
+    pub(crate) fn of_system(
+        user: &str,
+        stack: &StackName,
+        service: &str,
+        change: StandbyChange,
+    ) -> Self {
+        Self {
+            namespace: stack.namespace.clone(),
+            database: DatabaseName::new(&stack.name, service),
+            user: user.to_owned(),
+            change: Change::Standby(change),
+            earliest_restore: None,
+            discards: Vec::new(),
+        }
+    }
+
     /// The stack that runs the database.
     pub(crate) fn stack(&self) -> StackName {
         StackName::new(&self.namespace, &self.database.stack)
@@ -300,7 +319,6 @@ mod tests {
             change,
             earliest_restore: None,
             discards: Vec::new(),
-            standby_nodes: Vec::new(),
         };
         (id.to_owned(), operation)
     }

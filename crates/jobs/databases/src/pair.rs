@@ -47,7 +47,16 @@ impl PairState {
     /// Whether a forced failover can help. After a restore of the store, a pair waits for both of
     /// its nodes, even if its primary works.
     pub(crate) fn is_stuck(&self) -> bool {
-        !self.is_serving() || self.pair.status.recovery.is_some()
+        !self.is_serving() || self.pair.status.recovery.is_some() || self.pair.is_forgotten()
+    }
+
+    /// Whether the standby takes over by itself if the primary stays down.
+    pub(crate) fn can_fail_over(&self) -> bool {
+        let standby = self.standby_node();
+        self.pair.active_record().is_some_and(|record| record.is_promotable())
+            && self.pair.status.recovery.is_none()
+            && self.is_alive(standby)
+            && self.pair.status_of(standby) != Some(Status::Unavailable)
     }
 
     pub(crate) fn state(&self) -> StandbyState {
@@ -107,14 +116,25 @@ impl PairState {
         problems.collect()
     }
 
-    /// The node whose server loses the least if it is forced to be the primary.
+    /// The nodes that a forced failover can choose, the standby's first.
+    pub(crate) fn choices(&self) -> Vec<&str> {
+        let nodes = [self.standby_node(), self.primary_node()].into_iter();
+        nodes.filter(|it| self.is_alive(it) && self.pair.can_be_forced(it)).collect()
+    }
+
+    /// The node whose server loses the least if it is forced to be the primary. `None` if there is
+    /// none, or if the copies can't be compared.
     pub(crate) fn best_candidate(&self) -> Option<&str> {
-        // Of two equal copies, the last one wins.
-        let nodes = [self.standby_node(), self.primary_node()];
-        let usable =
-            nodes.into_iter().filter(|it| self.is_alive(it) && self.pair.can_be_forced(it));
+        let choices = self.choices();
+        if self.pair.is_forgotten() {
+            return self.pair.noted_primary().filter(|node| choices.contains(node));
+        }
         // A server that isn't a candidate still accepts writes.
-        usable.max_by_key(|node| match self.pair.candidate(node) {
+        if choices.iter().filter(|node| self.pair.candidate(node).is_none()).count() > 1 {
+            return None;
+        }
+        // Of two equal copies, the last one wins.
+        choices.into_iter().max_by_key(|node| match self.pair.candidate(node) {
             Some(candidate) => (candidate.copy.term, candidate.copy.position),
             None => (u64::MAX, 0),
         })
@@ -134,7 +154,9 @@ impl PairState {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::postgres_pair::{Candidate, Phase, Point, Record, Report, ServerReport};
+    use pontoon_model::postgres_pair::{
+        Candidate, Phase, Point, Recalled, Record, Report, ServerReport,
+    };
 
     use super::*;
 
@@ -182,6 +204,27 @@ mod tests {
         assert!(serving("b", Phase::Syncing).needs_peer_data());
         let home_lost = PairState { is_home_alive: false, ..serving("b", Phase::Promotable) };
         assert!(home_lost.needs_peer_data());
+    }
+
+    #[test]
+    fn only_a_promotable_standby_that_responds_takes_over() {
+        let lost = |phase| PairState { is_home_alive: false, ..serving("a", phase) };
+        assert!(lost(Phase::Promotable).can_fail_over());
+        assert!(!lost(Phase::Syncing).can_fail_over());
+        assert!(!PairState { is_peer_alive: false, ..lost(Phase::Promotable) }.can_fail_over());
+    }
+
+    #[test]
+    fn a_person_chooses_between_two_copies_that_have_left_the_pair() {
+        let mut state = serving("a", Phase::Promotable);
+        state.pair.doubt("id".to_owned());
+        for (node, best) in [("b", Some("b")), ("a", None)] {
+            let recalled =
+                Recalled { id: "id".to_owned(), note: None, candidate: None, is_ordinary: true };
+            state.pair.status.reports.entry(node.to_owned()).or_default().recalled = Some(recalled);
+            assert_eq!(state.best_candidate(), best);
+        }
+        assert_eq!(state.choices(), ["b", "a"]);
     }
 
     #[test]

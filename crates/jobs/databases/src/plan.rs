@@ -218,7 +218,9 @@ fn check_lengths(request: &DatabaseRequest) -> Result<(), RpcError> {
         | DatabaseAction::Clone { stack, database: other } => vec![Some(stack), other.as_ref()],
         DatabaseAction::Upgrade { version: text }
         | DatabaseAction::FinishImport { operation: text } => vec![Some(text)],
-        DatabaseAction::AddStandby { node } => vec![node.as_ref()],
+        DatabaseAction::AddStandby { node } | DatabaseAction::ForceFailover { node } => {
+            vec![node.as_ref()]
+        }
         DatabaseAction::Set { memory, settings, unset } => {
             memory.iter().chain(settings.keys()).chain(unset).map(Some).collect()
         }
@@ -267,8 +269,9 @@ impl Planner<'_> {
             DatabaseAction::Switchover => {
                 self.change_standby(StandbyChange::Switchover { node: String::new() })
             }
-            DatabaseAction::ForceFailover => {
-                self.change_standby(StandbyChange::Force { node: String::new(), term: 0 })
+            DatabaseAction::ForceFailover { node } => {
+                let node = node.clone().unwrap_or_default();
+                self.change_standby(StandbyChange::Force { node, term: 0 })
             }
         }
     }
@@ -283,7 +286,6 @@ impl Planner<'_> {
             change,
             earliest_restore: None,
             discards: Vec::new(),
-            standby_nodes: Vec::new(),
         };
         Plan { operation, loss: None, off_node: None, data_limit: None }
     }

@@ -7,11 +7,12 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_backoff::Schedule;
 use pontoon_model::postgres_pair::PostgresPair;
+use pontoon_model::stack::StackName;
 use pontoon_volumes::restore::awaited::AwaitedVolume;
 use tokio::time::sleep;
 
 use crate::DatabaseHost;
-use crate::operation::{Change, DatabaseName, DatabaseOperation, StandbyChange};
+use crate::operation::{DatabaseOperation, StandbyChange};
 
 /// Who the stack's history names.
 const USER: &str = "system:cluster-restore";
@@ -62,13 +63,7 @@ impl DatabaseHost {
 }
 
 fn removal(pair: &PostgresPair) -> DatabaseOperation {
-    DatabaseOperation {
-        namespace: pair.metadata.namespace.clone().unwrap_or_default(),
-        database: DatabaseName::new(&pair.spec.stack, &pair.spec.database),
-        user: USER.to_owned(),
-        change: Change::Standby(StandbyChange::Remove),
-        earliest_restore: None,
-        discards: Vec::new(),
-        standby_nodes: Vec::new(),
-    }
+    let namespace = pair.metadata.namespace.as_deref().unwrap_or_default();
+    let stack = StackName::new(namespace, &pair.spec.stack);
+    DatabaseOperation::of_system(USER, &stack, &pair.spec.database, StandbyChange::Remove)
 }

@@ -192,6 +192,10 @@ impl Attempt<'_> {
     /// The last leader may have stopped between a deployment and the deletion that follows it.
     async fn delete_released_volumes(&self) {
         let Ok(state) = self.settled().await else { return };
+        // If the database doesn't work on the data that it has kept, the rest may be needed.
+        if state.switch_failure.is_some() && matches!(self.operation.change, Change::Standby(_)) {
+            return;
+        }
         let discards = &self.operation.discards;
         let released = match state.version.controls.databases.get(self.service()) {
             Some(record) => volumes::released(discards, record),

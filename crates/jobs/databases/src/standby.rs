@@ -3,32 +3,24 @@
 
 pub(crate) mod facts;
 mod nodes;
+mod removal;
 mod roles;
 mod wait;
 
-use std::time::Duration;
-
 use pontoon_admin_types::databases::StandbyState;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_compose::databases::{
-    DatabaseService, is_database_volume, new_volume, peer_name, volume_name,
-};
-use pontoon_stack_types::{DatabaseData, DatabaseStandby, Password};
+use pontoon_compose::databases::{DatabaseService, is_database_volume, new_volume, peer_name};
+use pontoon_stack_types::{DatabaseStandby, Password, StackControls};
 use pontoon_stacks::new_password;
-use pontoon_volumes::LostNodes;
-use tokio::time::{Instant, sleep};
 
-use self::wait::{Ended, POLL_INTERVAL};
-use crate::operation::{Change, StandbyChange};
+use self::wait::Ended;
+use crate::operation::StandbyChange;
 use crate::pair::PairState;
 use crate::run::Attempt;
 use crate::servers::tool_error;
-use crate::state::new_record;
+use crate::state::{StackState, new_record};
 use crate::steps::Outdated;
 use crate::text;
-
-/// How long a removal waits for the database's own service to catch up, as after a switchover.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The database's current volume, unless the stack's files declare it.
 pub(crate) fn generated_volume(database: &DatabaseService) -> Option<&str> {
@@ -42,13 +34,18 @@ impl Attempt<'_> {
     pub(crate) async fn change_standby(&self, change: &StandbyChange) -> Result<String, RpcError> {
         match change {
             StandbyChange::Add { node } => Box::pin(self.add_standby(node)).await,
+            StandbyChange::AddAgain => {
+                let node = Box::pin(self.add_standby_again()).await?;
+                Ok(node.map(|node| self.new_standby_note(&node)).unwrap_or_default())
+            }
+            StandbyChange::Keep { node } => Box::pin(self.keep_forgotten(node)).await,
             StandbyChange::Remove => Box::pin(self.remove_standby()).await,
             StandbyChange::Switchover { node } => Box::pin(self.switch_over(node)).await,
             StandbyChange::Force { node, term } => Box::pin(self.force(node, *term)).await,
         }
     }
 
-    fn pair(&self) -> Option<PairState> {
+    pub(crate) fn pair(&self) -> Option<PairState> {
         self.host.pair_state(&self.stack, self.service())
     }
 
@@ -92,6 +89,7 @@ impl Attempt<'_> {
         self.deploy(&|controls| {
             let record = controls.databases.entry(database.name.clone());
             let record = record.or_insert_with(|| new_record(database));
+            record.former_nodes.clear();
             let first_epoch = record.last_epoch + 1;
             let stored = record.standby.get_or_insert_with(|| DatabaseStandby {
                 node: node.to_owned(),
@@ -104,120 +102,59 @@ impl Attempt<'_> {
         .await
     }
 
-    async fn remove_standby(&self) -> Result<String, RpcError> {
-        let service = self.service();
-        let state = self.settled().await?;
-        let database = state.database(service)?;
-        self.lock_volumes(database, &state.record(database)).await?;
-        Box::pin(self.dissolve()).await?;
-        Ok(format!("Removed the standby of {service}."))
-    }
-
-    /// Leaves the database with one server, which has all of the primary's commits.
-    pub(crate) async fn dissolve(&self) -> Result<(), RpcError> {
-        let service = self.service();
-        let state = self.settled().await?;
-        let database = state.database(service)?;
-        let Some(standby) = state.record(database).standby else { return Ok(()) };
-
-        let pair = match self.caught_up_pair().await {
-            Some(pair) if self.gives_up_peer(&pair) => Some(Box::pin(self.return_home()).await?),
-            pair => pair,
-        };
-        let keeps_peer = match &pair {
-            Some(pair) => pair.needs_peer_data(),
-            None => self.mounts(database, &standby.volume)?,
-        };
-        let last_epoch = pair.as_ref().map_or(standby.first_epoch, |it| it.pair.next_first_epoch());
-        self.report(match keeps_peer {
-            true => format!("removing the standby, and restarting {service} on {}", standby.node),
-            false => "removing the standby".to_owned(),
-        });
-        self.deploy(&|controls| {
-            let record = controls.databases.get_mut(service).ok_or(Outdated)?;
-            if record.standby.take_if(|stored| stored.volume == standby.volume).is_some() {
-                record.last_epoch = record.last_epoch.max(last_epoch);
-                if keeps_peer {
-                    let volume = standby.volume.clone();
-                    record.data = Some(DatabaseData { volume, ..database.data.clone() });
-                }
-            }
-            if record.standby.is_some() { Err(Outdated.into()) } else { Ok(()) }
-        })
-        .await?;
-
-        let (volume, is_alive) = match keeps_peer {
-            true => (generated_volume(database), pair.is_some_and(|it| it.is_home_alive)),
-            false => (Some(standby.volume.as_str()), pair.is_none_or(|it| it.is_peer_alive)),
-        };
-        match volume {
-            Some(volume) if is_alive => self.delete_volume(volume).await,
-            Some(volume) => self.report(format!(
-                "kept the volume {}, because its node doesn't respond",
-                volume_name(&self.stack.name, volume)
-            )),
-            None => {}
-        }
-        Ok(())
-    }
-
-    /// A deployment may have failed after it has ended the pair. The record then doesn't say that
-    /// the database's own service has taken the peer's volume.
-    fn mounts(&self, database: &DatabaseService, volume: &str) -> Result<bool, RpcError> {
-        let spec = self.host.server(&self.stack, database).spec()?;
-        let volume = volume_name(&self.stack.name, volume);
-        Ok(spec.mounts().any(|mount| mount.source == volume))
-    }
-
-    /// Whether both servers are lost, and the user replaces their data. The database's own service
-    /// couldn't start on the peer's volume first.
-    fn gives_up_peer(&self, pair: &PairState) -> bool {
-        let is_off = LostNodes::new(&self.host.stacks.volumes).is_off(pair.primary_node());
-        let is_lost = is_off && !pair.is_peer_alive && !pair.is_home_alive;
-        is_lost && pair.needs_peer_data() && matches!(self.operation.change, Change::Data(_))
-    }
-
-    /// A switchover to the database's own service is faster than a restart on the peer's volume.
-    async fn caught_up_pair(&self) -> Option<PairState> {
-        let began = Instant::now();
-        loop {
-            let pair = self.pair()?;
-            let may_catch_up = pair.needs_peer_data() && pair.is_home_alive;
-            if !may_catch_up || began.elapsed() > CATCH_UP_TIMEOUT {
-                return Some(pair);
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-    }
-
     /// Gives the database a new standby if this operation has removed one, and returns a line for
     /// the user. It doesn't wait for the standby, because that would hold up `db undo`.
     pub(crate) async fn replace_standby(&self) -> String {
-        if self.operation.standby_nodes.is_empty() {
+        let service = self.service();
+        let is_needless =
+            Box::pin(StackState::read(self.host, &self.stack)).await.is_ok_and(|it| {
+                it.version
+                    .controls
+                    .databases
+                    .get(service)
+                    .is_none_or(|it| it.former_nodes.is_empty())
+            });
+        if is_needless {
             return String::new();
         }
-        let service = self.service();
-        match Box::pin(self.add_standby_again()).await {
-            Ok(None) => String::new(),
-            Ok(Some(node)) => format!(
-                "\n{service} gets a new standby on node {node}. It can take over once `pontoon db \
-                 ls` shows it as {}.",
-                StandbyState::Ready.name()
-            ),
-            Err(error) => format!(
-                "\nWarning: {service} has no standby now: {}. To add one, run {}.",
-                error.message,
-                text::command("standby add", service, &self.stack)
-            ),
+        let error = match Box::pin(self.add_standby_again()).await {
+            Ok(None) => return String::new(),
+            Ok(Some(node)) => return format!("\n{}", self.new_standby_note(&node)),
+            Err(error) => error,
+        };
+
+        // The user decides from here on, so a later leader must not add one.
+        let leave_to_user = |controls: &mut StackControls| {
+            if let Some(record) = controls.databases.get_mut(service) {
+                record.former_nodes.clear();
+            }
+            Ok(())
+        };
+        if let Err(error) = self.deploy(&leave_to_user).await {
+            tracing::warn!(error = error.message, "cannot note that a database has no standby");
         }
+        format!(
+            "\nWarning: {service} has no standby now: {}. To add one, run {}.",
+            error.message,
+            text::command("standby add", service, &self.stack)
+        )
     }
 
-    /// Returns the node, unless the database still has its standby.
+    fn new_standby_note(&self, node: &str) -> String {
+        format!(
+            "{} gets a new standby on node {node}. It can take over once `pontoon db ls` shows it \
+             as {}.",
+            self.service(),
+            StandbyState::Ready.name()
+        )
+    }
+
+    /// Returns the node, unless the database needs no new standby.
     async fn add_standby_again(&self) -> Result<Option<String>, RpcError> {
         let state = self.settled().await?;
         let database = state.database(self.service())?;
         let record = state.record(database);
-        if record.standby.is_some() {
+        if record.standby.is_some() || record.former_nodes.is_empty() {
             return Ok(None);
         }
         state.check_running()?;
@@ -232,7 +169,7 @@ impl Attempt<'_> {
 
         let nodes = self.host.standby_nodes(&lookup.spec()?.placement.constraints);
         let primary = lookup.node().unwrap_or_default();
-        let node = nodes.choose(&primary, &self.operation.standby_nodes)?;
+        let node = nodes.choose(&primary, &record.former_nodes)?;
         // A resumed operation may have added and removed one before.
         let unique = format!("{}/{}", self.run.id, record.last_epoch);
         Box::pin(self.create_standby(database, &node, &unique)).await?;

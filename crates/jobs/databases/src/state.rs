@@ -16,6 +16,8 @@ pub(crate) struct StackState {
     pub databases: Vec<DatabaseService>,
     /// See [`StackDatabases::switch_failure`].
     pub switch_failure: Option<String>,
+    /// The databases with a pair that a restored store had forgotten. Only [`Self::read`] sets it.
+    pub forgotten: Vec<String>,
 }
 
 impl StackState {
@@ -27,11 +29,23 @@ impl StackState {
         let Some(found) = found else { return Ok(Self { name, ..Self::default() }) };
         let databases = found.services().await.map_err(RpcError::conflict)?;
         let switch_failure = found.switch_failure().map(str::to_owned);
-        Ok(Self { name, version: found.version.clone(), databases, switch_failure })
+        Ok(Self {
+            name,
+            version: found.version.clone(),
+            databases,
+            switch_failure,
+            forgotten: Vec::new(),
+        })
     }
 
     pub(crate) async fn read(host: &DatabaseHost, name: &StackName) -> Result<Self, RpcError> {
-        Self::of(name, read(&host.stacks, name).await?.as_ref()).await
+        let state = Self::of(name, read(&host.stacks, name).await?.as_ref()).await?;
+        let is_forgotten = |database: &&String| {
+            host.pair_state(name, database).is_some_and(|state| state.pair.is_forgotten())
+        };
+        let forgotten = state.databases.iter().map(|it| &it.name).filter(is_forgotten);
+        let forgotten = forgotten.cloned().collect();
+        Ok(Self { forgotten, ..state })
     }
 
     pub(crate) fn database(&self, service: &str) -> Result<&DatabaseService, RpcError> {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use pontoon_files::{is_safe_file_name, sync_dir, write_private};
-use pontoon_model::postgres_pair::Note;
+use pontoon_model::postgres_pair::{Note, PairSpec};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -29,9 +29,23 @@ pub(crate) struct Membership {
     /// A pair that forms again keeps its UID, but begins with a higher epoch.
     pub first_epoch: u64,
     pub note: Option<Note>,
+    /// The pair as the node joined it, for a store that has forgotten it.
+    pub spec: PairSpec,
 }
 
 impl Membership {
+    /// What to tell the managers about a pair that is gone without a release. `None` if this node
+    /// knows that the database's own volume has the newest data.
+    pub(crate) fn unsettled_pair(&self) -> Option<PairSpec> {
+        let record = &self.note.as_ref()?.record;
+        let is_alone = record.standby.is_none() && record.primary.node == self.spec.home.node;
+        (!is_alone).then(|| PairSpec {
+            first_epoch: self.first_epoch,
+            forgotten_uid: Some(self.uid.clone()),
+            ..self.spec.clone()
+        })
+    }
+
     pub(crate) fn load_all(data_dir: &Path) -> Vec<Self> {
         let read = |path: PathBuf| {
             let parse = |bytes: Vec<u8>| Ok(serde_json::from_slice::<Self>(&bytes)?);
@@ -91,7 +105,21 @@ pub(crate) mod tests {
             uid: "u".to_owned(),
             first_epoch: 5,
             note: Some(Note { record, mark: None }),
+            spec: PairSpec::default(),
         }
+    }
+
+    #[test]
+    fn only_a_home_seat_that_has_dropped_its_standby_knows_that_it_is_current() {
+        for (home, has_standby, is_settled) in
+            [("a", true, false), ("a", false, true), ("b", false, false)]
+        {
+            let mut saved = membership();
+            home.clone_into(&mut saved.spec.home.node);
+            saved.note.as_mut().unwrap().record.standby.take_if(|_| !has_standby);
+            assert_eq!(saved.unsettled_pair().is_none(), is_settled);
+        }
+        assert_eq!(Membership { note: None, ..membership() }.unsettled_pair(), None);
     }
 
     #[test]

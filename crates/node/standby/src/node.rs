@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pontoon_agent_state::ReportQueue;
-use pontoon_model::postgres_pair::PostgresPair;
+use pontoon_model::postgres_pair::{PairSpec, PostgresPair};
 
 use crate::members::Members;
 use crate::pods::Pods;
@@ -19,6 +19,10 @@ pub trait CurrentPairs: Send + Sync + 'static {
         namespace: &'a str,
         name: &'a str,
     ) -> BoxFuture<'a, io::Result<Option<PostgresPair>>>;
+
+    /// Whether a pair is only missing because the store was restored to before it. If the home
+    /// seat's node asks, the managers then bring it back.
+    fn recall<'a>(&'a self, namespace: &'a str, spec: PairSpec) -> BoxFuture<'a, io::Result<bool>>;
 }
 
 /// A node that can have seats of pairs.

@@ -51,9 +51,10 @@ impl Order {
             claim: seat.claim.clone(),
             port: pair.spec.port,
             pair: pair.metadata.name.clone()?,
-            uid: pair.metadata.uid.clone()?,
+            uid: pair.noted_uid()?.clone(),
             first_epoch: pair.founder().1,
             note: None,
+            spec: pair.spec.clone(),
         };
         let password = password.and_then(|bytes| String::from_utf8(bytes.0.clone()).ok());
         Some(Self { pair: pair.clone(), password, membership, claim })

@@ -41,6 +41,8 @@ pub(crate) struct SeatServer {
     /// The gate that is in force, and the PID of its sandbox.
     gate: Option<(u32, ClientGate)>,
     peer: Option<Ipv4Addr>,
+    /// Whether the last observation has found a running server whose data has no term.
+    pub lacks_term: bool,
     /// The bytes that the standby has yet to replay.
     pub lag_bytes: Option<u64>,
     pub warnings: Vec<ServerProblem>,
@@ -107,6 +109,7 @@ impl SeatServer {
     ) -> Option<Database> {
         let Some(run) = self.run.as_mut().filter(|run| run.stopped_at.is_none()) else {
             self.lag_bytes = None;
+            self.lacks_term = false;
             return self.is_known.then(|| self.without_server());
         };
         let observed = run.driver.observe(record, upstream).await;
@@ -122,6 +125,7 @@ impl SeatServer {
         };
 
         self.lag_bytes = observation.lag_bytes;
+        self.lacks_term = observation.database == Database::Unusable;
         match observation.database {
             Database::Stopped => return Some(self.without_server()),
             Database::Running(_) => {

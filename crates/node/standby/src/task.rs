@@ -201,7 +201,8 @@ impl SeatTask {
         let now = Instant::now();
         let failure = failure.as_ref().filter(|failure| failure.shown_from <= now);
         let note = self.membership.as_ref().and_then(|membership| membership.note.as_ref());
-        let recall = |id| Recalled { id, note: note.cloned(), candidate: *candidate };
+        let is_ordinary = self.server.lacks_term;
+        let recall = |id| Recalled { id, note: note.cloned(), candidate: *candidate, is_ordinary };
         report.recalled = order.pair.status.recovery.clone().map(recall);
         report.problems = Vec::from_iter(failure.map(|failure| failure.problem.clone()));
         report.problems.extend(rebuild.problem());
@@ -227,7 +228,7 @@ impl SeatTask {
         self.node.reports.send(Report::Standby {
             namespace: self.id.namespace.clone(),
             name: order.membership.pair.clone(),
-            uid: order.membership.uid.clone(),
+            uid: order.pair.metadata.uid.clone().unwrap_or_default(),
             report: Box::new(report.clone()),
         });
     }

@@ -100,6 +100,9 @@ pub enum DbCommand {
         /// Accept that the new primary may lack acknowledged commits
         #[arg(long, required = true)]
         force: bool,
+        /// Node whose data to keep [default: the one with the newest data]
+        #[arg(long, value_name = "NODE", value_parser = NonEmptyStringValueParser::new())]
+        node: Option<String>,
         #[command(flatten)]
         options: DataSwitch,
     },

@@ -118,7 +118,9 @@ async fn dispatch(client: &DatabaseClient, command: DbCommand) -> anyhow::Result
         }
         DbCommand::Standby(StandbyCommand::Rm(change)) => of(change, DatabaseAction::RemoveStandby),
         DbCommand::Switchover(choice) => (choice.database, DatabaseAction::Switchover, ask),
-        DbCommand::Failover { options, .. } => of(options.change, DatabaseAction::ForceFailover),
+        DbCommand::Failover { node, options, .. } => {
+            of(options.change, DatabaseAction::ForceFailover { node })
+        }
         DbCommand::Clone { source, change } => {
             of(change, DatabaseAction::Clone { stack: source.stack, database: source.database })
         }

@@ -12,12 +12,20 @@ use pontoon_cluster::quorum::Quorum;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_manager::report::ReportHandler;
-use pontoon_model::postgres_pair::PostgresPair;
+use pontoon_model::postgres_pair::{PairSpec, PostgresPair};
 use pontoon_model::resource::POSTGRES_PAIRS;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub(super) const PATH: &str = "/v1/postgres-pair";
+pub(super) const RECALL_PATH: &str = "/v1/postgres-pair/recall";
+
+/// A pair that a node has a note of, but the store lacks.
+#[derive(Serialize, Deserialize)]
+pub(super) struct MissingPair {
+    pub namespace: String,
+    pub spec: PairSpec,
+}
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct PairName {
@@ -63,6 +71,15 @@ impl CurrentPairs for PairReader {
                 None => self.client.call(Method::POST, PATH, &request).await,
             };
             pair.map_err(|error| io::Error::other(error.message))
+        })
+    }
+
+    fn recall<'a>(&'a self, namespace: &'a str, spec: PairSpec) -> BoxFuture<'a, io::Result<bool>> {
+        Box::pin(async move {
+            let request = MissingPair { namespace: namespace.to_owned(), spec };
+            let answer: Result<bool, RpcError> =
+                self.client.call(Method::POST, RECALL_PATH, &request).await;
+            answer.map_err(|error| io::Error::other(error.message))
         })
     }
 }

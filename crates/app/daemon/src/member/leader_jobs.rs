@@ -54,6 +54,9 @@ const JOBS: &[(&str, Job)] = &[
     ("restored-standbys", |parts| {
         parts.once_synced(parts.databases.remove_restored_standbys().boxed())
     }),
+    ("abandoned-standbys", |parts| {
+        parts.once_synced(parts.databases.add_abandoned_standbys().boxed())
+    }),
     ("tunnel-sightings", |parts| {
         parts.once_synced(tunnel::note_sightings(parts.member.clone()).boxed())
     }),

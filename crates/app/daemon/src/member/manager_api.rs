@@ -45,6 +45,7 @@ use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::NAMESPACES;
 use pontoon_model::settings::ENCRYPTION;
 use pontoon_rewind::RewindRecords;
+use pontoon_services::ClusterAccess;
 use pontoon_store::{OLDEST_PROTOCOL, Read, Store};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -163,6 +164,7 @@ impl ManagerService {
             }
             (&Method::POST, "/v1/report") => self.report(node, peer, &read_body(body).await?).await,
             (&Method::POST, current_pairs::PATH) => self.current_pair(&node, body).await,
+            (&Method::POST, current_pairs::RECALL_PATH) => self.recall_pair(&node, body).await,
             (&Method::POST, usage::REPORT_PATH) => self.receive_usage(&node, body).await,
             (&Method::POST, scrapers::REVIEW_PATH) => self.review_scraper(&node, body).await,
             (&Method::GET, SURVEY_PATH) => Ok(json(&self.paths.survey().await)),
@@ -231,6 +233,21 @@ impl ManagerService {
         self.leader_contact.check()?;
         let request = read_json(body).await?;
         Ok(json(&current_pairs::read(&self.reports.objects, &node.name, request).await?))
+    }
+
+    async fn recall_pair(
+        &self,
+        node: &NodeRecord,
+        body: Incoming,
+    ) -> Result<Response<Body>, RpcError> {
+        self.leader_contact.check()?;
+        let current_pairs::MissingPair { namespace, spec } = read_json(body).await?;
+        let access = ClusterAccess {
+            objects: self.reports.objects.clone(),
+            view: self.reports.view.clone(),
+        };
+        let recalling = pontoon_databases::recall_pair(&access, &node.name, &namespace, spec);
+        Ok(json(&recalling.boxed().await?))
     }
 
     /// A node behind NAT finds out whether another machine has its identity.

@@ -36,8 +36,22 @@ pub(super) fn advance(cache: &Cache, pair: &mut PostgresPair) {
     apply(pair, outcome);
 }
 
+/// Asks the nodes of a forgotten pair for their notes, and ends it if the home seat was the last
+/// primary. Anything else is for a person to decide.
+pub(super) fn advance_forgotten(pair: &mut PostgresPair) {
+    pair.status.request = None;
+    if pair.status.recovery.is_none() {
+        pair.status.recovery = pair.spec.forgotten_uid.clone();
+    }
+    let home = pair.spec.home.node.clone();
+    if pair.noted_primary() == Some(home.as_str()) {
+        pair.end_forgotten(&home);
+    }
+}
+
 /// If no node has a note, the pair has ended since the store was saved, and either seat may have
-/// been kept. This is the node that must have the data, because the other one has none.
+/// been kept. This is the node that must have the data: the other one has none, or still has the
+/// pair's, which has been left behind.
 fn only_copy(cache: &Cache, pair: &PostgresPair) -> Option<String> {
     let seats = pair.seats();
     if !seats.iter().all(|seat| matches!(answer(pair, &seat.node), Answer::NoNote)) {
@@ -47,7 +61,15 @@ fn only_copy(cache: &Cache, pair: &PostgresPair) -> Option<String> {
         let uid = pair.status.reports.get(node).and_then(|server| server.pod_uid.as_ref());
         cache.pods_on(node).any(|pod| pod.metadata.uid.as_ref() == uid && awaits_copy(pod))
     };
-    let kept = seats.into_iter().find(|seat| is_empty(&pair.other_seat(&seat.node).node))?;
+    let is_kept = |node: &str| {
+        let other = &pair.other_seat(node).node;
+        let is_ordinary = pair.recalled(node).is_some_and(|it| it.is_ordinary);
+        // A higher term may be that of a later pair.
+        let is_behind =
+            pair.candidate(other).is_some_and(|it| it.copy.term < pair.next_first_epoch());
+        is_empty(other) || (is_ordinary && is_behind)
+    };
+    let kept = seats.into_iter().find(|seat| is_kept(&seat.node))?;
     Some(kept.node.clone())
 }
 

@@ -9,7 +9,6 @@ use serde_json::json;
 
 use super::*;
 use crate::cases::{add_object, now};
-use crate::plan::PlanAction;
 
 const EPOCH: u64 = 7;
 const STANDBY: Candidate = Candidate { run: 2, copy: Point { term: EPOCH, position: 10 } };
@@ -84,7 +83,17 @@ impl Cluster {
 
     fn recall(&mut self, node: &str, record: Option<&Record>) {
         let note = record.map(|record| Note { record: record.clone(), mark: None });
-        self.server(node).recalled = Some(Recalled { id: "id".to_owned(), note, candidate: None });
+        self.server(node).recalled =
+            Some(Recalled { id: "id".to_owned(), note, candidate: None, is_ordinary: false });
+        self.settle();
+    }
+
+    /// The node has no note, and its server runs on data with this term.
+    fn recall_data(&mut self, node: &str, term: Option<u64>) {
+        let candidate = term.map(|term| Candidate { run: 2, copy: Point { term, position: 10 } });
+        let is_ordinary = term.is_none();
+        self.server(node).recalled =
+            Some(Recalled { id: "id".to_owned(), note: None, candidate, is_ordinary });
         self.settle();
     }
 
@@ -282,4 +291,67 @@ fn a_pair_that_no_node_remembers_forms_again_if_only_one_seat_has_data() {
         assert_eq!(status.refounding.as_ref().map(|again| again.node.as_str()), founder);
         assert_eq!(status.recovery.is_some(), founder.is_none());
     }
+}
+
+#[test]
+fn of_two_copies_without_a_note_the_one_that_left_the_pair_is_kept() {
+    let later = Cluster::promotable().pair.next_first_epoch() + 1;
+    for (home, peer, founder) in [
+        (Some(EPOCH), None, Some("b")),
+        (None, Some(EPOCH), Some("a")),
+        (None, Some(later), None),
+        (Some(EPOCH), Some(EPOCH), None),
+        (None, None, None),
+    ] {
+        let mut cluster = Cluster::promotable();
+        cluster.pair.doubt("id".to_owned());
+        cluster.recall_data("a", home);
+        cluster.recall_data("b", peer);
+        let again = cluster.pair.status.refounding.as_ref();
+        assert_eq!(again.map(|again| again.node.as_str()), founder);
+
+        if founder.is_none() {
+            assert_eq!(cluster.pair.backend(), Backend::Nowhere);
+            cluster.request(Request::Force { node: "b".to_owned() });
+            assert_eq!(cluster.pair.status.recovery, None);
+            assert_eq!(cluster.pair.primary_seat().node, "b");
+        }
+    }
+}
+
+#[test]
+fn a_forgotten_pair_only_ends_by_itself_if_both_notes_name_the_home_seat() {
+    let at_home = Cluster::promotable().record().clone();
+    let moved = Record::new(at_home.epoch + 1, "b".to_owned(), 2, "a".to_owned());
+    for (of_peer, ends) in [(Some(&at_home), true), (Some(&moved), false), (None, false)] {
+        let mut cluster = Cluster::unformed();
+        cluster.pair.spec.forgotten_uid = Some("id".to_owned());
+        assert!(cluster.pair.is_member("a"));
+        cluster.settle();
+        cluster.server("a").accepts_clients = true;
+        cluster.recall("a", Some(&at_home));
+        assert_eq!(cluster.pair.backend(), Backend::Nowhere);
+
+        cluster.recall("b", of_peer);
+        assert_eq!(cluster.pair.is_released(), ends);
+        assert_eq!(["a", "b"].map(|node| cluster.pair.can_be_forced(node)), [!ends; 2]);
+
+        cluster.server("a").is_released = true;
+        cluster.settle();
+        let actions = reconcile(now(), &key_of(&cluster.pair), &cluster.cache()).actions;
+        assert_eq!(matches!(actions.first(), Some(PlanAction::Delete { .. })), ends);
+    }
+}
+
+#[test]
+fn the_address_of_a_pod_that_is_gone_is_withdrawn() {
+    let mut cluster = Cluster::promotable();
+    for node in ["a", "b"] {
+        cluster.server(node).address = Some([10, 244, 1, 2].into());
+    }
+    cluster.server("b").pod_uid = Some("gone".to_owned());
+
+    cluster.settle();
+
+    assert_eq!(["a", "b"].map(|node| cluster.server(node).address.is_some()), [true, false]);
 }

@@ -1,7 +1,7 @@
 //! Tests of the findings, each for a pair on the nodes a and b.
 
 use pontoon_model::object::Object;
-use pontoon_model::postgres_pair::{Candidate, Phase, Point, Record, Report};
+use pontoon_model::postgres_pair::{Candidate, Phase, Point, Recalled, Record, Report};
 use pontoon_model::resource::{NODES, POSTGRES_PAIRS};
 use serde_json::json;
 
@@ -82,4 +82,25 @@ fn weak_settings_and_too_few_managers_are_problems() {
     let text = sentences(&pair, &["a", "b"]);
     assert!(text.contains("role app has synchronous_commit = off"), "{text}");
     assert!(text.contains("would lose their quorum"), "{text}");
+}
+
+#[test]
+fn after_a_restore_of_the_store_both_copies_can_be_chosen() {
+    for forgotten_uid in [None, Some("uid".to_owned())] {
+        let mut pair = pair(Phase::Promotable);
+        pair.spec.forgotten_uid = forgotten_uid;
+        pair.doubt("id".to_owned());
+        assert_eq!(sentences(&pair, &["a", "b", "c"]), "", "the nodes have yet to answer");
+
+        for node in ["a", "b"] {
+            pair.status.reports.entry(node.to_owned()).or_default().recalled = Some(Recalled {
+                id: "id".to_owned(),
+                note: None,
+                candidate: None,
+                is_ordinary: true,
+            });
+        }
+        let text = sentences(&pair, &["a", "b", "c"]);
+        assert!(text.contains("--force --node a`") && text.contains("--force --node b`"), "{text}");
+    }
 }

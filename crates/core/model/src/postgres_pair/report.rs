@@ -85,4 +85,7 @@ pub struct Recalled {
     pub note: Option<Note>,
     /// Its server, if that is running and read-only.
     pub candidate: Option<Candidate>,
+    /// Whether its server runs on data without a term, which has been in use since it left the pair.
+    #[serde(default, rename = "isOrdinary")]
+    pub is_ordinary: bool,
 }

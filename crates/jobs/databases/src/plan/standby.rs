@@ -6,7 +6,7 @@ use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tags;
 use pontoon_compose::databases::{DatabaseService, StandbyObstacle};
-use pontoon_controllers::volumes::claim_fits_seat;
+use pontoon_controllers::volumes::{claim_fits_seat, volume_of_seat};
 use pontoon_docker_types::app::AppService;
 use pontoon_docker_types::names::object_name;
 use pontoon_model::postgres_pair::PAIRS_PROTOCOL;
@@ -47,7 +47,11 @@ impl Planner<'_> {
 
     /// For the commands on a database that has a standby.
     pub(super) fn change_standby(&self, change: StandbyChange) -> Result<Plan, RpcError> {
-        let has_one = |it: &DatabaseService| self.state.record(it).standby.is_some();
+        let is_forced = matches!(change, StandbyChange::Force { .. });
+        let has_one = |it: &DatabaseService| {
+            self.state.record(it).standby.is_some()
+                || (is_forced && self.state.forgotten.contains(&it.name))
+        };
         let database = self.state.choose(self.name, "database with a standby", has_one)?;
         if !has_one(database) {
             return refuse(format!("{} has no standby; see `pontoon db ls`", database.name));
@@ -83,14 +87,26 @@ impl DatabaseHost {
             }
             Change::Standby(StandbyChange::Force { node, term }) => {
                 let pair = needed()?;
-                *node = forced_target(state, &name, pair)?;
+                *node = forced_target(state, &name, pair, node)?;
                 *term = pair.term();
-                let other = &pair.pair.other_seat(node).node;
+                let node = node.clone();
+                let other = &pair.pair.other_seat(&node).node;
                 plan.off_node = self.node_to_declare_off(other, &name, node_is_off)?;
-                plan.loss = Some(forced_loss(&name, pair, node));
+                plan.loss = Some(forced_loss(&name, pair, &node));
+                if pair.pair.is_forgotten() {
+                    self.check_forgotten_volume(pair, &node)?;
+                    plan.operation.change = Change::Standby(StandbyChange::Keep { node });
+                }
             }
             Change::Data(change) if change.replaces_data() => {
                 let Some(pair) = &pair else { return Ok(()) };
+                let is_in_doubt = pair.pair.status.recovery.is_some() && !pair.choices().is_empty();
+                if is_in_doubt {
+                    return refuse(format!(
+                        "it's unknown which server of {name} has the newest data; first run {}",
+                        text::command("failover --force", &name, &state.name)
+                    ));
+                }
                 if !pair.is_primary_at_home() && !pair.is_peer_alive && pair.is_home_alive {
                     return refuse(format!(
                         "the primary of {name} is on node {}, which doesn't respond; wait for the \
@@ -99,7 +115,6 @@ impl DatabaseHost {
                         text::command("failover --force", &name, &state.name)
                     ));
                 }
-                plan.operation.standby_nodes = pair.pair.seats().map(|it| it.node.clone()).into();
                 if let Some(loss) = &mut plan.loss {
                     loss.push_str(" Its standby is rebuilt, and can't take over until then.");
                 }
@@ -107,6 +122,21 @@ impl DatabaseHost {
             _ => {}
         }
         Ok(())
+    }
+
+    /// A restored store learns of a node's named volumes again, but not of a claim.
+    fn check_forgotten_volume(&self, state: &PairState, node: &str) -> Result<(), RpcError> {
+        let seat = &state.pair.spec.peer;
+        if seat.node != node
+            || volume_of_seat(&self.stacks.view.read(), &state.pair, seat).is_some()
+        {
+            return Ok(());
+        }
+        refuse(format!(
+            "the restored cluster state lacks the volume {} on node {node}; restore a newer state \
+             with `pontoon store snapshot restore`, or give up that data with `--node {}`",
+            seat.volume, state.pair.spec.home.node
+        ))
     }
 
     /// The other server may still acknowledge commits for the clients that can reach it.
@@ -238,23 +268,53 @@ fn switchover_target(name: &str, pair: &PairState) -> Result<String, RpcError> {
     }
 }
 
-fn forced_target(state: &StackState, name: &str, pair: &PairState) -> Result<String, RpcError> {
+/// `asked` is the user's choice, or empty.
+fn forced_target(
+    state: &StackState,
+    name: &str,
+    pair: &PairState,
+    asked: &str,
+) -> Result<String, RpcError> {
     if !pair.is_stuck() {
         return refuse(format!(
             "the primary of {name} works; to swap the roles without losing a commit, run {}",
             text::command("switchover", name, &state.name)
         ));
     }
-    pair.best_candidate().map(str::to_owned).ok_or_else(|| {
-        RpcError::conflict(format!(
+    // An earlier command has chosen a forgotten pair's copy, but hasn't finished.
+    let chosen = (pair.pair.is_forgotten() && pair.pair.is_released()).then(|| pair.primary_node());
+    let choices = chosen.map_or_else(|| pair.choices(), |node| vec![node]);
+    let target = match asked {
+        "" => chosen.or_else(|| pair.best_candidate()),
+        _ => choices.contains(&asked).then_some(asked),
+    };
+    if let Some(node) = target {
+        return Ok(node.to_owned());
+    }
+
+    if choices.is_empty() {
+        return refuse(format!(
             "no server of {name} runs with a complete copy of its data; start node {}, or see \
              `pontoon db restore`",
             pair.primary_node()
-        ))
-    })
+        ));
+    }
+    let why = match asked {
+        "" => format!("it's unknown which server of {name} has the newest data"),
+        _ => format!("node {asked} has no copy of {name} that can take over"),
+    };
+    refuse(format!("{why}; choose one with `--node {}`", choices.join("` or `--node ")))
 }
 
 fn forced_loss(name: &str, pair: &PairState, node: &str) -> String {
+    if pair.pair.is_forgotten() {
+        let other = pair.pair.other_seat(node);
+        return format!(
+            "{name} goes on with the data on node {node}, and without a standby. The app loses any \
+             commits that only node {} has. Its volume {} is kept.",
+            other.node, other.volume
+        );
+    }
     let commits = match pair.pair.status.alone_since {
         Some(time) => format!("any commit since {time:.0}"),
         None => "commits".to_owned(),

@@ -2,10 +2,16 @@
 
 use std::time::Duration;
 
+use jiff::Timestamp;
 use pontoon_admin_types::databases::StandbyState;
+use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::RpcError;
+use pontoon_controllers::volumes::volumes_named_by;
+use pontoon_model::names::ANNOTATION_RESTORED_AT;
 use pontoon_model::postgres_pair::{PostgresPair, Request};
+use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
 use pontoon_volumes::LostNodes;
+use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::wait::POLL_INTERVAL;
@@ -57,6 +63,10 @@ impl Attempt<'_> {
                 state.primary_node() == node && (state.term() != term || !state.is_stuck());
             if is_done { Ok(None) } else { Err(RpcError::from(Outdated)) }
         };
+        let before = self.stored_pair().await?;
+        if next(&before)?.is_some() {
+            Box::pin(self.mark_restored(&before.pair)).await?;
+        }
         let state = self.change_primary(&next).await?;
         if state.primary_node() != node {
             return Err(Outdated.into());
@@ -73,13 +83,45 @@ impl Attempt<'_> {
         Ok(format!("The primary of {service} is now on node {node}. {next}"))
     }
 
-    /// Forgets the record, so that the pair can end on the home seat's volume, whatever that lacks.
-    pub(super) async fn return_home(&self) -> Result<PairState, RpcError> {
-        let mut state = self.stored_pair().await?;
-        let home = state.pair.spec.home.node.clone();
-        state.pair.refound(&home);
-        Box::pin(self.host.stacks.objects.update_status_as(&state.pair)).await?;
-        Ok(state)
+    /// The commits that a forced choice gives up may be archived. Like restored data, the remaining
+    /// copy therefore begins a recovery window of its own, and the times before it stay as they were.
+    pub(super) async fn mark_restored(&self, pair: &PostgresPair) -> Result<(), RpcError> {
+        let volumes = {
+            let cache = self.host.stacks.view.read();
+            pair.seats().map(|seat| volumes_named_by(&cache, pair, seat)).concat()
+        };
+        let annotations = json!({ANNOTATION_RESTORED_AT: Timestamp::now()});
+        let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+        let options = WriteOptions::default();
+        let objects = &self.host.stacks.objects;
+        for volume in volumes {
+            let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
+            let Some(name) = claim.and_then(|claim| claim.name.as_deref()) else { continue };
+            let namespace = Some(self.stack.namespace.as_str());
+            let claims = PERSISTENT_VOLUME_CLAIMS;
+            let patching =
+                objects.patch(claims, namespace, name, &patch, WrittenPart::None, &options);
+            match Box::pin(patching).await {
+                Err(status) if !status.is_not_found() => return Err(status.into()),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes the status of the stored pair, and returns the result.
+    pub(super) async fn edit_pair(
+        &self,
+        edit: &(dyn Fn(&mut PostgresPair) + Sync),
+    ) -> Result<PairState, RpcError> {
+        loop {
+            let mut state = self.stored_pair().await?;
+            edit(&mut state.pair);
+            match Box::pin(self.host.stacks.objects.update_status_as(&state.pair)).await {
+                Err(status) if status.is_conflict() => sleep(POLL_INTERVAL).await,
+                result => return Ok(self.host.state_of(result?)),
+            }
+        }
     }
 
     /// Returns the pair once a primary accepts clients again.

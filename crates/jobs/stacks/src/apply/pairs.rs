@@ -38,6 +38,11 @@ pub(crate) enum PairError {
          data; run `pontoon db standby rm {0}`, and then add a standby again"
     )]
     Forgotten(String),
+    #[error(
+        "{0} had a standby that the restored cluster state doesn't know; see `pontoon problems`, \
+         and choose its data with `pontoon db failover {0} --force`"
+    )]
+    Undecided(String),
     #[error("{0} can't change its volume while it has a standby; run `pontoon db standby rm {0}`")]
     OtherVolume(String),
     #[error(

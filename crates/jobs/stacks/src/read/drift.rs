@@ -27,7 +27,9 @@ pub(crate) fn records(desired: &DesiredStack, cache: &Cache) -> Vec<ServiceRecor
         let record = found.and_then(|found| record_of(&found, cache)).unwrap_or_default();
         ServiceRecord { name: name.clone(), ..record }
     };
-    lasting.map(|service| record(&service.spec.name)).collect()
+    let peers = desired.databases.iter().filter_map(|database| database.standby.as_ref());
+    let names = lasting.map(|service| &service.spec.name).chain(peers.map(|seat| &seat.full_name));
+    names.map(record).collect()
 }
 
 fn record_of(found: &FoundService, cache: &Cache) -> Option<ServiceRecord> {

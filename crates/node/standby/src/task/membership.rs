@@ -16,6 +16,8 @@ use crate::order::Order;
 
 /// The pause after a server could not be prepared or released.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the managers are asked again about a pair that they have forgotten.
+const RECALL_INTERVAL: Duration = Duration::from_secs(30);
 /// The task observes nothing while it waits for the managers.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -29,9 +31,17 @@ impl SeatTask {
         let read = tokio::time::timeout(READ_TIMEOUT, reading).await;
         let pair = read.unwrap_or_else(|late| Err(late.into())).map_err(StepError::Managers)?;
         Ok(pair.filter(|pair| {
-            pair.metadata.uid.as_ref() == Some(&membership.uid)
-                && pair.founder().1 == membership.first_epoch
+            pair.noted_uid() == Some(&membership.uid) && pair.founder().1 == membership.first_epoch
         }))
+    }
+
+    /// Whether the pair is missing because the store was restored. The other server may then have
+    /// newer data, so this one must remain a member.
+    async fn is_forgotten(&self, membership: &Membership) -> Result<bool, StepError> {
+        let Some(spec) = membership.unsettled_pair() else { return Ok(false) };
+        let asking = self.node.current_pairs.recall(&self.id.namespace, spec);
+        let answer = tokio::time::timeout(READ_TIMEOUT, asking).await;
+        answer.unwrap_or_else(|late| Err(late.into())).map_err(StepError::Managers)
     }
 
     /// Writes the seat's file. The founder's data gets its term first, because a member without one
@@ -141,6 +151,10 @@ impl SeatTask {
             return Err(StepError::Outdated);
         }
         self.end_work().await;
+        if self.is_forgotten(&membership).await? {
+            self.server.set_gate(membership.port, None, false).await?;
+            return Ok(RECALL_INTERVAL);
+        }
         self.node.members.remove(&self.id);
 
         // A start that is under way may still be a member's, whose server would stay read-only.

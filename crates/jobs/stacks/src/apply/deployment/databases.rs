@@ -75,7 +75,11 @@ impl Run<'_> {
         let cache = self.handle.host.view.read();
         desired.databases.iter().filter(|database| database.standby.is_none()).any(|database| {
             let before = current.spec.version.controls.databases.get(&database.name);
-            before.is_some_and(|record| record.standby.is_some())
+            let after = self.deployment.spec.version.controls.databases.get(&database.name);
+            // A pair that the store had forgotten was never in the record.
+            let has_ended =
+                after.map_or(0, |it| it.last_epoch) > before.map_or(0, |it| it.last_epoch);
+            (has_ended || before.is_some_and(|record| record.standby.is_some()))
                 && pair::find(&desired.name, &database.name, &cache)
                     .is_none_or(|it| it.is_released())
         })

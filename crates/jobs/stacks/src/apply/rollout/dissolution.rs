@@ -27,9 +27,30 @@ impl Rollout<'_> {
             let stack = &self.desired.name;
             let found = pair::find(stack, &database.name, &self.account.host.view.read());
             let wanted = database.standby.as_ref().map(|seat| &seat.volume);
-            if let Some(pair) = found.filter(|pair| wanted != Some(&pair.spec.peer.volume)) {
-                Box::pin(self.dissolve(database, &pair)).await?;
+            match found.filter(|pair| wanted != Some(&pair.spec.peer.volume)) {
+                Some(pair) if pair.is_forgotten() => Box::pin(self.end_forgotten(database)).await?,
+                Some(pair) => Box::pin(self.dissolve(database, &pair)).await?,
+                None => {}
             }
+        }
+        Ok(())
+    }
+
+    /// A deployment never chooses a forgotten pair's copy. It only moves the database to the peer's.
+    async fn end_forgotten(&self, database: &DatabaseService) -> Result<(), PairError> {
+        let name = &database.name;
+        let stored = self.stored_pair(name);
+        let is_decided = |cache: &Cache| {
+            pair::find(stored.stack, name, cache).is_none_or(|pair| pair.is_released())
+        };
+        pairs::wait(stored.host, OPTIONAL_TIMEOUT, &is_decided).await;
+        let Some(pair) = stored.read().await? else { return Ok(()) };
+        if !pair.is_released() || database.volume.as_ref() != Some(&pair.primary_seat().volume) {
+            return Err(PairError::Undecided(name.clone()));
+        }
+        if pair::is_peer_primary(&pair) {
+            Box::pin(self.take_volume_of_peer(name, &pair.spec.home.node)).await?;
+            Box::pin(stored.delete()).await?;
         }
         Ok(())
     }
@@ -102,10 +123,9 @@ async fn release(stored: StoredPair<'_>, node: &str, timeout: Duration) -> Resul
         pair.is_released() || Outage::of(node, cache).is_some()
     };
     stored.wait(OPTIONAL_TIMEOUT, &is_settled).await;
-    // A recorded primary has every acknowledged commit, even if it's down and can't confirm the end.
+    // A primary that is down can't confirm the end, which only matters if there is another copy.
     let force = |pair: &PostgresPair, status: &mut PairStatus| {
-        let is_certain = pair.status.recovery.is_none() && pair.primary_seat().node == node;
-        if is_certain && !pair.is_released() {
+        if pair::has_only_copy(pair, node) && !pair.is_released() {
             status.dissolution = at(Stage::Releasing);
         }
     };

@@ -139,6 +139,7 @@ impl Rollout<'_> {
                 claim: claim_of(&seat.volume),
             },
             first_epoch: seat.first_epoch,
+            forgotten_uid: None,
         };
         Ok(pair)
     }

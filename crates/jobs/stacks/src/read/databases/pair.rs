@@ -98,6 +98,15 @@ pub(crate) fn is_in_sync(pair: &PostgresPair) -> bool {
         && matches!(status, Some(Status::Streaming(standby)) if recorded == Some(standby.run))
 }
 
+/// Whether this node has the primary, and the other one has nothing that could replace it.
+pub(crate) fn has_only_copy(pair: &PostgresPair, node: &str) -> bool {
+    let other = pair.status.reports.get(&pair.other_seat(node).node).and_then(|it| it.report);
+    pair.status.recovery.is_none()
+        && pair.primary_seat().node == node
+        && !pair.status.record.as_ref().is_some_and(|record| record.is_promotable())
+        && other.is_none_or(|report| report.status == Status::Unavailable)
+}
+
 /// Turns the services of a stack into those that it would have without this pair: only the database's
 /// own, with the primary's volume.
 pub(crate) fn merge_seats(specs: &mut Vec<AppService>, pair: &PostgresPair) {

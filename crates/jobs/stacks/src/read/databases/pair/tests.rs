@@ -7,6 +7,7 @@ use pontoon_stack_types::{DatabaseStandby, StackVersion};
 use serde_json::json;
 
 use super::*;
+use crate::read::drift;
 use crate::read::needs::tests::{cache_with, insert};
 
 fn shop() -> StackName {
@@ -104,4 +105,34 @@ fn a_preview_and_a_removed_stack_get_the_primarys_volume() {
         assert_eq!(kept.data.as_ref().map(|data| data.volume.as_str()), recorded);
         assert!(kept.standby.is_none() && kept.last_epoch > 1);
     }
+}
+
+#[test]
+fn a_standby_with_data_is_never_dropped_without_the_primarys_word() {
+    for (phase, is_running, is_only) in [
+        (Phase::Promotable, true, false),
+        (Phase::Promotable, false, false),
+        (Phase::Syncing, true, false),
+        (Phase::Syncing, false, true),
+    ] {
+        let mut pair = pair("a", phase, 2);
+        pair.status.reports.retain(|node, _| is_running || node == "a");
+        assert_eq!(has_only_copy(&pair, "a"), is_only, "{phase:?} {is_running}");
+        assert!(!has_only_copy(&pair, "b"));
+    }
+}
+
+#[test]
+fn a_change_of_the_peers_service_is_drift() {
+    let desired = desired();
+    let database = &desired.databases[0];
+    let mut both = self::desired();
+    both.services.push(database.standby.as_ref().unwrap().service(database, &desired.services[0]));
+    let records = drift::records(&desired, &cache_with(&[&both]));
+    assert!(drift::differences("default", &records, &cache_with(&[&both])).is_empty());
+
+    both.services[1].spec.container.config.image = "postgres:18".to_owned();
+
+    let found = drift::differences("default", &records, &cache_with(&[&both]));
+    assert_eq!(found, ["the service shop_db-peer runs the image postgres:18"]);
 }

@@ -1,6 +1,11 @@
-//! What a person does when no failover is safe, when the managers are lost, and when all is lost.
+//! What a person does when no failover is safe, when the managers are lost, when their state is
+//! restored, and when all is lost.
 
 use std::fs;
+use std::path::{Path, PathBuf};
+
+use jiff::Timestamp;
+use pontoon_admin_types::databases::RecoveryWindow;
 
 use super::pair::{self, NODES, Pair};
 use super::shop;
@@ -13,9 +18,15 @@ const NEW: &str = "new";
 
 scenario!(one_after_another: cluster => [
     a_standby_that_may_lack_commits_needs_force,
-    the_peers_commits_are_saved,
+    the_peers_commits_are_saved (after a_standby_that_may_lack_commits_needs_force),
     a_forced_cluster_needs_a_choice (after the_peers_commits_are_saved),
     a_restored_cluster_has_the_data_and_no_standby (after a_forced_cluster_needs_a_choice),
+], if super::runs_slow_checks());
+
+scenario!(restored_state: cluster_with_one_manager => [
+    a_forgotten_standby_is_dropped,
+    a_forgotten_primary_is_offered (after a_forgotten_standby_is_dropped),
+    a_removed_standby_stays_the_standby (after a_forgotten_primary_is_offered),
 ], if super::runs_slow_checks());
 
 fn cluster() -> Option<World> {
@@ -34,10 +45,15 @@ fn wait_for_advice_to_force(shop: &Pair) {
 
 fn a_standby_that_may_lack_commits_needs_force(world: &World) {
     let shop = shop(world);
-    let before = shop.roles();
+    shop.pontoon(&backup_command(world, "setup")).expect_ok();
+    wait_for_archive(&shop, "a", Timestamp::now());
+    let before = shop.wait_until_promotable();
     let standby_lost = now();
     world.kill(before.standby);
+    shop.sql("create table if not exists given_up ()");
+    let given_up = Timestamp::now();
     shop.wait_for_writers_except(before.standby);
+    wait_for_archive(&shop, before.primary, Timestamp::now());
     world.kill(before.primary);
     world.start(before.standby);
     wait_for_advice_to_force(&shop);
@@ -53,6 +69,28 @@ fn a_standby_that_may_lack_commits_needs_force(world: &World) {
     shop.wait_until_promotable();
     shop.discard_commits_since(standby_lost);
     shop.assert_no_commit_is_lost();
+
+    // The archive still has what was given up.
+    let query = "select to_regclass('given_up') is not null";
+    assert_eq!(shop.sql(query), "f");
+    wait_for_archive(&shop, "a", Timestamp::now());
+    shop.db(&format!("restore postgres --time {given_up:.6} --yes")).expect_ok();
+    let connect = ["db", "connect", "postgres-copy", "--stack", "shop", "--", "-qAtc", query];
+    let in_copy = wait_until("the copy answers", || {
+        Some(world.pontoon("a", &connect)).filter(|result| result.ok)
+    });
+    assert_eq!(in_copy.out.trim(), "t");
+    shop.db("rm postgres-copy --yes").expect_ok();
+}
+
+fn wait_for_archive(shop: &Pair, manager: &str, time: Timestamp) {
+    wait_long_until("a recovery window reaches the present", || {
+        shop.world.run_leader_job("wal-archive");
+        let status = shop.world.json_or_null(manager, &["backup", "status"]);
+        let windows = status["databases"][0]["recovery"]["windows"].clone();
+        let windows: Vec<RecoveryWindow> = serde_json::from_value(windows).ok()?;
+        (windows.last()?.until >= time).then_some(())
+    });
 }
 
 fn backup_command(world: &World, words: &str) -> String {
@@ -68,7 +106,6 @@ fn the_peers_commits_are_saved(world: &World) {
     }
     shop.sql("create table if not exists on_the_peer as select 1 as saved");
 
-    shop.pontoon(&backup_command(world, "setup")).expect_ok();
     shop.pontoon("backup now").expect_ok();
     // The forced cluster would add backups of its own, and a restore would have to choose.
     shop.pontoon("backup off --yes").expect_ok();
@@ -109,4 +146,108 @@ fn a_restored_cluster_has_the_data_and_no_standby(world: &World) {
     let insert = "insert into on_the_peer select max(saved) + 1 from on_the_peer";
     let connect = ["db", "connect", "--stack", "shop", "--", "-qAtc", insert];
     wait_until("the database accepts a write", || world.pontoon(NEW, &connect).ok.then_some(()));
+}
+
+/// A restore of the cluster's state removes the other managers, but keeps workers.
+fn cluster_with_one_manager() -> Option<World> {
+    let world = machines(&NODES)?;
+    world.form_cluster(&["a"]);
+    for worker in ["b", "c"] {
+        world.join(worker, "a", "worker").expect_ok();
+    }
+    world.wait_for_nodes("a", NODES.len());
+    pair::deploy_shop(&world, "");
+    Some(world)
+}
+
+fn save_state(world: &World, name: &str) -> PathBuf {
+    let file = world.machine_dir("a").join(format!("{name}.snap"));
+    world.pontoon("a", &["store", "snapshot", "save", file.to_str().unwrap()]).expect_ok();
+    file
+}
+
+fn restore_state(shop: &Pair, file: &Path) {
+    let world = shop.world;
+    let data_dir = world.data_dir("a");
+    let restore = ["store", "snapshot", "restore", file.to_str().unwrap(), "--replace"];
+    let options = ["--node-name", "a", "--data-dir", data_dir.to_str().unwrap()];
+    world.keep_daemon_down("a");
+    wait_until("the state is restored", || {
+        world.pontoon("a", &[&restore[..], &options].concat()).ok.then_some(())
+    });
+    world.let_daemon_restart("a");
+    wait_until("the manager responds", || shop.db("ls").ok.then_some(()));
+    world.wait_for_nodes("a", NODES.len());
+}
+
+/// Adds a standby on a worker, and returns that.
+fn add_standby_on_a_worker(shop: &Pair) -> &'static str {
+    let is_added = |node: &&str| shop.db(&format!("standby add --node {node} --yes")).ok;
+    ["b", "c"].into_iter().find(is_added).expect("a worker has got the standby")
+}
+
+fn wait_until_in_no_pair(world: &World, node: &str) {
+    let notes = world.data_dir(node).join("standbys");
+    wait_until("the node has left its pair", || {
+        fs::read_dir(&notes).unwrap().next().is_none().then_some(())
+    });
+}
+
+fn a_forgotten_standby_is_dropped(world: &World) {
+    let shop = Pair::new(world, "shop");
+    let state = save_state(world, "before-the-standby");
+    add_standby_on_a_worker(&shop);
+    let home = shop.wait_until_promotable().primary;
+
+    restore_state(&shop, &state);
+
+    wait_until_in_no_pair(world, home);
+    wait_until("the pair is gone", || shop.stored().is_none().then_some(()));
+    shop.wait_for_all_writers();
+    shop.assert_no_commit_is_lost();
+}
+
+fn a_forgotten_primary_is_offered(world: &World) {
+    let shop = Pair::new(world, "shop");
+    let state = save_state(world, "before-the-switchover");
+    add_standby_on_a_worker(&shop);
+    let roles = shop.make_the_peer_primary();
+    shop.wait_for_all_writers();
+
+    restore_state(&shop, &state);
+
+    let advice = format!("db failover postgres --stack shop --force --node {}", roles.primary);
+    wait_until("a problem names the last primary", || {
+        let problems = shop.pontoon("problems --stack shop").out;
+        (problems.contains("was its last primary") && problems.contains(&advice)).then_some(())
+    });
+    let ask = ["db", "connect", "--stack", "shop", "--", "-qAtc", "create table too_early ()"];
+    assert!(world.pontoon("a", &ask).expect_error().contains("read-only"));
+
+    let peer = wait_until("the pair is read", || shop.stored()).spec.peer;
+    let forced = wait_until("the peer's volume is recorded again", || {
+        Some(shop.db("failover --force --yes")).filter(|it| !it.err.contains("lacks the volume"))
+    });
+    assert!(forced.expect_ok().out.contains(&format!("the data on node {}", peer.node)));
+    shop.wait_for_all_writers();
+    shop.assert_no_commit_is_lost();
+}
+
+/// The standby's node is down during the removal, so both volumes have data afterward.
+fn a_removed_standby_stays_the_standby(world: &World) {
+    let shop = Pair::new(world, "shop");
+    let standby = add_standby_on_a_worker(&shop);
+    let before = shop.wait_until_promotable();
+    let state = save_state(world, "before-the-removal");
+    world.kill(standby);
+    shop.wait_for_writers_except(standby);
+    shop.db("standby rm --yes").expect_ok();
+    shop.start(standby);
+    wait_until_in_no_pair(world, standby);
+
+    restore_state(&shop, &state);
+
+    assert_eq!(shop.wait_until_promotable().primary, before.primary);
+    shop.wait_for_all_writers();
+    shop.assert_no_commit_is_lost();
 }
